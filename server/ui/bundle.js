@@ -19,7 +19,9 @@ const esbuild = createRequire(join(out, "package.json"))("esbuild");
  */
 function filesBelow(directory) {
   const entries = readdirSync(directory, { withFileTypes: true });
-  return entries.flatMap((it) => (it.isDirectory() ? filesBelow(join(directory, it.name)) : [join(directory, it.name)]));
+  return entries.flatMap((it) =>
+    it.isDirectory() ? filesBelow(join(directory, it.name)) : [join(directory, it.name)],
+  );
 }
 
 /** @param {string} directory A package. */
@@ -33,7 +35,8 @@ function licence(directory) {
 
 /** @type {Map<string, Uint8Array>} */
 const files = new Map();
-for (const path of filesBelow("web")) if (!/\.(js|css|ts)$/.test(path)) files.set(relative("web", path), readFileSync(path));
+for (const path of filesBelow("web"))
+  if (!/\.(js|css|ts)$/.test(path)) files.set(relative("web", path), readFileSync(path));
 
 const WEB = resolve("web");
 
@@ -49,8 +52,20 @@ async function joinModules(options, fileOf) {
     const file = module.startsWith("lib/") ? module : fileOf?.(module, kind === "dynamic-import");
     return file && kind !== "entry-point" ? { path: `./${file}`, external: true } : undefined;
   };
-  const plugins = [{ name: "leave apart", setup: (/** @type {import("esbuild").PluginBuild} */ build) => build.onResolve({ filter: /\.js$/ }, leaveApart) }];
-  const form = /** @type {const} */ ({ bundle: true, format: "esm", minify: true, charset: "utf8", metafile: true, write: false });
+  const plugins = [
+    {
+      name: "leave apart",
+      setup: (/** @type {import("esbuild").PluginBuild} */ build) => build.onResolve({ filter: /\.js$/ }, leaveApart),
+    },
+  ];
+  const form = /** @type {const} */ ({
+    bundle: true,
+    format: "esm",
+    minify: true,
+    charset: "utf8",
+    metafile: true,
+    write: false,
+  });
   return esbuild.build({ absWorkingDir: WEB, outdir: WEB, plugins, ...options, ...form });
 }
 
@@ -74,8 +89,17 @@ const exported = Object.values(separate.metafile.outputs).map(({ entryPoint, exp
 const stdin = { contents: `import "./app.js";\n${exported.join("\n")}`, resolveDir: WEB };
 keep(await joinModules({ stdin, outdir: undefined, outfile: "app.js", allowOverwrite: true }, lazyFile));
 const pages = [...lazy].sort().map((module) => ({ in: module, out: nameOf(module) }));
-keep(await joinModules({ entryPoints: pages, splitting: true }, (module) => (frame.includes(module) ? "app.js" : undefined)));
-keep(await joinModules({ entryPoints: ["worker.js", "styles.css", "pages/charts.css", "pages/exec/exec.css"], allowOverwrite: true }));
+keep(
+  await joinModules({ entryPoints: pages, splitting: true }, (module) =>
+    frame.includes(module) ? "app.js" : undefined,
+  ),
+);
+keep(
+  await joinModules({
+    entryPoints: ["worker.js", "styles.css", "pages/charts.css", "pages/exec/exec.css"],
+    allowOverwrite: true,
+  }),
+);
 
 // Copied, so that imports resolve to the installed libraries and not to those of a checkout's own `npm ci`.
 const entries = join(out, "lib");
@@ -95,19 +119,26 @@ const built = esbuild.buildSync({
 });
 for (const file of built.outputFiles) files.set(relative(join(out, "bundled"), file.path), file.contents);
 
-const packages = Object.keys(built.metafile.inputs).flatMap((it) => /node_modules\/((@[^/]+\/)?[^/]+)/.exec(it)?.[1] ?? []);
+const packages = Object.keys(built.metafile.inputs).flatMap(
+  (it) => /node_modules\/((@[^/]+\/)?[^/]+)/.exec(it)?.[1] ?? [],
+);
 const licences = [...new Set(packages)].sort().map((name) => licence(join(modules, name)));
-files.set("licences.txt", Buffer.from(`The web UI of orch contains these packages from npm.\n\n${licences.join("\n")}`));
+files.set(
+  "licences.txt",
+  Buffer.from(`The web UI of orch contains these packages from npm.\n\n${licences.join("\n")}`),
+);
 
 const hash = createHash("sha256");
 const compressed = join(out, "compressed");
 rmSync(compressed, { recursive: true, force: true });
-const rows = [...files].sort(([a], [b]) => (a < b ? -1 : 1)).map(([path, contents]) => {
-  hash.update(`${path} ${contents.length}\n`).update(contents);
-  const target = join(compressed, `${path}.gz`);
-  mkdirSync(dirname(target), { recursive: true });
-  writeFileSync(target, gzipSync(contents, { level: 9 }));
-  return `    ("${path}", include_bytes!(concat!(env!("OUT_DIR"), "/compressed/${path}.gz"))),\n`;
-});
+const rows = [...files]
+  .sort(([a], [b]) => (a < b ? -1 : 1))
+  .map(([path, contents]) => {
+    hash.update(`${path} ${contents.length}\n`).update(contents);
+    const target = join(compressed, `${path}.gz`);
+    mkdirSync(dirname(target), { recursive: true });
+    writeFileSync(target, gzipSync(contents, { level: 9 }));
+    return `    ("${path}", include_bytes!(concat!(env!("OUT_DIR"), "/compressed/${path}.gz"))),\n`;
+  });
 writeFileSync(join(out, "files.rs"), `[\n${rows.join("")}]\n`);
 writeFileSync(join(out, "hash"), hash.digest("hex").slice(0, 16));

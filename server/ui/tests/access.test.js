@@ -17,7 +17,10 @@ const { privateKey, publicKey } = generateKeyPairSync("rsa", { modulusLength: 20
 /** @param {object} claims */
 function jwt(claims) {
   const now = Math.floor(Date.now() / 1000);
-  const parts = [{ alg: "RS256", kid: "one" }, { aud: "orch", sub: "ann", iat: now, exp: now + 3600, ...claims }];
+  const parts = [
+    { alg: "RS256", kid: "one" },
+    { aud: "orch", sub: "ann", iat: now, exp: now + 3600, ...claims },
+  ];
   const signed = parts.map((part) => Buffer.from(JSON.stringify(part)).toString("base64url")).join(".");
   return `${signed}.${sign("sha256", Buffer.from(signed), privateKey).toString("base64url")}`;
 }
@@ -26,16 +29,27 @@ function jwt(claims) {
 async function startProvider() {
   let nonce = "";
   const server = createServer((request, response) => {
-    const { pathname, searchParams: query, origin: issuer } = new URL(request.url ?? "", `http://${request.headers.host}`);
+    const {
+      pathname,
+      searchParams: query,
+      origin: issuer,
+    } = new URL(request.url ?? "", `http://${request.headers.host}`);
     if (pathname === "/authorize") {
       nonce = query.get("nonce") ?? "";
-      response.writeHead(302, { Location: `${query.get("redirect_uri")}?code=the-code&state=${query.get("state")}` }).end();
+      response
+        .writeHead(302, { Location: `${query.get("redirect_uri")}?code=the-code&state=${query.get("state")}` })
+        .end();
       return;
     }
     const answer = {
       "/keys": { keys: [{ ...publicKey.export({ format: "jwk" }), kid: "one", alg: "RS256" }] },
       "/token": { access_token: "unused", token_type: "Bearer", id_token: jwt({ iss: issuer, nonce }) },
-    }[pathname] ?? { issuer, authorization_endpoint: `${issuer}/authorize`, token_endpoint: `${issuer}/token`, jwks_uri: `${issuer}/keys` };
+    }[pathname] ?? {
+      issuer,
+      authorization_endpoint: `${issuer}/authorize`,
+      token_endpoint: `${issuer}/token`,
+      jwks_uri: `${issuer}/keys`,
+    };
     response.writeHead(200, { "Content-Type": "application/json", Connection: "close" }).end(JSON.stringify(answer));
   });
   await once(server.listen(0, "127.0.0.1"), "listening");
@@ -45,13 +59,20 @@ async function startProvider() {
 
 /** @type {(Name: string, Type: string, Config: object) => Promise<void>} */
 async function addMethod(Name, Type, Config) {
-  await api("/acl/auth-method", { body: { Name, Type, TokenLocality: "local", MaxTokenTTL: "2h", Config: { BoundAudiences: ["orch"], ...Config } } });
+  await api("/acl/auth-method", {
+    body: { Name, Type, TokenLocality: "local", MaxTokenTTL: "2h", Config: { BoundAudiences: ["orch"], ...Config } },
+  });
   await api("/acl/binding-rule", { body: { AuthMethod: Name, BindType: "policy", BindName: "look" } });
 }
 
 await addMethod("ci", "JWT", { JWTValidationPubKeys: [publicKey.export({ type: "spki", format: "pem" })] });
 const AllowedRedirectURIs = [`${agent}/ui/settings/tokens`];
-await addMethod("sso", "OIDC", { OIDCDiscoveryURL: await startProvider(), OIDCClientID: "orch", OIDCClientSecret: "secret", AllowedRedirectURIs });
+await addMethod("sso", "OIDC", {
+  OIDCDiscoveryURL: await startProvider(),
+  OIDCClientID: "orch",
+  OIDCClientSecret: "secret",
+  AllowedRedirectURIs,
+});
 
 /** @type {(page: Page, name: string) => Promise<void>} */
 const press = (page, name) => page.getByRole("main").getByRole("button", { name, exact: true }).click();
@@ -63,7 +84,11 @@ const confirm = (page, name) => page.getByRole("dialog").getByRole("button", { n
 const heading = (page, name) => page.getByRole("heading", { name, exact: true }).waitFor();
 /** @type {(page: Page) => Promise<{local: string, session: string, cookie: string}>} */
 const storage = (page) =>
-  page.evaluate(() => ({ local: JSON.stringify(localStorage), session: JSON.stringify(sessionStorage), cookie: document.cookie }));
+  page.evaluate(() => ({
+    local: JSON.stringify(localStorage),
+    session: JSON.stringify(sessionStorage),
+    cookie: document.cookie,
+  }));
 
 /** @type {(page: Page, secret: string) => Promise<void>} */
 async function signIn(page, secret) {
@@ -71,82 +96,101 @@ async function signIn(page, secret) {
   await press(page, "Sign in with the token");
 }
 
-browse("a token that may only read is checked, returns to the page, changes nothing, and is stored nowhere", async (page) => {
-  const { SecretID } = await api("/acl/token", { body: { Name: "reader", Type: "client", Policies: ["look"], ExpirationTTL: "2h" } });
-  /** @type {string[]} */
-  const addresses = [];
-  page.on("request", (request) => addresses.push(request.url()));
-  page.on("framenavigated", (frame) => addresses.push(frame.url()));
-  await page.goto("clients?sort=name");
-  await follow(page, "Sign in");
-  await signIn(page, "11111111-2222-3333-4444-555555555555");
-  await page.getByRole("alert").getByText("You are not signed in").waitFor();
-  await inspect(page, "sign-in");
-  await signIn(page, SecretID);
-  await page.waitForURL(`${agent}/ui/clients?sort=name`);
+browse(
+  "a token that may only read is checked, returns to the page, changes nothing, and is stored nowhere",
+  async (page) => {
+    const { SecretID } = await api("/acl/token", {
+      body: { Name: "reader", Type: "client", Policies: ["look"], ExpirationTTL: "2h" },
+    });
+    /** @type {string[]} */
+    const addresses = [];
+    page.on("request", (request) => addresses.push(request.url()));
+    page.on("framenavigated", (frame) => addresses.push(frame.url()));
+    await page.goto("clients?sort=name");
+    await follow(page, "Sign in");
+    await signIn(page, "11111111-2222-3333-4444-555555555555");
+    await page.getByRole("alert").getByText("You are not signed in").waitFor();
+    await inspect(page, "sign-in");
+    await signIn(page, SecretID);
+    await page.waitForURL(`${agent}/ui/clients?sort=name`);
 
-  await page.getByRole("button", { name: /^Drain / }).click();
-  await page.getByRole("dialog").getByText("Your token may not read the preview").waitFor();
-  await confirm(page, "Drain");
-  await page.getByRole("dialog").getByText("Your token may not do this").waitFor();
-  await confirm(page, "Cancel");
-  assert.equal((await api("/nodes"))[0].Drain, false);
-  await page.getByRole("link", { name: "Access" }).click();
-  await follow(page, "Tokens");
-  await page.getByText("Your token may not read tokens").waitFor();
+    await page.getByRole("button", { name: /^Drain / }).click();
+    await page.getByRole("dialog").getByText("Your token may not read the preview").waitFor();
+    await confirm(page, "Drain");
+    await page.getByRole("dialog").getByText("Your token may not do this").waitFor();
+    await confirm(page, "Cancel");
+    assert.equal((await api("/nodes"))[0].Drain, false);
+    await page.getByRole("link", { name: "Access" }).click();
+    await follow(page, "Tokens");
+    await page.getByText("Your token may not read tokens").waitFor();
 
-  await page.getByRole("link", { name: "reader" }).click();
-  await page.getByRole("region", { name: "Policy look" }).getByText('policy = "read"').waitFor();
-  const rights = page.getByRole("table", { name: "Rights" });
-  await rights.getByRole("row", { name: "every namespace list jobs · read jobs and their allocations · read volumes", exact: true }).waitFor();
-  await rights.getByRole("row", { name: "nodes read", exact: true }).waitFor();
-  await page.getByText(/^in (1|2) h$/).waitFor();
-  await inspect(page, "token");
-  assert(!JSON.stringify([addresses, await storage(page), await page.content()]).includes(SecretID));
-  await press(page, "Sign out");
-  await heading(page, "Sign in");
-});
+    await page.getByRole("link", { name: "reader" }).click();
+    await page.getByRole("region", { name: "Policy look" }).getByText('policy = "read"').waitFor();
+    const rights = page.getByRole("table", { name: "Rights" });
+    await rights
+      .getByRole("row", {
+        name: "every namespace list jobs · read jobs and their allocations · read volumes",
+        exact: true,
+      })
+      .waitFor();
+    await rights.getByRole("row", { name: "nodes read", exact: true }).waitFor();
+    await page.getByText(/^in (1|2) h$/).waitFor();
+    await inspect(page, "token");
+    assert(!JSON.stringify([addresses, await storage(page), await page.content()]).includes(SecretID));
+    await press(page, "Sign out");
+    await heading(page, "Sign in");
+  },
+);
 
 browse("a token signs in while only stale reads are answered", async (page) => {
-  await page.route((url) => url.pathname.startsWith("/v1/") && !url.searchParams.has("stale"), (route) => route.fulfill({ status: 500, body: "No cluster leader" }));
+  await page.route(
+    (url) => url.pathname.startsWith("/v1/") && !url.searchParams.has("stale"),
+    (route) => route.fulfill({ status: 500, body: "No cluster leader" }),
+  );
   await page.goto("settings/tokens");
   await page.getByLabel("JWT", { exact: true }).waitFor();
   await signIn(page, root);
   await heading(page, "Your token");
 });
 
-browse("a remembered token stays in the tab's storage until it signs out, and `back` does not lead out of the UI", async (page) => {
-  await page.goto("settings/tokens?back=/ui/../v1/jobs");
-  await page.getByLabel("Remember in this tab").check();
-  await signIn(page, root);
-  await heading(page, "Your token");
-  assert.equal(new URL(page.url()).pathname, "/ui/settings/tokens");
-  await page.reload();
-  await page.getByText("This token may do everything").waitFor();
-  const { local, session } = await storage(page);
-  assert.deepEqual([local.includes(root), session.includes(root)], [false, true]);
-  await press(page, "Sign out");
-  await heading(page, "Sign in");
-  assert(!(await storage(page)).session.includes(root));
-});
+browse(
+  "a remembered token stays in the tab's storage until it signs out, and `back` does not lead out of the UI",
+  async (page) => {
+    await page.goto("settings/tokens?back=/ui/../v1/jobs");
+    await page.getByLabel("Remember in this tab").check();
+    await signIn(page, root);
+    await heading(page, "Your token");
+    assert.equal(new URL(page.url()).pathname, "/ui/settings/tokens");
+    await page.reload();
+    await page.getByText("This token may do everything").waitFor();
+    const { local, session } = await storage(page);
+    assert.deepEqual([local.includes(root), session.includes(root)], [false, true]);
+    await press(page, "Sign out");
+    await heading(page, "Sign in");
+    assert(!(await storage(page)).session.includes(root));
+  },
+);
 
-browse("a JWT and a provider of OpenID Connect sign in, and a login that this tab has not begun does not", async (page) => {
-  await page.goto("settings/tokens?code=foreign&state=foreign");
-  await page.getByText("This tab has not begun that login").waitFor();
-  assert.equal(page.url(), `${agent}/ui/settings/tokens`);
-  await page.getByLabel("JWT", { exact: true }).fill(jwt({}));
-  await press(page, "Sign in with the JWT");
-  await page.getByRole("link", { name: "JWT-ci" }).waitFor();
-  await press(page, "Sign out");
+browse(
+  "a JWT and a provider of OpenID Connect sign in, and a login that this tab has not begun does not",
+  async (page) => {
+    await page.goto("settings/tokens?code=foreign&state=foreign");
+    await page.getByText("This tab has not begun that login").waitFor();
+    assert.equal(page.url(), `${agent}/ui/settings/tokens`);
+    await page.getByLabel("JWT", { exact: true }).fill(jwt({}));
+    await press(page, "Sign in with the JWT");
+    await page.getByRole("link", { name: "JWT-ci" }).waitFor();
+    await press(page, "Sign out");
 
-  await page.goto("settings/tokens?back=/ui/evaluations");
-  await press(page, "Sign in with sso");
-  await page.getByRole("link", { name: "OIDC-sso" }).waitFor();
-  await page.waitForURL(`${agent}/ui/evaluations`);
-  assert.equal((await storage(page)).session, "{}");
-  await page.goBack();
-  await page.waitForURL(`${agent}/ui/settings/tokens`);
-});
+    await page.goto("settings/tokens?back=/ui/evaluations");
+    await press(page, "Sign in with sso");
+    await page.getByRole("link", { name: "OIDC-sso" }).waitFor();
+    await page.waitForURL(`${agent}/ui/evaluations`);
+    assert.equal((await storage(page)).session, "{}");
+    await page.goBack();
+    await page.waitForURL(`${agent}/ui/settings/tokens`);
+  },
+);
 
 browse("policies, roles, tokens and namespaces are created, edited and deleted", async (page) => {
   /** @type {(noun: string, name: string) => Promise<void>} */
@@ -221,18 +265,28 @@ browse("policies, roles, tokens and namespaces are created, edited and deleted",
   await page.getByRole("row").filter({ hasText: "small" }).getByText("of 2 GiB").waitFor();
 
   await follow(page, "Audit log");
-  await page.getByRole("row", { name: /Bootstrap Token PUT \/v1\/namespace\/apps done, 200/ }).first().waitFor();
-  await page.getByText(/^last of \d+ refused reads$/).first().waitFor();
+  await page
+    .getByRole("row", { name: /Bootstrap Token PUT \/v1\/namespace\/apps done, 200/ })
+    .first()
+    .waitFor();
+  await page
+    .getByText(/^last of \d+ refused reads$/)
+    .first()
+    .waitFor();
   await inspect(page, "audit");
   await page.getByRole("searchbox").fill("self refused");
   await page.getByRole("row", { name: "done, 200" }).first().waitFor({ state: "detached" });
   await page.getByRole("row", { name: "GET /v1/acl/token/self refused, 403" }).first().waitFor();
 });
 
-browse("`orch ui -authenticate` signs in once; versions and variables name tokens and policies, and a terminal gets the token", async (page) => {
-  await api("/var/nomad/jobs/web", { body: { Items: { colour: "blue" } } });
-  await api("/acl/policy/secrets", { body: { Rules: 'namespace "default" { variables { path "nomad/*" { capabilities = ["read"] } } }' } });
-  await runJob(`job "web" {
+browse(
+  "`orch ui -authenticate` signs in once; versions and variables name tokens and policies, and a terminal gets the token",
+  async (page) => {
+    await api("/var/nomad/jobs/web", { body: { Items: { colour: "blue" } } });
+    await api("/acl/policy/secrets", {
+      body: { Rules: 'namespace "default" { variables { path "nomad/*" { capabilities = ["read"] } } }' },
+    });
+    await runJob(`job "web" {
     task "app" {
       template {
         destination = "local/colour"
@@ -245,23 +299,24 @@ browse("`orch ui -authenticate` signs in once; versions and variables name token
       }
     }
   }`);
-  await eventually("the task runs", async () => (await api("/job/web/allocations"))[0]?.ClientStatus === "running");
-  const address = (await orch(["ui", "-authenticate", "-show-url", "web"])).trim().replace("URL for web UI: ", "");
-  await page.goto(address);
-  await heading(page, "web");
-  assert.equal(page.url(), `${agent}/ui/jobs/web@default`);
-  await follow(page, "Versions");
-  await page.getByRole("row", { name: /Version 0 .* by Bootstrap Token/ }).waitFor();
-  await follow(page, "Variables");
-  await follow(page, "nomad/jobs/web");
-  await page.getByRole("row", { name: /^web .* reads it$/ }).waitFor();
-  await page.getByRole("row", { name: /^secrets .*read/ }).waitFor();
-  await inspect(page, "variable");
-  const other = await page.context().newPage();
-  await other.goto("exec/web?namespace=default");
-  await other.getByText("connected", { exact: true }).waitFor();
-  await other.keyboard.type("echo in-$NOMAD_TASK_NAME\n");
-  await other.getByText("in-app").waitFor();
-  await other.goto(address);
-  await other.getByText("The link cannot sign you in").waitFor();
-});
+    await eventually("the task runs", async () => (await api("/job/web/allocations"))[0]?.ClientStatus === "running");
+    const address = (await orch(["ui", "-authenticate", "-show-url", "web"])).trim().replace("URL for web UI: ", "");
+    await page.goto(address);
+    await heading(page, "web");
+    assert.equal(page.url(), `${agent}/ui/jobs/web@default`);
+    await follow(page, "Versions");
+    await page.getByRole("row", { name: /Version 0 .* by Bootstrap Token/ }).waitFor();
+    await follow(page, "Variables");
+    await follow(page, "nomad/jobs/web");
+    await page.getByRole("row", { name: /^web .* reads it$/ }).waitFor();
+    await page.getByRole("row", { name: /^secrets .*read/ }).waitFor();
+    await inspect(page, "variable");
+    const other = await page.context().newPage();
+    await other.goto("exec/web?namespace=default");
+    await other.getByText("connected", { exact: true }).waitFor();
+    await other.keyboard.type("echo in-$NOMAD_TASK_NAME\n");
+    await other.getByText("in-app").waitFor();
+    await other.goto(address);
+    await other.getByText("The link cannot sign you in").waitFor();
+  },
+);

@@ -77,16 +77,21 @@ const CRASH = `job "crash" {
 }`;
 
 /** @type {(job: string, status: string, count: number) => Promise<AllocationStub[]>} */
-const allocations = (job, status, count) => eventually(`${job} has ${count} ${status}`, async () => {
-  /** @type {AllocationStub[]} */
-  const all = await api(`/job/${job}/allocations`);
-  const found = all.filter((it) => it.ClientStatus === status && Object.values(it.TaskStates ?? {}).every((task) => task.State !== "pending"));
-  return found.length === count && found;
-});
+const allocations = (job, status, count) =>
+  eventually(`${job} has ${count} ${status}`, async () => {
+    /** @type {AllocationStub[]} */
+    const all = await api(`/job/${job}/allocations`);
+    const found = all.filter(
+      (it) =>
+        it.ClientStatus === status && Object.values(it.TaskStates ?? {}).every((task) => task.State !== "pending"),
+    );
+    return found.length === count && found;
+  });
 
 let [first, second] = ["", ""];
 /** @type {(id: string, command: string) => Promise<string>} */
-const say = (id, command) => orch(["alloc", "exec", "-i=false", "-t=false", "-task=server", id, "/bin/sh", "-c", `${command} >> say`]);
+const say = (id, command) =>
+  orch(["alloc", "exec", "-i=false", "-t=false", "-task=server", id, "/bin/sh", "-c", `${command} >> say`]);
 /** @type {(page: Page, name: string) => Promise<void>} */
 const press = (page, name) => page.getByRole("button", { name, exact: true }).click();
 /** @type {(page: Page, name: string) => Promise<void>} */
@@ -101,10 +106,11 @@ async function download(page) {
 }
 
 /** @type {(page: Page, hidden: boolean) => Promise<boolean>} */
-const setHidden = (page, hidden) => page.evaluate((value) => {
-  Object.defineProperty(document, "hidden", { value, configurable: true });
-  return document.dispatchEvent(new Event("visibilitychange"));
-}, hidden);
+const setHidden = (page, hidden) =>
+  page.evaluate((value) => {
+    Object.defineProperty(document, "hidden", { value, configurable: true });
+    return document.dispatchEvent(new Event("visibilitychange"));
+  }, hidden);
 
 before(async () => {
   await Promise.all([runJob(SHOP), runJob(CRASH)]);
@@ -164,10 +170,16 @@ browse("a job's log merges its allocations, and is searched, followed and saved"
 browse("an allocation shows its tasks, ports, checks and files", async (page) => {
   await page.goto(`allocations/${first.slice(0, 8)}`);
   await page.waitForURL(`**/allocations/${first}`);
-  await page.getByRole("figure", { name: "Memory" }).getByText(/of 64 MiB reserved · \d+%/).waitFor();
+  await page
+    .getByRole("figure", { name: "Memory" })
+    .getByText(/of 64 MiB reserved · \d+%/)
+    .waitFor();
   await page.getByRole("row", { name: /accepts shop failing .*refused/i }).waitFor();
   const [port] = (await api(`/allocation/${first}`)).AllocatedResources.Shared.Ports;
-  assert.equal(await page.getByRole("region", { name: "Ports" }).getByRole("link").getAttribute("href"), `http://${port.HostIP}:${port.Value}`);
+  assert.equal(
+    await page.getByRole("region", { name: "Ports" }).getByRole("link").getAttribute("href"),
+    `http://${port.HostIP}:${port.Value}`,
+  );
   await inspect(page, "allocation");
 
   await page.getByRole("link", { name: "server", exact: true }).click();
@@ -208,7 +220,10 @@ browse("a terminal falls back to a shell that exists, and can be left by keyboar
   await page.keyboard.type(`sh -c "echo task $NOMAD_TASK_NAME"\n`);
   await see(page, "task server");
   await press(page, "Add a terminal");
-  await page.getByRole("group", { name: `Terminal in server of ${first.slice(0, 8)}` }).getByText("connected", { exact: true }).waitFor();
+  await page
+    .getByRole("group", { name: `Terminal in server of ${first.slice(0, 8)}` })
+    .getByText("connected", { exact: true })
+    .waitFor();
 });
 
 browse("ticked allocations are restarted, and a stopped one leads to its replacement", async (page) => {
@@ -216,7 +231,8 @@ browse("ticked allocations are restarted, and a stopped one leads to its replace
   await page.getByLabel("Select all").check();
   await page.getByText("2 selected").locator("..").getByRole("button", { name: "Restart" }).click();
   await confirm(page, "Restart");
-  for (const id of [first, second]) await eventually("it restarts", async () => (await api(`/allocation/${id}`)).TaskStates.server.Restarts === 1);
+  for (const id of [first, second])
+    await eventually("it restarts", async () => (await api(`/allocation/${id}`)).TaskStates.server.Restarts === 1);
 
   await page.getByRole("link", { name: first.slice(0, 8), exact: true }).click();
   await page.getByRole("heading", { name: `Allocation ${first.slice(0, 8)}` }).waitFor();
@@ -229,7 +245,9 @@ browse("ticked allocations are restarted, and a stopped one leads to its replace
 });
 
 browse("pages say so if nodes do not answer", async (page) => {
-  const lines = [12, 2, 3, 4].map((number) => JSON.stringify({ Error: `node n${number} does not answer: connection reset` }));
+  const lines = [12, 2, 3, 4].map((number) =>
+    JSON.stringify({ Error: `node n${number} does not answer: connection reset` }),
+  );
   await page.route("**/v1/orch/job-logs?*", (route) => route.fulfill({ body: `${lines.join("\n")}\n{}\n` }));
   await page.goto("logs/shop@default");
   await see(page, "4 nodes do not answer: n2, n3, n4 and 1 more.");
@@ -237,7 +255,9 @@ browse("pages say so if nodes do not answer", async (page) => {
   await page.getByText("What the agent says").click();
   await see(page, "node n12 does not answer: connection reset");
 
-  const [{ ID }] = (await api("/job/shop/allocations")).filter((/** @type {AllocationStub} */ it) => it.ClientStatus === "running");
+  const [{ ID }] = (await api("/job/shop/allocations")).filter(
+    (/** @type {AllocationStub} */ it) => it.ClientStatus === "running",
+  );
   await page.route("**/stats?*", (route) => route.fulfill({ status: 500, body: "no path to the node" }));
   await page.goto(`allocations/${ID}`);
   await see(page, "CPU and memory are not known");

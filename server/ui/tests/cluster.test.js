@@ -51,11 +51,19 @@ async function confirm(page, name) {
 }
 
 /** The status of a request through the ingress; 0 while that does not listen. */
-const visitCart = () => fetch(`http://${new URL(agent).hostname}:8081/cart`).then((response) => response.status, () => 0);
+const visitCart = () =>
+  fetch(`http://${new URL(agent).hostname}:8081/cart`).then(
+    (response) => response.status,
+    () => 0,
+  );
 
 const node = await eventually("the node is ready", async () =>
-  (await api("/nodes")).find((/** @type {{Status: string}} */ it) => it.Status === "ready"));
-await runJob(job("shop", `count = 2
+  (await api("/nodes")).find((/** @type {{Status: string}} */ it) => it.Status === "ready"),
+);
+await runJob(
+  job(
+    "shop",
+    `count = 2
     network {
       port "http" {}
     }
@@ -69,17 +77,23 @@ await runJob(job("shop", `count = 2
         "traefik.http.routers.shop.tls=true",
         "traefik.http.routers.cart.rule=PathPrefix(\`/cart\`)",
       ]
-    }`));
+    }`,
+  ),
+);
 await runJob(job("huge", "", 10_000_000));
 
 browse("services show their instances, routes and certificates", async (page) => {
   await api("/var/ingress/certificates/shop", { body: { Items: { certificate: CERTIFICATE } } });
-  await api("/var/ingress/certificates/broken", { body: { Items: { certificate: "-----BEGIN CERTIFICATE-----\nMIIB" } } });
+  await api("/var/ingress/certificates/broken", {
+    body: { Items: { certificate: "-----BEGIN CERTIFICATE-----\nMIIB" } },
+  });
   await page.goto("services");
   await row(page, "0 of 2").waitFor();
   // An instance without checks is ready once its port accepts connections.
   const [ready, other] = await api("/service/shop");
-  createServer((_, response) => response.writeHead(507, { Connection: "close" }).end()).listen(ready.Port, ready.Address).unref();
+  createServer((_, response) => response.writeHead(507, { Connection: "close" }).end())
+    .listen(ready.Port, ready.Address)
+    .unref();
   await row(page, "1 of 2").getByText(`:${ready.Port}`).waitFor();
   // A later test finds this request, so that none waits for the proxy's report.
   await eventually("the ingress reaches the shop", async () => (await visitCart()) === 507);
@@ -95,7 +109,10 @@ browse("services show their instances, routes and certificates", async (page) =>
   await follow(page, "Services");
   await follow(page, "Certificates");
   const expires = new Date(new X509Certificate(CERTIFICATE).validTo).toISOString().slice(0, 10);
-  await row(page, "shop.example.com, *.example.org").filter({ hasText: /days.*Example-CA/ }).getByText(expires).waitFor();
+  await row(page, "shop.example.com, *.example.org")
+    .filter({ hasText: /days.*Example-CA/ })
+    .getByText(expires)
+    .waitFor();
   await row(page, "broken").getByText("It has no certificate in PEM").waitFor();
 });
 
@@ -145,7 +162,9 @@ browse("the traffic of a service is shown in the list, in charts and by router",
   await row(page, /shop.*\/s.*100 %.*\d m?s/).waitFor();
   await inspect(page, "services");
   await follow(page, "Routes");
-  await row(page, /cart.*100 %/).getByRole("link", { name: "shop" }).click();
+  await row(page, /cart.*100 %/)
+    .getByRole("link", { name: "shop" })
+    .click();
   await page.getByRole("figure", { name: "Errors" }).getByText(/\d\/s/).waitFor();
   await page.getByRole("table", { name: "Traffic by router" }).getByText("cart").waitFor();
   await inspect(page, "service");
@@ -171,11 +190,16 @@ browse("a volume is created, freed of its claim, and deleted", async (page) => {
   await page.getByLabel("Name", { exact: true }).fill("notes");
   await confirm(page, "Create");
   await page.getByRole("heading", { name: "notes" }).waitFor();
-  await runJob(job("notes", `volume "data" {
+  await runJob(
+    job(
+      "notes",
+      `volume "data" {
       type   = "host"
       source = "notes"
       sticky = true
-    }`));
+    }`,
+    ),
+  );
   await row(page, "running").waitFor();
   await page.getByRole("table", { name: "Claims" }).waitFor();
   await inspect(page, "volume");
@@ -202,16 +226,29 @@ browse("a CSI volume shows why it is not attached", async (page) => {
   writeFileSync(join(store, "faults/ControllerPublishVolume"), "INTERNAL <b>the array</b> is offline");
   const python = execFileSync("python3", ["-c", "import sys; print(sys.executable, end='')"]);
   const repository = new URL("../../..", import.meta.url).pathname;
-  await orch(["job", "run", "-detach", `-var=repository=${repository}`, `-var=python=${python}`, `-var=store=${store}`, `${repository}examples/csi/plugin.hcl`]);
+  await orch([
+    "job",
+    "run",
+    "-detach",
+    `-var=repository=${repository}`,
+    `-var=python=${python}`,
+    `-var=store=${store}`,
+    `${repository}examples/csi/plugin.hcl`,
+  ]);
   await page.goto("storage/plugins");
   await row(page, "strict.test").getByText("1 of 1").first().waitFor();
   await orch(["volume", "create", `${repository}examples/csi/volume.hcl`]);
-  await runJob(job("stores", `volume "data" {
+  await runJob(
+    job(
+      "stores",
+      `volume "data" {
       type            = "csi"
       source          = "pgdata"
       access_mode     = "single-node-writer"
       attachment_mode = "file-system"
-    }`));
+    }`,
+    ),
+  );
   await follow(page, "CSI volumes");
   await follow(page, "pgdata");
   await row(page, "<b>the array</b> is offline").getByText("orch plugin status strict").waitFor();
@@ -265,7 +302,12 @@ browse("a node shows its use, takes metadata, and is drained after a preview", a
   await inspect(page, "nodes");
   await page.getByRole("checkbox", { name: `Select ${node.Name}` }).check();
   await press(page, "Drain");
-  await page.getByRole("dialog").getByRole("row").filter({ hasText: "shop" }).getByText("cannot move", { exact: true }).waitFor();
+  await page
+    .getByRole("dialog")
+    .getByRole("row")
+    .filter({ hasText: "shop" })
+    .getByText("cannot move", { exact: true })
+    .waitFor();
   await inspect(page, "drain");
   assert.equal((await stored()).DrainStrategy, null);
   await page.getByLabel("Deadline").selectOption("4 hours");
@@ -282,20 +324,31 @@ browse("a node shows its use, takes metadata, and is drained after a preview", a
   await page.getByText(/^ORCH_JOIN_TOKEN=orch1\.\S+ orch agent -client .* -servers=\S+:\d+$/).waitFor();
 });
 
-browse("the first page asks for a node if there is none; of many, it counts the full ones and draws boxes that open them", async (page) => {
-  const overview = await api("/orch/overview");
-  let nodes = 0;
-  await page.route("**/v1/orch/overview?*", (route) => {
-    const Nodes = Array.from({ length: nodes }, (_, index) => ({ ...overview.Nodes[0], ID: `id-${index}`, Name: `node-${index}` }));
-    const Problems = Nodes.slice(0, 40).map(({ ID, Name }) => ({ Kind: "node", ID, Name, State: "full" }));
-    return route.fulfill({ json: { ...overview, Nodes, Problems } });
-  });
-  await page.goto("");
-  await page.locator(".page-head + *").getByRole("link", { name: "Add a node" }).waitFor();
-  nodes = 100;
-  await page.reload();
-  const boxes = page.getByRole("img", { name: /^100 nodes/ }).and(page.locator("[height]"));
-  await page.getByRole("region", { name: "What needs you" }).getByRole("listitem").getByRole("link", { name: "40 nodes" }).waitFor();
-  await boxes.click({ position: { x: 75, y: 40 } });
-  await page.waitForURL("**/clients/id-1");
-});
+browse(
+  "the first page asks for a node if there is none; of many, it counts the full ones and draws boxes that open them",
+  async (page) => {
+    const overview = await api("/orch/overview");
+    let nodes = 0;
+    await page.route("**/v1/orch/overview?*", (route) => {
+      const Nodes = Array.from({ length: nodes }, (_, index) => ({
+        ...overview.Nodes[0],
+        ID: `id-${index}`,
+        Name: `node-${index}`,
+      }));
+      const Problems = Nodes.slice(0, 40).map(({ ID, Name }) => ({ Kind: "node", ID, Name, State: "full" }));
+      return route.fulfill({ json: { ...overview, Nodes, Problems } });
+    });
+    await page.goto("");
+    await page.locator(".page-head + *").getByRole("link", { name: "Add a node" }).waitFor();
+    nodes = 100;
+    await page.reload();
+    const boxes = page.getByRole("img", { name: /^100 nodes/ }).and(page.locator("[height]"));
+    await page
+      .getByRole("region", { name: "What needs you" })
+      .getByRole("listitem")
+      .getByRole("link", { name: "40 nodes" })
+      .waitFor();
+    await boxes.click({ position: { x: 75, y: 40 } });
+    await page.waitForURL("**/clients/id-1");
+  },
+);

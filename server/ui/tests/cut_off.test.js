@@ -37,7 +37,9 @@ browse("a new visit reaches the log and the files of an allocation", async (page
   await ownRow(page).waitFor();
   await inspect(page, "cut-off");
 
-  await ownRow(page).getByRole("link", { name: /^Log of/ }).click();
+  await ownRow(page)
+    .getByRole("link", { name: /^Log of/ })
+    .click();
   const output = page.getByRole("group", { name: "Output" });
   const before = await output.filter({ hasText: "receipt 1" }).innerText();
   await eventually("the log has grown", async () => (await output.innerText()).length > before.length);
@@ -52,7 +54,12 @@ browse("a new visit reaches the log and the files of an allocation", async (page
 
 browse("pages that need a server say so, and show no error", async (page) => {
   const [{ ID }] = await api("/allocations");
-  const pages = { fleet: "Only a server knows the fleet", jobs: "Allocations on this node", "jobs/till": "About", [`allocations/${ID}`]: "Tasks" };
+  const pages = {
+    fleet: "Only a server knows the fleet",
+    jobs: "Allocations on this node",
+    "jobs/till": "About",
+    [`allocations/${ID}`]: "Tasks",
+  };
   for (const [address, text] of Object.entries(pages)) {
     await page.goto(address);
     await banner(page).waitFor();

@@ -31,10 +31,13 @@ const job = (minHealthyTime) => `job "sensor" {
 const table = (page, name) => page.getByRole("table", { name, exact: true });
 
 /** @type {(table: Locator, ...cells: (string | number)[]) => Promise<unknown>} Waits for a row that begins with these cells. */
-const hasRow = (table, ...cells) => eventually(`a row begins with ${cells.join(", ")}`, async () => {
-  const rows = await table.locator("tbody tr").evaluateAll((all) => all.map((row) => [...row.children].map((cell) => cell.textContent?.trim())));
-  return rows.some((row) => cells.every((cell, index) => row[index] === String(cell)));
-});
+const hasRow = (table, ...cells) =>
+  eventually(`a row begins with ${cells.join(", ")}`, async () => {
+    const rows = await table
+      .locator("tbody tr")
+      .evaluateAll((all) => all.map((row) => [...row.children].map((cell) => cell.textContent?.trim())));
+    return rows.some((row) => cells.every((cell, index) => row[index] === String(cell)));
+  });
 
 /** @type {{ID: string, Name: string}[]} */
 const nodes = await api("/nodes");
@@ -63,7 +66,10 @@ browse("the fleet counts nodes by the label and in the pool that the address nam
 
 browse("the fleet and the job show the stages of a rollout", async (page) => {
   await runJob(job("1s"));
-  await eventually("the first version is deployed", async () => (await api("/job/sensor/deployment"))?.Status === "successful");
+  await eventually(
+    "the first version is deployed",
+    async () => (await api("/job/sensor/deployment"))?.Status === "successful",
+  );
   await runJob(job("10m"));
   /** @param {Locator} stages Its numbers are done, failed, away, updating and waiting. */
   const isInFirstStage = async (stages) => {
@@ -83,10 +89,16 @@ browse("the fleet and the job show the stages of a rollout", async (page) => {
 browse("a hold shows its reason and its latest end until it is released", async (page) => {
   /** @type {(it: {ClientStatus: string, JobVersion: number}) => boolean} */
   const isUpdated = (it) => it.ClientStatus === "running" && it.JobVersion === 1;
-  const { ID } = await eventually("the new version runs", async () => (await api("/job/sensor/allocations")).find(isUpdated));
+  const { ID } = await eventually("the new version runs", async () =>
+    (await api("/job/sensor/allocations")).find(isUpdated),
+  );
   await orch(["alloc", "hold", "-reason=<i>milling</i>", "-for=150m", ID]);
   await page.goto("jobs/sensor/allocations");
-  await page.getByRole("row").filter({ has: page.getByText("hold", { exact: true }) }).getByRole("link", { name: ID.slice(0, 8), exact: true }).click();
+  await page
+    .getByRole("row")
+    .filter({ has: page.getByText("hold", { exact: true }) })
+    .getByRole("link", { name: ID.slice(0, 8), exact: true })
+    .click();
   const notice = page.locator(".notice", { hasText: "Task read holds off restarts and updates" });
   await notice.getByText("<i>milling</i>").waitFor();
   await notice.getByText("in 2 h").waitFor();
@@ -104,7 +116,9 @@ browse("the open page counts a lost node as away", async (page) => {
 });
 
 browse("the fleet names servers that do not answer", async (page) => {
-  await page.route("**/v1/orch/fleet*", async (route) => route.fulfill({ json: { ...(await api("/orch/fleet")), SilentServers: ["s2", "s3"] } }));
+  await page.route("**/v1/orch/fleet*", async (route) =>
+    route.fulfill({ json: { ...(await api("/orch/fleet")), SilentServers: ["s2", "s3"] } }),
+  );
   await page.goto("fleet");
   await page.getByText("2 servers do not answer: s2, s3").waitFor();
 });

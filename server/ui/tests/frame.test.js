@@ -53,7 +53,10 @@ const MISSING_VARIABLE = `template {
 
 /** @type {(page: Page, name: string) => import("playwright-core").Locator} */
 const problem = (page, name) =>
-  page.getByRole("region", { name: "What needs you" }).getByRole("listitem").filter({ has: page.getByRole("link", { name, exact: true }) });
+  page
+    .getByRole("region", { name: "What needs you" })
+    .getByRole("listitem")
+    .filter({ has: page.getByRole("link", { name, exact: true }) });
 /** @type {(page: Page, name: string) => import("playwright-core").Locator} */
 const row = (page, name) => page.getByRole("row").filter({ has: page.getByRole("link", { name, exact: true }) });
 
@@ -73,19 +76,36 @@ browse("the first page names the cause of each trouble, and the log is one click
     runJob(job("reports", "exec sleep 900", { memory: 4_000_000 })),
     runJob(job("billing", "exec sleep 900", { task: MISSING_VARIABLE })),
     runJob(job("resizer", "exec tail /dev/zero")),
-    runJob(job("shop", "exec python3 -m http.server -d local -b $NOMAD_IP_http $NOMAD_PORT_http", { group: FAILING_CHECK, memory: 64 })),
+    runJob(
+      job("shop", "exec python3 -m http.server -d local -b $NOMAD_IP_http $NOMAD_PORT_http", {
+        group: FAILING_CHECK,
+        memory: 64,
+      }),
+    ),
   ]);
-  await problem(page, "mailer").getByText(/exit.* 3/i).waitFor();
-  await problem(page, "reports").getByText(/memory/).waitFor();
+  await problem(page, "mailer")
+    .getByText(/exit.* 3/i)
+    .waitFor();
+  await problem(page, "reports")
+    .getByText(/memory/)
+    .waitFor();
   await problem(page, "billing").getByText("nomad/jobs/billing").first().waitFor();
   await problem(page, "resizer").getByText("OOM killed at 16 MiB").waitFor();
-  await problem(page, "shop").getByText(/helth.*404/).waitFor();
+  await problem(page, "shop")
+    .getByText(/helth.*404/)
+    .waitFor();
   const changes = page.getByRole("region", { name: "Last changes" });
   await changes.getByRole("row", { name: /mailer.*Exited with code 3/ }).waitFor();
   await changes.getByRole("row", { name: /resizer.*OOM killed/ }).waitFor();
-  await page.getByRole("region", { name: "Map" }).getByText(/MiB used, .* reserved/).waitFor();
+  await page
+    .getByRole("region", { name: "Map" })
+    .getByText(/MiB used, .* reserved/)
+    .waitFor();
   await inspect(page, "overview");
-  for (const [word, shown] of [["nothing", "The filter hides all nodes"], ["mail", "1 node"]]) {
+  for (const [word, shown] of [
+    ["nothing", "The filter hides all nodes"],
+    ["mail", "1 node"],
+  ]) {
     await page.getByRole("searchbox", { name: "Filter the map" }).fill(word);
     await page.getByRole("region", { name: "Map" }).getByText(shown).waitFor();
   }
@@ -97,7 +117,11 @@ browse("jobs are filtered and sorted in the address, and opened by keyboard", as
   await page.goto("jobs");
   await row(page, "web").getByText("2 / 2").waitFor();
   await page.getByRole("button", { name: "Memory", exact: true }).click();
-  await page.locator("tbody tr").first().filter({ hasText: /shop.*\d MiB/ }).waitFor();
+  await page
+    .locator("tbody tr")
+    .first()
+    .filter({ hasText: /shop.*\d MiB/ })
+    .waitFor();
   await inspect(page, "jobs");
   await page.getByRole("button", { name: "Job", exact: true }).click();
   await page.locator("tbody tr").first().getByRole("link", { name: "billing", exact: true }).waitFor();
@@ -115,7 +139,11 @@ browse("jobs are filtered and sorted in the address, and opened by keyboard", as
   await page.getByRole("cell", { name: /^[\d.]+ MiB$/ }).waitFor();
   await page.locator("tbody").getByRole("link").click();
   await page.getByRole("button", { name: "Memory", exact: true }).click();
-  await page.locator("tbody tr").first().filter({ hasText: /shop.*\d MiB/ }).waitFor();
+  await page
+    .locator("tbody tr")
+    .first()
+    .filter({ hasText: /shop.*\d MiB/ })
+    .waitFor();
   await page.goto(`jobs?filter=${encodeURIComponent('ID == "none"')}`);
   await page.getByText("The filter hides all jobs").waitFor();
   await page.getByRole("button", { name: "Save the filter" }).click();
@@ -183,7 +211,8 @@ browse("a long name does not push the buttons out of the list, whose rows go on 
 browse("seven tabs follow the cluster", async (page) => {
   const tabs = [page];
   while (tabs.length < 7) tabs.push(await page.context().newPage());
-  for (const tab of tabs) await tab.goto("jobs?search=late").then(() => tab.getByText("The filter hides all jobs").waitFor());
+  for (const tab of tabs)
+    await tab.goto("jobs?search=late").then(() => tab.getByText("The filter hides all jobs").waitFor());
   await runJob(job("late", "exec sleep 900"));
   for (const tab of tabs) await row(tab, "late").waitFor();
 });
@@ -197,7 +226,15 @@ browse("a browser without shared workers follows the cluster too", async (page) 
 });
 
 browse("a tab whose shared worker never answers follows the cluster too", async (page) => {
-  await page.addInitScript(() => Reflect.set(globalThis, "SharedWorker", class { port = new MessageChannel().port1; }));
+  await page.addInitScript(() =>
+    Reflect.set(
+      globalThis,
+      "SharedWorker",
+      class {
+        port = new MessageChannel().port1;
+      },
+    ),
+  );
   await page.goto("jobs");
   await row(page, "late").getByText("stopped").waitFor();
   await orch(["job", "stop", "-detach", "-purge", "late"]);
@@ -205,7 +242,8 @@ browse("a tab whose shared worker never answers follows the cluster too", async 
 });
 
 browse("the examples of the demo are a failure and a periodic job", async (page) => {
-  for (const name of ["broken", "clock"]) await orch(["job", "run", "-detach", fileURLToPath(new URL(`../../../examples/${name}.hcl`, import.meta.url))]);
+  for (const name of ["broken", "clock"])
+    await orch(["job", "run", "-detach", fileURLToPath(new URL(`../../../examples/${name}.hcl`, import.meta.url))]);
   await orch(["job", "periodic", "force", "-detach", "clock"]);
   await page.goto("jobs?search=clock&children=true");
   await page.getByRole("row").filter({ hasText: "clock/periodic-" }).getByText("complete").first().waitFor();

@@ -32,7 +32,9 @@ after(() => browser.close());
 export const orch = (words, { input = "", token, browser: BROWSER } = {}) =>
   new Promise((resolve, reject) => {
     const options = { env: { ...process.env, BROWSER, ...(token && { ORCH_TOKEN: token }) } };
-    const child = execFile(env("ORCH_BIN"), words, options, (error, output, messages) => (error ? reject(error) : resolve(BROWSER ? messages : output)));
+    const child = execFile(env("ORCH_BIN"), words, options, (error, output, messages) =>
+      error ? reject(error) : resolve(BROWSER ? messages : output),
+    );
     child.stdin?.on("error", () => {}).end(input);
   });
 
@@ -45,7 +47,10 @@ export const runJob = (hcl, options) => orch(["job", "run", "-detach", "-"], { i
  * @param {{method?: string, body?: unknown, token?: string}} [options]
  * @returns {Promise<any>}
  */
-export async function api(route, { body, method = body === undefined ? "GET" : "PUT", token = process.env.ORCH_TOKEN } = {}) {
+export async function api(
+  route,
+  { body, method = body === undefined ? "GET" : "PUT", token = process.env.ORCH_TOKEN } = {},
+) {
   const headers = new Headers(token ? { "X-Nomad-Token": token } : {});
   const response = await fetch(`${agent}/v1${route}`, { method, headers, body: JSON.stringify(body) });
   const text = await response.text();
@@ -77,7 +82,11 @@ export async function eventually(what, state) {
  */
 export function browse(name, body, options) {
   test(name, async () => {
-    const context = await browser.newContext({ baseURL: `${agent}/ui/`, viewport: { width: 1360, height: 850 }, ...options });
+    const context = await browser.newContext({
+      baseURL: `${agent}/ui/`,
+      viewport: { width: 1360, height: 850 },
+      ...options,
+    });
     context.setDefaultTimeout(PATIENCE_MS);
     /** @type {string[]} */
     const errors = [];
@@ -113,20 +122,33 @@ export async function inspect(page, name) {
   const save = async (view) => directory && (await page.screenshot({ path: join(directory, `${name}${view}.png`) }));
   if (!(await page.evaluate(() => "axe" in window))) await page.evaluate(AXE);
   // The second theme differs in its colours only.
-  for (const [colorScheme, runOnly] of /** @type {const} */ ([["dark", ["color-contrast"]], ["light", undefined]])) {
+  for (const [colorScheme, runOnly] of /** @type {const} */ ([
+    ["dark", ["color-contrast"]],
+    ["light", undefined],
+  ])) {
     await page.emulateMedia({ colorScheme });
     const findings = await page.evaluate(async (runOnly) => {
-      const { violations } = await /** @type {any} */ (window).axe.run({ runOnly, preload: false, resultTypes: ["violations"] });
-      return violations.flatMap((/** @type {any} */ it) => it.nodes.map((/** @type {any} */ node) => `${it.id}: ${node.html} ${node.failureSummary}`));
+      const { violations } = await /** @type {any} */ (window).axe.run({
+        runOnly,
+        preload: false,
+        resultTypes: ["violations"],
+      });
+      return violations.flatMap((/** @type {any} */ it) =>
+        it.nodes.map((/** @type {any} */ node) => `${it.id}: ${node.html} ${node.failureSummary}`),
+      );
     }, runOnly);
     await save(colorScheme === "dark" ? "-dark" : "");
     assert.deepEqual(findings, [], `${name}, ${colorScheme}`);
   }
-  await page.waitForFunction(() => [...document.querySelectorAll(".table, td.wrap")].every((it) => it.scrollWidth <= it.clientWidth));
+  await page.waitForFunction(() =>
+    [...document.querySelectorAll(".table, td.wrap")].every((it) => it.scrollWidth <= it.clientWidth),
+  );
   await page.setViewportSize({ width: 390, height: 780 });
   await page.waitForFunction(() => document.documentElement.scrollWidth <= innerWidth && innerWidth === 390);
   await save("-narrow");
-  const cut = await page.locator(".table, .tabs").evaluateAll((all) => all.filter((it) => it.scrollWidth > it.clientWidth).map((it) => it.ariaLabel));
+  const cut = await page
+    .locator(".table, .tabs")
+    .evaluateAll((all) => all.filter((it) => it.scrollWidth > it.clientWidth).map((it) => it.ariaLabel));
   assert.deepEqual(cut, [], `${name}, narrow`);
   await page.setViewportSize(size);
 }

@@ -114,11 +114,19 @@ browse("a job is restarted one by one, scaled, stopped, started as it was, and p
 browse("long names and causes leave the buttons of each row in sight", async (page) => {
   const id = "the-nightly-report-of-all-the-warehouses";
   const task = 'driver = "raw_exec"\n config {\n command = "/opt/reports/a-program-that-is-missing"\n}';
-  await runJob(spec(id, { job: 'type = "batch"', group: 'restart {\n attempts = 0\n mode = "fail"\n}', task }).replace(/update .*/, ""));
+  await runJob(
+    spec(id, { job: 'type = "batch"', group: 'restart {\n attempts = 0\n mode = "fail"\n}', task }).replace(
+      /update .*/,
+      "",
+    ),
+  );
   const [node] = await api("/nodes");
   for (const [name, path] of Object.entries({ "jobs-long": "jobs", "node-long": `clients/${node.ID}` })) {
     await page.goto(path);
-    await page.getByRole("row", { name: /warehouses.*is-missing/ }).first().waitFor();
+    await page
+      .getByRole("row", { name: /warehouses.*is-missing/ })
+      .first()
+      .waitFor();
     await inspect(page, name);
   }
   await orch(["job", "stop", "-detach", "-purge", id]);
@@ -127,10 +135,20 @@ browse("long names and causes leave the buttons of each row in sight", async (pa
 browse("a job in trouble says why, and is tried again", async (page) => {
   const group = 'restart {\n attempts = 0\n mode = "fail"\n}\n reschedule {\n attempts = 0\n unlimited = false\n}';
   const batch = 'type = "batch"';
-  const fails = spec("crash", { job: batch, group, task: 'driver = "mock_driver"\n config {\n run_for = "1ms"\n exit_code = 3\n}' });
-  await Promise.all([runJob(fails.replace(/update .*/, "")), runJob(spec("huge", { group: "count = 600", memory: 4_000_000 }))]);
+  const fails = spec("crash", {
+    job: batch,
+    group,
+    task: 'driver = "mock_driver"\n config {\n run_for = "1ms"\n exit_code = 3\n}',
+  });
+  await Promise.all([
+    runJob(fails.replace(/update .*/, "")),
+    runJob(spec("huge", { group: "count = 600", memory: 4_000_000 })),
+  ]);
   await page.goto("jobs/crash");
-  assert.match((await page.getByRole("link", { name: "Log of main" }).getAttribute("href")) ?? "", /logs\/crash@default\?alloc=.+&task=main/);
+  assert.match(
+    (await page.getByRole("link", { name: "Log of main" }).getAttribute("href")) ?? "",
+    /logs\/crash@default\?alloc=.+&task=main/,
+  );
   await page.getByRole("link", { name: /: failed$/ }).waitFor();
   const events = page.getByRole("region", { name: "Events" });
   await events.getByRole("row", { name: /app\[0\].*Exited with code 3/ }).waitFor();
@@ -146,7 +164,10 @@ browse("a job in trouble says why, and is tried again", async (page) => {
   await sees(page, "main 10 MHz and 3.8 TiB");
   assert.equal(await page.locator(".job-cells").count(), 0);
   await page.locator("summary").getByText("not enough memory").click();
-  await page.getByRole("region", { name: "Why app is not placed" }).getByRole("link", { name: (await api("/nodes"))[0].Name, exact: true }).waitFor();
+  await page
+    .getByRole("region", { name: "Why app is not placed" })
+    .getByRole("link", { name: (await api("/nodes"))[0].Name, exact: true })
+    .waitFor();
   await inspect(page, "job-not-placed");
   await openTab(page, "Evaluations");
   await page.getByRole("table", { name: "Evaluations" }).getByText("Could not place app").first().waitFor();
@@ -157,7 +178,11 @@ browse("a job in trouble says why, and is tried again", async (page) => {
 
 browse("a deployment is paused, promoted and failed, and versions are compared, tagged and reverted", async (page) => {
   /** @param {string} colour */
-  const canary = (colour) => spec("api", { group: "count = 2\n    update { canary = 1 }", task: `${SLEEPS}\n      env { COLOUR = "${colour}" }` });
+  const canary = (colour) =>
+    spec("api", {
+      group: "count = 2\n    update { canary = 1 }",
+      task: `${SLEEPS}\n      env { COLOUR = "${colour}" }`,
+    });
   await runJob(canary("blue"));
   await deployed("api", 0);
   await runJob(canary("green"));
@@ -168,7 +193,11 @@ browse("a deployment is paused, promoted and failed, and versions are compared, 
   await page.getByRole("region", { name: "What needs you" }).getByRole("link", { name: "api", exact: true }).click();
   await page.getByRole("link", { name: /running, canary$/ }).waitFor();
   await inspect(page, "job-deployment");
-  for (const [action, status] of [["Pause", "paused"], ["Resume", "running"], ["Promote", "successful"]]) {
+  for (const [action, status] of [
+    ["Pause", "paused"],
+    ["Resume", "running"],
+    ["Promote", "successful"],
+  ]) {
     await press(page, action);
     await confirm(page, action);
     await deployed("api", 1, status);
@@ -178,7 +207,10 @@ browse("a deployment is paused, promoted and failed, and versions are compared, 
   await press(page, "Fail");
   await confirm(page, "Fail", "Nothing is reverted.");
   await openTab(page, "Deployments");
-  await page.getByRole("row", { name: /Version 2 failed/ }).getByRole("link").click();
+  await page
+    .getByRole("row", { name: /Version 2 failed/ })
+    .getByRole("link")
+    .click();
 
   await page.getByRole("group", { name: "Changes of the job" }).getByText("Env[COLOUR]: green → red").waitFor();
   await page.getByRole("combobox", { name: "From" }).selectOption("0");
@@ -203,23 +235,31 @@ browse("a deployment is paused, promoted and failed, and versions are compared, 
 
 browse("a job is edited with its variables, and a version that changed meanwhile is not overwritten", async (page) => {
   const declared = 'variable "word" { type = string }\nvariable "list" { type = list(string) }\n';
-  const source = declared + spec("notes", { group: "count = 3", task: `${SLEEPS}\n      env { TEXT = join(var.word, var.list) }` });
+  const source =
+    declared + spec("notes", { group: "count = 3", task: `${SLEEPS}\n      env { TEXT = join(var.word, var.list) }` });
   /** @type {(text: string) => Promise<unknown>} */
-  const submit = (input) => orch(["job", "run", "-detach", "-var", "word=${x}", "-var", 'list=["a","b"]', "-"], { input });
+  const submit = (input) =>
+    orch(["job", "run", "-detach", "-var", "word=${x}", "-var", 'list=["a","b"]', "-"], { input });
   await submit(source);
   await deployed("notes", 0);
   await page.goto("jobs/notes/definition");
   await sees(page, 'word = "$${x}"');
   await press(page, "Edit");
   await page.getByRole("button", { name: "Plan" }).waitFor();
-  assert.equal(await page.getByRole("navigation", { name: "Sections" }).locator("[aria-current]").innerText(), "Definition");
+  assert.equal(
+    await page.getByRole("navigation", { name: "Sections" }).locator("[aria-current]").innerText(),
+    "Definition",
+  );
   /** @param {string} text */
   const write = async (text) => {
     await page.getByRole("textbox", { name: "Job text" }).press("Control+a");
     await page.keyboard.insertText(text);
   };
   await write(source.replace("cpu ", "cpuu"));
-  await page.getByRole("alert").getByText(/Line 15, column 9: .*cpu/).waitFor();
+  await page
+    .getByRole("alert")
+    .getByText(/Line 15, column 9: .*cpu/)
+    .waitFor();
   assert.equal(await page.locator(".cm-lintRange-error").innerText(), "cpuu");
   await inspect(page, "job-edit");
 
@@ -252,67 +292,88 @@ browse("a job is edited with its variables, and a version that changed meanwhile
   assert.match((await api("/job/notes/submission?version=4")).Source, /memory = 24/);
 });
 
-browse("an example runs as a template, with an action, a periodic job runs now, and an uploaded one is dispatched", async (page) => {
-  await page.goto("jobs/run");
-  await page.getByRole("button", { name: "Program", pressed: true }).waitFor();
-  await inspect(page, "job-run");
-  const run = async () => {
+browse(
+  "an example runs as a template, with an action, a periodic job runs now, and an uploaded one is dispatched",
+  async (page) => {
+    await page.goto("jobs/run");
+    await page.getByRole("button", { name: "Program", pressed: true }).waitFor();
+    await inspect(page, "job-run");
+    const run = async () => {
+      await press(page, "Plan");
+      await press(page, "Run");
+      await confirm(page, "Run");
+    };
+    await press(page, "Container");
     await press(page, "Plan");
-    await press(page, "Run");
-    await confirm(page, "Run");
-  };
-  await press(page, "Container");
-  await press(page, "Plan");
-  await sees(page, "1 allocation of web would wait for a node");
-  await press(page, "Back to the text");
-  await press(page, "Program");
-  await press(page, "Save as a template");
-  await page.getByLabel("Name", { exact: true }).fill("greeter");
-  await confirm(page, "Save");
-  const { template } = (await api("/var/nomad/job-templates/greeter")).Items;
-  const action = 'action "greet" {\n command = "/bin/sh"\n args = ["-c", "echo from-$NOMAD_TASK_NAME; exit 4"]\n}\n resources {';
-  await api("/var/nomad/job-templates/greeter", { body: { Items: { template: template.replace("resources {", action) } } });
-  await page.getByRole("combobox", { name: "Template" }).selectOption({ label: "greeter" });
-  await sees(page, 'action "greet"');
-  await run();
-  await sees(page, "1 / 1 running");
-  await press(page, "Run greet");
-  await page.getByRole("dialog").getByRole("button", { name: "Run" }).click();
-  const output = page.getByRole("dialog", { name: "Output of greet" });
-  await output.getByText("from-main").waitFor();
-  await output.getByText("exit code 4").waitFor();
-  await inspect(page, "job-action");
-  await confirm(page, "Close");
-  await api("/job/hello", { method: "DELETE" });
+    await sees(page, "1 allocation of web would wait for a node");
+    await press(page, "Back to the text");
+    await press(page, "Program");
+    await press(page, "Save as a template");
+    await page.getByLabel("Name", { exact: true }).fill("greeter");
+    await confirm(page, "Save");
+    const { template } = (await api("/var/nomad/job-templates/greeter")).Items;
+    const action =
+      'action "greet" {\n command = "/bin/sh"\n args = ["-c", "echo from-$NOMAD_TASK_NAME; exit 4"]\n}\n resources {';
+    await api("/var/nomad/job-templates/greeter", {
+      body: { Items: { template: template.replace("resources {", action) } },
+    });
+    await page.getByRole("combobox", { name: "Template" }).selectOption({ label: "greeter" });
+    await sees(page, 'action "greet"');
+    await run();
+    await sees(page, "1 / 1 running");
+    await press(page, "Run greet");
+    await page.getByRole("dialog").getByRole("button", { name: "Run" }).click();
+    const output = page.getByRole("dialog", { name: "Output of greet" });
+    await output.getByText("from-main").waitFor();
+    await output.getByText("exit code 4").waitFor();
+    await inspect(page, "job-action");
+    await confirm(page, "Close");
+    await api("/job/hello", { method: "DELETE" });
 
-  await page.goto("jobs/run");
-  await press(page, "Periodic job");
-  await run();
-  await press(page, "Run now");
-  await confirm(page, "Run now");
-  await page.getByRole("link", { name: /^hello-periodic\/periodic-/ }).first().waitFor();
-  await inspect(page, "job-periodic");
+    await page.goto("jobs/run");
+    await press(page, "Periodic job");
+    await run();
+    await press(page, "Run now");
+    await confirm(page, "Run now");
+    await page
+      .getByRole("link", { name: /^hello-periodic\/periodic-/ })
+      .first()
+      .waitFor();
+    await inspect(page, "job-periodic");
 
-  await page.goto("jobs/run");
-  const job = 'type = "batch"\n parameterized {\n payload = "required"\n meta_required = ["file"]\n meta_optional = ["size"]\n}';
-  const file = { name: "convert.hcl", mimeType: "text/plain", buffer: Buffer.from(spec("convert", { job }).replace(/update .*/, "")) };
-  await page.locator("input[type=file]").setInputFiles(file);
-  await sees(page, "meta_required");
-  await run();
-  await press(page, "Dispatch");
-  await page.getByRole("textbox", { name: "file" }).fill("cat.png");
-  await page.getByRole("textbox", { name: "Payload" }).fill("grüß");
-  await confirm(page, "Dispatch");
-  const child = await api(`/job/${await page.getByRole("heading", { name: /^convert\/dispatch-/ }).innerText()}`);
-  assert.deepEqual([child.Meta, Buffer.from(child.Payload, "base64").toString()], [{ file: "cat.png" }, "grüß"]);
-});
+    await page.goto("jobs/run");
+    const job =
+      'type = "batch"\n parameterized {\n payload = "required"\n meta_required = ["file"]\n meta_optional = ["size"]\n}';
+    const file = {
+      name: "convert.hcl",
+      mimeType: "text/plain",
+      buffer: Buffer.from(spec("convert", { job }).replace(/update .*/, "")),
+    };
+    await page.locator("input[type=file]").setInputFiles(file);
+    await sees(page, "meta_required");
+    await run();
+    await press(page, "Dispatch");
+    await page.getByRole("textbox", { name: "file" }).fill("cat.png");
+    await page.getByRole("textbox", { name: "Payload" }).fill("grüß");
+    await confirm(page, "Dispatch");
+    const child = await api(`/job/${await page.getByRole("heading", { name: /^convert\/dispatch-/ }).innerText()}`);
+    assert.deepEqual([child.Meta, Buffer.from(child.Payload, "base64").toString()], [{ file: "cat.png" }, "grüß"]);
+  },
+);
 
 browse("a job with too many allocations for cells counts them by state and version", async (page) => {
   for (const memory of [16, 17]) await runJob(spec("large", { memory }));
   await page.route("**/v1/orch/job/large/why?*", async (route) => {
     const json = await api("/orch/job/large/why");
-    const counts = [[1, "running", 1200], [1, "pending", 50], [0, "running", 750]];
-    Object.assign(json.Groups[0], { Desired: 2000, Counts: counts.map(([JobVersion, ClientStatus, Count]) => ({ JobVersion, ClientStatus, Count })) });
+    const counts = [
+      [1, "running", 1200],
+      [1, "pending", 50],
+      [0, "running", 750],
+    ];
+    Object.assign(json.Groups[0], {
+      Desired: 2000,
+      Counts: counts.map(([JobVersion, ClientStatus, Count]) => ({ JobVersion, ClientStatus, Count })),
+    });
     await route.fulfill({ json });
   });
   await page.goto("jobs/large@default");
@@ -328,9 +389,14 @@ browse("a job with too many allocations for cells counts them by state and versi
 browse("the list of jobs waits for no script that the page does not name", async (page) => {
   await page.goto("jobs");
   await page.getByRole("table", { name: "Jobs" }).waitFor();
-  const named = await page.locator("link, script").evaluateAll((all) => all.map((/** @type {any} */ it) => it.href ?? it.src));
+  const named = await page
+    .locator("link, script")
+    .evaluateAll((all) => all.map((/** @type {any} */ it) => it.href ?? it.src));
   const loaded = await page.evaluate(() => performance.getEntriesByType("resource").map((it) => it.name));
-  assert.deepEqual(loaded.filter((it) => it.endsWith(".js") && !named.includes(it) && !/(palette|worker)\.js$/.test(it)), []);
+  assert.deepEqual(
+    loaded.filter((it) => it.endsWith(".js") && !named.includes(it) && !/(palette|worker)\.js$/.test(it)),
+    [],
+  );
 });
 
 browse("the graph of a job follows its groups and another job, and failed groups are retried", async (page) => {
@@ -341,12 +407,17 @@ browse("the graph of a job follows its groups and another job, and failed groups
     reschedule {\n attempts = 0\n unlimited = false\n}
     task "main" {\n driver = "mock_driver"\n config {\n run_for = "1ms"\n exit_code = ${code}\n}\n}
   }\n`;
-  const groups = group("load", 'job = "source"\n condition = "completed"', 3) + group("report", 'group = "load"\n condition = "completed"');
+  const groups =
+    group("load", 'job = "source"\n condition = "completed"', 3) +
+    group("report", 'group = "load"\n condition = "completed"');
   await runJob(`job "etl" {\n type = "batch"\n ${groups}}`);
   await page.goto("jobs/etl");
   const graph = page.getByRole("group", { name: "Graph of the groups" });
   await graph.getByRole("link", { name: "load waiting 0 / 1" }).waitFor();
-  assert.match((await graph.getByRole("link", { name: "source whole job" }).getAttribute("href")) ?? "", /jobs\/source@default$/);
+  assert.match(
+    (await graph.getByRole("link", { name: "source whole job" }).getAttribute("href")) ?? "",
+    /jobs\/source@default$/,
+  );
   assert.equal(await page.getByRole("button", { name: /^Retry/ }).count(), 0);
 
   await runJob(`job "source" {\n type = "batch"\n ${group("main")}}`);
@@ -363,14 +434,15 @@ browse("the graph of a job follows its groups and another job, and failed groups
 
 browse("an autoscaled group shows its checks, and a canary analysis its steps", async (page) => {
   /** @type {(colour: string) => string} */
-  const scaled = (colour) => spec("scaled", {
-    group: `service { name = "scaled" }
+  const scaled = (colour) =>
+    spec("scaled", {
+      group: `service { name = "scaled" }
       scaling {\n min = 1\n max = 4\n policy {\n evaluation_interval = "1s"
         check "cpu" {\n source = "orch"\n query = "avg_cpu"\n strategy "target-value" { target = 90 }\n}
       }\n}
       update {\n canary = 1\n auto_revert = true\n analysis {\n steps = ["10%", "50%"]\n interval = "1s"\n}\n}`,
-    task: `${SLEEPS}\n env { COLOUR = "${colour}" }`,
-  });
+      task: `${SLEEPS}\n env { COLOUR = "${colour}" }`,
+    });
   await runJob(scaled("blue"));
   await deployed("scaled", 0);
   await runJob(scaled("green"));
@@ -387,8 +459,15 @@ browse("an autoscaled group shows its checks, and a canary analysis its steps", 
 
 browse("a recommendation is dismissed, and another applied", async (page) => {
   await runJob(spec("sized"));
-  const recommendation = { JobID: "sized", Group: "app", Task: "main", Stats: { max: 28 }, Meta: { reason: "seen in a <b>load test</b>" } };
-  for (const Resource of ["CPU", "MemoryMB"]) await api("/recommendation", { body: { ...recommendation, Resource, Value: 32 } });
+  const recommendation = {
+    JobID: "sized",
+    Group: "app",
+    Task: "main",
+    Stats: { max: 28 },
+    Meta: { reason: "seen in a <b>load test</b>" },
+  };
+  for (const Resource of ["CPU", "MemoryMB"])
+    await api("/recommendation", { body: { ...recommendation, Resource, Value: 32 } });
   await page.goto("jobs/sized");
   await sees(page, "seen in a <b>load test</b>");
   await inspect(page, "job-sizes");

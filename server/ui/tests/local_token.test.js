@@ -15,5 +15,8 @@ browse("the page names the local token, and signs in with that alone", async (pa
   await signIn("00000000-0000-4000-8000-000000000001");
   await page.getByText("You are not signed in").waitFor();
   await signIn(await readFile(env("TOKEN_FILE"), "utf8"));
-  await page.getByRole("table", { name: "Allocations" }).getByRole("row", { name: /till.*running/ }).waitFor();
+  await page
+    .getByRole("table", { name: "Allocations" })
+    .getByRole("row", { name: /till.*running/ })
+    .waitFor();
 });

@@ -20,7 +20,10 @@ const kill = (name) => process.kill(Number(env(name)), "SIGKILL");
 browse("the page goes on with a new leader, and says what is lost", async (page) => {
   await runJob(job("first"));
   await page.goto("servers");
-  await page.getByRole("cell", { name: /iB free$/ }).nth(2).waitFor();
+  await page
+    .getByRole("cell", { name: /iB free$/ })
+    .nth(2)
+    .waitFor();
   await page.getByRole("link", { name: "Overview" }).click();
   await page.getByText("1 allocation running").waitFor();
 
@@ -34,9 +37,16 @@ browse("the page goes on with a new leader, and says what is lost", async (page)
   await problems.filter({ hasText: "If one more voter fails" }).getByText("unhealthy", { exact: true }).waitFor();
 
   kill("NODE");
-  await problems.filter({ has: page.getByRole("link", { name: "c1", exact: true }) }).getByText("down", { exact: true }).waitFor();
+  await problems
+    .filter({ has: page.getByRole("link", { name: "c1", exact: true }) })
+    .getByText("down", { exact: true })
+    .waitFor();
   await problems.filter({ hasText: "Down since" }).locator("time").waitFor();
-  await page.getByRole("region", { name: "Last changes" }).getByText("Lost, because its node is down").first().waitFor();
+  await page
+    .getByRole("region", { name: "Last changes" })
+    .getByText("Lost, because its node is down")
+    .first()
+    .waitFor();
 
   kill("OTHER");
   await page.getByRole("status").getByText("The cluster has no leader").waitFor();

@@ -8,10 +8,14 @@ import { agent, api, browse, eventually, runJob } from "./harness.js";
 let streams = 0;
 const proxy = createServer((asked, answer) => {
   if (!asked.url?.startsWith("/orch/")) return void answer.writeHead(404).end();
-  const passed = request(agent + asked.url.slice("/orch".length), { method: asked.method, headers: asked.headers }, (response) => {
-    response.pipe(answer.writeHead(response.statusCode ?? 502, response.headers));
-    if (asked.url?.includes("/event/stream")) streams++;
-  });
+  const passed = request(
+    agent + asked.url.slice("/orch".length),
+    { method: asked.method, headers: asked.headers },
+    (response) => {
+      response.pipe(answer.writeHead(response.statusCode ?? 502, response.headers));
+      if (asked.url?.includes("/event/stream")) streams++;
+    },
+  );
   asked.pipe(passed.on("error", () => answer.destroy()));
   answer.on("close", () => passed.destroy());
 }).listen(0, new URL(agent).hostname);
@@ -33,10 +37,20 @@ browse("label, links, policy and path are those of the configuration, and nothin
   const response = await page.goto(`${front}/orch/`);
   assert.equal(page.url(), `${front}/orch/ui/`);
   const policy = response?.headers()["content-security-policy"] ?? "";
-  for (const name of ["connect-src", "default-src", "form-action", "frame-ancestors", "img-src", "script-src", "style-src"]) {
+  for (const name of [
+    "connect-src",
+    "default-src",
+    "form-action",
+    "frame-ancestors",
+    "img-src",
+    "script-src",
+    "style-src",
+  ]) {
     assert.match(policy, new RegExp(`${name} ('self' )?https://${name.split("-")[0]}.example;`));
   }
-  const colours = await page.getByText("<b>production</b>").evaluate((label) => [getComputedStyle(label).backgroundColor, getComputedStyle(label).color]);
+  const colours = await page
+    .getByText("<b>production</b>")
+    .evaluate((label) => [getComputedStyle(label).backgroundColor, getComputedStyle(label).color]);
   assert.deepEqual(colours, ["rgb(127, 29, 29)", "rgb(255, 255, 255)"]);
   assert.equal(await page.getByRole("link", { name: "Consul" }).getAttribute("href"), "https://consul.example/ui");
   assert.equal(await page.getByRole("link", { name: "Vault" }).getAttribute("href"), "https://vault.example/ui");
@@ -49,5 +63,11 @@ browse("label, links, policy and path are those of the configuration, and nothin
   proxy.closeAllConnections();
   await runJob(JOB);
   await page.getByRole("link", { name: "Log of web" }).waitFor();
-  assert.equal(await page.getByRole("button", { name: /Stop|Restart / }).or(page.getByRole("link", { name: "Run a job" })).count(), 0);
+  assert.equal(
+    await page
+      .getByRole("button", { name: /Stop|Restart / })
+      .or(page.getByRole("link", { name: "Run a job" }))
+      .count(),
+    0,
+  );
 });

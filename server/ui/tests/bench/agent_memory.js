@@ -20,12 +20,22 @@ async function mebibytes(pid) {
 }
 
 browse("memory of the agent", async (page) => {
-  const flags = ["-server", "-bootstrap-expect=1", `-bind=${env("PEER_IP")}`, `-data-dir=${mkdtempSync(join(tmpdir(), "orch-"))}`];
+  const flags = [
+    "-server",
+    "-bootstrap-expect=1",
+    `-bind=${env("PEER_IP")}`,
+    `-data-dir=${mkdtempSync(join(tmpdir(), "orch-"))}`,
+  ];
   const server = spawn(env("ORCH_BIN"), ["agent", ...flags], { stdio: "ignore" });
   const exited = once(server, "exit");
   const origin = `http://${env("PEER_IP")}:4646`;
   try {
-    await eventually("the agent answers", () => fetch(`${origin}/v1/jobs`).then((answer) => answer.ok, () => false));
+    await eventually("the agent answers", () =>
+      fetch(`${origin}/v1/jobs`).then(
+        (answer) => answer.ok,
+        () => false,
+      ),
+    );
     const before = await mebibytes(server.pid);
     for (const path of ["topology", "jobs", "clients", "servers"]) await open(page, `${origin}/ui/${path}`);
     await downloadAll(page);

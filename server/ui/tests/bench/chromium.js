@@ -53,7 +53,9 @@ export async function heapBytes(page) {
           if (error) reject(new Error(`${method}: ${error.message}`));
           else resolve(result);
         });
-        session.send("Target.sendMessageToTarget", { sessionId, message: JSON.stringify({ id: own, method }) }).catch(reject);
+        session
+          .send("Target.sendMessageToTarget", { sessionId, message: JSON.stringify({ id: own, method }) })
+          .catch(reject);
       });
     await call("HeapProfiler.collectGarbage");
     const { usedSize, embedderHeapUsedSize, backingStorageSize } = await call("Runtime.getHeapUsage");

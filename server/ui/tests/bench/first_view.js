@@ -22,12 +22,19 @@ async function visit(first, origin, latency) {
   const page = await browserOf(first).newPage();
   const session = await page.context().newCDPSession(page);
   await session.send("Network.enable");
-  await session.send("Network.emulateNetworkConditions", { offline: false, latency, downloadThroughput: -1, uploadThroughput: -1 });
+  await session.send("Network.emulateNetworkConditions", {
+    offline: false,
+    latency,
+    downloadThroughput: -1,
+    uploadThroughput: -1,
+  });
   const times = [];
   while (times.length < 2) {
     await page.goto("about:blank");
     await page.goto(`${origin}/ui/jobs`, { waitUntil: "commit" });
-    const shown = await page.waitForFunction(() => document.querySelector("tbody a[href*='/jobs/job-']") && performance.now());
+    const shown = await page.waitForFunction(
+      () => document.querySelector("tbody a[href*='/jobs/job-']") && performance.now(),
+    );
     times.push(Number(await shown.jsonValue()));
     await page.waitForLoadState();
   }
@@ -41,13 +48,24 @@ async function startNomad() {
   const advertised = ["http", "rpc", "serf"].map((port) => `${port} = "${ip}"`).join("\n");
   const client = `client {\n options = { "fingerprint.denylist" = "env_aws,env_gce,env_azure,env_digitalocean" }\n}`;
   const consul = `consul {\n address = "${ip}:8500"\n auto_advertise = false\n server_auto_join = false\n}`;
-  writeFileSync(join(dir, "agent.hcl"), `disable_update_check = true\nadvertise {\n${advertised}\n}\n${client}\n${consul}\n`);
+  writeFileSync(
+    join(dir, "agent.hcl"),
+    `disable_update_check = true\nadvertise {\n${advertised}\n}\n${client}\n${consul}\n`,
+  );
   const flags = ["-server", "-bootstrap-expect=1", `-bind=${ip}`, `-data-dir=${dir}`, `-config=${dir}/agent.hcl`];
   const process = spawn(join(env("ORCH_PEERS"), "nomad"), ["agent", ...flags], { stdio: "ignore" });
   const origin = `http://${ip}:4646`;
-  await eventually("Nomad answers", () => fetch(`${origin}/v1/jobs`).then((answer) => answer.ok, () => false));
+  await eventually("Nomad answers", () =>
+    fetch(`${origin}/v1/jobs`).then(
+      (answer) => answer.ok,
+      () => false,
+    ),
+  );
   for (const { ID } of await api("/jobs")) {
-    const answer = await fetch(`${origin}/v1/jobs`, { method: "PUT", body: JSON.stringify({ Job: await api(`/job/${ID}`) }) });
+    const answer = await fetch(`${origin}/v1/jobs`, {
+      method: "PUT",
+      body: JSON.stringify({ Job: await api(`/job/${ID}`) }),
+    });
     if (!answer.ok) throw new Error(await answer.text());
   }
   return { origin, stop: () => (process.kill("SIGKILL"), once(process, "exit")) };
@@ -70,12 +88,20 @@ browse("first view", async (page) => {
     { name: "orch, 80 ms away", origin: agent, latency: 80, target: "≤ 1000 / 500 ms" },
   ].map((it) => ({ ...it, times: /** @type {number[][]} */ ([]) }));
   try {
-    for (let round = 0; round < ROUNDS; round++) for (const it of cases) it.times.push(await visit(page, it.origin, it.latency));
+    for (let round = 0; round < ROUNDS; round++)
+      for (const it of cases) it.times.push(await visit(page, it.origin, it.latency));
   } finally {
     await nomad?.stop();
   }
   for (const { name, times, target } of cases) {
-    const medians = [0, 1].map((at) => Math.round(percentile(times.map((it) => it[at] ?? NaN), 50)));
+    const medians = [0, 1].map((at) =>
+      Math.round(
+        percentile(
+          times.map((it) => it[at] ?? NaN),
+          50,
+        ),
+      ),
+    );
     figure(`jobs visible, first / later visit: ${name}`, `${medians.join(" / ")} ms`, target);
   }
 });

@@ -41,15 +41,27 @@ async function connect({ streams, polls }, offset) {
   const pool = new Agent({ keepAlive: true });
   /** @param {Recorded} recorded */
   const send = async ({ path, headers }) => {
-    const [answer] = /** @type {[IncomingMessage]} */ (await once(get(agent + path, { headers, agent: pool }), "response"));
+    const [answer] = /** @type {[IncomingMessage]} */ (
+      await once(get(agent + path, { headers, agent: pool }), "response")
+    );
     assert.equal(answer.statusCode, 200, path);
     return answer.resume();
   };
   const open = await Promise.all(streams.map(send));
   return {
-    poll: () => Promise.all(polls.map((it) => sleep((it.at + offset) % PERIOD_MS, it).then(send).then(finished))),
+    poll: () =>
+      Promise.all(
+        polls.map((it) =>
+          sleep((it.at + offset) % PERIOD_MS, it)
+            .then(send)
+            .then(finished),
+        ),
+      ),
     close: () => {
-      assert(open.every((it) => !it.closed), "the server has ended a stream");
+      assert(
+        open.every((it) => !it.closed),
+        "the server has ended a stream",
+      );
       pool.destroy();
     },
   };
@@ -57,7 +69,9 @@ async function connect({ streams, polls }, offset) {
 
 /** User and system time of the server, in milliseconds. */
 function cpuTime() {
-  const fields = readFileSync(`/proc/${env("ORCH_PID")}/stat`, "utf8").replace(/^.*\) /s, "").split(" ");
+  const fields = readFileSync(`/proc/${env("ORCH_PID")}/stat`, "utf8")
+    .replace(/^.*\) /s, "")
+    .split(" ");
   return (Number(fields[11]) + Number(fields[12])) * TICK_MS;
 }
 
@@ -71,12 +85,20 @@ async function cpuShare(work) {
 browse("idle browsers", async (page) => {
   const [overview, jobs] = await Promise.all([record(page, "topology"), record(page, "jobs")]);
   for (const [name, { streams, polls }] of Object.entries({ overview, jobs })) {
-    figure(`open streams / requests a minute of an idle page: ${name}`, `${streams.length} / ${(polls.length * 60_000) / PERIOD_MS}`);
+    figure(
+      `open streams / requests a minute of an idle page: ${name}`,
+      `${streams.length} / ${(polls.length * 60_000) / PERIOD_MS}`,
+    );
   }
   figure("CPU of the server without browsers", await cpuShare());
   const browsers = [];
-  for (let number = 0; number < BROWSERS; number++) browsers.push(await connect(number % 2 ? jobs : overview, (PERIOD_MS * number) / BROWSERS));
+  for (let number = 0; number < BROWSERS; number++)
+    browsers.push(await connect(number % 2 ? jobs : overview, (PERIOD_MS * number) / BROWSERS));
   const polls = browsers.map((it) => it.poll);
-  figure(`CPU of the server with ${BROWSERS} idle browsers`, await cpuShare(() => Promise.all(polls.map((poll) => poll()))), "≤ 5 %");
+  figure(
+    `CPU of the server with ${BROWSERS} idle browsers`,
+    await cpuShare(() => Promise.all(polls.map((poll) => poll()))),
+    "≤ 5 %",
+  );
   for (const it of browsers) it.close();
 });

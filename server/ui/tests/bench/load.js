@@ -31,13 +31,21 @@ browse("pages under load", async (first) => {
   const seconds = (performance.now() - begun) / 1000;
   figure("changes a second", (updates.changes() / seconds).toFixed(0), String(CHANGES_PER_SECOND));
   for (const { name, received, bytesBefore } of views) {
-    figure(`from the server, as sent: ${name}`, `${((received() - bytesBefore) / 1000 / seconds).toFixed(1)} KB/s`, "≤ 100 KB/s");
+    figure(
+      `from the server, as sent: ${name}`,
+      `${((received() - bytesBefore) / 1000 / seconds).toFixed(1)} KB/s`,
+      "≤ 100 KB/s",
+    );
   }
   const { traceEvents } = JSON.parse(String(await browserOf(first).stopTracing()));
   for (const { name } of views) {
     const frames = frameTimes(traceEvents, name);
     const times = [50, 99].map((percent) => percentile(frames, percent).toFixed(1));
-    figure(`script, layout and paint of a frame, median / p99: ${name}`, `${times.join(" / ")} ms of ${frames.length}`, "≤ 8 ms");
+    figure(
+      `script, layout and paint of a frame, median / p99: ${name}`,
+      `${times.join(" / ")} ms of ${frames.length}`,
+      "≤ 8 ms",
+    );
   }
   for (const { name, page, heapBefore, close } of views) {
     const sizes = [heapBefore, await heapBytes(page)].map((bytes) => (bytes / 1e6).toFixed(1));

@@ -29,12 +29,21 @@ export async function openBehindProxy(first, path) {
   /** @type {Set<Socket>} */
   const sockets = new Set();
   const server = createServer((incoming, outgoing) => {
-    const recorded = { path: incoming.url ?? "", headers: { ...incoming.headers, host }, at: performance.now(), isOpen: true };
+    const recorded = {
+      path: incoming.url ?? "",
+      headers: { ...incoming.headers, host },
+      at: performance.now(),
+      isOpen: true,
+    };
     requests.push(recorded);
     outgoing.on("close", () => (recorded.isOpen = false));
-    const forwarded = request(agent + recorded.path, { method: incoming.method, headers: incoming.headers, agent: pool }, (answer) => {
-      pipeline(answer, outgoing.writeHead(answer.statusCode ?? 502, answer.rawHeaders), () => {});
-    });
+    const forwarded = request(
+      agent + recorded.path,
+      { method: incoming.method, headers: incoming.headers, agent: pool },
+      (answer) => {
+        pipeline(answer, outgoing.writeHead(answer.statusCode ?? 502, answer.rawHeaders), () => {});
+      },
+    );
     incoming.pipe(forwarded.on("socket", (socket) => sockets.add(socket)).on("error", () => outgoing.destroy()));
   });
   await once(server.listen(0, hostname).unref(), "listening");

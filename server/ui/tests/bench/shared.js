@@ -9,11 +9,13 @@ export const JOBS = 50;
 await eventually("all allocations run", async () => (await api("/orch/overview?nodes=false")).Jobs.healthy === JOBS);
 
 /** @type {(name: string, measured: string, target?: string) => void} */
-export const figure = (name, measured, target = "none") => console.log(`${name.padEnd(64)} ${measured.padEnd(28)} target ${target}`);
+export const figure = (name, measured, target = "none") =>
+  console.log(`${name.padEnd(64)} ${measured.padEnd(28)} target ${target}`);
 
 /** @type {(values: number[], percent: number) => number} The smallest value that is not exceeded by `percent` of all. */
 export const percentile = (values, percent) =>
-  values.toSorted((a, b) => a - b)[Math.ceil((values.length * percent) / 100) - 1] ?? assert.fail("nothing was measured");
+  values.toSorted((a, b) => a - b)[Math.ceil((values.length * percent) / 100) - 1] ??
+  assert.fail("nothing was measured");
 
 /** @type {(page: Page) => Browser} Each of its new pages has a cache and a worker of its own. */
 export const browserOf = (page) => page.context().browser() ?? assert.fail();
@@ -35,7 +37,10 @@ export async function open(page, address) {
  */
 export async function downloadAll(page) {
   const script = await page.locator("script[src]").evaluate((/** @type {HTMLScriptElement} */ it) => it.src);
-  const sizes = new Map([["app.js", 0], ["styles.css", 0]]);
+  const sizes = new Map([
+    ["app.js", 0],
+    ["styles.css", 0],
+  ]);
   for (const file of sizes.keys()) {
     const response = await fetch(new URL(file, script));
     assert(response.ok, `the binary has no ${file}`);

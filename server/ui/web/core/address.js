@@ -54,7 +54,9 @@ export const address = signal(current());
 
 /** @param {Params} params */
 export function queryOf(params) {
-  const given = Object.entries(params).flatMap(([name, value]) => (value || value === 0 ? [value].flat().map((it) => [name, String(it)]) : []));
+  const given = Object.entries(params).flatMap(([name, value]) =>
+    value || value === 0 ? [value].flat().map((it) => [name, String(it)]) : [],
+  );
   return given.length ? `?${new URLSearchParams(given)}` : "";
 }
 
@@ -64,7 +66,11 @@ export function queryOf(params) {
  * @param {Params} [params]
  */
 export function link(parts, params = {}) {
-  return rootOf(region.value) + parts.map((part) => encodeURIComponent(part).replaceAll("%40", "@")).join("/") + queryOf(params);
+  return (
+    rootOf(region.value) +
+    parts.map((part) => encodeURIComponent(part).replaceAll("%40", "@")).join("/") +
+    queryOf(params)
+  );
 }
 
 /** @typedef {{ID: string, Namespace: string}} JobKey */
@@ -123,7 +129,9 @@ export function preference(name, initial) {
   const chosen = signal(initial);
   try {
     chosen.value = localStorage.getItem(`orch.${name}`) ?? initial;
-    chosen.subscribe((value) => (value === initial ? localStorage.removeItem(`orch.${name}`) : localStorage.setItem(`orch.${name}`, value)));
+    chosen.subscribe((value) =>
+      value === initial ? localStorage.removeItem(`orch.${name}`) : localStorage.setItem(`orch.${name}`, value),
+    );
   } catch {
     // The choice lasts as long as the page.
   }
@@ -150,7 +158,14 @@ export const chooseRegion = (name, page) => navigate(rootOf(name) + page);
 addEventListener("popstate", () => (address.value = current()));
 addEventListener("click", (event) => {
   const anchor = event.target instanceof Element ? event.target.closest("a") : null;
-  const isPlain = !(event.button || event.ctrlKey || event.metaKey || event.shiftKey || event.altKey || event.defaultPrevented);
+  const isPlain = !(
+    event.button ||
+    event.ctrlKey ||
+    event.metaKey ||
+    event.shiftKey ||
+    event.altKey ||
+    event.defaultPrevented
+  );
   const isOwn = anchor?.getAttribute("href")?.startsWith(ROOT) && !anchor.target && !anchor.download;
   if (anchor && isPlain && isOwn) {
     event.preventDefault();

@@ -32,7 +32,8 @@ export const path = (texts, ...values) => String.raw({ raw: texts }, ...values.m
 export const quote = (text) => JSON.stringify(text);
 
 /** @type {(route: string, params?: Params) => string} */
-export const apiUrl = (route, params = {}) => `${settings.base}/v1${route}${queryOf({ region: region.value, ...params })}`;
+export const apiUrl = (route, params = {}) =>
+  `${settings.base}/v1${route}${queryOf({ region: region.value, ...params })}`;
 
 /**
  * Sends a request to a route below `/v1`. Throws an `ApiError` unless it succeeds.
@@ -42,9 +43,11 @@ export const apiUrl = (route, params = {}) => `${settings.base}/v1${route}${quer
 export async function request(route, { method = "GET", params, body, signal, secret = token.peek() } = {}) {
   const headers = new Headers(secret ? { "X-Nomad-Token": secret } : {});
   const text = body === undefined ? null : JSON.stringify(body);
-  const response = await fetch(apiUrl(route, params), { method, headers, body: text, signal, cache: "no-store" }).catch((error) => {
-    throw signal?.aborted ? error : new ApiError(0, "The agent does not answer");
-  });
+  const response = await fetch(apiUrl(route, params), { method, headers, body: text, signal, cache: "no-store" }).catch(
+    (error) => {
+      throw signal?.aborted ? error : new ApiError(0, "The agent does not answer");
+    },
+  );
   if (!response.ok) throw new ApiError(response.status, (await response.text()).trim() || `Status ${response.status}`);
   return response;
 }

@@ -84,11 +84,13 @@ function Dialog({ asked }) {
     <form class="stack" onSubmit=${submit}>
       <h2>${asked.title}</h2>
       ${asked.body}
-      ${asked.typeName !== undefined &&
-      html`<label class="field">
+      ${
+        asked.typeName !== undefined &&
+        html`<label class="field">
         <span>Type <code>${asked.typeName}</code> to confirm</span>
         <input autocomplete="off" onInput=${(/** @type {any} */ event) => setTyped(event.target.value)} />
-      </label>`}
+      </label>`
+      }
       ${error && html`<${Failure} error=${error} />`}
       <div class="row end choices">
         <button type="button" class="button" autofocus onClick=${close}>${asked.action ? "Cancel" : "Close"}</button>

@@ -23,7 +23,8 @@ export function bytes(amount) {
 export const mebibytes = (amount) => bytes(amount * 1024 * 1024);
 
 /** @param {number} amount */
-export const megahertz = (amount) => (amount < 1000 ? `${number(Math.round(amount))} MHz` : `${number(amount / 1000)} GHz`);
+export const megahertz = (amount) =>
+  amount < 1000 ? `${number(Math.round(amount))} MHz` : `${number(amount / 1000)} GHz`;
 
 /**
  * Milliseconds since 1970, or 0 for no time.

@@ -1,6 +1,17 @@
 // What surrounds every page: navigation, namespace, who is signed in, and the state of the connection.
 import { effect, html, useEffect, useState } from "../lib/core.js";
-import { address, asset, chooseNamespace, chooseRegion, externalLink, link, namespace, preference, region, settings } from "./address.js";
+import {
+  address,
+  asset,
+  chooseNamespace,
+  chooseRegion,
+  externalLink,
+  link,
+  namespace,
+  preference,
+  region,
+  settings,
+} from "./address.js";
 import { needsServer } from "./api.js";
 import { Dialogs } from "./dialog.js";
 import { duration } from "./format.js";
@@ -62,7 +73,13 @@ function NamespaceChoice() {
 function Account() {
   /** @type {Read<{AccessorID: string, Name: string}>} */
   const { data, error } = useRead(afterToken("/acl/token/self"));
-  if (data?.AccessorID === "acls-disabled" || error?.status === 400 || !(data || error) || (!data && needsServer(error))) return null;
+  if (
+    data?.AccessorID === "acls-disabled" ||
+    error?.status === 400 ||
+    !(data || error) ||
+    (!data && needsServer(error))
+  )
+    return null;
   const name = token.value && data ? data.Name || "Your token" : "Sign in";
   return html`<a class="button account" href=${link(["settings", "tokens"])}><${Icon} name="access" /><span>${name}</span></a>`;
 }

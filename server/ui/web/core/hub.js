@@ -77,7 +77,9 @@ export class Hub {
         // A proxy may cut a stream at any time. Only a failure to open the next one is news.
         if (!stopped.aborted && failures > 0) this.#tell(region, { connected: false });
       }
-      await new Promise((done) => setTimeout(done, Math.min(250 * 2 ** failures, MAX_PAUSE_MS) * (0.5 + Math.random() / 2)));
+      await new Promise((done) =>
+        setTimeout(done, Math.min(250 * 2 ** failures, MAX_PAUSE_MS) * (0.5 + Math.random() / 2)),
+      );
     }
   }
 

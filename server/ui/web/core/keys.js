@@ -35,7 +35,10 @@ const HELP = [
 ];
 
 export function showKeys() {
-  ask({ title: "Keys", body: html`<dl class="keys">${HELP.map(([keys, text]) => html`<div><dt><kbd>${keys}</kbd></dt><dd>${text}</dd></div>`)}</dl>` });
+  ask({
+    title: "Keys",
+    body: html`<dl class="keys">${HELP.map(([keys, text]) => html`<div><dt><kbd>${keys}</kbd></dt><dd>${text}</dd></div>`)}</dl>`,
+  });
 }
 
 const ROWS = "main tbody tr, main [data-row]";

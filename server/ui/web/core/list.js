@@ -103,7 +103,8 @@ export function Table({ label, columns, rows, rowKey, rowName = rowKey, rowInput
   const chosen = shown.filter((row) => ticked.includes(rowKey(row)));
   const canTick = bulk.length > 0 && !settings.readOnly;
   /** @type {(name: string, isOn: boolean, next: (ticked: string[]) => string[]) => Children} */
-  const box = (name, isOn, next) => html`<input type="checkbox" aria-label="Select ${name}" checked=${isOn} onChange=${() => setTicked(next)} />`;
+  const box = (name, isOn, next) =>
+    html`<input type="checkbox" aria-label="Select ${name}" checked=${isOn} onChange=${() => setTicked(next)} />`;
   // Preact skips an element that is the same object as in the last render.
   const rendered = useRef(/** @type {Map<string, Children>} */ (new Map()));
   const earlier = rendered.current;
@@ -113,7 +114,9 @@ export function Table({ label, columns, rows, rowKey, rowName = rowKey, rowInput
     const key = rowKey(row);
     const isTicked = ticked.includes(key);
     const inputs = rowInputs && JSON.stringify([key, isTicked, fitting.length, rowInputs(row)]);
-    const element = (inputs && earlier.get(inputs)) ?? html`<tr key=${key}>
+    const element =
+      (inputs && earlier.get(inputs)) ??
+      html`<tr key=${key}>
       ${canTick && html`<td class="tick">${box(rowName(row), isTicked, (all) => (isTicked ? all.filter((it) => it !== key) : [...all, key]))}</td>`}
       ${fitting.map((column) => html`<td class=${column.kind} data-title=${column.title}>${column.cell(row)}</td>`)}
     </tr>`;
@@ -133,14 +136,18 @@ export function Table({ label, columns, rows, rowKey, rowName = rowKey, rowInput
         </tbody>
       </table>
     </div>
-    ${rows.length > shown.length &&
-    html`<p class="muted">Rows stay in place while you point at them. Move away to see ${count(rows.length - shown.length, "new row")}.</p>`}
-    ${chosen.length > 0 &&
-    html`<div class="bulk row card">
+    ${
+      rows.length > shown.length &&
+      html`<p class="muted">Rows stay in place while you point at them. Move away to see ${count(rows.length - shown.length, "new row")}.</p>`
+    }
+    ${
+      chosen.length > 0 &&
+      html`<div class="bulk row card">
       <strong>${chosen.length} selected</strong>
       ${bulk.map((it) => html`<${Action} onClick=${() => it.run(chosen)}>${it.label}<//>`)}
       <button type="button" class="button" onClick=${() => setTicked([])}>Clear</button>
-    </div>`}`;
+    </div>`
+    }`;
 }
 
 /**
@@ -155,7 +162,10 @@ export function FilterLine({ label, hint, children }) {
   const onInput = ({ target: { value } }) => {
     setTyped(value);
     clearTimeout(timer.current);
-    timer.current = window.setTimeout(() => (setParams({ search: value, filter: "", nextToken: "" }), setTyped(null)), 120);
+    timer.current = window.setTimeout(
+      () => (setParams({ search: value, filter: "", nextToken: "" }), setTyped(null)),
+      120,
+    );
   };
   return html`<div class="row toolbar">
     <label class="search">
@@ -175,8 +185,13 @@ export const searchText = () => param("search") || param("filter");
  * @param {string[]} fields
  */
 export function wordsIn(text, fields) {
-  const patterns = text.split(/\s+/).filter(Boolean).map((word) => quote(`(?i)${word.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&")}`));
-  return patterns.map((pattern) => `(${fields.map((field) => `${field} matches ${pattern}`).join(" or ")})`).join(" and ");
+  const patterns = text
+    .split(/\s+/)
+    .filter(Boolean)
+    .map((word) => quote(`(?i)${word.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&")}`));
+  return patterns
+    .map((pattern) => `(${fields.map((field) => `${field} matches ${pattern}`).join(" or ")})`)
+    .join(" and ");
 }
 
 /**
@@ -203,8 +218,13 @@ export function List({ route, params = {}, watch, every, search, hint, tools, em
   const [text, start] = [searchText().trim(), param("nextToken")];
   const isExpression = /[=!]=|\S (not )?(contains|matches) ["`]|["`] (not )?in \S|\S is (not )?empty/.test(text);
   const searched = isExpression ? { filter: text } : text && search ? search(text) : {};
-  const filter = [params.filter, searched.filter].filter(Boolean).map((it) => `(${it})`).join(" and ");
-  const order = table.defaultSort ? { sort: param("sort") || table.defaultSort, reverse: param("desc") === "true" } : {};
+  const filter = [params.filter, searched.filter]
+    .filter(Boolean)
+    .map((it) => `(${it})`)
+    .join(" and ");
+  const order = table.defaultSort
+    ? { sort: param("sort") || table.defaultSort, reverse: param("desc") === "true" }
+    : {};
   const asked = { ...params, ...searched, ...order, filter, per_page: PAGE_ROWS, next_token: start };
   /** @type {import("./read.js").Read<T[]>} */
   const read = useRead(route, { params: asked, watch, every, keep: true });
@@ -216,15 +236,19 @@ export function List({ route, params = {}, watch, every, search, hint, tools, em
   const isEmpty = read.data?.length === 0 && !text && !start;
 
   /** @param {T[]} rows */
-  const page = (rows) => html`${rows.length
+  const page = (rows) => html`${
+    rows.length
       ? html`<${Rows} ...${table} rows=${rows} isWhole=${!start && !next} />`
-      : html`<${Empty} title=${text ? `The filter hides all ${what}` : `No more ${what}`} />`}
-    ${(start || next) &&
-    html`<nav class="row end" aria-label="Pages of ${what}">
+      : html`<${Empty} title=${text ? `The filter hides all ${what}` : `No more ${what}`} />`
+  }
+    ${
+      (start || next) &&
+      html`<nav class="row end" aria-label="Pages of ${what}">
       ${total && html`<span class="muted">${rows.length} of ${number(Number(total))}</span>`}
       <button type="button" class="button" data-key="[" disabled=${!start} onClick=${() => setParams({ nextToken: earlier.current.pop() })}>Previous</button>
       <button type="button" class="button" data-key="]" disabled=${!next} onClick=${forward}>Next</button>
-    </nav>`}`;
+    </nav>`
+    }`;
   return html`${search && (!isEmpty || tools) && html`<${FilterLine} label="Filter ${what}" hint=${hint}>${tools}<//>`}
     ${isEmpty ? empty : loaded(read, what, page)}`;
 }

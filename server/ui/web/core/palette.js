@@ -34,14 +34,23 @@ const KINDS = {
   jobs: (it) => opens(jobOf(it).ID, `Job in ${jobOf(it).Namespace}`, "jobs", jobLink(jobOf(it))),
   nodes: (it) => opens(it.ID, "Node", "nodes", nodeLink(it.Scope?.[0] ?? "")),
   services: (it) => opens(it.ID, `Service of ${jobOf(it).ID}`, "services", jobLink(jobOf(it), "services")),
-  vars: (it) => opens(it.ID, "Variable", "variables", link(["variables", "var", ...`${it.ID}@${jobOf(it).Namespace}`.split("/")])),
+  vars: (it) =>
+    opens(it.ID, "Variable", "variables", link(["variables", "var", ...`${it.ID}@${jobOf(it).Namespace}`.split("/")])),
   images: (it) => opens(it.ID, `Image of ${jobOf(it).ID}`, "jobs", jobLink(jobOf(it))),
   allocs: (it) => opens(it.ID, `Allocation ${short(it.Scope?.[1] ?? "")}`, "jobs", allocationLink(it.Scope?.[1] ?? "")),
 };
 
 /** @type {(Text: string, Context: string) => Promise<Record<string, Match[] | null>>} */
 const fuzzy = async (Text, Context) =>
-  (await json(await request("/search/fuzzy", { method: "POST", params: { namespace: "*", stale: true }, body: { Text, Context } }))).Matches;
+  (
+    await json(
+      await request("/search/fuzzy", {
+        method: "POST",
+        params: { namespace: "*", stale: true },
+        body: { Text, Context },
+      }),
+    )
+  ).Matches;
 
 /** @type {(text: string) => Promise<Entry[]>} */
 async function byName(text) {
@@ -54,7 +63,14 @@ function byId(text) {
   if (!/^[\da-f]{4}[\da-f-]*$/.test(text)) return [];
   // A prefix must be whole bytes, so the filter checks the last digit.
   const prefix = text.slice(0, Math.min(text.length - (text.length % 2), 8));
-  const params = { namespace: "*", stale: true, per_page: MAX_OF_KIND, prefix, filter: `ID matches ${quote(`^${text}`)}`, task_states: "false" };
+  const params = {
+    namespace: "*",
+    stale: true,
+    per_page: MAX_OF_KIND,
+    prefix,
+    filter: `ID matches ${quote(`^${text}`)}`,
+    task_states: "false",
+  };
   /** @type {(route: string, entry: (found: {ID: string, Name: string}) => Entry) => Promise<Entry[]>} */
   const find = async (route, entry) => (await get(route, params)).map(entry);
   return [
@@ -71,7 +87,8 @@ async function byVerb(text) {
   const jobs = ((await fuzzy(name, "jobs")).jobs ?? []).slice(0, MAX_OF_KIND).map(jobOf);
   // Nodes may have kept the log of a job that the servers have collected.
   if (!jobs.length && action.startsWith("log")) jobs.push({ ID: name, Namespace: namespace().replace("*", "default") });
-  if (action !== "restart" && action !== "stop") return jobs.map((job) => opens(`Log of ${job.ID}`, `In ${job.Namespace}`, "jobs", logsLink(job)));
+  if (action !== "restart" && action !== "stop")
+    return jobs.map((job) => opens(`Log of ${job.ID}`, `In ${job.Namespace}`, "jobs", logsLink(job)));
   return (settings.readOnly ? [] : jobs).map((job) => ({
     text: `${action === "stop" ? "Stop" : "Restart"} ${job.ID}…`,
     kind: `In ${job.Namespace}`,
@@ -91,7 +108,8 @@ function useFound(text) {
     let isWanted = true;
     void Promise.allSettled([byVerb(text), ...byId(text), byName(text)]).then((answers) => {
       const entries = answers.flatMap((it) => (it.status === "fulfilled" ? it.value : []));
-      if (isWanted) setFound({ text, entries, error: answers.findLast((it) => it.status === "rejected")?.reason.message ?? "" });
+      if (isWanted)
+        setFound({ text, entries, error: answers.findLast((it) => it.status === "rejected")?.reason.message ?? "" });
     });
     return () => void (isWanted = false);
   }, [text]);
@@ -104,7 +122,10 @@ export function Palette() {
   const [isChosen, setIsChosen] = useState(false);
   const text = typed.trim();
   const found = useFound(text);
-  const entries = [...FIXED.filter((it) => it.text.toLowerCase().includes(text.toLowerCase())), ...(found?.entries ?? [])];
+  const entries = [
+    ...FIXED.filter((it) => it.text.toLowerCase().includes(text.toLowerCase())),
+    ...(found?.entries ?? []),
+  ];
   const close = () => (isPaletteOpen.value = false);
   /** @param {Entry | undefined} entry */
   const choose = (entry) => entry && (close(), entry.run());
@@ -128,10 +149,12 @@ export function Palette() {
       aria-activedescendant=${entries.length ? `entry-${position}` : undefined} placeholder="A job, node, variable, ID, or “restart web”"
       onInput=${(/** @type {any} */ event) => (setTyped(event.target.value), setPosition(0), setIsChosen(false))} onKeyDown=${onKeyDown} />
     <ul id="entries" role="listbox" aria-label="Results" hidden=${!entries.length}>
-      ${entries.map((entry, index) => html`<li id="entry-${index}" role="option" aria-selected=${index === position}
+      ${entries.map(
+        (entry, index) => html`<li id="entry-${index}" role="option" aria-selected=${index === position}
         onClick=${() => choose(entry)} onPointerMove=${() => setPosition(index)}>
         <${Icon} name=${entry.icon} /><span>${entry.text}</span><span class="muted">${entry.kind}</span>
-      </li>`)}
+      </li>`,
+      )}
     </ul>
     ${!entries.length && html`<p class="padded muted" role="status">${found ? found.error || "Nothing has this in its name." : "Searching…"}</p>`}
   <//>`;

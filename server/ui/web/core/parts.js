@@ -36,7 +36,8 @@ const ICONS = {
 /** @typedef {keyof typeof ICONS} IconName */
 
 /** @param {{name: IconName}} props */
-export const Icon = ({ name }) => html`<svg class="icon" viewBox="0 0 16 16" aria-hidden="true"><path d=${ICONS[name]} /></svg>`;
+export const Icon = ({ name }) =>
+  html`<svg class="icon" viewBox="0 0 16 16" aria-hidden="true"><path d=${ICONS[name]} /></svg>`;
 
 /** @typedef {"good" | "busy" | "warn" | "bad" | "idle"} Tone */
 
@@ -78,7 +79,11 @@ export function Copy({ text, what }) {
   const [isCopied, setCopied] = useState(false);
   const copy = () => {
     // `navigator.clipboard` exists only on HTTPS and localhost.
-    document.addEventListener("copy", (event) => (event.preventDefault(), event.clipboardData?.setData("text/plain", text)), { once: true });
+    document.addEventListener(
+      "copy",
+      (event) => (event.preventDefault(), event.clipboardData?.setData("text/plain", text)),
+      { once: true },
+    );
     setCopied(document.execCommand("copy"));
   };
   return html`<button type="button" class="icon-button" aria-label="Copy ${what}" title="Copy" onClick=${copy} onBlur=${() => setCopied(false)}>
@@ -93,7 +98,8 @@ export const Id = ({ id, href }) =>
     : html`<span class="mono id" title=${id}>${short(id)}<${Copy} text=${id} what="the ID" /></span>`;
 
 /** @param {{text: string}} props A command to type. */
-export const Command = ({ text }) => html`<span class="command"><code>${text}</code><${Copy} text=${text} what="the command" /></span>`;
+export const Command = ({ text }) =>
+  html`<span class="command"><code>${text}</code><${Copy} text=${text} what="the command" /></span>`;
 
 /**
  * A bar, and its figures as text beside it. With `used`, the bar of `value` is pale, and that of `used` lies on it.
@@ -101,7 +107,8 @@ export const Command = ({ text }) => html`<span class="command"><code>${text}</c
  */
 export function Bar({ value, used, max, tone, children }) {
   /** @param {number} amount */
-  const fill = (amount) => html`<span class="fill ${tone ?? ""}" style=${{ width: `${Math.min((100 * amount) / (max || 1), 100)}%` }} />`;
+  const fill = (amount) =>
+    html`<span class="fill ${tone ?? ""}" style=${{ width: `${Math.min((100 * amount) / (max || 1), 100)}%` }} />`;
   return html`<span class="bar"><span class="track">${fill(value)}${used !== undefined && fill(used)}</span>${children}</span>`;
 }
 
@@ -118,7 +125,9 @@ export const Action = ({ onClick, kind, small, label, children }) =>
 /** @param {{tabs: Link[]}} props */
 function Tabs({ tabs }) {
   const here = `${link(address.value.parts)}/`;
-  const current = tabs.filter(([, href]) => here.startsWith(`${href.split("?")[0]}/`)).sort((a, b) => b[1].length - a[1].length)[0] ?? tabs[0];
+  const current =
+    tabs.filter(([, href]) => here.startsWith(`${href.split("?")[0]}/`)).sort((a, b) => b[1].length - a[1].length)[0] ??
+    tabs[0];
   return html`<nav class="tabs" aria-label="Sections">
     ${tabs.map((tab) => html`<a href=${tab[1]} aria-current=${tab === current ? "page" : undefined}>${tab[0]}</a>`)}
   </nav>`;
@@ -171,13 +180,19 @@ export const Empty = ({ title, children }) => html`<div class="empty card"><stro
 export function Failure({ error, what }) {
   const { status, message } = /** @type {{status?: number, message: string}} */ (error);
   const needsLocalToken = message.endsWith("/local-token");
-  if (needsServer({ message }) && !needsLocalToken) return html`<${Empty} title="Only a server knows ${what ?? "this"}" />`;
-  if (message === "No path to node") return html`<div role="alert"><${Notice} tone="warn" title="The node does not answer" /></div>`;
-  if (status === 404 && what) return html`<${Empty} title="Cannot find ${what}"><p>It may have been removed. The agent says: ${message}</p><//>`;
+  if (needsServer({ message }) && !needsLocalToken)
+    return html`<${Empty} title="Only a server knows ${what ?? "this"}" />`;
+  if (message === "No path to node")
+    return html`<div role="alert"><${Notice} tone="warn" title="The node does not answer" /></div>`;
+  if (status === 404 && what)
+    return html`<${Empty} title="Cannot find ${what}"><p>It may have been removed. The agent says: ${message}</p><//>`;
   const needsToken = needsLocalToken || (status === 403 && /^(Permission denied|ACL token)/.test(message));
   if (!needsToken) return html`<div role="alert"><${Notice} tone="bad" title=${message} /></div>`;
   if (!isTokenKnown.value) return null;
-  const title = token.value && message.startsWith("Permission") ? `Your token may not ${what ? `read ${what}` : "do this"}` : "This needs a valid token";
+  const title =
+    token.value && message.startsWith("Permission")
+      ? `Your token may not ${what ? `read ${what}` : "do this"}`
+      : "This needs a valid token";
   const signIn = html`<a class="button" href=${link(["settings", "tokens"], { back: location.pathname + location.search })}>Sign in</a>`;
   return html`<div role="alert"><${Notice} tone="warn" title=${title} actions=${signIn}><p>The agent says: ${message}</p><//></div>`;
 }
@@ -192,7 +207,9 @@ export function Failure({ error, what }) {
  */
 export function loaded(read, what, render) {
   if (read.data !== undefined) return render(read.data);
-  return read.error ? html`<${Failure} error=${read.error} what=${what} />` : html`<p class="loading muted">Loading ${what}…</p>`;
+  return read.error
+    ? html`<${Failure} error=${read.error} what=${what} />`
+    : html`<p class="loading muted">Loading ${what}…</p>`;
 }
 
 /**
@@ -200,4 +217,8 @@ export function loaded(read, what, render) {
  * @param {string} file Below `web`.
  */
 export const loadStyle = (file) =>
-  new Promise((onload, onerror) => document.head.append(Object.assign(document.createElement("link"), { rel: "stylesheet", href: asset(file), onload, onerror })));
+  new Promise((onload, onerror) =>
+    document.head.append(
+      Object.assign(document.createElement("link"), { rel: "stylesheet", href: asset(file), onload, onerror }),
+    ),
+  );

@@ -75,7 +75,13 @@ export function useRead(route, { params = {}, watch = [], every, keep = false } 
         if (answer.headers) cache.set(url, { data: answer.data, headers: answer.headers });
         if (cache.size > CACHED_ANSWERS) cache.delete(cache.keys().next().value ?? "");
         const isOutage = answer.error && (answer.error.status === 0 || answer.error.status >= 500);
-        setState((last) => ({ ...(isOutage && last.url === url && last.secret === secret ? last : {}), ...answer, url, secret, reload }));
+        setState((last) => ({
+          ...(isOutage && last.url === url && last.secret === secret ? last : {}),
+          ...answer,
+          url,
+          secret,
+          reload,
+        }));
       }
       isReading = false;
     };
@@ -112,7 +118,11 @@ async function read(route, params, ended) {
     const [text, { headers }] = [(await response.text()) || "null", response];
     const leader = headers.get("X-Nomad-KnownLeader");
     if (leader) [hasLeader.value, isCutOff.value] = [leader === "true", headers.has("X-Orch-Cut-Off")];
-    return { data: JSON.parse(text), headers, content: [headers.get("X-Nomad-NextToken"), headers.get("X-Orch-Total"), text].join() };
+    return {
+      data: JSON.parse(text),
+      headers,
+      content: [headers.get("X-Nomad-NextToken"), headers.get("X-Orch-Total"), text].join(),
+    };
   } catch (error) {
     if (error instanceof ApiError && needsServer(error)) isCutOff.value = true;
     return { error: error instanceof ApiError ? error : new ApiError(0, "The answer of the agent broke off") };

@@ -39,7 +39,8 @@ function createPlot(element, props, onPoint) {
     if (!props.current.limit) return;
     const y = Math.round(valToPos(props.current.limit, "y", true));
     ctx.fillStyle = style.color;
-    for (let x = 0; x < bbox.width; x += 8 * devicePixelRatio) ctx.fillRect(bbox.left + x, y, 4 * devicePixelRatio, devicePixelRatio);
+    for (let x = 0; x < bbox.width; x += 8 * devicePixelRatio)
+      ctx.fillRect(bbox.left + x, y, 4 * devicePixelRatio, devicePixelRatio);
   };
   // A single value makes no line.
   const points = { show: (/** @type {uPlot} */ plot) => plot.data[0].length === 1 };
@@ -52,11 +53,25 @@ function createPlot(element, props, onPoint) {
     legend: { show: false },
     cursor: { y: false, drag: { x: false }, points: { show: false } },
     scales: {
-      x: { time: false, range: ({ data: [times] }) => [times[0] ?? 0, Math.max(times[times.length - 1] ?? 0, (times[0] ?? 0) + MIN_SPAN)] },
+      x: {
+        time: false,
+        range: ({ data: [times] }) => [
+          times[0] ?? 0,
+          Math.max(times[times.length - 1] ?? 0, (times[0] ?? 0) + MIN_SPAN),
+        ],
+      },
       y: { range: (_, _min, max) => [0, Math.max(max ?? 0, props.current.limit) || 1] },
     },
     axes: [
-      { ...axis, size: 28, gap: 10, space: 90, incrs: [15, 30, 60, 120, 300], grid: { show: false }, values: (_, times) => times.map(clock) },
+      {
+        ...axis,
+        size: 28,
+        gap: 10,
+        space: 90,
+        incrs: [15, 30, 60, 120, 300],
+        grid: { show: false },
+        values: (_, times) => times.map(clock),
+      },
       {
         ...axis,
         size: 68,
@@ -65,7 +80,16 @@ function createPlot(element, props, onPoint) {
         values: (_, values) => values.map((value) => props.current.format(value)),
       },
     ],
-    series: [{}, { width: 2, stroke: () => style.caretColor, fill: () => style.caretColor.replace(")", ", 0.12)"), points, ...shape }],
+    series: [
+      {},
+      {
+        width: 2,
+        stroke: () => style.caretColor,
+        fill: () => style.caretColor.replace(")", ", 0.12)"),
+        points,
+        ...shape,
+      },
+    ],
     hooks: { drawAxes: [drawLimit], setCursor: [({ cursor }) => onPoint(cursor.idx ?? null)] },
   };
   return new uPlot(options, [[], []], element);

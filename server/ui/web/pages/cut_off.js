@@ -14,8 +14,10 @@ export default function OwnAllocations() {
   const { error } = useRead("/allocations", { params: { namespace: namespace(), per_page: 1, task_states: false } });
   const empty = html`<${Empty} title="No allocations on this node${namespace() === "*" ? "" : ` in the namespace ${namespace()}`}" />`;
   return html`<${Page} title="Allocations on this node">
-    ${needsServer(error)
-      ? html`<${Failure} error=${error} />`
-      : html`<${AllocationList} showJob route="/allocations" params=${{ namespace: namespace() }} watch=${[]} every=${ALLOCATIONS_EVERY_MS} empty=${empty} />`}
+    ${
+      needsServer(error)
+        ? html`<${Failure} error=${error} />`
+        : html`<${AllocationList} showJob route="/allocations" params=${{ namespace: namespace() }} watch=${[]} every=${ALLOCATIONS_EVERY_MS} empty=${empty} />`
+    }
   <//>`;
 }

@@ -23,7 +23,10 @@ function took({ Status, CreateTime, ModifyTime }) {
 
 /** @type {Column<Evaluation>[]} */
 const COLUMNS = [
-  { title: "Evaluation", cell: (it) => html`<${Id} id=${it.ID} href=${link(["evaluations"], { currentEval: it.ID })} />` },
+  {
+    title: "Evaluation",
+    cell: (it) => html`<${Id} id=${it.ID} href=${link(["evaluations"], { currentEval: it.ID })} />`,
+  },
   { title: "Job", cell: (it) => html`${jobOf(it)} ${namespaceTag(it.Namespace)}` },
   { title: "Trigger", cell: (it) => it.TriggeredBy },
   { title: "Status", cell: (it) => html`<${State} of=${it.Status} />` },
@@ -35,9 +38,12 @@ const COLUMNS = [
 /** @param {PlacementFailure} failure */
 function reasons({ NodesEvaluated, NodePool, ClassFiltered, ConstraintFiltered, DimensionExhausted, QuotaExhausted }) {
   /** @type {(counts: Counts, text: string) => string[]} */
-  const lines = (counts, text) => Object.entries(counts ?? {}).map(([reason, nodes]) => `${count(nodes, "node")} ${text}: ${reason}`);
+  const lines = (counts, text) =>
+    Object.entries(counts ?? {}).map(([reason, nodes]) => `${count(nodes, "node")} ${text}: ${reason}`);
   return [
-    ...(NodesEvaluated ? [] : [`No node is ready and eligible in the job's datacenters and the pool ${NodePool || "default"}`]),
+    ...(NodesEvaluated
+      ? []
+      : [`No node is ready and eligible in the job's datacenters and the pool ${NodePool || "default"}`]),
     ...lines(ConstraintFiltered, "left out"),
     ...lines(ClassFiltered, "left out, of the class"),
     ...lines(DimensionExhausted, "without room"),
@@ -53,10 +59,13 @@ function treeOf(all) {
   const sorted = all.toSorted((a, b) => a.CreateIndex - b.CreateIndex);
   /** @param {Evaluation} it */
   const parentOf = (it) =>
-    sorted.find((other) => (it.PreviousEval ? other.ID === it.PreviousEval : [other.NextEval, other.BlockedEval].includes(it.ID)));
+    sorted.find((other) =>
+      it.PreviousEval ? other.ID === it.PreviousEval : [other.NextEval, other.BlockedEval].includes(it.ID),
+    );
   const parents = new Map(sorted.map((it) => [it, parentOf(it)]));
   /** @type {(parent: Evaluation | undefined, depth: number) => (Evaluation & {depth: number})[]} */
-  const below = (parent, depth) => sorted.filter((it) => parents.get(it) === parent).flatMap((it) => [{ ...it, depth }, ...below(it, depth + 1)]);
+  const below = (parent, depth) =>
+    sorted.filter((it) => parents.get(it) === parent).flatMap((it) => [{ ...it, depth }, ...below(it, depth + 1)]);
   return below(undefined, 0);
 }
 
@@ -71,14 +80,23 @@ function Details({ evaluation: it }) {
   const related = treeOf([it, ...(it.RelatedEvals ?? [])]);
   /** @param {Evaluation} other */
   const relation = ({ ID, Status, CreateIndex }) =>
-    ID === it.ID ? html`<strong>this one</strong>`
-    : Status === "blocked" ? "waits for room" : ID === it.PreviousEval ? "led to this" : CreateIndex < it.CreateIndex ? "earlier" : "later";
+    ID === it.ID
+      ? html`<strong>this one</strong>`
+      : Status === "blocked"
+        ? "waits for room"
+        : ID === it.PreviousEval
+          ? "led to this"
+          : CreateIndex < it.CreateIndex
+            ? "earlier"
+            : "later";
   const columns = [{ title: "Evaluation", cell: branch }, { title: "Relation", cell: relation }, ...COLUMNS.slice(2)];
   const explain = html`<a class="button" href=${jobLink({ ID: it.JobID, Namespace: it.Namespace })}>The job as it is now</a>`;
-  return html`${Object.entries(it.FailedTGAllocs ?? {}).map(([group, failure]) => html`
+  return html`${Object.entries(it.FailedTGAllocs ?? {}).map(
+    ([group, failure]) => html`
       <${Notice} tone="warn" title="Could not place ${count(failure.CoalescedFailures + 1, "allocation")} of group ${group}" actions=${explain}>
         <ul class="plain-list">${reasons(failure).map((reason) => html`<li>${reason}</li>`)}</ul>
-      <//>`)}
+      <//>`,
+  )}
     <${Facts} facts=${[
       ["ID", html`<${Id} id=${it.ID} />`],
       ["Job", html`${jobOf(it)} ${namespaceTag(it.Namespace)}`],
@@ -90,10 +108,12 @@ function Details({ evaluation: it }) {
       ["Not before", millis(it.WaitUntil) > 0 && html`<${Time} at=${it.WaitUntil} />`],
       ["Took", took(it)],
     ]} />
-    ${related.length > 1 &&
-    html`<${Section} title="Related evaluations">
+    ${
+      related.length > 1 &&
+      html`<${Section} title="Related evaluations">
       <${Table} label="Related evaluations" columns=${columns} rows=${related} rowKey=${byId} />
-    <//>`}
+    <//>`
+    }
     <${Section} title="Placed allocations">
       <${AllocationList} route=${path`/evaluation/${it.ID}/allocations`} params=${{ namespace: it.Namespace }} watch=${[`Allocation:${it.JobID}`]}
         showNode empty=${html`<p class="muted">No allocation comes from this evaluation.</p>`} />
@@ -113,7 +133,8 @@ function One({ id }) {
 export default function Evaluations() {
   if (param("currentEval")) return html`<${One} id=${param("currentEval")} />`;
   const status = param("status");
-  const choose = (/** @type {{target: HTMLSelectElement}} */ event) => setParams({ status: event.target.value, nextToken: "" });
+  const choose = (/** @type {{target: HTMLSelectElement}} */ event) =>
+    setParams({ status: event.target.value, nextToken: "" });
   const tools = html`<select aria-label="Status" value=${status} onChange=${choose}>
     <option value="">Any status</option>${STATUSES.map((it) => html`<option>${it}</option>`)}
   </select>`;

@@ -21,15 +21,26 @@ const MAX_PANES = 4;
  */
 function useFirstTarget(job, group, task) {
   const target = useRef(/** @type {Target | undefined} */ (undefined));
-  const prefix = param("allocation").toLowerCase().replace(/[^\da-z-]/g, "");
-  const wanted = ['ClientStatus == "running"', group && `TaskGroup == ${quote(group)}`, prefix && `ID matches ${quote(`^${prefix}`)}`];
+  const prefix = param("allocation")
+    .toLowerCase()
+    .replace(/[^\da-z-]/g, "");
+  const wanted = [
+    'ClientStatus == "running"',
+    group && `TaskGroup == ${quote(group)}`,
+    prefix && `ID matches ${quote(`^${prefix}`)}`,
+  ];
   const params = { namespace: job.Namespace, filter: wanted.filter(Boolean).join(" and "), per_page: 10 };
   /** @type {Read<AllocationStub[]>} */
-  const read = useRead(target.current ? null : path`/job/${job.ID}/allocations`, { params, watch: [`Allocation:${job.ID}`] });
+  const read = useRead(target.current ? null : path`/job/${job.ID}/allocations`, {
+    params,
+    watch: [`Allocation:${job.ID}`],
+  });
   // An answer from the cache may name an allocation that has ended since.
   const cached = useRef(read.data).current;
   const found = read.data === cached ? [] : (read.data ?? []);
-  target.current ??= found.flatMap((alloc) => runningTasks(alloc).map((task) => ({ alloc, task }))).find((it) => !task || it.task === task);
+  target.current ??= found
+    .flatMap((alloc) => runningTasks(alloc).map((task) => ({ alloc, task })))
+    .find((it) => !task || it.task === task);
   return [read.data === cached ? { ...read, data: undefined } : read, target.current];
 }
 
@@ -40,7 +51,9 @@ function Panes({ job, first }) {
   const { data: allocs = [] } = useRead(path`/job/${job.ID}/allocations`, { params, watch: [`Allocation:${job.ID}`] });
   const [panes, setPanes] = useState([first]);
   const add = () => {
-    const alloc = allocs.find((it) => runningTasks(it).includes(first.task) && panes.every((pane) => pane.alloc.ID !== it.ID));
+    const alloc = allocs.find(
+      (it) => runningTasks(it).includes(first.task) && panes.every((pane) => pane.alloc.ID !== it.ID),
+    );
     setPanes([...panes, { ...first, alloc: alloc ?? first.alloc }]);
   };
   const sorted = allocs.toSorted((a, b) => a.Name.localeCompare(b.Name, "en", { numeric: true }));
@@ -55,8 +68,10 @@ function Panes({ job, first }) {
       </div>
     </div>
     <div class="shells">
-      ${panes.map((pane) => html`<${Pane} key=${pane} first=${pane} allocs=${sorted}
-        onClose=${panes.length > 1 ? () => setPanes(panes.filter((other) => other !== pane)) : undefined} />`)}
+      ${panes.map(
+        (pane) => html`<${Pane} key=${pane} first=${pane} allocs=${sorted}
+        onClose=${panes.length > 1 ? () => setPanes(panes.filter((other) => other !== pane)) : undefined} />`,
+      )}
     </div>`;
 }
 
@@ -66,21 +81,33 @@ function Shell({ job, group, task }) {
   if (first) return html`<${Panes} job=${job} first=${first} />`;
   const [alloc, isChosen] = [param("allocation"), !!group || !!param("allocation")];
   const title = `${task ? `Task ${task} does not run` : "No task runs"} in ${alloc ? `allocation ${alloc}` : (group ?? job.ID)}`;
-  return loaded(read, "the allocations", () => html`<${Empty} title=${title}>
+  return loaded(
+    read,
+    "the allocations",
+    () => html`<${Empty} title=${title}>
     <p>A shell needs a running task, and opens here as soon as there is one.</p>
     <div class="row">
       <a class="button" href=${logsLink(job, { alloc, task })}>Read the log</a>
       ${isChosen && html`<a class="button" href=${link(["exec", job.ID], { namespace: job.Namespace })}>Use any running task</a>`}
     </div>
-  <//>`);
+  <//>`,
+  );
 }
 
 /** @param {{job: string, group?: string, task?: string}} props */
 export default function Exec({ job: name, group, task }) {
-  const job = param("namespace") && param("namespace") !== "*" ? { ID: name, Namespace: param("namespace") } : splitNamespace(name);
-  return html`<${Page} title="Shell" crumbs=${[["Jobs", link(["jobs"])], [job.ID, jobLink(job)]]}>
-    ${settings.readOnly
-      ? html`<${Empty} title="This UI is read-only"><p>A shell can change anything in a task, so there is none here.</p><//>`
-      : html`<${Shell} key="${job.Namespace} ${param("allocation")}" job=${job} group=${group} task=${task} />`}
+  const job =
+    param("namespace") && param("namespace") !== "*"
+      ? { ID: name, Namespace: param("namespace") }
+      : splitNamespace(name);
+  return html`<${Page} title="Shell" crumbs=${[
+    ["Jobs", link(["jobs"])],
+    [job.ID, jobLink(job)],
+  ]}>
+    ${
+      settings.readOnly
+        ? html`<${Empty} title="This UI is read-only"><p>A shell can change anything in a task, so there is none here.</p><//>`
+        : html`<${Shell} key="${job.Namespace} ${param("allocation")}" job=${job} group=${group} task=${task} />`
+    }
   <//>`;
 }

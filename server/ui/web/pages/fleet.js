@@ -26,7 +26,10 @@ const TRAFFIC = [
 ];
 
 /** @type {Column<NodeTraffic>[]} */
-const TOP_TRAFFIC = [{ title: "Node", kind: "rest wrap", cell: (it) => html`<a href=${nodeLink(it.ID)}>${it.Name || short(it.ID)}</a>` }, ...TRAFFIC];
+const TOP_TRAFFIC = [
+  { title: "Node", kind: "rest wrap", cell: (it) => html`<a href=${nodeLink(it.ID)}>${it.Name || short(it.ID)}</a>` },
+  ...TRAFFIC,
+];
 
 /** @param {{subject: string, rows: NodeCounts[] | null, unnamed?: string}} props `unnamed` stands for an empty name. */
 function CountTable({ subject, rows, unnamed = "unknown" }) {
@@ -34,7 +37,11 @@ function CountTable({ subject, rows, unnamed = "unknown" }) {
   const columns = [
     { title: subject, kind: "rest wrap", cell: (it) => it.Name || html`<span class="muted">${unnamed}</span>` },
     { title: "Ready", kind: "number", cell: (it) => number(it.Ready) },
-    { title: "Away", kind: "number", cell: (it) => html`<span class=${it.Away ? "toned warn" : "muted"}>${number(it.Away)}</span>` },
+    {
+      title: "Away",
+      kind: "number",
+      cell: (it) => html`<span class=${it.Away ? "toned warn" : "muted"}>${number(it.Away)}</span>`,
+    },
     ...TRAFFIC,
   ];
   return html`<${Table} label="Nodes by ${subject.toLowerCase()}" columns=${columns} rows=${rows ?? []}
@@ -46,9 +53,11 @@ function ByLabel({ fleet: { Label, Labels } }) {
   // A label such as a serial number has a value for each node.
   const [rows, pager] = pageOf(Labels ?? [], "values", 20);
   return html`<${Section} title=${Label ? `By label ${Label}` : "By label"}>
-    ${Label
-      ? html`<${CountTable} subject="Value" rows=${rows} unnamed="no such label" />${pager}`
-      : html`<p class="card padded muted">Choose a label above. Labels are the keys of the nodes' metadata.</p>`}
+    ${
+      Label
+        ? html`<${CountTable} subject="Value" rows=${rows} unnamed="no such label" />${pager}`
+        : html`<p class="card padded muted">Choose a label above. Labels are the keys of the nodes' metadata.</p>`
+    }
   <//>`;
 }
 
@@ -70,33 +79,51 @@ const isUnfinished = (group) => !!group.Stages?.some((it) => it.Failed + it.Upda
 
 /** @param {{all: GroupProgress[]}} props */
 function Rollouts({ all }) {
-  const groups = all.filter((it) => ["*", it.Namespace].includes(namespace())).sort((a, b) => Number(isUnfinished(b)) - Number(isUnfinished(a)));
-  return groups.length > 0 && html`<${Section} title="Rollouts">
+  const groups = all
+    .filter((it) => ["*", it.Namespace].includes(namespace()))
+    .sort((a, b) => Number(isUnfinished(b)) - Number(isUnfinished(a)));
+  return (
+    groups.length > 0 &&
+    html`<${Section} title="Rollouts">
     ${groups.slice(0, MAX_ROLLOUTS).map((it) => html`<${Rollout} key=${JSON.stringify([it.Namespace, it.JobID, it.TaskGroup])} group=${it} />`)}
     ${groups.length > MAX_ROLLOUTS && html`<p class="muted">And ${count(groups.length - MAX_ROLLOUTS, "other group")}. Choose a pool or a namespace.</p>`}
-  <//>`;
+  <//>`
+  );
 }
 
 /** @param {{fleet: Fleet}} props */
 function Summary({ fleet }) {
-  const { Total: { Ready, Away, Bytes, BytesPerDay }, SilentServers, TopTraffic } = fleet;
-  if (!Ready && !Away) return html`<${Empty} title=${param("pool") ? `No nodes in the pool ${param("pool")}` : "No nodes yet"} />`;
+  const {
+    Total: { Ready, Away, Bytes, BytesPerDay },
+    SilentServers,
+    TopTraffic,
+  } = fleet;
+  if (!Ready && !Away)
+    return html`<${Empty} title=${param("pool") ? `No nodes in the pool ${param("pool")}` : "No nodes yet"} />`;
   /** @type {(subject: string, rows: NodeCounts[] | null) => Children} */
-  const by = (subject, rows) => html`<${Section} title="By ${subject.toLowerCase()}"><${CountTable} subject=${subject} rows=${rows} /><//>`;
-  return html`${!!SilentServers?.length &&
+  const by = (subject, rows) =>
+    html`<${Section} title="By ${subject.toLowerCase()}"><${CountTable} subject=${subject} rows=${rows} /><//>`;
+  return html`${
+    !!SilentServers?.length &&
     html`<${Notice} tone="warn" title="${count(SilentServers.length, "server does", "servers do")} not answer: ${SilentServers.join(", ")}">
       <p>Nodes that are connected there show no traffic, and their last contact may be older than shown.</p>
-    <//>`}
+    <//>`
+  }
     <${Facts} facts=${[
-      ["Nodes", number(Ready + Away)], ["Ready", number(Ready)], ["Away", number(Away)],
-      ["Traffic since the agents started", knownBytes(Bytes)], ["Per day", BytesPerDay ? bytes(BytesPerDay) : "not known yet"],
+      ["Nodes", number(Ready + Away)],
+      ["Ready", number(Ready)],
+      ["Away", number(Away)],
+      ["Traffic since the agents started", knownBytes(Bytes)],
+      ["Per day", BytesPerDay ? bytes(BytesPerDay) : "not known yet"],
     ]} />
     <div class="columns fleet">
       ${by("Pool", fleet.Pools)}<${ByLabel} fleet=${fleet} />${by("Agent version", fleet.AgentVersions)}${by("Last contact", fleet.LastContact)}
     </div>
     <${Rollouts} all=${fleet.Rollouts ?? []} />
-    ${!!TopTraffic?.length &&
-    html`<${Section} title="Most traffic"><${Table} label="Nodes with the most traffic" columns=${TOP_TRAFFIC} rows=${TopTraffic} rowKey=${byId} /><//>`}`;
+    ${
+      !!TopTraffic?.length &&
+      html`<${Section} title="Most traffic"><${Table} label="Nodes with the most traffic" columns=${TOP_TRAFFIC} rows=${TopTraffic} rowKey=${byId} /><//>`
+    }`;
 }
 
 /** @param {{name: string, label: string, unset: string, values: string[]}} props `name` is the parameter of the address that it sets. */
@@ -108,12 +135,20 @@ function ParamChoice({ name, label, unset, values }) {
 
 export default function FleetPage() {
   /** @type {Read<Fleet>} */
-  const read = useRead("/orch/fleet", { params: { label: param("label"), pool: param("pool") }, every: FLEET_EVERY_MS, keep: true });
+  const read = useRead("/orch/fleet", {
+    params: { label: param("label"), pool: param("pool") },
+    every: FLEET_EVERY_MS,
+    keep: true,
+  });
   // The summary of one pool does not name the others. No node is a member of the built-in pool `all`.
   /** @type {Read<Named[]>} */
   const known = useRead("/node/pools", { watch: ["NodePool"] });
-  const pools = [...(known.data ?? []), ...(read.data?.Pools ?? [])].map((it) => it.Name).filter((name) => name !== "all");
-  const choices = read.data && html`<${ParamChoice} name="pool" label="Pool" unset="All pools" values=${pools} />
+  const pools = [...(known.data ?? []), ...(read.data?.Pools ?? [])]
+    .map((it) => it.Name)
+    .filter((name) => name !== "all");
+  const choices =
+    read.data &&
+    html`<${ParamChoice} name="pool" label="Pool" unset="All pools" values=${pools} />
     <${ParamChoice} name="label" label="Label" unset="None" values=${read.data.LabelKeys ?? []} />`;
   return html`<${Page} title="Fleet" actions=${choices}>${loaded(read, "the fleet", (fleet) => html`<${Summary} fleet=${fleet} />`)}<//>`;
 }

@@ -40,22 +40,31 @@ function running({ Counts: { Running }, Wanted, Health }) {
 function details({ Cause, Health, Images, Type }) {
   const isTroubled = ["warn", "bad", "busy"].includes(toneOf(Health));
   const images = Images?.join(", ") || `${Type} job`;
-  return Cause && isTroubled ? html`<span class="cause">${withShortIds(Cause)}</span>` : html`<span class="muted one-line" title=${images}>${images}</span>`;
+  return Cause && isTroubled
+    ? html`<span class="cause">${withShortIds(Cause)}</span>`
+    : html`<span class="muted one-line" title=${images}>${images}</span>`;
 }
 
 /** @param {JobStatus} job With its deployment, unless that has succeeded. */
 function version({ Version, LatestDeployment: it }) {
   const isShown = it?.JobVersion === Version && (it.IsActive || it.Status === "failed");
   if (!isShown) return Version;
-  const [tone, label] = [it.Status === "running" ? "busy" : toneOf(it.Status), `${it.StatusDescription}: version ${Version}`];
+  const [tone, label] = [
+    it.Status === "running" ? "busy" : toneOf(it.Status),
+    `${it.StatusDescription}: version ${Version}`,
+  ];
   return html`<span class="state ${tone}" role="img" aria-label=${label} title=${label}><${Icon} name=${tone} />${Version}</span>`;
 }
 
 /** @param {JobStatus} job */
-const actions = (job) => html`<a class="button small" data-key="l" href=${logsLink(job)} aria-label="Log of ${job.ID}">Log</a>
-  ${!job.Stop &&
-  html`<${Action} small label="Restart ${job.ID}" onClick=${() => act("restart", [job])}>Restart<//>
-    <${Action} small label="Stop ${job.ID}" onClick=${() => act("stop", [job])}>Stop<//>`}`;
+const actions = (
+  job,
+) => html`<a class="button small" data-key="l" href=${logsLink(job)} aria-label="Log of ${job.ID}">Log</a>
+  ${
+    !job.Stop &&
+    html`<${Action} small label="Restart ${job.ID}" onClick=${() => act("restart", [job])}>Restart<//>
+    <${Action} small label="Stop ${job.ID}" onClick=${() => act("stop", [job])}>Stop<//>`
+  }`;
 
 /** @type {Column<JobStatus>[]} */
 const COLUMNS = [
@@ -71,7 +80,12 @@ const COLUMNS = [
   { title: "Cause, or what it runs", kind: "wide wrap", cell: details },
   { title: "Type", kind: "minor spare", cell: (job) => job.Type },
   { title: "Version", kind: "number minor", cell: version },
-  { title: "Restarts/h", kind: "number minor", sort: "restarts", cell: (job) => job.Restarts || html`<span class="muted">0</span>` },
+  {
+    title: "Restarts/h",
+    kind: "number minor",
+    sort: "restarts",
+    cell: (job) => job.Restarts || html`<span class="muted">0</span>`,
+  },
   { title: "Changed", kind: "minor", sort: "changed", cell: (job) => html`<${Time} at=${job.SubmitTime} />` },
   { title: "Actions", kind: "actions", cell: actions },
 ];
@@ -107,9 +121,11 @@ export const JobList = ({ params, sort = "health", empty, tools }) => html`<${Li
   empty=${empty}
 />`;
 
-const runButton = (/** @type {string} */ text) => !settings.readOnly && html`<a class="button primary" href=${link(["jobs", "run"])}>${text}</a>`;
+const runButton = (/** @type {string} */ text) =>
+  !settings.readOnly && html`<a class="button primary" href=${link(["jobs", "run"])}>${text}</a>`;
 
-export const NoJobs = () => html`<${Empty} title=${namespace() === "*" ? "No jobs yet" : `No jobs in the namespace ${namespace()}`}>
+export const NoJobs =
+  () => html`<${Empty} title=${namespace() === "*" ? "No jobs yet" : `No jobs in the namespace ${namespace()}`}>
   <p>A job says what to run and how many copies. Start from an example here, or in a terminal:</p>
   ${runButton("Run a first job")}
   <${Command} text="orch job init && orch job run example.nomad.hcl" />
@@ -122,12 +138,16 @@ function SavedFilters() {
   const [saved, text] = [savedFilters.value.split("\n").filter(Boolean), searchText().trim()];
   const store = (/** @type {string[]} */ filters) => (savedFilters.value = filters.join("\n"));
   const isSaved = saved.includes(text);
-  return html`${text &&
+  return html`${
+    text &&
     html`<button type="button" class="button" onClick=${() => store(isSaved ? saved.filter((it) => it !== text) : [...saved, text])}>
       ${isSaved ? "Forget the filter" : "Save the filter"}
-    </button>`}
-    ${saved.map((it) => html`<button type="button" class="button small saved" key=${it} aria-pressed=${it === text} title=${it}
-      onClick=${() => setParams({ search: it === text ? "" : it, filter: "", nextToken: "" })}><span class="one-line">${it}</span></button>`)}`;
+    </button>`
+  }
+    ${saved.map(
+      (it) => html`<button type="button" class="button small saved" key=${it} aria-pressed=${it === text} title=${it}
+      onClick=${() => setParams({ search: it === text ? "" : it, filter: "", nextToken: "" })}><span class="one-line">${it}</span></button>`,
+    )}`;
 }
 
 export default function Jobs() {

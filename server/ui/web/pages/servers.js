@@ -28,49 +28,67 @@ function useServers() {
   const leader = useRead("/status/leader", POLLED);
   const { cluster, error } = useServerHealth(POLLED.every);
   const newest = cluster?.Servers.find((it) => it.Leader)?.LastIndex ?? 0;
-  const servers = serversOf(members.data).toSorted((a, b) => a.Name.localeCompare(b.Name)).map((member) => {
-    const address = `${member.Addr.includes(":") ? `[${member.Addr}]` : member.Addr}:${member.Tags?.port ?? member.Port}`;
-    const health = cluster?.Servers.find((it) => it.Name === member.Name);
-    return { ...member, address, health, isLeader: health?.Leader ?? leader.data === address, lag: Math.max(newest - (health?.LastIndex ?? 0), 0) };
-  });
+  const servers = serversOf(members.data)
+    .toSorted((a, b) => a.Name.localeCompare(b.Name))
+    .map((member) => {
+      const address = `${member.Addr.includes(":") ? `[${member.Addr}]` : member.Addr}:${member.Tags?.port ?? member.Port}`;
+      const health = cluster?.Servers.find((it) => it.Name === member.Name);
+      return {
+        ...member,
+        address,
+        health,
+        isLeader: health?.Leader ?? leader.data === address,
+        lag: Math.max(newest - (health?.LastIndex ?? 0), 0),
+      };
+    });
   return { members, servers, cluster, error };
 }
 
 /** @param {Server} it */
-const stateOf = ({ Status, health }) => (Status !== "alive" || !health ? Status : health.Healthy ? "healthy" : "unhealthy");
+const stateOf = ({ Status, health }) =>
+  Status !== "alive" || !health ? Status : health.Healthy ? "healthy" : "unhealthy";
 /** @param {Server} it */
-const roleOf = ({ isLeader, health }) => (isLeader ? html`<strong>leader</strong>` : !health ? none : health.Voter ? "voter" : "non-voter");
+const roleOf = ({ isLeader, health }) =>
+  isLeader ? html`<strong>leader</strong>` : !health ? none : health.Voter ? "voter" : "non-voter";
 
 /** @param {Server} server */
-const transfer = ({ Name, health }) => ask({
-  title: `Make ${Name} the leader?`,
-  body: html`<p>Changes wait for a moment while the servers elect it. Tasks keep running.</p>`,
-  action: "Transfer leadership",
-  run: () => put("/operator/raft/transfer-leadership", undefined, { id: health?.ID }).then(() => "Leadership transferred"),
-});
+const transfer = ({ Name, health }) =>
+  ask({
+    title: `Make ${Name} the leader?`,
+    body: html`<p>Changes wait for a moment while the servers elect it. Tasks keep running.</p>`,
+    action: "Transfer leadership",
+    run: () =>
+      put("/operator/raft/transfer-leadership", undefined, { id: health?.ID }).then(() => "Leadership transferred"),
+  });
 
 /** @param {Server} it */
 const transferButton = (it) =>
-  !it.isLeader && it.health?.Voter && it.health.Healthy &&
+  !it.isLeader &&
+  it.health?.Voter &&
+  it.health.Healthy &&
   html`<${Action} small label="Make leader: ${it.Name}" onClick=${() => transfer(it)}>Make leader<//>`;
 
-const backUp = () => ask({
-  title: "Download a backup?",
-  body: html`<p>It holds the whole state of the cluster, so keep it as you keep a secret. <code>orch operator snapshot restore</code> reads it.</p>`,
-  action: "Download",
-  run: async () => {
-    const href = URL.createObjectURL(await (await request("/operator/snapshot")).blob());
-    const download = `orch-${new Date().toISOString().slice(0, 19).replaceAll(":", "")}.snap`;
-    Object.assign(document.createElement("a"), { href, download }).click();
-    // The browser reads the blob after the click has returned.
-    setTimeout(() => URL.revokeObjectURL(href), 60_000);
-  },
-});
+const backUp = () =>
+  ask({
+    title: "Download a backup?",
+    body: html`<p>It holds the whole state of the cluster, so keep it as you keep a secret. <code>orch operator snapshot restore</code> reads it.</p>`,
+    action: "Download",
+    run: async () => {
+      const href = URL.createObjectURL(await (await request("/operator/snapshot")).blob());
+      const download = `orch-${new Date().toISOString().slice(0, 19).replaceAll(":", "")}.snap`;
+      Object.assign(document.createElement("a"), { href, download }).click();
+      // The browser reads the blob after the click has returned.
+      setTimeout(() => URL.revokeObjectURL(href), 60_000);
+    },
+  });
 
 /** @param {{server: Server}} props The file system of its data directory. */
 function Disk({ server }) {
   /** @type {Read<{stats: {disk?: {size_bytes: string, available_bytes: string}}}>} */
-  const { data, error } = useRead(server.Status === "alive" ? "/agent/self" : null, { params: { server_id: server.Name }, every: 30_000 });
+  const { data, error } = useRead(server.Status === "alive" ? "/agent/self" : null, {
+    params: { server_id: server.Name },
+    every: 30_000,
+  });
   const disk = !error && data?.stats.disk;
   return disk ? html`<${DiskBar} size=${Number(disk.size_bytes)} free=${Number(disk.available_bytes)} />` : none;
 }
@@ -82,7 +100,11 @@ const COLUMNS = [
   { title: "Role", cell: roleOf },
   { title: "Raft index", kind: "number minor", cell: (it) => (it.health ? number(it.health.LastIndex) : none) },
   { title: "Entries behind", kind: "number", cell: (it) => (it.health && !it.isLeader ? number(it.lag) : none) },
-  { title: "Last contact", kind: "number", cell: (it) => (it.health && !it.isLeader ? it.health.LastContact.replace(/\.\d+/, "") : none) },
+  {
+    title: "Last contact",
+    kind: "number",
+    cell: (it) => (it.health && !it.isLeader ? it.health.LastContact.replace(/\.\d+/, "") : none),
+  },
   { title: "Disk", cell: (it) => html`<${Disk} server=${it} />` },
   { title: "Address", kind: "minor", cell: (it) => html`<code>${it.address}</code>` },
   { title: "Datacenter", kind: "minor spare", cell: (it) => it.Tags?.dc },
@@ -90,7 +112,8 @@ const COLUMNS = [
   {
     title: "Actions",
     kind: "actions",
-    cell: (it) => html`${transferButton(it)}<a class="button small" data-key="l" href=${link(["servers", it.Name, "monitor"])}>Log</a>`,
+    cell: (it) =>
+      html`${transferButton(it)}<a class="button small" data-key="l" href=${link(["servers", it.Name, "monitor"])}>Log</a>`,
   },
 ];
 
@@ -108,17 +131,21 @@ function BrakeSection() {
   const { data, error, reload } = useRead("/operator/brake", POLLED);
   if (!data || error) return null;
   const held = data.Held ?? [];
-  const release = () => ask({
-    title: "Release the brake?",
-    body: html`<p>Marks ${count(held.length, "node")} as down now. Their allocations are lost, and replaced on other nodes.</p>`,
-    action: "Release",
-    danger: true,
-    run: () => put("/operator/brake/release").then(reload),
-  });
+  const release = () =>
+    ask({
+      title: "Release the brake?",
+      body: html`<p>Marks ${count(held.length, "node")} as down now. Their allocations are lost, and replaced on other nodes.</p>`,
+      action: "Release",
+      danger: true,
+      run: () => put("/operator/brake/release").then(reload),
+    });
   return html`<${Section} title="Brake" aside=${held.length > 0 && html`<${Action} kind="danger" onClick=${release}>Release the brake<//>`}>
     <p class="muted">When many nodes fall silent at once, the network is the likely cause. The brake limits how many are marked down.</p>
     <${Facts} facts=${[
-      ["State", html`<${State} of=${held.length ? `holds ${count(held.length, "node")}` : "holds no node"} tone=${held.length ? "warn" : "good"} />`],
+      [
+        "State",
+        html`<${State} of=${held.length ? `holds ${count(held.length, "node")}` : "holds no node"} tone=${held.length ? "warn" : "good"} />`,
+      ],
       ["May be marked down now", `${Math.floor(data.Tokens)} of ${number(data.Capacity)}`],
       ["Holds a node at most", duration(data.Hold / 1e6)],
     ]} />
@@ -128,7 +155,11 @@ function BrakeSection() {
 
 /** @param {{cluster: AutopilotHealth}} props */
 function Quorum({ cluster: { Healthy, FailureTolerance, Servers } }) {
-  const subject = !Healthy ? "Not all servers are" : Servers.length === 1 ? "The only server is" : `All ${Servers.length} servers are`;
+  const subject = !Healthy
+    ? "Not all servers are"
+    : Servers.length === 1
+      ? "The only server is"
+      : `All ${Servers.length} servers are`;
   const text = FailureTolerance
     ? `The cluster keeps a leader if ${count(FailureTolerance, "more server fails", "more servers fail")}.`
     : Servers.length === 1
@@ -142,22 +173,32 @@ export default function Servers({ name, tab }) {
   const { members, servers, cluster, error } = useServers();
   if (!name) {
     return html`<${Page} title="Servers" actions=${html`<button type="button" class="button" onClick=${backUp}>Download a backup</button>`}>
-      ${loaded(members, "the servers", () => html`${cluster && html`<${Quorum} cluster=${cluster} />`}
+      ${loaded(
+        members,
+        "the servers",
+        () => html`${cluster && html`<${Quorum} cluster=${cluster} />`}
         ${error && html`<${Notice} tone="idle" title="Health and lag are not known"><p>The agent says: ${error.message}</p><//>`}
         <${Table} label="Servers" columns=${servers.length > 1 ? COLUMNS : COLUMNS_OF_ONE} rows=${servers}
           rowKey=${(/** @type {Server} */ it) => it.Name} />
-        <${BrakeSection} />`)}
+        <${BrakeSection} />`,
+      )}
     <//>`;
   }
   const server = servers.find((it) => it.Name === name);
-  const tabs = [["Overview", link(["servers", name])], ["Agent log", link(["servers", name, "monitor"])]];
-  const details = () => server
-    ? html`<${Facts} facts=${[
-          ["Role", roleOf(server)], ["Address", server.address], ["Raft index", server.health?.LastIndex],
+  const tabs = [
+    ["Overview", link(["servers", name])],
+    ["Agent log", link(["servers", name, "monitor"])],
+  ];
+  const details = () =>
+    server
+      ? html`<${Facts} facts=${[
+          ["Role", roleOf(server)],
+          ["Address", server.address],
+          ["Raft index", server.health?.LastIndex],
           ["Disk", html`<${Disk} server=${server} />`],
         ]} />
         <${Pairs} label="Tags" pairs=${server.Tags} />`
-    : html`<${Empty} title="No server has this name" />`;
+      : html`<${Empty} title="No server has this name" />`;
   return html`<${Page} title=${name} state=${server && stateOf(server)} crumbs=${[["Servers", link(["servers"])]]} tabs=${tabs}>
     ${tab === "monitor" ? html`<${AgentLog} target=${{ server_id: name }} />` : loaded(members, "the server", details)}
   <//>`;

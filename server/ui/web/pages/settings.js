@@ -4,14 +4,20 @@ import { theme } from "../core/frame.js";
 import { Page, Section } from "../core/parts.js";
 import { html } from "../lib/core.js";
 
-const THEMES = [["", "As the system"], ["light", "Light"], ["dark", "Dark"]];
+const THEMES = [
+  ["", "As the system"],
+  ["light", "Light"],
+  ["dark", "Dark"],
+];
 
 export default () => html`<${Page} title="Settings" note="They are kept in this browser.">
   <${Section} title="Theme">
     <div class="stack card padded" role="radiogroup" aria-label="Theme">
-      ${THEMES.map(([value = "", name]) => html`<label class="choice">
+      ${THEMES.map(
+        ([value = "", name]) => html`<label class="choice">
         <input type="radio" name="theme" checked=${theme.value === value} onChange=${() => (theme.value = value)} />${name}
-      </label>`)}
+      </label>`,
+      )}
     </div>
   <//>
   <p><a href=${asset("licences.txt")}>Licences of the libraries in these pages</a></p>

@@ -7,7 +7,13 @@ import { html } from "../lib/core.js";
 /** @typedef {{Name: string} & Record<Progress, number>} Stage The last stage has no name, and all other nodes. */
 
 /** @type {[Progress, import("../core/parts.js").Tone][]} */
-const PROGRESS = [["Done", "good"], ["Failed", "bad"], ["Away", "warn"], ["Updating", "busy"], ["Waiting", "idle"]];
+const PROGRESS = [
+  ["Done", "good"],
+  ["Failed", "bad"],
+  ["Away", "warn"],
+  ["Updating", "busy"],
+  ["Waiting", "idle"],
+];
 
 /** @param {Stage} stage The numbers beside the bar have its colours, and so are its legend. */
 const bar = (stage) => html`<span class="stage-bar" aria-hidden="true">
@@ -18,12 +24,17 @@ const bar = (stage) => html`<span class="stage-bar" aria-hidden="true">
 export function Stages({ label, stages, title = "Stage" }) {
   /** @type {import("../core/list.js").Column<Stage>[]} */
   const columns = [
-    { title, kind: "stage-name", cell: (it) => it.Name || html`<span class="muted">all ${stages.length > 1 && "other "}nodes</span>` },
+    {
+      title,
+      kind: "stage-name",
+      cell: (it) => it.Name || html`<span class="muted">all ${stages.length > 1 && "other "}nodes</span>`,
+    },
     { title: "Progress", kind: "wide", cell: bar },
     ...PROGRESS.map(([name, tone]) => ({
       title: name,
       kind: "number",
-      cell: (/** @type {Stage} */ it) => html`<span class=${it[name] ? `toned ${tone}` : "muted"}>${number(it[name])}</span>`,
+      cell: (/** @type {Stage} */ it) =>
+        html`<span class=${it[name] ? `toned ${tone}` : "muted"}>${number(it[name])}</span>`,
     })),
   ];
   return html`<${Table} label=${label} columns=${columns} rows=${stages} rowKey=${(/** @type {Stage} */ it) => it.Name} />`;

@@ -11,7 +11,10 @@ import { html } from "../lib/core.js";
 export const USAGE_EVERY_MS = 5000;
 
 /** @type {Map<string, "CPU" | "MemoryMB">} By the value of the parameter `sort`. */
-export const USAGE_SORTS = new Map([["cpu", "CPU"], ["memory", "MemoryMB"]]);
+export const USAGE_SORTS = new Map([
+  ["cpu", "CPU"],
+  ["memory", "MemoryMB"],
+]);
 
 /**
  * @param {"node" | "job" | "allocation"} by

@@ -40,7 +40,9 @@ function VolumeFields() {
   /** @type {Read<Named[]>} */
   const { data = [] } = useRead("/namespaces");
   const namespaces = new Set([namespace() === "*" ? "default" : namespace(), ...data.map((it) => it.Name)]);
-  const nodes = useNodeNames().nodes.map((it) => [it.ID, it.Name]).sort((a, b) => a[1].localeCompare(b[1]));
+  const nodes = useNodeNames()
+    .nodes.map((it) => [it.ID, it.Name])
+    .sort((a, b) => a[1].localeCompare(b[1]));
   return html`<p>Makes a directory on one node. Groups that ask for it by its name run only there.</p>
     <${Field} label="Name" name="name" required />
     <div class="field-pair">
@@ -51,50 +53,74 @@ function VolumeFields() {
     <${Field} label="Owner's user ID" name="uid" type="number" min="0" hint="Default: the agent's user. Tasks of the driver exec run as 65534." />`;
 }
 
-const create = () => ask({
-  title: "Create a volume",
-  body: html`<${VolumeFields} />`,
-  action: "Create",
-  run: async (form) => {
-    const [Name, Namespace, NodeID, AccessMode, uid] = ["name", "namespace", "node", "mode", "uid"].map((name) => entered(form, name));
-    const RequestedCapabilities = [{ AccessMode, AttachmentMode: "file-system" }];
-    const wanted = { Name, Namespace, NodeID, PluginID: "mkdir", RequestedCapabilities, Parameters: uid ? { uid } : {} };
-    /** @type {{Volume: Volume}} */
-    const answer = await put("/volume/host/create", { Volume: wanted }, { namespace: Namespace });
-    navigate(volumeLink(answer.Volume.ID, Namespace));
-  },
-});
+const create = () =>
+  ask({
+    title: "Create a volume",
+    body: html`<${VolumeFields} />`,
+    action: "Create",
+    run: async (form) => {
+      const [Name, Namespace, NodeID, AccessMode, uid] = ["name", "namespace", "node", "mode", "uid"].map((name) =>
+        entered(form, name),
+      );
+      const RequestedCapabilities = [{ AccessMode, AttachmentMode: "file-system" }];
+      const wanted = {
+        Name,
+        Namespace,
+        NodeID,
+        PluginID: "mkdir",
+        RequestedCapabilities,
+        Parameters: uid ? { uid } : {},
+      };
+      /** @type {{Volume: Volume}} */
+      const answer = await put("/volume/host/create", { Volume: wanted }, { namespace: Namespace });
+      navigate(volumeLink(answer.Volume.ID, Namespace));
+    },
+  });
 
 /** @param {Volume} volume */
-const destroy = ({ ID, Name, Namespace, PluginID, HostPath, Allocations }) => ask(Allocations?.length ? {
-  title: `${Name} is in use`,
-  body: html`<p>It can be deleted when its allocations have ended. Stop their jobs first.</p>`,
-} : {
-  title: `Delete ${Name}?`,
-  body: html`<p>${PluginID ? "Deletes all data in" : "The cluster forgets the volume. The data stays in"} <code>${HostPath}</code>.</p>`,
-  action: "Delete",
-  danger: true,
-  typeName: Name,
-  run: async () => {
-    await remove(path`/volume/host/${ID}`, { namespace: Namespace });
-    navigate(link(["storage"]));
-    return `Deleted ${Name}`;
-  },
-});
+const destroy = ({ ID, Name, Namespace, PluginID, HostPath, Allocations }) =>
+  ask(
+    Allocations?.length
+      ? {
+          title: `${Name} is in use`,
+          body: html`<p>It can be deleted when its allocations have ended. Stop their jobs first.</p>`,
+        }
+      : {
+          title: `Delete ${Name}?`,
+          body: html`<p>${PluginID ? "Deletes all data in" : "The cluster forgets the volume. The data stays in"} <code>${HostPath}</code>.</p>`,
+          action: "Delete",
+          danger: true,
+          typeName: Name,
+          run: async () => {
+            await remove(path`/volume/host/${ID}`, { namespace: Namespace });
+            navigate(link(["storage"]));
+            return `Deleted ${Name}`;
+          },
+        },
+  );
 
 /** @param {Claim} claim */
-const free = ({ ID, Namespace, JobID, VolumeName }) => ask({
-  title: `Free the claim of ${JobID} on ${VolumeName}?`,
-  body: html`<p>The next allocation of this instance may get another volume of that name, with other data. Nothing is deleted.</p>`,
-  action: "Free",
-  danger: true,
-  run: () => remove(path`/volumes/claim/${ID}`, { namespace: Namespace }).then(() => "Claim freed"),
-});
+const free = ({ ID, Namespace, JobID, VolumeName }) =>
+  ask({
+    title: `Free the claim of ${JobID} on ${VolumeName}?`,
+    body: html`<p>The next allocation of this instance may get another volume of that name, with other data. Nothing is deleted.</p>`,
+    action: "Free",
+    danger: true,
+    run: () => remove(path`/volumes/claim/${ID}`, { namespace: Namespace }).then(() => "Claim freed"),
+  });
 
 /** @type {Column<Claim>[]} */
 const CLAIMS = [
-  { title: "Volume", cell: (it) => html`<a href=${volumeLink(it.VolumeID, it.Namespace)}>${it.VolumeName}</a> ${namespaceTag(it.Namespace)}` },
-  { title: "Job and group", kind: "wide", cell: (it) => html`${jobOf(it)} <span class="muted">${it.TaskGroupName}</span>` },
+  {
+    title: "Volume",
+    cell: (it) =>
+      html`<a href=${volumeLink(it.VolumeID, it.Namespace)}>${it.VolumeName}</a> ${namespaceTag(it.Namespace)}`,
+  },
+  {
+    title: "Job and group",
+    kind: "wide",
+    cell: (it) => html`${jobOf(it)} <span class="muted">${it.TaskGroupName}</span>`,
+  },
   { title: "Last allocation", cell: (it) => html`<${Id} id=${it.AllocID} href=${allocationLink(it.AllocID)} />` },
   {
     title: "Actions",
@@ -106,21 +132,36 @@ const CLAIMS = [
 /** @param {{ID: string, Namespace: string}} props */
 function One({ ID, Namespace }) {
   /** @type {Read<Volume>} */
-  const read = useRead(path`/volume/host/${ID}`, { params: { namespace: Namespace }, watch: [`HostVolume:${ID}`, "Allocation", "Node"] });
+  const read = useRead(path`/volume/host/${ID}`, {
+    params: { namespace: Namespace },
+    watch: [`HostVolume:${ID}`, "Allocation", "Node"],
+  });
   /** @type {Read<Claim[]>} */
-  const claims = useRead("/volumes/claims", { params: { namespace: Namespace, filter: `VolumeID == ${quote(ID)}` }, watch: [`VolumeClaim:${ID}`] });
+  const claims = useRead("/volumes/claims", {
+    params: { namespace: Namespace, filter: `VolumeID == ${quote(ID)}` },
+    watch: [`VolumeClaim:${ID}`],
+  });
   const { nodeOf } = useNodeNames();
   const { data } = read;
   const actions = data && html`<${Action} kind="danger" onClick=${() => destroy(data)}>Delete<//>`;
   return html`<${Page} title=${data?.Name ?? "Volume"} state=${data?.State} crumbs=${[["Volumes", link(["storage"])]]} actions=${actions}>
-    ${loaded(read, "the volume", (it) => html`<${Facts} facts=${[
+    ${loaded(
+      read,
+      "the volume",
+      (it) => html`<${Facts} facts=${[
         ["ID", html`<${Id} id=${it.ID} />`],
         ["Namespace", it.Namespace],
         ["Node", nodeOf(it)],
         ["In a drain", it.Migrate ? "moves to another node" : "stays"],
         ["Moving to", it.Moving && html`${nodeOf(it.Moving)} <span class="muted">${it.Moving.Phase}</span>`],
         ["Not moved", it.MoveFailure],
-        ["Notices", it.Notices?.map(({ Text, Until }) => html`<div key=${Text}>${Text}${Until && html`, to be deleted <${Time} at=${Until} />`}</div>`)],
+        [
+          "Notices",
+          it.Notices?.map(
+            ({ Text, Until }) =>
+              html`<div key=${Text}>${Text}${Until && html`, to be deleted <${Time} at=${Until} />`}</div>`,
+          ),
+        ],
         ["Capacity", capacity(it)],
         ["Requested", !!it.RequestedCapacityMinBytes && bytes(it.RequestedCapacityMinBytes)],
         ["Access", tags(it.RequestedCapabilities?.map((mode) => mode.AccessMode))],
@@ -128,12 +169,17 @@ function One({ ID, Namespace }) {
         ["Directory", it.HostPath && html`<code>${it.HostPath}</code>`],
       ]} />
       <${Section} title="Allocations">
-        ${it.Allocations?.length
-          ? html`<${Table} label="Allocations" columns=${USERS} rows=${it.Allocations} rowKey=${byId} />`
-          : html`<p class="muted">No allocation uses it. A group asks for it with a <code>volume</code> block whose source is ${it.Name}.</p>`}
+        ${
+          it.Allocations?.length
+            ? html`<${Table} label="Allocations" columns=${USERS} rows=${it.Allocations} rowKey=${byId} />`
+            : html`<p class="muted">No allocation uses it. A group asks for it with a <code>volume</code> block whose source is ${it.Name}.</p>`
+        }
       <//>
-      ${!!claims.data?.length &&
-      html`<${Section} title="Claims"><${Table} label="Claims" columns=${CLAIMS} rows=${claims.data} rowKey=${byId} /><//>`}`)}
+      ${
+        !!claims.data?.length &&
+        html`<${Section} title="Claims"><${Table} label="Claims" columns=${CLAIMS} rows=${claims.data} rowKey=${byId} /><//>`
+      }`,
+    )}
   <//>`;
 }
 
@@ -141,8 +187,15 @@ function VolumeList() {
   const { nodeOf } = useNodeNames();
   /** @type {Column<Volume>[]} */
   const columns = [
-    { title: "Volume", kind: "wide", cell: (it) => html`<a href=${volumeLink(it.ID, it.Namespace)}>${it.Name}</a> ${namespaceTag(it.Namespace)}` },
-    { title: "State", cell: (it) => html`<${State} of=${it.State} tone=${it.State === "unavailable" ? "bad" : undefined} />` },
+    {
+      title: "Volume",
+      kind: "wide",
+      cell: (it) => html`<a href=${volumeLink(it.ID, it.Namespace)}>${it.Name}</a> ${namespaceTag(it.Namespace)}`,
+    },
+    {
+      title: "State",
+      cell: (it) => html`<${State} of=${it.State} tone=${it.State === "unavailable" ? "bad" : undefined} />`,
+    },
     { title: "Node", cell: nodeOf },
     { title: "Capacity", cell: capacity },
     { title: "Plugin", kind: "minor", cell: (it) => it.PluginID || "registered" },
@@ -157,14 +210,19 @@ function VolumeList() {
     columns=${columns} rowKey=${byId} empty=${empty} />`;
 }
 
-const ClaimList = () => html`<${List} label="Claims" route="/volumes/claims" params=${{ namespace: namespace() }} watch=${["VolumeClaim"]}
+const ClaimList =
+  () => html`<${List} label="Claims" route="/volumes/claims" params=${{ namespace: namespace() }} watch=${["VolumeClaim"]}
   search=${(/** @type {string} */ text) => ({ filter: wordsIn(text, ["VolumeName", "JobID", "TaskGroupName"]) })} columns=${CLAIMS} rowKey=${byId}
   empty=${html`<${Empty} title="No claims">
     <p>With <code>sticky = true</code>, each instance of a group claims the volume that it used first.</p>
   <//>`} />`;
 
 /** @type {Map<string, () => unknown>} */
-const LISTS = new Map([["claims", ClaimList], ["volumes/csi", CsiVolumeList], ["plugins", PluginList]]);
+const LISTS = new Map([
+  ["claims", ClaimList],
+  ["volumes/csi", CsiVolumeList],
+  ["plugins", PluginList],
+]);
 
 /** @param {{rest: string}} props The address of a list, `volumes/dynamic/ID@NAMESPACE`, or the same with `csi`. */
 export default function Volumes({ rest }) {

@@ -32,7 +32,12 @@ function foldRefusedReads(entries) {
 }
 
 /** @param {Entry} it */
-const request = ({ Operation, Endpoint, Namespace, times = 1 }) => html`${times > 1 && html`<span class="tag">last of ${number(times)} refused reads</span> `}
+const request = ({
+  Operation,
+  Endpoint,
+  Namespace,
+  times = 1,
+}) => html`${times > 1 && html`<span class="tag">last of ${number(times)} refused reads</span> `}
   <code title=${Endpoint}>${Operation} ${Endpoint}</code> ${Namespace && namespaceTag(Namespace)}`;
 
 /** @type {import("../../core/list.js").Column<Entry>[]} */
@@ -40,7 +45,10 @@ const COLUMNS = [
   { title: "When", kind: "muted", cell: (it) => html`<${Time} at=${it.Time} />` },
   { title: "Token", cell: (it) => html`<span title=${it.Accessor}>${it.Token || short(it.Accessor) || "none"}</span>` },
   { title: "Request", kind: "wide", cell: request },
-  { title: "Outcome", cell: (it) => html`<${State} of="${outcomeOf(it)}, ${it.Status}" tone=${TONES[outcomeOf(it)]} />` },
+  {
+    title: "Outcome",
+    cell: (it) => html`<${State} of="${outcomeOf(it)}, ${it.Status}" tone=${TONES[outcomeOf(it)]} />`,
+  },
   { title: "Decided by", kind: "minor", cell: (it) => it.By },
   { title: "From", kind: "minor", cell: (it) => html`<code>${it.Address}</code>` },
 ];
@@ -52,13 +60,16 @@ export function AuditLog() {
   /** @type {Read<Entry[] | null>} */
   const read = useRead("/orch/audit", { params: { tail: TAIL, server_id: server, writes: !hasReads }, every: 5000 });
   const found = (read.data ?? []).filter((it) =>
-    isSearched([it.Token, it.Accessor, it.Operation, it.Endpoint, it.Namespace, it.Address, outcomeOf(it)].join(" ")));
+    isSearched([it.Token, it.Accessor, it.Operation, it.Endpoint, it.Namespace, it.Address, outcomeOf(it)].join(" ")),
+  );
   const [rows, pager] = pageOf(hasReads ? found : foldRefusedReads(found), "requests");
-  const choose = (/** @type {{target: HTMLSelectElement}} */ event) => setParams({ server: event.target.value, nextToken: "" });
-  const list = () => read.data?.length
-    ? html`${rows.length > 0 && html`<${Table} label="Requests" columns=${COLUMNS} rows=${rows} rowKey=${JSON.stringify} />`}${pager}
+  const choose = (/** @type {{target: HTMLSelectElement}} */ event) =>
+    setParams({ server: event.target.value, nextToken: "" });
+  const list = () =>
+    read.data?.length
+      ? html`${rows.length > 0 && html`<${Table} label="Requests" columns=${COLUMNS} rows=${rows} rowKey=${JSON.stringify} />`}${pager}
         <p class="muted">Each agent records the requests that are sent to it. These are up to ${number(TAIL)} from the end of its file.</p>`
-    : html`<${Empty} title="No requests"><p>The end of this agent's audit file has no ${hasReads ? "request" : "change and no refusal"}.</p><//>`;
+      : html`<${Empty} title="No requests"><p>The end of this agent's audit file has no ${hasReads ? "request" : "change and no refusal"}.</p><//>`;
   return html`<${FilterLine} label="Filter requests" hint="Filter by token, path, address or outcome">
       <select aria-label="Agent" value=${server} onChange=${choose}>
         <option value="">This agent</option>${serversOf(names.data).map((it) => html`<option value=${it.Name}>${it.Name}</option>`)}
@@ -67,9 +78,11 @@ export function AuditLog() {
         <input type="checkbox" checked=${hasReads} onChange=${() => setParams({ reads: !hasReads, nextToken: "" })} />Every read
       </label>
     <//>
-    ${read.error?.status === 501
-      ? html`<${Empty} title="This agent keeps no audit log">
+    ${
+      read.error?.status === 501
+        ? html`<${Empty} title="This agent keeps no audit log">
           <p>Add <code>audit { enabled = true }</code> to its configuration, and restart it.</p>
         <//>`
-      : loaded(read, "the audit log", list)}`;
+        : loaded(read, "the audit log", list)
+    }`;
 }

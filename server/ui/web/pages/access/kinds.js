@@ -37,7 +37,11 @@ node {
 `;
 
 /** @type {import("../../core/list.js").Column<Named>} */
-const DESCRIPTION = { title: "Description", kind: "wide", cell: (it) => html`<span class="muted" title=${it.Description}>${it.Description}</span>` };
+const DESCRIPTION = {
+  title: "Description",
+  kind: "wide",
+  cell: (it) => html`<span class="muted" title=${it.Description}>${it.Description}</span>`,
+};
 
 /** @type {(items: Named[] | null | undefined) => string[]} */
 const namesOf = (items) => (items ?? []).map((it) => it.Name);
@@ -59,9 +63,11 @@ function Choices({ legend, route, chosen }) {
   const names = [...new Set([...namesOf(data), ...chosen])].sort();
   return html`<fieldset>
     <legend>${legend}</legend>
-    ${names.map((name) => html`<label class="choice" key=${name}>
+    ${names.map(
+      (name) => html`<label class="choice" key=${name}>
       <input type="checkbox" name=${legend} value=${name} defaultChecked=${chosen.includes(name)} />${name}
-    </label>`)}
+    </label>`,
+    )}
     ${data && !names.length && html`<span class="muted">None exists yet.</span>`}
   </fieldset>`;
 }
@@ -72,19 +78,32 @@ function Choices({ legend, route, chosen }) {
  */
 async function putNamed(route, item, changed) {
   const address = route + path`/${changed.Name}`;
-  const exists = () => get(address).then(() => true, (error) => (error.status === 404 ? false : Promise.reject(error)));
-  if (!item && (await exists())) throw new Error(`${changed.Name} exists already: choose another name, or edit that one`);
+  const exists = () =>
+    get(address).then(
+      () => true,
+      (error) => (error.status === 404 ? false : Promise.reject(error)),
+    );
+  if (!item && (await exists()))
+    throw new Error(`${changed.Name} exists already: choose another name, or edit that one`);
   await put(address, { ...item, ...changed });
 }
 
 /** @type {Kind<Policy>} */
 const policies = {
-  title: "Policies", noun: "policy", listRoute: "/acl/policies", route: "/acl/policy", topic: "ACLPolicy", searched: ["Name", "Description"],
+  title: "Policies",
+  noun: "policy",
+  listRoute: "/acl/policies",
+  route: "/acl/policy",
+  topic: "ACLPolicy",
+  searched: ["Name", "Description"],
   purpose: "A policy says what its tokens may do. One named anonymous applies to requests without a token.",
   id: (it) => it.Name,
   columns: [
     DESCRIPTION,
-    { title: "Also for the tasks of", cell: ({ JobACL }) => (JobACL?.Namespace ? `${JobACL.JobID || "*"}@${JobACL.Namespace}` : none) },
+    {
+      title: "Also for the tasks of",
+      cell: ({ JobACL }) => (JobACL?.Namespace ? `${JobACL.JobID || "*"}@${JobACL.Namespace}` : none),
+    },
   ],
   Fields: ({ item }) => html`${nameFields(item, true)}
     <${Field} label="Rules" name="rules" rows="16" required defaultValue=${item?.Rules ?? EXAMPLE_RULES}
@@ -96,13 +115,23 @@ const policies = {
 
 /** @type {Kind<Role>} */
 const roles = {
-  title: "Roles", noun: "role", listRoute: "/acl/roles", route: "/acl/role", topic: "ACLRole", searched: ["Name", "Description"],
+  title: "Roles",
+  noun: "role",
+  listRoute: "/acl/roles",
+  route: "/acl/role",
+  topic: "ACLRole",
+  searched: ["Name", "Description"],
   purpose: "A role is a named set of policies, which tokens can have.",
   id: (it) => it.ID,
   columns: [DESCRIPTION, { title: "Policies", cell: (it) => tags(namesOf(it.Policies)) }],
-  Fields: ({ item }) => html`${nameFields(item, false)}<${Choices} legend="Policies" route="/acl/policies" chosen=${namesOf(item?.Policies)} />`,
+  Fields: ({ item }) =>
+    html`${nameFields(item, false)}<${Choices} legend="Policies" route="/acl/policies" chosen=${namesOf(item?.Policies)} />`,
   save: async (form, item) => {
-    await put(item ? path`/acl/role/${item.ID}` : "/acl/role", { ID: item?.ID, ...described(form), Policies: ticked(form, "Policies") });
+    await put(item ? path`/acl/role/${item.ID}` : "/acl/role", {
+      ID: item?.ID,
+      ...described(form),
+      Policies: ticked(form, "Policies"),
+    });
   },
   afterChange: "Tokens with this role get its policies.",
   afterDelete: "Tokens with this role lose its policies.",
@@ -111,16 +140,21 @@ const roles = {
 /** @param {{item?: Token}} props */
 function TokenFields({ item }) {
   const [type, setType] = useState(item?.Type ?? "client");
-  const types = [["client", "Client: what its policies permit"], ["management", "Management: everything"]];
+  const types = [
+    ["client", "Client: what its policies permit"],
+    ["management", "Management: everything"],
+  ];
   return html`<div class="field-pair">
       <${Field} label="Name" name="name" defaultValue=${item?.Name} />
       <${Field} label="Type" name="type" options=${types} value=${type}
         onChange=${(/** @type {{target: HTMLSelectElement}} */ event) => setType(event.target.value)} />
       ${!item && html`<${Field} label="Expires after" name="ttl" placeholder="never" hint="Such as 30m or 8h." />`}
     </div>
-    ${type === "client" &&
-    html`<${Choices} legend="Policies" route="/acl/policies" chosen=${item?.Policies ?? []} />
-      <${Choices} legend="Roles" route="/acl/roles" chosen=${namesOf(item?.Roles)} />`}`;
+    ${
+      type === "client" &&
+      html`<${Choices} legend="Policies" route="/acl/policies" chosen=${item?.Policies ?? []} />
+      <${Choices} legend="Roles" route="/acl/roles" chosen=${namesOf(item?.Roles)} />`
+    }`;
 }
 
 /** @param {Token} token */
@@ -131,29 +165,49 @@ function expiry({ ExpirationTime: at }) {
 
 /** @type {Kind<Token>} */
 const tokens = {
-  title: "Tokens", noun: "token", listRoute: "/acl/tokens", route: "/acl/token", topic: "ACLToken", searched: ["Name", "Type", "AccessorID"],
+  title: "Tokens",
+  noun: "token",
+  listRoute: "/acl/tokens",
+  route: "/acl/token",
+  topic: "ACLToken",
+  searched: ["Name", "Type", "AccessorID"],
   purpose: "People and programs send a token with each request.",
   id: (it) => it.AccessorID,
   columns: [
     { title: "Type", cell: (it) => it.Type },
-    { title: "Policies and roles", kind: "wide", cell: (it) => tags([...(it.Policies ?? []), ...namesOf(it.Roles).map((name) => `role ${name}`)]) },
+    {
+      title: "Policies and roles",
+      kind: "wide",
+      cell: (it) => tags([...(it.Policies ?? []), ...namesOf(it.Roles).map((name) => `role ${name}`)]),
+    },
     { title: "Accessor ID", kind: "minor", cell: (it) => html`<${Id} id=${it.AccessorID} />` },
     { title: "Created", kind: "minor", cell: (it) => html`<${Time} at=${it.CreateTime} />` },
     { title: "Expires", cell: expiry },
   ],
   Fields: TokenFields,
   save: async (form, item) => {
-    const body = { Name: entered(form, "name"), Type: form.get("type"), Policies: form.getAll("Policies"), Roles: ticked(form, "Roles") };
+    const body = {
+      Name: entered(form, "name"),
+      Type: form.get("type"),
+      Policies: form.getAll("Policies"),
+      Roles: ticked(form, "Roles"),
+    };
     if (!item) return put("/acl/token", { ...body, ExpirationTTL: entered(form, "ttl") });
     await put(path`/acl/token/${item.AccessorID}`, { ...body, Global: item.Global });
   },
   afterChange: "Whoever has its secret may do what its type, policies and roles permit.",
-  afterDelete: "Requests with this token are refused, and its followed logs and shells end. If it is yours, you are locked out.",
+  afterDelete:
+    "Requests with this token are refused, and its followed logs and shells end. If it is yours, you are locked out.",
 };
 
 /** @type {Kind<Namespace>} */
 const namespaces = {
-  title: "Namespaces", noun: "namespace", listRoute: "/namespaces", route: "/namespace", topic: "Namespace", searched: ["Name", "Description"],
+  title: "Namespaces",
+  noun: "namespace",
+  listRoute: "/namespaces",
+  route: "/namespace",
+  topic: "Namespace",
+  searched: ["Name", "Description"],
   purpose: "A namespace keeps the jobs, variables and volumes of a team apart. Your token has rights in none.",
   id: (it) => it.Name,
   columns: [DESCRIPTION, { title: "Quota", cell: (it) => it.Quota || none }],

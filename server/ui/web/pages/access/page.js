@@ -23,35 +23,41 @@ const listLink = (/** @type {string} */ part) => link(["administration", part]);
 const nameOf = (kind, item) => item.Name || short(kind.id(item));
 
 /** @param {Token} token */
-const showSecret = ({ SecretID }) => ask({
-  title: "The token's secret",
-  body: html`<p>Copy it now: these pages do not show it again.</p>
+const showSecret = ({ SecretID }) =>
+  ask({
+    title: "The token's secret",
+    body: html`<p>Copy it now: these pages do not show it again.</p>
     <span class="command"><code>${SecretID}</code><${Copy} text=${SecretID} what="the secret" /></span>`,
-});
+  });
 
 /** @param {Place & {item?: Named}} props */
 function Form({ part, kind, item }) {
-  const submit = submitted((form) => ask({
-    title: `${item ? "Save" : "Create"} the ${kind.noun}${form.get("name") && ` ${form.get("name")}`}?`,
-    body: html`<p>${kind.afterChange}</p>`,
-    action: item ? "Save" : "Create",
-    run: async () => {
-      // These routes have no check-and-set, and an old form could bring back a revoked right.
-      const stored = item && (await get(kind.route + path`/${kind.id(item)}`));
-      if (JSON.stringify(stored) !== JSON.stringify(item)) throw new Error(`The ${kind.noun} has changed meanwhile: reload the page, and edit it again`);
-      const created = await kind.save(form, item);
-      navigate(listLink(part));
-      if (created) showSecret(created);
-      return `${item ? "Saved" : "Created"} the ${kind.noun}`;
-    },
-  }));
+  const submit = submitted((form) =>
+    ask({
+      title: `${item ? "Save" : "Create"} the ${kind.noun}${form.get("name") && ` ${form.get("name")}`}?`,
+      body: html`<p>${kind.afterChange}</p>`,
+      action: item ? "Save" : "Create",
+      run: async () => {
+        // These routes have no check-and-set, and an old form could bring back a revoked right.
+        const stored = item && (await get(kind.route + path`/${kind.id(item)}`));
+        if (JSON.stringify(stored) !== JSON.stringify(item))
+          throw new Error(`The ${kind.noun} has changed meanwhile: reload the page, and edit it again`);
+        const created = await kind.save(form, item);
+        navigate(listLink(part));
+        if (created) showSecret(created);
+        return `${item ? "Saved" : "Created"} the ${kind.noun}`;
+      },
+    }),
+  );
   return html`<form class="form card padded" onSubmit=${submit}><fieldset class="stack" disabled=${settings.readOnly}>
     <${kind.Fields} item=${item} />
-    ${!settings.readOnly &&
-    html`<div class="row end">
+    ${
+      !settings.readOnly &&
+      html`<div class="row end">
       <a class="button" href=${listLink(part)}>Cancel</a>
       <button class="button primary">${item ? "Save" : "Create"}</button>
-    </div>`}
+    </div>`
+    }
   </fieldset></form>`;
 }
 
@@ -61,17 +67,18 @@ function One({ part, kind, id }) {
   /** @type {import("../../core/read.js").Read<Named>} */
   const read = useAnswer(() => get(route), route);
   const name = read.data ? nameOf(kind, read.data) : id;
-  const destroy = () => ask({
-    title: `Delete the ${kind.noun} ${name}?`,
-    body: html`<p>${kind.afterDelete}</p>`,
-    action: "Delete",
-    danger: true,
-    run: async () => {
-      await remove(route);
-      navigate(listLink(part));
-      return `Deleted the ${kind.noun}`;
-    },
-  });
+  const destroy = () =>
+    ask({
+      title: `Delete the ${kind.noun} ${name}?`,
+      body: html`<p>${kind.afterDelete}</p>`,
+      action: "Delete",
+      danger: true,
+      run: async () => {
+        await remove(route);
+        navigate(listLink(part));
+        return `Deleted the ${kind.noun}`;
+      },
+    });
   const actions = read.data && html`<${Action} kind="danger" onClick=${destroy}>Delete<//>`;
   return html`<${Page} title=${name} crumbs=${[[kind.title, listLink(part)]]} actions=${actions}>
     ${loaded(read, `the ${kind.noun}`, (item) => html`<${Form} part=${part} kind=${kind} item=${item} />`)}
@@ -98,11 +105,19 @@ function Quotas() {
     const limit = quota.Limits?.find((it) => used[it.Hash]);
     if (!limit) return null;
     const [amount, max] = [used[limit.Hash].RegionLimit?.[resource] ?? 0, limit.RegionLimit?.[resource] ?? 0];
-    return max > 0 ? share(amount, max, format) : max < 0 ? "forbidden" : html`${format(amount)} <span class="muted">without a limit</span>`;
+    return max > 0
+      ? share(amount, max, format)
+      : max < 0
+        ? "forbidden"
+        : html`${format(amount)} <span class="muted">without a limit</span>`;
   };
   const columns = [
     { title: "Name", cell: (/** @type {Quota} */ it) => it.Name },
-    { title: "Description", kind: "wide", cell: (/** @type {Quota} */ it) => html`<span class="muted">${it.Description}</span>` },
+    {
+      title: "Description",
+      kind: "wide",
+      cell: (/** @type {Quota} */ it) => html`<span class="muted">${it.Description}</span>`,
+    },
     { title: "CPU", cell: use("CPU", megahertz) },
     { title: "Memory", cell: use("MemoryMB", mebibytes) },
   ];
@@ -124,10 +139,21 @@ export default function Access({ rest }) {
     if (id !== "new" || param("stored")) return html`<${One} part=${part} kind=${kind} id=${id} />`;
     return html`<${Page} title="Create a ${kind.noun}" crumbs=${[[kind.title, listLink(part)]]}><${Form} part=${part} kind=${kind} /><//>`;
   }
-  const tabs = [...[...KINDS].map(([name, it]) => [it.title, listLink(name)]), ["Quotas", listLink("quotas")], ["Audit log", listLink("audit")]];
-  const create = kind && !isOff && !settings.readOnly &&
+  const tabs = [
+    ...[...KINDS].map(([name, it]) => [it.title, listLink(name)]),
+    ["Quotas", listLink("quotas")],
+    ["Audit log", listLink("audit")],
+  ];
+  const create =
+    kind &&
+    !isOff &&
+    !settings.readOnly &&
     html`<a class="button primary" href=${link(["administration", part, "new"])}>Create a ${kind.noun}</a>`;
   const other = part === "audit" ? AuditLog : Quotas;
-  const content = isOff ? html`<${AclsOff} />` : kind ? html`<${KindList} part=${part} kind=${kind} />` : html`<${other} />`;
+  const content = isOff
+    ? html`<${AclsOff} />`
+    : kind
+      ? html`<${KindList} part=${part} kind=${kind} />`
+      : html`<${other} />`;
   return html`<${Page} title="Access" tabs=${tabs} actions=${create}>${(rights.data || rights.error) && content}<//>`;
 }

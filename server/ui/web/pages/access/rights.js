@@ -37,21 +37,28 @@ const WORDS = {
 const UNSPOKEN = /^(csi-|sentinel-|license-|parse-job|submit-recommendation|host-volume-write)|-scaling/;
 
 /** @type {(level: Level) => string[]} */
-const ofLevel = (level) =>
-  [...(level?.Policy === "write" ? ["read", "change"] : level?.Policy ? [level.Policy] : []), ...(level?.Capabilities ?? [])];
+const ofLevel = (level) => [
+  ...(level?.Policy === "write" ? ["read", "change"] : level?.Policy ? [level.Policy] : []),
+  ...(level?.Capabilities ?? []),
+];
 
 /** @type {(rules: Rules) => Right[]} */
 function rightsOf({ Namespaces, NodePools, HostVolumes, Node, Agent, Operator, Quota }) {
   /** @type {(kind: string, name: string) => string} */
   const scope = (kind, name) => (name === "*" ? `every ${kind}` : `${kind} ${name}`);
   /** @type {(kind: string, rules: Rule[]) => Right[]} */
-  const named = (kind, rules) => rules.flatMap(({ Name, Capabilities, Variables }) => [
-    [scope(kind, Name), Capabilities],
-    ...(Variables?.Paths ?? []).map((it) => /** @type {Right} */ ([`variables ${it.PathSpec} in ${scope(kind, Name)}`, it.Capabilities])),
-  ]);
+  const named = (kind, rules) =>
+    rules.flatMap(({ Name, Capabilities, Variables }) => [
+      [scope(kind, Name), Capabilities],
+      ...(Variables?.Paths ?? []).map(
+        (it) => /** @type {Right} */ ([`variables ${it.PathSpec} in ${scope(kind, Name)}`, it.Capabilities]),
+      ),
+    ]);
   const levels = Object.entries({ nodes: Node, agents: Agent, "servers and the cluster": Operator, quotas: Quota });
   return [
-    ...named("namespace", Namespaces), ...named("node pool", NodePools), ...named("host volume", HostVolumes),
+    ...named("namespace", Namespaces),
+    ...named("node pool", NodePools),
+    ...named("host volume", HostVolumes),
     ...levels.map(([name, level]) => /** @type {Right} */ ([name, ofLevel(level)])),
   ];
 }
@@ -60,7 +67,8 @@ function rightsOf({ Namespaces, NodePools, HostVolumes, Node, Agent, Operator, Q
 function merged(policies) {
   /** @type {Map<string, string[]>} */
   const all = new Map();
-  for (const [scope, granted] of policies.flatMap(rightsOf)) all.set(scope, [...new Set([...(all.get(scope) ?? []), ...granted])]);
+  for (const [scope, granted] of policies.flatMap(rightsOf))
+    all.set(scope, [...new Set([...(all.get(scope) ?? []), ...granted])]);
   return [...all].filter(([, granted]) => granted.length);
 }
 
@@ -82,8 +90,12 @@ export function Rights({ policies }) {
   const parsed = () => Promise.all(policies.map(async (it) => (await get(path`/acl/policy/${it.Name}`)).RulesJSON));
   /** @type {import("../../core/read.js").Read<(Rules | null)[]>} */
   const read = useAnswer(parsed, JSON.stringify(policies));
-  return html`<${Section} title="Your rights">${loaded(read, "your rights", (rules) => html`
+  return html`<${Section} title="Your rights">${loaded(
+    read,
+    "your rights",
+    (rules) => html`
     <${Table} label="Rights" columns=${COLUMNS} rows=${merged(rules.filter((it) => !!it))} rowKey=${(/** @type {Right} */ [scope]) => scope} />
-    <p class="muted">Where several names match, only the closest counts. The rules below are exact.</p>`)}
+    <p class="muted">Where several names match, only the closest counts. The rules below are exact.</p>`,
+  )}
   <//>`;
 }

@@ -26,7 +26,10 @@ const anonymously = (route, body, params) => request(route, { method: "PUT", bod
 /** @param {() => Promise<unknown>} steps */
 async function signIn(steps) {
   attempt.value = { isBusy: true };
-  attempt.value = await steps().then(() => ({}), (error) => ({ error }));
+  attempt.value = await steps().then(
+    () => ({}),
+    (error) => ({ error }),
+  );
 }
 
 /** @type {(secret: string, remember: boolean, back: string) => void} */
@@ -43,12 +46,20 @@ async function leaveForProvider(AuthMethodName, remember) {
   const ClientNonce = crypto.getRandomValues(new Uint32Array(6)).join("-");
   const { AuthURL } = await anonymously("/acl/oidc/auth-url", { AuthMethodName, ClientNonce, RedirectURI });
   if (!externalLink(AuthURL)) throw new Error("The provider's address is not one of HTTP");
-  tabStorage.setItem(BEGUN_LOGIN, JSON.stringify({ AuthMethodName, ClientNonce, remember, back: param("back"), region: region.value }));
+  tabStorage.setItem(
+    BEGUN_LOGIN,
+    JSON.stringify({ AuthMethodName, ClientNonce, remember, back: param("back"), region: region.value }),
+  );
   location.assign(AuthURL);
 }
 
 async function returnFromProvider() {
-  const [Code, State, Iss, refusal] = [param("code"), param("state"), param("iss"), param("error_description") || param("error")];
+  const [Code, State, Iss, refusal] = [
+    param("code"),
+    param("state"),
+    param("iss"),
+    param("error_description") || param("error"),
+  ];
   setParams({ code: "", state: "", iss: "", session_state: "", error: "", error_description: "" });
   const begun = JSON.parse(tabStorage?.getItem(BEGUN_LOGIN) ?? "null");
   tabStorage?.removeItem(BEGUN_LOGIN);
@@ -58,7 +69,11 @@ async function returnFromProvider() {
     throw new Error(`The provider says: ${refusal}`);
   }
   const { AuthMethodName, ClientNonce, remember, back } = begun;
-  const granted = await anonymously("/acl/oidc/complete-auth", { AuthMethodName, ClientNonce, RedirectURI, Code, State, Iss }, { region: begun.region });
+  const granted = await anonymously(
+    "/acl/oidc/complete-auth",
+    { AuthMethodName, ClientNonce, RedirectURI, Code, State, Iss },
+    { region: begun.region },
+  );
   enter(granted.SecretID, remember, back);
 }
 
@@ -67,44 +82,61 @@ if (param("code") || param("state") || param("error")) void signIn(returnFromPro
 
 function Forms() {
   /** @type {Read<AuthMethod[]>} */
-  const { data } = useAnswer(() => request("/acl/auth-methods", { params: { stale: true }, secret: "" }).then(json), "");
+  const { data } = useAnswer(
+    () => request("/acl/auth-methods", { params: { stale: true }, secret: "" }).then(json),
+    "",
+  );
   const [remember, setRemember] = useState(false);
   const isFirst = (/** @type {AuthMethod} */ it) => Number(it.Name === param("jwtAuthMethod")) * 2 + Number(it.Default);
-  const methods = (/** @type {string} */ type) => (data ?? []).filter((it) => it.Type === type).sort((a, b) => isFirst(b) - isFirst(a));
+  const methods = (/** @type {string} */ type) =>
+    (data ?? []).filter((it) => it.Type === type).sort((a, b) => isFirst(b) - isFirst(a));
   const { isBusy, error } = attempt.value;
-  const withToken = submitted((form) => signIn(async () => {
-    const secret = entered(form, "secret");
-    if (!/^[!-~]+$/.test(secret)) throw new Error("A token has no spaces or accents: paste its secret ID");
-    // A stale read works without a leader, when the pages are needed most. A new token may not have reached this server yet.
-    await request("/acl/token/self", { secret, params: { stale: true } }).catch((error) => {
-      // A client without a server checks tokens only for its own routes.
-      if (needsServer(error)) return request("/allocations", { secret, params: { namespace: "*", per_page: 1 } });
-      if (!hasLeader.peek()) throw error;
-      return request("/acl/token/self", { secret });
-    });
-    enter(secret, remember, param("back"));
-  }));
-  const withJwt = submitted((form) => signIn(async () => {
-    const granted = await anonymously("/acl/login", { AuthMethodName: entered(form, "method"), LoginToken: entered(form, "jwt") });
-    enter(granted.SecretID, remember, param("back"));
-  }));
+  const withToken = submitted((form) =>
+    signIn(async () => {
+      const secret = entered(form, "secret");
+      if (!/^[!-~]+$/.test(secret)) throw new Error("A token has no spaces or accents: paste its secret ID");
+      // A stale read works without a leader, when the pages are needed most. A new token may not have reached this server yet.
+      await request("/acl/token/self", { secret, params: { stale: true } }).catch((error) => {
+        // A client without a server checks tokens only for its own routes.
+        if (needsServer(error)) return request("/allocations", { secret, params: { namespace: "*", per_page: 1 } });
+        if (!hasLeader.peek()) throw error;
+        return request("/acl/token/self", { secret });
+      });
+      enter(secret, remember, param("back"));
+    }),
+  );
+  const withJwt = submitted((form) =>
+    signIn(async () => {
+      const granted = await anonymously("/acl/login", {
+        AuthMethodName: entered(form, "method"),
+        LoginToken: entered(form, "jwt"),
+      });
+      enter(granted.SecretID, remember, param("back"));
+    }),
+  );
   return html`<div class="sign-in stack card padded">
     ${error && html`<div role="alert"><${Notice} tone="bad" title="You are not signed in"><p>${error.message}</p><//></div>`}
-    ${methods("OIDC").map(({ Name }) => html`<form class="stack" onSubmit=${submitted(() => signIn(() => leaveForProvider(Name, remember)))}>
+    ${methods("OIDC").map(
+      ({
+        Name,
+      }) => html`<form class="stack" onSubmit=${submitted(() => signIn(() => leaveForProvider(Name, remember)))}>
       <button class="button primary" disabled=${isBusy}>Sign in with ${Name}</button>
-    </form>`)}
+    </form>`,
+    )}
     <form class="stack" onSubmit=${withToken}>
       <${Field} label="Secret ID of a token" name="secret" type="password" required />
       <button class="button ${methods("OIDC").length ? "" : "primary"}" disabled=${isBusy}>Sign in with the token</button>
     </form>
-    ${methods("JWT").length > 0 &&
-    html`<form class="stack" onSubmit=${withJwt}>
+    ${
+      methods("JWT").length > 0 &&
+      html`<form class="stack" onSubmit=${withJwt}>
       <div class="field-pair">
         <${Field} label="JWT" name="jwt" type="password" required />
         <${Field} label="Auth method" name="method" options=${methods("JWT").map((it) => [it.Name])} />
       </div>
       <button class="button" disabled=${isBusy}>Sign in with the JWT</button>
-    </form>`}
+    </form>`
+    }
     <label class="choice"><input type="checkbox" checked=${remember} onChange=${() => setRemember(!remember)} />Remember in this tab</label>
     <p class="muted">Otherwise a reload of the only tab signs you out. From a terminal that has a token:</p>
     <${Command} text="orch ui -authenticate" />
@@ -113,26 +145,29 @@ function Forms() {
 
 /** @param {{own: Token, policies: Policy[]}} props */
 const Account = ({ own, policies }) => html`<${Facts} facts=${[
-    ["Name", own.Name],
-    ["Type", own.Type],
-    ["Accessor ID", html`<${Id} id=${own.AccessorID} />`],
-    ["Roles", tags(own.Roles?.map((role) => role.Name))],
-    ["Created", html`<${Time} at=${own.CreateTime} />`],
-    ["Expires", millis(own.ExpirationTime) ? html`<${Time} at=${own.ExpirationTime} />` : "never"],
-  ]} />
-  ${own.Type === "management"
-    ? html`<${Notice} tone="warn" title="This token may do everything"><p>For daily work, create one with policies.</p><//>`
-    : policies.length
-      ? html`<${Rights} policies=${policies} />
+  ["Name", own.Name],
+  ["Type", own.Type],
+  ["Accessor ID", html`<${Id} id=${own.AccessorID} />`],
+  ["Roles", tags(own.Roles?.map((role) => role.Name))],
+  ["Created", html`<${Time} at=${own.CreateTime} />`],
+  ["Expires", millis(own.ExpirationTime) ? html`<${Time} at=${own.ExpirationTime} />` : "never"],
+]} />
+  ${
+    own.Type === "management"
+      ? html`<${Notice} tone="warn" title="This token may do everything"><p>For daily work, create one with policies.</p><//>`
+      : policies.length
+        ? html`<${Rights} policies=${policies} />
           ${policies.map((it) => html`<${Section} title="Policy ${it.Name}"><pre class="card">${it.Rules}</pre><//>`)}`
-      : html`<${Notice} tone="warn" title="This token has no policy that exists, and permits nothing" />`}`;
+        : html`<${Notice} tone="warn" title="This token has no policy that exists, and permits nothing" />`
+  }`;
 
 export default function SignIn() {
   /** @type {Read<{Policies: Policy[] | null}>} */
   const rights = useRead("/orch/acl/permissions", { every: 30_000 });
   /** @type {Read<Token>} */
   const own = useRead(token.value ? "/acl/token/self" : null, { every: 30_000 });
-  const signOut = token.value && html`<button type="button" class="button" onClick=${() => setToken("")}>Sign out</button>`;
+  const signOut =
+    token.value && html`<button type="button" class="button" onClick=${() => setToken("")}>Sign out</button>`;
   if (rights.error?.status === 400) return html`<${Page} title="Sign in" actions=${signOut}><${AclsOff} /><//>`;
   const isRefused = own.error?.status === 403 || own.error?.status === 404;
   if (!token.value || isRefused) {

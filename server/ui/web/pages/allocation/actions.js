@@ -11,7 +11,8 @@ import { isActive, runningTasks } from "./state.js";
 const SIGNALS = ["SIGHUP", "SIGINT", "SIGQUIT", "SIGUSR1", "SIGUSR2", "SIGTERM", "SIGKILL", "SIGSTOP", "SIGCONT"];
 
 /** @param {AllocationBase[]} allocs */
-const named = (allocs) => (allocs.length === 1 ? `allocation ${short(allocs[0]?.ID ?? "")}` : count(allocs.length, "allocation"));
+const named = (allocs) =>
+  allocs.length === 1 ? `allocation ${short(allocs[0]?.ID ?? "")}` : count(allocs.length, "allocation");
 
 /** @param {AllocationBase[]} allocs */
 function where(allocs) {
@@ -26,7 +27,11 @@ function where(allocs) {
  */
 function changeEach(chosen, { verb, subject = "", effect, send }) {
   const allocs = chosen.filter(isActive);
-  if (!allocs.length) return ask({ title: `Nothing to ${verb.toLowerCase()}`, body: html`<p>All of these have ended or are stopping.</p>` });
+  if (!allocs.length)
+    return ask({
+      title: `Nothing to ${verb.toLowerCase()}`,
+      body: html`<p>All of these have ended or are stopping.</p>`,
+    });
   const skipped = chosen.length - allocs.length;
   let done = 0;
   ask({
@@ -38,7 +43,9 @@ function changeEach(chosen, { verb, subject = "", effect, send }) {
     run: async () => {
       for (const { ID } of allocs.slice(done)) {
         await send(ID).catch((error) => {
-          throw allocs.length > 1 ? new Error(`Done for ${done} of ${allocs.length}. Allocation ${short(ID)}: ${error.message}`) : error;
+          throw allocs.length > 1
+            ? new Error(`Done for ${done} of ${allocs.length}. Allocation ${short(ID)}: ${error.message}`)
+            : error;
         });
         done++;
       }
@@ -48,45 +55,55 @@ function changeEach(chosen, { verb, subject = "", effect, send }) {
 }
 
 /** @type {(allocs: AllocationBase[], task?: string) => void} */
-export const restart = (allocs, task) => changeEach(allocs, {
-  verb: "Restart",
-  subject: task && `task ${task} of `,
-  effect: (all) => `Stops ${task ? "the task" : "the running tasks"} ${where(all)}, and starts ${task ? "it" : "them"} again in place.`
-    + (all.length > 1 ? " It does not wait for one allocation to be healthy before it restarts the next." : ""),
-  send: (id) => put(path`/client/allocation/${id}/restart`, { TaskName: task ?? "" }),
-});
+export const restart = (allocs, task) =>
+  changeEach(allocs, {
+    verb: "Restart",
+    subject: task && `task ${task} of `,
+    effect: (all) =>
+      `Stops ${task ? "the task" : "the running tasks"} ${where(all)}, and starts ${task ? "it" : "them"} again in place.` +
+      (all.length > 1 ? " It does not wait for one allocation to be healthy before it restarts the next." : ""),
+    send: (id) => put(path`/client/allocation/${id}/restart`, { TaskName: task ?? "" }),
+  });
 
 /** @param {AllocationBase[]} allocs */
-export const stop = (allocs) => changeEach(allocs, {
-  verb: "Stop",
-  effect: (all) => `Stops all tasks of ${named(all)} ${where(all)}. The job keeps its count, so the scheduler places replacements.`,
-  send: (id) => put(path`/allocation/${id}/stop`),
-});
+export const stop = (allocs) =>
+  changeEach(allocs, {
+    verb: "Stop",
+    effect: (all) =>
+      `Stops all tasks of ${named(all)} ${where(all)}. The job keeps its count, so the scheduler places replacements.`,
+    send: (id) => put(path`/allocation/${id}/stop`),
+  });
 
 /** @param {AllocationBase} alloc A failed one. */
-export const replace = (alloc) => ask({
-  title: `Replace ${named([alloc])} now?`,
-  body: html`<p>Places a new allocation of the group ${alloc.TaskGroup}, without the delay and the limit of its reschedule policy.</p>`,
-  action: "Replace",
-  run: () => put(path`/allocation/${alloc.ID}/stop`, undefined, { reschedule: true }).then(() => "Replacement requested"),
-});
+export const replace = (alloc) =>
+  ask({
+    title: `Replace ${named([alloc])} now?`,
+    body: html`<p>Places a new allocation of the group ${alloc.TaskGroup}, without the delay and the limit of its reschedule policy.</p>`,
+    action: "Replace",
+    run: () =>
+      put(path`/allocation/${alloc.ID}/stop`, undefined, { reschedule: true }).then(() => "Replacement requested"),
+  });
 
 /** @type {(alloc: AllocationBase, task?: string) => void} */
-export const signal = (alloc, task) => ask({
-  title: `Send a signal to ${task ? `task ${task} of ` : ""}${named([alloc])}?`,
-  body: html`<p>It goes to ${task ?? runningTasks(alloc).join(", ")} ${where([alloc])}. Most signals end a program that does not handle them.</p>
+export const signal = (alloc, task) =>
+  ask({
+    title: `Send a signal to ${task ? `task ${task} of ` : ""}${named([alloc])}?`,
+    body: html`<p>It goes to ${task ?? runningTasks(alloc).join(", ")} ${where([alloc])}. Most signals end a program that does not handle them.</p>
     <label class="field">Signal<select name="signal">${SIGNALS.map((name) => html`<option>${name}</option>`)}</select></label>`,
-  action: "Send",
-  run: async (form) => {
-    await put(path`/client/allocation/${alloc.ID}/signal`, { Task: task ?? "", Signal: form.get("signal") });
-    return `${form.get("signal")} sent`;
-  },
-});
+    action: "Send",
+    run: async (form) => {
+      await put(path`/client/allocation/${alloc.ID}/signal`, { Task: task ?? "", Signal: form.get("signal") });
+      return `${form.get("signal")} sent`;
+    },
+  });
 
 /** @param {{alloc: AllocationBase, task?: string, small?: boolean}} props Nothing if no task runs. */
 export function ShellLink({ alloc, task, small }) {
   if (settings.readOnly || !runningTasks(alloc).some((name) => !task || name === task)) return null;
-  const href = link(["exec", alloc.JobID, alloc.TaskGroup, ...(task ? [task] : [])], { allocation: short(alloc.ID), namespace: alloc.Namespace });
+  const href = link(["exec", alloc.JobID, alloc.TaskGroup, ...(task ? [task] : [])], {
+    allocation: short(alloc.ID),
+    namespace: alloc.Namespace,
+  });
   const label = small ? `Shell in ${task ?? short(alloc.ID)}` : undefined;
   return html`<a class="button ${small ? "small" : ""}" data-key="e" href=${href} aria-label=${label}>Shell</a>`;
 }

@@ -46,8 +46,13 @@ function Timeline({ alloc, tasks, rows }) {
   const bar = ({ name, from, to = end }) =>
     html`<span class=${TONES[name]} title="${name}, ${duration(to - from)}" style=${{ left: share(from - start), width: share(to - from) }} />`;
   return html`<div class="timeline card" aria-hidden="true">
-    ${tasks.map((task) => html`<span>${task}</span>
-      <div class="lane">${phasesOf(rows.filter((row) => row.task === task), isOver(task)).map(bar)}</div>`)}
+    ${tasks.map(
+      (task) => html`<span>${task}</span>
+      <div class="lane">${phasesOf(
+        rows.filter((row) => row.task === task),
+        isOver(task),
+      ).map(bar)}</div>`,
+    )}
     <div class="scale muted">
       <span>${clock(start)}</span>
       <span class="row">${Object.entries(TONES).map(([name, tone]) => html`<span class="swatch ${tone}">${name}</span>`)}</span>
@@ -60,7 +65,8 @@ function Timeline({ alloc, tasks, rows }) {
 export function Events({ alloc, tasks }) {
   /** @type {Row[]} */
   const rows = tasks.flatMap((task) =>
-    (alloc.TaskStates?.[task]?.Events ?? []).map((it, ...place) => ({ ...it, task, failed: isFailure(it, ...place) })));
+    (alloc.TaskStates?.[task]?.Events ?? []).map((it, ...place) => ({ ...it, task, failed: isFailure(it, ...place) })),
+  );
   /** @type {(Column<Row> | false)[]} */
   const columns = [
     { title: "Time", cell: (row) => clock(millis(row.Time)) },
@@ -69,9 +75,12 @@ export function Events({ alloc, tasks }) {
     { title: "Event", cell: (row) => (row.failed ? html`<${State} of=${row.Type} tone="bad" />` : row.Type) },
     { title: "Message", kind: "wide wrap", cell: (row) => row.DisplayMessage },
   ];
-  return rows.length > 0 && html`<${Section} title="Events">
+  return (
+    rows.length > 0 &&
+    html`<${Section} title="Events">
     <${Timeline} alloc=${alloc} tasks=${tasks} rows=${rows} />
     <${Table} label="All events" columns=${columns.filter(Boolean)} rows=${rows.toReversed().sort((a, b) => b.Time - a.Time)}
       rowKey=${(/** @type {Row} */ row) => `${row.task} ${row.Time} ${row.Type} ${row.DisplayMessage}`} />
-  <//>`;
+  <//>`
+  );
 }

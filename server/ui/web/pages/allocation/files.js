@@ -31,7 +31,12 @@ function Directory({ id, file, linkTo }) {
   const read = useRead(path`/client/fs/ls/${id}`, { params: { path: file } });
   /** @type {import("../../core/list.js").Column<FileInfo>[]} */
   const columns = [
-    { title: "Name", kind: "wide", sort: "Name", cell: (it) => html`<a href=${linkTo(it.Name)}>${it.Name}${it.IsDir && "/"}</a>` },
+    {
+      title: "Name",
+      kind: "wide",
+      sort: "Name",
+      cell: (it) => html`<a href=${linkTo(it.Name)}>${it.Name}${it.IsDir && "/"}</a>`,
+    },
     { title: "Size", kind: "number", sort: "Size", cell: (it) => !it.IsDir && bytes(it.Size) },
     { title: "Mode", kind: "minor", cell: (it) => html`<code class="muted">${it.FileMode}</code>` },
     { title: "Changed", sort: "ModTime", cell: (it) => html`<${Time} at=${it.ModTime} />` },
@@ -60,7 +65,15 @@ async function readContent(id, file, size, fromEnd, signal) {
   const data = await (await request(path`/client/fs/readat/${id}`, { params, signal })).arrayBuffer();
   if (kind) return { image: URL.createObjectURL(new Blob([data], { type: `image/${kind.replace(/jpg/i, "jpeg")}` })) };
   const text = new TextDecoder().decode(data);
-  return text.includes("\0") ? {} : { text: text.split("\n").slice(offset && text.includes("\n") ? 1 : 0).map(plainText).join("\n") };
+  return text.includes("\0")
+    ? {}
+    : {
+        text: text
+          .split("\n")
+          .slice(offset && text.includes("\n") ? 1 : 0)
+          .map(plainText)
+          .join("\n"),
+      };
 }
 
 /** @param {{id: string, file: string, info: FileInfo, follows: boolean}} props */
@@ -71,7 +84,8 @@ function Preview({ id, file, info, follows }) {
   useEffect(() => {
     // One read at a time: to cancel it at each change would show nothing of a busy file over a slow line.
     const turn = ++reader.wanted;
-    const read = () => readContent(id, file, info.Size, follows, reader.ended.signal).then(setContent, (error) => setContent({ error }));
+    const read = () =>
+      readContent(id, file, info.Size, follows, reader.ended.signal).then(setContent, (error) => setContent({ error }));
     reader.queue = reader.queue.then(() => (turn === reader.wanted ? read() : undefined));
   }, [info.Size, info.ModTime, follows]);
   useEffect(() => () => URL.revokeObjectURL(content?.image ?? ""), [content]);
@@ -80,12 +94,16 @@ function Preview({ id, file, info, follows }) {
 
   if (!content) return html`<p class="loading muted">Loading the file…</p>`;
   if (content.error) return html`<${Failure} error=${content.error} what="the file" />`;
-  if (content.image) return html`<div class="card padded file-image"><img src=${content.image} alt=${info.Name} /></div>`;
-  if (content.text === undefined) return html`<${Empty} title="This file is not text"><p>Download it to open it.</p><//>`;
+  if (content.image)
+    return html`<div class="card padded file-image"><img src=${content.image} alt=${info.Name} /></div>`;
+  if (content.text === undefined)
+    return html`<${Empty} title="This file is not text"><p>Download it to open it.</p><//>`;
   if (!content.text) return html`<${Empty} title="This file is empty" />`;
   return html`<pre class="card file-text" ref=${box} tabindex="0" role="group" aria-label="Content">${content.text}</pre>
-    ${info.Size > MAX_TEXT_BYTES &&
-    html`<p class="muted">The ${follows ? "last" : "first"} ${bytes(MAX_TEXT_BYTES)}. The download has all of it.</p>`}`;
+    ${
+      info.Size > MAX_TEXT_BYTES &&
+      html`<p class="muted">The ${follows ? "last" : "first"} ${bytes(MAX_TEXT_BYTES)}. The download has all of it.</p>`
+    }`;
 }
 
 /** @param {{id: string, file: string, name: string}} props */
@@ -108,20 +126,30 @@ export function Files({ alloc: { ID: id }, task, parts, linkTo }) {
   const file = `/${[task, ...parts].filter(Boolean).join("/")}`;
   const follows = !!param("follow");
   /** @type {Read<FileInfo>} */
-  const stat = useRead(path`/client/fs/stat/${id}`, { params: { path: file }, every: follows ? FOLLOW_EVERY_MS : undefined });
+  const stat = useRead(path`/client/fs/stat/${id}`, {
+    params: { path: file },
+    every: follows ? FOLLOW_EVERY_MS : undefined,
+  });
   const names = [task ?? short(id), ...parts];
   /** @type {(name: string, index: number) => unknown} */
   const crumb = (name, index) =>
-    index < parts.length ? html`<a href=${linkTo("fs", ...parts.slice(0, index))}>${name}</a>` : html`<strong>${name}</strong>`;
+    index < parts.length
+      ? html`<a href=${linkTo("fs", ...parts.slice(0, index))}>${name}</a>`
+      : html`<strong>${name}</strong>`;
   return html`<div class="section-head">
       <nav class="crumbs file-path" aria-label="Directories">${names.map(crumb)}</nav>
-      ${stat.data?.IsDir === false && html`<div class="row">
+      ${
+        stat.data?.IsDir === false &&
+        html`<div class="row">
         <span class="muted">${bytes(stat.data.Size)}, changed <${Time} at=${stat.data.ModTime} /></span>
         <button type="button" class="button" aria-pressed=${follows} onClick=${() => setParams({ follow: !follows })}>Follow</button>
         <${Download} id=${id} file=${file} name=${names.at(-1)} />
-      </div>`}
+      </div>`
+      }
     </div>
-    ${loaded(stat, parts.length ? "the file" : "the allocation's directory", (info) => info.IsDir
-      ? html`<${Directory} id=${id} file=${file} linkTo=${(/** @type {string} */ name) => linkTo("fs", ...parts, name)} />`
-      : html`<${Preview} id=${id} file=${file} info=${info} follows=${follows} />`)}`;
+    ${loaded(stat, parts.length ? "the file" : "the allocation's directory", (info) =>
+      info.IsDir
+        ? html`<${Directory} id=${id} file=${file} linkTo=${(/** @type {string} */ name) => linkTo("fs", ...parts, name)} />`
+        : html`<${Preview} id=${id} file=${file} info=${info} follows=${follows} />`,
+    )}`;
 }

@@ -19,41 +19,62 @@ const tasksOf = (alloc) => Object.values(alloc.TaskStates ?? {});
 /** @param {AllocationStub} alloc */
 function details(alloc) {
   const { text, failed } = newsOf(alloc);
-  return failed ? html`<span class="cause">${text}</span>` : html`<span class="muted one-line" title=${text}>${text}</span>`;
+  return failed
+    ? html`<span class="cause">${text}</span>`
+    : html`<span class="muted one-line" title=${text}>${text}</span>`;
 }
 
 /** @param {AllocationStub} alloc */
-const job = (alloc) => html`<div class="long-name"><a href=${jobLink(jobOf(alloc))} title="Namespace ${alloc.Namespace}">${alloc.JobID}</a></div>`;
+const job = (alloc) =>
+  html`<div class="long-name"><a href=${jobLink(jobOf(alloc))} title="Namespace ${alloc.Namespace}">${alloc.JobID}</a></div>`;
 
 /** @param {AllocationStub} alloc */
 const state = (alloc) => html`<${State} of=${stateOf(alloc)} />
   ${alloc.DeploymentStatus?.Canary && html`${" "}<span class="tag">canary</span>`}
-  ${holdsOf(alloc).length > 0 && html`${" "}<span class="tag" title=${holdsOf(alloc).map((it) => it.Reason).join("; ")}>hold</span>`}
+  ${
+    holdsOf(alloc).length > 0 &&
+    html`${" "}<span class="tag" title=${holdsOf(alloc)
+      .map((it) => it.Reason)
+      .join("; ")}>hold</span>`
+  }
   ${alloc.DeploymentStatus?.Healthy === false && alloc.ClientStatus === "running" && html`${" "}<span class="tag">unhealthy</span>`}`;
 
 /** @param {AllocationStub} alloc The log of a whole job needs a server. */
-const logOf = (alloc) => (isCutOff.value ? allocationLink(alloc.ID, "logs") : logsLink(jobOf(alloc), { alloc: short(alloc.ID) }));
+const logOf = (alloc) =>
+  isCutOff.value ? allocationLink(alloc.ID, "logs") : logsLink(jobOf(alloc), { alloc: short(alloc.ID) });
 
 /** @param {AllocationStub} alloc */
 const links = (alloc) => html`<${ShellLink} small alloc=${alloc} />
   <a class="button small" data-key="l" href=${logOf(alloc)} aria-label="Log of ${short(alloc.ID)}">Log</a>`;
 
 /** @param {AllocationStub} alloc */
-const restarts = (alloc) => tasksOf(alloc).reduce((sum, task) => sum + task.Restarts, 0) || html`<span class="muted">0</span>`;
+const restarts = (alloc) =>
+  tasksOf(alloc).reduce((sum, task) => sum + task.Restarts, 0) || html`<span class="muted">0</span>`;
 
 /** @param {string} text The states "stopped" and "stopping" are the desired status `stop`. */
 const search = (text) => ({
-  filter: wordsIn(text.replace(/(?<!\S)stopp(ed|ing)(?!\S)/gi, "stop"), ["ID", "Name", "ClientStatus", "DesiredStatus", "NodeName"]),
+  filter: wordsIn(text.replace(/(?<!\S)stopp(ed|ing)(?!\S)/gi, "stop"), [
+    "ID",
+    "Name",
+    "ClientStatus",
+    "DesiredStatus",
+    "NodeName",
+  ]),
 });
 
 /** @param {import("../../core/list.js").TableProps<AllocationStub> & {rows: AllocationStub[], isWhole: boolean}} props */
 function AllocationTable({ columns, rows, isWhole, ...table }) {
-  const reported = useUsage("allocation", rows.filter((it) => !hasEnded(it)));
+  const reported = useUsage(
+    "allocation",
+    rows.filter((it) => !hasEnded(it)),
+  );
   /** @type {import("../usage.js").UsageOf} */
   const usageOf = (key) => (hasEnded(/** @type {AllocationStub} */ (key)) ? undefined : reported(key));
   // The server has no such order for allocations, and that of one page among several would mislead.
   const [field, sign] = [isWhole && USAGE_SORTS.get(param("sort")), param("desc") === "true" ? -1 : 1];
-  const sorted = field ? rows.toSorted((a, b) => sign * ((usageOf(b)?.[field] ?? -1) - (usageOf(a)?.[field] ?? -1))) : rows;
+  const sorted = field
+    ? rows.toSorted((a, b) => sign * ((usageOf(b)?.[field] ?? -1) - (usageOf(a)?.[field] ?? -1)))
+    : rows;
   return html`<${Table} ...${table} rows=${sorted} columns=${columns.toSpliced(-4, 0, ...usageColumns(usageOf, { canSort: isWhole }))} />`;
 }
 
@@ -73,10 +94,16 @@ export function AllocationList({ showJob, showNode, ...list }) {
   const columns = [
     { title: "Allocation", cell: (alloc) => html`<${Id} id=${alloc.ID} href=${allocationLink(alloc.ID)} />` },
     showJob && { title: "Job", cell: job },
-    { title: "Group", cell: (alloc) => html`${alloc.TaskGroup}<span class="muted">${/\[\d+\]$/.exec(alloc.Name)?.[0]}</span>` },
+    {
+      title: "Group",
+      cell: (alloc) => html`${alloc.TaskGroup}<span class="muted">${/\[\d+\]$/.exec(alloc.Name)?.[0]}</span>`,
+    },
     { title: "State", cell: state },
     { title: "Cause, or last event", kind: "wide wrap", cell: details },
-    showNode && { title: "Node", cell: (alloc) => html`<a href=${nodeLink(alloc.NodeID)}>${alloc.NodeName || short(alloc.NodeID)}</a>` },
+    showNode && {
+      title: "Node",
+      cell: (alloc) => html`<a href=${nodeLink(alloc.NodeID)}>${alloc.NodeName || short(alloc.NodeID)}</a>`,
+    },
     { title: "Version", kind: "number minor", cell: (alloc) => alloc.JobVersion },
     { title: "Restarts", kind: "number minor", cell: restarts },
     { title: "Created", kind: "minor spare", cell: (alloc) => html`<${Time} at=${alloc.CreateTime} />` },
@@ -91,6 +118,9 @@ export function AllocationList({ showJob, showNode, ...list }) {
     columns=${columns.filter(Boolean)}
     rowKey=${(/** @type {AllocationStub} */ alloc) => alloc.ID}
     rowName=${(/** @type {AllocationStub} */ alloc) => short(alloc.ID)}
-    bulk=${[{ label: "Restart", run: restart }, { label: "Stop", run: stop }]}
+    bulk=${[
+      { label: "Restart", run: restart },
+      { label: "Stop", run: stop },
+    ]}
   />`;
 }

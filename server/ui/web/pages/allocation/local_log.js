@@ -32,7 +32,10 @@ export function LocalLog({ id, tasks }) {
   }, [read.data, read.error]);
   return html`<div class="row">
       ${tasks.length > 1 && html`<${Choice} name="task" label="Task" options=${tasks.map((name, index) => [index ? name : "", name])} />`}
-      <${Choice} name="type" label="Stream" options=${[["", "stdout"], ["stderr", "stderr"]]} />
+      <${Choice} name="type" label="Stream" options=${[
+        ["", "stdout"],
+        ["stderr", "stderr"],
+      ]} />
       <span class="muted">Without a server, this is the last ${bytes(TAIL_BYTES)} of one stream.</span>
     </div>
     ${loaded(read, "the log", ({ text }) => (text ? html`<${Tail} key="${task} ${type}" text=${text} />` : html`<${Empty} title="No output yet" />`))}`;

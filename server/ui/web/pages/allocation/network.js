@@ -50,10 +50,15 @@ export function Checks({ alloc, task }) {
   const group = groupOf(alloc);
   const hasServices = !hasEnded(alloc) && [group, ...(group?.Tasks ?? [])].some((it) => it?.Services?.length);
   /** @type {import("../../core/read.js").Read<Record<string, Check>>} */
-  const { data, error } = useRead(hasServices ? path`/client/allocation/${alloc.ID}/checks` : null, { every: CHECKS_EVERY_MS });
+  const { data, error } = useRead(hasServices ? path`/client/allocation/${alloc.ID}/checks` : null, {
+    every: CHECKS_EVERY_MS,
+  });
   const checks = Object.values(data ?? {}).filter((check) => !task || !check.Task || check.Task === task);
   checks.sort((a, b) => a.Service.localeCompare(b.Service) || a.Check.localeCompare(b.Check));
-  return checks.length > 0 && html`<${Section} title="Checks" aside=${error && html`<span class="muted">Outdated: ${error.message}</span>`}>
+  return (
+    checks.length > 0 &&
+    html`<${Section} title="Checks" aside=${error && html`<span class="muted">Outdated: ${error.message}</span>`}>
     <${Table} label="All checks" columns=${CHECK_COLUMNS} rows=${checks} rowKey=${(/** @type {Check} */ check) => check.ID} />
-  <//>`;
+  <//>`
+  );
 }

@@ -19,17 +19,23 @@ import { groupOf, holdsOf, jobOf, memoryOf, reservedFor, runningTasks, taskState
 const STATS_EVERY_MS = 2000;
 
 /** @param {Reason} reason */
-const sentence = ({ Text, Until }) => html`${Text}${millis(Until) > Date.now() && html` (next change <${Time} at=${Until} />)`}`;
+const sentence = ({ Text, Until }) =>
+  html`${Text}${millis(Until) > Date.now() && html` (next change <${Time} at=${Until} />)`}`;
 
 /** @param {{alloc: Allocation}} props Says nothing about an allocation that simply runs. */
 function Cause({ alloc }) {
   /** @type {Read<Why>} */
-  const { data: why } = useRead(path`/orch/allocation/${alloc.ID}/why`, { watch: [`Allocation:${alloc.ID}`, "Node", `Deployment:${alloc.JobID}`] });
+  const { data: why } = useRead(path`/orch/allocation/${alloc.ID}/why`, {
+    watch: [`Allocation:${alloc.ID}`, "Node", `Deployment:${alloc.JobID}`],
+  });
   if (!why || (!why.Cause && why.Summary.Text === "It runs")) return null;
-  const tone = alloc.ClientStatus === "running" ? (why.Cause ? "warn" : "busy") : why.Cause ? "bad" : toneOf(alloc.ClientStatus);
+  const tone =
+    alloc.ClientStatus === "running" ? (why.Cause ? "warn" : "busy") : why.Cause ? "bad" : toneOf(alloc.ClientStatus);
   const next = alloc.NextAllocation;
   // The facts below link to the replacement and to the evaluation.
-  const others = (why.Reasons ?? []).slice(1).filter(({ Text }) => !/^(It runs|It failed$|Its node was chosen|Allocation \S+ replaced)/.test(Text));
+  const others = (why.Reasons ?? [])
+    .slice(1)
+    .filter(({ Text }) => !/^(It runs|It failed$|Its node was chosen|Allocation \S+ replaced)/.test(Text));
   const actions = html`${why.Cause?.HasExited && html`<a class="button" href=${allocationLink(alloc.ID, why.Cause.Task, "logs")}>Read its log</a>`}
     ${next && html`<a class="button" href=${allocationLink(next)}>Open the replacement</a>`}`;
   return html`<${Notice} tone=${tone} title=${sentence(why.Summary)} actions=${(why.Cause?.HasExited || next) && actions}>
@@ -38,11 +44,16 @@ function Cause({ alloc }) {
 }
 
 /** @param {{alloc: Allocation, tasks: string[]}} props */
-const Holds = ({ alloc, tasks }) => holdsOf(alloc).filter((it) => tasks.includes(it.task)).map(({ task, Reason, Until }) =>
-  html`<${Notice} key=${task} tone="busy" title="Task ${task} holds off restarts and updates">
+const Holds = ({ alloc, tasks }) =>
+  holdsOf(alloc)
+    .filter((it) => tasks.includes(it.task))
+    .map(
+      ({ task, Reason, Until }) =>
+        html`<${Notice} key=${task} tone="busy" title="Task ${task} holds off restarts and updates">
     <p>${Reason}</p>
     <p class="muted">Latest end: ${new Date(Until).toLocaleString()} (<${Time} at=${Until} />)</p>
-  <//>`);
+  <//>`,
+    );
 
 /** @param {Task} task Its image, module or command. */
 function programOf({ Config }) {
@@ -65,21 +76,43 @@ function Details({ alloc, task }) {
     const time = (at) => millis(at) > 0 && html`<${Time} at=${at} />`;
     const program = programOf(task);
     return html`<${Facts} facts=${[
-      ["Driver", task.Driver], ["Lifecycle", roleOf(task)], node, version,
-      ["Started", time(state?.StartedAt)], ["Ended", time(state?.FinishedAt)], ["Restarts", state?.Restarts],
-      ["Volumes", task.VolumeMounts?.map((it) => `${it.Volume} at ${it.Destination}${it.ReadOnly ? " (read-only)" : ""}`).join(", ")],
+      ["Driver", task.Driver],
+      ["Lifecycle", roleOf(task)],
+      node,
+      version,
+      ["Started", time(state?.StartedAt)],
+      ["Ended", time(state?.FinishedAt)],
+      ["Restarts", state?.Restarts],
+      [
+        "Volumes",
+        task.VolumeMounts?.map((it) => `${it.Volume} at ${it.Destination}${it.ReadOnly ? " (read-only)" : ""}`).join(
+          ", ",
+        ),
+      ],
       ["Runs", program && html`<code class="task-program" title=${program}>${program}</code>`],
     ]} />`;
   }
   const { Healthy, Canary } = alloc.DeploymentStatus ?? {};
   return html`<${Facts} facts=${[
     ["ID", html`<${Id} id=${alloc.ID} />`],
-    ["Group", html`<a href=${jobLink(jobOf(alloc), alloc.TaskGroup)}>${alloc.TaskGroup}${/\[\d+\]$/.exec(alloc.Name)?.[0]}</a>`],
-    ["Namespace", alloc.Namespace !== "default" && alloc.Namespace], node, version,
-    ["In its deployment", [Canary && "canary", Healthy && "healthy", Healthy === false && "unhealthy"].filter(Boolean).join(", ")],
+    [
+      "Group",
+      html`<a href=${jobLink(jobOf(alloc), alloc.TaskGroup)}>${alloc.TaskGroup}${/\[\d+\]$/.exec(alloc.Name)?.[0]}</a>`,
+    ],
+    ["Namespace", alloc.Namespace !== "default" && alloc.Namespace],
+    node,
+    version,
+    [
+      "In its deployment",
+      [Canary && "canary", Healthy && "healthy", Healthy === false && "unhealthy"].filter(Boolean).join(", "),
+    ],
     ["Created", html`<${Time} at=${alloc.CreateTime} />`],
-    ["Evaluation", alloc.EvalID && html`<${Id} id=${alloc.EvalID} href=${link(["evaluations"], { currentEval: alloc.EvalID })} />`],
-    ["Previous allocation", other(alloc.PreviousAllocation)], ["Next allocation", other(alloc.NextAllocation)],
+    [
+      "Evaluation",
+      alloc.EvalID && html`<${Id} id=${alloc.EvalID} href=${link(["evaluations"], { currentEval: alloc.EvalID })} />`,
+    ],
+    ["Previous allocation", other(alloc.PreviousAllocation)],
+    ["Next allocation", other(alloc.NextAllocation)],
   ]} />`;
 }
 
@@ -101,8 +134,16 @@ function Tasks({ alloc, tasks, stats }) {
   /** @type {Column<Task>[]} */
   const columns = [
     { title: "Task", cell: name },
-    { title: "State", cell: (task) => html`<${State} of=${alloc.ClientStatus === "lost" ? "lost" : taskStateOf(alloc.TaskStates?.[task.Name])} />` },
-    { title: "Runs", kind: "wide", cell: (task) => html`${task.Driver} <span class="muted" title=${programOf(task)}>${programOf(task)}</span>` },
+    {
+      title: "State",
+      cell: (task) =>
+        html`<${State} of=${alloc.ClientStatus === "lost" ? "lost" : taskStateOf(alloc.TaskStates?.[task.Name])} />`,
+    },
+    {
+      title: "Runs",
+      kind: "wide",
+      cell: (task) => html`${task.Driver} <span class="muted" title=${programOf(task)}>${programOf(task)}</span>`,
+    },
     { title: "CPU", kind: "minor", cell: (task) => used(task, "cpu", megahertz) },
     { title: "Memory", kind: "minor", cell: (task) => used(task, "memory", bytes) },
     { title: "Restarts", kind: "number", cell: (task) => alloc.TaskStates?.[task.Name]?.Restarts ?? 0 },
@@ -126,11 +167,15 @@ export function Overview({ alloc, task }) {
     <${Holds} alloc=${alloc} tasks=${names} />
     <${Details} alloc=${alloc} task=${task && tasks[0]} />
     ${stats.error && html`<${Notice} tone="warn" title="CPU and memory are not known"><p>${stats.error.message}</p><//>`}
-    ${running.length > 0 && (stats.data || !stats.error) && html`<div class="columns usage">
+    ${
+      running.length > 0 &&
+      (stats.data || !stats.error) &&
+      html`<div class="columns usage">
       <${LiveChart} title="CPU" value=${usage?.ResourceUsage.CpuStats.TotalTicks} limit=${reserved.cpu} limitName="reserved" format=${megahertz}
         at=${usage} />
       <${LiveChart} title="Memory" value=${usage && memoryOf(usage)} limit=${reserved.memory} limitName="reserved" format=${bytes} at=${usage} />
-    </div>`}
+    </div>`
+    }
     ${!task && html`<${Tasks} alloc=${alloc} tasks=${tasks} stats=${stats.error ? undefined : stats.data} />`}
     <${Checks} alloc=${alloc} task=${task} />
     <${Ports} alloc=${alloc} />

@@ -20,7 +20,9 @@ const ID_LENGTH = 36;
 /** @param {{prefix: string, parts: string[]}} props Leads to the allocation whose ID begins so. */
 function Finder({ prefix, parts }) {
   /** @type {Read<AllocationStub[]>} */
-  const read = useRead("/allocations", { params: { prefix: prefix.toLowerCase(), namespace: "*", task_states: false, per_page: 10 } });
+  const read = useRead("/allocations", {
+    params: { prefix: prefix.toLowerCase(), namespace: "*", task_states: false, per_page: 10 },
+  });
   /** @param {AllocationStub} alloc */
   const target = (alloc) => allocationLink(alloc.ID, ...parts) + location.search;
   const only = read.data?.length === 1 ? read.data[0] : undefined;
@@ -30,11 +32,12 @@ function Finder({ prefix, parts }) {
     setParams({});
   }, [only]);
   /** @param {AllocationStub[]} found */
-  const choices = (found) => found.length
-    ? html`<${Empty} title="Several allocations begin with ${prefix}">
+  const choices = (found) =>
+    found.length
+      ? html`<${Empty} title="Several allocations begin with ${prefix}">
       ${found.map((it) => html`<a href=${target(it)}>${it.ID} · ${it.Name}</a>`)}
     <//>`
-    : html`<${Empty} title="No allocation begins with ${prefix}"><p>It may have been collected. The log of its job keeps its last lines.</p><//>`;
+      : html`<${Empty} title="No allocation begins with ${prefix}"><p>It may have been collected. The log of its job keeps its last lines.</p><//>`;
   return html`<${Page} title="Allocation ${prefix}">${!only && loaded(read, "the allocation", choices)}<//>`;
 }
 
@@ -57,7 +60,10 @@ function AllocationTabs({ alloc, parts }) {
   const here = (...rest) => allocationLink(alloc.ID, ...(task ? [task] : []), ...rest);
   // A task may be named like the tab.
   const log = !task && tasks.includes("logs") ? logsLink(jobOf(alloc), { alloc: short(alloc.ID) }) : here("logs");
-  const crumbs = [["Jobs", link(["jobs"])], [alloc.JobID, jobLink(jobOf(alloc))]];
+  const crumbs = [
+    ["Jobs", link(["jobs"])],
+    [alloc.JobID, jobLink(jobOf(alloc))],
+  ];
   if (task) crumbs.push([short(alloc.ID), allocationLink(alloc.ID)]);
   const content = () => {
     if (!tab) return html`<${Overview} alloc=${alloc} task=${task} />`;
@@ -71,7 +77,11 @@ function AllocationTabs({ alloc, parts }) {
     state=${task && alloc.ClientStatus !== "lost" ? taskStateOf(alloc.TaskStates?.[task]) : stateOf(alloc)}
     crumbs=${crumbs}
     actions=${html`${tab !== "logs" && html`<a class="button" data-key="l" href=${log}>Log</a>`}<${Actions} alloc=${alloc} task=${task} />`}
-    tabs=${[["Overview", here()], ["Log", log], ["Files", here("fs")]]}
+    tabs=${[
+      ["Overview", here()],
+      ["Log", log],
+      ["Files", here("fs")],
+    ]}
   >${content()}<//>`;
 }
 

@@ -15,16 +15,20 @@ export const hasEnded = (alloc) => ["complete", "failed", "lost"].includes(alloc
 export const isActive = (alloc) => !hasEnded(alloc) && alloc.DesiredStatus === "run";
 
 /** @param {AllocationBase} alloc Whether it has failed, and has no replacement yet. */
-export const isUnreplaced = (alloc) => alloc.ClientStatus === "failed" && alloc.DesiredStatus === "run" && !alloc.NextAllocation;
+export const isUnreplaced = (alloc) =>
+  alloc.ClientStatus === "failed" && alloc.DesiredStatus === "run" && !alloc.NextAllocation;
 
 /** @param {AllocationBase} alloc A lost allocation keeps the last states that its node reported. */
 export const runningTasks = (alloc) =>
-  hasEnded(alloc) ? [] : Object.entries(alloc.TaskStates ?? {}).flatMap(([name, task]) => (task.State === "running" ? [name] : []));
+  hasEnded(alloc)
+    ? []
+    : Object.entries(alloc.TaskStates ?? {}).flatMap(([name, task]) => (task.State === "running" ? [name] : []));
 
 /** @param {AllocationBase} alloc The holds of its tasks. A node that is away cannot report that one has expired. */
 export const holdsOf = (alloc) =>
-  Object.entries(hasEnded(alloc) ? {} : (alloc.TaskStates ?? {}))
-    .flatMap(([task, { Hold }]) => (Hold && Date.parse(Hold.Until) > Date.now() ? [{ task, ...Hold }] : []));
+  Object.entries(hasEnded(alloc) ? {} : (alloc.TaskStates ?? {})).flatMap(([task, { Hold }]) =>
+    Hold && Date.parse(Hold.Until) > Date.now() ? [{ task, ...Hold }] : [],
+  );
 
 /** @param {AllocationBase} alloc */
 export function stateOf(alloc) {
@@ -33,7 +37,8 @@ export function stateOf(alloc) {
 }
 
 /** @param {TaskState | undefined} task */
-export const taskStateOf = (task) => (task?.State === "dead" ? (task.Failed ? "failed" : "ended") : (task?.State ?? "pending"));
+export const taskStateOf = (task) =>
+  task?.State === "dead" ? (task.Failed ? "failed" : "ended") : (task?.State ?? "pending");
 
 /**
  * Whether an event tells of a failure. An exit that orch has asked for is none.
@@ -61,7 +66,8 @@ export function wordsOf({ Type, DisplayMessage, ExitCode, Signal }) {
   if (Type !== "Terminated") return DisplayMessage || Type;
   if (DisplayMessage.includes("OOM Killed")) return "OOM killed: it used all its memory";
   const message = /Exit Message: (.*)/.exec(DisplayMessage)?.[1];
-  if (DisplayMessage.startsWith("Exit Code: unknown")) return `Ended without an exit code${message ? `: ${message}` : ""}`;
+  if (DisplayMessage.startsWith("Exit Code: unknown"))
+    return `Ended without an exit code${message ? `: ${message}` : ""}`;
   return `${Signal ? `Ended by signal ${Signal}` : `Exited with code ${ExitCode}`}${message ? `: ${message}` : ""}`;
 }
 
@@ -86,5 +92,8 @@ export const memoryOf = ({ ResourceUsage: { MemoryStats } }) => MemoryStats.RSS 
  */
 export function reservedFor(alloc, tasks) {
   const all = tasks.flatMap((task) => alloc.AllocatedResources?.Tasks[task] ?? []);
-  return { cpu: all.reduce((sum, it) => sum + it.Cpu.CpuShares, 0), memory: all.reduce((sum, it) => sum + it.Memory.MemoryMB * 2 ** 20, 0) };
+  return {
+    cpu: all.reduce((sum, it) => sum + it.Cpu.CpuShares, 0),
+    memory: all.reduce((sum, it) => sum + it.Memory.MemoryMB * 2 ** 20, 0),
+  };
 }

@@ -14,7 +14,8 @@ const KEPT_LINES = 2000;
 const RETRY_MS = 3000;
 
 /** @type {(text: string) => string} */
-const toneOfLine = (text) => ({ ERROR: "toned bad", WARN: "toned warn" })[/\b(ERROR|WARN)\b/.exec(text.slice(0, 50))?.[1] ?? ""] ?? "";
+const toneOfLine = (text) =>
+  ({ ERROR: "toned bad", WARN: "toned warn" })[/\b(ERROR|WARN)\b/.exec(text.slice(0, 50))?.[1] ?? ""] ?? "";
 
 /** @param {{target: {node_id: string} | {server_id: string}}} props */
 export function AgentLog({ target }) {
@@ -36,9 +37,16 @@ export function AgentLog({ target }) {
     const ended = new AbortController();
     /** @param {string[]} texts */
     const append = (texts) =>
-      setLines((last) => [...last, ...texts.map((text, index) => ({ text, number: (last.at(-1)?.number ?? 0) + index + 1 }))].slice(-KEPT_LINES));
+      setLines((last) =>
+        [...last, ...texts.map((text, index) => ({ text, number: (last.at(-1)?.number ?? 0) + index + 1 }))].slice(
+          -KEPT_LINES,
+        ),
+      );
     const follow = async () => {
-      const response = await request("/agent/monitor", { params: { ...target, log_level: level, plain: true }, signal: ended.signal });
+      const response = await request("/agent/monitor", {
+        params: { ...target, log_level: level, plain: true },
+        signal: ended.signal,
+      });
       const reader = /** @type {ReadableStream} */ (response.body).pipeThrough(new TextDecoderStream()).getReader();
       setStatus({ isOpen: true });
       append([`Following at level ${level} since ${new Date().toLocaleTimeString()}`]);
@@ -68,9 +76,11 @@ export function AgentLog({ target }) {
       <${State} of=${isPaused ? "paused" : status.isOpen ? "following" : "connecting"} tone=${status.isOpen ? "good" : "idle"} />
     <//>
     ${status.error && html`<${Failure} error=${status.error} what="the agent's log" />`}
-    ${lines.length > 0 &&
-    html`<div class="agent-log card" role="log" aria-live="off" aria-label="Log of the agent" tabindex="0">
+    ${
+      lines.length > 0 &&
+      html`<div class="agent-log card" role="log" aria-live="off" aria-label="Log of the agent" tabindex="0">
       <pre>${lines.filter((it) => isSearched(it.text)).map((it) => html`<span key=${it.number} class=${toneOfLine(it.text)}>${it.text}</span>`)}</pre>
     </div>
-    <p class="muted">The agent sends new lines only, and none while the log is paused or this tab is hidden. The last 2,000 stay here.</p>`}`;
+    <p class="muted">The agent sends new lines only, and none while the log is paused or this tab is hidden. The last 2,000 stay here.</p>`
+    }`;
 }

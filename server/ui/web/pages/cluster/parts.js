@@ -19,7 +19,8 @@ export const jobOf = ({ JobID, Namespace }) => html`<a href=${jobLink({ ID: JobI
 
 /** @param {string[] | null | undefined} texts */
 export const tags = (texts) =>
-  !!texts?.length && html`<span class="tag-list" title=${texts.join(", ")}>${texts.map((text) => html`<span class="tag">${text}</span>`)}</span>`;
+  !!texts?.length &&
+  html`<span class="tag-list" title=${texts.join(", ")}>${texts.map((text) => html`<span class="tag">${text}</span>`)}</span>`;
 
 /**
  * A labelled control: a `select` of `options`, a `textarea` if it has `rows`, else an `input`.
@@ -59,7 +60,10 @@ export function useAnswer(load, key) {
   const [round, setRound] = useState(0);
   useEffect(() => {
     let isWanted = true;
-    load().then((data) => isWanted && setState({ wanted, data }), (error) => isWanted && setState({ wanted, error }));
+    load().then(
+      (data) => isWanted && setState({ wanted, data }),
+      (error) => isWanted && setState({ wanted, error }),
+    );
     return () => void (isWanted = false);
   }, [wanted, round]);
   const { data, error } = state.wanted === wanted ? state : {};
@@ -67,7 +71,11 @@ export function useAnswer(load, key) {
 }
 
 /** @param {string} text Whether it has each word of the filter line. */
-export const isSearched = (text) => searchText().toLowerCase().split(/\s+/).every((word) => text.toLowerCase().includes(word));
+export const isSearched = (text) =>
+  searchText()
+    .toLowerCase()
+    .split(/\s+/)
+    .every((word) => text.toLowerCase().includes(word));
 
 /**
  * One page of rows that arrive all at once, and the buttons that turn it. `nextToken` is the number of rows before it.
@@ -87,7 +95,10 @@ export function pageOf(rows, what, size = 50) {
     <span class="muted">${number(start + 1)}–${number(end)} of ${number(rows.length)}</span>
     ${turn("Previous", "[", Math.max(start - size, 0), !start)}${turn("Next", "]", end, end === rows.length)}
   </nav>`;
-  return [rows.slice(start, end), rows.length > size ? pager : !rows.length && html`<${Empty} title="The filter hides all ${what}" />`];
+  return [
+    rows.slice(start, end),
+    rows.length > size ? pager : !rows.length && html`<${Empty} title="The filter hides all ${what}" />`,
+  ];
 }
 
 /**
@@ -104,18 +115,24 @@ export function Pairs({ label, pairs, actions, tools }) {
   if (actions) columns.push({ title: "Actions", kind: "actions", cell: (pair) => actions(...pair) });
   const what = label.toLowerCase();
   return html`<${FilterLine} label="Filter ${what}">${tools}<//>
-    ${rows.length
-      ? html`<${Table} label=${label} columns=${columns} rows=${rows} rowKey=${(/** @type {string[]} */ pair) => pair[0]} />`
-      : html`<${Empty} title=${searchText() ? `The filter hides all ${what}` : `No ${what}`} />`}`;
+    ${
+      rows.length
+        ? html`<${Table} label=${label} columns=${columns} rows=${rows} rowKey=${(/** @type {string[]} */ pair) => pair[0]} />`
+        : html`<${Empty} title=${searchText() ? `The filter hides all ${what}` : `No ${what}`} />`
+    }`;
 }
 
 /** @param {{ID: string}} row */
 export const byId = (row) => row.ID;
 
 /** @param {{size: number, free: number}} props In bytes. */
-export const DiskBar = ({ size, free }) => html`<${Bar} value=${size - free} max=${size} tone=${free < 0.1 * size ? "warn" : undefined}>
+export const DiskBar = ({
+  size,
+  free,
+}) => html`<${Bar} value=${size - free} max=${size} tone=${free < 0.1 * size ? "warn" : undefined}>
   <span title="of ${bytes(size)}">${bytes(free)} free</span>
 <//>`;
 
 /** @param {import("./types.js").Members | undefined} answer It also lists the servers of other regions. */
-export const serversOf = (answer) => answer?.Members.filter((it) => (it.Tags?.region ?? answer.ServerRegion) === answer.ServerRegion) ?? [];
+export const serversOf = (answer) =>
+  answer?.Members.filter((it) => (it.Tags?.region ?? answer.ServerRegion) === answer.ServerRegion) ?? [];

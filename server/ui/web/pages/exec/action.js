@@ -11,7 +11,9 @@ import { openTerminal } from "./terminal.js";
 /** @param {{job: Key, action: TaskAction, allocations: Allocation[]}} props It stops at the first allocation in which the action fails. */
 export function ActionOutput({ job, action, allocations }) {
   const box = useRef(/** @type {HTMLElement | null} */ (null));
-  const [{ done, exitCode, error }, setProgress] = useState(/** @type {import("./session.js").Ending & {done: number}} */ ({ done: 0 }));
+  const [{ done, exitCode, error }, setProgress] = useState(
+    /** @type {import("./session.js").Ending & {done: number}} */ ({ done: 0 }),
+  );
   useEffect(() => {
     const element = /** @type {HTMLElement} */ (box.current);
     const { terminal, close } = openTerminal(element, () => element.closest("form")?.querySelector("button")?.focus());
@@ -19,7 +21,8 @@ export function ActionOutput({ job, action, allocations }) {
     const run = async () => {
       for (const [index, { ID, Name }] of allocations.entries()) {
         // A name must not carry control sequences into the terminal.
-        if (allocations.length > 1) terminal.writeln(`${index ? "\r\n" : ""}\x1b[1m${short(ID)} ${Name.replace(/\p{Cc}/gu, "")}\x1b[0m`);
+        if (allocations.length > 1)
+          terminal.writeln(`${index ? "\r\n" : ""}\x1b[1m${short(ID)} ${Name.replace(/\p{Cc}/gu, "")}\x1b[0m`);
         const params = { namespace: job.Namespace, action: action.Name, task: action.TaskName, allocID: ID };
         const ending = await runSocket(terminal, { route: route(job, "/action"), params, signal: ended.signal });
         if (ended.signal.aborted) return;

@@ -20,7 +20,9 @@ const SHELL = /^(\S*\/)?(a|ba|da|fi|k|tc|z)?sh$/;
 export function Pane({ first, allocs, onClose }) {
   const [target, setTarget] = useState(first);
   const [command, setCommand] = useState("");
-  const [status, setStatus] = useState(/** @type {{state: string, exitCode?: number, error?: Error}} */ ({ state: "connecting" }));
+  const [status, setStatus] = useState(
+    /** @type {{state: string, exitCode?: number, error?: Error}} */ ({ state: "connecting" }),
+  );
   const [terminal, setTerminal] = useState(/** @type {Terminal | null} */ (null));
   const box = useRef(/** @type {HTMLElement | null} */ (null));
   const field = useRef(/** @type {HTMLElement | null} */ (null));
@@ -30,7 +32,10 @@ export function Pane({ first, allocs, onClose }) {
     setTerminal(terminal);
     return close;
   }, []);
-  useEffect(() => void (terminal && (terminal.options.screenReaderMode = screenReader.value === "true")), [terminal, screenReader.value]);
+  useEffect(
+    () => void (terminal && (terminal.options.screenReaderMode = screenReader.value === "true")),
+    [terminal, screenReader.value],
+  );
 
   useEffect(() => {
     if (!terminal) return;
@@ -45,7 +50,13 @@ export function Pane({ first, allocs, onClose }) {
         terminal.reset();
         setCommand(command);
         setStatus({ state: "connecting" });
-        const ending = await runCommand(terminal, { alloc: target.alloc.ID, task: target.task, command, signal: ended.signal, onOutput });
+        const ending = await runCommand(terminal, {
+          alloc: target.alloc.ID,
+          task: target.task,
+          command,
+          signal: ended.signal,
+          onOutput,
+        });
         if (ended.signal.aborted) return;
         setStatus({ state: ending.error ? "disconnected" : "ended", ...ending });
         if (!ending.isMissing) return;
@@ -62,7 +73,10 @@ export function Pane({ first, allocs, onClose }) {
   /** @param {{target: HTMLSelectElement}} event */
   const chooseAllocation = (event) => {
     const alloc = choices[event.target.selectedIndex];
-    setTarget({ alloc, task: runningTasks(alloc).find((name) => name === target.task) ?? runningTasks(alloc)[0] ?? target.task });
+    setTarget({
+      alloc,
+      task: runningTasks(alloc).find((name) => name === target.task) ?? runningTasks(alloc)[0] ?? target.task,
+    });
   };
   /** @param {SubmitEvent} event */
   const submit = (event) => {
@@ -74,9 +88,11 @@ export function Pane({ first, allocs, onClose }) {
   return html`<div class="shell card" role="group" aria-label="Terminal in ${target.task} of ${short(target.alloc.ID)}">
     <form class="row" onSubmit=${submit}>
       <select aria-label="Allocation" value=${target.alloc.ID} onChange=${chooseAllocation}>
-        ${choices.map((it) => html`<option key=${it.ID} value=${it.ID}>
+        ${choices.map(
+          (it) => html`<option key=${it.ID} value=${it.ID}>
           ${short(it.ID)} · ${it.Name.slice(it.JobID.length + 1)} · ${it.NodeName}
-        </option>`)}
+        </option>`,
+        )}
       </select>
       <select aria-label="Task" value=${target.task}
         onChange=${(/** @type {any} */ event) => setTarget({ alloc: target.alloc, task: event.target.value })}>

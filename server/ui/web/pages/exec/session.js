@@ -20,21 +20,31 @@ const MAX_BACKLOG = 8 * 2 ** 20;
 const CANNOT_START = [126, 127];
 
 /** @param {string} line Words, which quotes keep together. */
-export const splitWords = (line) => (line.match(/("[^"]*"|'[^']*'|\S)+/g) ?? []).map((word) => word.replace(/"([^"]*)"|'([^']*)'/g, "$1$2"));
+export const splitWords = (line) =>
+  (line.match(/("[^"]*"|'[^']*'|\S)+/g) ?? []).map((word) => word.replace(/"([^"]*)"|'([^']*)'/g, "$1$2"));
 
 /**
  * A browser does not tell why a websocket was refused. The same request without the upgrade does, and starts nothing.
  * @type {(route: string, params: import("../../core/address.js").Params) => Promise<Error>}
  */
 async function refusal(route, params) {
-  const error = await request(route, { params }).then(() => null, (error) => error);
+  const error = await request(route, { params }).then(
+    () => null,
+    (error) => error,
+  );
   if (error && !error.message.includes("speaks websocket")) return error;
-  return new Error("The websocket was refused. A proxy in front of the agent must pass on the headers Upgrade and Host.");
+  return new Error(
+    "The websocket was refused. A proxy in front of the agent must pass on the headers Upgrade and Host.",
+  );
 }
 
 /** @type {(terminal: Terminal, options: {alloc: string, task: string, command: string} & Watcher) => Promise<Ending>} */
 export const runCommand = (terminal, { alloc, task, command, ...watcher }) =>
-  runSocket(terminal, { route: path`/client/allocation/${alloc}/exec`, params: { task, command: JSON.stringify(splitWords(command)) }, ...watcher });
+  runSocket(terminal, {
+    route: path`/client/allocation/${alloc}/exec`,
+    params: { task, command: JSON.stringify(splitWords(command)) },
+    ...watcher,
+  });
 
 /**
  * Runs the command of a websocket route until it ends, or until `signal` ends it.
@@ -61,7 +71,9 @@ export function runSocket(terminal, { route, params: given, signal, onOutput }) 
   const listeners = [
     terminal.onResize(sendSize),
     terminal.onBinary(sendInput),
-    terminal.onData((text) => sendInput(Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join(""))),
+    terminal.onData((text) =>
+      sendInput(Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join("")),
+    ),
   ];
   signal.onabort = () => ((socket.onmessage = null), socket.close());
   socket.onopen = () => {
@@ -75,7 +87,10 @@ export function runSocket(terminal, { route, params: given, signal, onOutput }) 
     const output = atob((stdout ?? stderr)?.data ?? "");
     if (!output || backlog > MAX_BACKLOG) return;
     backlog += output.length;
-    terminal.write(Uint8Array.from(output, (character) => character.charCodeAt(0)), () => (backlog -= output.length));
+    terminal.write(
+      Uint8Array.from(output, (character) => character.charCodeAt(0)),
+      () => (backlog -= output.length),
+    );
     onOutput?.();
   };
   return new Promise((resolve) => {

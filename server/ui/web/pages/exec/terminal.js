@@ -35,7 +35,14 @@ export function openTerminal(box, onLeave) {
   if (openTerminals++ === 0) Object.assign(document, { createElement });
   const { fontFamily, color, backgroundColor } = getComputedStyle(box);
   const theme = { foreground: color, cursor: color, background: backgroundColor };
-  const terminal = new Terminal({ theme, fontFamily, fontSize: 13, lineHeight: 1.2, minimumContrastRatio: 4.5, scrollback: 10_000 });
+  const terminal = new Terminal({
+    theme,
+    fontFamily,
+    fontSize: 13,
+    lineHeight: 1.2,
+    minimumContrastRatio: 4.5,
+    scrollback: 10_000,
+  });
   terminal.attachCustomKeyEventHandler((event) => {
     const key = event.ctrlKey && event.key.toLowerCase();
     if (key !== "x" || !event.shiftKey) return !(key === "c" && terminal.hasSelection());

@@ -19,9 +19,14 @@ const PLAN_DELAY_MS = 300;
 
 /** @type {(jobs: Key[]) => string} */
 const named = ([job, ...more]) =>
-  more.length || !job ? count(more.length + 1, "job") : job.Namespace === "default" ? job.ID : `${job.ID} in ${job.Namespace}`;
+  more.length || !job
+    ? count(more.length + 1, "job")
+    : job.Namespace === "default"
+      ? job.ID
+      : `${job.ID} in ${job.Namespace}`;
 /** @type {(jobs: Key[]) => unknown} */
-const listed = (jobs) => jobs.length > 1 && html`<p class="muted">${jobs.map((it) => `${it.ID}@${it.Namespace}`).join(", ")}</p>`;
+const listed = (jobs) =>
+  jobs.length > 1 && html`<p class="muted">${jobs.map((it) => `${it.ID}@${it.Namespace}`).join(", ")}</p>`;
 
 /**
  * Asks a question about the allocations of `jobs`. Of a large job, only the first are read.
@@ -31,7 +36,11 @@ const listed = (jobs) => jobs.length > 1 && html`<p class="muted">${jobs.map((it
  * @param {(text: string, found: [Key, Allocation][], isCut: boolean) => Omit<Question, "title">} question `text` is empty if there are none.
  */
 async function askAbout(title, jobs, statuses, question) {
-  const params = { filter: `DesiredStatus == "run" and ClientStatus matches "${statuses}"`, task_states: "false", per_page: MAX_READ + 1 };
+  const params = {
+    filter: `DesiredStatus == "run" and ClientStatus matches "${statuses}"`,
+    task_states: "false",
+    per_page: MAX_READ + 1,
+  };
   /** @type {[Key, Allocation][]} */
   const found = [];
   let unread = 0;
@@ -51,7 +60,9 @@ async function askAbout(title, jobs, statuses, question) {
     return ask({ title, body: html`<${Failure} error=${error} />` });
   }
   const nodes = count(new Set(found.map(([, it]) => it.NodeID)).size, "node");
-  const text = found.length ? `${count(found.length + unread, "allocation")} on ${isCut ? "at least " : ""}${nodes}` : "";
+  const text = found.length
+    ? `${count(found.length + unread, "allocation")} on ${isCut ? "at least " : ""}${nodes}`
+    : "";
   ask({ title, ...question(text, found, isCut) });
 }
 
@@ -65,7 +76,9 @@ export const stop = (jobs) =>
     run: async () => {
       for (const [done, job] of jobs.entries()) {
         await remove(route(job), { namespace: job.Namespace }).catch((error) => {
-          throw done ? new Error(`Stop requested for ${named(jobs.slice(0, done))}, but not for ${job.ID}: ${error.message}`) : error;
+          throw done
+            ? new Error(`Stop requested for ${named(jobs.slice(0, done))}, but not for ${job.ID}: ${error.message}`)
+            : error;
         });
       }
       return `Stop requested for ${named(jobs)}`;
@@ -95,7 +108,12 @@ export const start = (job) =>
     run: async () => {
       // The stored job, not its text: that would lose later scaling, and variables from the environment.
       const [stored, Submission] = await Promise.all([exactJob(job), sourceOf(job, job.Version)]);
-      await putJob(job, "", { Job: { ...stored, Stop: false }, Submission, EnforceIndex: true, JobModifyIndex: job.JobModifyIndex });
+      await putJob(job, "", {
+        Job: { ...stored, Stop: false },
+        Submission,
+        EnforceIndex: true,
+        JobModifyIndex: job.JobModifyIndex,
+      });
       return `Start requested for ${job.ID}`;
     },
   });
@@ -103,20 +121,25 @@ export const start = (job) =>
 /** @type {(job: Key, id: string) => Promise<boolean>} Waits until it runs again; false if it had ended before. */
 async function restartAllocation(job, id) {
   const [own, params] = [path`/allocation/${id}`, { namespace: job.Namespace }];
-  if ((await getJob(job, "/deployment"))?.Status === "running") throw new Error(`${job.ID} has a running deployment: wait for its end, or fail it`);
+  if ((await getJob(job, "/deployment"))?.Status === "running")
+    throw new Error(`${job.ID} has a running deployment: wait for its end, or fail it`);
   /** @type {Allocation} */
   const before = await get(own, params);
   if (before.ClientStatus !== "running" || before.DesiredStatus !== "run") return false;
   await put(`/client${own}/restart`, {}, params);
   let [index, hasSettled] = ["", false];
-  for (const deadline = Date.now() + RESTART_TIMEOUT_MS; Date.now() < deadline; ) {
+  for (const deadline = Date.now() + RESTART_TIMEOUT_MS; Date.now() < deadline;) {
     const response = await request(own, { params: { ...params, index, wait: "10s" } });
     /** @type {Allocation} */
     const { ClientStatus, TaskStates } = await json(response);
-    if (/failed|complete|lost/.test(ClientStatus)) throw new Error(`${before.Name} (${short(id)}) is ${ClientStatus} after its restart`);
+    if (/failed|complete|lost/.test(ClientStatus))
+      throw new Error(`${before.Name} (${short(id)}) is ${ClientStatus} after its restart`);
     const tasks = Object.entries(TaskStates ?? {});
-    const isNew = tasks.some(([name, it]) => it.State === "running" && it.StartedAt !== before.TaskStates?.[name]?.StartedAt);
-    const runs = isNew && tasks.every(([name, it]) => it.State !== "pending" || before.TaskStates?.[name]?.State !== "running");
+    const isNew = tasks.some(
+      ([name, it]) => it.State === "running" && it.StartedAt !== before.TaskStates?.[name]?.StartedAt,
+    );
+    const runs =
+      isNew && tasks.every(([name, it]) => it.State !== "pending" || before.TaskStates?.[name]?.State !== "running");
     if (runs && hasSettled) return true;
     if (runs) await new Promise((done) => setTimeout(done, SETTLE_MS));
     [index, hasSettled] = [runs ? "" : (response.headers.get("X-Nomad-Index") ?? ""), runs];
@@ -130,7 +153,9 @@ export const restart = (jobs) =>
     if (!text) return { body: html`<p>No allocation runs, so there is nothing to restart.</p>` };
     if (isCut) {
       const command = `orch job restart -batch-size=5% ${jobs.length === 1 ? `-namespace=${jobs[0]?.Namespace} ${named(jobs)}` : "JOB"}`;
-      return { body: html`<p>${text} are too many to restart one by one. Restart them in batches:</p><${Command} text=${command} />` };
+      return {
+        body: html`<p>${text} are too many to restart one by one. Restart them in batches:</p><${Command} text=${command} />`,
+      };
     }
     const current = signal("");
     let [next, restarted, isClosed] = [0, 0, false];
@@ -159,15 +184,20 @@ export const confirm = (title, text, action, send, done, danger) =>
   ask({ title, body: html`<p>${text}</p>`, action, danger, run: () => send().then(() => done) });
 
 /** @type {(label: string, attributes: object) => unknown} */
-const field = (label, attributes) => html`<label class="field"><span>${label}</span><input autocomplete="off" ...${attributes} /></label>`;
+const field = (label, attributes) =>
+  html`<label class="field"><span>${label}</span><input autocomplete="off" ...${attributes} /></label>`;
 
 /** @type {(job: Job, group: string, more: number) => number} Allocations without a node after adding `more`; 0 if that is not known. */
 function useUnplaced(job, group, more) {
   const [unplaced, setUnplaced] = useState(0);
   useEffect(() => {
     let isWanted = more > 0;
-    const Job = { ...job, TaskGroups: job.TaskGroups.map((it) => (it.Name === group ? { ...it, Count: it.Count + more } : it)) };
-    const show = (/** @type {Plan} */ plan) => isWanted && setUnplaced((plan.FailedTGAllocs?.[group]?.CoalescedFailures ?? -1) + 1);
+    const Job = {
+      ...job,
+      TaskGroups: job.TaskGroups.map((it) => (it.Name === group ? { ...it, Count: it.Count + more } : it)),
+    };
+    const show = (/** @type {Plan} */ plan) =>
+      isWanted && setUnplaced((plan.FailedTGAllocs?.[group]?.CoalescedFailures ?? -1) + 1);
     // A token that may scale need not have the right to plan.
     setTimeout(() => isWanted && putJob(job, "/plan", { Job }).then(show, () => {}), PLAN_DELAY_MS);
     setUnplaced(0);
@@ -180,7 +210,8 @@ function useUnplaced(job, group, more) {
 function Count({ job, group: { Name, Count, Scaling } }) {
   const [more, setMore] = useState(0);
   const isPerNode = job.Type.startsWith("sys");
-  const onInput = (/** @type {{target: HTMLInputElement}} */ { target }) => setMore(target.validity.valid ? target.valueAsNumber - Count : 0);
+  const onInput = (/** @type {{target: HTMLInputElement}} */ { target }) =>
+    setMore(target.validity.valid ? target.valueAsNumber - Count : 0);
   const unplaced = useUnplaced(job, Name, more);
   const limits = { min: Scaling?.Min ?? 0, max: isPerNode ? 1 : Scaling?.Max };
   const effect = `This ${more > 0 ? "adds" : "stops"} ${count(Math.abs(more), "allocation")}${isPerNode ? " on each node" : ""}.`;
@@ -196,7 +227,11 @@ export const scale = (job, group) =>
     body: html`<${Count} job=${job} group=${group} />`,
     action: "Scale",
     run: async (form) => {
-      await putJob(job, "/scale", { Count: Number(form.get("count")), Target: { Group: group.Name }, Message: "Scaled in the web UI" });
+      await putJob(job, "/scale", {
+        Count: Number(form.get("count")),
+        Target: { Group: group.Name },
+        Message: "Scaled in the web UI",
+      });
       return `Scaling to ${form.get("count")} requested`;
     },
   });
@@ -204,16 +239,24 @@ export const scale = (job, group) =>
 /** @param {Job} job */
 export function tryAgain(job) {
   const send = () => putJob(job, "/evaluate", { EvalOptions: { ForceReschedule: true } });
-  const text = "This replaces failed allocations without their delay, also after the last attempt, and looks for room again. Running ones stay.";
+  const text =
+    "This replaces failed allocations without their delay, also after the last attempt, and looks for room again. Running ones stay.";
   confirm(`Try ${job.ID} again now?`, text, "Try again", send, "Evaluation requested");
 }
 
 /** @type {(job: Job, groups: string[]) => void} `groups` have failed or were skipped. */
 export function retry(job, groups) {
-  const names = groups.slice(0, MAX_NAMED).join(", ") + (groups.length > MAX_NAMED ? ` and ${groups.length - MAX_NAMED} more` : "");
+  const names =
+    groups.slice(0, MAX_NAMED).join(", ") + (groups.length > MAX_NAMED ? ` and ${groups.length - MAX_NAMED} more` : "");
   const how = job.Type.endsWith("batch") ? "" : " The job gets a new version with the same specification.";
   const text = `This runs the failed and skipped groups again: ${names}. Completed allocations stay as they are.${how}`;
-  confirm(`Retry ${job.ID}?`, text, "Retry", () => put(path`/orch/job/${job.ID}/retry`, undefined, { namespace: job.Namespace }), "Retry requested");
+  confirm(
+    `Retry ${job.ID}?`,
+    text,
+    "Retry",
+    () => put(path`/orch/job/${job.ID}/retry`, undefined, { namespace: job.Namespace }),
+    "Retry requested",
+  );
 }
 
 /** @param {Job} job */
@@ -229,43 +272,74 @@ export function dispatch(job) {
   /** @type {(name: string) => unknown} */
   const meta = (name) => {
     const required = !!MetaRequired?.includes(name);
-    return field(required ? name : `${name} (optional)`, { name: `meta.${name}`, required, placeholder: job.Meta?.[name] });
+    return field(required ? name : `${name} (optional)`, {
+      name: `meta.${name}`,
+      required,
+      placeholder: job.Meta?.[name],
+    });
   };
   const required = Payload === "required";
   ask({
     title: `Dispatch ${job.ID}`,
     body: html`<p>This creates one run of the job.</p>${names.map(meta)}
-      ${Payload !== "forbidden" &&
-      html`<label class="field"><span>Payload${!required && " (optional)"}</span><textarea name="payload" rows="5" required=${required} /></label>`}`,
+      ${
+        Payload !== "forbidden" &&
+        html`<label class="field"><span>Payload${!required && " (optional)"}</span><textarea name="payload" rows="5" required=${required} /></label>`
+      }`,
     action: "Dispatch",
     run: async (form) => {
-      const Meta = Object.fromEntries(names.map((name) => [name, form.get(`meta.${name}`)]).filter(([, value]) => value));
+      const Meta = Object.fromEntries(
+        names.map((name) => [name, form.get(`meta.${name}`)]).filter(([, value]) => value),
+      );
       const bytes = new TextEncoder().encode(String(form.get("payload") ?? ""));
-      const answer = await putJob(job, "/dispatch", { Meta, Payload: btoa(Array.from(bytes, (it) => String.fromCharCode(it)).join("")) });
+      const answer = await putJob(job, "/dispatch", {
+        Meta,
+        Payload: btoa(Array.from(bytes, (it) => String.fromCharCode(it)).join("")),
+      });
       navigate(jobLink({ ID: answer.DispatchedJobID, Namespace: job.Namespace }));
     },
   });
 }
 
 /** @type {(deployment: Deployment, verb: string, body?: object) => () => Promise<unknown>} */
-const steer = (it, verb, body) => () => put(path`/deployment/${verb}/${it.ID}`, { DeploymentID: it.ID, ...body }, { namespace: it.Namespace });
+const steer = (it, verb, body) => () =>
+  put(path`/deployment/${verb}/${it.ID}`, { DeploymentID: it.ID, ...body }, { namespace: it.Namespace });
 
 /** @param {Deployment} it */
 export function promote(it) {
-  const rest = Object.values(it.TaskGroups).reduce((sum, group) => sum + Math.max(group.DesiredTotal - group.PlacedAllocs, 0), 0);
+  const rest = Object.values(it.TaskGroups).reduce(
+    (sum, group) => sum + Math.max(group.DesiredTotal - group.PlacedAllocs, 0),
+    0,
+  );
   const text = `The canaries take the place of old allocations${rest ? `, and the deployment goes on with ${rest} more` : ""}.`;
-  confirm(`Promote version ${it.JobVersion}?`, text, "Promote", steer(it, "promote", { All: true }), "Promotion requested");
+  confirm(
+    `Promote version ${it.JobVersion}?`,
+    text,
+    "Promote",
+    steer(it, "promote", { All: true }),
+    "Promotion requested",
+  );
 }
 
 /** @param {Key} job */
 export const promoteLatest = (job) =>
-  getJob(job, "/deployment").then(promote).catch((error) => ask({ title: `Promote ${job.ID}?`, body: html`<${Failure} error=${error} />` }));
+  getJob(job, "/deployment")
+    .then(promote)
+    .catch((error) => ask({ title: `Promote ${job.ID}?`, body: html`<${Failure} error=${error} />` }));
 
 /** @param {Deployment} it Resumes a paused one. */
 export function pause(it) {
   const Pause = it.Status !== "paused";
-  const [verb, text] = Pause ? ["Pause", "No more allocations are replaced until you resume it."] : ["Resume", "Allocations are replaced again."];
-  confirm(`${verb} the deployment?`, text, verb, steer(it, "pause", { Pause }), `The deployment was ${verb.toLowerCase()}d`);
+  const [verb, text] = Pause
+    ? ["Pause", "No more allocations are replaced until you resume it."]
+    : ["Resume", "Allocations are replaced again."];
+  confirm(
+    `${verb} the deployment?`,
+    text,
+    verb,
+    steer(it, "pause", { Pause }),
+    `The deployment was ${verb.toLowerCase()}d`,
+  );
 }
 
 /** @param {Deployment} it */
@@ -282,7 +356,10 @@ export const revert = (job, to, effect) =>
     title: `Revert ${job.ID} to version ${to.Version}?`,
     body: html`<p>This makes a new version that equals version ${to.Version}.</p>${effect}`,
     action: "Revert",
-    run: () => putJob(job, "/revert", { JobVersion: to.Version, EnforcePriorVersion: job.Version }).then(() => "Revert requested"),
+    run: () =>
+      putJob(job, "/revert", { JobVersion: to.Version, EnforcePriorVersion: job.Version }).then(
+        () => "Revert requested",
+      ),
   });
 
 /** @type {(version: Job, reload: () => void) => void} No event announces the tag of an earlier version. */
@@ -293,7 +370,10 @@ export const tag = (version, reload) =>
       ${field("Name", { name: "name", required: true })}${field("Description (optional)", { name: "description" })}`,
     action: "Tag",
     run: async (form) => {
-      await putJob(version, path`/versions/${String(form.get("name"))}/tag`, { Version: version.Version, Description: form.get("description") });
+      await putJob(version, path`/versions/${String(form.get("name"))}/tag`, {
+        Version: version.Version,
+        Description: form.get("description"),
+      });
       reload();
     },
   });
@@ -302,5 +382,11 @@ export const tag = (version, reload) =>
 export function untag(version, reload) {
   const name = version.VersionTag?.Name ?? "";
   const send = () => remove(route(version, path`/versions/${name}/tag`), { namespace: version.Namespace }).then(reload);
-  confirm(`Remove the tag ${name}?`, `Without it, the version is dropped like other old ones.`, "Remove", send, "The tag was removed");
+  confirm(
+    `Remove the tag ${name}?`,
+    `Without it, the version is dropped like other old ones.`,
+    "Remove",
+    send,
+    "The tag was removed",
+  );
 }

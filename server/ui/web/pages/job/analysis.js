@@ -30,8 +30,11 @@ function stateOf(status, { Analysis, Promoted }, index) {
 
 /** @param {{deployment: Deployment}} props Nothing for groups without an analysis. */
 export const Analyses = ({ deployment: { TaskGroups, Status, JobVersion } }) =>
-  Object.entries(TaskGroups).map(([name, rollout]) => rollout.Analysis && rollout.DesiredCanaries > 0 &&
-    html`<${Section} key=${name} title="Canary analysis of ${name}, version ${JobVersion}">
+  Object.entries(TaskGroups).map(
+    ([name, rollout]) =>
+      rollout.Analysis &&
+      rollout.DesiredCanaries > 0 &&
+      html`<${Section} key=${name} title="Canary analysis of ${name}, version ${JobVersion}">
       <ol class="job-steps card padded">
         ${rollout.Analysis.Steps.map((share, index) => {
           const state = stateOf(Status, rollout, index);
@@ -42,14 +45,26 @@ export const Analyses = ({ deployment: { TaskGroups, Status, JobVersion } }) =>
           </li>`;
         })}
       </ol>
-      ${rollout.Analysis.Failure &&
-      html`<${Notice} tone="bad" title="The canaries have failed"><p>${rollout.Analysis.Failure.replace(/^./, (it) => it.toUpperCase())}.</p><//>`}
-    <//>`);
+      ${
+        rollout.Analysis.Failure &&
+        html`<${Notice} tone="bad" title="The canaries have failed"><p>${rollout.Analysis.Failure.replace(/^./, (it) => it.toUpperCase())}.</p><//>`
+      }
+    <//>`,
+  );
 
 /** @param {{job: Job}} props An automatic revert makes a new version at once, which would hide the analysis that has caused it. */
 export function RevertedAnalyses({ job }) {
   /** @type {import("../../core/read.js").Read<Deployment[]>} */
-  const { data } = useJob(job, job.Version > 0 && job.Type === "service" ? "/deployments" : null, "Deployment", { reverse: true, per_page: 2 });
-  const previous = data?.find((it) => it.JobVersion === job.Version - 1 && it.StatusDescription.includes("rolling back to"));
-  return previous && Object.values(previous.TaskGroups).some((it) => it.Analysis?.Failure) && html`<${Analyses} deployment=${previous} />`;
+  const { data } = useJob(job, job.Version > 0 && job.Type === "service" ? "/deployments" : null, "Deployment", {
+    reverse: true,
+    per_page: 2,
+  });
+  const previous = data?.find(
+    (it) => it.JobVersion === job.Version - 1 && it.StatusDescription.includes("rolling back to"),
+  );
+  return (
+    previous &&
+    Object.values(previous.TaskGroups).some((it) => it.Analysis?.Failure) &&
+    html`<${Analyses} deployment=${previous} />`
+  );
 }

@@ -18,16 +18,21 @@ export const watching = (job, topics) => topics.split(" ").map((topic) => `${top
 
 /** @type {<T>(job: Key, rest: string | null, topics: string, params?: Params) => import("../../core/read.js").Read<T>} */
 export const useJob = (job, rest, topics, params) =>
-  useRead(rest === null ? null : route(job, rest), { params: { namespace: job.Namespace, ...params }, watch: watching(job, topics) });
+  useRead(rest === null ? null : route(job, rest), {
+    params: { namespace: job.Namespace, ...params },
+    watch: watching(job, topics),
+  });
 
 /** @type {(job: Job) => boolean} Whether it runs only through its children. */
 export const isTemplate = (job) => !!job.Periodic || (!!job.ParameterizedJob && !job.Dispatched);
 
 /** Tabs hide the pages of groups with these names. */
-const TAB_NAMES = /^(dispatch|allocations|clients|definition|versions|deployments|evaluations|services|variables)(\/|$)/;
+const TAB_NAMES =
+  /^(dispatch|allocations|clients|definition|versions|deployments|evaluations|services|variables)(\/|$)/;
 
 /** @type {(job: Key, name: string) => string} */
-export const groupLink = (job, name) => (TAB_NAMES.test(name) ? jobLink(job, "allocations") + queryOf({ taskGroup: name }) : jobLink(job, name));
+export const groupLink = (job, name) =>
+  TAB_NAMES.test(name) ? jobLink(job, "allocations") + queryOf({ taskGroup: name }) : jobLink(job, name);
 
 /** @type {(job: Job) => Key[]} The other jobs that it depends on. */
 export function awaitedJobs(job) {
@@ -44,11 +49,14 @@ export const byName = (a, b) => compareNames(a.Name, b.Name);
 /** @type {(text: string) => any} Parses a job that is sent back: integers above 2^53 keep their digits. */
 export const parseExactly = (text) =>
   JSON.parse(text, (_, value, /** @type {{source: string} | undefined} */ context = undefined) =>
-    typeof value === "number" && context && String(value) !== context.source ? /** @type {any} */ (JSON).rawJSON(context.source) : value,
+    typeof value === "number" && context && String(value) !== context.source
+      ? /** @type {any} */ (JSON).rawJSON(context.source)
+      : value,
   );
 
 /** @type {(job: Key) => Promise<Job>} */
-export const exactJob = async (job) => parseExactly(await (await request(route(job), { params: { namespace: job.Namespace } })).text());
+export const exactJob = async (job) =>
+  parseExactly(await (await request(route(job), { params: { namespace: job.Namespace } })).text());
 
 const BOOKKEEPING = /^(Stop|Stable|Status|StatusDescription|Version|VersionTag|SubmitTime|(Job)?ModifyIndex)$/;
 /** @type {(job: Job) => string} */
@@ -62,8 +70,12 @@ export async function sourceOf(job, version) {
   /** @type {Versions} */
   const { Versions } = await getJob(job, "/versions");
   const wanted = Versions.find((it) => it.Version === version);
-  for (const it of Versions.filter((it) => wanted && it.Version <= version && specification(it) === specification(wanted))) {
-    const found = await getJob(job, "/submission", { version: it.Version }).catch((error) => (error.status === 404 ? null : Promise.reject(error)));
+  for (const it of Versions.filter(
+    (it) => wanted && it.Version <= version && specification(it) === specification(wanted),
+  )) {
+    const found = await getJob(job, "/submission", { version: it.Version }).catch((error) =>
+      error.status === 404 ? null : Promise.reject(error),
+    );
     if (found?.Source) return found;
   }
   return null;
@@ -74,7 +86,8 @@ export function variablesOf({ Source, Variables, VariableFlags }) {
   let lines = Variables.split("\n");
   for (const [name, value] of Object.entries(VariableFlags ?? {})) {
     const declaration = Source.split(/^\s*variable\s+/m).find((it) => it.startsWith(`"${name}"`)) ?? "";
-    const isCollection = !declaration || /\btype\s*=\s*(list|set|map|object|tuple)/.test(declaration.split("\n}")[0] ?? "");
+    const isCollection =
+      !declaration || /\btype\s*=\s*(list|set|map|object|tuple)/.test(declaration.split("\n}")[0] ?? "");
     const isExpression = isCollection && /^\s*[[{]/.test(value);
     lines = lines.filter((line) => line.split("=")[0]?.trimEnd() !== name);
     lines.push(`${name} = ${isExpression ? value : JSON.stringify(value).replace(/([$%])\{/g, "$1$1{")}`);

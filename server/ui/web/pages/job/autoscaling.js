@@ -19,7 +19,11 @@ const figure = (value) => (value === null ? "–" : Math.abs(value) < 1 ? String
 /** @type {import("../../core/list.js").Column<CheckStatus>[]} */
 const CHECKS = [
   { title: "Check", cell: (it) => it.Name },
-  { title: "Query", kind: "wide wrap", cell: (it) => html`<code>${it.Query}</code>${it.Problem && html`<p class="toned warn">${it.Problem}</p>`}` },
+  {
+    title: "Query",
+    kind: "wide wrap",
+    cell: (it) => html`<code>${it.Query}</code>${it.Problem && html`<p class="toned warn">${it.Problem}</p>`}`,
+  },
   { title: "Reading", kind: "number", cell: (it) => figure(it.Reading) },
   { title: "Recommends", kind: "number", cell: (it) => figure(it.Recommendation) },
 ];
@@ -37,7 +41,10 @@ function Autoscaler({ status }) {
       ${Checks?.map((check, index) => {
         const history = series((it) => it.Readings?.[index] ?? null);
         const value = check.Reading ?? history.at(-1)?.[1] ?? undefined;
-        return check.Query && html`<${LiveChart} key=${check.Name} title="Check ${check.Name}" value=${value} format=${figure} history=${history} at=${status} />`;
+        return (
+          check.Query &&
+          html`<${LiveChart} key=${check.Name} title="Check ${check.Name}" value=${value} format=${figure} history=${history} at=${status} />`
+        );
       })}
     </div>
     <${Table} label="Checks of ${Group}" columns=${CHECKS} rows=${Checks ?? []} rowKey=${(/** @type {CheckStatus} */ it) => it.Name} />
@@ -49,6 +56,7 @@ export default function Autoscaling({ job }) {
   const options = { params: { namespace: job.Namespace }, watch: watching(job, "Job"), every: EVERY_MS };
   /** @type {import("../../core/read.js").Read<AutoscalingStatus[] | null>} */
   const { data, error } = useRead(path`/orch/job/${job.ID}/autoscaling`, options);
-  if (error && !data) return html`<${Section} title="Autoscaling"><${Failure} error=${error} what="the autoscaler's state" /><//>`;
+  if (error && !data)
+    return html`<${Section} title="Autoscaling"><${Failure} error=${error} what="the autoscaler's state" /><//>`;
   return data?.map((it) => html`<${Autoscaler} key=${it.Group} status=${it} />`);
 }

@@ -21,7 +21,11 @@ const isJson = (source) => source.trimStart().startsWith("{");
 
 /** @type {(draft: Draft, fallback: string) => Promise<Job>} `fallback` is the namespace of a job that names none. */
 async function parse({ source, variables }, fallback) {
-  const options = { method: "PUT", params: { namespace: fallback }, body: { JobHCL: source, Variables: variables, Canonicalize: true } };
+  const options = {
+    method: "PUT",
+    params: { namespace: fallback },
+    body: { JobHCL: source, Variables: variables, Canonicalize: true },
+  };
   const parsed = parseExactly(isJson(source) ? source : await (await request("/jobs/parse", options)).text());
   const job = parsed.Job ?? parsed;
   if (!job.ID) throw new Error("The job has no ID");
@@ -49,7 +53,10 @@ function Conflict({ job, index }) {
       <p>Your text does not contain the changes below. Add them to it, or plan it as it is to undo them.</p>
     <//></div>
     ${loaded(read, "the job", ({ Versions }) => {
-      const [from, to] = [(Versions.find((it) => it.JobModifyIndex <= index) ?? Versions.at(-1))?.Version, Versions[0]?.Version];
+      const [from, to] = [
+        (Versions.find((it) => it.JobModifyIndex <= index) ?? Versions.at(-1))?.Version,
+        Versions[0]?.Version,
+      ];
       return html`<${Section} title="From version ${from} to version ${to}"><${Comparison} key=${to} job=${job} from=${from} to=${to} /><//>`;
     })}`;
 }
@@ -66,7 +73,12 @@ export function Submit({ draft, setDraft, edited, tools }) {
   useLayoutEffect(() => {
     const own = ++turn.current;
     const timer = setTimeout(async () => {
-      const failure = draft.source.trim() ? await parse(draft, fallback).then(() => null, (it) => it) : null;
+      const failure = draft.source.trim()
+        ? await parse(draft, fallback).then(
+            () => null,
+            (it) => it,
+          )
+        : null;
       if (own === turn.current) setError(failure);
     }, PARSE_DELAY_MS);
     setPlanned(null);
@@ -97,7 +109,11 @@ export function Submit({ draft, setDraft, edited, tools }) {
 
   /** @type {(job: Job, plan: Plan) => Promise<string | void>} */
   const register = async (job, { JobModifyIndex }) => {
-    const Submission = { Source: draft.source, Format: isJson(draft.source) ? "json" : "hcl2", Variables: draft.variables };
+    const Submission = {
+      Source: draft.source,
+      Format: isJson(draft.source) ? "json" : "hcl2",
+      Variables: draft.variables,
+    };
     try {
       await putJob(job, "", { Job: job, Submission, EnforceIndex: true, JobModifyIndex });
     } catch (failure) {
@@ -112,12 +128,22 @@ export function Submit({ draft, setDraft, edited, tools }) {
 
   const problems = problemsIn(error);
   /** @type {(label: string, file: string, field: "source" | "variables") => unknown} */
-  const editor = (label, file, field) => html`<${Editor} label=${label} text=${draft[field]} problems=${problems.filter((it) => it.file === file)}
+  const editor = (
+    label,
+    file,
+    field,
+  ) => html`<${Editor} label=${label} text=${draft[field]} problems=${problems.filter((it) => it.file === file)}
     onChange=${(/** @type {string} */ text) => setDraft({ ...draft, [field]: text })} />`;
   /** @type {(job: Job, plan: Plan) => unknown} */
   const review = (job, plan) => {
     const title = `${plan.Diff.Type === "Added" ? "the new job" : "the existing job"} ${job.ID} in ${job.Namespace}`;
-    const run = () => ask({ title: `Run ${job.ID}?`, body: html`<p>${effectOf(plan)}</p>`, action: "Run", run: () => register(job, plan) });
+    const run = () =>
+      ask({
+        title: `Run ${job.ID}?`,
+        body: html`<p>${effectOf(plan)}</p>`,
+        action: "Run",
+        run: () => register(job, plan),
+      });
     const aside = html`<button type="button" class="button" onClick=${() => setPlanned(null)}>Back to the text</button>
       <${Action} kind="primary" onClick=${run}>Run<//>`;
     return html`<${Section} title="Plan for ${title}" aside=${aside}><${PlanView} plan=${plan} /><//>`;
@@ -127,21 +153,27 @@ export function Submit({ draft, setDraft, edited, tools }) {
       <div class="section-head">
         <div class="row">${tools}</div>
         <div class="row">
-          ${edited &&
-          html`<label class="choice"><input type="checkbox" onChange=${() => setKeepsCounts(!keepsCounts)} />Keep the current counts</label>`}
+          ${
+            edited &&
+            html`<label class="choice"><input type="checkbox" onChange=${() => setKeepsCounts(!keepsCounts)} />Keep the current counts</label>`
+          }
           <${Action} kind="primary" onClick=${makePlan}>Plan<//>
         </div>
       </div>
       ${editor("Job text", "input.hcl", "source")}
-      ${problems.length
-        ? html`<div role="alert"><${Notice} tone="bad" title="The job cannot be parsed">
+      ${
+        problems.length
+          ? html`<div role="alert"><${Notice} tone="bad" title="The job cannot be parsed">
             ${problems.map((it) => html`<p>${it.file === "variables" ? "Variables, line" : "Line"} ${it.line}, column ${it.column}: ${it.text}</p>`)}
           <//></div>`
-        : error && html`<${Failure} error=${error} />`}
-      ${(draft.variables || /^\s*variables?\s+["{]/m.test(draft.source)) &&
-      html`<${Section} title="Variables" aside=${html`<span class="muted">One on each line: <code>name = "value"</code></span>`}>
+          : error && html`<${Failure} error=${error} />`
+      }
+      ${
+        (draft.variables || /^\s*variables?\s+["{]/m.test(draft.source)) &&
+        html`<${Section} title="Variables" aside=${html`<span class="muted">One on each line: <code>name = "value"</code></span>`}>
         ${editor("Values of variables", "variables", "variables")}
-      <//>`}
+      <//>`
+      }
     </div>`;
 }
 
@@ -171,14 +203,17 @@ export default function Definition({ job }) {
   if (!texts) return error && html`<${Failure} error=${error} what="the definition" />`;
 
   const shown = (param("view") !== "full-definition" && texts.written) || texts.json;
-  if (!settings.readOnly && (param("isEditing") === "true" || drafts.has(jobLink(job)))) return html`<${Edit} job=${job} initial=${shown} />`;
+  if (!settings.readOnly && (param("isEditing") === "true" || drafts.has(jobLink(job))))
+    return html`<${Edit} job=${job} initial=${shown} />`;
   /** @type {(text: string, view: string, draft: Draft) => unknown} */
   const choice = (text, view, draft) =>
     html`<button type="button" class="button" aria-pressed=${shown === draft} onClick=${() => setParams({ view })}>${text}</button>`;
   return html`<div class="section-head">
-      ${texts.written
-        ? html`<div class="row">${choice("As written", "", texts.written)}${choice("Full JSON", "full-definition", texts.json)}</div>`
-        : html`<p class="muted">This version was submitted without its text, so here is the stored job.</p>`}
+      ${
+        texts.written
+          ? html`<div class="row">${choice("As written", "", texts.written)}${choice("Full JSON", "full-definition", texts.json)}</div>`
+          : html`<p class="muted">This version was submitted without its text, so here is the stored job.</p>`
+      }
       <div class="row">
         <${Copy} text=${shown.source} what="the text" /><${Action} kind="primary" onClick=${() => setParams({ isEditing: true })}>Edit<//>
       </div>

@@ -15,11 +15,19 @@ const MARKS = { Added: "+", Deleted: "-", Edited: "~" };
 /** @type {Record<string, string>} */
 const TONES = { "+": "good", "-": "bad", "@": "muted" };
 /** @type {[string, number][]} */
-const UNITS = [["h", 3600e9], ["m", 60e9], ["s", 1e9], ["ms", 1e6]];
+const UNITS = [
+  ["h", 3600e9],
+  ["m", 60e9],
+  ["s", 1e9],
+  ["ms", 1e6],
+];
 
 /** @type {(old: string, now: string, depth?: number) => Line[]} */
 function textLines(old, now, depth = 0) {
-  const patch = structuredPatch("", "", `${old.trimEnd()}\n`, `${now.trimEnd()}\n`, "", "", { context: 3, timeout: 1000 });
+  const patch = structuredPatch("", "", `${old.trimEnd()}\n`, `${now.trimEnd()}\n`, "", "", {
+    context: 3,
+    timeout: 1000,
+  });
   if (!patch) return [["@", depth, "The texts differ too much to compare them"]];
   /** @type {(line: string) => Line} */
   const split = (line) => [line.charAt(0), depth, line.slice(1)];
@@ -28,7 +36,8 @@ function textLines(old, now, depth = 0) {
 
 /** @type {(name: string, value: string) => string} The API gives durations in nanoseconds. */
 function shown(name, value) {
-  const isDuration = /^\w*(Time|Timeout|Deadline|Delay|Interval|Splay|Grace|Duration|TTL|After)$/.test(name) && +value > 0;
+  const isDuration =
+    /^\w*(Time|Timeout|Deadline|Delay|Interval|Splay|Grace|Duration|TTL|After)$/.test(name) && +value > 0;
   const unit = isDuration && UNITS.find(([, size]) => +value % size === 0);
   return unit ? +value / unit[1] + unit[0] : value || '""';
 }
@@ -41,7 +50,8 @@ function fieldLines({ Type, Name, Old, New, Annotations }, depth) {
   const mark = MARKS[Type];
   if (!mark) return [];
   if (Old.includes("\n") || New.includes("\n")) return [[mark, depth, Name], ...textLines(Old, New, depth + 1)];
-  const value = mark === "~" ? html`<del>${shown(Name, Old)}</del> → <ins>${shown(Name, New)}</ins>` : shown(Name, Old || New);
+  const value =
+    mark === "~" ? html`<del>${shown(Name, Old)}</del> → <ins>${shown(Name, New)}</ins>` : shown(Name, Old || New);
   return [[mark, depth, html`${Name}: ${value}${notes(Annotations)}`]];
 }
 
@@ -49,11 +59,17 @@ function fieldLines({ Type, Name, Old, New, Annotations }, depth) {
 function jobLines(diff, depth) {
   /** @type {(parts: Diff[] | null | undefined, kind?: string) => Line[]} */
   const blocks = (parts, kind) =>
-    (parts ?? []).filter((it) => MARKS[it.Type]).flatMap((it) => {
-      /** @type {Line} */
-      const head = [MARKS[it.Type] ?? "", depth, html`<b>${kind ? `${kind} "${it.Name}"` : it.Name}</b>${notes(it.Annotations)}`];
-      return [head, ...jobLines(it, depth + 1)];
-    });
+    (parts ?? [])
+      .filter((it) => MARKS[it.Type])
+      .flatMap((it) => {
+        /** @type {Line} */
+        const head = [
+          MARKS[it.Type] ?? "",
+          depth,
+          html`<b>${kind ? `${kind} "${it.Name}"` : it.Name}</b>${notes(it.Annotations)}`,
+        ];
+        return [head, ...jobLines(it, depth + 1)];
+      });
   const fields = (diff.Fields ?? []).flatMap((it) => fieldLines(it, depth));
   return [...fields, ...blocks(diff.Objects), ...blocks(diff.TaskGroups, "group"), ...blocks(diff.Tasks, "task")];
 }
@@ -61,13 +77,16 @@ function jobLines(diff, depth) {
 /** @type {(title: string, lines: Line[], none: string) => unknown} */
 const card = (title, lines, none) => html`<div class="card job-diff" role="group" aria-label=${title}>
   <h3>${title}</h3>
-  ${lines.map(([mark, depth, text]) => html`<div class="mono ${TONES[mark] ?? ""}"><span>${mark !== "@" && mark}</span>
-    <span style=${{ paddingLeft: `${2 * depth}ch` }}>${text}</span></div>`)}
+  ${lines.map(
+    ([mark, depth, text]) => html`<div class="mono ${TONES[mark] ?? ""}"><span>${mark !== "@" && mark}</span>
+    <span style=${{ paddingLeft: `${2 * depth}ch` }}>${text}</span></div>`,
+  )}
   ${!lines.length && html`<p class="muted">${none}</p>`}
 </div>`;
 
 /** @param {{diff: Diff}} props */
-const JobDiff = ({ diff }) => card("Changes of the job", jobLines(diff, 0), diff.Type === "None" ? "None" : "Only in other fields");
+const JobDiff = ({ diff }) =>
+  card("Changes of the job", jobLines(diff, 0), diff.Type === "None" ? "None" : "Only in other fields");
 
 /** @param {{job: Key, from: number, to: number}} props */
 export function Comparison({ job, from, to }) {
@@ -105,24 +124,33 @@ const PHRASES = [
 /** @param {Updates[]} groups */
 function effectOn(groups) {
   const sum = (/** @type {keyof Updates} */ kind) => groups.reduce((all, it) => all + it[kind], 0);
-  const phrases = PHRASES.flatMap(([kind, phrase]) => (sum(kind) ? phrase.replace("#", count(sum(kind), "allocation")) : []));
+  const phrases = PHRASES.flatMap(([kind, phrase]) =>
+    sum(kind) ? phrase.replace("#", count(sum(kind), "allocation")) : [],
+  );
   if (!phrases.length) return "No allocation starts or stops now.";
   // A plan has only the first step of a rolling update, and counts the allocations of later steps as ignored.
   const later = groups.reduce((all, it) => all + (it.DestructiveUpdate || it.Canary ? it.Ignore : 0), 0);
   const [now, kept] = [new Intl.ListFormat("en").format(phrases), sum("Ignore") - later];
-  const rest = later ? ` now, and replaces up to ${later} ${sum("Canary") ? "after the promotion" : "more as new ones become healthy"}` : "";
+  const rest = later
+    ? ` now, and replaces up to ${later} ${sum("Canary") ? "after the promotion" : "more as new ones become healthy"}`
+    : "";
   return `This ${now}${rest}.${kept ? ` It leaves ${kept} alone.` : ""}`;
 }
 
 /** @param {Plan} plan */
 export const effectOf = ({ Annotations: { DesiredTGUpdates, PreemptedAllocs: evicted } }) =>
-  effectOn(Object.values(DesiredTGUpdates ?? {})) + (evicted?.length ? ` It evicts ${count(evicted.length, "allocation")} of other jobs.` : "");
+  effectOn(Object.values(DesiredTGUpdates ?? {})) +
+  (evicted?.length ? ` It evicts ${count(evicted.length, "allocation")} of other jobs.` : "");
 
 /** @type {(metric: Metric) => string[]} */
 const obstacles = (metric) => [
   ...(metric.NodesEvaluated ? [] : ["No node is ready in its node pool and datacenters"]),
-  ...Object.entries(metric.ConstraintFiltered ?? {}).map(([reason, nodes]) => `${count(nodes, "node")} excluded: ${reason}`),
-  ...Object.entries(metric.DimensionExhausted ?? {}).map(([reason, nodes]) => `${count(nodes, "node")} without room: ${reason}`),
+  ...Object.entries(metric.ConstraintFiltered ?? {}).map(
+    ([reason, nodes]) => `${count(nodes, "node")} excluded: ${reason}`,
+  ),
+  ...Object.entries(metric.DimensionExhausted ?? {}).map(
+    ([reason, nodes]) => `${count(nodes, "node")} without room: ${reason}`,
+  ),
   ...(metric.QuotaExhausted ?? []).map((reason) => `Quota: ${reason}`),
 ];
 
@@ -138,7 +166,10 @@ export function PlanView({ plan }) {
       ${[...new Set(Annotations.PreemptedAllocs?.map((it) => it.JobID))].map((id) => html`<p>Evicted: allocations of ${id}</p>`)}
     <//>
     ${Object.entries(FailedTGAllocs ?? {}).map(
-      ([name, it]) => html`<${Notice} tone="warn" title="${count(it.CoalescedFailures + 1, "allocation")} of ${name} would wait for a node">
+      ([
+        name,
+        it,
+      ]) => html`<${Notice} tone="warn" title="${count(it.CoalescedFailures + 1, "allocation")} of ${name} would wait for a node">
         ${obstacles(it).map((text) => html`<p>${text}</p>`)}
       <//>`,
     )}

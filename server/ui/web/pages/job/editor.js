@@ -64,7 +64,11 @@ const EXTENSIONS = [
     ".cm-content": { padding: "8px 0", caretColor: "var(--text)" },
     ".cm-gutters": { padding: "0 8px", border: 0, background: "var(--surface)", color: "var(--muted)" },
     ".cm-panels, .cm-tooltip, .cm-button, .cm-textfield": SURFACE,
-    ".cm-lintRange-error": { background: "none", textDecoration: "underline wavy var(--bad)", textDecorationSkipInk: "none" },
+    ".cm-lintRange-error": {
+      background: "none",
+      textDecoration: "underline wavy var(--bad)",
+      textDecorationSkipInk: "none",
+    },
   }),
 ];
 
@@ -72,7 +76,8 @@ const EXTENSIONS = [
 function diagnostic(doc, { line, column, length, text }) {
   const found = doc.line(Math.min(line, doc.lines));
   // The parser counts characters, the editor UTF-16 units.
-  const at = (/** @type {number} */ characters) => found.from + Array.from(found.text).slice(0, characters).join("").length;
+  const at = (/** @type {number} */ characters) =>
+    found.from + Array.from(found.text).slice(0, characters).join("").length;
   return { from: at(column - 1), to: at(column - 1 + length), severity: "error", message: text };
 }
 
@@ -89,13 +94,16 @@ export function Editor({ label, text, problems = [], onChange }) {
       EXTENSIONS,
       cm.EditorState.readOnly.of(!onChange),
       cm.EditorView.contentAttributes.of({ "aria-label": label, tabindex: "0" }),
-      cm.EditorView.updateListener.of((it) => it.docChanged && latest.current.onChange?.((latest.current.text = it.state.doc.toString()))),
+      cm.EditorView.updateListener.of(
+        (it) => it.docChanged && latest.current.onChange?.((latest.current.text = it.state.doc.toString())),
+      ),
     ];
     view.current = new cm.EditorView({ doc: text, root, parent: root, extensions });
     return () => view.current?.destroy();
   }, []);
   useLayoutEffect(() => {
-    if (text !== latest.current.text) view.current?.dispatch({ changes: { from: 0, to: view.current.state.doc.length, insert: text } });
+    if (text !== latest.current.text)
+      view.current?.dispatch({ changes: { from: 0, to: view.current.state.doc.length, insert: text } });
   }, [text]);
   useLayoutEffect(() => {
     if (!view.current) return;
@@ -103,7 +111,8 @@ export function Editor({ label, text, problems = [], onChange }) {
     const found = problems.map((it) => diagnostic(state.doc, it));
     view.current.dispatch(cm.setDiagnostics(state, found));
     // Not while the user types elsewhere in the text.
-    if (found[0] && !hasFocus) view.current.dispatch({ effects: cm.EditorView.scrollIntoView(found[0].from, { y: "center" }) });
+    if (found[0] && !hasFocus)
+      view.current.dispatch({ effects: cm.EditorView.scrollIntoView(found[0].from, { y: "center" }) });
   }, [JSON.stringify(problems)]);
   return html`<div class="card job-editor" ref=${host} />`;
 }

@@ -8,6 +8,8 @@ import { html } from "../../lib/core.js";
 export function resultOf({ Status, StatusDescription, BlockedEval, FailedTGAllocs, QueuedAllocations }) {
   const unplaced = Object.keys(FailedTGAllocs ?? {}).join(", ") || (BlockedEval && "every allocation");
   if (unplaced) return html`<span class="toned warn">Could not place ${unplaced}</span>`;
-  const text = StatusDescription || (Status === "pending" ? "Waits for its turn" : QueuedAllocations ? "Nothing is left to place" : "–");
+  const text =
+    StatusDescription ||
+    (Status === "pending" ? "Waits for its turn" : QueuedAllocations ? "Nothing is left to place" : "–");
   return html`<span class="muted" title=${text}>${text}</span>`;
 }

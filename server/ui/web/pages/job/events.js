@@ -35,17 +35,29 @@ const TRIGGERS = {
 function ofAllocation(alloc) {
   const subject = `${alloc.Name.slice(alloc.JobID.length + 1)} ${short(alloc.ID)}`;
   const [href, tasks] = [allocationLink(alloc.ID), Object.entries(alloc.TaskStates ?? {})];
-  if (alloc.ClientStatus === "lost") return [{ time: alloc.ModifyTime, subject, href, text: newsOf(alloc).text, tone: "bad" }];
-  return tasks.flatMap(([name, { Events }]) => (Events ?? []).flatMap((it, ...place) => {
-    const text = (tasks.length > 1 ? `${name}: ` : "") + wordsOf(it);
-    return ROUTINE.test(it.Type) ? [] : { time: it.Time, subject, href, text, tone: isFailure(it, ...place) && "bad" };
-  }));
+  if (alloc.ClientStatus === "lost")
+    return [{ time: alloc.ModifyTime, subject, href, text: newsOf(alloc).text, tone: "bad" }];
+  return tasks.flatMap(([name, { Events }]) =>
+    (Events ?? []).flatMap((it, ...place) => {
+      const text = (tasks.length > 1 ? `${name}: ` : "") + wordsOf(it);
+      return ROUTINE.test(it.Type)
+        ? []
+        : { time: it.Time, subject, href, text, tone: isFailure(it, ...place) && "bad" };
+    }),
+  );
 }
 
 /** @type {(job: Job, deployment: Deployment) => Row[]} */
 function ofDeployment(job, { JobVersion, Status, StatusDescription, CreateTime, ModifyTime }) {
-  const begun = { time: CreateTime, subject: `Version ${JobVersion}`, href: jobLink(job, "deployments"), text: "Deployment began" };
-  return Status === "running" ? [begun] : [begun, { ...begun, time: ModifyTime, text: StatusDescription, tone: Status === "failed" && "bad" }];
+  const begun = {
+    time: CreateTime,
+    subject: `Version ${JobVersion}`,
+    href: jobLink(job, "deployments"),
+    text: "Deployment began",
+  };
+  return Status === "running"
+    ? [begun]
+    : [begun, { ...begun, time: ModifyTime, text: StatusDescription, tone: Status === "failed" && "bad" }];
 }
 
 /** @type {(evaluation: Evaluation) => Row[]} */
@@ -60,7 +72,11 @@ function ofEvaluation({ ID, TriggeredBy, FailedTGAllocs, CreateTime }) {
 const COLUMNS = [
   { title: "When", kind: "muted", cell: (it) => html`<${Time} at=${it.time} />` },
   { title: "Of", cell: (it) => html`<a href=${it.href}>${it.subject}</a>` },
-  { title: "Event", kind: "wide wrap", cell: (it) => html`<span class=${it.tone ? `toned ${it.tone}` : ""}>${it.text}</span>` },
+  {
+    title: "Event",
+    kind: "wide wrap",
+    cell: (it) => html`<span class=${it.tone ? `toned ${it.tone}` : ""}>${it.text}</span>`,
+  },
 ];
 
 /** @param {{job: Job}} props */
@@ -79,11 +95,22 @@ export function Events({ job }) {
     params: { namespace: job.Namespace, job_id: job.ID, sort: "modified", per_page: SOURCES },
     watch: watching(job, "Allocation"),
   });
-  const all = [allocations.flatMap(ofAllocation), deployments.flatMap((it) => ofDeployment(job, it)), evaluations.flatMap(ofEvaluation)];
-  const rows = all.flat().reverse().sort((a, b) => b.time - a.time);
-  const more = rows.length > FIRST_ROWS &&
+  const all = [
+    allocations.flatMap(ofAllocation),
+    deployments.flatMap((it) => ofDeployment(job, it)),
+    evaluations.flatMap(ofEvaluation),
+  ];
+  const rows = all
+    .flat()
+    .reverse()
+    .sort((a, b) => b.time - a.time);
+  const more =
+    rows.length > FIRST_ROWS &&
     html`<button type="button" class="button small" onClick=${() => setLong(!isLong)}>${isLong ? "Show fewer" : "Show more"}</button>`;
-  return rows.length > 0 && html`<${Section} title="Events" aside=${more}>
+  return (
+    rows.length > 0 &&
+    html`<${Section} title="Events" aside=${more}>
     <${Table} label="Latest events" columns=${COLUMNS} rows=${rows.slice(0, isLong ? MAX_ROWS : FIRST_ROWS)} rowKey=${JSON.stringify} />
-  <//>`;
+  <//>`
+  );
 }

@@ -50,7 +50,9 @@ function stageOf(group) {
 
 /** @type {(job: Job, group: GroupReasons) => string} The allocations of the current version that run or have completed, of those wanted. */
 function progressOf(job, { Stage, Counts, Desired }) {
-  const current = (Counts ?? []).filter((it) => it.JobVersion === job.Version && /running|complete/.test(it.ClientStatus));
+  const current = (Counts ?? []).filter(
+    (it) => it.JobVersion === job.Version && /running|complete/.test(it.ClientStatus),
+  );
   // An unchanged group of a service has completed in an earlier version.
   const reached = Stage === "completed" ? Desired : current.reduce((sum, it) => sum + it.Count, 0);
   return `${number(reached)} / ${number(Desired)}`;
@@ -78,18 +80,26 @@ const OtherJobNode = ({ job, target }) =>
 /** @type {(frame: HTMLElement, node: Element) => void} Unlike `scrollIntoView`, this leaves the page where it is. */
 function reveal(frame, node) {
   const [outer, inner] = [frame.getBoundingClientRect(), node.getBoundingClientRect()];
-  if (inner.left < outer.left || inner.right > outer.right) frame.scrollLeft += (inner.left + inner.right - outer.left - outer.right) / 2;
-  if (inner.top < outer.top || inner.bottom > outer.bottom) frame.scrollTop += (inner.top + inner.bottom - outer.top - outer.bottom) / 2;
+  if (inner.left < outer.left || inner.right > outer.right)
+    frame.scrollLeft += (inner.left + inner.right - outer.left - outer.right) / 2;
+  if (inner.top < outer.top || inner.bottom > outer.bottom)
+    frame.scrollTop += (inner.top + inner.bottom - outer.top - outer.bottom) / 2;
 }
 
 /** @param {{job: Job, groups: GroupReasons[]}} props */
 function Graph({ job, groups }) {
   const frame = useRef(/** @type {HTMLElement | null} */ (null));
   const [pointed, setPointed] = useState("");
-  const edges = groups.flatMap((group) => (group.DependsOn ?? []).map((it) => ({ from: idOf(it), to: idOfGroup(group), label: it.Condition, it })));
+  const edges = groups.flatMap((group) =>
+    (group.DependsOn ?? []).map((it) => ({ from: idOf(it), to: idOfGroup(group), label: it.Condition, it })),
+  );
   const nodes = new Map([
-    ...edges.filter(({ it }) => it.Job).map(({ from, it }) => /** @type {const} */ ([from, html`<${OtherJobNode} job=${job} target=${it} />`])),
-    ...groups.map((group) => /** @type {const} */ ([idOfGroup(group), html`<${GroupNode} job=${job} group=${group} />`])),
+    ...edges
+      .filter(({ it }) => it.Job)
+      .map(({ from, it }) => /** @type {const} */ ([from, html`<${OtherJobNode} job=${job} target=${it} />`])),
+    ...groups.map(
+      (group) => /** @type {const} */ ([idOfGroup(group), html`<${GroupNode} job=${job} group=${group} />`]),
+    ),
   ]);
   const isDense = nodes.size > MAX_ROOMY_NODES;
   const { width, height, portWidth, boxes, ports, paths } = useMemo(
@@ -98,7 +108,9 @@ function Graph({ job, groups }) {
   );
 
   /** @type {(stage: string) => HTMLElement[]} */
-  const nodesAt = (stage) => [.../** @type {NodeListOf<HTMLElement>} */ (frame.current?.querySelectorAll(`[data-stage="${stage}"]`) ?? [])];
+  const nodesAt = (stage) => [
+    .../** @type {NodeListOf<HTMLElement>} */ (frame.current?.querySelectorAll(`[data-stage="${stage}"]`) ?? []),
+  ];
   useLayoutEffect(() => {
     const [first] = ["failed", "pending", "started", "waiting"].flatMap(nodesAt);
     if (frame.current && first) reveal(frame.current, first);
@@ -115,21 +127,35 @@ function Graph({ job, groups }) {
     `graph-edge ${joined.every(({ it }) => it.IsMet) ? "met" : ""} ${joined.some((it) => it.from === pointed || it.to === pointed) ? "pointed" : ""}`;
   // The keyboard and screen readers pass the nodes layer by layer.
   const ordered = [...boxes].sort(([, a], [, b]) => a.x - b.x || a.y - b.y);
-  const tally = Object.keys(STAGES).map((stage) => groups.filter((it) => it.Stage === stage)).filter((it) => it.length);
+  const tally = Object.keys(STAGES)
+    .map((stage) => groups.filter((it) => it.Stage === stage))
+    .filter((it) => it.length);
   return html`<div class="card graph ${isDense ? "dense" : ""}">
     <div class="graph-frame" ref=${frame} tabindex="0" role="group" aria-label="Graph of the groups">
       <div class="graph-canvas" style=${{ width: `${width}px`, height: `${height}px` }}>
         <svg width=${width} height=${height} aria-hidden="true">
           ${edges.map((edge, at) => html`<path class=${classesOf([edge])} d=${paths[at]} />`)}
-          ${ports.map(({ to, label, x, y }) => html`<g class=${classesOf(edges.filter((it) => it.to === to && it.label === label))} transform="translate(${x} ${y})">
+          ${ports.map(
+            ({
+              to,
+              label,
+              x,
+              y,
+            }) => html`<g class=${classesOf(edges.filter((it) => it.to === to && it.label === label))} transform="translate(${x} ${y})">
             <path d="M0 0H${portWidth - 6}" /><path class="graph-arrow" d="M${portWidth} 0l-7-4v8z" /><text x=${portWidth / 2 - 4} y="-5">${label}</text>
-          </g>`)}
+          </g>`,
+          )}
         </svg>
         <ol>
-          ${ordered.map(([id, box]) => html`<li key=${id} style=${{ left: `${box.x}px`, top: `${box.y}px`, width: `${box.width}px`, height: `${box.height}px` }}
+          ${ordered.map(
+            ([
+              id,
+              box,
+            ]) => html`<li key=${id} style=${{ left: `${box.x}px`, top: `${box.y}px`, width: `${box.width}px`, height: `${box.height}px` }}
             onPointerEnter=${() => setPointed(id)} onPointerLeave=${() => setPointed("")} onFocusIn=${() => setPointed(id)} onFocusOut=${() => setPointed("")}>
             ${nodes.get(id)}
-          </li>`)}
+          </li>`,
+          )}
         </ol>
       </div>
     </div>
@@ -154,10 +180,13 @@ const columnsOf = (job) => [
     title: "Depends on",
     kind: "wide wrap",
     cell: ({ DependsOn }) =>
-      DependsOn && html`<ul class="graph-dependencies">
-        ${DependsOn.map((it) => html`<li>
+      DependsOn &&
+      html`<ul class="graph-dependencies">
+        ${DependsOn.map(
+          (it) => html`<li>
           <a href=${linkOf(job, it)}>${nameOf(it)}</a> ${it.Condition} <span class=${it.IsMet ? "toned good" : "muted"}>(${it.IsMet ? "met" : "not met"})</span>
-        </li>`)}
+        </li>`,
+        )}
       </ul>`,
   },
 ];
@@ -173,8 +202,10 @@ export function Dependencies({ job, why }) {
     </button>
     ${retried.length > 0 && html`<${Action} kind="primary" onClick=${() => retry(job, retried)}>Retry ${count(retried.length, "group")}<//>`}`;
   return html`<${Section} title="Dependencies" aside=${aside}>
-    ${isTable
-      ? html`<${Table} label="Dependencies by group" columns=${columnsOf(job)} rows=${groups} rowKey=${idOfGroup} />`
-      : html`<${Graph} job=${job} groups=${groups} />`}
+    ${
+      isTable
+        ? html`<${Table} label="Dependencies by group" columns=${columnsOf(job)} rows=${groups} rowKey=${idOfGroup} />`
+        : html`<${Graph} job=${job} groups=${groups} />`
+    }
   <//>`;
 }

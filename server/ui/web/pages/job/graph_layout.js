@@ -22,7 +22,8 @@ const SWEEPS = 3;
  */
 function assignLayers(ids, edges) {
   const nodes = new Map(ids.map((id) => [id, { layer: 0, missing: 0, targets: /** @type {string[]} */ ([]) }]));
-  const nodeOf = (/** @type {string} */ id) => /** @type {{layer: number, missing: number, targets: string[]}} */ (nodes.get(id));
+  const nodeOf = (/** @type {string} */ id) =>
+    /** @type {{layer: number, missing: number, targets: string[]}} */ (nodes.get(id));
   for (const { from, to } of edges) {
     nodeOf(from).targets.push(to);
     nodeOf(to).missing++;
@@ -36,7 +37,8 @@ function assignLayers(ids, edges) {
     }
   }
   // A root stands next to its first target, so that its edge does not cross the whole graph.
-  for (const root of roots) if (root.targets.length) root.layer = Math.min(...root.targets.map((id) => nodeOf(id).layer)) - 1;
+  for (const root of roots)
+    if (root.targets.length) root.layer = Math.min(...root.targets.map((id) => nodeOf(id).layer)) - 1;
   return new Map(ids.map((id) => [id, nodeOf(id).layer]));
 }
 
@@ -44,7 +46,8 @@ function assignLayers(ids, edges) {
 function reduceCrossings(layers) {
   /** @type {(layer: Slot[], side: "before" | "after") => void} */
   const sort = (layer, side) => {
-    for (const slot of layer) if (slot[side].size) slot.rank = [...slot[side]].reduce((sum, it) => sum + it.rank, 0) / slot[side].size;
+    for (const slot of layer)
+      if (slot[side].size) slot.rank = [...slot[side]].reduce((sum, it) => sum + it.rank, 0) / slot[side].size;
     layer.sort((a, b) => a.rank - b.rank).forEach((slot, rank) => (slot.rank = rank));
   };
   for (const layer of layers) layer.forEach((slot, rank) => (slot.rank = rank));
@@ -117,11 +120,21 @@ export function layOut(ids, edges, { nodeHeight, gap }) {
   stack(layers, gap);
 
   const topOf = (/** @type {Slot[]} */ sources) => Math.min(...sources.map((it) => it.y));
-  const ports = new Map([...arrivals].map(([to, byLabel]) => {
-    const { layer, y } = slotOf(to);
-    const labels = [...byLabel].sort(([, a], [, b]) => topOf(a) - topOf(b)).map(([label]) => label);
-    return [to, labels.map((label, at) => ({ to, label, x: layer * LAYER_WIDTH - PORT_WIDTH, y: y + (at - (labels.length - 1) / 2) * PORT_HEIGHT }))];
-  }));
+  const ports = new Map(
+    [...arrivals].map(([to, byLabel]) => {
+      const { layer, y } = slotOf(to);
+      const labels = [...byLabel].sort(([, a], [, b]) => topOf(a) - topOf(b)).map(([label]) => label);
+      return [
+        to,
+        labels.map((label, at) => ({
+          to,
+          label,
+          x: layer * LAYER_WIDTH - PORT_WIDTH,
+          y: y + (at - (labels.length - 1) / 2) * PORT_HEIGHT,
+        })),
+      ];
+    }),
+  );
   const paths = routes.map((route, index) => {
     const port = ports.get(edges[index].to)?.find((it) => it.label === edges[index].label);
     const pieces = route.map((slot, at) => bend(slot, route[at + 1]?.y ?? port?.y));
@@ -131,7 +144,12 @@ export function layOut(ids, edges, { nodeHeight, gap }) {
     width: (layers.length - 1) * LAYER_WIDTH + NODE_WIDTH,
     height: layers.flat().reduce((most, it) => Math.max(most, it.y + it.height / 2), 0),
     portWidth: PORT_WIDTH,
-    boxes: new Map([...slots].map(([id, { layer, y, height }]) => [id, { x: layer * LAYER_WIDTH, y: y - height / 2, width: NODE_WIDTH, height }])),
+    boxes: new Map(
+      [...slots].map(([id, { layer, y, height }]) => [
+        id,
+        { x: layer * LAYER_WIDTH, y: y - height / 2, width: NODE_WIDTH, height },
+      ]),
+    ),
     ports: [...ports.values()].flat(),
     paths,
   };

@@ -4,7 +4,14 @@ import { html, useEffect, useState } from "../../lib/core.js";
 /** @type {(load: () => Promise<{default: unknown}>) => (props: object) => unknown} For parts with large libraries. */
 export const lazy = (load) => (props) => {
   const [{ module, error }, setResult] = useState(/** @type {{module?: {default: unknown}, error?: unknown}} */ ({}));
-  useEffect(() => void load().then((module) => setResult({ module }), (error) => setResult({ error })), []);
+  useEffect(
+    () =>
+      void load().then(
+        (module) => setResult({ module }),
+        (error) => setResult({ error }),
+      ),
+    [],
+  );
   if (error) throw error;
   return module && html`<${module.default} ...${props} />`;
 };

@@ -18,7 +18,12 @@ const byId = (row) => row.ID;
 const empty = (title, text, next) => html`<${Empty} title=${title}><p>${text}</p>${next}<//>`;
 
 /** Parameters of Nomad's addresses, which hold one value or a JSON list, and their fields. */
-const FACETS = Object.entries({ status: "ClientStatus", client: "NodeID", taskGroup: "TaskGroup", version: "Job.Version" });
+const FACETS = Object.entries({
+  status: "ClientStatus",
+  client: "NodeID",
+  taskGroup: "TaskGroup",
+  version: "Job.Version",
+});
 
 /** @type {(name: string) => string[]} */
 function chosen(name) {
@@ -33,8 +38,14 @@ function chosen(name) {
 export function Allocations({ job, only }) {
   const facets = FACETS.filter(([name]) => chosen(name).length);
   /** @type {(field: string, value: string) => string} */
-  const test = (field, value) => (field === "NodeID" ? `NodeID contains ${quote(value)}` : `${field} == ${quote(value)}`);
-  const tests = facets.map(([name, field]) => `(${chosen(name).map((it) => test(field, it)).join(" or ")})`);
+  const test = (field, value) =>
+    field === "NodeID" ? `NodeID contains ${quote(value)}` : `${field} == ${quote(value)}`;
+  const tests = facets.map(
+    ([name, field]) =>
+      `(${chosen(name)
+        .map((it) => test(field, it))
+        .join(" or ")})`,
+  );
   const filter = [only, ...tests].filter(Boolean).join(" and ");
   const none = empty("No allocations", "Ended allocations are removed after a while. The overview says why none runs.");
   const tools = html`${facets.map(([name]) => html`<span class="tag">${name}: ${chosen(name).join(", ")}</span>`)}
@@ -51,8 +62,15 @@ export function Deployments({ job }) {
   const sum = (it, field) => Object.values(it.TaskGroups).reduce((all, group) => all + Number(group[field]), 0);
   /** @type {Column<Deployment>[]} */
   const columns = [
-    { title: "Version", cell: (it) => html`<a href=${jobLink(job, "versions") + queryOf({ version: it.JobVersion })}>Version ${it.JobVersion}</a>` },
-    { title: "Status", cell: (it) => html`<${State} of=${it.Status} tone=${it.Status === "running" ? "busy" : undefined} />` },
+    {
+      title: "Version",
+      cell: (it) =>
+        html`<a href=${jobLink(job, "versions") + queryOf({ version: it.JobVersion })}>Version ${it.JobVersion}</a>`,
+    },
+    {
+      title: "Status",
+      cell: (it) => html`<${State} of=${it.Status} tone=${it.Status === "running" ? "busy" : undefined} />`,
+    },
     { title: "Healthy", cell: (it) => `${sum(it, "HealthyAllocs")} / ${sum(it, "DesiredTotal")}` },
     { title: "Description", kind: "wide wrap", cell: (it) => it.StatusDescription },
     { title: "Started", cell: (it) => html`<${Time} at=${it.CreateTime} />` },
@@ -65,7 +83,10 @@ export function Deployments({ job }) {
 
 /** @type {Column<Evaluation>[]} */
 const EVALUATIONS = [
-  { title: "Evaluation", cell: (it) => html`<${Id} id=${it.ID} href=${link(["evaluations"], { currentEval: it.ID })} />` },
+  {
+    title: "Evaluation",
+    cell: (it) => html`<${Id} id=${it.ID} href=${link(["evaluations"], { currentEval: it.ID })} />`,
+  },
   { title: "Status", cell: (it) => html`<${State} of=${it.Status} />` },
   { title: "Trigger", cell: (it) => it.TriggeredBy },
   { title: "Result", kind: "wide", cell: resultOf },
@@ -78,13 +99,18 @@ export const Evaluations = ({ job }) => html`<${List} label="Evaluations" route=
   empty=${empty("No evaluations", "Each change of the job or its nodes creates one. Ended evaluations are removed after a while.")} />`;
 
 /** @type {(it: Instance) => string} */
-const addressOf = ({ Address, Port }) => (Port ? `${Address.includes(":") ? `[${Address}]` : Address}:${Port}` : Address);
+const addressOf = ({ Address, Port }) =>
+  Port ? `${Address.includes(":") ? `[${Address}]` : Address}:${Port}` : Address;
 
 /** @type {Column<Instance>[]} */
 const INSTANCES = [
   { title: "Service", cell: (it) => it.ServiceName },
   { title: "Checks", cell: (it) => html`<${State} of=${it.Status} />` },
-  { title: "Address", cell: (it) => html`<span class="mono id">${addressOf(it)}<${Copy} text=${addressOf(it)} what="the address" /></span>` },
+  {
+    title: "Address",
+    cell: (it) =>
+      html`<span class="mono id">${addressOf(it)}<${Copy} text=${addressOf(it)} what="the address" /></span>`,
+  },
   { title: "Allocation", cell: (it) => html`<${Id} id=${it.AllocID} href=${allocationLink(it.AllocID)} />` },
   { title: "Node", cell: (it) => html`<a href=${nodeLink(it.NodeID)}>${it.NodeName}</a>` },
   { title: "Tags", kind: "wide muted", cell: (it) => it.Tags?.join(", ") },
@@ -103,7 +129,11 @@ export function Variables({ job: { ID, ParentID, Namespace } }) {
   const filter = `Path == "nomad/jobs" or Path == ${quote(own)} or Path contains ${quote(`${own}/`)}`;
   /** @type {Column<{Path: string, ModifyTime: number}>[]} */
   const columns = [
-    { title: "Path", kind: "wide", cell: (it) => html`<a href=${link(`variables/var/${it.Path}@${Namespace}`.split("/"))}>${it.Path}</a>` },
+    {
+      title: "Path",
+      kind: "wide",
+      cell: (it) => html`<a href=${link(`variables/var/${it.Path}@${Namespace}`.split("/"))}>${it.Path}</a>`,
+    },
     { title: "Changed", cell: (it) => html`<${Time} at=${it.ModifyTime} />` },
   ];
   const command = html`<${Command} text="orch var put -namespace=${Namespace} ${own} KEY=VALUE" />`;

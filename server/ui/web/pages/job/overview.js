@@ -1,5 +1,14 @@
 // The state of a job and its cause, the deployment in progress, and groups with their allocations as cells.
-import { allocationLink, externalLink, jobLink, link, logsLink, navigate, nodeLink, settings } from "../../core/address.js";
+import {
+  allocationLink,
+  externalLink,
+  jobLink,
+  link,
+  logsLink,
+  navigate,
+  nodeLink,
+  settings,
+} from "../../core/address.js";
 import { quote } from "../../core/api.js";
 import { count, mebibytes, megahertz, number, short, withShortIds } from "../../core/format.js";
 import { Table } from "../../core/list.js";
@@ -29,7 +38,11 @@ const cpuOf = ({ Resources }) => (Resources.Cores ? count(Resources.Cores, "core
 /** @type {(job: Job, reason: string) => string} Names the time of a reason. */
 function nextStep(job, reason) {
   if (isTemplate(job)) return "Next launch";
-  return /waits? for a (restart|replacement)/.test(reason) ? "Next attempt" : /drain/i.test(reason) ? "The drain goes on at the latest" : "Deadline";
+  return /waits? for a (restart|replacement)/.test(reason)
+    ? "Next attempt"
+    : /drain/i.test(reason)
+      ? "The drain goes on at the latest"
+      : "Deadline";
 }
 
 /** @param {{job: Job, why: Why}} props */
@@ -37,19 +50,25 @@ function Summary({ job, why: { Summary, Cause, Health, Groups: groups } }) {
   const running = (groups ?? []).reduce((sum, it) => sum + it.Running, 0);
   const serving = (groups ?? []).filter((it) => it.Running).length;
   const isAllWell = Health === "healthy" && /^Group .*: \d+ of \d+ allocations? runs?$/.test(Summary.Text);
-  const title = isAllWell ? `${count(running, "allocation runs", "allocations run")} in ${count(serving, "group", "groups")}` : withShortIds(Summary.Text);
+  const title = isAllWell
+    ? `${count(running, "allocation runs", "allocations run")} in ${count(serving, "group", "groups")}`
+    : withShortIds(Summary.Text);
   const tone = toneOf(Health ?? "");
   const command = Summary.Command || Cause?.Command;
   // After a failed deployment, only a new version replaces allocations.
-  const isFailedDeployment = !!command?.includes("deployment status") || Summary.Text.endsWith("its allocations are ready now");
+  const isFailedDeployment =
+    !!command?.includes("deployment status") || Summary.Text.endsWith("its allocations are ready now");
   // An evaluation would leave skipped groups as they are. The graph offers the retry that runs them.
   const canEvaluate = !isTemplate(job) && !command?.includes("alloc stop") && !groups?.some(needsRetry);
-  const retry = isFailedDeployment || Summary.Text.includes("its deployment has failed")
-    ? html`<${Action} onClick=${() => navigate(`${jobLink(job, "definition")}?isEditing=true`)}>Edit the job<//>`
-    : canEvaluate && html`<${Action} onClick=${() => tryAgain(job)}>Try again now<//>`;
-  const actions = html`${Cause &&
+  const retry =
+    isFailedDeployment || Summary.Text.includes("its deployment has failed")
+      ? html`<${Action} onClick=${() => navigate(`${jobLink(job, "definition")}?isEditing=true`)}>Edit the job<//>`
+      : canEvaluate && html`<${Action} onClick=${() => tryAgain(job)}>Try again now<//>`;
+  const actions = html`${
+    Cause &&
     html`${Cause.Task && html`<a class="button" href=${logsLink(job, { alloc: Cause.Allocation, task: Cause.Task })}>Log of ${Cause.Task}</a>`}
-      <a class="button" href=${allocationLink(Cause.Allocation)}>Allocation ${short(Cause.Allocation)}</a>`}
+      <a class="button" href=${allocationLink(Cause.Allocation)}>Allocation ${short(Cause.Allocation)}</a>`
+  }
     ${retry}`;
   return html`<${Notice} tone=${tone} title=${title} actions=${(Cause || tone === "warn" || tone === "bad") && actions}>
     ${Cause && !Summary.Text.includes(Cause.Text) && html`<p>${Cause.Text}</p>`}
@@ -95,13 +114,22 @@ const ROLLOUT = [
   { title: "Group", cell: ([name]) => name },
   {
     title: "Healthy",
-    cell: ([, it]) => html`<${Bar} value=${it.HealthyAllocs} max=${it.DesiredTotal} tone="good">${it.HealthyAllocs} / ${it.DesiredTotal}<//>`,
+    cell: ([, it]) =>
+      html`<${Bar} value=${it.HealthyAllocs} max=${it.DesiredTotal} tone="good">${it.HealthyAllocs} / ${it.DesiredTotal}<//>`,
   },
   { title: "Placed", cell: ([, it]) => it.PlacedAllocs },
-  { title: "Unhealthy", cell: ([, it]) => html`<span class=${it.UnhealthyAllocs ? "toned bad" : "muted"}>${it.UnhealthyAllocs}</span>` },
+  {
+    title: "Unhealthy",
+    cell: ([, it]) => html`<span class=${it.UnhealthyAllocs ? "toned bad" : "muted"}>${it.UnhealthyAllocs}</span>`,
+  },
   {
     title: "Canaries",
-    cell: ([, it]) => (hasCanaries(it) ? `${it.PlacedCanaries?.length ?? 0} of ${it.DesiredCanaries}` : it.DesiredCanaries ? "promoted" : "none"),
+    cell: ([, it]) =>
+      hasCanaries(it)
+        ? `${it.PlacedCanaries?.length ?? 0} of ${it.DesiredCanaries}`
+        : it.DesiredCanaries
+          ? "promoted"
+          : "none",
   },
   {
     title: "Deadline",
@@ -120,15 +148,19 @@ function Rollouts({ job, why }) {
   const { data: it } = useJob(job, "/deployment", "Deployment Allocation");
   if (!it || it.JobVersion !== job.Version || !/running|paused|failed/.test(it.Status)) return null;
   const aside = html`<${State} of=${it.Status} tone=${it.Status === "running" ? "busy" : undefined} />
-    ${it.Status === "failed"
-      ? job.Version > 0 && html`<a class="button" href=${jobLink(job, "versions")}>Earlier versions</a>`
-      : html`${Object.values(it.TaskGroups).some(canPromote) && html`<${Action} kind="primary" onClick=${() => promote(it)}>Promote<//>`}
+    ${
+      it.Status === "failed"
+        ? job.Version > 0 && html`<a class="button" href=${jobLink(job, "versions")}>Earlier versions</a>`
+        : html`${Object.values(it.TaskGroups).some(canPromote) && html`<${Action} kind="primary" onClick=${() => promote(it)}>Promote<//>`}
           <${Action} onClick=${() => pause(it)}>${it.Status === "paused" ? "Resume" : "Pause"}<//>
-          <${Action} kind="danger" onClick=${() => fail(it)}>Fail<//>`}`;
+          <${Action} kind="danger" onClick=${() => fail(it)}>Fail<//>`
+    }`;
   return html`<${Section} title="Deployment of version ${it.JobVersion}" aside=${aside}>
     <${Table} label="Progress by group" columns=${ROLLOUT} rows=${Object.entries(it.TaskGroups)} rowKey=${(/** @type {[string]} */ [name]) => name} />
-    ${Object.entries(it.TaskGroups).map(([name, { Stages: stages }]) =>
-      !!stages?.length && html`<h3>Stages of ${name}</h3><${Stages} label="Stages of ${name}" stages=${stages} />`)}
+    ${Object.entries(it.TaskGroups).map(
+      ([name, { Stages: stages }]) =>
+        !!stages?.length && html`<h3>Stages of ${name}</h3><${Stages} label="Stages of ${name}" stages=${stages} />`,
+    )}
     ${why?.FailingDeployment && html`<p class="muted">${why.FailingDeployment.Text}.</p>`}
   <//>
   <${Analyses} deployment=${it} />`;
@@ -137,10 +169,20 @@ function Rollouts({ job, why }) {
 /** @param {{job: Job}} props */
 function About({ job: { UI, Name, ID, Periodic, NodePool, Datacenters, Priority, Meta } }) {
   const links = UI?.Links?.map(({ Label, Url }) =>
-    externalLink(Url) ? html`<a href=${Url} target="_blank" rel="noopener noreferrer">${Label} ↗</a>` : html`<span>${Label}: ${Url}</span>`,
+    externalLink(Url)
+      ? html`<a href=${Url} target="_blank" rel="noopener noreferrer">${Label} ↗</a>`
+      : html`<span>${Label}: ${Url}</span>`,
   );
-  const schedule = Periodic && `${(Periodic.Specs?.length ? Periodic.Specs : [Periodic.Spec]).join(", ")} (${Periodic.TimeZone || "UTC"})`;
-  const facts = { Name: Name !== ID && Name, Schedule: schedule, "Node pool": NodePool, Datacenters: Datacenters?.join(", "), Priority };
+  const schedule =
+    Periodic &&
+    `${(Periodic.Specs?.length ? Periodic.Specs : [Periodic.Spec]).join(", ")} (${Periodic.TimeZone || "UTC"})`;
+  const facts = {
+    Name: Name !== ID && Name,
+    Schedule: schedule,
+    "Node pool": NodePool,
+    Datacenters: Datacenters?.join(", "),
+    Priority,
+  };
   return html`<${Section} title="About" aside=${links}>
     ${UI?.Description && html`<p class="job-text">${UI.Description.trim()}</p>`}
     <${Facts} facts=${[...Object.entries(facts), ...Object.entries(Meta ?? {}).map(([name, value]) => [`meta.${name}`, value])]} />
@@ -149,20 +191,25 @@ function About({ job: { UI, Name, ID, Periodic, NodePool, Datacenters, Priority,
 
 /** @param {{job: Job, why?: Why, tab: string}} props */
 export function Overview({ job, why, tab }) {
-  useEffect(() => void (tab === "dispatch" && job.ParameterizedJob && isTemplate(job) && !settings.readOnly && dispatch(job)), []);
+  useEffect(
+    () => void (tab === "dispatch" && job.ParameterizedJob && isTemplate(job) && !settings.readOnly && dispatch(job)),
+    [],
+  );
   const command = `orch job ${job.Periodic ? "periodic force" : "dispatch"} -namespace=${job.Namespace} ${job.ID}`;
   const noRuns = html`<${Empty} title="No runs"><p>Ended runs are removed after a while. To start one:</p><${Command} text=${command} /><//>`;
   return html`${why?.Summary.Text && html`<${Summary} job=${job} why=${why} />`}
     ${why?.Groups?.map((group) => !!group.Excluded?.length && html`<${NotPlaced} key=${group.Name} job=${job} group=${group} />`)}
-    ${isTemplate(job)
-      ? html`<${Section} title="Runs">
+    ${
+      isTemplate(job)
+        ? html`<${Section} title="Runs">
           <div class="stack job-runs"><${JobList} params=${{ namespace: job.Namespace, parent: job.ID }} sort="changed" empty=${noRuns} /></div>
         <//>`
-      : html`${why && html`<${Dependencies} job=${job} why=${why} />`}
+        : html`${why && html`<${Dependencies} job=${job} why=${why} />`}
           <${Rollouts} job=${job} why=${why} />
           <${RevertedAnalyses} job=${job} />
           ${!job.Stop && job.TaskGroups.some((it) => it.Scaling?.Policy?.check) && html`<${Autoscaling} job=${job} />`}
-          ${why && html`<${Section} title="Groups"><${Groups} job=${job} why=${why} groups=${job.TaskGroups} /><//>`}`}
+          ${why && html`<${Section} title="Groups"><${Groups} job=${job} why=${why} groups=${job.TaskGroups} /><//>`}`
+    }
     ${!job.Stop && html`<${Sizes} key=${job.Version} job=${job} />`}
     <${TaskActions} job=${job} />
     ${!isTemplate(job) && html`<${Events} job=${job} />`}
@@ -179,13 +226,24 @@ const program = ({ Config }) => String(Config?.image ?? Config?.module ?? Config
 /** @type {(it: Pick<Allocation, "ClientStatus" | "JobVersion"> & Partial<Allocation>, job: Job) => [classes: string, words: string]} */
 function look({ ClientStatus, DeploymentStatus, JobVersion }, job) {
   const state = ClientStatus === "running" && DeploymentStatus?.Healthy === false ? "unhealthy" : ClientStatus;
-  const [mark, words] = DeploymentStatus?.Canary ? ["canary", ", canary"] : JobVersion < job.Version ? ["old", `, version ${JobVersion}`] : ["", ""];
+  const [mark, words] = DeploymentStatus?.Canary
+    ? ["canary", ", canary"]
+    : JobVersion < job.Version
+      ? ["old", `, version ${JobVersion}`]
+      : ["", ""];
   return [`${toneOf(state)} ${mark}`, state + words];
 }
 
 /** @param {{job: Job, why: Why, group: Group, allocations?: Allocation[], isLarge: boolean}} props A large job has counts in place of cells. */
 function GroupCard({ job, why, group, allocations, isLarge }) {
-  const { Desired = 0, Running = 0, Unplaced = 0, Counts, Reasons, Stage } = why.Groups?.find((it) => it.Name === group.Name) ?? {};
+  const {
+    Desired = 0,
+    Running = 0,
+    Unplaced = 0,
+    Counts,
+    Reasons,
+    Stage,
+  } = why.Groups?.find((it) => it.Name === group.Name) ?? {};
   const isDone = Stage === "completed" || Stage === "unneeded";
   const own = (allocations ?? []).filter((it) => it.TaskGroup === group.Name).sort(byName);
   /** @type {Map<string, [classes: string, amount: number]>} */
@@ -203,11 +261,17 @@ function GroupCard({ job, why, group, allocations, isLarge }) {
     return html`<a key=${it.ID} class="job-cell ${classes}" href=${allocationLink(it.ID)} tabindex="-1" title=${label} aria-label=${label} />`;
   });
   if (isLarge) for (const it of Counts ?? []) counted(it, it.Count);
-  if (allocations) cells.push(...Array.from({ length: Unplaced }, () => html`<span class="job-cell warn unplaced" title="Not placed" />`));
+  if (allocations)
+    cells.push(
+      ...Array.from({ length: Unplaced }, () => html`<span class="job-cell warn unplaced" title="Not placed" />`),
+    );
   legend.set("not placed", ["warn unplaced", Unplaced]);
   const entries = [...legend].filter(([, [, amount]]) => amount);
-  const isShownAbove = (/** @type {string} */ text) => why.Summary.Text.endsWith(text) || text === why.FailingDeployment?.Text;
-  const others = (Reasons ?? []).filter(({ Text }) => !isShownAbove(Text) && !/^\d+ of \d+ allocations? runs?$/.test(Text));
+  const isShownAbove = (/** @type {string} */ text) =>
+    why.Summary.Text.endsWith(text) || text === why.FailingDeployment?.Text;
+  const others = (Reasons ?? []).filter(
+    ({ Text }) => !isShownAbove(Text) && !/^\d+ of \d+ allocations? runs?$/.test(Text),
+  );
   return html`<div class="card padded stack" data-row>
     <div class="job-group">
       <h3><a href=${groupLink(job, group.Name)}>${group.Name}</a></h3>
@@ -216,12 +280,17 @@ function GroupCard({ job, why, group, allocations, isLarge }) {
       ${!job.Stop && !job.ParentID && html`<${Action} small label="Scale ${group.Name}" onClick=${() => scale(job, group)}>Scale<//>`}
     </div>
     ${cells.length > 0 && html`<div class="job-cells">${cells}</div>`}
-    ${isLarge && entries.length > 0 &&
-    html`<div class="job-shares">${entries.map(([, [classes, flexGrow]]) => html`<i class="job-cell ${classes}" style=${{ flexGrow }} />`)}</div>`}
-    ${entries.length > 0 &&
-    html`<p class="job-legend muted">
+    ${
+      isLarge &&
+      entries.length > 0 &&
+      html`<div class="job-shares">${entries.map(([, [classes, flexGrow]]) => html`<i class="job-cell ${classes}" style=${{ flexGrow }} />`)}</div>`
+    }
+    ${
+      entries.length > 0 &&
+      html`<p class="job-legend muted">
       ${entries.map(([words, [classes, amount]]) => html`<span><i class="job-cell ${classes}" />${number(amount)} ${words}</span>`)}
-    </p>`}
+    </p>`
+    }
     ${others.slice(0, MAX_REASONS).map((it) => html`<p>${withShortIds(it.Text)}</p>`)}
     ${others.length > MAX_REASONS && html`<p class="muted">And ${count(others.length - MAX_REASONS, "other reason")}.</p>`}
   </div>`;
@@ -230,18 +299,29 @@ function GroupCard({ job, why, group, allocations, isLarge }) {
 /** @param {{job: Job, why: Why, groups: Group[]}} props */
 function Groups({ job, why, groups }) {
   const isLarge = (why.Groups ?? []).reduce((sum, it) => sum + Math.max(it.Desired, it.Running), 0) > MAX_CELLS;
-  const current = job.Type.endsWith("batch") ? `Job.Version == ${job.Version} or ClientStatus == "running"` : `ClientStatus != "complete"`;
+  const current = job.Type.endsWith("batch")
+    ? `Job.Version == ${job.Version} or ClientStatus == "running"`
+    : `ClientStatus != "complete"`;
   // After a stop, what has yet to end. Else twice the cells, because each allocation may have a canary beside it.
-  const filter = job.Stop ? `ClientStatus == "running"` : `DesiredStatus == "run" and NextAllocation == "" and (${current})`;
+  const filter = job.Stop
+    ? `ClientStatus == "running"`
+    : `DesiredStatus == "run" and NextAllocation == "" and (${current})`;
   /** @type {Read<Allocation[]>} */
-  const allocations = useJob(job, isLarge ? null : "/allocations", "Allocation", { filter, task_states: "false", per_page: 2 * MAX_CELLS });
+  const allocations = useJob(job, isLarge ? null : "/allocations", "Allocation", {
+    filter,
+    task_states: "false",
+    per_page: 2 * MAX_CELLS,
+  });
   const shared = { job, why, allocations: allocations.data, isLarge };
   return groups.map((it) => html`<${GroupCard} key=${it.Name} group=${it} ...${shared} />`);
 }
 
 /** @type {Column<Task>[]} */
 const TASKS = [
-  { title: "Task", cell: (it) => html`${it.Name} ${it.Lifecycle && html`<span class="tag">${it.Lifecycle.Hook}</span>`}` },
+  {
+    title: "Task",
+    cell: (it) => html`${it.Name} ${it.Lifecycle && html`<span class="tag">${it.Lifecycle.Hook}</span>`}`,
+  },
   { title: "Driver", cell: (it) => it.Driver },
   { title: "Runs", kind: "wide", cell: program },
   { title: "CPU", kind: "number", cell: cpuOf },
@@ -260,15 +340,20 @@ export function GroupPage({ job, why, group }) {
   /** @type {Read<Scale>} */
   const { data } = useJob(job, "/scale", "Job");
   const events = data?.TaskGroups[group.Name]?.Events;
-  const volumes = Object.entries(group.Volumes ?? {}).map(([name, it]) => [name, it.Source + (it.ReadOnly ? ", read-only" : "")]);
+  const volumes = Object.entries(group.Volumes ?? {}).map(([name, it]) => [
+    name,
+    it.Source + (it.ReadOnly ? ", read-only" : ""),
+  ]);
   return html`<${Section} title="Group ${group.Name}">
       ${why && html`<${Groups} job=${job} why=${why} groups=${[group]} />`}
       <${Table} label="Tasks" columns=${TASKS} rows=${group.Tasks} rowKey=${(/** @type {Task} */ it) => it.Name} />
     <//>
     ${!isTemplate(job) && html`<${Section} title="Allocations"><${Allocations} job=${job} only="TaskGroup == ${quote(group.Name)}" /><//>`}
     ${volumes.length > 0 && html`<${Section} title="Volumes"><${Facts} facts=${volumes} /><//>`}
-    ${!!events?.length &&
-    html`<${Section} title="Scaling">
+    ${
+      !!events?.length &&
+      html`<${Section} title="Scaling">
       <${Table} label="Scaling events" columns=${EVENTS} rows=${events} rowKey=${(/** @type {ScalingEvent} */ it) => it.CreateIndex} />
-    <//>`}`;
+    <//>`
+    }`;
 }

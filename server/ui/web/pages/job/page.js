@@ -33,27 +33,45 @@ function tabsOf(job, name) {
   const hasServices = job.TaskGroups.some((group) => [group, ...group.Tasks].some((it) => it.Services?.length));
   const runs = !isTemplate(job);
   const deploys = runs && !job.Type.endsWith("batch");
-  const shown = { Allocations: runs, Definition: 1, Versions: 1, Deployments: deploys, Evaluations: runs, Services: hasServices, Variables: 1 };
+  const shown = {
+    Allocations: runs,
+    Definition: 1,
+    Versions: 1,
+    Deployments: deploys,
+    Evaluations: runs,
+    Services: hasServices,
+    Variables: 1,
+  };
   const to = (/** @type {string[]} */ ...tab) => link(["jobs", name, ...tab], { namespace: param("namespace") });
-  return [["Overview", to()], ...Object.entries(shown).flatMap(([title, isShown]) => (isShown ? [[title, to(title.toLowerCase())]] : []))];
+  return [
+    ["Overview", to()],
+    ...Object.entries(shown).flatMap(([title, isShown]) => (isShown ? [[title, to(title.toLowerCase())]] : [])),
+  ];
 }
 
 /** @type {(job: Job, why?: Why) => unknown} */
 function actions(job, why) {
   const runs = why?.Groups?.some((it) => it.Running);
   return html`<a class="button" data-key="l" href=${logsLink(job)}>Log</a>
-    ${runs && !settings.readOnly &&
-    html`<a class="button" data-key="e" href=${link(["exec", job.ID], { namespace: job.Namespace })}>Shell</a>
-      <${Action} onClick=${() => restart([job])}>Restart<//>`}
-    ${job.Stop
-      ? html`<${Action} kind="primary" onClick=${() => start(job)}>Start<//>`
-      : isTemplate(job) &&
-        (job.ParameterizedJob && !job.Dispatched
-          ? html`<${Action} kind="primary" onClick=${() => dispatch(job)}>Dispatch<//>`
-          : html`<${Action} kind="primary" onClick=${() => runNow(job)}>Run now<//>`)}
-    ${job.Stop || (job.Status === "dead" && job.Type.endsWith("batch"))
-      ? html`<${Action} kind="danger" onClick=${() => purge(job)}>Purge<//>`
-      : html`<${Action} kind="danger" onClick=${() => stop([job])}>Stop<//>`}`;
+    ${
+      runs &&
+      !settings.readOnly &&
+      html`<a class="button" data-key="e" href=${link(["exec", job.ID], { namespace: job.Namespace })}>Shell</a>
+      <${Action} onClick=${() => restart([job])}>Restart<//>`
+    }
+    ${
+      job.Stop
+        ? html`<${Action} kind="primary" onClick=${() => start(job)}>Start<//>`
+        : isTemplate(job) &&
+          (job.ParameterizedJob && !job.Dispatched
+            ? html`<${Action} kind="primary" onClick=${() => dispatch(job)}>Dispatch<//>`
+            : html`<${Action} kind="primary" onClick=${() => runNow(job)}>Run now<//>`)
+    }
+    ${
+      job.Stop || (job.Status === "dead" && job.Type.endsWith("batch"))
+        ? html`<${Action} kind="danger" onClick=${() => purge(job)}>Purge<//>`
+        : html`<${Action} kind="danger" onClick=${() => stop([job])}>Stop<//>`
+    }`;
 }
 
 /** @param {{job: string, tab: string}} props */
@@ -63,23 +81,33 @@ export default function JobPage({ job: name, tab }) {
   const read = useJob(key, "", "Job");
   const watched = [key, ...(read.data ? awaitedJobs(read.data) : [])];
   // A periodic job has the health of its last launch.
-  const watch = read.data?.Periodic ? ["Job"] : watched.flatMap((it) => watching(it, "Job Allocation Deployment Evaluation Service"));
+  const watch = read.data?.Periodic
+    ? ["Job"]
+    : watched.flatMap((it) => watching(it, "Job Allocation Deployment Evaluation Service"));
   /** @type {Read<Why>} */
   const { data: why } = useRead(path`/orch/job/${key.ID}/why`, { params: { namespace: key.Namespace }, watch });
   const job = read.data;
-  const crumbs = [["Jobs", link(["jobs"])], ...(job?.ParentID ? [[job.ParentID, jobLink({ ...key, ID: job.ParentID })]] : [])];
+  const crumbs = [
+    ["Jobs", link(["jobs"])],
+    ...(job?.ParentID ? [[job.ParentID, jobLink({ ...key, ID: job.ParentID })]] : []),
+  ];
   const keptLog = read.error?.status === 404 && html`<a class="button" data-key="l" href=${logsLink(key)}>Kept log</a>`;
-  if (!job) return html`<${Page} title=${key.ID} crumbs=${crumbs} actions=${keptLog}>${loaded(read, "the job", () => null)}<//>`;
+  if (!job)
+    return html`<${Page} title=${key.ID} crumbs=${crumbs} actions=${keptLog}>${loaded(read, "the job", () => null)}<//>`;
 
   const [first = "", ...rest] = tab.split("/");
   const group = job.TaskGroups.find((it) => it.Name === tab);
   const Tab = TABS.get(first) ?? (group && GroupPage);
-  const kind = [job.Periodic && "periodic", job.ParameterizedJob && !job.Dispatched && "parameterized", job.Type].filter(Boolean).join(" ");
+  const kind = [job.Periodic && "periodic", job.ParameterizedJob && !job.Dispatched && "parameterized", job.Type]
+    .filter(Boolean)
+    .join(" ");
   const note = html`${kind} job in ${job.Namespace} · version ${job.Version}, submitted <${Time} at=${job.SubmitTime} />`;
   return html`<${Page} title=${job.ID} state=${why?.Health ?? undefined} crumbs=${crumbs} note=${note}
     actions=${actions(job, why)} tabs=${tabsOf(job, name)}>
-    ${Tab
-      ? html`<${Tab} job=${job} why=${why} group=${group} tab=${first} rest=${rest.join("/")} />`
-      : html`<${Empty} title="The job has no group ${tab}"><a class="button" href=${jobLink(job)}>Show its groups</a><//>`}
+    ${
+      Tab
+        ? html`<${Tab} job=${job} why=${why} group=${group} tab=${first} rest=${rest.join("/")} />`
+        : html`<${Empty} title="The job has no group ${tab}"><a class="button" href=${jobLink(job)}>Show its groups</a><//>`
+    }
   <//>`;
 }

@@ -113,8 +113,10 @@ export default function Run() {
     <${Templates} source=${draft.source} namespace=${namespace().replace("*", "default")}
       onPick=${(/** @type {string} */ source) => setDraft({ source, variables: "" })} />`;
   return html`<${Page} title="Run a job" crumbs=${[["Jobs", link(["jobs"])]]} note="HCL or JSON. The plan shows what would happen.">
-    ${settings.readOnly
-      ? html`<${Empty} title="This UI is read-only"><${Command} text="orch job run FILE" /><//>`
-      : (nodes.data || nodes.error) && html`<${Submit} draft=${draft} setDraft=${setDraft} tools=${tools} />`}
+    ${
+      settings.readOnly
+        ? html`<${Empty} title="This UI is read-only"><${Command} text="orch job run FILE" /><//>`
+        : (nodes.data || nodes.error) && html`<${Submit} draft=${draft} setDraft=${setDraft} tools=${tools} />`
+    }
   <//>`;
 }

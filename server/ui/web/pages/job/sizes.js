@@ -13,7 +13,8 @@ import { confirm } from "./actions.js";
 const EVERY_MS = 30_000;
 
 /** @type {(size: TaskSize, value?: number) => string} */
-const amount = ({ Resource }, value) => (value === undefined ? "–" : Resource === "CPU" ? megahertz(value) : mebibytes(value));
+const amount = ({ Resource }, value) =>
+  value === undefined ? "–" : Resource === "CPU" ? megahertz(value) : mebibytes(value);
 /** @type {(size: TaskSize) => string} */
 const resource = ({ Resource }) => (Resource === "CPU" ? "CPU" : "Memory");
 /** @type {(stats?: TaskSize["Stats"]) => number | undefined} */
@@ -31,18 +32,33 @@ function Choices({ job, size, reload }) {
   const what = `${amount(size, Value)} for ${size.Task}`;
   const effect = `This submits a new version of ${job.ID}. Write the value into the job file too, or its next run undoes the change.`;
   const apply = () => confirm(`Reserve ${what}?`, effect, "Apply", send("Apply"), "The recommendation was applied");
-  const dismiss = () => confirm(`Dismiss ${what}?`, "The job stays as it is.", "Dismiss", send("Dismiss"), "The recommendation was dismissed");
+  const dismiss = () =>
+    confirm(
+      `Dismiss ${what}?`,
+      "The job stays as it is.",
+      "Dismiss",
+      send("Dismiss"),
+      "The recommendation was dismissed",
+    );
   return html`<${Action} small label="Apply ${what}" onClick=${apply}>Apply<//> <${Action} small label="Dismiss ${what}" onClick=${dismiss}>Dismiss<//>`;
 }
 
 /** @param {{job: Job}} props */
 export function Sizes({ job }) {
   /** @type {import("../../core/read.js").Read<TaskSize[]>} */
-  const { data, reload } = useRead(path`/orch/job/${job.ID}/sizes`, { params: { namespace: job.Namespace, hints: true }, every: EVERY_MS });
+  const { data, reload } = useRead(path`/orch/job/${job.ID}/sizes`, {
+    params: { namespace: job.Namespace, hints: true },
+    every: EVERY_MS,
+  });
   if (!data?.length) return null;
   /** @type {import("../../core/list.js").Column<TaskSize>[]} */
   const columns = [
-    { title: "Task", kind: "wide wrap", cell: (it) => html`${it.Group} / ${it.Task}<p class="muted">${it.Hint || String(it.Recommendation?.Meta?.reason ?? "")}</p>` },
+    {
+      title: "Task",
+      kind: "wide wrap",
+      cell: (it) =>
+        html`${it.Group} / ${it.Task}<p class="muted">${it.Hint || String(it.Recommendation?.Meta?.reason ?? "")}</p>`,
+    },
     { title: "Resource", cell: resource },
     { title: "Reserved", kind: "number", cell: (it) => amount(it, it.Reserved) },
     { title: "Peak", kind: "number", cell: (it) => amount(it, peak(it.Stats ?? it.Recommendation?.Stats)) },

@@ -13,14 +13,17 @@ import { byName, getJob, isTemplate, useJob } from "./api.js";
 const MAX_CHOICES = 100;
 
 /** @param {TaskAction} action */
-const commandOf = ({ Command, Args }) => [Command, ...(Args ?? [])].map((word) => (/\s|^$/.test(word) ? `'${word}'` : word)).join(" ");
+const commandOf = ({ Command, Args }) =>
+  [Command, ...(Args ?? [])].map((word) => (/\s|^$/.test(word) ? `'${word}'` : word)).join(" ");
 
 /** @type {(job: Job, action: TaskAction) => Promise<void>} */
 async function askToRun(job, action) {
   const title = `Run ${action.Name}?`;
   const filter = `ClientStatus == "running" and TaskGroup == ${quote(action.TaskGroupName)}`;
   /** @type {Allocation[] | Error} */
-  const found = await getJob(job, "/allocations", { filter, task_states: "false", per_page: MAX_CHOICES }).catch((error) => error);
+  const found = await getJob(job, "/allocations", { filter, task_states: "false", per_page: MAX_CHOICES }).catch(
+    (error) => error,
+  );
   if (found instanceof Error) return ask({ title, body: html`<${Failure} error=${found} />` });
   if (!found.length) return ask({ title, body: html`<p>No allocation of ${action.TaskGroupName} runs.</p>` });
   found.sort(byName);
@@ -35,7 +38,10 @@ async function askToRun(job, action) {
     run: async (form) => {
       const { ActionOutput } = await import("../exec/action.js");
       const allocations = found.filter((it) => [it.ID, ""].includes(String(form.get("allocation"))));
-      ask({ title: `Output of ${action.Name}`, body: html`<${ActionOutput} job=${job} action=${action} allocations=${allocations} />` });
+      ask({
+        title: `Output of ${action.Name}`,
+        body: html`<${ActionOutput} job=${job} action=${action} allocations=${allocations} />`,
+      });
     },
   });
 }
@@ -49,9 +55,16 @@ export function TaskActions({ job }) {
     { title: "Action", cell: (it) => it.Name },
     { title: "Group and task", cell: (it) => html`${it.TaskGroupName} <span class="muted">${it.TaskName}</span>` },
     { title: "Command", kind: "wide", cell: (it) => html`<code title=${commandOf(it)}>${commandOf(it)}</code>` },
-    { title: "Run", kind: "actions", cell: (it) => html`<${Action} small label="Run ${it.Name}" onClick=${() => askToRun(job, it)}>Run<//>` },
+    {
+      title: "Run",
+      kind: "actions",
+      cell: (it) => html`<${Action} small label="Run ${it.Name}" onClick=${() => askToRun(job, it)}>Run<//>`,
+    },
   ];
-  return !!data?.length && html`<${Section} title="Actions">
+  return (
+    !!data?.length &&
+    html`<${Section} title="Actions">
     <${Table} label="Actions of tasks" columns=${columns} rows=${data} rowKey=${JSON.stringify} />
-  <//>`;
+  <//>`
+  );
 }

@@ -13,21 +13,24 @@ import { variableRoute } from "../variables/shared.js";
 const FOLDER = "nomad/job-templates/";
 
 /** @type {(source: string, namespace: string) => void} */
-const save = (source, namespace) => ask({
-  title: "Save the text as a template",
-  body: html`<p>It becomes a variable below <code>${FOLDER}</code> in the namespace ${namespace}.</p>
+const save = (source, namespace) =>
+  ask({
+    title: "Save the text as a template",
+    body: html`<p>It becomes a variable below <code>${FOLDER}</code> in the namespace ${namespace}.</p>
     <${Field} label="Name" name="name" required pattern="[\\w~\\-]+" hint="Letters, digits, - _ ~" />
     <${Field} label="Description" name="description" />
     <label class="choice"><input type="checkbox" name="replace" />Replace a template of this name</label>`,
-  action: "Save",
-  run: async (form) => {
-    const [name, Items] = [entered(form, "name"), { description: entered(form, "description"), template: source }];
-    await put(variableRoute(FOLDER + name), { Items }, { namespace, cas: form.has("replace") ? "" : 0 }).catch((error) => {
-      throw error.status === 409 ? new Error(`The template ${name} exists already, or is locked`) : error;
-    });
-    return `Saved the template ${name}`;
-  },
-});
+    action: "Save",
+    run: async (form) => {
+      const [name, Items] = [entered(form, "name"), { description: entered(form, "description"), template: source }];
+      await put(variableRoute(FOLDER + name), { Items }, { namespace, cas: form.has("replace") ? "" : 0 }).catch(
+        (error) => {
+          throw error.status === 409 ? new Error(`The template ${name} exists already, or is locked`) : error;
+        },
+      );
+      return `Saved the template ${name}`;
+    },
+  });
 
 /** @param {{source: string, namespace: string, onPick: (source: string) => void}} props `namespace` is where a new template is saved. */
 export function Templates({ source, namespace, onPick }) {
@@ -37,20 +40,25 @@ export function Templates({ source, namespace, onPick }) {
   const open = (key) => {
     const { ID, Namespace } = splitNamespace(key.replace(FOLDER, ""));
     get(variableRoute(FOLDER + ID), { namespace: Namespace }).then(
-      (/** @type {Variable} */ { Items }) => (Items?.template ? onPick(Items.template) : note(`The variable ${FOLDER}${ID} has no item "template"`)),
+      (/** @type {Variable} */ { Items }) =>
+        Items?.template ? onPick(Items.template) : note(`The variable ${FOLDER}${ID} has no item "template"`),
       (error) => note(`The template ${ID} cannot be read: ${error.message}`),
     );
   };
   useEffect(() => void (param("template") && open(param("template"))), []);
   /** @param {{target: HTMLSelectElement}} event */
   const choose = ({ target }) => (open(target.value), (target.value = ""));
-  return html`${!!data?.length &&
+  return html`${
+    !!data?.length &&
     html`<select aria-label="Template" onChange=${choose}>
         <option value="" hidden>A template</option>
-        ${data.map(({ Path, Namespace }) => html`<option key="${Path}@${Namespace}" value="${Path}@${Namespace}">
+        ${data.map(
+          ({ Path, Namespace }) => html`<option key="${Path}@${Namespace}" value="${Path}@${Namespace}">
           ${Path.slice(FOLDER.length) + (Namespace === "default" ? "" : ` (${Namespace})`)}
-        </option>`)}
+        </option>`,
+        )}
       </select>
-      <a href=${link(["variables", "path", "nomad", "job-templates"], { namespace: "*" })}>Edit templates</a>`}
+      <a href=${link(["variables", "path", "nomad", "job-templates"], { namespace: "*" })}>Edit templates</a>`
+  }
     <${Action} onClick=${() => save(source, namespace)}>Save as a template<//>`;
 }

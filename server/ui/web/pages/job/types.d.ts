@@ -48,7 +48,13 @@ export interface Task {
   Lifecycle: { Hook: string } | null;
 }
 
-export type TaskAction = { Name: string; Command: string; Args: string[] | null; TaskName: string; TaskGroupName: string };
+export type TaskAction = {
+  Name: string;
+  Command: string;
+  Args: string[] | null;
+  TaskName: string;
+  TaskGroupName: string;
+};
 
 export interface Submission {
   Source: string;
@@ -146,7 +152,13 @@ export interface Instance {
   Tags: string[] | null;
 }
 
-export type CheckStatus = { Name: string; Query: string; Reading: number | null; Recommendation: number | null; Problem: string };
+export type CheckStatus = {
+  Name: string;
+  Query: string;
+  Reading: number | null;
+  Recommendation: number | null;
+  Problem: string;
+};
 
 export interface AutoscalingStatus {
   Group: string;
@@ -160,7 +172,13 @@ export interface AutoscalingStatus {
   History: { Time: number; Count: number; Readings: (number | null)[] | null }[] | null;
 }
 
-export type ScalingEvent = { Time: number; Count: number | null; PreviousCount: number; Message: string; CreateIndex: number };
+export type ScalingEvent = {
+  Time: number;
+  Count: number | null;
+  PreviousCount: number;
+  Message: string;
+  CreateIndex: number;
+};
 export type Scale = { TaskGroups: Record<string, { Placed: number; Running: number; Events: ScalingEvent[] | null }> };
 
 export type FieldDiff = { Type: string; Name: string; Old: string; New: string; Annotations: string[] | null };
@@ -191,7 +209,10 @@ export interface Metric {
   QuotaExhausted: string[] | null;
 }
 
-export type Updates = Record<"Place" | "Canary" | "DestructiveUpdate" | "InPlaceUpdate" | "Migrate" | "Stop" | "Ignore", number>;
+export type Updates = Record<
+  "Place" | "Canary" | "DestructiveUpdate" | "InPlaceUpdate" | "Migrate" | "Stop" | "Ignore",
+  number
+>;
 
 export interface Plan {
   JobModifyIndex: number;

@@ -13,7 +13,9 @@ import { Comparison, effectOf } from "./diff.js";
 /** @type {(diff?: Diff) => string[]} */
 const changed = (diff) => [
   ...[...(diff?.Fields ?? []), ...(diff?.Objects ?? [])].filter((it) => it.Type !== "None").map((it) => it.Name ?? ""),
-  ...[...(diff?.TaskGroups ?? []), ...(diff?.Tasks ?? [])].flatMap((it) => (/Added|Deleted/.test(it.Type) ? `${it.Type} ${it.Name}` : changed(it))),
+  ...[...(diff?.TaskGroups ?? []), ...(diff?.Tasks ?? [])].flatMap((it) =>
+    /Added|Deleted/.test(it.Type) ? `${it.Type} ${it.Name}` : changed(it),
+  ),
 ];
 
 /** @type {(word: string | false) => unknown} */
@@ -23,7 +25,13 @@ const label = (word) => word && html` <span class="tag">${word}</span>`;
 function Effect({ version }) {
   const [effect, setEffect] = useState(/** @type {unknown} */ (null));
   const failed = (/** @type {unknown} */ error) => html`<${Failure} error=${error} />`;
-  useEffect(() => void putJob(version, "/plan", { Job: version }).then((plan) => html`<p>${effectOf(plan)}</p>`, failed).then(setEffect), []);
+  useEffect(
+    () =>
+      void putJob(version, "/plan", { Job: version })
+        .then((plan) => html`<p>${effectOf(plan)}</p>`, failed)
+        .then(setEffect),
+    [],
+  );
   return effect;
 }
 
@@ -35,7 +43,10 @@ export default function VersionsTab({ job }) {
     /** @param {Job} version */
     const submitter = ({ Version }) => {
       const it = Submitters?.[Version];
-      return it && html` <span class="muted">by</span> <span title=${it.AccessorID}>${it.Name || `token ${short(it.AccessorID)}`}</span>`;
+      return (
+        it &&
+        html` <span class="muted">by</span> <span title=${it.AccessorID}>${it.Name || `token ${short(it.AccessorID)}`}</span>`
+      );
     };
     const numbers = Versions.map((it) => it.Version);
     /** @type {(name: string) => number | undefined} */
@@ -46,18 +57,31 @@ export default function VersionsTab({ job }) {
     const columns = [
       {
         title: "Version",
-        cell: (it) => html`<a href=${jobLink(job, "versions") + queryOf({ version: it.Version })}>Version ${it.Version}</a>
+        cell: (
+          it,
+        ) => html`<a href=${jobLink(job, "versions") + queryOf({ version: it.Version })}>Version ${it.Version}</a>
           ${[it.Version === job.Version && "current", it.Stable && "stable", it.Stop && "stopped"].map(label)}`,
       },
       { title: "Submitted", cell: (it) => html`<${Time} at=${it.SubmitTime} />${submitter(it)}` },
-      { title: "Tag", cell: ({ VersionTag: it }) => it && html`${it.Name} <span class="muted">${it.Description}</span>` },
-      { title: "Changed", kind: "wide muted", cell: (it) => [...new Set(changed(Diffs?.[Versions.indexOf(it)]))].join(", ") || (it.Version ? "–" : "First version") },
+      {
+        title: "Tag",
+        cell: ({ VersionTag: it }) => it && html`${it.Name} <span class="muted">${it.Description}</span>`,
+      },
+      {
+        title: "Changed",
+        kind: "wide muted",
+        cell: (it) =>
+          [...new Set(changed(Diffs?.[Versions.indexOf(it)]))].join(", ") || (it.Version ? "–" : "First version"),
+      },
       {
         title: "Actions",
         kind: "actions",
-        cell: (it) => html`${it.Version !== job.Version && !it.Stop &&
+        cell: (it) => html`${
+          it.Version !== job.Version &&
+          !it.Stop &&
           html`<${Action} small label="Revert to version ${it.Version}"
-            onClick=${() => revert(job, it, html`<${Effect} version=${it} />`)}>Revert<//>`}
+            onClick=${() => revert(job, it, html`<${Effect} version=${it} />`)}>Revert<//>`
+        }
           <${Action} small label="${it.VersionTag ? "Untag" : "Tag"} version ${it.Version}"
             onClick=${() => (it.VersionTag ? untag : tag)(it, read.reload)}>${it.VersionTag ? "Untag" : "Tag"}<//>`,
       },
@@ -68,9 +92,11 @@ export default function VersionsTab({ job }) {
         ${numbers.map((it) => html`<option value=${it}>version ${it}</option>`)}
       </select></label>`;
     return html`<${Table} label="Versions" columns=${columns} rows=${Versions} rowKey=${(/** @type {Job} */ it) => it.Version} />
-      ${numbers.length > 1 &&
-      html`<${Section} title="Differences" aside=${[choice("From", "diffVersion", from), choice("to", "version", to)]}>
+      ${
+        numbers.length > 1 &&
+        html`<${Section} title="Differences" aside=${[choice("From", "diffVersion", from), choice("to", "version", to)]}>
         <${Comparison} key="${from} ${to}" job=${job} from=${from} to=${to} />
-      <//>`}`;
+      <//>`
+      }`;
   });
 }

@@ -26,7 +26,8 @@ const MAX_PAUSE_MS = 10_000;
 const DRAW_EVERY_MS = 100;
 
 /** @param {string | null | undefined} time RFC 3339. */
-const micros = (time) => (time ? Date.parse(time) * 1000 + Number((/\.\d{3}(\d{1,3})/.exec(time)?.[1] ?? "").padEnd(3, "0")) : 0);
+const micros = (time) =>
+  time ? Date.parse(time) * 1000 + Number((/\.\d{3}(\d{1,3})/.exec(time)?.[1] ?? "").padEnd(3, "0")) : 0;
 
 /** @param {Line} line */
 const sourceOf = (line) => `${line.alloc} ${line.stream} ${line.task}`;
@@ -156,7 +157,8 @@ export class LogFeed {
 
   #dropOldest() {
     let dropped = 0;
-    while (this.lines.length - dropped > MAX_LINES || this.#characters > MAX_CHARACTERS) this.#characters -= this.lines[dropped++]?.raw.length ?? 0;
+    while (this.lines.length - dropped > MAX_LINES || this.#characters > MAX_CHARACTERS)
+      this.#characters -= this.lines[dropped++]?.raw.length ?? 0;
     this.lines.splice(0, dropped);
   }
 

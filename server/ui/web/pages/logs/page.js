@@ -21,7 +21,9 @@ export default function Logs({ job: name }) {
   const cause = ["warn", "bad"].includes(toneOf(why?.Health ?? "")) && why?.Summary.Text;
   /** @param {"stop" | "restart"} action */
   const act = async (action) => (await import("../job/actions.js"))[action]([job]);
-  const actions = data && !data.Stop &&
+  const actions =
+    data &&
+    !data.Stop &&
     html`<${Action} onClick=${() => act("restart")}>Restart job<//><${Action} kind="danger" onClick=${() => act("stop")}>Stop job<//>`;
   return html`<${Page}
     title="Log of ${job.ID}"

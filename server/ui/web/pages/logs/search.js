@@ -8,10 +8,17 @@ import { MAX_LINES } from "./feed.js";
 /** @typedef {[value: string, text: string]} Option */
 
 /** @type {Option[]} */
-const RANGES = [["", "Last 1,000 lines"], ["15m", "Last 15 minutes"], ["1h", "Last hour"], ["24h", "Last 24 hours"], ["all", "All kept lines"]];
+const RANGES = [
+  ["", "Last 1,000 lines"],
+  ["15m", "Last 15 minutes"],
+  ["1h", "Last hour"],
+  ["24h", "Last 24 hours"],
+  ["all", "All kept lines"],
+];
 
 /** @param {string} name Of a parameter with a text to look for. `(?i)`, as `job logs -grep` takes it, is implied. */
-const sourceOf = (name) => (param("regex") ? param(name).replace(/^\(\?i\)/, "") : param(name).replace(/[\\^$.*+?()[\]{}|]/g, "\\$&"));
+const sourceOf = (name) =>
+  param("regex") ? param(name).replace(/^\(\?i\)/, "") : param(name).replace(/[\\^$.*+?()[\]{}|]/g, "\\$&");
 
 /** The patterns of the search. Case is ignored. */
 export const patternSources = () => [sourceOf("search"), sourceOf("hide")];
@@ -26,7 +33,8 @@ export function compileSearch(sources) {
     // Each line is tested once, although the log is drawn ten times a second.
     let [found, tested] = [/** @type {Line[]} */ ([]), -1];
     /** @param {Line} line */
-    const isShown = ({ id, text }) => id > tested && (!pattern || text.search(pattern) >= 0) && (!hidden || text.search(hidden) < 0);
+    const isShown = ({ id, text }) =>
+      id > tested && (!pattern || text.search(pattern) >= 0) && (!hidden || text.search(hidden) < 0);
     /** @param {Line[]} lines Those of the last call, without some at the start and with more at the end. */
     const select = (lines) => {
       const oldest = lines[0]?.id ?? Infinity;
@@ -43,7 +51,9 @@ export function compileSearch(sources) {
 /** @param {boolean} isValid With a range of time, the nodes search. Without one, the last lines are searched here. */
 export function rangeParams(isValid) {
   const [since, source] = [param("since"), sourceOf("search")];
-  return since ? { since: since === "all" ? "" : since, tail: MAX_LINES, grep: isValid && source && `(?i)${source}` } : {};
+  return since
+    ? { since: since === "all" ? "" : since, tail: MAX_LINES, grep: isValid && source && `(?i)${source}` }
+    : {};
 }
 
 /** @param {{name: string, label: string, options: Option[]}} props A choice that is a parameter of the address. */

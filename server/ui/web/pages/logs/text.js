@@ -5,7 +5,8 @@ import { html } from "../../lib/core.js";
 /* oxlint-disable no-control-regex */
 const COLOUR_CODES = /\x1b\[[\d;]*m/g;
 /** Other sequences and control characters move a cursor, which a log does not have. Tabs stay. */
-const CONTROLS = /(\x1b\[[\d;]*m)|\x1b\[[0-?]*[ -/]*[@-~]|\x1b\][^\x07\x1b]*(?:\x07|\x1b\\)|\x1b[ -/]*[0-~]|[\0-\x08\x0a-\x1f\x7f]/g;
+const CONTROLS =
+  /(\x1b\[[\d;]*m)|\x1b\[[0-?]*[ -/]*[@-~]|\x1b\][^\x07\x1b]*(?:\x07|\x1b\\)|\x1b[ -/]*[0-~]|[\0-\x08\x0a-\x1f\x7f]/g;
 /** In one line. A pattern such as `.` matches each character. */
 const MAX_MARKS = 100;
 
@@ -40,10 +41,12 @@ export function styledText({ raw, text }, pattern) {
   }
   if (raw === text) return marked(text, 0, matches);
   let offset = 0;
-  return Anser.ansiToJson(raw.replace(CONTROLS, "$1"), { remove_empty: true }).map(({ content, fg, bg, decorations }) => {
-    const style = { "--ink": fg && `rgb(${fg})`, "--paper": bg && `rgb(${bg})` };
-    const kinds = [fg && "ink", bg && "paper", ...decorations].filter(Boolean).map((kind) => `log-${kind}`);
-    offset += content.length;
-    return html`<span class=${kinds.join(" ")} style=${style}>${marked(content, offset - content.length, matches)}</span>`;
-  });
+  return Anser.ansiToJson(raw.replace(CONTROLS, "$1"), { remove_empty: true }).map(
+    ({ content, fg, bg, decorations }) => {
+      const style = { "--ink": fg && `rgb(${fg})`, "--paper": bg && `rgb(${bg})` };
+      const kinds = [fg && "ink", bg && "paper", ...decorations].filter(Boolean).map((kind) => `log-${kind}`);
+      offset += content.length;
+      return html`<span class=${kinds.join(" ")} style=${style}>${marked(content, offset - content.length, matches)}</span>`;
+    },
+  );
 }

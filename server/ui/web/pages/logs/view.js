@@ -28,25 +28,36 @@ function Missing({ missing }) {
   const silent = all.flatMap((it) => /^node (.+?) (?:does not answer|is down)/.exec(it)?.[1] ?? []).sort(compareNames);
   const more = silent.length > MAX_NAMED_NODES ? ` and ${number(silent.length - MAX_NAMED_NODES)} more` : "";
   const summary = `${count(silent.length, "node does", "nodes do")} not answer: ${silent.slice(0, MAX_NAMED_NODES).join(", ")}${more}.`;
-  return all.length > 0 && html`<${Notice} tone="warn" title="Some output is missing">
+  return (
+    all.length > 0 &&
+    html`<${Notice} tone="warn" title="Some output is missing">
     ${silent.length > 0 && html`<p>${hasLeader.value ? summary : "Servers cannot reach any node while the cluster has no leader."}</p>`}
     <details open=${all.length > silent.length}>
       <summary class="muted">What the agent says</summary>
       <div class="log-reasons" tabindex="0">${all.map((reason) => html`<p>${reason}</p>`)}</div>
     </details>
-  <//>`;
+  <//>`
+  );
 }
 
 /** @param {{feed: LogFeed, isFiltered: boolean}} props */
 function NoLines({ feed, isFiltered }) {
   if (feed.state === "loading") return html`<p class="log-none loading muted">Asking the nodes…</p>`;
   const [title, text] =
-    feed.error?.status === 404 ? ["No lines", "The servers do not know this job, and no node has kept matching lines of it."]
-    : feed.error ? ["The log cannot be read", ""]
-    : feed.missing.size ? ["No lines have arrived", "The note above says which nodes did not send theirs."]
-    : isFiltered && !param("since") ? ["No match in the last lines", "Older lines were not searched: choose a range, or search all kept lines."]
-    : isFiltered ? ["No line matches", "New lines that match appear here."]
-    : [param("since") ? "No output in this range" : "No output yet", "Lines appear here when a task writes to stdout or stderr."];
+    feed.error?.status === 404
+      ? ["No lines", "The servers do not know this job, and no node has kept matching lines of it."]
+      : feed.error
+        ? ["The log cannot be read", ""]
+        : feed.missing.size
+          ? ["No lines have arrived", "The note above says which nodes did not send theirs."]
+          : isFiltered && !param("since")
+            ? ["No match in the last lines", "Older lines were not searched: choose a range, or search all kept lines."]
+            : isFiltered
+              ? ["No line matches", "New lines that match appear here."]
+              : [
+                  param("since") ? "No output in this range" : "No output yet",
+                  "Lines appear here when a task writes to stdout or stderr.",
+                ];
   return html`<div class="log-none empty"><strong>${title}</strong><p>${text}</p></div>`;
 }
 
@@ -58,7 +69,11 @@ function survey(lines) {
     tasks.add(line.task);
   }
   const oldest = lines.find((line) => line.time)?.time ?? Infinity;
-  return { allocs: [...allocs].slice(-MAX_CHOICES).map(short).sort(), tasks: [...tasks], hasDays: oldest / 1000 < new Date().setHours(0, 0, 0, 0) };
+  return {
+    allocs: [...allocs].slice(-MAX_CHOICES).map(short).sort(),
+    tasks: [...tasks],
+    hasDays: oldest / 1000 < new Date().setHours(0, 0, 0, 0),
+  };
 }
 
 /**
@@ -71,7 +86,12 @@ function survey(lines) {
 export function LogView({ job, alloc, task, tasks = [] }) {
   const sources = patternSources();
   const isValid = useMemo(() => !compileSearch(sources).problem, sources);
-  const chosen = { group: param("group"), alloc: alloc ?? param("alloc"), task: task ?? param("task"), type: param("type") };
+  const chosen = {
+    group: param("group"),
+    alloc: alloc ?? param("alloc"),
+    task: task ?? param("task"),
+    type: param("type"),
+  };
   const params = { job: job.ID, namespace: job.Namespace, ...chosen, ...rangeParams(isValid) };
   const feed = useMemo(() => new LogFeed(params), [JSON.stringify(params), token.value]);
   useEffect(() => feed.start(), [feed]);
@@ -96,7 +116,10 @@ export function LogView({ job, alloc, task, tasks = [] }) {
     html`<${Choice} name=${name} label=${label} options=${[["", all], ...values.map((it) => [it, it])]} />`;
   const state = feed.error?.status === 404 ? "not found" : pause && feed.state === "live" ? "paused" : feed.state;
   const taskWidth = seen.tasks.length > 1 ? Math.min(Math.max(...seen.tasks.map((name) => name.length)), 16) : 0;
-  const download = () => saveFile(`${[job.ID, short(chosen.alloc), chosen.task].filter(Boolean).join("-")}.log`, [lines.map(asText).join("")]);
+  const download = () =>
+    saveFile(`${[job.ID, short(chosen.alloc), chosen.task].filter(Boolean).join("-")}.log`, [
+      lines.map(asText).join(""),
+    ]);
 
   return html`<div class="log-tools">
       <${SearchLine} />
@@ -116,9 +139,13 @@ export function LogView({ job, alloc, task, tasks = [] }) {
         <span class="muted">
           ${lines.length < held.length && `${number(lines.length)} of `}${feed.total > feed.lines.length && "the last "}${count(held.length, "line")}
         </span>
-        ${sources[0] && !param("since") && html`<button type="button" class="button small" onClick=${() => setParams({ since: "all" })}>
+        ${
+          sources[0] &&
+          !param("since") &&
+          html`<button type="button" class="button small" onClick=${() => setParams({ since: "all" })}>
           Search all kept lines
-        </button>`}
+        </button>`
+        }
         <div class="row">
           <button type="button" class="button small" data-key="p" onClick=${togglePause}>${pause ? "Follow" : "Pause"}</button>
           <button type="button" class="button small" data-key="w" aria-pressed=${wraps} onClick=${() => (wrapping.value = String(!wraps))}>

@@ -83,7 +83,8 @@ export function LogWindow({ lines, pattern, wraps, follows, onMove }) {
   const [first, last] = [lineAt(top - MARGIN), lineAt(top + height + MARGIN)];
 
   /** @param {HTMLElement} box */
-  const remember = (box) => Object.assign(position, { top: box.scrollTop, id: lines[lineAt(box.scrollTop)]?.id ?? 0, tops });
+  const remember = (box) =>
+    Object.assign(position, { top: box.scrollTop, id: lines[lineAt(box.scrollTop)]?.id ?? 0, tops });
   useLayoutEffect(() => {
     const box = /** @type {HTMLElement} */ (element.current);
     if (follows) box.scrollTop = box.scrollHeight;
@@ -95,7 +96,9 @@ export function LogWindow({ lines, pattern, wraps, follows, onMove }) {
     const [text, character] = [...box.querySelectorAll(".log-ruler .log-text, .log-ruler i")];
     const sizes = new ResizeObserver(() => {
       setHeight(box.clientHeight);
-      setColumns(Math.max(Math.floor(text.getBoundingClientRect().width / character.getBoundingClientRect().width), 10));
+      setColumns(
+        Math.max(Math.floor(text.getBoundingClientRect().width / character.getBoundingClientRect().width), 10),
+      );
     });
     for (const measured of [box, text]) sizes.observe(measured);
     return () => sizes.disconnect();

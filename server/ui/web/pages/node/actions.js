@@ -12,7 +12,14 @@ import { entered, Field, namespaceTag, useAnswer } from "../cluster/parts.js";
 /** @import {DrainMove, NodeKey} from "../cluster/types.js" */
 
 /** In seconds. The API takes 0 for none, and a negative one for at once. */
-const DEADLINES = [["3600", "1 hour"], ["600", "10 minutes"], ["14400", "4 hours"], ["86400", "1 day"], ["0", "None"], ["-1", "Stop all at once"]];
+const DEADLINES = [
+  ["3600", "1 hour"],
+  ["600", "10 minutes"],
+  ["14400", "4 hours"],
+  ["86400", "1 day"],
+  ["0", "None"],
+  ["-1", "Stop all at once"],
+];
 const PREVIEWED_NODES = 10;
 /** @type {Record<string, Tone>} */
 const OUTCOMES = { moves: "good", stops: "warn", runs_until_deadline: "busy", no_room: "bad" };
@@ -24,7 +31,9 @@ const named = (nodes) => (nodes.length === 1 ? nodes[0].Name : count(nodes.lengt
 const names = (nodes) => nodes.length > 1 && html`<p class="muted">${nodes.map((node) => node.Name).join(", ")}</p>`;
 
 /** @type {(seconds: string, keepsSystemJobs: boolean) => object} */
-const drainBody = (seconds, keepsSystemJobs) => ({ DrainSpec: { Deadline: Number(seconds) * 1e9, IgnoreSystemJobs: keepsSystemJobs } });
+const drainBody = (seconds, keepsSystemJobs) => ({
+  DrainSpec: { Deadline: Number(seconds) * 1e9, IgnoreSystemJobs: keepsSystemJobs },
+});
 
 /**
  * Sends `body` to a route of each node. The error names the nodes that refused.
@@ -32,9 +41,12 @@ const drainBody = (seconds, keepsSystemJobs) => ({ DrainSpec: { Deadline: Number
  */
 async function putEach(nodes, route, body) {
   const results = await Promise.allSettled(nodes.map((node) => put(path`/node/${node.ID}/${route}`, body)));
-  const failed = results.flatMap((it, index) => (it.status === "rejected" ? [{ error: it.reason, name: nodes[index].Name }] : []));
+  const failed = results.flatMap((it, index) =>
+    it.status === "rejected" ? [{ error: it.reason, name: nodes[index].Name }] : [],
+  );
   if (failed.length === nodes.length) throw failed[0].error;
-  if (failed.length) throw new Error(`Done, except for:\n${failed.map(({ error, name }) => `${name}: ${error.message}`).join("\n")}`);
+  if (failed.length)
+    throw new Error(`Done, except for:\n${failed.map(({ error, name }) => `${name}: ${error.message}`).join("\n")}`);
 }
 
 /** @param {DrainMove} move */
@@ -42,9 +54,16 @@ const isStuck = (move) => move.Outcome === "no_room";
 
 /** @type {Column<DrainMove>[]} */
 const MOVES = [
-  { title: "Job and group", cell: (it) => html`${it.JobID} <span class="muted">${it.Group}</span> ${namespaceTag(it.Namespace)}` },
+  {
+    title: "Job and group",
+    cell: (it) => html`${it.JobID} <span class="muted">${it.Group}</span> ${namespaceTag(it.Namespace)}`,
+  },
   { title: "Count", kind: "number", cell: (it) => it.Count },
-  { title: "Outcome", cell: (it) => html`<${State} of=${isStuck(it) ? "cannot move" : it.Outcome.replaceAll("_", " ")} tone=${OUTCOMES[it.Outcome] ?? "idle"} />` },
+  {
+    title: "Outcome",
+    cell: (it) =>
+      html`<${State} of=${isStuck(it) ? "cannot move" : it.Outcome.replaceAll("_", " ")} tone=${OUTCOMES[it.Outcome] ?? "idle"} />`,
+  },
   { title: "Details", kind: "wide wrap", cell: (it) => it.Text },
 ];
 
@@ -72,57 +91,66 @@ function DrainForm({ nodes }) {
     ${names(nodes)}
     <${Field} label="Deadline" name="deadline" options=${DEADLINES} value=${seconds} onChange=${choose} hint="What still runs then is stopped." />
     <label class="choice"><input type="checkbox" name="keep" checked=${keeps} onChange=${() => setKeeps(!keeps)} />Keep system jobs running</label>
-    ${nodes.length > 1 &&
-    html`<${Notice} tone="warn" title="Each preview assumes that the other nodes stay">
+    ${
+      nodes.length > 1 &&
+      html`<${Notice} tone="warn" title="Each preview assumes that the other nodes stay">
       <p>Together they may need more room.${nodes.length > PREVIEWED_NODES && ` Only the first ${PREVIEWED_NODES} are shown.`}</p>
-    <//>`}
-    ${nodes.slice(0, PREVIEWED_NODES).map((node) =>
-      html`<${Preview} node=${node} body=${drainBody(seconds, keeps)} all=${nodes} />`)}`;
+    <//>`
+    }
+    ${nodes
+      .slice(0, PREVIEWED_NODES)
+      .map((node) => html`<${Preview} node=${node} body=${drainBody(seconds, keeps)} all=${nodes} />`)}`;
 }
 
 /** @param {NodeKey[]} nodes */
-export const drain = (nodes) => ask({
-  title: `Drain ${named(nodes)}?`,
-  body: html`<${DrainForm} nodes=${nodes} />`,
-  action: "Drain",
-  danger: true,
-  run: (form) => putEach(nodes, "drain", drainBody(entered(form, "deadline"), form.has("keep"))).then(() => "Drain requested"),
-});
+export const drain = (nodes) =>
+  ask({
+    title: `Drain ${named(nodes)}?`,
+    body: html`<${DrainForm} nodes=${nodes} />`,
+    action: "Drain",
+    danger: true,
+    run: (form) =>
+      putEach(nodes, "drain", drainBody(entered(form, "deadline"), form.has("keep"))).then(() => "Drain requested"),
+  });
 
 /** @param {NodeKey} node */
-export const cancelDrain = (node) => ask({
-  title: `Cancel the drain of ${node.Name}?`,
-  body: html`<p>Allocations that are still there stay. Those that have moved do not return.</p>
+export const cancelDrain = (node) =>
+  ask({
+    title: `Cancel the drain of ${node.Name}?`,
+    body: html`<p>Allocations that are still there stay. Those that have moved do not return.</p>
     <label class="choice"><input type="checkbox" name="eligible" defaultChecked />Take new allocations again</label>`,
-  action: "End the drain",
-  run: (form) => putEach([node], "drain", { DrainSpec: null, MarkEligible: form.has("eligible") }).then(() => "Drain cancelled"),
-});
+    action: "End the drain",
+    run: (form) =>
+      putEach([node], "drain", { DrainSpec: null, MarkEligible: form.has("eligible") }).then(() => "Drain cancelled"),
+  });
 
 /** @type {(nodes: NodeKey[], Eligibility: "eligible" | "ineligible") => void} */
-export const setEligibility = (nodes, Eligibility) => ask({
-  title: `Make ${named(nodes)} ${Eligibility}?`,
-  body: html`<p>${Eligibility === "eligible" ? "New allocations may be placed there." : "No new allocations are placed there. Running ones stay."}</p>
+export const setEligibility = (nodes, Eligibility) =>
+  ask({
+    title: `Make ${named(nodes)} ${Eligibility}?`,
+    body: html`<p>${Eligibility === "eligible" ? "New allocations may be placed there." : "No new allocations are placed there. Running ones stay."}</p>
     ${names(nodes)}`,
-  action: `Make ${Eligibility}`,
-  run: () => putEach(nodes, "eligibility", { Eligibility }).then(() => `Made ${named(nodes)} ${Eligibility}`),
-});
+    action: `Make ${Eligibility}`,
+    run: () => putEach(nodes, "eligibility", { Eligibility }).then(() => `Made ${named(nodes)} ${Eligibility}`),
+  });
 
-export const addNode = () => ask({
-  title: "Add a node",
-  body: html`<p>A machine joins with a token, which is valid for an hour. You get the command to run there.</p>
+export const addNode = () =>
+  ask({
+    title: "Add a node",
+    body: html`<p>A machine joins with a token, which is valid for an hour. You get the command to run there.</p>
     <${Field} label="Number of machines" name="uses" type="number" min="1" max="10000" defaultValue="1" required />`,
-  action: "Create a join token",
-  run: async (form) => {
-    /** @type {string[]} */
-    const servers = await get("/status/peers");
-    /** @type {{Token: string, ExpirationTime: string}} */
-    const { Token, ExpirationTime } = await put("/orch/join-token", { Uses: Number(form.get("uses")) });
-    const isLocal = servers.every((it) => /^(127\.|\[::1\])/.test(it));
-    ask({
-      title: "Run this on the new machine",
-      body: html`<${Command} text="ORCH_JOIN_TOKEN=${Token} orch agent -client -data-dir=/var/lib/orch -servers=${servers.join(",")}" />
+    action: "Create a join token",
+    run: async (form) => {
+      /** @type {string[]} */
+      const servers = await get("/status/peers");
+      /** @type {{Token: string, ExpirationTime: string}} */
+      const { Token, ExpirationTime } = await put("/orch/join-token", { Uses: Number(form.get("uses")) });
+      const isLocal = servers.every((it) => /^(127\.|\[::1\])/.test(it));
+      ask({
+        title: "Run this on the new machine",
+        body: html`<${Command} text="ORCH_JOIN_TOKEN=${Token} orch agent -client -data-dir=/var/lib/orch -servers=${servers.join(",")}" />
         <p>Run it as root. The token is shown only now, and expires <${Time} at=${ExpirationTime} />.</p>
         ${isLocal && html`<${Notice} tone="warn" title="The servers have loopback addresses, which other machines cannot reach" />`}`,
-    });
-  },
-});
+      });
+    },
+  });

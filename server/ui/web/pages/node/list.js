@@ -29,13 +29,17 @@ const RANKS = {
 /** @param {NodeStub | undefined} node */
 function drivers(node) {
   const found = Object.entries(node?.Drivers ?? {}).filter(([, driver]) => driver.Detected);
-  const healthy = found.filter(([, driver]) => driver.Healthy).map(([name]) => name).join(", ");
+  const healthy = found
+    .filter(([, driver]) => driver.Healthy)
+    .map(([name]) => name)
+    .join(", ");
   return html`${found.map(([name, it]) => !it.Healthy && html`<span title=${it.HealthDescription}><${State} of=${name} tone="bad" /></span> `)}
     <span class="muted" title=${healthy}>${healthy}</span>`;
 }
 
 /** @param {NodeRow} node */
-const place = (node) => html`${node.Datacenter} ${node.NodePool !== "default" && html`<span class="tag">${node.NodePool}</span>`}`;
+const place = (node) =>
+  html`${node.Datacenter} ${node.NodePool !== "default" && html`<span class="tag">${node.NodePool}</span>`}`;
 
 /** @param {NodeRow} node */
 const action = (node) =>
@@ -46,20 +50,32 @@ const action = (node) =>
 /** @param {{nodes: NodeRow[]}} props */
 function NodeTable({ nodes }) {
   const rank = Object.hasOwn(RANKS, param("sort")) ? RANKS[param("sort")] : RANKS.state;
-  const found = nodes.filter((it) => isSearched([it.Name, short(it.ID), stateOf(it), it.Datacenter, it.NodePool, it.Version, it.Address].join(" ")));
+  const found = nodes.filter((it) =>
+    isSearched([it.Name, short(it.ID), stateOf(it), it.Datacenter, it.NodePool, it.Version, it.Address].join(" ")),
+  );
   const usageOf = useUsage("node", nodes);
   const [usedCpu, usedMemory] = usageColumns(usageOf, { canSort: true, kind: "", suffix: " used" });
   found.sort((a, b) => rank(a, usageOf(a)) - rank(b, usageOf(b)));
   const [rows, pager] = pageOf(param("desc") === "true" ? found.toReversed() : found, "nodes");
   // Drivers are asked for the visible rows only.
-  const filter = `ID matches ${quote(`^(${rows.map((it) => short(it.ID)).sort().join("|")})`)}`;
+  const filter = `ID matches ${quote(
+    `^(${rows
+      .map((it) => short(it.ID))
+      .sort()
+      .join("|")})`,
+  )}`;
   /** @type {import("../../core/read.js").Read<NodeStub[]>} */
   const stubs = useRead(rows.length ? "/nodes" : null, { params: { filter }, watch: ["Node"], keep: true });
   /** @type {import("../../core/list.js").Column<NodeRow>[]} */
   const columns = [
     { title: "Node", sort: "name", cell: (it) => html`<a href=${nodeLink(it.ID)} title=${it.Address}>${it.Name}</a>` },
     { title: "State", sort: "state", cell: (it) => html`<${State} of=${stateOf(it)} />` },
-    { title: "Allocations", sort: "allocations", kind: "number", cell: (it) => `${number(it.Allocations)}${it.Draining ? " left" : ""}` },
+    {
+      title: "Allocations",
+      sort: "allocations",
+      kind: "number",
+      cell: (it) => `${number(it.Allocations)}${it.Draining ? " left" : ""}`,
+    },
     usedCpu,
     { title: "CPU reserved", sort: "reservedCpu", cell: (it) => reservedCpu(it, usageOf(it)) },
     usedMemory,
@@ -77,15 +93,19 @@ function NodeTable({ nodes }) {
   ];
   const rowName = (/** @type {NodeRow} */ it) => it.Name;
   return html`<${FilterLine} label="Filter nodes" hint="Filter by name, state, datacenter, pool or version" />
-    ${rows.length > 0 &&
-    html`<${Table} label="Nodes" columns=${columns} rows=${rows} rowKey=${byId} rowName=${rowName} bulk=${bulk} defaultSort="state" />`}
+    ${
+      rows.length > 0 &&
+      html`<${Table} label="Nodes" columns=${columns} rows=${rows} rowKey=${byId} rowName=${rowName} bulk=${bulk} defaultSort="state" />`
+    }
     ${pager}`;
 }
 
 export default function Nodes() {
   const read = useNodes();
   const states = read.data?.Nodes?.map(stateOf) ?? [];
-  const counts = WORST_FIRST.filter((state) => states.includes(state)).map((state) => `${states.filter((it) => it === state).length} ${state}`);
+  const counts = WORST_FIRST.filter((state) => states.includes(state)).map(
+    (state) => `${states.filter((it) => it === state).length} ${state}`,
+  );
   const note = states.length > 0 && `${count(states.length, "node")}: ${counts.join(", ")}`;
   return html`<${Page} title="Nodes" note=${note} actions=${html`<${Action} kind="primary" onClick=${addNode}>Add a node<//>`}>
     ${loaded(read, "nodes", ({ Nodes: nodes }) => {

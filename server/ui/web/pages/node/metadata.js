@@ -21,17 +21,21 @@ export function Metadata({ node }) {
   }
   /** @type {(name: string, value: string | null) => Promise<void>} */
   const apply = (name, value) => put("/client/metadata", { Meta: { [name]: value } }, params).then(read.reload);
-  const edit = (name = "", value = "") => ask({
-    title: name ? `Change ${name}` : "Add metadata",
-    body: html`${!name && html`<${Field} label="Name" name="name" required hint="Jobs read it as \${meta.NAME}." />`}
+  const edit = (name = "", value = "") =>
+    ask({
+      title: name ? `Change ${name}` : "Add metadata",
+      body: html`${!name && html`<${Field} label="Name" name="name" required hint="Jobs read it as \${meta.NAME}." />`}
       <${Field} label="Value" name="value" defaultValue=${value} />${EFFECT}`,
-    action: "Save",
-    run: (form) => apply(name || entered(form, "name"), String(form.get("value"))),
-  });
+      action: "Save",
+      run: (form) => apply(name || entered(form, "name"), String(form.get("value"))),
+    });
   const drop = (/** @type {string} */ name) =>
     ask({ title: `Remove ${name}?`, body: EFFECT, action: "Remove", danger: true, run: () => apply(name, null) });
   /** @type {(name: string, value: string) => unknown} */
-  const actions = (name, value) => html`<${Action} small label="Edit ${name}" onClick=${() => edit(name, value)}>Edit<//>
+  const actions = (
+    name,
+    value,
+  ) => html`<${Action} small label="Edit ${name}" onClick=${() => edit(name, value)}>Edit<//>
     <${Action} small label="Remove ${name}" onClick=${() => drop(name)}>Remove<//>`;
   const add = html`<${Action} onClick=${() => edit()}>Add metadata<//>`;
   return html`<${Pairs} label="Metadata" pairs=${read.data ? read.data.Meta : node.Meta} actions=${actions} tools=${add} />`;

@@ -24,14 +24,18 @@ function Trouble({ node: { Status, StatusDescription, DrainStrategy: draining, E
   const deadline = millis(draining?.ForceDeadline)
     ? html`What still runs is stopped <${Time} at=${draining?.ForceDeadline} />.`
     : "It has no deadline.";
-  return html`${["down", "disconnected"].includes(Status) &&
+  return html`${
+    ["down", "disconnected"].includes(Status) &&
     html`<${Notice} tone=${Status === "down" ? "bad" : "warn"} title="The node is ${Status}">
       <p>${StatusDescription || Events?.at(-1)?.Message}</p>
-    <//>`}
-    ${draining &&
-    html`<${Notice} tone="busy" title=${left === undefined ? "Draining" : `Draining: ${count(left, "allocation")} left`}>
+    <//>`
+  }
+    ${
+      draining &&
+      html`<${Notice} tone="busy" title=${left === undefined ? "Draining" : `Draining: ${count(left, "allocation")} left`}>
       <p>The drain began <${Time} at=${draining.StartedAt} />. ${deadline} ${draining.IgnoreSystemJobs && "System jobs stay."}</p>
-    <//>`}`;
+    <//>`
+    }`;
 }
 
 /** @param {{node: ClusterNode}} props */
@@ -57,12 +61,14 @@ function Summary({ node }) {
       ["Used by allocations", used && `${megahertz(used.CPU)}, ${mebibytes(used.MemoryMB)}`],
     ]} />
     ${read.error && html`<${Notice} tone="warn" title="The node does not say what it uses"><p>${read.error.message}</p><//>`}
-    ${stats &&
-    html`<${Section} title="Usage of the machine" aside=${html`Disk <${DiskBar} size=${stats.AllocDirStats.Size} free=${stats.AllocDirStats.Available} />`}><div class="columns">
+    ${
+      stats &&
+      html`<${Section} title="Usage of the machine" aside=${html`Disk <${DiskBar} size=${stats.AllocDirStats.Size} free=${stats.AllocDirStats.Available} />`}><div class="columns">
       <${LiveChart} title="CPU" value=${stats.CPUTicksConsumed} limit=${resources?.Cpu.CpuShares} limitName="total"
         format=${megahertz} at=${stats.Timestamp} />
       <${LiveChart} title="Memory" value=${stats.Memory.Used} limit=${stats.Memory.Total} limitName="total" format=${bytes} at=${stats.Timestamp} />
-    </div><//>`}
+    </div><//>`
+    }
     <${Section} title="Allocations">
       <${AllocationList} route="/allocations" params=${{ namespace: "*", node_id: node.ID }} watch=${["Allocation"]} showJob
         showNode=${false} empty=${html`<${Empty} title="No allocations"><p>The scheduler has placed nothing here that you may read.</p><//>`} />
@@ -73,19 +79,30 @@ function Summary({ node }) {
 const EVENTS = [
   { title: "Time", cell: (it) => html`<${Time} at=${it.Timestamp} />` },
   { title: "Subsystem", cell: (it) => it.Subsystem },
-  { title: "Event", kind: "wide wrap", cell: (it) => html`${it.Message} <span class="muted">${Object.values(it.Details ?? {}).join(", ")}</span>` },
+  {
+    title: "Event",
+    kind: "wide wrap",
+    cell: (it) => html`${it.Message} <span class="muted">${Object.values(it.Details ?? {}).join(", ")}</span>`,
+  },
 ];
 
 /** @type {Column<[string, Driver]>[]} */
 const DRIVERS = [
   { title: "Driver", cell: ([name]) => name },
-  { title: "State", cell: ([, it]) => html`<${State} of=${it.Detected ? (it.Healthy ? "healthy" : "unhealthy") : "not detected"} />` },
+  {
+    title: "State",
+    cell: ([, it]) => html`<${State} of=${it.Detected ? (it.Healthy ? "healthy" : "unhealthy") : "not detected"} />`,
+  },
   { title: "Details", kind: "wide wrap", cell: ([, it]) => it.HealthDescription },
 ];
 
 /** @type {Column<NodeVolume>[]} */
 const VOLUMES = [
-  { title: "Volume", cell: (it) => (it.ID ? html`<a href=${link(["storage"], { search: it.ID, namespace: "*" })}>${it.Name}</a>` : it.Name) },
+  {
+    title: "Volume",
+    cell: (it) =>
+      it.ID ? html`<a href=${link(["storage"], { search: it.ID, namespace: "*" })}>${it.Name}</a>` : it.Name,
+  },
   { title: "Kind", cell: (it) => (it.ID ? "dynamic" : "configured") },
   { title: "Access", cell: (it) => (it.ReadOnly ? "read only" : "read and write") },
   { title: "Path", kind: "wide wrap", cell: (it) => html`<code>${it.Path}</code>` },
@@ -100,9 +117,21 @@ const table = (label, columns, rows, hint) =>
 /** @type {[path: string, title: string, content: (node: ClusterNode) => unknown][]} */
 const TABS = [
   ["", "Overview", (node) => html`<${Summary} node=${node} />`],
-  ["events", "Events", (node) => table("Events", EVENTS, node.Events?.toReversed() ?? [], "Drains and missed heartbeats appear here.")],
-  ["drivers", "Drivers", (node) => table("Drivers", DRIVERS, Object.entries(node.Drivers ?? {}), "The node's configuration turns all off.")],
-  ["volumes", "Volumes", (node) => table("Volumes", VOLUMES, Object.values(node.HostVolumes ?? {}), "Create one on the page Volumes.")],
+  [
+    "events",
+    "Events",
+    (node) => table("Events", EVENTS, node.Events?.toReversed() ?? [], "Drains and missed heartbeats appear here."),
+  ],
+  [
+    "drivers",
+    "Drivers",
+    (node) => table("Drivers", DRIVERS, Object.entries(node.Drivers ?? {}), "The node's configuration turns all off."),
+  ],
+  [
+    "volumes",
+    "Volumes",
+    (node) => table("Volumes", VOLUMES, Object.values(node.HostVolumes ?? {}), "Create one on the page Volumes."),
+  ],
   ["attributes", "Attributes", (node) => html`<${Pairs} label="Attributes" pairs=${node.Attributes} />`],
   ["metadata", "Metadata", (node) => html`<${Metadata} node=${node} />`],
   ["monitor", "Agent log", (node) => html`<${AgentLog} target=${{ node_id: node.ID }} />`],

@@ -8,10 +8,12 @@ import { html } from "../../lib/core.js";
 /** @import {Used} from "../usage.js" */
 
 /** @type {(node?: string) => import("../../core/read.js").Read<{Nodes: NodeRow[] | null}>} All nodes, or the one with this ID. */
-export const useNodes = (node) => useRead("/orch/overview", { params: { namespace: "*", problems: "false", node }, watch: ["Node", "Allocation"] });
+export const useNodes = (node) =>
+  useRead("/orch/overview", { params: { namespace: "*", problems: "false", node }, watch: ["Node", "Allocation"] });
 
 /** @param {Pick<NodeRow, "Status" | "Draining" | "Eligible">} node */
-export const stateOf = ({ Status, Draining, Eligible }) => (Status !== "ready" ? Status : Draining ? "draining" : Eligible ? Status : "ineligible");
+export const stateOf = ({ Status, Draining, Eligible }) =>
+  Status !== "ready" ? Status : Draining ? "draining" : Eligible ? Status : "ineligible";
 
 /** @type {(value: number, max: number, format: (amount: number) => string, used?: number) => import("preact").ComponentChildren} */
 export const share = (value, max, format, used) =>
@@ -22,4 +24,5 @@ export const share = (value, max, format, used) =>
 /** @type {(node: NodeRow, used?: Used) => import("preact").ComponentChildren} */
 export const reservedCpu = (node, used) => share(node.ReservedCPU, node.CPU, megahertz, used?.CPU ?? 0);
 /** @type {(node: NodeRow, used?: Used) => import("preact").ComponentChildren} */
-export const reservedMemory = (node, used) => share(node.ReservedMemoryMB, node.MemoryMB, mebibytes, used?.MemoryMB ?? 0);
+export const reservedMemory = (node, used) =>
+  share(node.ReservedMemoryMB, node.MemoryMB, mebibytes, used?.MemoryMB ?? 0);

@@ -17,17 +17,32 @@ const COLUMNS = [
   { title: "Allocation", cell: (it) => html`<${Id} id=${it.ID} href=${allocationLink(it.ID)} />` },
   {
     title: "Job and group",
-    cell: (it) => html`<a href=${jobLink(jobOf(it))} title="Namespace ${it.Namespace}">${it.JobID}</a> <span class="muted">${it.TaskGroup}</span>`,
+    cell: (it) =>
+      html`<a href=${jobLink(jobOf(it))} title="Namespace ${it.Namespace}">${it.JobID}</a> <span class="muted">${it.TaskGroup}</span>`,
   },
   { title: "State", cell: (it) => html`<${State} of=${stateOf(it)} />` },
-  { title: "Cause, or last event", kind: "wide", cell: (it) => html`<span title=${newsOf(it).text}>${newsOf(it).text}</span>` },
-  { title: "Node", kind: "minor", cell: (it) => html`<a href=${nodeLink(it.NodeID)}>${it.NodeName || short(it.NodeID)}</a>` },
+  {
+    title: "Cause, or last event",
+    kind: "wide",
+    cell: (it) => html`<span title=${newsOf(it).text}>${newsOf(it).text}</span>`,
+  },
+  {
+    title: "Node",
+    kind: "minor",
+    cell: (it) => html`<a href=${nodeLink(it.NodeID)}>${it.NodeName || short(it.NodeID)}</a>`,
+  },
 ];
 
 export function LastChanges() {
   /** @type {import("../../core/read.js").Read<AllocationStub[]>} */
-  const { data } = useRead("/allocations", { params: { namespace: namespace(), sort: "modified", per_page: ROWS }, watch: ["Allocation"] });
-  return !!data?.length && html`<${Section} title="Last changes">
+  const { data } = useRead("/allocations", {
+    params: { namespace: namespace(), sort: "modified", per_page: ROWS },
+    watch: ["Allocation"],
+  });
+  return (
+    !!data?.length &&
+    html`<${Section} title="Last changes">
     <${Table} label="Allocations that changed last" columns=${COLUMNS} rows=${data} rowKey=${(/** @type {AllocationStub} */ it) => it.ID} />
-  <//>`;
+  <//>`
+  );
 }

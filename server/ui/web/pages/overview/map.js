@@ -18,7 +18,8 @@ const MAX_TILES = 120;
 const BOX = { min: 20, counted: 28, max: 64, gap: 4, mapHeight: 280 };
 
 /** @param {NodeRow} node */
-const stateOf = (node) => (node.Status !== "ready" ? node.Status : node.Draining ? "draining" : node.Eligible ? "ready" : "ineligible");
+const stateOf = (node) =>
+  node.Status !== "ready" ? node.Status : node.Draining ? "draining" : node.Eligible ? "ready" : "ineligible";
 
 /** @param {{title: string, used?: number, reserved: number, total: number, format: (amount: number) => string}} props */
 const Room = ({ title, used, reserved, total, format }) => html`<div class="room">
@@ -36,8 +37,10 @@ function NodeCard({ node, used, toneOfTile }) {
     <${Room} title="CPU" used=${used?.CPU} reserved=${node.ReservedCPU} total=${node.CPU} format=${megahertz} />
     <${Room} title="Memory" used=${used?.MemoryMB} reserved=${node.ReservedMemoryMB} total=${node.MemoryMB} format=${mebibytes} />
     <div class="tiles ${tiles.length <= 12 ? "named" : ""}" aria-hidden="true" hidden=${!tiles.length}>
-      ${tiles.map((tile) => html`<a key=${tile.ID} tabindex="-1" class=${toneOfTile(tile)} href=${allocationLink(tile.ID)}
-        title="${tile.JobID}: ${tile.Status}, ${mebibytes(tile.MemoryMB)}">${tiles.length <= 12 && tile.JobID}</a>`)}
+      ${tiles.map(
+        (tile) => html`<a key=${tile.ID} tabindex="-1" class=${toneOfTile(tile)} href=${allocationLink(tile.ID)}
+        title="${tile.JobID}: ${tile.Status}, ${mebibytes(tile.MemoryMB)}">${tiles.length <= 12 && tile.JobID}</a>`,
+      )}
     </div>
     <span class="muted">${count(node.Allocations, "allocation")}</span>
   </li>`;
@@ -65,9 +68,18 @@ function draw(canvas, { nodes, total, usageOf }) {
   if (!pen) return;
   pen.scale(devicePixelRatio, devicePixelRatio);
   // A canvas does not know `light-dark()`, so an element resolves the colours.
-  const resolve = (/** @type {string} */ name) => ((canvas.style.color = `var(--${name})`), getComputedStyle(canvas).color);
-  const colours = Object.fromEntries(["raised", "accent", "busy", "warn", "bad", "surface", "text"].map((name) => [name, resolve(name)]));
-  Object.assign(pen, { font: `12px ${getComputedStyle(canvas).fontFamily}`, textAlign: "center", textBaseline: "middle" });
+  const resolve = (/** @type {string} */ name) => (
+    (canvas.style.color = `var(--${name})`),
+    getComputedStyle(canvas).color
+  );
+  const colours = Object.fromEntries(
+    ["raised", "accent", "busy", "warn", "bad", "surface", "text"].map((name) => [name, resolve(name)]),
+  );
+  Object.assign(pen, {
+    font: `12px ${getComputedStyle(canvas).fontFamily}`,
+    textAlign: "center",
+    textBaseline: "middle",
+  });
   for (const [index, node] of nodes.entries()) {
     const [x, y] = [Math.round((index % columns) * step), Math.round(Math.floor(index / columns) * step)];
     const [tone, used] = [toneOf(stateOf(node)), usageOf(node)];
@@ -78,7 +90,8 @@ function draw(canvas, { nodes, total, usageOf }) {
       pen.roundRect(x, y + size * (1 - share), size, size * share, share > 0.9 ? 4 : [0, 0, 4, 4]);
       pen.fill();
     };
-    const shareOf = (cpu = 0, memory = 0) => Math.min(Math.max(cpu / (node.CPU || 1), memory / (node.MemoryMB || 1)), 1);
+    const shareOf = (cpu = 0, memory = 0) =>
+      Math.min(Math.max(cpu / (node.CPU || 1), memory / (node.MemoryMB || 1)), 1);
     const solid = tone === "good" ? shareOf(used?.CPU, used?.MemoryMB) : 1;
     fill("raised", 1);
     fill("accent", shareOf(node.ReservedCPU, node.ReservedMemoryMB), 0.35);
@@ -109,7 +122,8 @@ function NodeBoxes(props) {
   /** @param {MouseEvent} event */
   const describe = (event) => {
     const node = nodeAt(event);
-    if (element.current) element.current.title = node ? `${node.Name}: ${stateOf(node)}, ${count(node.Allocations, "allocation")}` : "";
+    if (element.current)
+      element.current.title = node ? `${node.Name}: ${stateOf(node)}, ${count(node.Allocations, "allocation")}` : "";
   };
   /** @param {MouseEvent} event */
   const open = (event) => {
@@ -121,7 +135,8 @@ function NodeBoxes(props) {
 }
 
 /** @type {(node: NodeRow, word: string) => boolean} */
-const describes = (node, word) => [node.Name, node.Datacenter, node.NodePool, stateOf(node)].join(" ").toLowerCase().includes(word);
+const describes = (node, word) =>
+  [node.Name, node.Datacenter, node.NodePool, stateOf(node)].join(" ").toLowerCase().includes(word);
 
 /** @param {NodeRow[]} nodes Those that the filter line lets through. */
 function useFiltered(nodes) {
@@ -134,7 +149,9 @@ function useFiltered(nodes) {
   const withJob = new Set(data?.Nodes?.map((it) => it.ID));
   /** @type {(node: NodeRow, word: string) => boolean} */
   const has = (node, word) =>
-    word === job ? !data || withJob.has(node.ID) : describes(node, word) || !!node.Tiles?.some((it) => it.JobID.toLowerCase().includes(word));
+    word === job
+      ? !data || withJob.has(node.ID)
+      : describes(node, word) || !!node.Tiles?.some((it) => it.JobID.toLowerCase().includes(word));
   return nodes.filter((node) => words.every((word) => has(node, word)));
 }
 
@@ -152,18 +169,29 @@ export function ClusterMap({ nodes, problems, usageOf }) {
   const filter = html`<${FilterLine} label="Filter the map" hint="Node, pool, state or job" />`;
   return html`<${Section} title="Map" aside=${filter}>
     ${!shown.length && html`<${Empty} title="The filter hides all nodes" />`}
-    ${[...groups].sort(([a], [b]) => a.localeCompare(b)).map(([title, own]) => html`<div class="stack" key=${title}>
-      <h3>${title} <span class="muted">· ${count(own.length, "node")} · ${count(own.reduce((sum, it) => sum + it.Allocations, 0), "allocation")}</span></h3>
-      ${shown.length > MAX_CARDS
-        ? html`<${NodeBoxes} nodes=${own} total=${shown.length} usageOf=${usageOf} />`
-        : html`<ul class="nodes">
+    ${[...groups]
+      .sort(([a], [b]) => a.localeCompare(b))
+      .map(
+        ([title, own]) => html`<div class="stack" key=${title}>
+      <h3>${title} <span class="muted">· ${count(own.length, "node")} · ${count(
+        own.reduce((sum, it) => sum + it.Allocations, 0),
+        "allocation",
+      )}</span></h3>
+      ${
+        shown.length > MAX_CARDS
+          ? html`<${NodeBoxes} nodes=${own} total=${shown.length} usageOf=${usageOf} />`
+          : html`<ul class="nodes">
             ${own.map((node) => html`<${NodeCard} key=${node.ID} node=${node} used=${usageOf(node)} toneOfTile=${toneOfTile} />`)}
-          </ul>`}
-    </div>`)}
-    ${shown.length > MAX_CARDS &&
-    html`<p class="muted">
+          </ul>`
+      }
+    </div>`,
+      )}
+    ${
+      shown.length > MAX_CARDS &&
+      html`<p class="muted">
       A box is a node, and its number counts allocations. It fills with CPU or memory, whichever is fuller: pale is reserved, solid is used.<br />
       × is down, ↓ draining, ! takes no new work.
-    </p>`}
+    </p>`
+    }
   <//>`;
 }

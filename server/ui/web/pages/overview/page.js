@@ -50,7 +50,10 @@ const FullNodes = ({ nodes, isAll }) => html`<li data-row>
   <${State} of="full" />
   <div class="problem-text">
     <a href=${link(["clients"], { sort: "reservedCpu" })}>${!isAll && "At least "}${count(nodes.length, "node")}</a>
-    <p>They have little or no room left: ${nodes.slice(0, MAX_FULL_NODES).map((it) => it.Name).join(", ")} and others</p>
+    <p>They have little or no room left: ${nodes
+      .slice(0, MAX_FULL_NODES)
+      .map((it) => it.Name)
+      .join(", ")} and others</p>
   </div>
 </li>`;
 
@@ -70,7 +73,8 @@ function Problems({ overview: { Problems, MoreProblems } }) {
 }
 
 /** @param {{title: string, figure: unknown, children: import("preact").ComponentChildren}} props */
-const Figure = ({ title, figure, children }) => html`<div class="card padded"><dt>${title}</dt><dd class="figure">${figure}</dd><dd class="row">${children}</dd></div>`;
+const Figure = ({ title, figure, children }) =>
+  html`<div class="card padded"><dt>${title}</dt><dd class="figure">${figure}</dd><dd class="row">${children}</dd></div>`;
 
 /** @param {{title: string, reserved: number, used?: number, total: number, format: (amount: number) => string}} props */
 function Reserved({ title, reserved, used, total, format }) {
@@ -92,16 +96,19 @@ function Figures({ overview: { Jobs, Nodes, Allocations }, usageOf }) {
     <${Figure} title="Jobs" figure=${number(jobs.reduce((total, [, amount]) => total + amount, 0))}>
       ${jobs.map(([health, amount]) => html`<a href=${link(["jobs"], { search: health })}>${number(amount)} ${health.replaceAll("_", " ")}</a>`)}
     <//>
-    ${Nodes &&
-    html`<${Figure} title="Nodes ready" figure="${number(ready.length)} / ${number(Nodes.length)}">${count(Allocations, "allocation")} running<//>
+    ${
+      Nodes &&
+      html`<${Figure} title="Nodes ready" figure="${number(ready.length)} / ${number(Nodes.length)}">${count(Allocations, "allocation")} running<//>
       <${Reserved} title="CPU reserved" used=${used("CPU")} reserved=${sum((it) => it.ReservedCPU)}
         total=${sum((it) => it.CPU)} format=${megahertz} />
       <${Reserved} title="Memory reserved" used=${used("MemoryMB")} reserved=${sum((it) => it.ReservedMemoryMB)}
-        total=${sum((it) => it.MemoryMB)} format=${mebibytes} />`}
+        total=${sum((it) => it.MemoryMB)} format=${mebibytes} />`
+    }
   </dl>`;
 }
 
-const NoNodes = () => html`<${Notice} tone="warn" title="No nodes yet" actions=${html`<a class="button" href=${link(["clients"])}>Add a node</a>`}>
+const NoNodes =
+  () => html`<${Notice} tone="warn" title="No nodes yet" actions=${html`<a class="button" href=${link(["clients"])}>Add a node</a>`}>
   <p>Jobs run on nodes, and wait until one has joined.</p>
 <//>`;
 
@@ -109,8 +116,15 @@ const NoNodes = () => html`<${Notice} tone="warn" title="No nodes yet" actions=$
 function useServerProblems() {
   const { cluster } = useServerHealth(SERVERS_EVERY_MS);
   const risk = cluster?.FailureTolerance ? "" : ". If one more voter fails, nothing can be changed";
-  const problem = { Kind: "server", State: "unhealthy", Text: `Does not answer the leader, or lags behind it${risk}`, Command: "orch server members" };
-  return (cluster?.Servers ?? []).filter((it) => !it.Healthy).map(({ ID, Name }) => /** @type {Problem} */ ({ ...problem, ID, Name }));
+  const problem = {
+    Kind: "server",
+    State: "unhealthy",
+    Text: `Does not answer the leader, or lags behind it${risk}`,
+    Command: "orch server members",
+  };
+  return (cluster?.Servers ?? [])
+    .filter((it) => !it.Healthy)
+    .map(({ ID, Name }) => /** @type {Problem} */ ({ ...problem, ID, Name }));
 }
 
 /** @param {{overview: Overview}} props */

@@ -11,10 +11,11 @@ import { restart, stop } from "../allocation/actions.js";
 /** @type {(label: string, change: typeof stop) => {label: string, run: (instances: Instance[]) => unknown}} */
 const onAllocations = (label, change) => ({
   label,
-  run: (instances) => Promise.all([...new Set(instances.map((it) => it.AllocID))].map((id) => get(path`/allocation/${id}`))).then(
-    (allocs) => change(allocs),
-    (error) => ask({ title: `${label} allocations?`, body: html`<${Failure} error=${error} />` }),
-  ),
+  run: (instances) =>
+    Promise.all([...new Set(instances.map((it) => it.AllocID))].map((id) => get(path`/allocation/${id}`))).then(
+      (allocs) => change(allocs),
+      (error) => ask({ title: `${label} allocations?`, body: html`<${Failure} error=${error} />` }),
+    ),
 });
 
 /** Properties of a list of instances. */

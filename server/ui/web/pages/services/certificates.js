@@ -17,10 +17,15 @@ const FOLDER = "ingress/certificates/";
 const DAY_MS = 86_400_000;
 
 /** @param {Variable} variable Its private key stays on the server. */
-const open = (variable) => get(variableRoute(variable.Path), { stale: true, item: "certificate" }).then(
-  (/** @type {Variable} */ { Items }) => ({ variable, found: readCertificate(Items?.certificate ?? ""), problem: "It has no certificate in PEM" }),
-  (/** @type {Error} */ error) => ({ variable, problem: error.message }),
-);
+const open = (variable) =>
+  get(variableRoute(variable.Path), { stale: true, item: "certificate" }).then(
+    (/** @type {Variable} */ { Items }) => ({
+      variable,
+      found: readCertificate(Items?.certificate ?? ""),
+      problem: "It has no certificate in PEM",
+    }),
+    (/** @type {Error} */ error) => ({ variable, problem: error.message }),
+  );
 
 /** @param {Row} row */
 function timeLeft({ found }) {
@@ -33,9 +38,16 @@ function timeLeft({ found }) {
 
 /** @type {import("../../core/list.js").Column<Row>[]} */
 const COLUMNS = [
-  { title: "Variable", cell: ({ variable }) => html`<a href=${variableLink(variable)}>${variable.Path.slice(FOLDER.length)}</a>` },
+  {
+    title: "Variable",
+    cell: ({ variable }) => html`<a href=${variableLink(variable)}>${variable.Path.slice(FOLDER.length)}</a>`,
+  },
   { title: "Time left", cell: timeLeft },
-  { title: "Names", kind: "wide wrap", cell: ({ found, problem }) => found?.names.join(", ") ?? html`<span class="muted">${problem}</span>` },
+  {
+    title: "Names",
+    kind: "wide wrap",
+    cell: ({ found, problem }) => found?.names.join(", ") ?? html`<span class="muted">${problem}</span>`,
+  },
   { title: "Issuer", kind: "minor", cell: ({ found }) => found?.issuer },
   { title: "Expires", kind: "minor", cell: ({ found }) => found?.ends.slice(0, 10) },
 ];
@@ -44,14 +56,22 @@ export function Certificates() {
   /** @type {import("../../core/read.js").Read<Variable[]>} */
   const listed = useRead("/vars", { params: { prefix: FOLDER }, watch: ["Variable"] });
   const [shown, pager] = pageOf(listed.data ?? [], "certificates");
-  const opened = useAnswer(() => Promise.all(shown.map(open)), shown.map((it) => `${it.Path} ${it.ModifyIndex}`).join());
+  const opened = useAnswer(
+    () => Promise.all(shown.map(open)),
+    shown.map((it) => `${it.Path} ${it.ModifyIndex}`).join(),
+  );
   return loaded(listed, "the variables with certificates", () =>
     shown.length
-      ? loaded(opened, "certificates", (rows) => html`
+      ? loaded(
+          opened,
+          "certificates",
+          (rows) => html`
           <${Table} label="Certificates" columns=${COLUMNS} rows=${rows} rowKey=${(/** @type {Row} */ it) => it.variable.Path} />${pager}
-          <p class="muted">Certificates in files of nodes are not listed.</p>`)
+          <p class="muted">Certificates in files of nodes are not listed.</p>`,
+        )
       : html`<${Empty} title="No certificates">
           <p>None exists that your token may list. The servers order them if they have an <code>acme</code> block. Or store your own:</p>
           <${Command} text="orch var put ${FOLDER}example_com certificate=@example.com.pem key=@example.com.key" />
-        <//>`);
+        <//>`,
+  );
 }

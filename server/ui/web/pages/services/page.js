@@ -20,7 +20,8 @@ import { ServiceTraffic, trafficColumns, useTraffic } from "./traffic.js";
 /** @param {Service} it */
 const keyOf = (it) => `${it.ServiceName}@${it.Namespace}`;
 /** @param {Service} it */
-const serviceOf = (it) => html`<a href=${link(["services", keyOf(it)])}>${it.ServiceName}</a> ${namespaceTag(it.Namespace)}`;
+const serviceOf = (it) =>
+  html`<a href=${link(["services", keyOf(it)])}>${it.ServiceName}</a> ${namespaceTag(it.Namespace)}`;
 
 /** @param {{Address: string, Port: number}} it */
 function addressOf({ Address, Port }) {
@@ -47,10 +48,26 @@ function ServiceList() {
   const columns = [
     { title: "Service", cell: serviceOf },
     { title: "Ready", cell: readiness },
-    ...trafficColumns(useTraffic(namespace()), (/** @type {Summary} */ it) => ({ Namespace: it.Namespace, Service: it.ServiceName, Route: "" })),
-    { title: "Job", cell: ({ Jobs, Namespace }) => Jobs?.map((JobID, index) => html`${index > 0 && ", "}${jobOf({ JobID, Namespace })}`) },
-    { title: "Address", cell: (it) => html`${addressOf(it)} ${it.Instances > 1 && html`<span class="muted">+${number(it.Instances - 1)}</span>`}` },
-    { title: "Tags", kind: "rest minor", cell: (it) => tags(it.Tags?.filter((tag) => !/^(traefik\.|urlprefix-)/.test(tag))) },
+    ...trafficColumns(useTraffic(namespace()), (/** @type {Summary} */ it) => ({
+      Namespace: it.Namespace,
+      Service: it.ServiceName,
+      Route: "",
+    })),
+    {
+      title: "Job",
+      cell: ({ Jobs, Namespace }) =>
+        Jobs?.map((JobID, index) => html`${index > 0 && ", "}${jobOf({ JobID, Namespace })}`),
+    },
+    {
+      title: "Address",
+      cell: (it) =>
+        html`${addressOf(it)} ${it.Instances > 1 && html`<span class="muted">+${number(it.Instances - 1)}</span>`}`,
+    },
+    {
+      title: "Tags",
+      kind: "rest minor",
+      cell: (it) => tags(it.Tags?.filter((tag) => !/^(traefik\.|urlprefix-)/.test(tag))),
+    },
   ];
   const empty = html`<${Empty} title="No services">
     <p>A job with a <code>service</code> block has an instance here for each allocation that runs.</p>
@@ -65,17 +82,33 @@ function routesOf(service) {
   const pairs = all.map((tag) => /^([^=]*)=?(.*)/s.exec(tag) ?? []);
   const options = new Map(pairs.map(([, name = "", value = ""]) => [name.trim().toLowerCase(), value.trim()]));
   if (options.get("traefik.enable") === "false") return [];
-  const routers = new Set([...options.keys()].flatMap((name) => /^traefik\.(?:http|tcp|udp)\.routers\.[^.]+/.exec(name) ?? []));
+  const routers = new Set(
+    [...options.keys()].flatMap((name) => /^traefik\.(?:http|tcp|udp)\.routers\.[^.]+/.exec(name) ?? []),
+  );
   const hasFabio = all.some((tag) => tag.startsWith("urlprefix-"));
-  if (options.get("traefik.enable") !== "true" && !hasFabio && ![...routers].some((it) => options.has(`${it}.rule`))) return [];
+  if (options.get("traefik.enable") !== "true" && !hasFabio && ![...routers].some((it) => options.has(`${it}.rule`)))
+    return [];
   const routes = [...routers].map((router) => {
     const [, kind, , name] = router.split(".");
-    const hasTls = options.get(`${router}.tls`) !== "false" && [...options.keys()].some((it) => it.startsWith(`${router}.tls`));
+    const hasTls =
+      options.get(`${router}.tls`) !== "false" && [...options.keys()].some((it) => it.startsWith(`${router}.tls`));
     const protocol = hasTls ? (kind === "http" ? "https" : "tls") : kind;
-    return { service, protocol, name, rule: options.get(`${router}.rule`) ?? "", entrypoints: options.get(`${router}.entrypoints`) ?? "" };
+    return {
+      service,
+      protocol,
+      name,
+      rule: options.get(`${router}.rule`) ?? "",
+      entrypoints: options.get(`${router}.entrypoints`) ?? "",
+    };
   });
   for (const tag of all.filter((it) => it.startsWith("urlprefix-"))) {
-    routes.push({ service, protocol: tag.includes("proto=tcp") ? "tcp" : "http", name: "", rule: tag.slice("urlprefix-".length), entrypoints: "" });
+    routes.push({
+      service,
+      protocol: tag.includes("proto=tcp") ? "tcp" : "http",
+      name: "",
+      rule: tag.slice("urlprefix-".length),
+      entrypoints: "",
+    });
   }
   return routes.length ? routes : [{ service, protocol: "http", name: "", rule: "", entrypoints: "" }];
 }
@@ -87,7 +120,8 @@ const ROUTES = [
   {
     title: "Rule",
     kind: "wide wrap",
-    cell: (it) => (it.rule ? html`<code>${it.rule}</code>` : it.protocol === "udp" ? none : "The default rule of the nodes"),
+    cell: (it) =>
+      it.rule ? html`<code>${it.rule}</code>` : it.protocol === "udp" ? none : "The default rule of the nodes",
   },
   { title: "Router", kind: "minor", cell: (it) => it.name || none },
   { title: "Entry points", kind: "minor", cell: (it) => it.entrypoints || none },
@@ -96,10 +130,14 @@ const ROUTES = [
 /** @param {{services: Service[]}} props */
 function RouteTable({ services }) {
   const routes = services.flatMap(routesOf);
-  const [rows, pager] = pageOf(routes.filter((it) => isSearched(`${keyOf(it.service)} ${it.protocol} ${it.name} ${it.rule}`)), "routes");
+  const [rows, pager] = pageOf(
+    routes.filter((it) => isSearched(`${keyOf(it.service)} ${it.protocol} ${it.name} ${it.rule}`)),
+    "routes",
+  );
   const rowKey = (/** @type {Route} */ it) => [keyOf(it.service), it.protocol, it.name, it.rule].join();
   /** @param {Route} route */
-  const targetOf = ({ service, name }) => (name ? { Namespace: service.Namespace, Service: service.ServiceName, Route: name } : undefined);
+  const targetOf = ({ service, name }) =>
+    name ? { Namespace: service.Namespace, Service: service.ServiceName, Route: name } : undefined;
   const columns = [...ROUTES, ...trafficColumns(useTraffic(namespace()), targetOf)];
   if (!routes.length) {
     return html`<${Empty} title="No routes">
@@ -115,16 +153,26 @@ function RouteTable({ services }) {
 function Routes() {
   /** @type {Read<{Namespace: string, Services: Service[]}[]>} */
   const read = useRead("/services", { params: { namespace: namespace() }, watch: ["Service"] });
-  return loaded(read, "services", (found) =>
-    html`<${RouteTable} services=${found.flatMap(({ Namespace, Services }) => Services.map((it) => ({ ...it, Namespace })))} />`);
+  return loaded(
+    read,
+    "services",
+    (found) =>
+      html`<${RouteTable} services=${found.flatMap(({ Namespace, Services }) => Services.map((it) => ({ ...it, Namespace })))} />`,
+  );
 }
 
 /** @type {Column<Instance>[]} */
 const INSTANCES = [
   { title: "Allocation", cell: (it) => html`<${Id} id=${it.AllocID} href=${allocationLink(it.AllocID)} />` },
-  { title: "State", cell: (it) => html`<${State} of=${it.Status} tone=${it.Status === "warning" ? "warn" : undefined} />` },
+  {
+    title: "State",
+    cell: (it) => html`<${State} of=${it.Status} tone=${it.Status === "warning" ? "warn" : undefined} />`,
+  },
   { title: "Address", cell: addressOf },
-  { title: "Job", cell: (it) => html`${jobOf(it)} <span class="muted">v${it.JobVersion}</span> ${it.Canary && tags(["canary"])}` },
+  {
+    title: "Job",
+    cell: (it) => html`${jobOf(it)} <span class="muted">v${it.JobVersion}</span> ${it.Canary && tags(["canary"])}`,
+  },
   { title: "Node", cell: (it) => html`<a href=${nodeLink(it.NodeID)}>${it.NodeName}</a>` },
   { title: "Tags", kind: "wide minor", cell: (it) => tags(it.Tags) },
   {
@@ -138,13 +186,19 @@ const INSTANCES = [
 /** @param {{rest: string}} props `routes`, `certificates`, or `NAME@NAMESPACE`. */
 export default function Services({ rest }) {
   if (["", "routes", "certificates"].includes(rest)) {
-    const tabs = [["Services", link(["services"])], ["Routes", link(["services", "routes"])], ["Certificates", link(["services", "certificates"])]];
+    const tabs = [
+      ["Services", link(["services"])],
+      ["Routes", link(["services", "routes"])],
+      ["Certificates", link(["services", "certificates"])],
+    ];
     return html`<${Page} title="Services" tabs=${tabs}>
       <${rest === "certificates" ? Certificates : rest === "routes" ? Routes : ServiceList} />
     <//>`;
   }
   const { ID: name, Namespace } = splitNamespace(rest);
-  const search = (/** @type {string} */ text) => ({ filter: wordsIn(text, ["Status", "Address", "NodeName", "JobID", "AllocID"]) });
+  const search = (/** @type {string} */ text) => ({
+    filter: wordsIn(text, ["Status", "Address", "NodeName", "JobID", "AllocID"]),
+  });
   return html`<${Page} title=${name} crumbs=${[["Services", link(["services"])]]} note="In the namespace ${Namespace}">
     <${ServiceTraffic} Namespace=${Namespace} Service=${name} />
     <h2>Instances</h2>

@@ -33,8 +33,14 @@ export function useTraffic(namespace, service) {
   const { data, error } = useRead("/orch/traffic", { params: { namespace, service }, every: USAGE_EVERY_MS });
   const last = useRef(/** @type {Map<string, Series>} */ (new Map()));
   /** @param {Traffic} it */
-  const extended = (it) => ({ ...it, rates: [...(last.current.get(targetKey(it))?.rates ?? []), it.RequestsPerSecond].slice(-POINTS) });
-  return useMemo(() => (last.current = new Map(error ? [] : data?.map((it) => [targetKey(it), extended(it)]))), [data, error]);
+  const extended = (it) => ({
+    ...it,
+    rates: [...(last.current.get(targetKey(it))?.rates ?? []), it.RequestsPerSecond].slice(-POINTS),
+  });
+  return useMemo(
+    () => (last.current = new Map(error ? [] : data?.map((it) => [targetKey(it), extended(it)]))),
+    [data, error],
+  );
 }
 
 /** @param {number[]} rates */
@@ -78,7 +84,10 @@ export function ServiceTraffic({ Namespace, Service }) {
   if (!(hadRequests.current ||= !!whole)) return null;
   const routes = [...traffic.values()].filter((it) => it.Route);
   /** @type {Column<Series>[]} */
-  const columns = [{ title: "Router", kind: "wide", cell: (it) => it.Route }, ...trafficColumns(traffic, (/** @type {Series} */ it) => it)];
+  const columns = [
+    { title: "Router", kind: "wide", cell: (it) => it.Route },
+    ...trafficColumns(traffic, (/** @type {Series} */ it) => it),
+  ];
   return html`<${Section} title="Traffic" aside=${html`<span class="muted">Through the ingress, over the last minute</span>`}>
     <div class="columns traffic">
       <${LiveChart} title="Requests" value=${whole?.RequestsPerSecond} format=${rate} at=${traffic} />

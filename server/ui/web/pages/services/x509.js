@@ -9,9 +9,10 @@ const [COMMON_NAME, ALTERNATIVE_NAMES] = ["85,4,3", "85,29,17"];
 function children({ body }) {
   /** @type {Element[]} */
   const found = [];
-  for (let at = 0; at < body.length; ) {
+  for (let at = 0; at < body.length;) {
     const [tag, first] = [body[at++], body[at++]];
-    const length = first < 0x80 ? first : body.subarray(at, (at += first - 0x80)).reduce((sum, byte) => sum * 256 + byte, 0);
+    const length =
+      first < 0x80 ? first : body.subarray(at, (at += first - 0x80)).reduce((sum, byte) => sum * 256 + byte, 0);
     found.push({ tag, body: body.subarray(at, (at += length)) });
   }
   return found;
@@ -21,7 +22,11 @@ function children({ body }) {
 const text = ({ body }) => new TextDecoder().decode(body);
 
 /** @type {(entries: Element[], oid: string) => Element | undefined} */
-const valueOf = (entries, oid) => entries.map(children).find(([id]) => id.body.join() === oid)?.at(-1);
+const valueOf = (entries, oid) =>
+  entries
+    .map(children)
+    .find(([id]) => id.body.join() === oid)
+    ?.at(-1);
 
 /** @param {Element} name */
 function commonName(name) {
@@ -44,9 +49,16 @@ export function readCertificate(pem) {
     const base64 = /-----BEGIN CERTIFICATE-----([^-]+)/.exec(pem)?.[1] ?? "";
     const [signed] = children(children({ body: Uint8Array.from(atob(base64), (it) => it.charCodeAt(0)) })[0]);
     const [, , issuer, validity, subject, ...rest] = children(signed).filter((it) => it.tag !== VERSION);
-    const extensions = rest.filter((it) => it.tag === EXTENSIONS).flatMap(children).flatMap(children);
+    const extensions = rest
+      .filter((it) => it.tag === EXTENSIONS)
+      .flatMap(children)
+      .flatMap(children);
     const alternatives = valueOf(extensions, ALTERNATIVE_NAMES);
-    const names = alternatives ? children(children(alternatives)[0]).filter((it) => it.tag === DNS_NAME).map(text) : [commonName(subject)];
+    const names = alternatives
+      ? children(children(alternatives)[0])
+          .filter((it) => it.tag === DNS_NAME)
+          .map(text)
+      : [commonName(subject)];
     const [begins, ends] = children(validity).map(timeOf);
     return Date.parse(ends) ? { names, issuer: commonName(issuer), begins, ends } : null;
   } catch {

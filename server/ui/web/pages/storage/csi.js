@@ -24,7 +24,8 @@ import { byId, jobOf, namespaceTag, tags } from "../cluster/parts.js";
 const POLL_MS = 3000;
 
 /** @param {Listed} it */
-const readiness = (it) => html`<${State} of=${it.Schedulable ? "ready" : "unavailable"} tone=${it.Schedulable ? undefined : "bad"} />`;
+const readiness = (it) =>
+  html`<${State} of=${it.Schedulable ? "ready" : "unavailable"} tone=${it.Schedulable ? undefined : "bad"} />`;
 
 /** @type {Column<VolumeUser>[]} */
 export const USERS = [
@@ -35,9 +36,20 @@ export const USERS = [
 
 /** @type {Column<Attachment>[]} */
 const ATTACHMENTS = [
-  { title: "Node", cell: (it) => it.NodeName ? html`<a href=${nodeLink(it.NodeID)}>${it.NodeName}</a>` : html`<${Id} id=${it.NodeID} />` },
-  { title: "State", cell: (it) => html`<${State} of=${it.State} tone=${it.Command ? "bad" : it.Wait ? undefined : "good"} />` },
-  { title: "Waits for", kind: "wide", cell: (it) => html`${it.Wait} ${it.Command && html`<${Command} text=${it.Command} />`}` },
+  {
+    title: "Node",
+    cell: (it) =>
+      it.NodeName ? html`<a href=${nodeLink(it.NodeID)}>${it.NodeName}</a>` : html`<${Id} id=${it.NodeID} />`,
+  },
+  {
+    title: "State",
+    cell: (it) => html`<${State} of=${it.State} tone=${it.Command ? "bad" : it.Wait ? undefined : "good"} />`,
+  },
+  {
+    title: "Waits for",
+    kind: "wide",
+    cell: (it) => html`${it.Wait} ${it.Command && html`<${Command} text=${it.Command} />`}`,
+  },
 ];
 
 /** @param {{ID: string, Namespace: string}} props */
@@ -45,7 +57,10 @@ export function CsiVolume({ ID, Namespace }) {
   /** @type {Read<CsiVolume>} */
   const read = useRead(path`/volume/csi/${ID}`, { params: { namespace: Namespace }, every: POLL_MS });
   return html`<${Page} title=${ID} crumbs=${[["CSI volumes", link(["storage", "volumes", "csi"])]]}>
-    ${loaded(read, "the volume", (it) => html`<${Facts} facts=${[
+    ${loaded(
+      read,
+      "the volume",
+      (it) => html`<${Facts} facts=${[
         ["State", readiness(it)],
         ["Namespace", it.Namespace],
         ["Plugin", it.PluginID],
@@ -54,14 +69,20 @@ export function CsiVolume({ ID, Namespace }) {
         ["Access", tags(it.RequestedCapabilities.map((mode) => mode.AccessMode))],
         ["Created", html`<${Time} at=${it.CreateTime} />`],
       ]} />
-      ${it.Attachments && html`<${Section} title="Nodes">
+      ${
+        it.Attachments &&
+        html`<${Section} title="Nodes">
         <${Table} label="Nodes" columns=${ATTACHMENTS} rows=${it.Attachments} rowKey=${(/** @type {Attachment} */ { NodeID }) => NodeID} />
-      <//>`}
+      <//>`
+      }
       <${Section} title="Allocations">
-        ${it.Allocations.length
-          ? html`<${Table} label="Allocations" columns=${USERS} rows=${it.Allocations} rowKey=${byId} />`
-          : html`<p class="muted">No allocation uses it.</p>`}
-      <//>`)}
+        ${
+          it.Allocations.length
+            ? html`<${Table} label="Allocations" columns=${USERS} rows=${it.Allocations} rowKey=${byId} />`
+            : html`<p class="muted">No allocation uses it.</p>`
+        }
+      <//>`,
+    )}
   <//>`;
 }
 
@@ -70,13 +91,19 @@ const keyOf = (it) => `${it.ID}@${it.Namespace}`;
 
 /** @type {Column<Listed>[]} */
 const VOLUMES = [
-  { title: "Volume", kind: "wide", cell: (it) => html`<a href=${link(["storage", "volumes", "csi", keyOf(it)])}>${it.ID}</a> ${namespaceTag(it.Namespace)}` },
+  {
+    title: "Volume",
+    kind: "wide",
+    cell: (it) =>
+      html`<a href=${link(["storage", "volumes", "csi", keyOf(it)])}>${it.ID}</a> ${namespaceTag(it.Namespace)}`,
+  },
   { title: "State", cell: readiness },
   { title: "Plugin", cell: (it) => it.PluginID },
   { title: "Used as", kind: "minor", cell: (it) => it.AccessMode || "unused" },
 ];
 
-export const CsiVolumeList = () => html`<${List} label="CSI volumes" route="/volumes" params=${{ namespace: namespace(), type: "csi" }}
+export const CsiVolumeList =
+  () => html`<${List} label="CSI volumes" route="/volumes" params=${{ namespace: namespace(), type: "csi" }}
   watch=${[]} every=${POLL_MS} search=${(/** @type {string} */ text) => ({ filter: wordsIn(text, ["ID", "PluginID"]) })}
   columns=${VOLUMES} rowKey=${keyOf} empty=${html`<${Empty} title="No CSI volumes">
     <p>A CSI volume is a disk or share of a storage system, which follows its task to another node.</p>
@@ -86,11 +113,15 @@ export const CsiVolumeList = () => html`<${List} label="CSI volumes" route="/vol
 /** @type {Column<Plugin>[]} */
 const PLUGINS = [
   { title: "Plugin", kind: "wide", cell: (it) => html`${it.ID} <span class="muted">${it.Provider}</span>` },
-  { title: "Healthy controllers", cell: (it) => (it.ControllerRequired ? `${it.ControllersHealthy} of ${it.ControllersExpected}` : "needs none") },
+  {
+    title: "Healthy controllers",
+    cell: (it) => (it.ControllerRequired ? `${it.ControllersHealthy} of ${it.ControllersExpected}` : "needs none"),
+  },
   { title: "Healthy nodes", cell: (it) => `${it.NodesHealthy} of ${it.NodesExpected}` },
 ];
 
-export const PluginList = () => html`<${List} label="Plugins" route="/plugins" params=${{ type: "csi" }} watch=${[]} every=${POLL_MS}
+export const PluginList =
+  () => html`<${List} label="Plugins" route="/plugins" params=${{ type: "csi" }} watch=${[]} every=${POLL_MS}
   columns=${PLUGINS} rowKey=${byId} empty=${html`<${Empty} title="No plugins">
     <p>A plugin is a task with a <code>csi_plugin</code> block. It connects the cluster to a storage system.</p>
   <//>`} />`;

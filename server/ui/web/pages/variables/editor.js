@@ -21,7 +21,9 @@ const rowsOf = (items = { "": "" }) => Object.entries(items).map(([name, value])
 /** @type {(one: Texts, other: Texts) => {name: string, one?: string, other?: string}[]} */
 function differences(one, other) {
   const [a, b] = [new Map(Object.entries(one)), new Map(Object.entries(other))];
-  return [...new Set([...a.keys(), ...b.keys()])].map((name) => ({ name, one: a.get(name), other: b.get(name) })).filter((it) => it.one !== it.other);
+  return [...new Set([...a.keys(), ...b.keys()])]
+    .map((name) => ({ name, one: a.get(name), other: b.get(name) }))
+    .filter((it) => it.one !== it.other);
 }
 
 /**
@@ -41,7 +43,7 @@ function Conflict({ theirs, mine, isNew, isShown, onTake, onKeep }) {
   const title = `The variable ${!theirs.ModifyIndex ? "was deleted meanwhile" : isNew ? "exists already" : "was changed meanwhile"}`;
   const rows = theirs.Items ? differences(theirs.Items, mine) : [];
   const side = (/** @type {string | undefined} */ value) =>
-    (value === undefined ? html`<span class="muted">absent</span>` : concealed(value, isShown));
+    value === undefined ? html`<span class="muted">absent</span>` : concealed(value, isShown);
   /** @type {import("../../core/list.js").Column<typeof rows[0]>[]} */
   const columns = [
     { title: "Key", cell: (it) => html`<code>${it.name}</code>` },
@@ -76,44 +78,52 @@ export function Editor({ stored }) {
   const repeated = rows.find((it, index) => it.name && rows.findIndex((other) => other.name === it.name) < index);
 
   /** @type {(key: VariableKey, over?: Variable) => void} */
-  const save = (key, over) => ask({
-    title: `Save ${key.Path}?`,
-    body: html`<ul class="plain-list">
-        ${differences(over?.Items ?? {}, Items).map(({ name, one, other }) =>
-          html`<li>${one === undefined ? "Adds" : other === undefined ? "Removes" : "Changes"} <code>${name}</code></li>`)}
+  const save = (key, over) =>
+    ask({
+      title: `Save ${key.Path}?`,
+      body: html`<ul class="plain-list">
+        ${differences(over?.Items ?? {}, Items).map(
+          ({ name, one, other }) =>
+            html`<li>${one === undefined ? "Adds" : other === undefined ? "Removes" : "Changes"} <code>${name}</code></li>`,
+        )}
       </ul>
       <p>Tasks whose templates read it get the new values, and by default restart.</p>`,
-    action: "Save",
-    run: async () => {
-      try {
-        await put(variableRoute(key.Path), { Items }, { namespace: key.Namespace, cas: over?.ModifyIndex ?? 0 });
-      } catch (error) {
-        return setConflict(await otherSide(key, error));
-      }
-      navigate(variableLink(key));
-      return `Saved ${key.Path}`;
-    },
-  });
+      action: "Save",
+      run: async () => {
+        try {
+          await put(variableRoute(key.Path), { Items }, { namespace: key.Namespace, cas: over?.ModifyIndex ?? 0 });
+        } catch (error) {
+          return setConflict(await otherSide(key, error));
+        }
+        navigate(variableLink(key));
+        return `Saved ${key.Path}`;
+      },
+    });
   const submit = submitted((form) => {
     const key = stored ?? { Path: entered(form, "path"), Namespace: entered(form, "namespace") };
     save(key, base?.Path === key.Path && base.Namespace === key.Namespace ? base : undefined);
   });
   /** @type {(row: Item, field: "name" | "value") => (event: {target: HTMLInputElement}) => void} */
-  const change = (row, field) => (event) => setRows((last) => last.map((it) => (it.id === row.id ? { ...it, [field]: event.target.value } : it)));
+  const change = (row, field) => (event) =>
+    setRows((last) => last.map((it) => (it.id === row.id ? { ...it, [field]: event.target.value } : it)));
 
   return html`<form class="form stack card padded" onSubmit=${submit}>
-    ${conflict &&
-    html`<${Conflict} theirs=${conflict} mine=${Items} isNew=${!stored} isShown=${isShown} onKeep=${() => save(conflict, conflict)}
-      onTake=${() => (setBase(conflict), setRows(rowsOf(conflict.Items)), setConflict(null))} />`}
+    ${
+      conflict &&
+      html`<${Conflict} theirs=${conflict} mine=${Items} isNew=${!stored} isShown=${isShown} onKeep=${() => save(conflict, conflict)}
+      onTake=${() => (setBase(conflict), setRows(rowsOf(conflict.Items)), setConflict(null))} />`
+    }
     ${!stored && html`<${PathFields} />`}
     <p>Keys and values</p>
-    ${rows.map((row, index) => html`<div class="item-row" key=${row.id}>
+    ${rows.map(
+      (row, index) => html`<div class="item-row" key=${row.id}>
       <input aria-label="Key ${index + 1}" placeholder="Key" required autocomplete="off" value=${row.name} onInput=${change(row, "name")} />
       <textarea aria-label="Value ${index + 1}" placeholder="Value" rows="1" class=${isShown ? "" : "concealed"} autocomplete="off"
         spellcheck=${false} value=${row.value} onInput=${change(row, "value")} />
       <button type="button" class="button" aria-label="Remove key ${index + 1}" disabled=${rows.length === 1}
         onClick=${() => setRows(rows.filter((it) => it !== row))}>Remove</button>
-    </div>`)}
+    </div>`,
+    )}
     ${repeated && html`<p class="toned bad" role="alert">The key ${repeated.name} is there twice.</p>`}
     <div class="row">
       <button type="button" class="button" onClick=${() => setRows([...rows, ...rowsOf()])}>Add a key</button>${showButton(isShown, setShown)}

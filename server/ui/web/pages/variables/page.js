@@ -32,9 +32,20 @@ function entriesOf(variables, prefix, isFlat) {
     if (folder) {
       const { size = 0, changed = 0 } = folders.get(folder) ?? {};
       const href = folderLink(prefix + folder, param("namespace"));
-      folders.set(folder, { name: `${folder}/`, href, size: size + 1, changed: Math.max(changed, variable.ModifyTime) });
+      folders.set(folder, {
+        name: `${folder}/`,
+        href,
+        size: size + 1,
+        changed: Math.max(changed, variable.ModifyTime),
+      });
     } else {
-      leaves.push({ name: name || variable.Path, href: variableLink(variable), size: 1, changed: variable.ModifyTime, variable });
+      leaves.push({
+        name: name || variable.Path,
+        href: variableLink(variable),
+        size: 1,
+        changed: variable.ModifyTime,
+        variable,
+      });
     }
   }
   return [...[...folders.values()].sort((a, b) => a.name.localeCompare(b.name)), ...leaves];
@@ -42,8 +53,16 @@ function entriesOf(variables, prefix, isFlat) {
 
 /** @type {Column<Entry>[]} */
 const ENTRIES = [
-  { title: "Path", kind: "wide", cell: (it) => html`<a href=${it.href}>${it.name}</a> ${it.variable && namespaceTag(it.variable.Namespace)}` },
-  { title: "Holds", cell: (it) => html`<span class="muted">${it.variable ? it.variable.Lock && "a lock" : count(it.size, "variable")}</span>` },
+  {
+    title: "Path",
+    kind: "wide",
+    cell: (it) => html`<a href=${it.href}>${it.name}</a> ${it.variable && namespaceTag(it.variable.Namespace)}`,
+  },
+  {
+    title: "Holds",
+    cell: (it) =>
+      html`<span class="muted">${it.variable ? it.variable.Lock && "a lock" : count(it.size, "variable")}</span>`,
+  },
   { title: "Changed", cell: (it) => html`<${Time} at=${it.changed} />` },
 ];
 
@@ -56,34 +75,41 @@ function Folder({ folder }) {
   const create = link(["variables", "new"], { path: prefix, namespace: param("namespace") });
   const actions = !settings.readOnly && html`<a class="button primary" href=${create}>Create a variable</a>`;
   const [rows, pager] = pageOf(entriesOf(read.data ?? [], prefix, !!text), "variables");
-  const list = () => html`${rows.length > 0 &&
-    html`<${Table} label="Variables" columns=${ENTRIES} rows=${rows} rowKey=${(/** @type {Entry} */ it) => it.href} />`}${pager}
+  const list = () => html`${
+    rows.length > 0 &&
+    html`<${Table} label="Variables" columns=${ENTRIES} rows=${rows} rowKey=${(/** @type {Entry} */ it) => it.href} />`
+  }${pager}
     ${read.headers?.get("X-Nomad-NextToken") && html`<p class="muted">These are the first 2,000 variables. Type a path to find the others.</p>`}`;
   const title = folder ? `${folder.split("/").at(-1)}/` : "Variables";
   return html`<${Page} title=${title} crumbs=${folder ? crumbsOf(folder) : undefined} actions=${actions}>
-    ${read.data?.length === 0 && !text
-      ? html`<${Empty} title="No variables here">
+    ${
+      read.data?.length === 0 && !text
+        ? html`<${Empty} title="No variables here">
           <p>Variables hold secrets and settings, encrypted, for the templates of tasks. None exists here that your token may list.</p>
           <${Command} text="orch var put ${prefix || "nomad/jobs/"}web password=secret" />
         <//>`
-      : html`<${FilterLine} label="Find variables" hint="Find by any part of the path" />${loaded(read, "variables", list)}`}
+        : html`<${FilterLine} label="Find variables" hint="Find by any part of the path" />${loaded(read, "variables", list)}`
+    }
   <//>`;
 }
 
 /** @param {Variable} variable */
-const destroy = ({ Path, Namespace, ModifyIndex }) => ask({
-  title: `Delete ${Path}?`,
-  body: html`<p>Its values cannot be restored. Tasks whose templates need it cannot start without it.</p>`,
-  action: "Delete",
-  danger: true,
-  run: async () => {
-    await remove(variableRoute(Path), { namespace: Namespace, cas: ModifyIndex }).catch((error) => {
-      throw error.status === 409 ? new Error("The variable is locked, or was changed meanwhile: look at it again") : error;
-    });
-    navigate(folderLink(Path.split("/").slice(0, -1).join("/")));
-    return `Deleted ${Path}`;
-  },
-});
+const destroy = ({ Path, Namespace, ModifyIndex }) =>
+  ask({
+    title: `Delete ${Path}?`,
+    body: html`<p>Its values cannot be restored. Tasks whose templates need it cannot start without it.</p>`,
+    action: "Delete",
+    danger: true,
+    run: async () => {
+      await remove(variableRoute(Path), { namespace: Namespace, cas: ModifyIndex }).catch((error) => {
+        throw error.status === 409
+          ? new Error("The variable is locked, or was changed meanwhile: look at it again")
+          : error;
+      });
+      navigate(folderLink(Path.split("/").slice(0, -1).join("/")));
+      return `Deleted ${Path}`;
+    },
+  });
 
 /** @param {{variable: Variable}} props */
 function Items({ variable: { Path, Namespace, Items: items, Lock, CreateTime, ModifyTime } }) {
@@ -94,20 +120,26 @@ function Items({ variable: { Path, Namespace, Items: items, Lock, CreateTime, Mo
   const columns = [
     { title: "Key", cell: ([name]) => html`<code title=${name}>${name}</code>` },
     { title: "Value", kind: "wide wrap", cell: ([, value]) => concealed(value, isShown) },
-    { title: "Actions", kind: "actions", cell: ([name, value]) => html`<${Copy} text=${value} what="the value of ${name}" />` },
+    {
+      title: "Actions",
+      kind: "actions",
+      cell: ([name, value]) => html`<${Copy} text=${value} what="the value of ${name}" />`,
+    },
   ];
   return html`<${Facts} facts=${[
-      ["Path", html`<span class="id">${Path}<${Copy} text=${Path} what="the path" /></span>`],
-      ["Namespace", Namespace],
-      ["For the job", job && html`<a href=${jobLink({ ID: job, Namespace })}>${job}</a>`],
-      ["Lock", Lock && "held"],
-      ["Created", html`<${Time} at=${CreateTime} />`],
-      ["Changed", html`<${Time} at=${ModifyTime} />`],
-    ]} />
-    ${rows.length > 0 &&
-    html`<${Section} title="Items" aside=${showButton(isShown, setShown)}>
+    ["Path", html`<span class="id">${Path}<${Copy} text=${Path} what="the path" /></span>`],
+    ["Namespace", Namespace],
+    ["For the job", job && html`<a href=${jobLink({ ID: job, Namespace })}>${job}</a>`],
+    ["Lock", Lock && "held"],
+    ["Created", html`<${Time} at=${CreateTime} />`],
+    ["Changed", html`<${Time} at=${ModifyTime} />`],
+  ]} />
+    ${
+      rows.length > 0 &&
+      html`<${Section} title="Items" aside=${showButton(isShown, setShown)}>
       <${Table} label="Items" columns=${columns} rows=${rows} rowKey=${(/** @type {string[]} */ it) => it[0]} />
-    <//>`}`;
+    <//>`
+    }`;
 }
 
 /** @param {VariableKey} props */
@@ -115,7 +147,9 @@ function One({ Path, Namespace }) {
   /** @type {Read<Variable>} */
   const read = useRead(variableRoute(Path), { params: { namespace: Namespace }, watch: [`Variable:${Path}`] });
   const { data } = read;
-  const actions = data && !settings.readOnly &&
+  const actions =
+    data &&
+    !settings.readOnly &&
     html`<a class="button" href=${variableLink(data, "edit")}>Edit</a><${Action} kind="danger" onClick=${() => destroy(data)}>Delete<//>`;
   return html`<${Page} title=${Path.split("/").at(-1)} crumbs=${crumbsOf(Path)} actions=${actions}>
     ${loaded(read, "the variable", (variable) => html`<${Items} variable=${variable} /><${VariableUse} Path=${Path} Namespace=${Namespace} />`)}
@@ -133,8 +167,10 @@ function Edit({ Path, Namespace }) {
 
 /** @param {{rest: string}} props `path/FOLDER`, `new`, `var/PATH@NAMESPACE`, or that with `/edit`. */
 export default function Variables({ rest }) {
-  if (rest === "new" && !settings.readOnly) return html`<${Page} title="Create a variable" crumbs=${crumbsOf("")}><${Editor} /><//>`;
-  if (!rest.startsWith("var/")) return html`<${Folder} folder=${rest.startsWith("path/") ? rest.slice("path/".length) : ""} />`;
+  if (rest === "new" && !settings.readOnly)
+    return html`<${Page} title="Create a variable" crumbs=${crumbsOf("")}><${Editor} /><//>`;
+  if (!rest.startsWith("var/"))
+    return html`<${Folder} folder=${rest.startsWith("path/") ? rest.slice("path/".length) : ""} />`;
   const edited = /^var\/(.*@[^/]*)\/edit$/.exec(rest)?.[1];
   const { ID, Namespace } = splitNamespace(edited ?? rest.slice("var/".length));
   return html`<${edited && !settings.readOnly ? Edit : One} Path=${ID} Namespace=${Namespace} />`;

@@ -20,30 +20,45 @@ const TASKS = [
     title: "Use",
     kind: "wide",
     cell: (it) =>
-      !it.Allowed ? html`<${State} of="names it, but may not read it" tone="bad" />`
-      : html`<${State} of=${it.Reads ? "reads it" : "may read it"} tone=${it.Reads ? "good" : "idle"} />`,
+      !it.Allowed
+        ? html`<${State} of="names it, but may not read it" tone="bad" />`
+        : html`<${State} of=${it.Reads ? "reads it" : "may read it"} tone=${it.Reads ? "good" : "idle"} />`,
   },
 ];
 
 /** @type {Column<Grant>[]} */
 const POLICIES = [
-  { title: "Policy", cell: (it) => html`<a href=${link(["administration", "policies", it.Name], { stored: it.Name === "new" })}>${it.Name}</a>` },
+  {
+    title: "Policy",
+    cell: (it) =>
+      html`<a href=${link(["administration", "policies", it.Name], { stored: it.Name === "new" })}>${it.Name}</a>`,
+  },
   { title: "Its tokens may", kind: "wide", cell: (it) => it.Capabilities.join(", ").replace("destroy", "delete") },
 ];
 
 /** @param {import("./shared.js").VariableKey} props */
 export function VariableUse({ Path, Namespace }) {
   /** @type {import("../../core/read.js").Read<{Tasks: User[] | null, MoreTasks: number, Policies: Grant[] | null}>} */
-  const { data } = useRead("/orch/variable-use", { params: { namespace: Namespace, path: Path }, watch: ["Job", "ACLPolicy"] });
-  return data && html`<${Section} title="Jobs that use it">
-      ${data.Tasks?.length
-        ? html`<${Table} label="Tasks" columns=${TASKS} rows=${data.Tasks} rowKey=${JSON.stringify} />`
-        : html`<p class="muted">No job that you may read names this path in a template or a secret.</p>`}
+  const { data } = useRead("/orch/variable-use", {
+    params: { namespace: Namespace, path: Path },
+    watch: ["Job", "ACLPolicy"],
+  });
+  return (
+    data &&
+    html`<${Section} title="Jobs that use it">
+      ${
+        data.Tasks?.length
+          ? html`<${Table} label="Tasks" columns=${TASKS} rows=${data.Tasks} rowKey=${JSON.stringify} />`
+          : html`<p class="muted">No job that you may read names this path in a template or a secret.</p>`
+      }
       ${data.MoreTasks > 0 && html`<p class="muted">And ${count(data.MoreTasks, "more task")}.</p>`}
     <//>
-    ${data.Policies &&
-    html`<${Section} title="Who may read it">
+    ${
+      data.Policies &&
+      html`<${Section} title="Who may read it">
       ${data.Policies.length > 0 && html`<${Table} label="Policies" columns=${POLICIES} rows=${data.Policies} rowKey=${JSON.stringify} />`}
       <p class="muted">${!data.Policies.length && "No policy covers this path. "}Management tokens may do everything.</p>
-    <//>`}`;
+    <//>`
+    }`
+  );
 }
