@@ -14,7 +14,7 @@ export const env = (name) => process.env[name] ?? assert.fail(`${name} is not se
 
 export const agent = env("ORCH_ADDR");
 /** Long enough for a debug build on a busy machine. */
-const PATIENCE_MS = 60_000;
+const TIMEOUT_MS = 60_000;
 const AXE = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 
 const browser = await chromium.launch({
@@ -65,7 +65,7 @@ export async function api(
  * @param {() => Promise<T>} state
  */
 export async function eventually(what, state) {
-  const deadline = Date.now() + PATIENCE_MS;
+  const deadline = Date.now() + TIMEOUT_MS;
   for (;;) {
     const found = await state();
     if (found) return /** @type {Exclude<NonNullable<T>, false>} */ (found);
@@ -87,7 +87,7 @@ export function browse(name, body, options) {
       viewport: { width: 1360, height: 850 },
       ...options,
     });
-    context.setDefaultTimeout(PATIENCE_MS);
+    context.setDefaultTimeout(TIMEOUT_MS);
     /** @type {string[]} */
     const errors = [];
     context.on("weberror", (error) => errors.push(error.error().stack ?? ""));

@@ -1,4 +1,4 @@
-// The page's address: what it names, links to other pages, and the agent's settings for the UI.
+// The page's address and its parameters, links to other pages, and the agent's settings for the UI.
 import { signal } from "../lib/core.js";
 
 /**
@@ -97,7 +97,7 @@ export function splitNamespace(text) {
 }
 
 /**
- * `address` if a link may lead there.
+ * `text` if it is an HTTP or HTTPS address, and so is safe as the target of a link.
  * @param {string} text An address from a user.
  */
 export const externalLink = (text) => (/^https?:\/\//i.test(text) ? text : undefined);
@@ -121,7 +121,7 @@ export function navigate(to) {
 }
 
 /**
- * A choice that the browser remembers, if it may store anything. Never for secrets.
+ * A setting that is kept in `localStorage`, if the browser allows that. Never for secrets.
  * @param {string} name
  * @param {string} initial
  */

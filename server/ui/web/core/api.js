@@ -15,7 +15,7 @@ export class ApiError extends Error {
   }
 }
 
-/** @param {{message: string} | undefined} error Whether a client agent has failed a request because it has no server. */
+/** @param {{message: string} | undefined} error Whether a client agent failed the request because it has no server. */
 export const needsServer = (error) => !!error?.message.startsWith("this client has no connection to a server");
 
 /**

@@ -41,7 +41,7 @@ address.subscribe(() => {
 });
 
 /**
- * A modal dialog that gives the focus back when it goes.
+ * A modal dialog that restores the focus when it closes.
  * @param {{label: string, kind?: string, onClose: () => void, children: Children}} props
  */
 export function Modal({ label, kind, onClose, children }) {

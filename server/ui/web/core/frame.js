@@ -1,4 +1,4 @@
-// What surrounds every page: navigation, namespace, who is signed in, and the state of the connection.
+// The frame around every page: navigation, namespace, account, and the state of the connection.
 import { effect, html, useEffect, useState } from "../lib/core.js";
 import {
   address,
@@ -52,7 +52,7 @@ function RegionChoice() {
   if (names.length < 2 && !region.value) return null;
   const own = members.data?.ServerRegion;
   const here = address.value.parts[0] ?? "";
-  // What a page below a destination shows is of one region only.
+  // A detail page shows an object of one region, so a change of region leads to its list.
   const page = DESTINATIONS.find((it) => it.path === here || it.also?.includes(here))?.path ?? "";
   const chosen = region.value === own ? "" : region.value;
   const others = new Set([...names, chosen].filter((name) => name && name !== own));
@@ -85,9 +85,9 @@ function Account() {
 }
 
 function Outage() {
-  // Nothing announces that the leader is gone: without one, there are no events.
+  // Polled, because a cluster without a leader sends no events.
   const { error } = useRead(afterToken("/namespace/default"), { every: 5000 });
-  // A refusal has no headers that tell of a server, but only a server refuses this route.
+  // Status 403 comes without the header `X-Orch-Cut-Off`. Only a server refuses this route, so one is connected.
   useEffect(() => void (error?.status === 403 && (isCutOff.value = false)), [error]);
   if (isCutOff.value && error?.status !== 0) {
     const own = html`<a class="button" href=${link([])}>Allocations on this node</a>`;

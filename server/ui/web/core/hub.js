@@ -60,7 +60,7 @@ export class Hub {
    * @param {string} region
    * @param {FromHub} message
    */
-  #tell(region, message) {
+  #broadcast(region, message) {
     if (message.connected !== undefined) this.#lost[message.connected ? "delete" : "add"](region);
     for (const [tab, it] of this.#tabs) if (it.isVisible && it.region === region) tab.postMessage(message);
   }
@@ -74,8 +74,8 @@ export class Hub {
       try {
         await this.#read(region, stopped, () => (failures = 0));
       } catch {
-        // A proxy may cut a stream at any time. Only a failure to open the next one is news.
-        if (!stopped.aborted && failures > 0) this.#tell(region, { connected: false });
+        // A proxy may cut a stream at any time. Only a failure to reconnect is reported.
+        if (!stopped.aborted && failures > 0) this.#broadcast(region, { connected: false });
       }
       await new Promise((done) =>
         setTimeout(done, Math.min(250 * 2 ** failures, MAX_PAUSE_MS) * (0.5 + Math.random() / 2)),
@@ -98,14 +98,14 @@ export class Hub {
       const url = `${this.#base}/v1/event/stream?namespace=*&payload=false&every=1s${region && `&region=${encodeURIComponent(region)}`}`;
       const response = await fetch(url, { headers, signal: attempt.signal });
       // Without the right to events, or without a leader, pages read again after each attempt instead.
-      this.#tell(region, { connected: response.status <= 500, gap: true });
+      this.#broadcast(region, { connected: response.status <= 500, gap: true });
       if (!response.ok) return;
       onOpen();
       for await (const lines of jsonLines(response)) {
         clearTimeout(watchdog);
         watchdog = setTimeout(abort, SILENCE_MS);
         const changes = lines.flatMap((line) => line.Events ?? []);
-        if (changes.length) this.#tell(region, { changes });
+        if (changes.length) this.#broadcast(region, { changes });
       }
     } finally {
       clearTimeout(watchdog);

@@ -1,4 +1,4 @@
-// Keys. None changes anything: they move the focus, open pages, or press what a page has marked with `data-key`.
+// Keyboard shortcuts. None changes the cluster: they move the focus, open pages, or press an element with `data-key`.
 import { html, signal } from "../lib/core.js";
 import { link, navigate } from "./address.js";
 import { ask } from "./dialog.js";

@@ -28,7 +28,7 @@ import { useRead } from "./read.js";
  * @property {(row: T) => string} rowKey
  * @property {(row: T) => string} [rowName] For the labels of tick boxes; default: the key.
  * @property {(row: T) => unknown} [rowInputs] All that a row's cells show. While its JSON stays the same, the row is not rendered again.
- * @property {{label: string, run: (rows: T[]) => unknown}[]} [bulk] What can be done to ticked rows.
+ * @property {{label: string, run: (rows: T[]) => unknown}[]} [bulk] Actions on the ticked rows.
  */
 
 const PAGE_ROWS = 50;
@@ -52,7 +52,8 @@ function useSteadyOrder(rows, rowKey, isHeld) {
 }
 
 /**
- * Leaves out minor columns, the last first, while the table is wider than its box. Its contents decide that, which no style sheet knows.
+ * Leaves out minor columns, the last first, while the table is wider than its box.
+ * The width depends on the contents, so a style sheet cannot do this.
  * @template T
  * @param {Column<T>[]} columns
  */

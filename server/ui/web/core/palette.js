@@ -98,7 +98,7 @@ async function byVerb(text) {
 }
 
 /**
- * What the servers find for `text`; `null` until they have answered.
+ * The search results for `text`; `null` until they have answered.
  * @param {string} text
  */
 function useFound(text) {

@@ -1,4 +1,4 @@
-// The pieces that pages are made of.
+// The components that all pages share.
 import { html, signal, useEffect, useId, useState } from "../lib/core.js";
 import { address, asset, link, settings } from "./address.js";
 import { needsServer } from "./api.js";

@@ -9,7 +9,7 @@ import { listeners, token } from "./session.js";
 /**
  * @template T
  * @typedef {object} Read
- * @property {T | undefined} data The last answer. It stays while the agent fails, and goes with the object or the right to it.
+ * @property {T | undefined} data The last answer. It is kept during an outage, and cleared by status 403 or 404.
  * @property {Headers | undefined} headers
  * @property {ApiError | undefined} error
  * @property {() => void} reload
@@ -19,7 +19,7 @@ import { listeners, token } from "./session.js";
  * @typedef {object} ReadOptions
  * @property {Params} [params]
  * @property {string[]} [watch] Topics of the event stream, as `Job` or `Allocation:KEY`; a key is an object's ID or its job's.
- * @property {number} [every] Milliseconds between reads, for what has no events.
+ * @property {number} [every] Milliseconds between reads, for data without events.
  * @property {boolean} [keep] Whether the last answer stays until one with new parameters arrives.
  */
 
@@ -109,7 +109,8 @@ export function useRead(route, { params = {}, watch = [], every, keep = false } 
  * @param {string} route
  * @param {Params} params
  * @param {AbortSignal} ended
- * @returns {Promise<{data?: any, headers?: Headers, content?: string, error?: ApiError}>} `content` is all that a page can show of it.
+ * @returns {Promise<{data?: any, headers?: Headers, content?: string, error?: ApiError}>}
+ *   `content` joins the body and the paging headers, to detect an unchanged answer.
  */
 async function read(route, params, ended) {
   try {

@@ -1,4 +1,4 @@
-// Evaluations: each is one look of the scheduler at a job.
+// Evaluations: each is one run of the scheduler for a job.
 import { jobLink, link, namespace, nodeLink, param, setParams } from "../core/address.js";
 import { path } from "../core/api.js";
 import { count, duration, millis, number, short } from "../core/format.js";
@@ -7,7 +7,7 @@ import { Empty, Facts, Id, loaded, Notice, Page, Section, State, Time } from "..
 import { useRead } from "../core/read.js";
 import { html } from "../lib/core.js";
 import { AllocationList } from "./allocation/list.js";
-import { byId, jobOf, namespaceTag } from "./cluster/parts.js";
+import { byId, jobAnchor, namespaceTag } from "./cluster/parts.js";
 import { resultOf } from "./job/evaluation_result.js";
 
 /** @import {Column} from "../core/list.js" */
@@ -27,7 +27,7 @@ const COLUMNS = [
     title: "Evaluation",
     cell: (it) => html`<${Id} id=${it.ID} href=${link(["evaluations"], { currentEval: it.ID })} />`,
   },
-  { title: "Job", cell: (it) => html`${jobOf(it)} ${namespaceTag(it.Namespace)}` },
+  { title: "Job", cell: (it) => html`${jobAnchor(it)} ${namespaceTag(it.Namespace)}` },
   { title: "Trigger", cell: (it) => it.TriggeredBy },
   { title: "Status", cell: (it) => html`<${State} of=${it.Status} />` },
   { title: "Result", kind: "wide", cell: resultOf },
@@ -99,7 +99,7 @@ function Details({ evaluation: it }) {
   )}
     <${Facts} facts=${[
       ["ID", html`<${Id} id=${it.ID} />`],
-      ["Job", html`${jobOf(it)} ${namespaceTag(it.Namespace)}`],
+      ["Job", html`${jobAnchor(it)} ${namespaceTag(it.Namespace)}`],
       ["Trigger", it.TriggeredBy],
       ["Node", it.NodeID && html`<${Id} id=${it.NodeID} href=${nodeLink(it.NodeID)} />`],
       ["Scheduler", it.Type],
@@ -121,7 +121,7 @@ function Details({ evaluation: it }) {
 }
 
 /** @param {{id: string}} props */
-function One({ id }) {
+function EvaluationPage({ id }) {
   /** @type {import("../core/read.js").Read<Evaluation>} */
   const read = useRead(path`/evaluation/${id}`, { params: { related: true }, watch: ["Evaluation"] });
   const crumbs = [["Evaluations", link(["evaluations"])]];
@@ -131,7 +131,7 @@ function One({ id }) {
 }
 
 export default function Evaluations() {
-  if (param("currentEval")) return html`<${One} id=${param("currentEval")} />`;
+  if (param("currentEval")) return html`<${EvaluationPage} id=${param("currentEval")} />`;
   const status = param("status");
   const choose = (/** @type {{target: HTMLSelectElement}} */ event) =>
     setParams({ status: event.target.value, nextToken: "" });

@@ -5,7 +5,7 @@ import { Table } from "../core/list.js";
 import { Empty, Facts, loaded, Notice, Page, Section, State } from "../core/parts.js";
 import { useRead } from "../core/read.js";
 import { html } from "../lib/core.js";
-import { byId, Field, jobOf, namespaceTag, none, pageOf } from "./cluster/parts.js";
+import { byId, Field, jobAnchor, namespaceTag, none, pageOf } from "./cluster/parts.js";
 import { Stages } from "./stages.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
@@ -66,7 +66,7 @@ function Rollout({ group }) {
   const { JobID, Namespace, TaskGroup, JobVersion, DeploymentStatus: status, StageLabel, Versions } = group;
   const versions = Versions?.map((it) => `${number(it.Instances)} on version ${it.Version}`).join(", ");
   return html`<div class="row rollout-head">
-      <h3>${jobOf(group)}</h3>
+      <h3>${jobAnchor(group)}</h3>
       ${namespaceTag(Namespace)}<span>group ${TaskGroup}, version ${JobVersion}</span>
       ${status && html`<${State} of=${status} tone=${status === "running" ? "busy" : undefined} />`}
       ${versions && html`<p class="muted">Instances: ${versions}</p>`}

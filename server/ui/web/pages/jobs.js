@@ -36,7 +36,7 @@ function running({ Counts: { Running }, Wanted, Health }) {
   return html`<${Bar} value=${Running} max=${Wanted} tone=${toneOf(Health)}>${number(Running)} / ${number(Wanted)}<//>`;
 }
 
-/** @param {JobStatus} job The cause of its trouble, else what it runs. */
+/** @param {JobStatus} job The cause of its trouble, or else its images. */
 function details({ Cause, Health, Images, Type }) {
   const isTroubled = ["warn", "bad", "busy"].includes(toneOf(Health));
   const images = Images?.join(", ") || `${Type} job`;

@@ -5,7 +5,7 @@ import { html } from "../lib/core.js";
 
 /** @typedef {{ID: string, Namespace?: string}} Key */
 /** @typedef {Key & {CPU: number, MemoryMB: number}} Used */
-/** @typedef {(of: Key) => Used | undefined} UsageOf Nothing is known of what a silent node runs. */
+/** @typedef {(of: Key) => Used | undefined} UsageOf `undefined` if the node does not answer. */
 
 /** Servers keep the answers of the nodes this long. */
 export const USAGE_EVERY_MS = 5000;
@@ -18,7 +18,7 @@ export const USAGE_SORTS = new Map([
 
 /**
  * @param {"node" | "job" | "allocation"} by
- * @param {Key[]} keys Nothing is read without any. Nodes are always read all together.
+ * @param {Key[]} keys Nothing is read if there are no keys. Nodes are always read all together.
  * @returns {UsageOf}
  */
 export function useUsage(by, keys) {

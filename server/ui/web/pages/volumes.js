@@ -7,7 +7,7 @@ import { List, Table, wordsIn } from "../core/list.js";
 import { Action, Command, Empty, Facts, Id, loaded, Page, Section, State, Time } from "../core/parts.js";
 import { useRead } from "../core/read.js";
 import { html } from "../lib/core.js";
-import { byId, entered, Field, jobOf, namespaceTag, tags } from "./cluster/parts.js";
+import { byId, entered, Field, jobAnchor, namespaceTag, tags } from "./cluster/parts.js";
 import { CsiVolume, CsiVolumeList, PluginList, USERS } from "./storage/csi.js";
 
 /** @import {Column} from "../core/list.js" */
@@ -119,7 +119,7 @@ const CLAIMS = [
   {
     title: "Job and group",
     kind: "wide",
-    cell: (it) => html`${jobOf(it)} <span class="muted">${it.TaskGroupName}</span>`,
+    cell: (it) => html`${jobAnchor(it)} <span class="muted">${it.TaskGroupName}</span>`,
   },
   { title: "Last allocation", cell: (it) => html`<${Id} id=${it.AllocID} href=${allocationLink(it.AllocID)} />` },
   {
@@ -130,7 +130,7 @@ const CLAIMS = [
 ];
 
 /** @param {{ID: string, Namespace: string}} props */
-function One({ ID, Namespace }) {
+function HostVolumePage({ ID, Namespace }) {
   /** @type {Read<Volume>} */
   const read = useRead(path`/volume/host/${ID}`, {
     params: { namespace: Namespace },
@@ -227,7 +227,7 @@ const LISTS = new Map([
 /** @param {{rest: string}} props The address of a list, `volumes/dynamic/ID@NAMESPACE`, or the same with `csi`. */
 export default function Volumes({ rest }) {
   const [, kind, id] = /^volumes\/(dynamic|csi)\/(.+)/.exec(rest) ?? [];
-  if (id) return html`<${kind === "csi" ? CsiVolume : One} ...${splitNamespace(id)} />`;
+  if (id) return html`<${kind === "csi" ? CsiVolume : HostVolumePage} ...${splitNamespace(id)} />`;
   const tabs = [
     ["Host volumes", link(["storage"])],
     ["Claims", link(["storage", "claims"])],

@@ -20,7 +20,7 @@ import { entered, Field, none, tags } from "../cluster/parts.js";
  * @property {string} topic
  * @property {(item: T) => string} id
  * @property {string[]} searched Fields that the filter line looks into.
- * @property {import("../../core/list.js").Column<T>[]} columns Those after the name.
+ * @property {import("../../core/list.js").Column<T>[]} columns The columns after the name.
  * @property {(props: {item?: T}) => Children} Fields Without `item`, for a new object.
  * @property {(form: FormData, item?: T) => Promise<Token | void>} save Returns a new token, whose secret is then shown.
  * @property {string} afterChange
@@ -73,7 +73,8 @@ function Choices({ legend, route, chosen }) {
 }
 
 /**
- * Writes an object whose name is its ID, with the fields that the form lacks. The route would replace one that exists.
+ * Writes an object whose name is its ID, with the fields that the form lacks.
+ * A new object's name is checked first, because the route would replace an existing object.
  * @type {(route: string, item: Named | undefined, changed: Named & Record<string, unknown>) => Promise<void>}
  */
 async function putNamed(route, item, changed) {

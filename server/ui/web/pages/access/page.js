@@ -16,7 +16,7 @@ import { KINDS } from "./kinds.js";
 /** @import {Named, Quota, QuotaUsage, Token} from "../cluster/types.js" */
 /** @import {Kind} from "./kinds.js" */
 
-/** @typedef {{part: string, kind: Kind<Named>}} Place */
+/** @typedef {{part: string, kind: Kind<Named>}} KindProps */
 
 const listLink = (/** @type {string} */ part) => link(["administration", part]);
 /** @type {(kind: Kind<Named>, item: Named) => string} */
@@ -30,7 +30,7 @@ const showSecret = ({ SecretID }) =>
     <span class="command"><code>${SecretID}</code><${Copy} text=${SecretID} what="the secret" /></span>`,
   });
 
-/** @param {Place & {item?: Named}} props */
+/** @param {KindProps & {item?: Named}} props */
 function Form({ part, kind, item }) {
   const submit = submitted((form) =>
     ask({
@@ -61,8 +61,8 @@ function Form({ part, kind, item }) {
   </fieldset></form>`;
 }
 
-/** @param {Place & {id: string}} props */
-function One({ part, kind, id }) {
+/** @param {KindProps & {id: string}} props */
+function EditPage({ part, kind, id }) {
   const route = kind.route + path`/${id}`;
   /** @type {import("../../core/read.js").Read<Named>} */
   const read = useAnswer(() => get(route), route);
@@ -85,7 +85,7 @@ function One({ part, kind, id }) {
   <//>`;
 }
 
-/** @param {Place} props */
+/** @param {KindProps} props */
 function KindList({ part, kind }) {
   /** @param {Named} item The address of the form for new objects needs a parameter to mean one that is named `new`. */
   const name = (item) =>
@@ -136,7 +136,7 @@ export default function Access({ rest }) {
   const rights = useRead("/orch/acl/permissions");
   const isOff = !!kind?.route.startsWith("/acl/") && rights.error?.status === 400;
   if (kind && id && !isOff) {
-    if (id !== "new" || param("stored")) return html`<${One} part=${part} kind=${kind} id=${id} />`;
+    if (id !== "new" || param("stored")) return html`<${EditPage} part=${part} kind=${kind} id=${id} />`;
     return html`<${Page} title="Create a ${kind.noun}" crumbs=${[[kind.title, listLink(part)]]}><${Form} part=${part} kind=${kind} /><//>`;
   }
   const tabs = [

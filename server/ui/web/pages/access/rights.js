@@ -33,11 +33,11 @@ const WORDS = {
   "snapshot-save": "download backups",
   destroy: "delete",
 };
-/** Capabilities that come with the others, or concern features of Nomad alone. */
-const UNSPOKEN = /^(csi-|sentinel-|license-|parse-job|submit-recommendation|host-volume-write)|-scaling/;
+/** Capabilities that others imply, or that concern features which only Nomad has. */
+const HIDDEN_CAPABILITIES = /^(csi-|sentinel-|license-|parse-job|submit-recommendation|host-volume-write)|-scaling/;
 
 /** @type {(level: Level) => string[]} */
-const ofLevel = (level) => [
+const levelRights = (level) => [
   ...(level?.Policy === "write" ? ["read", "change"] : level?.Policy ? [level.Policy] : []),
   ...(level?.Capabilities ?? []),
 ];
@@ -59,7 +59,7 @@ function rightsOf({ Namespaces, NodePools, HostVolumes, Node, Agent, Operator, Q
     ...named("namespace", Namespaces),
     ...named("node pool", NodePools),
     ...named("host volume", HostVolumes),
-    ...levels.map(([name, level]) => /** @type {Right} */ ([name, ofLevel(level)])),
+    ...levels.map(([name, level]) => /** @type {Right} */ ([name, levelRights(level)])),
   ];
 }
 
@@ -75,8 +75,8 @@ function merged(policies) {
 /** @param {string[]} granted */
 function sentence(granted) {
   if (granted.includes("deny")) return html`<span class="toned bad">nothing</span>`;
-  const spoken = granted.filter((it) => !UNSPOKEN.test(it));
-  return (spoken.length ? spoken : granted).map((it) => WORDS[it] ?? it.replaceAll("-", " ")).join(" · ");
+  const shown = granted.filter((it) => !HIDDEN_CAPABILITIES.test(it));
+  return (shown.length ? shown : granted).map((it) => WORDS[it] ?? it.replaceAll("-", " ")).join(" · ");
 }
 
 /** @type {import("../../core/list.js").Column<Right>[]} */

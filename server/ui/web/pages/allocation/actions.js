@@ -74,7 +74,7 @@ export const stop = (allocs) =>
     send: (id) => put(path`/allocation/${id}/stop`),
   });
 
-/** @param {AllocationBase} alloc A failed one. */
+/** @param {AllocationBase} alloc A failed allocation. */
 export const replace = (alloc) =>
   ask({
     title: `Replace ${named([alloc])} now?`,

@@ -7,7 +7,7 @@ import { isCutOff } from "../../core/read.js";
 import { html } from "../../lib/core.js";
 import { USAGE_SORTS, usageColumns, useUsage } from "../usage.js";
 import { restart, ShellLink, stop } from "./actions.js";
-import { hasEnded, holdsOf, jobOf, newsOf, stateOf } from "./state.js";
+import { hasEnded, holdsOf, jobOf, statusMessage, stateOf } from "./state.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
 /** @import {Column} from "../../core/list.js" */
@@ -18,7 +18,7 @@ const tasksOf = (alloc) => Object.values(alloc.TaskStates ?? {});
 
 /** @param {AllocationStub} alloc */
 function details(alloc) {
-  const { text, failed } = newsOf(alloc);
+  const { text, failed } = statusMessage(alloc);
   return failed
     ? html`<span class="cause">${text}</span>`
     : html`<span class="muted one-line" title=${text}>${text}</span>`;
@@ -70,7 +70,7 @@ function AllocationTable({ columns, rows, isWhole, ...table }) {
   );
   /** @type {import("../usage.js").UsageOf} */
   const usageOf = (key) => (hasEnded(/** @type {AllocationStub} */ (key)) ? undefined : reported(key));
-  // The server has no such order for allocations, and that of one page among several would mislead.
+  // The server cannot sort allocations by usage, and sorting one page of several would mislead.
   const [field, sign] = [isWhole && USAGE_SORTS.get(param("sort")), param("desc") === "true" ? -1 : 1];
   const sorted = field
     ? rows.toSorted((a, b) => sign * ((usageOf(b)?.[field] ?? -1) - (usageOf(a)?.[field] ?? -1)))
@@ -80,7 +80,7 @@ function AllocationTable({ columns, rows, isWhole, ...table }) {
 
 /**
  * @param {object} props
- * @param {string} props.route One that answers with stubs, and knows `filter` and `per_page`.
+ * @param {string} props.route A route that lists allocations, and takes `filter` and `per_page`.
  * @param {import("../../core/address.js").Params} [props.params]
  * @param {string[]} props.watch
  * @param {number} [props.every]

@@ -17,7 +17,7 @@ import { groupOf, isActive, isUnreplaced, jobOf, runningTasks, stateOf, taskStat
 
 const ID_LENGTH = 36;
 
-/** @param {{prefix: string, parts: string[]}} props Leads to the allocation whose ID begins so. */
+/** @param {{prefix: string, parts: string[]}} props Redirects to the allocation with this ID prefix. */
 function Finder({ prefix, parts }) {
   /** @type {Read<AllocationStub[]>} */
   const read = useRead("/allocations", {

@@ -1,4 +1,4 @@
-// What the states of an allocation and its tasks mean.
+// Interprets the states of an allocation and its tasks.
 
 /** @import {Allocation, AllocationBase, TaskEvent, TaskState, Usage} from "./types.d.ts" */
 
@@ -41,7 +41,7 @@ export const taskStateOf = (task) =>
   task?.State === "dead" ? (task.Failed ? "failed" : "ended") : (task?.State ?? "pending");
 
 /**
- * Whether an event tells of a failure. An exit that orch has asked for is none.
+ * Whether an event reports a failure. An exit that orch requested is not a failure.
  * @param {TaskEvent} event
  * @param {number} index
  * @param {TaskEvent[]} events
@@ -61,7 +61,7 @@ export function failureOf(task) {
 }
 
 /** @param {TaskEvent} event */
-export function wordsOf({ Type, DisplayMessage, ExitCode, Signal }) {
+export function eventMessage({ Type, DisplayMessage, ExitCode, Signal }) {
   if (Type === "Started") return "Started";
   if (Type !== "Terminated") return DisplayMessage || Type;
   if (DisplayMessage.includes("OOM Killed")) return "OOM killed: it used all its memory";
@@ -71,16 +71,16 @@ export function wordsOf({ Type, DisplayMessage, ExitCode, Signal }) {
   return `${Signal ? `Ended by signal ${Signal}` : `Exited with code ${ExitCode}`}${message ? `: ${message}` : ""}`;
 }
 
-/** @param {AllocationBase} alloc The cause of its trouble, else the latest that happened to it. */
-export function newsOf(alloc) {
+/** @param {AllocationBase} alloc The cause of its failure, or else its latest event. */
+export function statusMessage(alloc) {
   const tasks = Object.values(alloc.TaskStates ?? {});
   if (alloc.ClientStatus === "lost") return { text: "Lost, because its node is down", failed: true };
   const failures = tasks.flatMap((task) => failureOf(task) ?? []);
   const failure = failures.find((it) => it.Type !== "Alloc Unhealthy") ?? failures[0];
-  if (failure) return { text: wordsOf(failure), failed: true };
+  if (failure) return { text: eventMessage(failure), failed: true };
   const latest = tasks.flatMap((task) => task.Events ?? []).sort((a, b) => b.Time - a.Time)[0];
   const stopReason = alloc.DesiredStatus !== "run" && alloc.DesiredDescription;
-  return { text: stopReason || (latest && wordsOf(latest)) || alloc.ClientDescription || "Placed", failed: false };
+  return { text: stopReason || (latest && eventMessage(latest)) || alloc.ClientDescription || "Placed", failed: false };
 }
 
 /** @param {Usage} usage In bytes. Some drivers do not measure RSS. */

@@ -25,7 +25,7 @@ export function AgentLog({ target }) {
   const [isPaused, setPaused] = useState(false);
   const [isHidden, setHidden] = useState(document.hidden);
 
-  // A browser has six connections for all its tabs, so a hidden tab gives this one up.
+  // A browser has six connections for all its tabs, so a hidden tab closes its stream.
   useEffect(() => {
     const update = () => setHidden(document.hidden);
     document.addEventListener("visibilitychange", update);

@@ -11,11 +11,11 @@ import { html, useEffect, useId, useState } from "../../lib/core.js";
 
 export const none = html`<span class="muted">–</span>`;
 
-/** @param {string} name The default namespace goes without saying. */
+/** @param {string} name The default namespace gets no tag. */
 export const namespaceTag = (name) => name !== "default" && html`<span class="tag">${name}</span>`;
 
 /** @param {{JobID: string, Namespace: string}} owned */
-export const jobOf = ({ JobID, Namespace }) => html`<a href=${jobLink({ ID: JobID, Namespace })}>${JobID}</a>`;
+export const jobAnchor = ({ JobID, Namespace }) => html`<a href=${jobLink({ ID: JobID, Namespace })}>${JobID}</a>`;
 
 /** @param {string[] | null | undefined} texts */
 export const tags = (texts) =>

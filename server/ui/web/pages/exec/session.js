@@ -9,12 +9,12 @@ import { token } from "../../core/session.js";
  * @typedef {object} Ending
  * @property {number} [exitCode]
  * @property {Error} [error]
- * @property {boolean} [isMissing] Whether the task may lack this command, so that another is worth a try.
+ * @property {boolean} [isMissing] Whether the task may lack this command, so that the next shell should be tried.
  */
 
 /** Bytes of input in one message. */
 const PIECE = 16 * 1024;
-/** A websocket cannot slow its sender down, so output that the terminal is this far behind with is dropped. */
+/** A websocket cannot slow its sender down, so output is dropped while the terminal's backlog has this many bytes. */
 const MAX_BACKLOG = 8 * 2 ** 20;
 /** Exit codes of a container runtime that cannot start the command. */
 const CANNOT_START = [126, 127];

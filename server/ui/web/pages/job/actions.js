@@ -13,7 +13,7 @@ import { byName, exactJob, getJob, putJob, route, sourceOf } from "./api.js";
 const MAX_READ = 500;
 const MAX_NAMED = 10;
 const RESTART_TIMEOUT_MS = 300_000;
-/** A task that cannot run any more ends soon after its start. */
+/** Time for which a restarted task must keep running: a broken task exits soon after its start. */
 const SETTLE_MS = 1000;
 const PLAN_DELAY_MS = 300;
 
@@ -302,7 +302,7 @@ export function dispatch(job) {
 }
 
 /** @type {(deployment: Deployment, verb: string, body?: object) => () => Promise<unknown>} */
-const steer = (it, verb, body) => () =>
+const deploymentRequest = (it, verb, body) => () =>
   put(path`/deployment/${verb}/${it.ID}`, { DeploymentID: it.ID, ...body }, { namespace: it.Namespace });
 
 /** @param {Deployment} it */
@@ -316,7 +316,7 @@ export function promote(it) {
     `Promote version ${it.JobVersion}?`,
     text,
     "Promote",
-    steer(it, "promote", { All: true }),
+    deploymentRequest(it, "promote", { All: true }),
     "Promotion requested",
   );
 }
@@ -327,7 +327,7 @@ export const promoteLatest = (job) =>
     .then(promote)
     .catch((error) => ask({ title: `Promote ${job.ID}?`, body: html`<${Failure} error=${error} />` }));
 
-/** @param {Deployment} it Resumes a paused one. */
+/** @param {Deployment} it A paused deployment is resumed. */
 export function pause(it) {
   const Pause = it.Status !== "paused";
   const [verb, text] = Pause
@@ -337,7 +337,7 @@ export function pause(it) {
     `${verb} the deployment?`,
     text,
     verb,
-    steer(it, "pause", { Pause }),
+    deploymentRequest(it, "pause", { Pause }),
     `The deployment was ${verb.toLowerCase()}d`,
   );
 }
@@ -347,7 +347,7 @@ export function fail(it) {
   const reverts = Object.values(it.TaskGroups).some((group) => group.AutoRevert);
   const then = reverts ? "The job returns to its last stable version, if it has one." : "Nothing is reverted.";
   const text = `Version ${it.JobVersion} replaces no more allocations. ${then}`;
-  confirm("Fail the deployment?", text, "Fail", steer(it, "fail"), "The deployment was failed", true);
+  confirm("Fail the deployment?", text, "Fail", deploymentRequest(it, "fail"), "The deployment was failed", true);
 }
 
 /** @type {(job: Job, to: Job, effect: unknown) => void} */

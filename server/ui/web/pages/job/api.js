@@ -63,7 +63,8 @@ const BOOKKEEPING = /^(Stop|Stable|Status|StatusDescription|Version|VersionTag|S
 const specification = (job) => JSON.stringify(Object.entries(job).filter(([name]) => !BOOKKEEPING.test(name)));
 
 /**
- * The submitted text of a version. Stop and start make versions without one, so that of an equal earlier version counts.
+ * The submitted text of a version.
+ * Stop and start create versions without a text; then the text of an equal earlier version is returned.
  * @type {(job: Key, version: number) => Promise<Submission | null>}
  */
 export async function sourceOf(job, version) {

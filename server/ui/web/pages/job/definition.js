@@ -12,7 +12,7 @@ import { Editor } from "./editor.js";
 
 const PARSE_DELAY_MS = 500;
 
-/** @type {Map<string, Draft>} Edited texts by job, "" for a new one. They outlast a look at other pages. */
+/** @type {Map<string, Draft>} Edited texts by job, "" for a new one. They are kept while the user visits other pages. */
 export const drafts = new Map();
 addEventListener("beforeunload", (event) => drafts.size && event.preventDefault());
 
@@ -32,7 +32,7 @@ async function parse({ source, variables }, fallback) {
   return { ...job, Namespace: job.Namespace || fallback };
 }
 
-/** Below it stand the line, carets, and hints. */
+/** A parser's error, followed by the source line, carets and hints. */
 const PARSER_ERROR = /(input\.hcl|variables):(\d+):(\d+): error: (.*)((?:\n {2}.*)*)/g;
 
 /** @type {(error: Error | null) => Problem[]} */
@@ -45,7 +45,7 @@ const problemsIn = (error) =>
     text: [text, ...(more.match(/(?<=^ {2}(help|note): ).*/gm) ?? [])].join("; "),
   }));
 
-/** @param {{job: Key, index: number}} props What others have done since the version with that index. */
+/** @param {{job: Key, index: number}} props Shows the changes since the version with that index. */
 function Conflict({ job, index }) {
   /** @type {import("../../core/read.js").Read<Versions>} */
   const read = useJob(job, "/versions", "Job");

@@ -5,7 +5,7 @@ import { Table } from "../../core/list.js";
 import { Section, Time } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { html, useState } from "../../lib/core.js";
-import { isFailure, newsOf, wordsOf } from "../allocation/state.js";
+import { isFailure, statusMessage, eventMessage } from "../allocation/state.js";
 import { useJob, watching } from "./api.js";
 
 /** @import {Read} from "../../core/read.js" */
@@ -15,9 +15,9 @@ import { useJob, watching } from "./api.js";
 /** @typedef {{time: number, subject: string, href: string, text: string, tone?: "warn" | "bad" | false}} Row */
 
 const [FIRST_ROWS, MAX_ROWS] = [8, 50];
-/** Objects of each kind that are read. */
+/** Number of allocations, of deployments and of evaluations that are read. */
 const SOURCES = 20;
-/** Every start has these. */
+/** Events that every start of a task has. They are not shown. */
 const ROUTINE = /^(Received|Task Setup)$/;
 
 /** @type {Record<string, string>} Triggers of evaluations. The others repeat what deployments and tasks say. */
@@ -32,14 +32,14 @@ const TRIGGERS = {
 };
 
 /** @type {(alloc: AllocationStub) => Row[]} */
-function ofAllocation(alloc) {
+function allocationRows(alloc) {
   const subject = `${alloc.Name.slice(alloc.JobID.length + 1)} ${short(alloc.ID)}`;
   const [href, tasks] = [allocationLink(alloc.ID), Object.entries(alloc.TaskStates ?? {})];
   if (alloc.ClientStatus === "lost")
-    return [{ time: alloc.ModifyTime, subject, href, text: newsOf(alloc).text, tone: "bad" }];
+    return [{ time: alloc.ModifyTime, subject, href, text: statusMessage(alloc).text, tone: "bad" }];
   return tasks.flatMap(([name, { Events }]) =>
     (Events ?? []).flatMap((it, ...place) => {
-      const text = (tasks.length > 1 ? `${name}: ` : "") + wordsOf(it);
+      const text = (tasks.length > 1 ? `${name}: ` : "") + eventMessage(it);
       return ROUTINE.test(it.Type)
         ? []
         : { time: it.Time, subject, href, text, tone: isFailure(it, ...place) && "bad" };
@@ -48,7 +48,7 @@ function ofAllocation(alloc) {
 }
 
 /** @type {(job: Job, deployment: Deployment) => Row[]} */
-function ofDeployment(job, { JobVersion, Status, StatusDescription, CreateTime, ModifyTime }) {
+function deploymentRows(job, { JobVersion, Status, StatusDescription, CreateTime, ModifyTime }) {
   const begun = {
     time: CreateTime,
     subject: `Version ${JobVersion}`,
@@ -61,7 +61,7 @@ function ofDeployment(job, { JobVersion, Status, StatusDescription, CreateTime, 
 }
 
 /** @type {(evaluation: Evaluation) => Row[]} */
-function ofEvaluation({ ID, TriggeredBy, FailedTGAllocs, CreateTime }) {
+function evaluationRows({ ID, TriggeredBy, FailedTGAllocs, CreateTime }) {
   const unplaced = Object.keys(FailedTGAllocs ?? {}).join(", ");
   const text = [TRIGGERS[TriggeredBy], unplaced && `No node for ${unplaced}`].filter(Boolean).join(". ");
   const href = link(["evaluations"], { currentEval: ID });
@@ -96,9 +96,9 @@ export function Events({ job }) {
     watch: watching(job, "Allocation"),
   });
   const all = [
-    allocations.flatMap(ofAllocation),
-    deployments.flatMap((it) => ofDeployment(job, it)),
-    evaluations.flatMap(ofEvaluation),
+    allocations.flatMap(allocationRows),
+    deployments.flatMap((it) => deploymentRows(job, it)),
+    evaluations.flatMap(evaluationRows),
   ];
   const rows = all
     .flat()

@@ -80,7 +80,8 @@ function bend(from, y) {
  * @param {string[]} ids Nodes keep this order in a layer, unless edges would cross.
  * @param {Edge[]} edges
  * @param {{nodeHeight: number, gap: number}} sizes
- * @returns {{width: number, height: number, portWidth: number, boxes: Map<string, Box>, ports: Port[], paths: string[]}} `paths` are those of `edges`.
+ * @returns {{width: number, height: number, portWidth: number, boxes: Map<string, Box>, ports: Port[], paths: string[]}}
+ *   `paths` has the SVG path of each edge.
  */
 export function layOut(ids, edges, { nodeHeight, gap }) {
   /** @type {Slot[][]} */

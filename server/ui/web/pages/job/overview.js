@@ -35,7 +35,7 @@ const Autoscaling = lazy(() => import("./autoscaling.js"));
 /** @param {Task} task */
 const cpuOf = ({ Resources }) => (Resources.Cores ? count(Resources.Cores, "core") : megahertz(Resources.CPU));
 
-/** @type {(job: Job, reason: string) => string} Names the time of a reason. */
+/** @type {(job: Job, reason: string) => string} The label for the time `Until` of a reason. */
 function nextStep(job, reason) {
   if (isTemplate(job)) return "Next launch";
   return /waits? for a (restart|replacement)/.test(reason)
@@ -217,14 +217,14 @@ export function Overview({ job, why, tab }) {
 }
 
 const MAX_CELLS = 500;
-/** Of a group. Each allocation may have its own, such as one that names its port. */
+/** Reasons shown for a group. Each allocation may have its own reason, for example with its port. */
 const MAX_REASONS = 5;
 
 /** @type {(task: Task) => string} */
 const program = ({ Config }) => String(Config?.image ?? Config?.module ?? Config?.command ?? "");
 
 /** @type {(it: Pick<Allocation, "ClientStatus" | "JobVersion"> & Partial<Allocation>, job: Job) => [classes: string, words: string]} */
-function look({ ClientStatus, DeploymentStatus, JobVersion }, job) {
+function cellStyle({ ClientStatus, DeploymentStatus, JobVersion }, job) {
   const state = ClientStatus === "running" && DeploymentStatus?.Healthy === false ? "unhealthy" : ClientStatus;
   const [mark, words] = DeploymentStatus?.Canary
     ? ["canary", ", canary"]
@@ -248,9 +248,9 @@ function GroupCard({ job, why, group, allocations, isLarge }) {
   const own = (allocations ?? []).filter((it) => it.TaskGroup === group.Name).sort(byName);
   /** @type {Map<string, [classes: string, amount: number]>} */
   const legend = new Map();
-  /** @type {(it: Parameters<typeof look>[0], amount: number) => string[]} */
+  /** @type {(it: Parameters<typeof cellStyle>[0], amount: number) => string[]} */
   const counted = (it, amount) => {
-    const [classes, words] = look(it, job);
+    const [classes, words] = cellStyle(it, job);
     legend.set(words, [classes, (legend.get(words)?.[1] ?? 0) + amount]);
     return [classes, words];
   };
@@ -302,7 +302,8 @@ function Groups({ job, why, groups }) {
   const current = job.Type.endsWith("batch")
     ? `Job.Version == ${job.Version} or ClientStatus == "running"`
     : `ClientStatus != "complete"`;
-  // After a stop, what has yet to end. Else twice the cells, because each allocation may have a canary beside it.
+  // A stopped job shows the allocations that still run.
+  // The page has twice `MAX_CELLS` rows, because each allocation may have a canary beside it.
   const filter = job.Stop
     ? `ClientStatus == "running"`
     : `DesiredStatus == "run" and NextAllocation == "" and (${current})`;

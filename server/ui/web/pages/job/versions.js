@@ -21,7 +21,7 @@ const changed = (diff) => [
 /** @type {(word: string | false) => unknown} */
 const label = (word) => word && html` <span class="tag">${word}</span>`;
 
-/** @param {{version: Job}} props What a revert would do. */
+/** @param {{version: Job}} props Shows the effect of a revert to this version. */
 function Effect({ version }) {
   const [effect, setEffect] = useState(/** @type {unknown} */ (null));
   const failed = (/** @type {unknown} */ error) => html`<${Failure} error=${error} />`;

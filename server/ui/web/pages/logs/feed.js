@@ -33,7 +33,7 @@ const micros = (time) =>
 const sourceOf = (line) => `${line.alloc} ${line.stream} ${line.task}`;
 
 /**
- * A test for the past lines of a new connection: whether a line comes after those that are `held`.
+ * A filter for the lines that a new connection repeats: whether a line is newer than the `held` lines.
  * @param {Line[]} held
  * @returns {(line: Line) => boolean}
  */
@@ -60,7 +60,7 @@ function newerThan(held) {
 export class LogFeed {
   /** @type {Line[]} Oldest first. */
   lines = [];
-  /** Number of lines so far, with those that were dropped. */
+  /** Number of lines so far, including dropped lines. */
   total = 0;
   /** @type {"loading" | "live" | "disconnected"} */
   state = "loading";
@@ -101,7 +101,7 @@ export class LogFeed {
         if (stopped.aborted) return;
         this.error = error instanceof ApiError ? error : undefined;
       }
-      // A proxy may cut a stream at any time. Only a failure to open the next one is news.
+      // A proxy may cut a stream at any time. Only a failure to reconnect is reported.
       if (this.error || failures > 0) this.state = "disconnected";
       this.#changed();
       if ([400, 403].includes(this.error?.status ?? 0)) return;

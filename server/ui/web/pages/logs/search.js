@@ -16,7 +16,7 @@ const RANGES = [
   ["all", "All kept lines"],
 ];
 
-/** @param {string} name Of a parameter with a text to look for. `(?i)`, as `job logs -grep` takes it, is implied. */
+/** @param {string} name The parameter that holds the search text. `(?i)`, as `job logs -grep` takes it, is implied. */
 const sourceOf = (name) =>
   param("regex") ? param(name).replace(/^\(\?i\)/, "") : param(name).replace(/[\\^$.*+?()[\]{}|]/g, "\\$&");
 
@@ -35,7 +35,7 @@ export function compileSearch(sources) {
     /** @param {Line} line */
     const isShown = ({ id, text }) =>
       id > tested && (!pattern || text.search(pattern) >= 0) && (!hidden || text.search(hidden) < 0);
-    /** @param {Line[]} lines Those of the last call, without some at the start and with more at the end. */
+    /** @param {Line[]} lines The lines of the last call; old lines may be dropped, and new lines appended. */
     const select = (lines) => {
       const oldest = lines[0]?.id ?? Infinity;
       found = found.filter((line) => line.id >= oldest).concat(lines.filter(isShown));

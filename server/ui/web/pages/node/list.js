@@ -38,7 +38,7 @@ function drivers(node) {
 }
 
 /** @param {NodeRow} node */
-const place = (node) =>
+const datacenterAndPool = (node) =>
   html`${node.Datacenter} ${node.NodePool !== "default" && html`<span class="tag">${node.NodePool}</span>`}`;
 
 /** @param {NodeRow} node */
@@ -80,7 +80,7 @@ function NodeTable({ nodes }) {
     { title: "CPU reserved", sort: "reservedCpu", cell: (it) => reservedCpu(it, usageOf(it)) },
     usedMemory,
     { title: "Memory reserved", sort: "reservedMemory", cell: (it) => reservedMemory(it, usageOf(it)) },
-    { title: "Place", kind: "minor", cell: place },
+    { title: "Place", kind: "minor", cell: datacenterAndPool },
     { title: "Drivers", kind: "minor rest", cell: (it) => drivers(stubs.data?.find((stub) => stub.ID === it.ID)) },
     { title: "Version", kind: "minor", cell: (it) => it.Version },
     { title: "Actions", kind: "actions", cell: action },

@@ -1,4 +1,4 @@
-// The state of nodes and their room, as the list and a node's page show them.
+// The state of nodes and their reserved resources, as the list and a node's page show them.
 import { mebibytes, megahertz } from "../../core/format.js";
 import { Bar } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";

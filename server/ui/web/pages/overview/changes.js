@@ -5,7 +5,7 @@ import { Table } from "../../core/list.js";
 import { Id, Section, State, Time } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { html } from "../../lib/core.js";
-import { jobOf, newsOf, stateOf } from "../allocation/state.js";
+import { jobOf, statusMessage, stateOf } from "../allocation/state.js";
 
 /** @import {AllocationStub} from "../allocation/types.d.ts" */
 
@@ -24,7 +24,7 @@ const COLUMNS = [
   {
     title: "Cause, or last event",
     kind: "wide",
-    cell: (it) => html`<span title=${newsOf(it).text}>${newsOf(it).text}</span>`,
+    cell: (it) => html`<span title=${statusMessage(it).text}>${statusMessage(it).text}</span>`,
   },
   {
     title: "Node",

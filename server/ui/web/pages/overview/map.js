@@ -138,7 +138,7 @@ function NodeBoxes(props) {
 const describes = (node, word) =>
   [node.Name, node.Datacenter, node.NodePool, stateOf(node)].join(" ").toLowerCase().includes(word);
 
-/** @param {NodeRow[]} nodes Those that the filter line lets through. */
+/** @param {NodeRow[]} nodes Returns the nodes that match the filter line. */
 function useFiltered(nodes) {
   const words = searchText().toLowerCase().split(/\s+/).filter(Boolean);
   // A large cluster has no tiles, so the server looks for the word that can only mean a job.

@@ -1,4 +1,4 @@
-// The first page: what needs a person, and where everything runs.
+// The first page: problems that need an operator, totals, and the map of the nodes.
 import { jobLink, link, logsLink, namespace, nodeLink } from "../../core/address.js";
 import { count, mebibytes, megahertz, number, withShortIds } from "../../core/format.js";
 import { Action, Bar, Command, Notice, Page, Section, State, Time, loaded } from "../../core/parts.js";

@@ -1,4 +1,4 @@
-// What can be done to the ticked instances of a service.
+// Actions on the ticked instances of a service.
 import { get, path } from "../../core/api.js";
 import { ask } from "../../core/dialog.js";
 import { short } from "../../core/format.js";

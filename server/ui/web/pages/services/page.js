@@ -6,7 +6,7 @@ import { FilterLine, List, Table, wordsIn } from "../../core/list.js";
 import { Bar, Command, Copy, Empty, Id, loaded, Page, State } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { html } from "../../lib/core.js";
-import { byId, isSearched, jobOf, namespaceTag, none, pageOf, tags } from "../cluster/parts.js";
+import { byId, isSearched, jobAnchor, namespaceTag, none, pageOf, tags } from "../cluster/parts.js";
 import { TICKED_INSTANCES } from "./bulk.js";
 import { Certificates } from "./certificates.js";
 import { ServiceTraffic, trafficColumns, useTraffic } from "./traffic.js";
@@ -56,7 +56,7 @@ function ServiceList() {
     {
       title: "Job",
       cell: ({ Jobs, Namespace }) =>
-        Jobs?.map((JobID, index) => html`${index > 0 && ", "}${jobOf({ JobID, Namespace })}`),
+        Jobs?.map((JobID, index) => html`${index > 0 && ", "}${jobAnchor({ JobID, Namespace })}`),
     },
     {
       title: "Address",
@@ -171,7 +171,7 @@ const INSTANCES = [
   { title: "Address", cell: addressOf },
   {
     title: "Job",
-    cell: (it) => html`${jobOf(it)} <span class="muted">v${it.JobVersion}</span> ${it.Canary && tags(["canary"])}`,
+    cell: (it) => html`${jobAnchor(it)} <span class="muted">v${it.JobVersion}</span> ${it.Canary && tags(["canary"])}`,
   },
   { title: "Node", cell: (it) => html`<a href=${nodeLink(it.NodeID)}>${it.NodeName}</a>` },
   { title: "Tags", kind: "wide minor", cell: (it) => tags(it.Tags) },

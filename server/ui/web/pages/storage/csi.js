@@ -1,4 +1,4 @@
-// CSI volumes, with what each waits for, and their plugins. Those waits change without an event of the volume, so they are polled.
+// CSI volumes and plugins. They are polled, because attachments change without an event of the volume.
 import { allocationLink, link, namespace, nodeLink } from "../../core/address.js";
 import { path } from "../../core/api.js";
 import { bytes } from "../../core/format.js";
@@ -6,7 +6,7 @@ import { List, Table, wordsIn } from "../../core/list.js";
 import { Command, Empty, Facts, Id, loaded, Page, Section, State, Time } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { html } from "../../lib/core.js";
-import { byId, jobOf, namespaceTag, tags } from "../cluster/parts.js";
+import { byId, jobAnchor, namespaceTag, tags } from "../cluster/parts.js";
 
 /** @import {Column} from "../../core/list.js" */
 /** @import {Read} from "../../core/read.js" */
@@ -31,7 +31,11 @@ const readiness = (it) =>
 export const USERS = [
   { title: "Allocation", cell: (it) => html`<${Id} id=${it.ID} href=${allocationLink(it.ID)} />` },
   { title: "State", cell: (it) => html`<${State} of=${it.ClientStatus} />` },
-  { title: "Job and group", kind: "wide", cell: (it) => html`${jobOf(it)} <span class="muted">${it.TaskGroup}</span>` },
+  {
+    title: "Job and group",
+    kind: "wide",
+    cell: (it) => html`${jobAnchor(it)} <span class="muted">${it.TaskGroup}</span>`,
+  },
 ];
 
 /** @type {Column<Attachment>[]} */

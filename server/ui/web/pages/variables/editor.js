@@ -30,7 +30,7 @@ function differences(one, other) {
  * The stored variable after a conflict. It has no items if it was deleted, or if the token may only write.
  * @type {(key: VariableKey, error: unknown) => Promise<Variable>}
  */
-async function otherSide(key, error) {
+async function conflictingVariable(key, error) {
   if (!(error instanceof ApiError) || error.status !== 409) throw error;
   /** @type {Variable} */
   const stored = JSON.parse(error.message);
@@ -93,7 +93,7 @@ export function Editor({ stored }) {
         try {
           await put(variableRoute(key.Path), { Items }, { namespace: key.Namespace, cas: over?.ModifyIndex ?? 0 });
         } catch (error) {
-          return setConflict(await otherSide(key, error));
+          return setConflict(await conflictingVariable(key, error));
         }
         navigate(variableLink(key));
         return `Saved ${key.Path}`;

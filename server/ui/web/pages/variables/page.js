@@ -143,7 +143,7 @@ function Items({ variable: { Path, Namespace, Items: items, Lock, CreateTime, Mo
 }
 
 /** @param {VariableKey} props */
-function One({ Path, Namespace }) {
+function VariablePage({ Path, Namespace }) {
   /** @type {Read<Variable>} */
   const read = useRead(variableRoute(Path), { params: { namespace: Namespace }, watch: [`Variable:${Path}`] });
   const { data } = read;
@@ -173,5 +173,5 @@ export default function Variables({ rest }) {
     return html`<${Folder} folder=${rest.startsWith("path/") ? rest.slice("path/".length) : ""} />`;
   const edited = /^var\/(.*@[^/]*)\/edit$/.exec(rest)?.[1];
   const { ID, Namespace } = splitNamespace(edited ?? rest.slice("var/".length));
-  return html`<${edited && !settings.readOnly ? Edit : One} Path=${ID} Namespace=${Namespace} />`;
+  return html`<${edited && !settings.readOnly ? Edit : VariablePage} Path=${ID} Namespace=${Namespace} />`;
 }

@@ -5,7 +5,7 @@ import { Table } from "../../core/list.js";
 import { Section, State } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { html } from "../../lib/core.js";
-import { jobOf, namespaceTag } from "../cluster/parts.js";
+import { jobAnchor, namespaceTag } from "../cluster/parts.js";
 
 /** @import {Column} from "../../core/list.js" */
 
@@ -14,7 +14,7 @@ import { jobOf, namespaceTag } from "../cluster/parts.js";
 
 /** @type {Column<User>[]} */
 const TASKS = [
-  { title: "Job", cell: (it) => html`${jobOf(it)} ${namespaceTag(it.Namespace)}` },
+  { title: "Job", cell: (it) => html`${jobAnchor(it)} ${namespaceTag(it.Namespace)}` },
   { title: "Group and task", cell: (it) => html`${it.Group} <span class="muted">${it.Task}</span>` },
   {
     title: "Use",
