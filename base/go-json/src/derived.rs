@@ -138,16 +138,24 @@ where
     if is_empty(value) { out.skip_field(name) } else { out.serialize_field(name, value) }
 }
 
-/// Name, description and schema of a field.
-pub type FieldSchema = (&'static str, &'static str, fn(&mut SchemaGenerator) -> Schema);
+/// Name, description, the option `omit_empty`, and schema of a field.
+pub type FieldSchema = (&'static str, &'static str, bool, fn(&mut SchemaGenerator) -> Schema);
 
 /// The schema of an object whose fields are all optional.
+///
+/// Requests and responses share the schema, and a request may leave out any field. So the fields that every response has
+/// are listed in the extension `x-always-in-responses` instead of `required`.
 pub fn struct_schema(generator: &mut SchemaGenerator, description: &str, fields: &[FieldSchema]) -> Schema {
     let mut properties = Map::new();
-    for (name, description, schema) in fields {
+    let mut always_written = Vec::new();
+    for (name, description, omit_empty, schema) in fields {
         properties.insert((*name).to_owned(), describe(schema(generator), description).into());
+        if !omit_empty {
+            always_written.push(*name);
+        }
     }
-    describe(json_schema!({ "type": "object", "properties": properties }), description)
+    let schema = json_schema!({ "type": "object", "properties": properties, "x-always-in-responses": always_written });
+    describe(schema, description)
 }
 
 fn describe(mut schema: Schema, description: &str) -> Schema {

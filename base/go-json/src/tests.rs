@@ -81,6 +81,14 @@ fn the_schema_has_json_names_doc_comments_and_nullable_maps() {
 }
 
 #[test]
+fn the_schema_requires_no_field_and_lists_the_fields_that_are_always_written() {
+    let schema = schemars::schema_for!(Group).to_value();
+    assert_eq!(schema.get("required"), None);
+    assert_eq!(schema["x-always-in-responses"], json!(["ID", "MaxCount", "Type", "Meta"]));
+    assert_eq!(schema["$defs"]["Limits"]["x-always-in-responses"], json!(["Hard"]));
+}
+
+#[test]
 fn keys_may_have_any_letter_case_and_the_exact_one_wins() {
     let group = read(r#"{"id": "web", "maxcount": 1, "meta": {"Key": "a", "key": "b"}}"#).unwrap();
     assert_eq!((group.id.as_str(), group.max_count, group.meta.len()), ("web", 1, 2));

@@ -28,7 +28,8 @@ pub(crate) fn document() -> Value {
         "info": {
             "title": "orch",
             "version": env!("CARGO_PKG_VERSION"),
-            "description": "PUT and POST mean the same. Errors are answered as plain text.",
+            "description": "PUT and POST mean the same. Errors are answered as plain text. \
+                Responses have all fields in `x-always-in-responses` of a schema; requests may leave them out.",
         },
         "tags": tags,
         "paths": paths,

@@ -100,6 +100,7 @@ fn expand(input: &DeriveInput) -> syn::Result<TokenStream> {
     let defaults = fields.iter().map(|field| &field.default);
     let descriptions = fields.iter().map(|field| &field.description);
     let types = fields.iter().map(|field| field.ty);
+    let omits_empty = fields.iter().map(|field| field.omit_empty);
     let indexes = 0..fields.len();
     let omitted = fields.iter().filter(|field| field.omit_empty).map(|field| field.ident);
     let writes = fields.iter().map(|field| match (field.omit_empty, field.never_null) {
@@ -165,7 +166,7 @@ fn expand(input: &DeriveInput) -> syn::Result<TokenStream> {
 
             fn json_schema(generator: &mut schemars::SchemaGenerator) -> schemars::Schema {
                 const FIELDS: &[derived::FieldSchema] =
-                    &[#((#names, #descriptions, <#types as ::orch_go_json::Field>::schema)),*];
+                    &[#((#names, #descriptions, #omits_empty, <#types as ::orch_go_json::Field>::schema)),*];
                 derived::struct_schema(generator, #description, FIELDS)
             }
         }
