@@ -5,7 +5,7 @@ import { after, before } from "node:test";
 import { api, browse, eventually, inspect, orch, runJob } from "./harness.js";
 
 /** @import {Page} from "playwright-core" */
-/** @import {AllocationStub} from "../web/pages/allocation/types.d.ts" */
+/** @import {AllocListStub} from "../web/core/api_types.js" */
 
 const MARKUP = "<img src=x onerror=alert(1)>";
 const PIXEL = "iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAYAAAAfFcSJAAAADUlEQVR42mNk+M9QDwADhgGAWjR9awAAAABJRU5ErkJggg==";
@@ -76,10 +76,10 @@ const CRASH = `job "crash" {
   }
 }`;
 
-/** @type {(job: string, status: string, count: number) => Promise<AllocationStub[]>} */
+/** @type {(job: string, status: string, count: number) => Promise<AllocListStub[]>} */
 const allocations = (job, status, count) =>
   eventually(`${job} has ${count} ${status}`, async () => {
-    /** @type {AllocationStub[]} */
+    /** @type {AllocListStub[]} */
     const all = await api(`/job/${job}/allocations`);
     const found = all.filter(
       (it) =>
@@ -256,7 +256,7 @@ browse("pages say so if nodes do not answer", async (page) => {
   await see(page, "node n12 does not answer: connection reset");
 
   const [{ ID }] = (await api("/job/shop/allocations")).filter(
-    (/** @type {AllocationStub} */ it) => it.ClientStatus === "running",
+    (/** @type {AllocListStub} */ it) => it.ClientStatus === "running",
   );
   await page.route("**/stats?*", (route) => route.fulfill({ status: 500, body: "no path to the node" }));
   await page.goto(`allocations/${ID}`);

@@ -3,6 +3,7 @@ import { queryOf, region, settings } from "./address.js";
 import { token } from "./session.js";
 
 /** @import {Params} from "./address.js" */
+/** @import {Answer, Body, FilledPath, JsonResponse, Method, Pattern, Route} from "./api_types.js" */
 
 export class ApiError extends Error {
   /**
@@ -19,11 +20,14 @@ export class ApiError extends Error {
 export const needsServer = (error) => !!error?.message.startsWith("this client has no connection to a server");
 
 /**
- * A template tag for paths below `/v1` that encodes each value: path`/job/${id}`.
- * @param {TemplateStringsArray} texts
- * @param {string[]} values
+ * Fills in the parameter of a path below `/v1`: `path("/job/{job_id}", id)`.
+ * Several parts are joined by slashes, and each is encoded.
+ * @template {Pattern} P
+ * @param {P} pattern
+ * @param {string[]} parts
  */
-export const path = (texts, ...values) => String.raw({ raw: texts }, ...values.map(encodeURIComponent));
+export const path = (pattern, ...parts) =>
+  /** @type {FilledPath<P>} */ (pattern.replace(/\{\w+\}/, parts.map(encodeURIComponent).join("/")));
 
 /**
  * `text` as a string in a filter expression.
@@ -37,10 +41,13 @@ export const apiUrl = (route, params = {}) =>
 
 /**
  * Sends a request to a route below `/v1`. Throws an `ApiError` unless it succeeds.
- * @param {string} route
- * @param {{method?: string, params?: Params, body?: unknown, signal?: AbortSignal, secret?: string}} [options]
+ * @template {Route<M>} R
+ * @template {Method} [M="GET"]
+ * @param {R} route
+ * @param {{method?: M, params?: Params, body?: Body<R>, signal?: AbortSignal, secret?: string}} [options]
+ * @returns {Promise<JsonResponse<Answer<R, M>>>}
  */
-export async function request(route, { method = "GET", params, body, signal, secret = token.peek() } = {}) {
+export async function request(route, { method, params, body, signal, secret = token.peek() } = {}) {
   const headers = new Headers(secret ? { "X-Nomad-Token": secret } : {});
   const text = body === undefined ? null : JSON.stringify(body);
   const response = await fetch(apiUrl(route, params), { method, headers, body: text, signal, cache: "no-store" }).catch(
@@ -53,14 +60,30 @@ export async function request(route, { method = "GET", params, body, signal, sec
 }
 
 /**
- * @param {Response} response
- * @returns {Promise<any>} `null` for an empty body.
+ * @template T
+ * @param {JsonResponse<T>} response
+ * @returns {Promise<T>} `null` for an empty body.
  */
 export const json = async (response) => JSON.parse((await response.text()) || "null");
 
-/** @type {(route: string, params?: Params) => Promise<any>} */
+/**
+ * @template {Route} R
+ * @param {R} route
+ * @param {Params} [params]
+ */
 export const get = (route, params) => request(route, { params }).then(json);
-/** @type {(route: string, body?: unknown, params?: Params) => Promise<any>} */
+
+/**
+ * @template {Route<"PUT">} R
+ * @param {R} route
+ * @param {Body<R>} [body]
+ * @param {Params} [params]
+ */
 export const put = (route, body, params) => request(route, { method: "PUT", body, params }).then(json);
-/** @type {(route: string, params?: Params) => Promise<any>} */
+
+/**
+ * @template {Route<"DELETE">} R
+ * @param {R} route
+ * @param {Params} [params]
+ */
 export const remove = (route, params) => request(route, { method: "DELETE", params }).then(json);

@@ -12,15 +12,13 @@ import {
   region,
   settings,
 } from "./address.js";
-import { needsServer } from "./api.js";
+import { needsServer, path } from "./api.js";
 import { Dialogs } from "./dialog.js";
 import { duration } from "./format.js";
 import { DESTINATIONS, isPaletteOpen, showKeys } from "./keys.js";
 import { Icon, Notice, State, now } from "./parts.js";
 import { hasLeader, isCutOff, useRead } from "./read.js";
 import { isTokenKnown, lostAt, token } from "./session.js";
-
-/** @import {Read} from "./read.js" */
 
 /** Below this width, the top bar has no room for long words. */
 const NARROW_PIXELS = 500;
@@ -29,7 +27,10 @@ const NARROW_PIXELS = 500;
 export const theme = preference("theme", "");
 effect(() => void (document.documentElement.style.colorScheme = theme.value));
 
-/** @param {string} route The frame's reads wait for the token of other tabs, which also lets the page's own go first. */
+/**
+ * The frame's reads wait for the token of other tabs, which also lets the page's own reads go first.
+ * @type {<R extends import("./api_types.js").Route>(route: R) => R | null}
+ */
 const afterToken = (route) => (isTokenKnown.value ? route : null);
 
 function Navigation() {
@@ -45,9 +46,7 @@ function Navigation() {
 
 /** The agent's own region answers, so that one can leave a region that is away. */
 function RegionChoice() {
-  /** @type {Read<string[]>} */
   const { data: names = [] } = useRead(afterToken("/regions"), { params: { region: "" }, every: 60_000 });
-  /** @type {Read<{ServerRegion: string}>} */
   const members = useRead(names.length > 1 ? "/agent/members" : null, { params: { region: "" } });
   if (names.length < 2 && !region.value) return null;
   const own = members.data?.ServerRegion;
@@ -62,7 +61,6 @@ function RegionChoice() {
 }
 
 function NamespaceChoice() {
-  /** @type {Read<{Name: string}[]>} */
   const read = useRead(afterToken("/namespaces"), { watch: ["Namespace"] });
   const names = new Set(["*", ...(read.data ?? []).map((it) => it.Name), namespace()]);
   return html`<select aria-label="Namespace" value=${namespace()} onChange=${(/** @type {any} */ event) => chooseNamespace(event.target.value)}>
@@ -71,7 +69,6 @@ function NamespaceChoice() {
 }
 
 function Account() {
-  /** @type {Read<{AccessorID: string, Name: string}>} */
   const { data, error } = useRead(afterToken("/acl/token/self"));
   if (
     data?.AccessorID === "acls-disabled" ||
@@ -86,7 +83,7 @@ function Account() {
 
 function Outage() {
   // Polled, because a cluster without a leader sends no events.
-  const { error } = useRead(afterToken("/namespace/default"), { every: 5000 });
+  const { error } = useRead(afterToken(path("/namespace/{namespace}", "default")), { every: 5000 });
   // Status 403 comes without the header `X-Orch-Cut-Off`. Only a server refuses this route, so one is connected.
   useEffect(() => void (error?.status === 403 && (isCutOff.value = false)), [error]);
   if (isCutOff.value && error?.status !== 0) {

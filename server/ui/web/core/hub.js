@@ -1,10 +1,11 @@
 // Holds the token and the event stream of each region for all tabs, because a browser opens only six connections to one host.
 import { jsonLines } from "./lines.js";
 
+/** @import {Event, Events} from "./api_types.js" */
+
 /**
- * @typedef {{Topic: string, Key: string, Namespace: string, FilterKeys: string[] | null}} Change
  * @typedef {{base?: string, token?: string, visible?: boolean, region?: string, leaves?: boolean}} ToHub
- * @typedef {{token?: string, connected?: boolean, changes?: Change[], gap?: boolean}} FromHub After a gap, anything may have changed.
+ * @typedef {{token?: string, connected?: boolean, changes?: Event[], gap?: boolean}} FromHub After a gap, anything may have changed.
  */
 
 /** The agent sends a heartbeat every 30 seconds. */
@@ -104,7 +105,7 @@ export class Hub {
       for await (const lines of jsonLines(response)) {
         clearTimeout(watchdog);
         watchdog = setTimeout(abort, SILENCE_MS);
-        const changes = lines.flatMap((line) => line.Events ?? []);
+        const changes = lines.flatMap((/** @type {Events} */ line) => line.Events ?? []);
         if (changes.length) this.#broadcast(region, { changes });
       }
     } finally {

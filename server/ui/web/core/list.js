@@ -198,7 +198,7 @@ export function wordsIn(text, fields) {
 /**
  * @template T
  * @typedef {object} ListProps
- * @property {string} route
+ * @property {import("./api_types.js").RouteTo<unknown[]>} route
  * @property {Params} [params] A `filter` in them is combined with the user's.
  * @property {string[]} watch
  * @property {number} [every] Milliseconds between reads, for an order that changes without events.
@@ -227,7 +227,6 @@ export function List({ route, params = {}, watch, every, search, hint, tools, em
     ? { sort: param("sort") || table.defaultSort, reverse: param("desc") === "true" }
     : {};
   const asked = { ...params, ...searched, ...order, filter, per_page: PAGE_ROWS, next_token: start };
-  /** @type {import("./read.js").Read<T[]>} */
   const read = useRead(route, { params: asked, watch, every, keep: true });
   const earlier = useRef(/** @type {string[]} */ ([]));
   if (!start) earlier.current = [];
@@ -236,7 +235,7 @@ export function List({ route, params = {}, watch, every, search, hint, tools, em
   const what = table.label.toLowerCase();
   const isEmpty = read.data?.length === 0 && !text && !start;
 
-  /** @param {T[]} rows */
+  /** @param {unknown[]} rows */
   const page = (rows) => html`${
     rows.length
       ? html`<${Rows} ...${table} rows=${rows} isWhole=${!start && !next} />`

@@ -1,15 +1,16 @@
 // The palette: finds pages, objects and actions by a few letters.
 import { html, useEffect, useLayoutEffect, useState } from "../lib/core.js";
 import { allocationLink, jobLink, link, logsLink, namespace, navigate, nodeLink, settings } from "./address.js";
-import { get, json, quote, request } from "./api.js";
+import { get, put, quote } from "./api.js";
 import { Modal } from "./dialog.js";
 import { short } from "./format.js";
 import { theme } from "./frame.js";
 import { DESTINATIONS, isPaletteOpen, showKeys } from "./keys.js";
 import { Icon } from "./parts.js";
 
+/** @import {FuzzyMatch} from "./api_types.js" */
+
 /** @typedef {{text: string, kind: string, icon: import("./parts.js").IconName, run: () => unknown}} Entry */
-/** @typedef {{ID: string, Scope: string[] | null}} Match `ID` is the name that matched; `Scope` leads to the object. */
 
 const MAX_OF_KIND = 6;
 
@@ -26,10 +27,10 @@ const FIXED = [
   { text: "Keys", kind: "Help", icon: "menu", run: showKeys },
 ];
 
-/** @type {(match: Match) => import("./address.js").JobKey} */
+/** @type {(match: FuzzyMatch) => import("./address.js").JobKey} */
 const jobOf = ({ ID, Scope }) => ({ Namespace: Scope?.[0] ?? "default", ID: Scope?.[1] ?? ID });
 
-/** @type {Record<string, (match: Match) => Entry>} By the context of the fuzzy search, in the order shown. */
+/** @type {Record<string, (match: FuzzyMatch) => Entry>} By the context of the fuzzy search, in the order shown. */
 const KINDS = {
   jobs: (it) => opens(jobOf(it).ID, `Job in ${jobOf(it).Namespace}`, "jobs", jobLink(jobOf(it))),
   nodes: (it) => opens(it.ID, "Node", "nodes", nodeLink(it.Scope?.[0] ?? "")),
@@ -40,17 +41,9 @@ const KINDS = {
   allocs: (it) => opens(it.ID, `Allocation ${short(it.Scope?.[1] ?? "")}`, "jobs", allocationLink(it.Scope?.[1] ?? "")),
 };
 
-/** @type {(Text: string, Context: string) => Promise<Record<string, Match[] | null>>} */
+/** @type {(Text: string, Context: string) => Promise<Record<string, FuzzyMatch[] | undefined>>} */
 const fuzzy = async (Text, Context) =>
-  (
-    await json(
-      await request("/search/fuzzy", {
-        method: "POST",
-        params: { namespace: "*", stale: true },
-        body: { Text, Context },
-      }),
-    )
-  ).Matches;
+  (await put("/search/fuzzy", { Text, Context }, { namespace: "*", stale: true })).Matches ?? {};
 
 /** @type {(text: string) => Promise<Entry[]>} */
 async function byName(text) {
@@ -71,7 +64,7 @@ function byId(text) {
     filter: `ID matches ${quote(`^${text}`)}`,
     task_states: "false",
   };
-  /** @type {(route: string, entry: (found: {ID: string, Name: string}) => Entry) => Promise<Entry[]>} */
+  /** @type {(route: "/allocations" | "/nodes", entry: (found: {ID: string, Name: string}) => Entry) => Promise<Entry[]>} */
   const find = async (route, entry) => (await get(route, params)).map(entry);
   return [
     find("/allocations", (it) => opens(it.Name, `Allocation ${short(it.ID)}`, "jobs", allocationLink(it.ID))),

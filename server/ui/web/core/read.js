@@ -3,8 +3,8 @@ import { signal, useLayoutEffect, useState } from "../lib/core.js";
 import { ApiError, apiUrl, needsServer, request } from "./api.js";
 import { listeners, token } from "./session.js";
 
+/** @import {Answer, Event, Route} from "./api_types.js" */
 /** @import {Params} from "./address.js" */
-/** @import {Change} from "./hub.js" */
 
 /**
  * @template T
@@ -33,7 +33,7 @@ const CACHED_ANSWERS = 40;
 const cache = new Map();
 token.subscribe(() => cache.clear());
 
-/** @type {(watched: string, change: Change) => boolean} */
+/** @type {(watched: string, change: Event) => boolean} */
 function matches(watched, change) {
   if (watched === change.Topic) return true;
   const key = watched.startsWith(`${change.Topic}:`) && watched.slice(change.Topic.length + 1);
@@ -42,15 +42,15 @@ function matches(watched, change) {
 
 /**
  * Reads a route below `/v1`; nothing while `route` is `null`.
- * @template T
- * @param {string | null} route
+ * @template {Route} R
+ * @param {R | null} route
  * @param {ReadOptions} [options]
- * @returns {Read<T>}
+ * @returns {Read<Answer<R>>}
  */
 export function useRead(route, { params = {}, watch = [], every, keep = false } = {}) {
   const url = route === null ? "" : apiUrl(route, params);
   const secret = token.value;
-  const [state, setState] = useState(/** @type {Partial<Read<T>> & {url?: string, secret?: string}} */ ({}));
+  const [state, setState] = useState(/** @type {Partial<Read<Answer<R>>> & {url?: string, secret?: string}} */ ({}));
 
   // Unlike `useEffect`, this sends the request before the browser lays out and paints the page.
   useLayoutEffect(() => {
@@ -85,7 +85,7 @@ export function useRead(route, { params = {}, watch = [], every, keep = false } 
       }
       isReading = false;
     };
-    /** @param {Change[] | null} changes */
+    /** @param {Event[] | null} changes */
     const listener = (changes) => {
       if (!changes || changes.some((change) => watch.some((watched) => matches(watched, change)))) void reload();
     };
@@ -101,15 +101,16 @@ export function useRead(route, { params = {}, watch = [], every, keep = false } 
   }, [url, secret, watch.join("\n"), every]);
 
   const isCurrent = state.secret === secret && (state.url === url || (keep && !cache.has(url)));
-  const shown = /** @type {Partial<Read<T>>} */ (isCurrent ? state : (cache.get(url) ?? {}));
+  const shown = /** @type {Partial<Read<Answer<R>>>} */ (isCurrent ? state : (cache.get(url) ?? {}));
   return { data: shown.data, headers: shown.headers, error: shown.error, reload: () => state.reload?.() };
 }
 
 /**
- * @param {string} route
+ * @template {Route} R
+ * @param {R} route
  * @param {Params} params
  * @param {AbortSignal} ended
- * @returns {Promise<{data?: any, headers?: Headers, content?: string, error?: ApiError}>}
+ * @returns {Promise<{data?: Answer<R>, headers?: Headers, content?: string, error?: ApiError}>}
  *   `content` joins the body and the paging headers, to detect an unchanged answer.
  */
 async function read(route, params, ended) {

@@ -2,7 +2,8 @@
 import { signal } from "../lib/core.js";
 import { asset, region, settings } from "./address.js";
 
-/** @import {Change, FromHub, ToHub} from "./hub.js" */
+/** @import {Event} from "./api_types.js" */
+/** @import {FromHub, ToHub} from "./hub.js" */
 
 const REMEMBERED = "orch.token";
 /** Long enough for a slow link, because a tab with its own hub does not share the token of the others. */
@@ -23,7 +24,7 @@ export const isTokenKnown = signal(false);
 /** When the agent stopped answering; 0 while it answers. */
 export const lostAt = signal(0);
 
-/** @type {Set<(changes: Change[] | null) => void>} Each gets `null` if anything may have changed. */
+/** @type {Set<(changes: Event[] | null) => void>} Each gets `null` if anything may have changed. */
 export const listeners = new Set();
 
 /** @param {FromHub} message */

@@ -10,8 +10,8 @@ import { AllocationList } from "./allocation/list.js";
 import { byId, jobAnchor, namespaceTag } from "./cluster/parts.js";
 import { resultOf } from "./job/evaluation_result.js";
 
+/** @import {AllocMetric, Evaluation} from "../core/api_types.js" */
 /** @import {Column} from "../core/list.js" */
-/** @import {Counts, Evaluation, PlacementFailure} from "./cluster/types.js" */
 
 const STATUSES = ["pending", "blocked", "complete", "failed", "canceled"];
 
@@ -35,9 +35,9 @@ const COLUMNS = [
   { title: "Created", kind: "minor", cell: (it) => html`<${Time} at=${it.CreateTime} />` },
 ];
 
-/** @param {PlacementFailure} failure */
+/** @param {AllocMetric} failure */
 function reasons({ NodesEvaluated, NodePool, ClassFiltered, ConstraintFiltered, DimensionExhausted, QuotaExhausted }) {
-  /** @type {(counts: Counts, text: string) => string[]} */
+  /** @type {(counts: AllocMetric["ClassFiltered"], text: string) => string[]} */
   const lines = (counts, text) =>
     Object.entries(counts ?? {}).map(([reason, nodes]) => `${count(nodes, "node")} ${text}: ${reason}`);
   return [
@@ -115,15 +115,14 @@ function Details({ evaluation: it }) {
     <//>`
     }
     <${Section} title="Placed allocations">
-      <${AllocationList} route=${path`/evaluation/${it.ID}/allocations`} params=${{ namespace: it.Namespace }} watch=${[`Allocation:${it.JobID}`]}
+      <${AllocationList} route=${path("/evaluation/{eval_id}/allocations", it.ID)} params=${{ namespace: it.Namespace }} watch=${[`Allocation:${it.JobID}`]}
         showNode empty=${html`<p class="muted">No allocation comes from this evaluation.</p>`} />
     <//>`;
 }
 
 /** @param {{id: string}} props */
 function EvaluationPage({ id }) {
-  /** @type {import("../core/read.js").Read<Evaluation>} */
-  const read = useRead(path`/evaluation/${id}`, { params: { related: true }, watch: ["Evaluation"] });
+  const read = useRead(path("/evaluation/{eval_id}", id), { params: { related: true }, watch: ["Evaluation"] });
   const crumbs = [["Evaluations", link(["evaluations"])]];
   return html`<${Page} title="Evaluation ${short(id)}" state=${read.data?.Status} note=${read.data?.StatusDescription} crumbs=${crumbs}>
     ${loaded(read, "the evaluation", (evaluation) => html`<${Details} evaluation=${evaluation} />`)}

@@ -7,9 +7,9 @@ import { html, useRef, useState } from "../lib/core.js";
 import { runningTasks } from "./allocation/state.js";
 import { Pane, screenReader } from "./exec/pane.js";
 
+/** @import {AllocListStub} from "../core/api_types.js" */
 /** @import {JobKey} from "../core/address.js" */
 /** @import {Read} from "../core/read.js" */
-/** @import {AllocationStub} from "./allocation/types.d.ts" */
 /** @import {Target} from "./exec/pane.js" */
 
 const MAX_CHOICES = 100;
@@ -17,7 +17,7 @@ const MAX_PANES = 4;
 
 /**
  * The first running task that the address describes. It is chosen once: a terminal never moves to another allocation by itself.
- * @type {(job: JobKey, group?: string, task?: string) => [Read<AllocationStub[]>, Target | undefined]}
+ * @type {(job: JobKey, group?: string, task?: string) => [Read<AllocListStub[]>, Target | undefined]}
  */
 function useFirstTarget(job, group, task) {
   const target = useRef(/** @type {Target | undefined} */ (undefined));
@@ -30,8 +30,7 @@ function useFirstTarget(job, group, task) {
     prefix && `ID matches ${quote(`^${prefix}`)}`,
   ];
   const params = { namespace: job.Namespace, filter: wanted.filter(Boolean).join(" and "), per_page: 10 };
-  /** @type {Read<AllocationStub[]>} */
-  const read = useRead(target.current ? null : path`/job/${job.ID}/allocations`, {
+  const read = useRead(target.current ? null : path("/job/{job_id}/allocations", job.ID), {
     params,
     watch: [`Allocation:${job.ID}`],
   });
@@ -47,8 +46,10 @@ function useFirstTarget(job, group, task) {
 /** @param {{job: JobKey, first: Target}} props */
 function Panes({ job, first }) {
   const params = { namespace: job.Namespace, filter: 'ClientStatus == "running"', per_page: MAX_CHOICES };
-  /** @type {Read<AllocationStub[]>} */
-  const { data: allocs = [] } = useRead(path`/job/${job.ID}/allocations`, { params, watch: [`Allocation:${job.ID}`] });
+  const { data: allocs = [] } = useRead(path("/job/{job_id}/allocations", job.ID), {
+    params,
+    watch: [`Allocation:${job.ID}`],
+  });
   const [panes, setPanes] = useState([first]);
   const add = () => {
     const alloc = allocs.find(

@@ -9,9 +9,8 @@ import { byId, Field, jobAnchor, namespaceTag, none, pageOf } from "./cluster/pa
 import { Stages } from "./stages.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
+/** @import {FleetSummary, GroupProgress, NodeCounts, NodeTraffic} from "../core/api_types.js" */
 /** @import {Column} from "../core/list.js" */
-/** @import {Read} from "../core/read.js" */
-/** @import {Fleet, GroupProgress, Named, NodeCounts, NodeTraffic, Traffic} from "./cluster/types.js" */
 
 const FLEET_EVERY_MS = 10_000;
 const MAX_ROLLOUTS = 50;
@@ -19,7 +18,7 @@ const MAX_ROLLOUTS = 50;
 /** @param {number} amount 0 is an amount that is not known yet. */
 const knownBytes = (amount) => (amount ? bytes(amount) : none);
 
-/** @type {Column<Traffic>[]} */
+/** @type {Column<Pick<NodeCounts, "Bytes" | "BytesPerDay">>[]} */
 const TRAFFIC = [
   { title: "Traffic", kind: "number", cell: (it) => knownBytes(it.Bytes) },
   { title: "Per day", kind: "number", cell: (it) => knownBytes(it.BytesPerDay) },
@@ -48,7 +47,7 @@ function CountTable({ subject, rows, unnamed = "unknown" }) {
     rowKey=${(/** @type {NodeCounts} */ it) => it.Name} />`;
 }
 
-/** @param {{fleet: Fleet}} props */
+/** @param {{fleet: FleetSummary}} props */
 function ByLabel({ fleet: { Label, Labels } }) {
   // A label such as a serial number has a value for each node.
   const [rows, pager] = pageOf(Labels ?? [], "values", 20);
@@ -91,7 +90,7 @@ function Rollouts({ all }) {
   );
 }
 
-/** @param {{fleet: Fleet}} props */
+/** @param {{fleet: FleetSummary}} props */
 function Summary({ fleet }) {
   const {
     Total: { Ready, Away, Bytes, BytesPerDay },
@@ -134,14 +133,12 @@ function ParamChoice({ name, label, unset, values }) {
 }
 
 export default function FleetPage() {
-  /** @type {Read<Fleet>} */
   const read = useRead("/orch/fleet", {
     params: { label: param("label"), pool: param("pool") },
     every: FLEET_EVERY_MS,
     keep: true,
   });
   // The summary of one pool does not name the others. No node is a member of the built-in pool `all`.
-  /** @type {Read<Named[]>} */
   const known = useRead("/node/pools", { watch: ["NodePool"] });
   const pools = [...(known.data ?? []), ...(read.data?.Pools ?? [])]
     .map((it) => it.Name)

@@ -7,45 +7,29 @@ import { html } from "../lib/core.js";
 import { USAGE_EVERY_MS, USAGE_SORTS, usageColumns, useUsage } from "./usage.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
+/** @import {JobStatusRow} from "../core/api_types.js" */
 /** @import {Column} from "../core/list.js" */
 
-/**
- * A row of `/v1/jobs/statuses?counts=true`.
- * @typedef {object} JobStatus
- * @property {string} ID
- * @property {string} Namespace
- * @property {string} Type
- * @property {number} Version
- * @property {number} SubmitTime
- * @property {boolean} Stop
- * @property {string} Health
- * @property {string} Cause
- * @property {number} Wanted
- * @property {{Running: number}} Counts
- * @property {string[] | null} Images
- * @property {number} Restarts
- * @property {{IsActive: boolean, Status: string, JobVersion: number, StatusDescription: string} | null} [LatestDeployment]
- */
-
-/** @type {(name: "stop" | "restart", jobs: JobStatus[]) => Promise<unknown>} */
+/** @type {(name: "stop" | "restart", jobs: JobStatusRow[]) => Promise<unknown>} */
 const act = async (name, jobs) => (await import("./job/actions.js"))[name](jobs);
 
-/** @param {JobStatus} job */
-function running({ Counts: { Running }, Wanted, Health }) {
+/** @param {JobStatusRow} job */
+function running({ Counts, Wanted, Health }) {
+  const Running = Counts?.Running ?? 0;
   if (!Running && (!Wanted || Health === "complete")) return html`<span class="muted">–</span>`;
-  return html`<${Bar} value=${Running} max=${Wanted} tone=${toneOf(Health)}>${number(Running)} / ${number(Wanted)}<//>`;
+  return html`<${Bar} value=${Running} max=${Wanted} tone=${toneOf(Health ?? "")}>${number(Running)} / ${number(Wanted ?? 0)}<//>`;
 }
 
-/** @param {JobStatus} job The cause of its trouble, or else its images. */
+/** @param {JobStatusRow} job The cause of its trouble, or else its images. */
 function details({ Cause, Health, Images, Type }) {
-  const isTroubled = ["warn", "bad", "busy"].includes(toneOf(Health));
+  const isTroubled = ["warn", "bad", "busy"].includes(toneOf(Health ?? ""));
   const images = Images?.join(", ") || `${Type} job`;
   return Cause && isTroubled
     ? html`<span class="cause">${withShortIds(Cause)}</span>`
     : html`<span class="muted one-line" title=${images}>${images}</span>`;
 }
 
-/** @param {JobStatus} job With its deployment, unless that has succeeded. */
+/** @param {JobStatusRow} job With its deployment, unless that has succeeded. */
 function version({ Version, LatestDeployment: it }) {
   const isShown = it?.JobVersion === Version && (it.IsActive || it.Status === "failed");
   if (!isShown) return Version;
@@ -56,7 +40,7 @@ function version({ Version, LatestDeployment: it }) {
   return html`<span class="state ${tone}" role="img" aria-label=${label} title=${label}><${Icon} name=${tone} />${Version}</span>`;
 }
 
-/** @param {JobStatus} job */
+/** @param {JobStatusRow} job */
 const actions = (
   job,
 ) => html`<a class="button small" data-key="l" href=${logsLink(job)} aria-label="Log of ${job.ID}">Log</a>
@@ -66,7 +50,7 @@ const actions = (
     <${Action} small label="Stop ${job.ID}" onClick=${() => act("stop", [job])}>Stop<//>`
   }`;
 
-/** @type {Column<JobStatus>[]} */
+/** @type {Column<JobStatusRow>[]} */
 const COLUMNS = [
   {
     title: "Job",
@@ -90,11 +74,11 @@ const COLUMNS = [
   { title: "Actions", kind: "actions", cell: actions },
 ];
 
-/** @param {import("../core/list.js").TableProps<JobStatus> & {rows: JobStatus[]}} props */
+/** @param {import("../core/list.js").TableProps<JobStatusRow> & {rows: JobStatusRow[]}} props */
 function JobTable({ columns, ...table }) {
   const usageOf = useUsage("job", table.rows);
   return html`<${Table} ...${table} columns=${columns.toSpliced(4, 0, ...usageColumns(usageOf, { canSort: true }))}
-    rowInputs=${(/** @type {JobStatus} */ job) => [job, usageOf(job)]} />`;
+    rowInputs=${(/** @type {JobStatusRow} */ job) => [job, usageOf(job)]} />`;
 }
 
 /**
@@ -112,10 +96,10 @@ export const JobList = ({ params, sort = "health", empty, tools }) => html`<${Li
   every=${USAGE_SORTS.has(param("sort")) ? USAGE_EVERY_MS : undefined}
   Rows=${JobTable}
   columns=${COLUMNS}
-  rowKey=${(/** @type {JobStatus} */ job) => `${job.ID}@${job.Namespace}`}
+  rowKey=${(/** @type {JobStatusRow} */ job) => `${job.ID}@${job.Namespace}`}
   bulk=${[
-    { label: "Restart", run: (/** @type {JobStatus[]} */ jobs) => act("restart", jobs) },
-    { label: "Stop", run: (/** @type {JobStatus[]} */ jobs) => act("stop", jobs) },
+    { label: "Restart", run: (/** @type {JobStatusRow[]} */ jobs) => act("restart", jobs) },
+    { label: "Stop", run: (/** @type {JobStatusRow[]} */ jobs) => act("stop", jobs) },
   ]}
   tools=${tools}
   empty=${empty}

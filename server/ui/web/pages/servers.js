@@ -11,20 +11,17 @@ import { AgentLog } from "./cluster/agent_log.js";
 import { byId, DiskBar, none, Pairs, serversOf } from "./cluster/parts.js";
 import { useServerHealth } from "./cluster/server_health.js";
 
+/** @import {AgentMember, AutopilotHealth, HeldNode, ServerHealth} from "../core/api_types.js" */
 /** @import {Column} from "../core/list.js" */
-/** @import {Read} from "../core/read.js" */
-/** @import {AutopilotHealth, Brake, HeldNode, Member, Members, ServerHealth} from "./cluster/types.js" */
 
-/** @typedef {Member & {address: string, isLeader: boolean, health?: ServerHealth, lag: number}} Server */
+/** @typedef {AgentMember & {address: string, isLeader: boolean, health?: ServerHealth, lag: number}} Server */
 
 /** Nothing about servers is in the event stream. */
 const POLLED = { every: 2000 };
 
 /** Any server lists the members, also without a leader. Only the leader knows their health. */
 function useServers() {
-  /** @type {Read<Members>} */
   const members = useRead("/agent/members", POLLED);
-  /** @type {Read<string>} */
   const leader = useRead("/status/leader", POLLED);
   const { cluster, error } = useServerHealth(POLLED.every);
   const newest = cluster?.Servers.find((it) => it.Leader)?.LastIndex ?? 0;
@@ -84,7 +81,6 @@ const backUp = () =>
 
 /** @param {{server: Server}} props The file system of its data directory. */
 function Disk({ server }) {
-  /** @type {Read<{stats: {disk?: {size_bytes: string, available_bytes: string}}}>} */
   const { data, error } = useRead(server.Status === "alive" ? "/agent/self" : null, {
     params: { server_id: server.Name },
     every: 30_000,
@@ -127,7 +123,6 @@ const HELD = [
 ];
 
 function BrakeSection() {
-  /** @type {Read<Brake>} */
   const { data, error, reload } = useRead("/operator/brake", POLLED);
   if (!data || error) return null;
   const held = data.Held ?? [];
@@ -147,7 +142,7 @@ function BrakeSection() {
         html`<${State} of=${held.length ? `holds ${count(held.length, "node")}` : "holds no node"} tone=${held.length ? "warn" : "good"} />`,
       ],
       ["May be marked down now", `${Math.floor(data.Tokens)} of ${number(data.Capacity)}`],
-      ["Holds a node at most", duration(data.Hold / 1e6)],
+      ["Holds a node at most", duration(Number(data.Hold) / 1e6)],
     ]} />
     ${held.length > 0 && html`<${Table} label="Held nodes" columns=${HELD} rows=${held} rowKey=${byId} />`}
   <//>`;

@@ -3,8 +3,9 @@ import { number } from "../core/format.js";
 import { Table } from "../core/list.js";
 import { html } from "../lib/core.js";
 
+/** @import {StageProgress} from "../core/api_types.js" */
+
 /** @typedef {"Done" | "Failed" | "Away" | "Updating" | "Waiting"} Progress */
-/** @typedef {{Name: string} & Record<Progress, number>} Stage The last stage has no name, and all other nodes. */
 
 /** @type {[Progress, import("../core/parts.js").Tone][]} */
 const PROGRESS = [
@@ -15,14 +16,14 @@ const PROGRESS = [
   ["Waiting", "idle"],
 ];
 
-/** @param {Stage} stage The numbers beside the bar have its colours, and so are its legend. */
+/** @param {StageProgress} stage The numbers beside the bar have its colours, and so are its legend. */
 const bar = (stage) => html`<span class="stage-bar" aria-hidden="true">
   ${PROGRESS.map(([name, tone]) => stage[name] > 0 && html`<i class=${tone} style=${{ flexGrow: stage[name] }} title="${name}: ${stage[name]}" />`)}
 </span>`;
 
-/** @param {{label: string, stages: Stage[], title?: string}} props `title` heads the names of the stages. */
+/** @param {{label: string, stages: StageProgress[], title?: string}} props `title` heads the names of the stages. */
 export function Stages({ label, stages, title = "Stage" }) {
-  /** @type {import("../core/list.js").Column<Stage>[]} */
+  /** @type {import("../core/list.js").Column<StageProgress>[]} */
   const columns = [
     {
       title,
@@ -33,9 +34,9 @@ export function Stages({ label, stages, title = "Stage" }) {
     ...PROGRESS.map(([name, tone]) => ({
       title: name,
       kind: "number",
-      cell: (/** @type {Stage} */ it) =>
+      cell: (/** @type {StageProgress} */ it) =>
         html`<span class=${it[name] ? `toned ${tone}` : "muted"}>${number(it[name])}</span>`,
     })),
   ];
-  return html`<${Table} label=${label} columns=${columns} rows=${stages} rowKey=${(/** @type {Stage} */ it) => it.Name} />`;
+  return html`<${Table} label=${label} columns=${columns} rows=${stages} rowKey=${(/** @type {StageProgress} */ it) => it.Name} />`;
 }

@@ -3,9 +3,10 @@ import { mebibytes, megahertz } from "../core/format.js";
 import { useRead } from "../core/read.js";
 import { html } from "../lib/core.js";
 
+/** @import {UsageRow} from "../core/api_types.js" */
+
 /** @typedef {{ID: string, Namespace?: string}} Key */
-/** @typedef {Key & {CPU: number, MemoryMB: number}} Used */
-/** @typedef {(of: Key) => Used | undefined} UsageOf `undefined` if the node does not answer. */
+/** @typedef {(of: Key) => UsageRow | undefined} UsageOf `undefined` if the node does not answer. */
 
 /** Servers keep the answers of the nodes this long. */
 export const USAGE_EVERY_MS = 5000;
@@ -24,7 +25,6 @@ export const USAGE_SORTS = new Map([
 export function useUsage(by, keys) {
   const named = by === "node" ? {} : { [by === "job" ? "job" : "alloc"]: [...new Set(keys.map((it) => it.ID))].sort() };
   const params = { by, namespace: "*", ...named };
-  /** @type {import("../core/read.js").Read<Used[]>} */
   const { data, error } = useRead(keys.length ? "/orch/usage" : null, { params, every: USAGE_EVERY_MS, keep: true });
   const keyOf = (/** @type {Key} */ it) => (by === "job" ? `${it.ID}@${it.Namespace}` : it.ID);
   const known = new Map(error ? [] : data?.map((it) => [keyOf(it), it]));

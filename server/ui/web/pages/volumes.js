@@ -8,11 +8,10 @@ import { Action, Command, Empty, Facts, Id, loaded, Page, Section, State, Time }
 import { useRead } from "../core/read.js";
 import { html } from "../lib/core.js";
 import { byId, entered, Field, jobAnchor, namespaceTag, tags } from "./cluster/parts.js";
-import { CsiVolume, CsiVolumeList, PluginList, USERS } from "./storage/csi.js";
+import { CsiVolumePage, CsiVolumeList, PluginList, USERS } from "./storage/csi.js";
 
+/** @import {HostVolume, HostVolumeStub,  TaskGroupHostVolumeClaim} from "../core/api_types.js" */
 /** @import {Column} from "../core/list.js" */
-/** @import {Read} from "../core/read.js" */
-/** @import {Claim, Named, NodeKey, Volume} from "./cluster/types.js" */
 
 const ACCESS_MODES = [
   ["single-node-writer", "Any number of writers"],
@@ -22,12 +21,11 @@ const ACCESS_MODES = [
 
 /** @type {(ID: string, Namespace: string) => string} */
 const volumeLink = (ID, Namespace) => link(["storage", "volumes", "dynamic", `${ID}@${Namespace}`]);
-/** @param {Volume} it */
+/** @param {HostVolumeStub} it */
 const capacity = (it) => (it.CapacityBytes ? bytes(it.CapacityBytes) : "not limited");
 
 /** The names of nodes, where the token may read them. */
 function useNodeNames() {
-  /** @type {Read<NodeKey[]>} */
   const { data = [] } = useRead("/nodes", { params: { per_page: 200 } });
   const nodeOf = (/** @type {{NodeID: string}} */ { NodeID }) => {
     const name = data.find((node) => node.ID === NodeID)?.Name;
@@ -37,7 +35,6 @@ function useNodeNames() {
 }
 
 function VolumeFields() {
-  /** @type {Read<Named[]>} */
   const { data = [] } = useRead("/namespaces");
   const namespaces = new Set([namespace() === "*" ? "default" : namespace(), ...data.map((it) => it.Name)]);
   const nodes = useNodeNames()
@@ -71,13 +68,12 @@ const create = () =>
         RequestedCapabilities,
         Parameters: uid ? { uid } : {},
       };
-      /** @type {{Volume: Volume}} */
       const answer = await put("/volume/host/create", { Volume: wanted }, { namespace: Namespace });
       navigate(volumeLink(answer.Volume.ID, Namespace));
     },
   });
 
-/** @param {Volume} volume */
+/** @param {HostVolume} volume */
 const destroy = ({ ID, Name, Namespace, PluginID, HostPath, Allocations }) =>
   ask(
     Allocations?.length
@@ -92,24 +88,24 @@ const destroy = ({ ID, Name, Namespace, PluginID, HostPath, Allocations }) =>
           danger: true,
           typeName: Name,
           run: async () => {
-            await remove(path`/volume/host/${ID}`, { namespace: Namespace });
+            await remove(path("/volume/host/{volume_id}", ID), { namespace: Namespace });
             navigate(link(["storage"]));
             return `Deleted ${Name}`;
           },
         },
   );
 
-/** @param {Claim} claim */
+/** @param {TaskGroupHostVolumeClaim} claim */
 const free = ({ ID, Namespace, JobID, VolumeName }) =>
   ask({
     title: `Free the claim of ${JobID} on ${VolumeName}?`,
     body: html`<p>The next allocation of this instance may get another volume of that name, with other data. Nothing is deleted.</p>`,
     action: "Free",
     danger: true,
-    run: () => remove(path`/volumes/claim/${ID}`, { namespace: Namespace }).then(() => "Claim freed"),
+    run: () => remove(path("/volumes/claim/{claim_id}", ID), { namespace: Namespace }).then(() => "Claim freed"),
   });
 
-/** @type {Column<Claim>[]} */
+/** @type {Column<TaskGroupHostVolumeClaim>[]} */
 const CLAIMS = [
   {
     title: "Volume",
@@ -131,12 +127,10 @@ const CLAIMS = [
 
 /** @param {{ID: string, Namespace: string}} props */
 function HostVolumePage({ ID, Namespace }) {
-  /** @type {Read<Volume>} */
-  const read = useRead(path`/volume/host/${ID}`, {
+  const read = useRead(path("/volume/host/{volume_id}", ID), {
     params: { namespace: Namespace },
     watch: [`HostVolume:${ID}`, "Allocation", "Node"],
   });
-  /** @type {Read<Claim[]>} */
   const claims = useRead("/volumes/claims", {
     params: { namespace: Namespace, filter: `VolumeID == ${quote(ID)}` },
     watch: [`VolumeClaim:${ID}`],
@@ -185,7 +179,7 @@ function HostVolumePage({ ID, Namespace }) {
 
 function VolumeList() {
   const { nodeOf } = useNodeNames();
-  /** @type {Column<Volume>[]} */
+  /** @type {Column<HostVolumeStub>[]} */
   const columns = [
     {
       title: "Volume",
@@ -227,7 +221,7 @@ const LISTS = new Map([
 /** @param {{rest: string}} props The address of a list, `volumes/dynamic/ID@NAMESPACE`, or the same with `csi`. */
 export default function Volumes({ rest }) {
   const [, kind, id] = /^volumes\/(dynamic|csi)\/(.+)/.exec(rest) ?? [];
-  if (id) return html`<${kind === "csi" ? CsiVolume : HostVolumePage} ...${splitNamespace(id)} />`;
+  if (id) return html`<${kind === "csi" ? CsiVolumePage : HostVolumePage} ...${splitNamespace(id)} />`;
   const tabs = [
     ["Host volumes", link(["storage"])],
     ["Claims", link(["storage", "claims"])],

@@ -7,11 +7,9 @@ import { useRead } from "../../core/read.js";
 import { html } from "../../lib/core.js";
 import { isSearched, namespaceTag, pageOf, serversOf } from "../cluster/parts.js";
 
-/** @import {Read} from "../../core/read.js" */
-/** @import {Members} from "../cluster/types.js" */
+/** @import {AuditRow} from "../../core/api_types.js" */
 
-/** @typedef {Record<"Time" | "Operation" | "Endpoint" | "Namespace" | "Token" | "Accessor" | "Address", string>} Request */
-/** @typedef {Request & {Status: number, Allowed: boolean, By: string, times?: number}} Entry `By` is what decided about it. */
+/** @typedef {AuditRow & {times?: number}} Entry `times` counts the requests that the row stands for. */
 
 const TAIL = 1000;
 const TONES = { refused: "bad", failed: "warn", done: "good" };
@@ -55,9 +53,7 @@ const COLUMNS = [
 
 export function AuditLog() {
   const [server, hasReads] = [param("server"), param("reads") === "true"];
-  /** @type {Read<Members>} */
   const names = useRead("/agent/members");
-  /** @type {Read<Entry[] | null>} */
   const read = useRead("/orch/audit", { params: { tail: TAIL, server_id: server, writes: !hasReads }, every: 5000 });
   const found = (read.data ?? []).filter((it) =>
     isSearched([it.Token, it.Accessor, it.Operation, it.Endpoint, it.Namespace, it.Address, outcomeOf(it)].join(" ")),

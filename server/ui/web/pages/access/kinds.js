@@ -7,7 +7,12 @@ import { html, useState } from "../../lib/core.js";
 import { entered, Field, none, tags } from "../cluster/parts.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
-/** @import {Named, Namespace, Policy, Role, Token} from "../cluster/types.js" */
+/** @import {AclPolicy, AclRole, AclToken, Answer, Body, FilledPath, RouteTo} from "../../core/api_types.js" */
+
+/** @typedef {{Name: string, Description?: string}} Named */
+/** @typedef {Answer<"/namespace/{namespace}">} Namespace */
+/** @typedef {FilledPath<"/acl/policy/{policy_name}" | "/namespace/{namespace}">} RouteByName */
+/** @typedef {FilledPath<"/acl/role/{role_id}" | "/acl/token/{accessor_id}">} RouteById */
 
 /**
  * @template T
@@ -15,14 +20,14 @@ import { entered, Field, none, tags } from "../cluster/parts.js";
  * @property {string} title
  * @property {string} noun
  * @property {string} purpose Shown while none exists.
- * @property {string} listRoute
- * @property {string} route Of one object, without its ID.
+ * @property {RouteTo<Named[]>} listRoute
+ * @property {(id: string) => RouteByName | RouteById} route The route of one object.
  * @property {string} topic
  * @property {(item: T) => string} id
  * @property {string[]} searched Fields that the filter line looks into.
  * @property {import("../../core/list.js").Column<T>[]} columns The columns after the name.
  * @property {(props: {item?: T}) => Children} Fields Without `item`, for a new object.
- * @property {(form: FormData, item?: T) => Promise<Token | void>} save Returns a new token, whose secret is then shown.
+ * @property {(form: FormData, item?: T) => Promise<AclToken | void>} save Returns a new token, whose secret is then shown.
  * @property {string} afterChange
  * @property {string} afterDelete
  */
@@ -56,9 +61,8 @@ const nameFields = (item, isNameFixed) => html`<div class="field-pair">
   <${Field} label="Description" name="description" defaultValue=${item?.Description} />
 </div>`;
 
-/** @param {{legend: string, route: string, chosen: string[]}} props Names that no longer exist stay until they are unticked. */
+/** @param {{legend: string, route: RouteTo<Named[]>, chosen: string[]}} props Names that no longer exist stay until they are unticked. */
 function Choices({ legend, route, chosen }) {
-  /** @type {import("../../core/read.js").Read<Named[]>} */
   const { data } = useRead(route);
   const names = [...new Set([...namesOf(data), ...chosen])].sort();
   return html`<fieldset>
@@ -75,10 +79,10 @@ function Choices({ legend, route, chosen }) {
 /**
  * Writes an object whose name is its ID, with the fields that the form lacks.
  * A new object's name is checked first, because the route would replace an existing object.
- * @type {(route: string, item: Named | undefined, changed: Named & Record<string, unknown>) => Promise<void>}
+ * @type {<R extends RouteByName>(route: (name: string) => R, item: Named | undefined, changed: Named & Body<R>) => Promise<void>}
  */
 async function putNamed(route, item, changed) {
-  const address = route + path`/${changed.Name}`;
+  const address = route(changed.Name);
   const exists = () =>
     get(address).then(
       () => true,
@@ -89,12 +93,15 @@ async function putNamed(route, item, changed) {
   await put(address, { ...item, ...changed });
 }
 
-/** @type {Kind<Policy>} */
+const policyRoute = (/** @type {string} */ name) => path("/acl/policy/{policy_name}", name);
+const namespaceRoute = (/** @type {string} */ name) => path("/namespace/{namespace}", name);
+
+/** @type {Kind<AclPolicy>} */
 const policies = {
   title: "Policies",
   noun: "policy",
   listRoute: "/acl/policies",
-  route: "/acl/policy",
+  route: policyRoute,
   topic: "ACLPolicy",
   searched: ["Name", "Description"],
   purpose: "A policy says what its tokens may do. One named anonymous applies to requests without a token.",
@@ -109,17 +116,17 @@ const policies = {
   Fields: ({ item }) => html`${nameFields(item, true)}
     <${Field} label="Rules" name="rules" rows="16" required defaultValue=${item?.Rules ?? EXAMPLE_RULES}
       hint="Blocks: namespace, node_pool, host_volume, node, agent, operator. Each has a policy: read, write or deny." />`,
-  save: (form, item) => putNamed("/acl/policy", item, { ...described(form), Rules: form.get("rules") }),
+  save: (form, item) => putNamed(policyRoute, item, { ...described(form), Rules: String(form.get("rules")) }),
   afterChange: "Tokens and roles that name this policy get its rules.",
   afterDelete: "Tokens and roles with this policy lose what it permits.",
 };
 
-/** @type {Kind<Role>} */
+/** @type {Kind<AclRole>} */
 const roles = {
   title: "Roles",
   noun: "role",
   listRoute: "/acl/roles",
-  route: "/acl/role",
+  route: (id) => path("/acl/role/{role_id}", id),
   topic: "ACLRole",
   searched: ["Name", "Description"],
   purpose: "A role is a named set of policies, which tokens can have.",
@@ -128,7 +135,7 @@ const roles = {
   Fields: ({ item }) =>
     html`${nameFields(item, false)}<${Choices} legend="Policies" route="/acl/policies" chosen=${namesOf(item?.Policies)} />`,
   save: async (form, item) => {
-    await put(item ? path`/acl/role/${item.ID}` : "/acl/role", {
+    await put(item ? path("/acl/role/{role_id}", item.ID) : "/acl/role", {
       ID: item?.ID,
       ...described(form),
       Policies: ticked(form, "Policies"),
@@ -138,7 +145,7 @@ const roles = {
   afterDelete: "Tokens with this role lose its policies.",
 };
 
-/** @param {{item?: Token}} props */
+/** @param {{item?: AclToken}} props */
 function TokenFields({ item }) {
   const [type, setType] = useState(item?.Type ?? "client");
   const types = [
@@ -158,18 +165,18 @@ function TokenFields({ item }) {
     }`;
 }
 
-/** @param {Token} token */
+/** @param {AclToken} token */
 function expiry({ ExpirationTime: at }) {
   if (!millis(at)) return html`<span class="muted">never</span>`;
   return millis(at) < Date.now() ? html`<${State} of="expired" />` : html`<${Time} at=${at} />`;
 }
 
-/** @type {Kind<Token>} */
+/** @type {Kind<AclToken>} */
 const tokens = {
   title: "Tokens",
   noun: "token",
   listRoute: "/acl/tokens",
-  route: "/acl/token",
+  route: (id) => path("/acl/token/{accessor_id}", id),
   topic: "ACLToken",
   searched: ["Name", "Type", "AccessorID"],
   purpose: "People and programs send a token with each request.",
@@ -189,12 +196,12 @@ const tokens = {
   save: async (form, item) => {
     const body = {
       Name: entered(form, "name"),
-      Type: form.get("type"),
-      Policies: form.getAll("Policies"),
+      Type: entered(form, "type"),
+      Policies: form.getAll("Policies").map(String),
       Roles: ticked(form, "Roles"),
     };
     if (!item) return put("/acl/token", { ...body, ExpirationTTL: entered(form, "ttl") });
-    await put(path`/acl/token/${item.AccessorID}`, { ...body, Global: item.Global });
+    await put(path("/acl/token/{accessor_id}", item.AccessorID), { ...body, Global: item.Global });
   },
   afterChange: "Whoever has its secret may do what its type, policies and roles permit.",
   afterDelete:
@@ -206,7 +213,7 @@ const namespaces = {
   title: "Namespaces",
   noun: "namespace",
   listRoute: "/namespaces",
-  route: "/namespace",
+  route: namespaceRoute,
   topic: "Namespace",
   searched: ["Name", "Description"],
   purpose: "A namespace keeps the jobs, variables and volumes of a team apart. Your token has rights in none.",
@@ -214,7 +221,7 @@ const namespaces = {
   columns: [DESCRIPTION, { title: "Quota", cell: (it) => it.Quota || none }],
   Fields: ({ item }) => html`${nameFields(item, true)}
     <${Field} label="Quota" name="quota" defaultValue=${item?.Quota} hint="The name of a quota that exists, or empty for no limit." />`,
-  save: (form, item) => putNamed("/namespace", item, { ...described(form), Quota: entered(form, "quota") }),
+  save: (form, item) => putNamed(namespaceRoute, item, { ...described(form), Quota: entered(form, "quota") }),
   afterChange: "Jobs, variables and volumes can be put into this namespace, within its quota.",
   afterDelete: "The agent refuses while the namespace has variables, volumes, or jobs that have not ended.",
 };

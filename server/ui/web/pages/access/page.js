@@ -1,6 +1,6 @@
 // Access control: policies, roles, tokens, namespaces, quotas and the audit log.
 import { link, navigate, param, settings } from "../../core/address.js";
-import { get, path, remove } from "../../core/api.js";
+import { get, remove } from "../../core/api.js";
 import { ask } from "../../core/dialog.js";
 import { mebibytes, megahertz, short } from "../../core/format.js";
 import { List, wordsIn } from "../../core/list.js";
@@ -13,8 +13,8 @@ import { AclsOff } from "./acls_off.js";
 import { AuditLog } from "./audit.js";
 import { KINDS } from "./kinds.js";
 
-/** @import {Named, Quota, QuotaUsage, Token} from "../cluster/types.js" */
-/** @import {Kind} from "./kinds.js" */
+/** @import {AclToken, QuotaSpec} from "../../core/api_types.js" */
+/** @import {Kind, Named} from "./kinds.js" */
 
 /** @typedef {{part: string, kind: Kind<Named>}} KindProps */
 
@@ -22,7 +22,7 @@ const listLink = (/** @type {string} */ part) => link(["administration", part]);
 /** @type {(kind: Kind<Named>, item: Named) => string} */
 const nameOf = (kind, item) => item.Name || short(kind.id(item));
 
-/** @param {Token} token */
+/** @param {AclToken} token */
 const showSecret = ({ SecretID }) =>
   ask({
     title: "The token's secret",
@@ -39,7 +39,7 @@ function Form({ part, kind, item }) {
       action: item ? "Save" : "Create",
       run: async () => {
         // These routes have no check-and-set, and an old form could bring back a revoked right.
-        const stored = item && (await get(kind.route + path`/${kind.id(item)}`));
+        const stored = item && (await get(kind.route(kind.id(item))));
         if (JSON.stringify(stored) !== JSON.stringify(item))
           throw new Error(`The ${kind.noun} has changed meanwhile: reload the page, and edit it again`);
         const created = await kind.save(form, item);
@@ -63,8 +63,7 @@ function Form({ part, kind, item }) {
 
 /** @param {KindProps & {id: string}} props */
 function EditPage({ part, kind, id }) {
-  const route = kind.route + path`/${id}`;
-  /** @type {import("../../core/read.js").Read<Named>} */
+  const route = kind.route(id);
   const read = useAnswer(() => get(route), route);
   const name = read.data ? nameOf(kind, read.data) : id;
   const destroy = () =>
@@ -96,9 +95,8 @@ function KindList({ part, kind }) {
 }
 
 function Quotas() {
-  /** @type {import("../../core/read.js").Read<QuotaUsage[]>} */
   const usages = useRead("/quota-usages", { every: 5000 });
-  /** @type {(resource: "CPU" | "MemoryMB", format: (amount: number) => string) => (quota: Quota) => unknown} */
+  /** @type {(resource: "CPU" | "MemoryMB", format: (amount: number) => string) => (quota: QuotaSpec) => unknown} */
   const use = (resource, format) => (quota) => {
     // Only the limit of the cluster's own region has a usage.
     const used = usages.data?.find((it) => it.Name === quota.Name)?.Used ?? {};
@@ -112,11 +110,11 @@ function Quotas() {
         : html`${format(amount)} <span class="muted">without a limit</span>`;
   };
   const columns = [
-    { title: "Name", cell: (/** @type {Quota} */ it) => it.Name },
+    { title: "Name", cell: (/** @type {QuotaSpec} */ it) => it.Name },
     {
       title: "Description",
       kind: "wide",
-      cell: (/** @type {Quota} */ it) => html`<span class="muted">${it.Description}</span>`,
+      cell: (/** @type {QuotaSpec} */ it) => html`<span class="muted">${it.Description}</span>`,
     },
     { title: "CPU", cell: use("CPU", megahertz) },
     { title: "Memory", cell: use("MemoryMB", mebibytes) },
@@ -125,7 +123,7 @@ function Quotas() {
     <p>A quota limits what the jobs of its namespaces reserve.</p><${Command} text="orch quota init" />
   <//>`;
   return html`<${List} label="Quotas" route="/quotas" watch=${["Namespace"]} columns=${columns}
-    rowKey=${(/** @type {Quota} */ it) => it.Name} empty=${empty} />`;
+    rowKey=${(/** @type {QuotaSpec} */ it) => it.Name} empty=${empty} />`;
 }
 
 /** @param {{rest: string}} props `KIND`, `KIND/new` or `KIND/ID`. */
@@ -134,7 +132,7 @@ export default function Access({ rest }) {
   const part = KINDS.has(asked) || asked === "quotas" || asked === "audit" ? asked : "policies";
   const kind = KINDS.get(part);
   const rights = useRead("/orch/acl/permissions");
-  const isOff = !!kind?.route.startsWith("/acl/") && rights.error?.status === 400;
+  const isOff = !!kind?.listRoute.startsWith("/acl/") && rights.error?.status === 400;
   if (kind && id && !isOff) {
     if (id !== "new" || param("stored")) return html`<${EditPage} part=${part} kind=${kind} id=${id} />`;
     return html`<${Page} title="Create a ${kind.noun}" crumbs=${[[kind.title, listLink(part)]]}><${Form} part=${part} kind=${kind} /><//>`;

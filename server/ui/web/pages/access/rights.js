@@ -5,7 +5,10 @@ import { loaded, Section } from "../../core/parts.js";
 import { html } from "../../lib/core.js";
 import { useAnswer } from "../cluster/parts.js";
 
+/** @import {PolicyText} from "../../core/api_types.js" */
+
 /**
+ * The OpenAPI document has no schema for the `RulesJSON` of a policy.
  * @typedef {{Name: string, Capabilities: string[], Variables?: {Paths: {PathSpec: string, Capabilities: string[]}[]} | null}} Rule
  * @typedef {{Policy: string | null, Capabilities?: string[]} | null} Level
  * @typedef {Record<"Namespaces" | "NodePools" | "HostVolumes", Rule[]> & Record<"Node" | "Agent" | "Operator" | "Quota", Level>} Rules
@@ -85,10 +88,15 @@ const COLUMNS = [
   { title: "You may", kind: "wide wrap", cell: ([, granted]) => sentence(granted) },
 ];
 
-/** @param {{policies: import("../cluster/types.js").Policy[]}} props */
+/** @param {PolicyText} policy */
+async function rulesOf({ Name }) {
+  const { RulesJSON } = await get(path("/acl/policy/{policy_name}", Name));
+  return /** @type {Rules | null} */ (RulesJSON);
+}
+
+/** @param {{policies: PolicyText[]}} props */
 export function Rights({ policies }) {
-  const parsed = () => Promise.all(policies.map(async (it) => (await get(path`/acl/policy/${it.Name}`)).RulesJSON));
-  /** @type {import("../../core/read.js").Read<(Rules | null)[]>} */
+  const parsed = () => Promise.all(policies.map(rulesOf));
   const read = useAnswer(parsed, JSON.stringify(policies));
   return html`<${Section} title="Your rights">${loaded(
     read,

@@ -10,8 +10,7 @@ import { entered, Field, submitted, tags, useAnswer } from "../cluster/parts.js"
 import { AclsOff } from "./acls_off.js";
 import { Rights } from "./rights.js";
 
-/** @import {Read} from "../../core/read.js" */
-/** @import {AuthMethod, Policy, Token} from "../cluster/types.js" */
+/** @import {AclAuthMethodListStub, AclToken, Answer, Body, PolicyText, Route} from "../../core/api_types.js" */
 
 const BEGUN_LOGIN = "orch.oidc";
 const RedirectURI = `${location.origin}${ROOT}settings/tokens`;
@@ -19,7 +18,7 @@ const attempt = signal(/** @type {{isBusy?: boolean, error?: Error}} */ ({}));
 
 /**
  * A request without the present token, which may have expired.
- * @type {(route: string, body: object, params?: {region: string}) => Promise<any>}
+ * @type {<R extends Route<"PUT">>(route: R, body: Body<R>, params?: {region: string}) => Promise<Answer<R, "PUT">>}
  */
 const anonymously = (route, body, params) => request(route, { method: "PUT", body, params, secret: "" }).then(json);
 
@@ -81,13 +80,13 @@ async function returnFromProvider() {
 if (param("code") || param("state") || param("error")) void signIn(returnFromProvider);
 
 function Forms() {
-  /** @type {Read<AuthMethod[]>} */
   const { data } = useAnswer(
     () => request("/acl/auth-methods", { params: { stale: true }, secret: "" }).then(json),
     "",
   );
   const [remember, setRemember] = useState(false);
-  const isFirst = (/** @type {AuthMethod} */ it) => Number(it.Name === param("jwtAuthMethod")) * 2 + Number(it.Default);
+  const isFirst = (/** @type {AclAuthMethodListStub} */ it) =>
+    Number(it.Name === param("jwtAuthMethod")) * 2 + Number(it.Default);
   const methods = (/** @type {string} */ type) =>
     (data ?? []).filter((it) => it.Type === type).sort((a, b) => isFirst(b) - isFirst(a));
   const { isBusy, error } = attempt.value;
@@ -96,11 +95,11 @@ function Forms() {
       const secret = entered(form, "secret");
       if (!/^[!-~]+$/.test(secret)) throw new Error("A token has no spaces or accents: paste its secret ID");
       // A stale read works without a leader, when the pages are needed most. A new token may not have reached this server yet.
-      await request("/acl/token/self", { secret, params: { stale: true } }).catch((error) => {
+      await request("/acl/token/self", { secret, params: { stale: true } }).catch(async (error) => {
         // A client without a server checks tokens only for its own routes.
-        if (needsServer(error)) return request("/allocations", { secret, params: { namespace: "*", per_page: 1 } });
-        if (!hasLeader.peek()) throw error;
-        return request("/acl/token/self", { secret });
+        if (needsServer(error)) await request("/allocations", { secret, params: { namespace: "*", per_page: 1 } });
+        else if (hasLeader.peek()) await request("/acl/token/self", { secret });
+        else throw error;
       });
       enter(secret, remember, param("back"));
     }),
@@ -143,7 +142,7 @@ function Forms() {
   </div>`;
 }
 
-/** @param {{own: Token, policies: Policy[]}} props */
+/** @param {{own: AclToken, policies: PolicyText[]}} props */
 const Account = ({ own, policies }) => html`<${Facts} facts=${[
   ["Name", own.Name],
   ["Type", own.Type],
@@ -162,9 +161,7 @@ const Account = ({ own, policies }) => html`<${Facts} facts=${[
   }`;
 
 export default function SignIn() {
-  /** @type {Read<{Policies: Policy[] | null}>} */
   const rights = useRead("/orch/acl/permissions", { every: 30_000 });
-  /** @type {Read<Token>} */
   const own = useRead(token.value ? "/acl/token/self" : null, { every: 30_000 });
   const signOut =
     token.value && html`<button type="button" class="button" onClick=${() => setToken("")}>Sign out</button>`;

@@ -6,7 +6,7 @@ import { count, short } from "../../core/format.js";
 import { html } from "../../lib/core.js";
 import { isActive, runningTasks } from "./state.js";
 
-/** @import {AllocationBase} from "./types.d.ts" */
+/** @import {AllocationBase} from "./state.js" */
 
 const SIGNALS = ["SIGHUP", "SIGINT", "SIGQUIT", "SIGUSR1", "SIGUSR2", "SIGTERM", "SIGKILL", "SIGSTOP", "SIGCONT"];
 
@@ -62,7 +62,7 @@ export const restart = (allocs, task) =>
     effect: (all) =>
       `Stops ${task ? "the task" : "the running tasks"} ${where(all)}, and starts ${task ? "it" : "them"} again in place.` +
       (all.length > 1 ? " It does not wait for one allocation to be healthy before it restarts the next." : ""),
-    send: (id) => put(path`/client/allocation/${id}/restart`, { TaskName: task ?? "" }),
+    send: (id) => put(path("/client/allocation/{alloc_id}/restart", id), { TaskName: task ?? "" }),
   });
 
 /** @param {AllocationBase[]} allocs */
@@ -71,7 +71,7 @@ export const stop = (allocs) =>
     verb: "Stop",
     effect: (all) =>
       `Stops all tasks of ${named(all)} ${where(all)}. The job keeps its count, so the scheduler places replacements.`,
-    send: (id) => put(path`/allocation/${id}/stop`),
+    send: (id) => put(path("/allocation/{alloc_id}/stop", id)),
   });
 
 /** @param {AllocationBase} alloc A failed allocation. */
@@ -81,7 +81,9 @@ export const replace = (alloc) =>
     body: html`<p>Places a new allocation of the group ${alloc.TaskGroup}, without the delay and the limit of its reschedule policy.</p>`,
     action: "Replace",
     run: () =>
-      put(path`/allocation/${alloc.ID}/stop`, undefined, { reschedule: true }).then(() => "Replacement requested"),
+      put(path("/allocation/{alloc_id}/stop", alloc.ID), undefined, { reschedule: true }).then(
+        () => "Replacement requested",
+      ),
   });
 
 /** @type {(alloc: AllocationBase, task?: string) => void} */
@@ -92,7 +94,10 @@ export const signal = (alloc, task) =>
     <label class="field">Signal<select name="signal">${SIGNALS.map((name) => html`<option>${name}</option>`)}</select></label>`,
     action: "Send",
     run: async (form) => {
-      await put(path`/client/allocation/${alloc.ID}/signal`, { Task: task ?? "", Signal: form.get("signal") });
+      await put(path("/client/allocation/{alloc_id}/signal", alloc.ID), {
+        Task: task ?? "",
+        Signal: String(form.get("signal")),
+      });
       return `${form.get("signal")} sent`;
     },
   });

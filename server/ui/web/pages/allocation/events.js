@@ -5,8 +5,8 @@ import { now, Section, State, Time } from "../../core/parts.js";
 import { html } from "../../lib/core.js";
 import { hasEnded, isFailure } from "./state.js";
 
+/** @import {Allocation, TaskEvent} from "../../core/api_types.js" */
 /** @import {Column} from "../../core/list.js" */
-/** @import {Allocation, TaskEvent} from "./types.d.ts" */
 /** @typedef {TaskEvent & {task: string, failed: boolean}} Row */
 /** @typedef {{name: "waiting" | "running" | "failed", from: number, to?: number}} Phase */
 

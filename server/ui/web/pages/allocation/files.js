@@ -10,8 +10,7 @@ import { html, useEffect, useLayoutEffect, useRef, useState } from "../../lib/co
 import { saveFile } from "../logs/save.js";
 import { plainText } from "../logs/text.js";
 
-/** @import {Read} from "../../core/read.js" */
-/** @import {Allocation, FileInfo} from "./types.d.ts" */
+/** @import {Allocation, FileInfo} from "../../core/api_types.js" */
 
 const MAX_ENTRIES = 500;
 const MAX_TEXT_BYTES = 256 * 1024;
@@ -27,8 +26,7 @@ const ORDERS = {
 
 /** @param {{id: string, file: string, linkTo: (name: string) => string}} props */
 function Directory({ id, file, linkTo }) {
-  /** @type {Read<FileInfo[] | null>} */
-  const read = useRead(path`/client/fs/ls/${id}`, { params: { path: file } });
+  const read = useRead(path("/client/fs/ls/{alloc_id}", id), { params: { path: file } });
   /** @type {import("../../core/list.js").Column<FileInfo>[]} */
   const columns = [
     {
@@ -62,7 +60,7 @@ async function readContent(id, file, size, fromEnd, signal) {
   const kind = size <= MAX_IMAGE_BYTES && /\.(png|jpe?g|gif|webp|avif)$/i.exec(file)?.[1];
   const offset = fromEnd && !kind ? Math.max(size - MAX_TEXT_BYTES, 0) : 0;
   const params = { path: file, offset, limit: kind ? MAX_IMAGE_BYTES : MAX_TEXT_BYTES };
-  const data = await (await request(path`/client/fs/readat/${id}`, { params, signal })).arrayBuffer();
+  const data = await (await request(path("/client/fs/readat/{alloc_id}", id), { params, signal })).arrayBuffer();
   if (kind) return { image: URL.createObjectURL(new Blob([data], { type: `image/${kind.replace(/jpg/i, "jpeg")}` })) };
   const text = new TextDecoder().decode(data);
   return text.includes("\0")
@@ -112,7 +110,7 @@ function Download({ id, file, name }) {
   const download = async () => {
     setBusy(true);
     try {
-      saveFile(name, [await (await request(path`/client/fs/cat/${id}`, { params: { path: file } })).blob()]);
+      saveFile(name, [await (await request(path("/client/fs/cat/{alloc_id}", id), { params: { path: file } })).blob()]);
     } catch (error) {
       note(`Cannot download ${name}: ${/** @type {Error} */ (error).message}`);
     }
@@ -125,8 +123,7 @@ function Download({ id, file, name }) {
 export function Files({ alloc: { ID: id }, task, parts, linkTo }) {
   const file = `/${[task, ...parts].filter(Boolean).join("/")}`;
   const follows = !!param("follow");
-  /** @type {Read<FileInfo>} */
-  const stat = useRead(path`/client/fs/stat/${id}`, {
+  const stat = useRead(path("/client/fs/stat/{alloc_id}", id), {
     params: { path: file },
     every: follows ? FOLLOW_EVERY_MS : undefined,
   });

@@ -10,13 +10,13 @@ import { restart, ShellLink, stop } from "./actions.js";
 import { hasEnded, holdsOf, jobOf, statusMessage, stateOf } from "./state.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
+/** @import {AllocListStub} from "../../core/api_types.js" */
 /** @import {Column} from "../../core/list.js" */
-/** @import {AllocationStub} from "./types.d.ts" */
 
-/** @param {AllocationStub} alloc */
+/** @param {AllocListStub} alloc */
 const tasksOf = (alloc) => Object.values(alloc.TaskStates ?? {});
 
-/** @param {AllocationStub} alloc */
+/** @param {AllocListStub} alloc */
 function details(alloc) {
   const { text, failed } = statusMessage(alloc);
   return failed
@@ -24,11 +24,11 @@ function details(alloc) {
     : html`<span class="muted one-line" title=${text}>${text}</span>`;
 }
 
-/** @param {AllocationStub} alloc */
+/** @param {AllocListStub} alloc */
 const job = (alloc) =>
   html`<div class="long-name"><a href=${jobLink(jobOf(alloc))} title="Namespace ${alloc.Namespace}">${alloc.JobID}</a></div>`;
 
-/** @param {AllocationStub} alloc */
+/** @param {AllocListStub} alloc */
 const state = (alloc) => html`<${State} of=${stateOf(alloc)} />
   ${alloc.DeploymentStatus?.Canary && html`${" "}<span class="tag">canary</span>`}
   ${
@@ -39,15 +39,15 @@ const state = (alloc) => html`<${State} of=${stateOf(alloc)} />
   }
   ${alloc.DeploymentStatus?.Healthy === false && alloc.ClientStatus === "running" && html`${" "}<span class="tag">unhealthy</span>`}`;
 
-/** @param {AllocationStub} alloc The log of a whole job needs a server. */
+/** @param {AllocListStub} alloc The log of a whole job needs a server. */
 const logOf = (alloc) =>
   isCutOff.value ? allocationLink(alloc.ID, "logs") : logsLink(jobOf(alloc), { alloc: short(alloc.ID) });
 
-/** @param {AllocationStub} alloc */
+/** @param {AllocListStub} alloc */
 const links = (alloc) => html`<${ShellLink} small alloc=${alloc} />
   <a class="button small" data-key="l" href=${logOf(alloc)} aria-label="Log of ${short(alloc.ID)}">Log</a>`;
 
-/** @param {AllocationStub} alloc */
+/** @param {AllocListStub} alloc */
 const restarts = (alloc) =>
   tasksOf(alloc).reduce((sum, task) => sum + task.Restarts, 0) || html`<span class="muted">0</span>`;
 
@@ -62,14 +62,14 @@ const search = (text) => ({
   ]),
 });
 
-/** @param {import("../../core/list.js").TableProps<AllocationStub> & {rows: AllocationStub[], isWhole: boolean}} props */
+/** @param {import("../../core/list.js").TableProps<AllocListStub> & {rows: AllocListStub[], isWhole: boolean}} props */
 function AllocationTable({ columns, rows, isWhole, ...table }) {
   const reported = useUsage(
     "allocation",
     rows.filter((it) => !hasEnded(it)),
   );
   /** @type {import("../usage.js").UsageOf} */
-  const usageOf = (key) => (hasEnded(/** @type {AllocationStub} */ (key)) ? undefined : reported(key));
+  const usageOf = (key) => (hasEnded(/** @type {AllocListStub} */ (key)) ? undefined : reported(key));
   // The server cannot sort allocations by usage, and sorting one page of several would mislead.
   const [field, sign] = [isWhole && USAGE_SORTS.get(param("sort")), param("desc") === "true" ? -1 : 1];
   const sorted = field
@@ -80,7 +80,7 @@ function AllocationTable({ columns, rows, isWhole, ...table }) {
 
 /**
  * @param {object} props
- * @param {string} props.route A route that lists allocations, and takes `filter` and `per_page`.
+ * @param {import("../../core/api_types.js").RouteTo<AllocListStub[]>} props.route A route that lists allocations, and takes `filter` and `per_page`.
  * @param {import("../../core/address.js").Params} [props.params]
  * @param {string[]} props.watch
  * @param {number} [props.every]
@@ -90,7 +90,7 @@ function AllocationTable({ columns, rows, isWhole, ...table }) {
  * @param {Children} props.empty
  */
 export function AllocationList({ showJob, showNode, ...list }) {
-  /** @type {(Column<AllocationStub> | false | undefined)[]} */
+  /** @type {(Column<AllocListStub> | false | undefined)[]} */
   const columns = [
     { title: "Allocation", cell: (alloc) => html`<${Id} id=${alloc.ID} href=${allocationLink(alloc.ID)} />` },
     showJob && { title: "Job", cell: job },
@@ -116,8 +116,8 @@ export function AllocationList({ showJob, showNode, ...list }) {
     hint="Filter by ID, name, state or node: web failed"
     Rows=${AllocationTable}
     columns=${columns.filter(Boolean)}
-    rowKey=${(/** @type {AllocationStub} */ alloc) => alloc.ID}
-    rowName=${(/** @type {AllocationStub} */ alloc) => short(alloc.ID)}
+    rowKey=${(/** @type {AllocListStub} */ alloc) => alloc.ID}
+    rowName=${(/** @type {AllocListStub} */ alloc) => short(alloc.ID)}
     bulk=${[
       { label: "Restart", run: restart },
       { label: "Stop", run: stop },

@@ -23,7 +23,7 @@ function Tail({ text }) {
 export function LocalLog({ id, tasks }) {
   const [task, type] = [tasks.find((name) => name === param("task")) ?? tasks[0], param("type") || "stdout"];
   const params = { task, type, plain: true, origin: "end", offset: TAIL_BYTES };
-  const load = async () => ({ text: await (await request(path`/client/fs/logs/${id}`, { params })).text() });
+  const load = async () => ({ text: await (await request(path("/client/fs/logs/{alloc_id}", id), { params })).text() });
   const read = useAnswer(load, `${id} ${task} ${type}`);
   // Each answer starts the timer of the next read, so reads do not pile up on a slow line.
   useEffect(() => {

@@ -6,10 +6,11 @@ import { useRead } from "../../core/read.js";
 import { html } from "../../lib/core.js";
 import { groupOf, hasEnded } from "./state.js";
 
+/** @import {AllocatedPortMapping, Allocation, CheckResult} from "../../core/api_types.js" */
 /** @import {Column} from "../../core/list.js" */
-/** @import {Allocation, Check, Port} from "./types.d.ts" */
 
 const CHECKS_EVERY_MS = 3000;
+/** @type {Record<string, string>} */
 const CHECK_STATES = { success: "passing", failure: "failing", pending: "pending" };
 
 /** @param {{alloc: Allocation}} props */
@@ -17,8 +18,8 @@ export function Ports({ alloc }) {
   const ports = alloc.AllocatedResources?.Shared.Ports;
   // Another allocation may have the ports of one that has ended.
   if (!ports?.length || hasEnded(alloc)) return null;
-  /** @param {Port} port */
-  const fact = ({ Label, HostIP = "", Value, To = 0 }) => {
+  /** @param {AllocatedPortMapping} port */
+  const fact = ({ Label = "", HostIP = "", Value, To = 0 }) => {
     const address = `${HostIP.includes(":") ? `[${HostIP}]` : HostIP}:${Value}`;
     return html`<div key=${Label}>
       <dt>${Label}${To > 0 && To !== Value && `, to port ${To}`}</dt>
@@ -31,7 +32,7 @@ export function Ports({ alloc }) {
   return html`<${Section} title="Ports"><dl class="facts card">${ports.map(fact)}</dl><//>`;
 }
 
-/** @type {Column<Check>[]} */
+/** @type {Column<CheckResult>[]} */
 const CHECK_COLUMNS = [
   { title: "Check", cell: (check) => check.Check },
   { title: "Service", cell: (check) => check.Service },
@@ -49,8 +50,7 @@ const CHECK_COLUMNS = [
 export function Checks({ alloc, task }) {
   const group = groupOf(alloc);
   const hasServices = !hasEnded(alloc) && [group, ...(group?.Tasks ?? [])].some((it) => it?.Services?.length);
-  /** @type {import("../../core/read.js").Read<Record<string, Check>>} */
-  const { data, error } = useRead(hasServices ? path`/client/allocation/${alloc.ID}/checks` : null, {
+  const { data, error } = useRead(hasServices ? path("/client/allocation/{alloc_id}/checks", alloc.ID) : null, {
     every: CHECKS_EVERY_MS,
   });
   const checks = Object.values(data ?? {}).filter((check) => !task || !check.Task || check.Task === task);
@@ -58,7 +58,7 @@ export function Checks({ alloc, task }) {
   return (
     checks.length > 0 &&
     html`<${Section} title="Checks" aside=${error && html`<span class="muted">Outdated: ${error.message}</span>`}>
-    <${Table} label="All checks" columns=${CHECK_COLUMNS} rows=${checks} rowKey=${(/** @type {Check} */ check) => check.ID} />
+    <${Table} label="All checks" columns=${CHECK_COLUMNS} rows=${checks} rowKey=${(/** @type {CheckResult} */ check) => check.ID} />
   <//>`
   );
 }

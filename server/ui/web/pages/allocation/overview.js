@@ -12,9 +12,8 @@ import { Events } from "./events.js";
 import { Checks, Ports } from "./network.js";
 import { groupOf, holdsOf, jobOf, memoryOf, reservedFor, runningTasks, taskStateOf } from "./state.js";
 
+/** @import {AllocResourceUsage, Allocation, Reason, Task} from "../../core/api_types.js" */
 /** @import {Column} from "../../core/list.js" */
-/** @import {Read} from "../../core/read.js" */
-/** @import {Allocation, Reason, Stats, Task, Why} from "./types.d.ts" */
 
 const STATS_EVERY_MS = 2000;
 
@@ -24,8 +23,7 @@ const sentence = ({ Text, Until }) =>
 
 /** @param {{alloc: Allocation}} props Says nothing about an allocation that simply runs. */
 function Cause({ alloc }) {
-  /** @type {Read<Why>} */
-  const { data: why } = useRead(path`/orch/allocation/${alloc.ID}/why`, {
+  const { data: why } = useRead(path("/orch/allocation/{alloc_id}/why", alloc.ID), {
     watch: [`Allocation:${alloc.ID}`, "Node", `Deployment:${alloc.JobID}`],
   });
   if (!why || (!why.Cause && why.Summary.Text === "It runs")) return null;
@@ -51,7 +49,7 @@ const Holds = ({ alloc, tasks }) =>
       ({ task, Reason, Until }) =>
         html`<${Notice} key=${task} tone="busy" title="Task ${task} holds off restarts and updates">
     <p>${Reason}</p>
-    <p class="muted">Latest end: ${new Date(Until).toLocaleString()} (<${Time} at=${Until} />)</p>
+    <p class="muted">Latest end: ${new Date(millis(Until)).toLocaleString()} (<${Time} at=${Until} />)</p>
   <//>`,
     );
 
@@ -116,7 +114,7 @@ function Details({ alloc, task }) {
   ]} />`;
 }
 
-/** @param {{alloc: Allocation, tasks: Task[], stats?: Stats}} props */
+/** @param {{alloc: Allocation, tasks: Task[], stats?: AllocResourceUsage}} props */
 function Tasks({ alloc, tasks, stats }) {
   /** @type {(task: Task, kind: "cpu" | "memory", format: (value: number) => string) => import("preact").ComponentChildren} */
   const used = ({ Name }, kind, format) => {
@@ -159,8 +157,9 @@ export function Overview({ alloc, task }) {
   const tasks = groupOf(alloc)?.Tasks.filter((it) => !task || it.Name === task) ?? [];
   const names = tasks.map((it) => it.Name);
   const running = runningTasks(alloc).filter((name) => names.includes(name));
-  /** @type {Read<Stats>} */
-  const stats = useRead(running.length ? path`/client/allocation/${alloc.ID}/stats` : null, { every: STATS_EVERY_MS });
+  const stats = useRead(running.length ? path("/client/allocation/{alloc_id}/stats", alloc.ID) : null, {
+    every: STATS_EVERY_MS,
+  });
   const usage = stats.error ? undefined : task ? stats.data?.Tasks?.[task] : stats.data;
   const reserved = reservedFor(alloc, running);
   return html`<${Cause} alloc=${alloc} />

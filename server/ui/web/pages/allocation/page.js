@@ -12,18 +12,16 @@ import { LocalLog } from "./local_log.js";
 import { Overview } from "./overview.js";
 import { groupOf, isActive, isUnreplaced, jobOf, runningTasks, stateOf, taskStateOf } from "./state.js";
 
-/** @import {Read} from "../../core/read.js" */
-/** @import {Allocation, AllocationStub} from "./types.d.ts" */
+/** @import {AllocListStub, Allocation} from "../../core/api_types.js" */
 
 const ID_LENGTH = 36;
 
 /** @param {{prefix: string, parts: string[]}} props Redirects to the allocation with this ID prefix. */
 function Finder({ prefix, parts }) {
-  /** @type {Read<AllocationStub[]>} */
   const read = useRead("/allocations", {
     params: { prefix: prefix.toLowerCase(), namespace: "*", task_states: false, per_page: 10 },
   });
-  /** @param {AllocationStub} alloc */
+  /** @param {AllocListStub} alloc */
   const target = (alloc) => allocationLink(alloc.ID, ...parts) + location.search;
   const only = read.data?.length === 1 ? read.data[0] : undefined;
   useEffect(() => {
@@ -31,7 +29,7 @@ function Finder({ prefix, parts }) {
     history.replaceState(null, "", target(only));
     setParams({});
   }, [only]);
-  /** @param {AllocationStub[]} found */
+  /** @param {AllocListStub[]} found */
   const choices = (found) =>
     found.length
       ? html`<${Empty} title="Several allocations begin with ${prefix}">
@@ -88,8 +86,7 @@ function AllocationTabs({ alloc, parts }) {
 /** @param {{id: string, rest: string}} props */
 export default function AllocationPage({ id, rest }) {
   const [isPrefix, parts] = [id.length < ID_LENGTH, rest.split("/").filter(Boolean)];
-  /** @type {Read<Allocation>} */
-  const read = useRead(isPrefix ? null : path`/allocation/${id}`, { watch: [`Allocation:${id}`] });
+  const read = useRead(isPrefix ? null : path("/allocation/{alloc_id}", id), { watch: [`Allocation:${id}`] });
   if (isPrefix) return html`<${Finder} prefix=${id} parts=${parts} />`;
   if (read.data) return html`<${AllocationTabs} alloc=${read.data} parts=${parts} />`;
   return html`<${Page} title="Allocation ${short(id)}">${loaded(read, "the allocation", () => null)}<//>`;

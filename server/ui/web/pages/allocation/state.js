@@ -1,6 +1,9 @@
 // Interprets the states of an allocation and its tasks.
+import { millis } from "../../core/format.js";
 
-/** @import {Allocation, AllocationBase, TaskEvent, TaskState, Usage} from "./types.d.ts" */
+/** @import {Allocation, AllocListStub, TaskEvent, TaskResourceUsage, TaskState} from "../../core/api_types.js" */
+
+/** @typedef {Allocation | AllocListStub} AllocationBase A full allocation, or a row of a list. */
 
 /** @type {(alloc: AllocationBase) => import("../../core/address.js").JobKey} */
 export const jobOf = (alloc) => ({ ID: alloc.JobID, Namespace: alloc.Namespace });
@@ -27,7 +30,7 @@ export const runningTasks = (alloc) =>
 /** @param {AllocationBase} alloc The holds of its tasks. A node that is away cannot report that one has expired. */
 export const holdsOf = (alloc) =>
   Object.entries(hasEnded(alloc) ? {} : (alloc.TaskStates ?? {})).flatMap(([task, { Hold }]) =>
-    Hold && Date.parse(Hold.Until) > Date.now() ? [{ task, ...Hold }] : [],
+    Hold && millis(Hold.Until) > Date.now() ? [{ task, ...Hold }] : [],
   );
 
 /** @param {AllocationBase} alloc */
@@ -83,7 +86,7 @@ export function statusMessage(alloc) {
   return { text: stopReason || (latest && eventMessage(latest)) || alloc.ClientDescription || "Placed", failed: false };
 }
 
-/** @param {Usage} usage In bytes. Some drivers do not measure RSS. */
+/** @param {Pick<TaskResourceUsage, "ResourceUsage">} usage In bytes. Some drivers do not measure RSS. */
 export const memoryOf = ({ ResourceUsage: { MemoryStats } }) => MemoryStats.RSS || MemoryStats.Usage;
 
 /**
@@ -91,7 +94,7 @@ export const memoryOf = ({ ResourceUsage: { MemoryStats } }) => MemoryStats.RSS 
  * @param {string[]} tasks
  */
 export function reservedFor(alloc, tasks) {
-  const all = tasks.flatMap((task) => alloc.AllocatedResources?.Tasks[task] ?? []);
+  const all = tasks.flatMap((task) => alloc.AllocatedResources?.Tasks?.[task] ?? []);
   return {
     cpu: all.reduce((sum, it) => sum + it.Cpu.CpuShares, 0),
     memory: all.reduce((sum, it) => sum + it.Memory.MemoryMB * 2 ** 20, 0),

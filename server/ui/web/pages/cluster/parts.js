@@ -7,6 +7,7 @@ import { token } from "../../core/session.js";
 import { html, useEffect, useId, useState } from "../../lib/core.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
+/** @import {AgentMembers} from "../../core/api_types.js" */
 /** @import {Read} from "../../core/read.js" */
 
 export const none = html`<span class="muted">–</span>`;
@@ -133,6 +134,6 @@ export const DiskBar = ({
   <span title="of ${bytes(size)}">${bytes(free)} free</span>
 <//>`;
 
-/** @param {import("./types.js").Members | undefined} answer It also lists the servers of other regions. */
+/** @param {AgentMembers | undefined} answer It also lists the servers of other regions. */
 export const serversOf = (answer) =>
-  answer?.Members.filter((it) => (it.Tags?.region ?? answer.ServerRegion) === answer.ServerRegion) ?? [];
+  answer?.Members?.filter((it) => (it.Tags?.region ?? answer.ServerRegion) === answer.ServerRegion) ?? [];

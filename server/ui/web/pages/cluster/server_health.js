@@ -1,11 +1,10 @@
 // The health of the servers, which only the leader knows.
 import { useRead } from "../../core/read.js";
 
-/** @import {AutopilotHealth} from "./types.js" */
+/** @import {AutopilotHealth} from "../../core/api_types.js" */
 
 /** @type {(every: number) => {cluster?: AutopilotHealth, error?: Error}} Polled, because nothing about servers is in the event stream. */
 export function useServerHealth(every) {
-  /** @type {import("../../core/read.js").Read<AutopilotHealth>} */
   const { data, error } = useRead("/operator/autopilot/health", { every });
   // An unhealthy cluster answers with status 429 and the usual body.
   if (error?.status === 429 && error.message.startsWith("{")) return { cluster: JSON.parse(error.message) };

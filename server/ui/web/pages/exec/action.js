@@ -6,9 +6,10 @@ import { route } from "../job/api.js";
 import { runSocket } from "./session.js";
 import { openTerminal } from "./terminal.js";
 
-/** @import {Allocation, Key, TaskAction} from "../job/types.js" */
+/** @import {JobKey} from "../../core/address.js" */
+/** @import {AllocListStub, JobAction} from "../../core/api_types.js" */
 
-/** @param {{job: Key, action: TaskAction, allocations: Allocation[]}} props It stops at the first allocation in which the action fails. */
+/** @param {{job: JobKey, action: JobAction, allocations: AllocListStub[]}} props It stops at the first allocation in which the action fails. */
 export function ActionOutput({ job, action, allocations }) {
   const box = useRef(/** @type {HTMLElement | null} */ (null));
   const [{ done, exitCode, error }, setProgress] = useState(

@@ -7,16 +7,16 @@ import { runningTasks } from "../allocation/state.js";
 import { runCommand } from "./session.js";
 import { openTerminal } from "./terminal.js";
 
+/** @import {AllocListStub} from "../../core/api_types.js" */
 /** @import {Terminal} from "../../lib/terminal.js" */
-/** @import {AllocationStub} from "../allocation/types.d.ts" */
-/** @typedef {{alloc: AllocationStub, task: string, command?: string}} Target Without a command, the first shell that the task has. */
+/** @typedef {{alloc: AllocListStub, task: string, command?: string}} Target Without a command, the first shell that the task has. */
 
 const lastShell = preference("shell", "bash");
 export const screenReader = preference("screen-reader", "false");
 /** Only a shell is remembered, because it is started without a question in the next task. */
 const SHELL = /^(\S*\/)?(a|ba|da|fi|k|tc|z)?sh$/;
 
-/** @param {{first: Target, allocs: AllocationStub[], onClose?: () => void}} props `allocs` are the running ones. */
+/** @param {{first: Target, allocs: AllocListStub[], onClose?: () => void}} props `allocs` are the running ones. */
 export function Pane({ first, allocs, onClose }) {
   const [target, setTarget] = useState(first);
   const [command, setCommand] = useState("");

@@ -5,6 +5,7 @@ import { token } from "../../core/session.js";
 /** @import {Terminal} from "../../lib/terminal.js" */
 /**
  * @typedef {{stdout?: {data?: string}, stderr?: {data?: string}, exited?: boolean, result?: {exit_code?: number}}} Message
+ *   A message of the websocket, which OpenAPI does not describe.
  * @typedef {{signal: AbortSignal, onOutput?: () => void}} Watcher
  * @typedef {object} Ending
  * @property {number} [exitCode]
@@ -25,7 +26,7 @@ export const splitWords = (line) =>
 
 /**
  * A browser does not tell why a websocket was refused. The same request without the upgrade does, and starts nothing.
- * @type {(route: string, params: import("../../core/address.js").Params) => Promise<Error>}
+ * @type {(route: import("../../core/api_types.js").Route, params: import("../../core/address.js").Params) => Promise<Error>}
  */
 async function refusal(route, params) {
   const error = await request(route, { params }).then(
@@ -41,7 +42,7 @@ async function refusal(route, params) {
 /** @type {(terminal: Terminal, options: {alloc: string, task: string, command: string} & Watcher) => Promise<Ending>} */
 export const runCommand = (terminal, { alloc, task, command, ...watcher }) =>
   runSocket(terminal, {
-    route: path`/client/allocation/${alloc}/exec`,
+    route: path("/client/allocation/{alloc_id}/exec", alloc),
     params: { task, command: JSON.stringify(splitWords(command)) },
     ...watcher,
   });
@@ -49,7 +50,7 @@ export const runCommand = (terminal, { alloc, task, command, ...watcher }) =>
 /**
  * Runs the command of a websocket route until it ends, or until `signal` ends it.
  * @param {Terminal} terminal
- * @param {{route: string, params: import("../../core/address.js").Params} & Watcher} options
+ * @param {{route: import("../../core/api_types.js").Route, params: import("../../core/address.js").Params} & Watcher} options
  * @returns {Promise<Ending>}
  */
 export function runSocket(terminal, { route, params: given, signal, onOutput }) {

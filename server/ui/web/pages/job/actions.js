@@ -7,8 +7,9 @@ import { Bar, Command, Failure, Notice } from "../../core/parts.js";
 import { html, signal, useEffect, useState } from "../../lib/core.js";
 import { byName, exactJob, getJob, putJob, route, sourceOf } from "./api.js";
 
+/** @import {JobKey} from "../../core/address.js" */
+/** @import {AllocListStub, Body, Deployment, FilledPath, Job, JobPlanResponse,  TaskGroup} from "../../core/api_types.js" */
 /** @import {Question} from "../../core/dialog.js" */
-/** @import {Allocation, Deployment, Group, Job, Key, Plan, Scale} from "./types.js" */
 
 const MAX_READ = 500;
 const MAX_NAMED = 10;
@@ -17,23 +18,23 @@ const RESTART_TIMEOUT_MS = 300_000;
 const SETTLE_MS = 1000;
 const PLAN_DELAY_MS = 300;
 
-/** @type {(jobs: Key[]) => string} */
+/** @type {(jobs: JobKey[]) => string} */
 const named = ([job, ...more]) =>
   more.length || !job
     ? count(more.length + 1, "job")
     : job.Namespace === "default"
       ? job.ID
       : `${job.ID} in ${job.Namespace}`;
-/** @type {(jobs: Key[]) => unknown} */
+/** @type {(jobs: JobKey[]) => unknown} */
 const listed = (jobs) =>
   jobs.length > 1 && html`<p class="muted">${jobs.map((it) => `${it.ID}@${it.Namespace}`).join(", ")}</p>`;
 
 /**
  * Asks a question about the allocations of `jobs`. Of a large job, only the first are read.
  * @param {string} title
- * @param {Key[]} jobs
+ * @param {JobKey[]} jobs
  * @param {string} statuses A pattern.
- * @param {(text: string, found: [Key, Allocation][], isCut: boolean) => Omit<Question, "title">} question `text` is empty if there are none.
+ * @param {(text: string, found: [JobKey, AllocListStub][], isCut: boolean) => Omit<Question, "title">} question `text` is empty if there are none.
  */
 async function askAbout(title, jobs, statuses, question) {
   const params = {
@@ -41,17 +42,15 @@ async function askAbout(title, jobs, statuses, question) {
     task_states: "false",
     per_page: MAX_READ + 1,
   };
-  /** @type {[Key, Allocation][]} */
+  /** @type {[JobKey, AllocListStub][]} */
   const found = [];
   let unread = 0;
   let isCut = false;
   try {
     for (const job of jobs) {
-      /** @type {Allocation[]} */
       const allocations = await getJob(job, "/allocations", params);
       for (const it of allocations.sort(byName)) found.push([job, it]);
       if (allocations.length <= MAX_READ) continue;
-      /** @type {Scale} */
       const { TaskGroups } = await getJob(job, "/scale");
       unread += Object.values(TaskGroups).reduce((sum, it) => sum + it.Placed, -allocations.length);
       isCut = true;
@@ -66,7 +65,7 @@ async function askAbout(title, jobs, statuses, question) {
   ask({ title, ...question(text, found, isCut) });
 }
 
-/** @param {Key[]} jobs */
+/** @param {JobKey[]} jobs */
 export const stop = (jobs) =>
   askAbout(`Stop ${named(jobs)}?`, jobs, "running|pending|unknown", (text) => ({
     body: html`<p>${text ? `This stops ${text}.` : "No allocation runs now. If the job has launched or dispatched runs, those go on."}</p>
@@ -75,7 +74,7 @@ export const stop = (jobs) =>
     danger: true,
     run: async () => {
       for (const [done, job] of jobs.entries()) {
-        await remove(route(job), { namespace: job.Namespace }).catch((error) => {
+        await remove(route(job, ""), { namespace: job.Namespace }).catch((error) => {
           throw done
             ? new Error(`Stop requested for ${named(jobs.slice(0, done))}, but not for ${job.ID}: ${error.message}`)
             : error;
@@ -85,7 +84,7 @@ export const stop = (jobs) =>
     },
   }));
 
-/** @param {Key} job */
+/** @param {JobKey} job */
 export const purge = (job) =>
   askAbout(`Purge ${named([job])}?`, [job], "running|pending|unknown", (text) => ({
     body: html`<p>This ${text && `stops ${text}, and `}removes the job with all its versions. It cannot be undone.</p>`,
@@ -93,7 +92,7 @@ export const purge = (job) =>
     danger: true,
     typeName: job.ID,
     run: async () => {
-      await remove(route(job), { namespace: job.Namespace, purge: true });
+      await remove(route(job, ""), { namespace: job.Namespace, purge: true });
       navigate(link(["jobs"]));
       return `${job.ID} was purged`;
     },
@@ -118,19 +117,17 @@ export const start = (job) =>
     },
   });
 
-/** @type {(job: Key, id: string) => Promise<boolean>} Waits until it runs again; false if it had ended before. */
+/** @type {(job: JobKey, id: string) => Promise<boolean>} Waits until it runs again; false if it had ended before. */
 async function restartAllocation(job, id) {
-  const [own, params] = [path`/allocation/${id}`, { namespace: job.Namespace }];
+  const [own, params] = [path("/allocation/{alloc_id}", id), { namespace: job.Namespace }];
   if ((await getJob(job, "/deployment"))?.Status === "running")
     throw new Error(`${job.ID} has a running deployment: wait for its end, or fail it`);
-  /** @type {Allocation} */
   const before = await get(own, params);
   if (before.ClientStatus !== "running" || before.DesiredStatus !== "run") return false;
-  await put(`/client${own}/restart`, {}, params);
+  await put(path("/client/allocation/{alloc_id}/restart", id), {}, params);
   let [index, hasSettled] = ["", false];
   for (const deadline = Date.now() + RESTART_TIMEOUT_MS; Date.now() < deadline;) {
     const response = await request(own, { params: { ...params, index, wait: "10s" } });
-    /** @type {Allocation} */
     const { ClientStatus, TaskStates } = await json(response);
     if (/failed|complete|lost/.test(ClientStatus))
       throw new Error(`${before.Name} (${short(id)}) is ${ClientStatus} after its restart`);
@@ -147,7 +144,7 @@ async function restartAllocation(job, id) {
   throw new Error(`${before.Name} (${short(id)}) does not run again after 5 minutes`);
 }
 
-/** @param {Key[]} jobs */
+/** @param {JobKey[]} jobs */
 export const restart = (jobs) =>
   askAbout(`Restart ${named(jobs)}?`, jobs, "running", (text, found, isCut) => {
     if (!text) return { body: html`<p>No allocation runs, so there is nothing to restart.</p>` };
@@ -196,7 +193,7 @@ function useUnplaced(job, group, more) {
       ...job,
       TaskGroups: job.TaskGroups.map((it) => (it.Name === group ? { ...it, Count: it.Count + more } : it)),
     };
-    const show = (/** @type {Plan} */ plan) =>
+    const show = (/** @type {JobPlanResponse} */ plan) =>
       isWanted && setUnplaced((plan.FailedTGAllocs?.[group]?.CoalescedFailures ?? -1) + 1);
     // A token that may scale need not have the right to plan.
     setTimeout(() => isWanted && putJob(job, "/plan", { Job }).then(show, () => {}), PLAN_DELAY_MS);
@@ -206,7 +203,7 @@ function useUnplaced(job, group, more) {
   return unplaced;
 }
 
-/** @param {{job: Job, group: Group}} props */
+/** @param {{job: Job, group: TaskGroup}} props */
 function Count({ job, group: { Name, Count, Scaling } }) {
   const [more, setMore] = useState(0);
   const isPerNode = job.Type.startsWith("sys");
@@ -220,7 +217,7 @@ function Count({ job, group: { Name, Count, Scaling } }) {
     ${unplaced > 0 && html`<${Notice} tone="warn" title="${count(unplaced, "allocation")} would wait for a node" />`}`;
 }
 
-/** @type {(job: Job, group: Group) => void} */
+/** @type {(job: Job, group: TaskGroup) => void} */
 export const scale = (job, group) =>
   ask({
     title: `Scale ${group.Name}`,
@@ -254,7 +251,7 @@ export function retry(job, groups) {
     `Retry ${job.ID}?`,
     text,
     "Retry",
-    () => put(path`/orch/job/${job.ID}/retry`, undefined, { namespace: job.Namespace }),
+    () => put(path("/orch/job/{job_id}/retry", job.ID), undefined, { namespace: job.Namespace }),
     "Retry requested",
   );
 }
@@ -301,9 +298,16 @@ export function dispatch(job) {
   });
 }
 
-/** @type {(deployment: Deployment, verb: string, body?: object) => () => Promise<unknown>} */
-const deploymentRequest = (it, verb, body) => () =>
-  put(path`/deployment/${verb}/${it.ID}`, { DeploymentID: it.ID, ...body }, { namespace: it.Namespace });
+/**
+ * @template {"promote" | "pause" | "fail"} Verb
+ * @param {Deployment} deployment
+ * @param {Verb} verb
+ * @param {Body<FilledPath<`/deployment/${Verb}/{deployment_id}`>>} [body]
+ */
+const deploymentRequest =
+  ({ ID, Namespace }, verb, body) =>
+  () =>
+    put(path(`/deployment/${verb}/{deployment_id}`, ID), body, { namespace: Namespace });
 
 /** @param {Deployment} it */
 export function promote(it) {
@@ -316,15 +320,15 @@ export function promote(it) {
     `Promote version ${it.JobVersion}?`,
     text,
     "Promote",
-    deploymentRequest(it, "promote", { All: true }),
+    deploymentRequest(it, "promote", { DeploymentID: it.ID, All: true }),
     "Promotion requested",
   );
 }
 
-/** @param {Key} job */
+/** @param {JobKey} job */
 export const promoteLatest = (job) =>
   getJob(job, "/deployment")
-    .then(promote)
+    .then((deployment) => (deployment ? promote(deployment) : Promise.reject(new Error(`${job.ID} has no deployment`))))
     .catch((error) => ask({ title: `Promote ${job.ID}?`, body: html`<${Failure} error=${error} />` }));
 
 /** @param {Deployment} it A paused deployment is resumed. */
@@ -337,7 +341,7 @@ export function pause(it) {
     `${verb} the deployment?`,
     text,
     verb,
-    deploymentRequest(it, "pause", { Pause }),
+    deploymentRequest(it, "pause", { DeploymentID: it.ID, Pause }),
     `The deployment was ${verb.toLowerCase()}d`,
   );
 }
@@ -362,6 +366,12 @@ export const revert = (job, to, effect) =>
       ),
   });
 
+/**
+ * @param {JobKey} job
+ * @param {string} name
+ */
+const tagRoute = (job, name) => path("/job/{job_versions_name}/tag", job.ID, "versions", name);
+
 /** @type {(version: Job, reload: () => void) => void} No event announces the tag of an earlier version. */
 export const tag = (version, reload) =>
   ask({
@@ -370,10 +380,11 @@ export const tag = (version, reload) =>
       ${field("Name", { name: "name", required: true })}${field("Description (optional)", { name: "description" })}`,
     action: "Tag",
     run: async (form) => {
-      await putJob(version, path`/versions/${String(form.get("name"))}/tag`, {
-        Version: version.Version,
-        Description: form.get("description"),
-      });
+      await put(
+        tagRoute(version, String(form.get("name"))),
+        { Version: version.Version, Description: String(form.get("description")) },
+        { namespace: version.Namespace },
+      );
       reload();
     },
   });
@@ -381,7 +392,7 @@ export const tag = (version, reload) =>
 /** @type {(version: Job, reload: () => void) => void} */
 export function untag(version, reload) {
   const name = version.VersionTag?.Name ?? "";
-  const send = () => remove(route(version, path`/versions/${name}/tag`), { namespace: version.Namespace }).then(reload);
+  const send = () => remove(tagRoute(version, name), { namespace: version.Namespace }).then(reload);
   confirm(
     `Remove the tag ${name}?`,
     `Without it, the version is dropped like other old ones.`,

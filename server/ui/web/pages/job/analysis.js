@@ -3,8 +3,8 @@ import { Icon, Notice, Section } from "../../core/parts.js";
 import { html } from "../../lib/core.js";
 import { useJob } from "./api.js";
 
+/** @import {Deployment, DeploymentState, Job} from "../../core/api_types.js" */
 /** @import {IconName, Tone} from "../../core/parts.js" */
-/** @import {Deployment, Job, Rollout} from "./types.js" */
 
 /** @type {Record<string, [Tone, IconName]>} */
 const LOOKS = {
@@ -16,7 +16,7 @@ const LOOKS = {
   skipped: ["idle", "skipped"],
 };
 
-/** @type {(status: string, rollout: Rollout, index: number) => string} */
+/** @type {(status: string, rollout: DeploymentState, index: number) => string} */
 function stateOf(status, { Analysis, Promoted }, index) {
   const { Steps = [], Step = 0, StepStarted, Failure } = Analysis ?? {};
   if (index < Step) return "done";
@@ -54,7 +54,6 @@ export const Analyses = ({ deployment: { TaskGroups, Status, JobVersion } }) =>
 
 /** @param {{job: Job}} props An automatic revert makes a new version at once, which would hide the analysis that has caused it. */
 export function RevertedAnalyses({ job }) {
-  /** @type {import("../../core/read.js").Read<Deployment[]>} */
   const { data } = useJob(job, job.Version > 0 && job.Type === "service" ? "/deployments" : null, "Deployment", {
     reverse: true,
     per_page: 2,

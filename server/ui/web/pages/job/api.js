@@ -4,19 +4,45 @@ import { get, path, put, request } from "../../core/api.js";
 import { compareNames } from "../../core/format.js";
 import { useRead } from "../../core/read.js";
 
-/** @import {Params} from "../../core/address.js" */
-/** @import {GroupReasons, Job, Key, Submission, Versions} from "./types.js" */
+/** @import {JobKey, Params} from "../../core/address.js" */
+/** @import {Body, FilledPath, GroupReasons, Job, JobSubmission, Method, Pattern} from "../../core/api_types.js" */
 
-/** @type {(job: Key, rest?: string) => string} */
-export const route = (job, rest = "") => path`/job/${job.ID}` + rest;
-/** @type {(job: Key, rest: string, params?: Params) => Promise<any>} */
+/**
+ * The routes of a job that have the method, without their common start: `""`, `"/versions"`.
+ * @template {Method} M
+ * @template [P=Pattern<M>]
+ * @typedef {P extends `/job/{job_id}${infer Rest}` ? Rest : never} JobSuffix
+ */
+
+/** @type {<Rest extends JobSuffix<Method>>(job: JobKey, rest: Rest) => FilledPath<`/job/{job_id}${Rest}`>} */
+export const route = (job, rest) => path(`/job/{job_id}${rest}`, job.ID);
+
+/**
+ * @template {JobSuffix<"GET">} Rest
+ * @param {JobKey} job
+ * @param {Rest} rest
+ * @param {Params} [params]
+ */
 export const getJob = (job, rest, params) => get(route(job, rest), { namespace: job.Namespace, ...params });
-/** @type {(job: Key, rest: string, body?: unknown) => Promise<any>} */
+
+/**
+ * @template {JobSuffix<"PUT">} Rest
+ * @param {JobKey} job
+ * @param {Rest} rest
+ * @param {Body<FilledPath<`/job/{job_id}${Rest}`>>} [body]
+ */
 export const putJob = (job, rest, body) => put(route(job, rest), body, { namespace: job.Namespace });
-/** @type {(job: Key, topics: string) => string[]} */
+
+/** @type {(job: JobKey, topics: string) => string[]} */
 export const watching = (job, topics) => topics.split(" ").map((topic) => `${topic}:${job.ID}`);
 
-/** @type {<T>(job: Key, rest: string | null, topics: string, params?: Params) => import("../../core/read.js").Read<T>} */
+/**
+ * @template {JobSuffix<"GET">} Rest
+ * @param {JobKey} job
+ * @param {Rest | null} rest
+ * @param {string} topics Separated by spaces.
+ * @param {Params} [params]
+ */
 export const useJob = (job, rest, topics, params) =>
   useRead(rest === null ? null : route(job, rest), {
     params: { namespace: job.Namespace, ...params },
@@ -30,11 +56,11 @@ export const isTemplate = (job) => !!job.Periodic || (!!job.ParameterizedJob && 
 const TAB_NAMES =
   /^(dispatch|allocations|clients|definition|versions|deployments|evaluations|services|variables)(\/|$)/;
 
-/** @type {(job: Key, name: string) => string} */
+/** @type {(job: JobKey, name: string) => string} */
 export const groupLink = (job, name) =>
   TAB_NAMES.test(name) ? jobLink(job, "allocations") + queryOf({ taskGroup: name }) : jobLink(job, name);
 
-/** @type {(job: Job) => Key[]} The other jobs that it depends on. */
+/** @type {(job: Job) => JobKey[]} The other jobs that it depends on. */
 export function awaitedJobs(job) {
   const ids = [job, ...job.TaskGroups].flatMap((it) => it.DependsOn ?? []).map((it) => it.Job);
   return [...new Set(ids)].filter(Boolean).map((ID) => ({ ID, Namespace: job.Namespace }));
@@ -54,9 +80,9 @@ export const parseExactly = (text) =>
       : value,
   );
 
-/** @type {(job: Key) => Promise<Job>} */
+/** @type {(job: JobKey) => Promise<Job>} */
 export const exactJob = async (job) =>
-  parseExactly(await (await request(route(job), { params: { namespace: job.Namespace } })).text());
+  parseExactly(await (await request(route(job, ""), { params: { namespace: job.Namespace } })).text());
 
 const BOOKKEEPING = /^(Stop|Stable|Status|StatusDescription|Version|VersionTag|SubmitTime|(Job)?ModifyIndex)$/;
 /** @type {(job: Job) => string} */
@@ -65,10 +91,9 @@ const specification = (job) => JSON.stringify(Object.entries(job).filter(([name]
 /**
  * The submitted text of a version.
  * Stop and start create versions without a text; then the text of an equal earlier version is returned.
- * @type {(job: Key, version: number) => Promise<Submission | null>}
+ * @type {(job: JobKey, version: number) => Promise<JobSubmission | null>}
  */
 export async function sourceOf(job, version) {
-  /** @type {Versions} */
   const { Versions } = await getJob(job, "/versions");
   const wanted = Versions.find((it) => it.Version === version);
   for (const it of Versions.filter(
@@ -82,7 +107,7 @@ export async function sourceOf(job, version) {
   return null;
 }
 
-/** @type {(submission: Submission) => string} Its variable files and `-var` flags as one file, which is all that the API parses. */
+/** @type {(submission: JobSubmission) => string} Its variable files and `-var` flags as one file, which is all that the API parses. */
 export function variablesOf({ Source, Variables, VariableFlags }) {
   let lines = Variables.split("\n");
   for (const [name, value] of Object.entries(VariableFlags ?? {})) {

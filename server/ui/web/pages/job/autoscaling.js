@@ -8,7 +8,7 @@ import { html } from "../../lib/core.js";
 import { LiveChart } from "../charts.js";
 import { watching } from "./api.js";
 
-/** @import {AutoscalingStatus, CheckStatus, Job} from "./types.js" */
+/** @import {AutoscalingStatus, CheckStatus, Job} from "../../core/api_types.js" */
 
 /** Readings and decisions have no events. */
 const EVERY_MS = 2000;
@@ -54,8 +54,7 @@ function Autoscaler({ status }) {
 /** @param {{job: Job}} props */
 export default function Autoscaling({ job }) {
   const options = { params: { namespace: job.Namespace }, watch: watching(job, "Job"), every: EVERY_MS };
-  /** @type {import("../../core/read.js").Read<AutoscalingStatus[] | null>} */
-  const { data, error } = useRead(path`/orch/job/${job.ID}/autoscaling`, options);
+  const { data, error } = useRead(path("/orch/job/{job_id}/autoscaling", job.ID), options);
   if (error && !data)
     return html`<${Section} title="Autoscaling"><${Failure} error=${error} what="the autoscaler's state" /><//>`;
   return data?.map((it) => html`<${Autoscaler} key=${it.Group} status=${it} />`);

@@ -8,7 +8,14 @@ import { exactJob, parseExactly, putJob, sourceOf, useJob, variablesOf } from ".
 import { Comparison, PlanView, effectOf } from "./diff.js";
 import { Editor } from "./editor.js";
 
-/** @import {Draft, Job, Key, Plan, Problem, Versions} from "./types.js" */
+/** @import {JobKey} from "../../core/address.js" */
+/** @import {Job, JobPlanResponse} from "../../core/api_types.js" */
+/** @import {ParseError} from "./editor.js" */
+
+/**
+ * A job's text in the editor. `index` is the `JobModifyIndex` of the version that the user started from.
+ * @typedef {{source: string, variables: string, index?: number}} Draft
+ */
 
 const PARSE_DELAY_MS = 500;
 
@@ -21,12 +28,13 @@ const isJson = (source) => source.trimStart().startsWith("{");
 
 /** @type {(draft: Draft, fallback: string) => Promise<Job>} `fallback` is the namespace of a job that names none. */
 async function parse({ source, variables }, fallback) {
-  const options = {
-    method: "PUT",
-    params: { namespace: fallback },
-    body: { JobHCL: source, Variables: variables, Canonicalize: true },
-  };
-  const parsed = parseExactly(isJson(source) ? source : await (await request("/jobs/parse", options)).text());
+  const parseHcl = () =>
+    request("/jobs/parse", {
+      method: "PUT",
+      params: { namespace: fallback },
+      body: { JobHCL: source, Variables: variables, Canonicalize: true },
+    });
+  const parsed = parseExactly(isJson(source) ? source : await (await parseHcl()).text());
   const job = parsed.Job ?? parsed;
   if (!job.ID) throw new Error("The job has no ID");
   return { ...job, Namespace: job.Namespace || fallback };
@@ -35,7 +43,7 @@ async function parse({ source, variables }, fallback) {
 /** A parser's error, followed by the source line, carets and hints. */
 const PARSER_ERROR = /(input\.hcl|variables):(\d+):(\d+): error: (.*)((?:\n {2}.*)*)/g;
 
-/** @type {(error: Error | null) => Problem[]} */
+/** @type {(error: Error | null) => ParseError[]} */
 const problemsIn = (error) =>
   [...(error?.message ?? "").matchAll(PARSER_ERROR)].map(([, file = "", line, column, text, more = ""]) => ({
     file,
@@ -45,9 +53,8 @@ const problemsIn = (error) =>
     text: [text, ...(more.match(/(?<=^ {2}(help|note): ).*/gm) ?? [])].join("; "),
   }));
 
-/** @param {{job: Key, index: number}} props Shows the changes since the version with that index. */
+/** @param {{job: JobKey, index: number}} props Shows the changes since the version with that index. */
 function Conflict({ job, index }) {
-  /** @type {import("../../core/read.js").Read<Versions>} */
   const read = useJob(job, "/versions", "Job");
   return html`<div role="alert"><${Notice} tone="warn" title="${job.ID} has changed meanwhile, so nothing was run">
       <p>Your text does not contain the changes below. Add them to it, or plan it as it is to undo them.</p>
@@ -64,8 +71,8 @@ function Conflict({ job, index }) {
 /** @param {{draft: Draft, setDraft: (draft: Draft) => void, edited?: Job, tools?: unknown}} props `edited` is the job that the text came from. */
 export function Submit({ draft, setDraft, edited, tools }) {
   const [error, setError] = useState(/** @type {Error | null} */ (null));
-  const [planned, setPlanned] = useState(/** @type {{job: Job, plan: Plan} | null} */ (null));
-  const [conflict, setConflict] = useState(/** @type {{job: Key, index: number} | null} */ (null));
+  const [planned, setPlanned] = useState(/** @type {{job: Job, plan: JobPlanResponse} | null} */ (null));
+  const [conflict, setConflict] = useState(/** @type {{job: JobKey, index: number} | null} */ (null));
   const [keepsCounts, setKeepsCounts] = useState(false);
   /** Counts edits and plans, so that a late answer about an earlier text is dropped. */
   const turn = useRef(0);
@@ -92,7 +99,6 @@ export function Submit({ draft, setDraft, edited, tools }) {
       const isEdited = job.ID === edited?.ID && job.Namespace === edited.Namespace;
       const counts = new Map(isEdited && keepsCounts ? edited.TaskGroups.map((it) => [it.Name, it.Count]) : []);
       for (const group of job.TaskGroups ?? []) group.Count = counts.get(group.Name) ?? group.Count;
-      /** @type {Plan} */
       const plan = await putJob(job, "/plan", { Job: job, Diff: true });
       if (own !== turn.current) return;
       // A conflict that is on the screen shows all changes up to now.
@@ -107,7 +113,7 @@ export function Submit({ draft, setDraft, edited, tools }) {
     }
   };
 
-  /** @type {(job: Job, plan: Plan) => Promise<string | void>} */
+  /** @type {(job: Job, plan: JobPlanResponse) => Promise<string | void>} */
   const register = async (job, { JobModifyIndex }) => {
     const Submission = {
       Source: draft.source,
@@ -134,9 +140,9 @@ export function Submit({ draft, setDraft, edited, tools }) {
     field,
   ) => html`<${Editor} label=${label} text=${draft[field]} problems=${problems.filter((it) => it.file === file)}
     onChange=${(/** @type {string} */ text) => setDraft({ ...draft, [field]: text })} />`;
-  /** @type {(job: Job, plan: Plan) => unknown} */
+  /** @type {(job: Job, plan: JobPlanResponse) => unknown} */
   const review = (job, plan) => {
-    const title = `${plan.Diff.Type === "Added" ? "the new job" : "the existing job"} ${job.ID} in ${job.Namespace}`;
+    const title = `${plan.Diff?.Type === "Added" ? "the new job" : "the existing job"} ${job.ID} in ${job.Namespace}`;
     const run = () =>
       ask({
         title: `Run ${job.ID}?`,

@@ -5,9 +5,10 @@ import { html, useEffect, useMemo, useState } from "../../lib/core.js";
 import { structuredPatch } from "../../lib/diff.js";
 import { sourceOf, useJob, variablesOf } from "./api.js";
 
-/** @import {Read} from "../../core/read.js" */
-/** @import {Diff, FieldDiff, Key, Metric, Plan, Submission, Updates, Versions} from "./types.js" */
+/** @import {JobKey} from "../../core/address.js" */
+/** @import {AllocMetric, DesiredUpdates, FieldDiff, JobDiff, JobPlanResponse, JobSubmission, TaskDiff, TaskGroupDiff} from "../../core/api_types.js" */
 
+/** @typedef {Pick<JobDiff, "Type"> & Partial<JobDiff & TaskGroupDiff & TaskDiff>} Diff Of a job, a group, a task, or a block. */
 /** @typedef {[mark: string, depth: number, text: unknown]} Line */
 
 /** @type {Record<string, string>} */
@@ -85,14 +86,13 @@ const card = (title, lines, none) => html`<div class="card job-diff" role="group
 </div>`;
 
 /** @param {{diff: Diff}} props */
-const JobDiff = ({ diff }) =>
+const JobChanges = ({ diff }) =>
   card("Changes of the job", jobLines(diff, 0), diff.Type === "None" ? "None" : "Only in other fields");
 
-/** @param {{job: Key, from: number, to: number}} props */
+/** @param {{job: JobKey, from: number, to: number}} props */
 export function Comparison({ job, from, to }) {
-  /** @type {Read<Versions>} */
   const read = useJob(job, "/versions", "Job", { diffs: true, diff_version: from });
-  const [sources, setSources] = useState(/** @type {(Submission | null)[]} */ ([]));
+  const [sources, setSources] = useState(/** @type {(JobSubmission | null)[]} */ ([]));
   // Without the texts, the changes of the job still answer the question.
   useEffect(() => void Promise.all([sourceOf(job, from), sourceOf(job, to)]).then(setSources, () => {}), []);
   const text = useMemo(() => {
@@ -101,17 +101,17 @@ export function Comparison({ job, from, to }) {
   }, [sources]);
   return loaded(read, "the version", ({ Versions, Diffs }) => {
     const diff = Diffs?.[Versions.findIndex((it) => it.Version === to)];
-    return html`<div class="columns">${diff && html`<${JobDiff} diff=${diff} />`}${text && card("Changes of the text", text, "None")}</div>`;
+    return html`<div class="columns">${diff && html`<${JobChanges} diff=${diff} />`}${text && card("Changes of the text", text, "None")}</div>`;
   });
 }
 
-/** @type {(old: Submission, now: Submission) => FieldDiff} */
+/** @type {(old: JobSubmission, now: JobSubmission) => FieldDiff} */
 function variablesDiff(old, now) {
   const [Old, New] = [`${variablesOf(old)}\n`, `${variablesOf(now)}\n`];
   return { Type: Old === New ? "None" : "Edited", Name: "Variables", Old, New, Annotations: null };
 }
 
-/** @type {[keyof Updates, string][]} */
+/** @type {[keyof DesiredUpdates, string][]} */
 const PHRASES = [
   ["Place", "starts #"],
   ["Canary", "starts # for a canary test"],
@@ -121,9 +121,9 @@ const PHRASES = [
   ["Stop", "stops #"],
 ];
 
-/** @param {Updates[]} groups */
+/** @param {DesiredUpdates[]} groups */
 function effectOn(groups) {
-  const sum = (/** @type {keyof Updates} */ kind) => groups.reduce((all, it) => all + it[kind], 0);
+  const sum = (/** @type {keyof DesiredUpdates} */ kind) => groups.reduce((all, it) => all + it[kind], 0);
   const phrases = PHRASES.flatMap(([kind, phrase]) =>
     sum(kind) ? phrase.replace("#", count(sum(kind), "allocation")) : [],
   );
@@ -137,12 +137,12 @@ function effectOn(groups) {
   return `This ${now}${rest}.${kept ? ` It leaves ${kept} alone.` : ""}`;
 }
 
-/** @param {Plan} plan */
+/** @param {JobPlanResponse} plan */
 export const effectOf = ({ Annotations: { DesiredTGUpdates, PreemptedAllocs: evicted } }) =>
   effectOn(Object.values(DesiredTGUpdates ?? {})) +
   (evicted?.length ? ` It evicts ${count(evicted.length, "allocation")} of other jobs.` : "");
 
-/** @type {(metric: Metric) => string[]} */
+/** @type {(metric: AllocMetric) => string[]} */
 const obstacles = (metric) => [
   ...(metric.NodesEvaluated ? [] : ["No node is ready in its node pool and datacenters"]),
   ...Object.entries(metric.ConstraintFiltered ?? {}).map(
@@ -154,13 +154,13 @@ const obstacles = (metric) => [
   ...(metric.QuotaExhausted ?? []).map((reason) => `Quota: ${reason}`),
 ];
 
-/** @param {{plan: Plan}} props */
+/** @param {{plan: JobPlanResponse}} props */
 export function PlanView({ plan }) {
   const { Annotations, Diff, FailedTGAllocs, NextPeriodicLaunch, Warnings } = plan;
   const groups = Object.entries(Annotations.DesiredTGUpdates ?? {});
-  const diff = html`<${JobDiff} diff=${Diff} />`;
+  const diff = html`<${JobChanges} diff=${Diff} />`;
   return html`<${Notice} tone="busy" title=${effectOf(plan)}>
-      ${Diff.Type === "None" && html`<p>The job equals its current version, so no version is made, and the stored text stays.</p>`}
+      ${Diff?.Type === "None" && html`<p>The job equals its current version, so no version is made, and the stored text stays.</p>`}
       ${NextPeriodicLaunch && html`<p>Next launch <${Time} at=${NextPeriodicLaunch} /></p>`}
       ${groups.length > 1 && groups.map(([name, it]) => html`<p>Group ${name}: ${effectOn([it])}</p>`)}
       ${[...new Set(Annotations.PreemptedAllocs?.map((it) => it.JobID))].map((id) => html`<p>Evicted: allocations of ${id}</p>`)}
@@ -174,5 +174,5 @@ export function PlanView({ plan }) {
       <//>`,
     )}
     ${Warnings && html`<${Notice} tone="warn" title="Warnings"><p class="job-text">${Warnings.replace(/^\d+ warnings?:/, "").trim()}</p><//>`}
-    ${Diff.Type === "Added" ? html`<details><summary>The new job, with all defaults</summary>${diff}</details>` : Diff.Type !== "None" && diff}`;
+    ${Diff?.Type === "Added" ? html`<details><summary>The new job, with all defaults</summary>${diff}</details>` : Diff && Diff.Type !== "None" && diff}`;
 }

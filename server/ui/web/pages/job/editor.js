@@ -3,7 +3,11 @@ import { html, useLayoutEffect, useRef } from "../../lib/core.js";
 import * as cm from "../../lib/editor.js";
 
 /** @import {StreamParser} from "@codemirror/language" */
-/** @import {Problem} from "./types.js" */
+
+/**
+ * An error of the job's parser. `line` is 0 if it has no position.
+ * @typedef {{file: string, line: number, column: number, length: number, text: string}} ParseError
+ */
 
 /** @type {StreamParser<{depth: number, end: string}>} `end` closes the present heredoc or comment. */
 const HCL = {
@@ -72,7 +76,7 @@ const EXTENSIONS = [
   }),
 ];
 
-/** @type {(doc: cm.EditorState["doc"], problem: Problem) => import("@codemirror/lint").Diagnostic} */
+/** @type {(doc: cm.EditorState["doc"], problem: ParseError) => import("@codemirror/lint").Diagnostic} */
 function diagnostic(doc, { line, column, length, text }) {
   const found = doc.line(Math.min(line, doc.lines));
   // The parser counts characters, the editor UTF-16 units.
@@ -81,7 +85,7 @@ function diagnostic(doc, { line, column, length, text }) {
   return { from: at(column - 1), to: at(column - 1 + length), severity: "error", message: text };
 }
 
-/** @param {{label: string, text: string, problems?: Problem[], onChange?: (text: string) => void}} props Read-only without `onChange`. */
+/** @param {{label: string, text: string, problems?: ParseError[], onChange?: (text: string) => void}} props Read-only without `onChange`. */
 export function Editor({ label, text, problems = [], onChange }) {
   const host = useRef(/** @type {HTMLElement | null} */ (null));
   const view = useRef(/** @type {cm.EditorView | null} */ (null));

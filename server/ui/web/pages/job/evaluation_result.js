@@ -3,7 +3,7 @@ import { html } from "../../lib/core.js";
 
 /**
  * A related evaluation has neither `FailedTGAllocs` nor `QueuedAllocations`.
- * @param {{Status: string, StatusDescription?: string, BlockedEval?: string, FailedTGAllocs?: object | null, QueuedAllocations?: object}} it
+ * @param {import("../../core/api_types.js").Evaluation} evaluation
  */
 export function resultOf({ Status, StatusDescription, BlockedEval, FailedTGAllocs, QueuedAllocations }) {
   const unplaced = Object.keys(FailedTGAllocs ?? {}).join(", ") || (BlockedEval && "every allocation");

@@ -8,9 +8,7 @@ import { html, useState } from "../../lib/core.js";
 import { isFailure, statusMessage, eventMessage } from "../allocation/state.js";
 import { useJob, watching } from "./api.js";
 
-/** @import {Read} from "../../core/read.js" */
-/** @import {AllocationStub} from "../allocation/types.d.ts" */
-/** @import {Deployment, Evaluation, Job} from "./types.js" */
+/** @import {AllocListStub, Deployment, Evaluation, Job} from "../../core/api_types.js" */
 
 /** @typedef {{time: number, subject: string, href: string, text: string, tone?: "warn" | "bad" | false}} Row */
 
@@ -31,7 +29,7 @@ const TRIGGERS = {
   preemption: "Another job needed the room",
 };
 
-/** @type {(alloc: AllocationStub) => Row[]} */
+/** @type {(alloc: AllocListStub) => Row[]} */
 function allocationRows(alloc) {
   const subject = `${alloc.Name.slice(alloc.JobID.length + 1)} ${short(alloc.ID)}`;
   const [href, tasks] = [allocationLink(alloc.ID), Object.entries(alloc.TaskStates ?? {})];
@@ -83,14 +81,11 @@ const COLUMNS = [
 export function Events({ job }) {
   const [isLong, setLong] = useState(false);
   const newest = { reverse: true, per_page: SOURCES };
-  /** @type {Read<Deployment[]>} */
   const { data: deployments = [] } = useJob(job, "/deployments", "Deployment", newest);
-  /** @type {Read<Evaluation[]>} */
   const { data: evaluations = [] } = useRead("/evaluations", {
     params: { namespace: job.Namespace, job: job.ID, ...newest },
     watch: watching(job, "Evaluation"),
   });
-  /** @type {Read<AllocationStub[]>} */
   const { data: allocations = [] } = useRead("/allocations", {
     params: { namespace: job.Namespace, job_id: job.ID, sort: "modified", per_page: SOURCES },
     watch: watching(job, "Allocation"),

@@ -8,9 +8,9 @@ import { retry } from "./actions.js";
 import { groupLink, needsRetry } from "./api.js";
 import { layOut } from "./graph_layout.js";
 
+/** @import {DependencyState, GroupReasons, Job, JobReasons} from "../../core/api_types.js" */
 /** @import {Column} from "../../core/list.js" */
 /** @import {IconName, Tone} from "../../core/parts.js" */
-/** @import {DependencyState, GroupReasons, Job, Why} from "./types.js" */
 
 /** @typedef {{Job: string, Group: string}} Target */
 
@@ -191,7 +191,7 @@ const columnsOf = (job) => [
   },
 ];
 
-/** @param {{job: Job, why: Why}} props Nothing for a job without dependencies. */
+/** @param {{job: Job, why: JobReasons}} props Nothing for a job without dependencies. */
 export function Dependencies({ job, why }) {
   const groups = why.Groups ?? [];
   if (!groups.some((it) => it.DependsOn)) return null;

@@ -9,8 +9,8 @@ import { TICKED_INSTANCES } from "../services/bulk.js";
 import { route, watching } from "./api.js";
 import { resultOf } from "./evaluation_result.js";
 
+/** @import {Deployment, DeploymentState, Evaluation, Job, ServiceRegistration, Variable} from "../../core/api_types.js" */
 /** @import {Column} from "../../core/list.js" */
-/** @import {Deployment, Evaluation, Instance, Job, Rollout} from "./types.js" */
 
 /** @type {(row: {ID: string}) => string} */
 const byId = (row) => row.ID;
@@ -58,7 +58,7 @@ export function Allocations({ job, only }) {
 
 /** @param {{job: Job}} props */
 export function Deployments({ job }) {
-  /** @type {(it: Deployment, field: keyof Rollout) => number} */
+  /** @type {(it: Deployment, field: keyof DeploymentState) => number} */
   const sum = (it, field) => Object.values(it.TaskGroups).reduce((all, group) => all + Number(group[field]), 0);
   /** @type {Column<Deployment>[]} */
   const columns = [
@@ -98,11 +98,11 @@ export const Evaluations = ({ job }) => html`<${List} label="Evaluations" route=
   params=${{ namespace: job.Namespace, job: job.ID, reverse: true }} watch=${watching(job, "Evaluation")} columns=${EVALUATIONS} rowKey=${byId}
   empty=${empty("No evaluations", "Each change of the job or its nodes creates one. Ended evaluations are removed after a while.")} />`;
 
-/** @type {(it: Instance) => string} */
+/** @type {(it: ServiceRegistration) => string} */
 const addressOf = ({ Address, Port }) =>
   Port ? `${Address.includes(":") ? `[${Address}]` : Address}:${Port}` : Address;
 
-/** @type {Column<Instance>[]} */
+/** @type {Column<ServiceRegistration>[]} */
 const INSTANCES = [
   { title: "Service", cell: (it) => it.ServiceName },
   { title: "Checks", cell: (it) => html`<${State} of=${it.Status} />` },
@@ -127,7 +127,7 @@ export const Services = ({ job, rest }) => html`<${List} label="Service instance
 export function Variables({ job: { ID, ParentID, Namespace } }) {
   const own = `nomad/jobs/${ParentID || ID}`;
   const filter = `Path == "nomad/jobs" or Path == ${quote(own)} or Path contains ${quote(`${own}/`)}`;
-  /** @type {Column<{Path: string, ModifyTime: number}>[]} */
+  /** @type {Column<Variable>[]} */
   const columns = [
     {
       title: "Path",
@@ -138,6 +138,6 @@ export function Variables({ job: { ID, ParentID, Namespace } }) {
   ];
   const command = html`<${Command} text="orch var put -namespace=${Namespace} ${own} KEY=VALUE" />`;
   return html`<${List} label="Variables" route="/vars" params=${{ namespace: Namespace, prefix: "nomad/jobs", filter }} watch=${["Variable"]}
-    columns=${columns} rowKey=${(/** @type {{Path: string}} */ it) => it.Path}
+    columns=${columns} rowKey=${(/** @type {Variable} */ it) => it.Path}
     empty=${empty("No variables", `Its tasks may read ${own}, and their own paths below it. Only those that you may list are shown.`, command)} />`;
 }

@@ -26,9 +26,8 @@ import { Allocations } from "./lists.js";
 import { Sizes } from "./sizes.js";
 import { TaskActions } from "./task_actions.js";
 
+/** @import {AllocListStub, DeploymentState, ExcludedNodes, GroupReasons, Job, JobReasons, ScalingEvent, Task, TaskGroup} from "../../core/api_types.js" */
 /** @import {Column} from "../../core/list.js" */
-/** @import {Read} from "../../core/read.js" */
-/** @import {Allocation, Deployment, Group, GroupReasons, Job, Rollout, Scale, ScalingEvent, Task, Why} from "./types.js" */
 
 const Autoscaling = lazy(() => import("./autoscaling.js"));
 
@@ -45,7 +44,7 @@ function nextStep(job, reason) {
       : "Deadline";
 }
 
-/** @param {{job: Job, why: Why}} props */
+/** @param {{job: Job, why: JobReasons}} props */
 function Summary({ job, why: { Summary, Cause, Health, Groups: groups } }) {
   const running = (groups ?? []).reduce((sum, it) => sum + it.Running, 0);
   const serving = (groups ?? []).filter((it) => it.Running).length;
@@ -78,8 +77,8 @@ function Summary({ job, why: { Summary, Cause, Health, Groups: groups } }) {
   <//>`;
 }
 
-/** @param {{exclusion: import("./types.js").Exclusion, all: number}} props */
-function ExcludedNodes({ exclusion: { Reason, Nodes, Examples }, all }) {
+/** @param {{exclusion: ExcludedNodes, all: number}} props */
+function Exclusion({ exclusion: { Reason, Nodes, Examples }, all }) {
   const line = html`<${Bar} value=${Nodes} max=${all} tone="warn">${count(Nodes, "node")}<//><span>${Reason}</span>`;
   if (!Examples?.length) return html`<p class="job-reason">${line}</p>`;
   return html`<details>
@@ -97,19 +96,19 @@ function NotPlaced({ job, group: { Name, Excluded, NearMisses } }) {
   const all = (Excluded ?? []).reduce((sum, it) => sum + it.Nodes, 0);
   return html`<${Section} title="Why ${Name} is not placed" aside=${html`<a href=${link(["clients"])}>Nodes</a>`}>
     <div class="card padded stack">
-      ${Excluded?.map((it) => html`<${ExcludedNodes} key=${it.Reason} exclusion=${it} all=${all} />`)}
+      ${Excluded?.map((it) => html`<${Exclusion} key=${it.Reason} exclusion=${it} all=${all} />`)}
       <p class="muted">Its tasks ask for: ${tasks.map((it) => `${it.Name} ${cpuOf(it)} and ${mebibytes(it.Resources.MemoryMB)}`).join("; ")}.</p>
       ${NearMisses?.map((it) => html`<p><strong>Nearest miss:</strong> it would fit on ${count(it.Nodes, "node")} ${it.Change}.</p>`)}
     </div>
   <//>`;
 }
 
-/** @type {(group: Rollout) => boolean} */
+/** @type {(group: DeploymentState) => boolean} */
 const hasCanaries = (group) => group.DesiredCanaries > 0 && !group.Promoted;
-/** @type {(group: Rollout) => boolean} */
+/** @type {(group: DeploymentState) => boolean} */
 const canPromote = (group) => hasCanaries(group) && !group.WaitsForDependencies;
 
-/** @type {Column<[string, Rollout]>[]} */
+/** @type {Column<[string, DeploymentState]>[]} */
 const ROLLOUT = [
   { title: "Group", cell: ([name]) => name },
   {
@@ -141,10 +140,9 @@ const ROLLOUT = [
   { title: "On failure", kind: "minor", cell: ([, it]) => (it.AutoRevert ? "reverts the job" : "no revert") },
 ];
 
-/** @param {{job: Job, why?: Why}} props The latest deployment, while it is active or has left the job failed. */
+/** @param {{job: Job, why?: JobReasons}} props The latest deployment, while it is active or has left the job failed. */
 function Rollouts({ job, why }) {
   // Stages are counted from allocations, and change without an event of the deployment.
-  /** @type {import("../../core/read.js").Read<Deployment | null>} */
   const { data: it } = useJob(job, "/deployment", "Deployment Allocation");
   if (!it || it.JobVersion !== job.Version || !/running|paused|failed/.test(it.Status)) return null;
   const aside = html`<${State} of=${it.Status} tone=${it.Status === "running" ? "busy" : undefined} />
@@ -189,7 +187,7 @@ function About({ job: { UI, Name, ID, Periodic, NodePool, Datacenters, Priority,
   <//>`;
 }
 
-/** @param {{job: Job, why?: Why, tab: string}} props */
+/** @param {{job: Job, why?: JobReasons, tab: string}} props */
 export function Overview({ job, why, tab }) {
   useEffect(
     () => void (tab === "dispatch" && job.ParameterizedJob && isTemplate(job) && !settings.readOnly && dispatch(job)),
@@ -223,7 +221,7 @@ const MAX_REASONS = 5;
 /** @type {(task: Task) => string} */
 const program = ({ Config }) => String(Config?.image ?? Config?.module ?? Config?.command ?? "");
 
-/** @type {(it: Pick<Allocation, "ClientStatus" | "JobVersion"> & Partial<Allocation>, job: Job) => [classes: string, words: string]} */
+/** @type {(it: Pick<AllocListStub, "ClientStatus" | "JobVersion"> & Partial<AllocListStub>, job: Job) => [classes: string, words: string]} */
 function cellStyle({ ClientStatus, DeploymentStatus, JobVersion }, job) {
   const state = ClientStatus === "running" && DeploymentStatus?.Healthy === false ? "unhealthy" : ClientStatus;
   const [mark, words] = DeploymentStatus?.Canary
@@ -234,7 +232,7 @@ function cellStyle({ ClientStatus, DeploymentStatus, JobVersion }, job) {
   return [`${toneOf(state)} ${mark}`, state + words];
 }
 
-/** @param {{job: Job, why: Why, group: Group, allocations?: Allocation[], isLarge: boolean}} props A large job has counts in place of cells. */
+/** @param {{job: Job, why: JobReasons, group: TaskGroup, allocations?: AllocListStub[], isLarge: boolean}} props A large job has counts in place of cells. */
 function GroupCard({ job, why, group, allocations, isLarge }) {
   const {
     Desired = 0,
@@ -296,7 +294,7 @@ function GroupCard({ job, why, group, allocations, isLarge }) {
   </div>`;
 }
 
-/** @param {{job: Job, why: Why, groups: Group[]}} props */
+/** @param {{job: Job, why: JobReasons, groups: TaskGroup[]}} props */
 function Groups({ job, why, groups }) {
   const isLarge = (why.Groups ?? []).reduce((sum, it) => sum + Math.max(it.Desired, it.Running), 0) > MAX_CELLS;
   const current = job.Type.endsWith("batch")
@@ -307,7 +305,6 @@ function Groups({ job, why, groups }) {
   const filter = job.Stop
     ? `ClientStatus == "running"`
     : `DesiredStatus == "run" and NextAllocation == "" and (${current})`;
-  /** @type {Read<Allocation[]>} */
   const allocations = useJob(job, isLarge ? null : "/allocations", "Allocation", {
     filter,
     task_states: "false",
@@ -336,9 +333,8 @@ const EVENTS = [
   { title: "Message", kind: "wide", cell: (it) => it.Message },
 ];
 
-/** @param {{job: Job, why?: Why, group: Group}} props */
+/** @param {{job: Job, why?: JobReasons, group: TaskGroup}} props */
 export function GroupPage({ job, why, group }) {
-  /** @type {Read<Scale>} */
   const { data } = useJob(job, "/scale", "Job");
   const events = data?.TaskGroups[group.Name]?.Events;
   const volumes = Object.entries(group.Volumes ?? {}).map(([name, it]) => [

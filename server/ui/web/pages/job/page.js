@@ -10,8 +10,7 @@ import { lazy } from "./lazy.js";
 import { GroupPage, Overview } from "./overview.js";
 import { Allocations, Deployments, Evaluations, Services, Variables } from "./lists.js";
 
-/** @import {Read} from "../../core/read.js" */
-/** @import {Job, Why} from "./types.js" */
+/** @import {Job, JobReasons} from "../../core/api_types.js" */
 
 const TABS = new Map(
   Object.entries({
@@ -49,7 +48,7 @@ function tabsOf(job, name) {
   ];
 }
 
-/** @type {(job: Job, why?: Why) => unknown} */
+/** @type {(job: Job, why?: JobReasons) => unknown} */
 function actions(job, why) {
   const runs = why?.Groups?.some((it) => it.Running);
   return html`<a class="button" data-key="l" href=${logsLink(job)}>Log</a>
@@ -77,15 +76,16 @@ function actions(job, why) {
 /** @param {{job: string, tab: string}} props */
 export default function JobPage({ job: name, tab }) {
   const key = splitNamespace(name);
-  /** @type {Read<Job>} */
   const read = useJob(key, "", "Job");
   const watched = [key, ...(read.data ? awaitedJobs(read.data) : [])];
   // A periodic job has the health of its last launch.
   const watch = read.data?.Periodic
     ? ["Job"]
     : watched.flatMap((it) => watching(it, "Job Allocation Deployment Evaluation Service"));
-  /** @type {Read<Why>} */
-  const { data: why } = useRead(path`/orch/job/${key.ID}/why`, { params: { namespace: key.Namespace }, watch });
+  const { data: why } = useRead(path("/orch/job/{job_id}/why", key.ID), {
+    params: { namespace: key.Namespace },
+    watch,
+  });
   const job = read.data;
   const crumbs = [
     ["Jobs", link(["jobs"])],

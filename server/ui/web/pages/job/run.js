@@ -7,7 +7,7 @@ import { html, useRef, useState } from "../../lib/core.js";
 import { Submit, drafts } from "./definition.js";
 import { Templates } from "./templates.js";
 
-/** @import {Draft} from "./types.js" */
+/** @import {Draft} from "./definition.js" */
 
 const MAX_FILE_BYTES = 1024 * 1024;
 
@@ -76,7 +76,6 @@ ${shell(driver, "echo hello $NOMAD_META_name")}`,
 });
 
 export default function Run() {
-  /** @type {import("../../core/read.js").Read<{Status: string, Drivers: Record<string, {Healthy: boolean}> | null}[]>} */
   const nodes = useRead("/nodes", { params: { per_page: 50, filter: 'Status == "ready"' } });
   const given = param("sourceString");
   const [own, setOwn] = useState(given ? { source: given, variables: "" } : drafts.get(""));

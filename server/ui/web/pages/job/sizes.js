@@ -7,7 +7,7 @@ import { useRead } from "../../core/read.js";
 import { html } from "../../lib/core.js";
 import { confirm } from "./actions.js";
 
-/** @import {Job, TaskSize} from "./types.js" */
+/** @import {Job, TaskSize} from "../../core/api_types.js" */
 
 /** Usage has no events, and each read asks nodes. */
 const EVERY_MS = 30_000;
@@ -45,8 +45,7 @@ function Choices({ job, size, reload }) {
 
 /** @param {{job: Job}} props */
 export function Sizes({ job }) {
-  /** @type {import("../../core/read.js").Read<TaskSize[]>} */
-  const { data, reload } = useRead(path`/orch/job/${job.ID}/sizes`, {
+  const { data, reload } = useRead(path("/orch/job/{job_id}/sizes", job.ID), {
     params: { namespace: job.Namespace, hints: true },
     every: EVERY_MS,
   });

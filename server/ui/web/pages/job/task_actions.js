@@ -8,19 +8,19 @@ import { Action, Failure, Section } from "../../core/parts.js";
 import { html } from "../../lib/core.js";
 import { byName, getJob, isTemplate, useJob } from "./api.js";
 
-/** @import {Allocation, Job, TaskAction} from "./types.js" */
+/** @import {AllocListStub, Job, JobAction} from "../../core/api_types.js" */
 
 const MAX_CHOICES = 100;
 
-/** @param {TaskAction} action */
+/** @param {JobAction} action */
 const commandOf = ({ Command, Args }) =>
   [Command, ...(Args ?? [])].map((word) => (/\s|^$/.test(word) ? `'${word}'` : word)).join(" ");
 
-/** @type {(job: Job, action: TaskAction) => Promise<void>} */
+/** @type {(job: Job, action: JobAction) => Promise<void>} */
 async function askToRun(job, action) {
   const title = `Run ${action.Name}?`;
   const filter = `ClientStatus == "running" and TaskGroup == ${quote(action.TaskGroupName)}`;
-  /** @type {Allocation[] | Error} */
+  /** @type {AllocListStub[] | Error} */
   const found = await getJob(job, "/allocations", { filter, task_states: "false", per_page: MAX_CHOICES }).catch(
     (error) => error,
   );
@@ -48,9 +48,8 @@ async function askToRun(job, action) {
 
 /** @param {{job: Job}} props */
 export function TaskActions({ job }) {
-  /** @type {import("../../core/read.js").Read<TaskAction[] | null>} */
   const { data } = useJob(job, isTemplate(job) || job.Stop || settings.readOnly ? null : "/actions", "Job");
-  /** @type {import("../../core/list.js").Column<TaskAction>[]} */
+  /** @type {import("../../core/list.js").Column<JobAction>[]} */
   const columns = [
     { title: "Action", cell: (it) => it.Name },
     { title: "Group and task", cell: (it) => html`${it.TaskGroupName} <span class="muted">${it.TaskName}</span>` },

@@ -8,8 +8,6 @@ import { html, useEffect } from "../../lib/core.js";
 import { entered, Field } from "../cluster/parts.js";
 import { variableRoute } from "../variables/shared.js";
 
-/** @import {Variable} from "../cluster/types.js" */
-
 const FOLDER = "nomad/job-templates/";
 
 /** @type {(source: string, namespace: string) => void} */
@@ -34,13 +32,12 @@ const save = (source, namespace) =>
 
 /** @param {{source: string, namespace: string, onPick: (source: string) => void}} props `namespace` is where a new template is saved. */
 export function Templates({ source, namespace, onPick }) {
-  /** @type {import("../../core/read.js").Read<Variable[]>} */
   const { data } = useRead("/vars", { params: { namespace: "*", prefix: FOLDER }, watch: ["Variable"] });
   /** @param {string} key `NAME@NAMESPACE`, with or without the folder. */
   const open = (key) => {
     const { ID, Namespace } = splitNamespace(key.replace(FOLDER, ""));
     get(variableRoute(FOLDER + ID), { namespace: Namespace }).then(
-      (/** @type {Variable} */ { Items }) =>
+      ({ Items }) =>
         Items?.template ? onPick(Items.template) : note(`The variable ${FOLDER}${ID} has no item "template"`),
       (error) => note(`The template ${ID} cannot be read: ${error.message}`),
     );

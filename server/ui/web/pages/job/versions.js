@@ -8,7 +8,8 @@ import { putJob, useJob } from "./api.js";
 import { revert, tag, untag } from "./actions.js";
 import { Comparison, effectOf } from "./diff.js";
 
-/** @import {Diff, Job, Versions} from "./types.js" */
+/** @import {Job} from "../../core/api_types.js" */
+/** @import {Diff} from "./diff.js" */
 
 /** @type {(diff?: Diff) => string[]} */
 const changed = (diff) => [
@@ -37,7 +38,6 @@ function Effect({ version }) {
 
 /** @param {{job: Job}} props */
 export default function VersionsTab({ job }) {
-  /** @type {import("../../core/read.js").Read<Versions>} */
   const read = useJob(job, "/versions", "Job", { diffs: true });
   return loaded(read, "the versions", ({ Versions, Diffs, Submitters }) => {
     /** @param {Job} version */

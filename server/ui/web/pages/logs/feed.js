@@ -4,8 +4,9 @@ import { jsonLines } from "../../core/lines.js";
 import { signal } from "../../lib/core.js";
 import { plainText } from "./text.js";
 
+/** @import {JobLogLine} from "../../core/api_types.js" */
+
 /**
- * @typedef {{Time?: string | null, Allocation?: string, Task?: string, Stream?: string, Text?: string, Truncated?: boolean, Error?: string}} Entry
  * @typedef {object} Line
  * @property {number} id Counts up.
  * @property {number} time Microseconds since 1970; 0 if unknown.
@@ -129,7 +130,7 @@ export class LogFeed {
         if (stopped.aborted) return;
         clearTimeout(watchdog);
         watchdog = setTimeout(() => silence.abort(), SILENCE_MS);
-        for (const entry of /** @type {Entry[]} */ (entries)) {
+        for (const entry of /** @type {JobLogLine[]} */ (entries)) {
           if (entry.Error) this.missing.set(entry.Allocation || entry.Error, entry.Error);
           else if (entry.Allocation) this.#add(entry, isPast ? isNew : undefined);
           else if (isPast) [isPast, this.state] = [false, "live"];
@@ -144,7 +145,7 @@ export class LogFeed {
     }
   }
 
-  /** @type {(entry: Entry, isNew?: (line: Line) => boolean) => void} */
+  /** @type {(entry: JobLogLine, isNew?: (line: Line) => boolean) => void} */
   #add({ Time, Allocation: alloc = "", Task: task = "", Stream: stream = "", Text = "", Truncated }, isNew) {
     const raw = Truncated ? `${Text} […]` : Text;
     const line = { id: this.total, time: micros(Time), alloc, task, stream, raw, text: plainText(raw) };

@@ -6,17 +6,13 @@ import { useRead } from "../../core/read.js";
 import { html } from "../../lib/core.js";
 import { LogView } from "./view.js";
 
-/** @import {Read} from "../../core/read.js" */
-
 /** @param {{job: string}} props */
 export default function Logs({ job: name }) {
   const job = splitNamespace(name);
   const params = { namespace: job.Namespace };
-  /** @type {Read<{Stop: boolean, TaskGroups: {Tasks: {Name: string}[]}[]}>} */
-  const { data, error } = useRead(path`/job/${job.ID}`, { params, watch: [`Job:${job.ID}`] });
+  const { data, error } = useRead(path("/job/{job_id}", job.ID), { params, watch: [`Job:${job.ID}`] });
   const watch = ["Job", "Allocation", "Deployment", "Evaluation", "Service"].map((topic) => `${topic}:${job.ID}`);
-  /** @type {Read<{Health: string | null, Summary: {Text: string}}>} */
-  const { data: why } = useRead(path`/orch/job/${job.ID}/why`, { params, watch });
+  const { data: why } = useRead(path("/orch/job/{job_id}/why", job.ID), { params, watch });
   const isGone = error?.status === 404;
   const cause = ["warn", "bad"].includes(toneOf(why?.Health ?? "")) && why?.Summary.Text;
   /** @param {"stop" | "restart"} action */

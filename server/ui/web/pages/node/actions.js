@@ -7,9 +7,9 @@ import { Command, loaded, Notice, State, Time } from "../../core/parts.js";
 import { html, useState } from "../../lib/core.js";
 import { entered, Field, namespaceTag, useAnswer } from "../cluster/parts.js";
 
+/** @import {Body, DrainMove, NamedNode, Route} from "../../core/api_types.js" */
 /** @import {Column} from "../../core/list.js" */
 /** @import {Tone} from "../../core/parts.js" */
-/** @import {DrainMove, NodeKey} from "../cluster/types.js" */
 
 /** In seconds. The API takes 0 for none, and a negative one for at once. */
 const DEADLINES = [
@@ -24,23 +24,28 @@ const PREVIEWED_NODES = 10;
 /** @type {Record<string, Tone>} */
 const OUTCOMES = { moves: "good", stops: "warn", runs_until_deadline: "busy", no_room: "bad" };
 
-/** @param {NodeKey[]} nodes */
+/** @param {NamedNode[]} nodes */
 const named = (nodes) => (nodes.length === 1 ? nodes[0].Name : count(nodes.length, "node"));
 
-/** @param {NodeKey[]} nodes */
+/** @param {NamedNode[]} nodes */
 const names = (nodes) => nodes.length > 1 && html`<p class="muted">${nodes.map((node) => node.Name).join(", ")}</p>`;
 
-/** @type {(seconds: string, keepsSystemJobs: boolean) => object} */
+const drainRoute = (/** @type {string} */ id) => path("/node/{node_id}/drain", id);
+const eligibilityRoute = (/** @type {string} */ id) => path("/node/{node_id}/eligibility", id);
+
+/** @typedef {Body<"/node/{node_id}/drain">} DrainBody */
+
+/** @type {(seconds: string, keepsSystemJobs: boolean) => DrainBody} */
 const drainBody = (seconds, keepsSystemJobs) => ({
   DrainSpec: { Deadline: Number(seconds) * 1e9, IgnoreSystemJobs: keepsSystemJobs },
 });
 
 /**
  * Sends `body` to a route of each node. The error names the nodes that refused.
- * @type {(nodes: NodeKey[], route: string, body: object) => Promise<void>}
+ * @type {<R extends Route<"PUT">>(nodes: NamedNode[], route: (id: string) => R, body: Body<R>) => Promise<void>}
  */
 async function putEach(nodes, route, body) {
-  const results = await Promise.allSettled(nodes.map((node) => put(path`/node/${node.ID}/${route}`, body)));
+  const results = await Promise.allSettled(nodes.map((node) => put(route(node.ID), body)));
   const failed = results.flatMap((it, index) =>
     it.status === "rejected" ? [{ error: it.reason, name: nodes[index].Name }] : [],
   );
@@ -67,10 +72,9 @@ const MOVES = [
   { title: "Details", kind: "wide wrap", cell: (it) => it.Text },
 ];
 
-/** @param {{node: NodeKey, body: object, all: NodeKey[]}} props `all` are the nodes to drain. */
+/** @param {{node: NamedNode, body: DrainBody, all: NamedNode[]}} props `all` are the nodes to drain. */
 function Preview({ node, body, all }) {
-  /** @type {import("../../core/read.js").Read<{Moves: DrainMove[] | null}>} */
-  const read = useAnswer(() => put(path`/orch/node/${node.ID}/drain-preview`, body), JSON.stringify(body));
+  const read = useAnswer(() => put(path("/orch/node/{node_id}/drain-preview", node.ID), body), JSON.stringify(body));
   return html`${all.length > 1 && html`<h3>${node.Name}</h3>`}${loaded(read, "the preview", ({ Moves }) => {
     if (!Moves?.length) return html`<p class="muted">No allocation that you may read runs on ${node.Name}.</p>`;
     const stuck = Moves.reduce((sum, it) => sum + (isStuck(it) ? it.Count : 0), 0);
@@ -82,7 +86,7 @@ function Preview({ node, body, all }) {
   })}`;
 }
 
-/** @param {{nodes: NodeKey[]}} props */
+/** @param {{nodes: NamedNode[]}} props */
 function DrainForm({ nodes }) {
   const [seconds, setSeconds] = useState(DEADLINES[0][0]);
   const [keeps, setKeeps] = useState(false);
@@ -102,7 +106,7 @@ function DrainForm({ nodes }) {
       .map((node) => html`<${Preview} node=${node} body=${drainBody(seconds, keeps)} all=${nodes} />`)}`;
 }
 
-/** @param {NodeKey[]} nodes */
+/** @param {NamedNode[]} nodes */
 export const drain = (nodes) =>
   ask({
     title: `Drain ${named(nodes)}?`,
@@ -110,10 +114,10 @@ export const drain = (nodes) =>
     action: "Drain",
     danger: true,
     run: (form) =>
-      putEach(nodes, "drain", drainBody(entered(form, "deadline"), form.has("keep"))).then(() => "Drain requested"),
+      putEach(nodes, drainRoute, drainBody(entered(form, "deadline"), form.has("keep"))).then(() => "Drain requested"),
   });
 
-/** @param {NodeKey} node */
+/** @param {NamedNode} node */
 export const cancelDrain = (node) =>
   ask({
     title: `Cancel the drain of ${node.Name}?`,
@@ -121,17 +125,19 @@ export const cancelDrain = (node) =>
     <label class="choice"><input type="checkbox" name="eligible" defaultChecked />Take new allocations again</label>`,
     action: "End the drain",
     run: (form) =>
-      putEach([node], "drain", { DrainSpec: null, MarkEligible: form.has("eligible") }).then(() => "Drain cancelled"),
+      putEach([node], drainRoute, { DrainSpec: null, MarkEligible: form.has("eligible") }).then(
+        () => "Drain cancelled",
+      ),
   });
 
-/** @type {(nodes: NodeKey[], Eligibility: "eligible" | "ineligible") => void} */
+/** @type {(nodes: NamedNode[], Eligibility: "eligible" | "ineligible") => void} */
 export const setEligibility = (nodes, Eligibility) =>
   ask({
     title: `Make ${named(nodes)} ${Eligibility}?`,
     body: html`<p>${Eligibility === "eligible" ? "New allocations may be placed there." : "No new allocations are placed there. Running ones stay."}</p>
     ${names(nodes)}`,
     action: `Make ${Eligibility}`,
-    run: () => putEach(nodes, "eligibility", { Eligibility }).then(() => `Made ${named(nodes)} ${Eligibility}`),
+    run: () => putEach(nodes, eligibilityRoute, { Eligibility }).then(() => `Made ${named(nodes)} ${Eligibility}`),
   });
 
 export const addNode = () =>
@@ -141,9 +147,7 @@ export const addNode = () =>
     <${Field} label="Number of machines" name="uses" type="number" min="1" max="10000" defaultValue="1" required />`,
     action: "Create a join token",
     run: async (form) => {
-      /** @type {string[]} */
       const servers = await get("/status/peers");
-      /** @type {{Token: string, ExpirationTime: string}} */
       const { Token, ExpirationTime } = await put("/orch/join-token", { Uses: Number(form.get("uses")) });
       const isLocal = servers.every((it) => /^(127\.|\[::1\])/.test(it));
       ask({

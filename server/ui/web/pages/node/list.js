@@ -11,11 +11,12 @@ import { usageColumns, useUsage } from "../usage.js";
 import { addNode, cancelDrain, drain, setEligibility } from "./actions.js";
 import { reservedCpu, reservedMemory, stateOf, useNodes } from "./room.js";
 
-/** @import {NodeRow, NodeStub} from "../cluster/types.js" */
+/** @import {NodeListStub, NodeOverview, UsageRow} from "../../core/api_types.js" */
 
+/** @type {ReturnType<typeof stateOf>[]} */
 const WORST_FIRST = ["down", "disconnected", "draining", "initializing", "ineligible", "ready"];
 
-/** @type {Record<string, (node: NodeRow, used?: import("../usage.js").Used) => number>} Nodes arrive by name, which decides between equals. */
+/** @type {Record<string, (node: NodeOverview, used?: UsageRow) => number>} Nodes arrive by name, which decides between equals. */
 const RANKS = {
   name: () => 0,
   state: (node) => WORST_FIRST.indexOf(stateOf(node)),
@@ -26,7 +27,7 @@ const RANKS = {
   allocations: (node) => -node.Allocations,
 };
 
-/** @param {NodeStub | undefined} node */
+/** @param {NodeListStub | undefined} node */
 function drivers(node) {
   const found = Object.entries(node?.Drivers ?? {}).filter(([, driver]) => driver.Detected);
   const healthy = found
@@ -37,17 +38,17 @@ function drivers(node) {
     <span class="muted" title=${healthy}>${healthy}</span>`;
 }
 
-/** @param {NodeRow} node */
+/** @param {NodeOverview} node */
 const datacenterAndPool = (node) =>
   html`${node.Datacenter} ${node.NodePool !== "default" && html`<span class="tag">${node.NodePool}</span>`}`;
 
-/** @param {NodeRow} node */
+/** @param {NodeOverview} node */
 const action = (node) =>
   node.Draining
     ? html`<${Action} small label="Cancel drain of ${node.Name}" onClick=${() => cancelDrain(node)}>Cancel drain<//>`
     : html`<${Action} small label="Drain ${node.Name}" onClick=${() => drain([node])}>Drain<//>`;
 
-/** @param {{nodes: NodeRow[]}} props */
+/** @param {{nodes: NodeOverview[]}} props */
 function NodeTable({ nodes }) {
   const rank = Object.hasOwn(RANKS, param("sort")) ? RANKS[param("sort")] : RANKS.state;
   const found = nodes.filter((it) =>
@@ -64,9 +65,8 @@ function NodeTable({ nodes }) {
       .sort()
       .join("|")})`,
   )}`;
-  /** @type {import("../../core/read.js").Read<NodeStub[]>} */
   const stubs = useRead(rows.length ? "/nodes" : null, { params: { filter }, watch: ["Node"], keep: true });
-  /** @type {import("../../core/list.js").Column<NodeRow>[]} */
+  /** @type {import("../../core/list.js").Column<NodeOverview>[]} */
   const columns = [
     { title: "Node", sort: "name", cell: (it) => html`<a href=${nodeLink(it.ID)} title=${it.Address}>${it.Name}</a>` },
     { title: "State", sort: "state", cell: (it) => html`<${State} of=${stateOf(it)} />` },
@@ -85,13 +85,13 @@ function NodeTable({ nodes }) {
     { title: "Version", kind: "minor", cell: (it) => it.Version },
     { title: "Actions", kind: "actions", cell: action },
   ];
-  /** @type {{label: string, run: (nodes: NodeRow[]) => void}[]} */
+  /** @type {{label: string, run: (nodes: NodeOverview[]) => void}[]} */
   const bulk = [
     { label: "Drain", run: drain },
     { label: "Make ineligible", run: (ticked) => setEligibility(ticked, "ineligible") },
     { label: "Make eligible", run: (ticked) => setEligibility(ticked, "eligible") },
   ];
-  const rowName = (/** @type {NodeRow} */ it) => it.Name;
+  const rowName = (/** @type {NodeOverview} */ it) => it.Name;
   return html`<${FilterLine} label="Filter nodes" hint="Filter by name, state, datacenter, pool or version" />
     ${
       rows.length > 0 &&

@@ -6,14 +6,13 @@ import { useRead } from "../../core/read.js";
 import { html } from "../../lib/core.js";
 import { entered, Field, Pairs } from "../cluster/parts.js";
 
-/** @import {ClusterNode, NodeMetadata} from "../cluster/types.js" */
+/** @import {Node} from "../../core/api_types.js" */
 
 const EFFECT = html`<p>Constraints of jobs can depend on it: system jobs may start or stop on this node.</p>`;
 
-/** @param {{node: ClusterNode}} props */
+/** @param {{node: Node}} props */
 export function Metadata({ node }) {
   const params = { node_id: node.ID };
-  /** @type {import("../../core/read.js").Read<NodeMetadata>} */
   const read = useRead("/client/metadata", { params, watch: [`Node:${node.ID}`] });
   if (read.error) {
     return html`<${Notice} tone="warn" title="This is what the node last reported, and cannot be changed now"><p>${read.error.message}</p><//>

@@ -15,11 +15,10 @@ import { cancelDrain, drain, setEligibility } from "./actions.js";
 import { Metadata } from "./metadata.js";
 import { reservedCpu, reservedMemory, stateOf, useNodes } from "./room.js";
 
+/** @import {ClientHostVolume, DriverInfo, Node, NodeEvent} from "../../core/api_types.js" */
 /** @import {Column} from "../../core/list.js" */
-/** @import {Read} from "../../core/read.js" */
-/** @import {ClusterNode, Driver, HostStats, NodeEvent, NodeVolume} from "../cluster/types.js" */
 
-/** @param {{node: ClusterNode, left?: number}} props */
+/** @param {{node: Node, left?: number}} props */
 function Trouble({ node: { Status, StatusDescription, DrainStrategy: draining, Events }, left }) {
   const deadline = millis(draining?.ForceDeadline)
     ? html`What still runs is stopped <${Time} at=${draining?.ForceDeadline} />.`
@@ -38,11 +37,10 @@ function Trouble({ node: { Status, StatusDescription, DrainStrategy: draining, E
     }`;
 }
 
-/** @param {{node: ClusterNode}} props */
+/** @param {{node: Node}} props */
 function Summary({ node }) {
   const room = useNodes(node.ID).data?.Nodes?.[0];
   const used = useUsage("node", [node])(node);
-  /** @type {Read<HostStats>} */
   const read = useRead(node.Status === "ready" ? "/client/stats" : null, { params: { node_id: node.ID }, every: 2000 });
   const stats = read.error ? undefined : read.data;
   const { LastDrain: last, NodeResources: resources } = node;
@@ -86,7 +84,7 @@ const EVENTS = [
   },
 ];
 
-/** @type {Column<[string, Driver]>[]} */
+/** @type {Column<[string, DriverInfo]>[]} */
 const DRIVERS = [
   { title: "Driver", cell: ([name]) => name },
   {
@@ -96,7 +94,7 @@ const DRIVERS = [
   { title: "Details", kind: "wide wrap", cell: ([, it]) => it.HealthDescription },
 ];
 
-/** @type {Column<NodeVolume>[]} */
+/** @type {Column<ClientHostVolume>[]} */
 const VOLUMES = [
   {
     title: "Volume",
@@ -114,7 +112,7 @@ const table = (label, columns, rows, hint) =>
     ? html`<${Table} label=${label} columns=${columns} rows=${rows} rowKey=${JSON.stringify} />`
     : html`<${Empty} title="No ${label.toLowerCase()}"><p>${hint}</p><//>`;
 
-/** @type {[path: string, title: string, content: (node: ClusterNode) => unknown][]} */
+/** @type {[path: string, title: string, content: (node: Node) => unknown][]} */
 const TABS = [
   ["", "Overview", (node) => html`<${Summary} node=${node} />`],
   [
@@ -139,8 +137,7 @@ const TABS = [
 
 /** @param {{id: string, tab: string}} props */
 export default function NodePage({ id, tab }) {
-  /** @type {Read<ClusterNode>} */
-  const read = useRead(path`/node/${id}`, { watch: [`Node:${id}`] });
+  const read = useRead(path("/node/{node_id}", id), { watch: [`Node:${id}`] });
   const node = read.data;
   const crumbs = [["Nodes", link(["clients"])]];
   if (!node) return html`<${Page} title="Node" crumbs=${crumbs}>${loaded(read, "the node", () => null)}<//>`;

@@ -4,14 +4,13 @@ import { Bar } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { html } from "../../lib/core.js";
 
-/** @import {NodeRow} from "../cluster/types.js" */
-/** @import {Used} from "../usage.js" */
+/** @import {NodeOverview, UsageRow} from "../../core/api_types.js" */
 
-/** @type {(node?: string) => import("../../core/read.js").Read<{Nodes: NodeRow[] | null}>} All nodes, or the one with this ID. */
+/** @param {string} [node] The ID of the only node to read. */
 export const useNodes = (node) =>
   useRead("/orch/overview", { params: { namespace: "*", problems: "false", node }, watch: ["Node", "Allocation"] });
 
-/** @param {Pick<NodeRow, "Status" | "Draining" | "Eligible">} node */
+/** @param {Pick<NodeOverview, "Status" | "Draining" | "Eligible">} node */
 export const stateOf = ({ Status, Draining, Eligible }) =>
   Status !== "ready" ? Status : Draining ? "draining" : Eligible ? Status : "ineligible";
 
@@ -21,8 +20,8 @@ export const share = (value, max, format, used) =>
     ${format(value)} <span class="muted">of ${format(max)}</span>
   <//>`;
 
-/** @type {(node: NodeRow, used?: Used) => import("preact").ComponentChildren} */
+/** @type {(node: NodeOverview, used?: UsageRow) => import("preact").ComponentChildren} */
 export const reservedCpu = (node, used) => share(node.ReservedCPU, node.CPU, megahertz, used?.CPU ?? 0);
-/** @type {(node: NodeRow, used?: Used) => import("preact").ComponentChildren} */
+/** @type {(node: NodeOverview, used?: UsageRow) => import("preact").ComponentChildren} */
 export const reservedMemory = (node, used) =>
   share(node.ReservedMemoryMB, node.MemoryMB, mebibytes, used?.MemoryMB ?? 0);

@@ -7,11 +7,11 @@ import { useRead } from "../../core/read.js";
 import { html } from "../../lib/core.js";
 import { jobOf, statusMessage, stateOf } from "../allocation/state.js";
 
-/** @import {AllocationStub} from "../allocation/types.d.ts" */
+/** @import {AllocListStub} from "../../core/api_types.js" */
 
 const ROWS = 10;
 
-/** @type {import("../../core/list.js").Column<AllocationStub>[]} */
+/** @type {import("../../core/list.js").Column<AllocListStub>[]} */
 const COLUMNS = [
   { title: "When", kind: "muted", cell: (it) => html`<${Time} at=${it.ModifyTime} />` },
   { title: "Allocation", cell: (it) => html`<${Id} id=${it.ID} href=${allocationLink(it.ID)} />` },
@@ -34,7 +34,6 @@ const COLUMNS = [
 ];
 
 export function LastChanges() {
-  /** @type {import("../../core/read.js").Read<AllocationStub[]>} */
   const { data } = useRead("/allocations", {
     params: { namespace: namespace(), sort: "modified", per_page: ROWS },
     watch: ["Allocation"],
@@ -42,7 +41,7 @@ export function LastChanges() {
   return (
     !!data?.length &&
     html`<${Section} title="Last changes">
-    <${Table} label="Allocations that changed last" columns=${COLUMNS} rows=${data} rowKey=${(/** @type {AllocationStub} */ it) => it.ID} />
+    <${Table} label="Allocations that changed last" columns=${COLUMNS} rows=${data} rowKey=${(/** @type {AllocListStub} */ it) => it.ID} />
   <//>`
   );
 }

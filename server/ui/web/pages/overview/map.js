@@ -7,8 +7,8 @@ import { Bar, Empty, Section, State, toneOf } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { html, useEffect, useRef } from "../../lib/core.js";
 
-/** @import {UsageOf, Used} from "../usage.js" */
-/** @import {NodeRow, Problem, Tile} from "./types.js" */
+/** @import {AllocTile, ClusterProblem, NodeOverview, UsageRow} from "../../core/api_types.js" */
+/** @import {UsageOf} from "../usage.js" */
 
 /** More nodes are small boxes on a canvas. */
 const MAX_CARDS = 60;
@@ -17,7 +17,7 @@ const MAX_TILES = 120;
 /** In pixels. Boxes grow until all together are `mapHeight` high, and name their number of allocations from the size `counted`. */
 const BOX = { min: 20, counted: 28, max: 64, gap: 4, mapHeight: 280 };
 
-/** @param {NodeRow} node */
+/** @param {NodeOverview} node */
 const stateOf = (node) =>
   node.Status !== "ready" ? node.Status : node.Draining ? "draining" : node.Eligible ? "ready" : "ineligible";
 
@@ -28,7 +28,7 @@ const Room = ({ title, used, reserved, total, format }) => html`<div class="room
   <${Bar} value=${reserved} used=${used ?? 0} max=${total} />
 </div>`;
 
-/** @param {{node: NodeRow, used?: Used, toneOfTile: (tile: Tile) => string}} props */
+/** @param {{node: NodeOverview, used?: UsageRow, toneOfTile: (tile: AllocTile) => string}} props */
 function NodeCard({ node, used, toneOfTile }) {
   const tiles = node.Tiles && node.Tiles.length <= MAX_TILES ? node.Tiles : [];
   // The tiles repeat what the node's page lists, so keyboards and screen readers skip them.
@@ -56,7 +56,7 @@ function gridOf({ clientWidth: width }, total) {
   return [columns, (width + BOX.gap) / columns];
 }
 
-/** @typedef {{nodes: NodeRow[], total: number, usageOf: UsageOf}} Boxes `total` counts the nodes of all groups, whose boxes have one size. */
+/** @typedef {{nodes: NodeOverview[], total: number, usageOf: UsageOf}} Boxes `total` counts the nodes of all groups, whose boxes have one size. */
 
 /** @type {(canvas: HTMLCanvasElement, boxes: Boxes) => void} */
 function draw(canvas, { nodes, total, usageOf }) {
@@ -134,20 +134,19 @@ function NodeBoxes(props) {
   return html`<div class="card padded"><canvas ref=${element} class="boxes" role="img" aria-label=${label} onPointerMove=${describe} onClick=${open} /></div>`;
 }
 
-/** @type {(node: NodeRow, word: string) => boolean} */
+/** @type {(node: NodeOverview, word: string) => boolean} */
 const describes = (node, word) =>
   [node.Name, node.Datacenter, node.NodePool, stateOf(node)].join(" ").toLowerCase().includes(word);
 
-/** @param {NodeRow[]} nodes Returns the nodes that match the filter line. */
+/** @param {NodeOverview[]} nodes Returns the nodes that match the filter line. */
 function useFiltered(nodes) {
   const words = searchText().toLowerCase().split(/\s+/).filter(Boolean);
   // A large cluster has no tiles, so the server looks for the word that can only mean a job.
   const job = words.find((word) => !nodes.some((node) => describes(node, word)));
   const params = { namespace: namespace(), problems: "false", job };
-  /** @type {import("../../core/read.js").Read<import("./types.js").Overview>} */
   const { data } = useRead(job ? "/orch/overview" : null, { params, watch: ["Allocation"], keep: true });
   const withJob = new Set(data?.Nodes?.map((it) => it.ID));
-  /** @type {(node: NodeRow, word: string) => boolean} */
+  /** @type {(node: NodeOverview, word: string) => boolean} */
   const has = (node, word) =>
     word === job
       ? !data || withJob.has(node.ID)
@@ -155,16 +154,16 @@ function useFiltered(nodes) {
   return nodes.filter((node) => words.every((word) => has(node, word)));
 }
 
-/** @param {{nodes: NodeRow[], problems: Problem[], usageOf: UsageOf}} props */
+/** @param {{nodes: NodeOverview[], problems: ClusterProblem[], usageOf: UsageOf}} props */
 export function ClusterMap({ nodes, problems, usageOf }) {
   const shown = useFiltered(nodes).sort((a, b) => compareNames(a.Name, b.Name));
-  /** @type {Map<string, NodeRow[]>} */
+  /** @type {Map<string, NodeOverview[]>} */
   const groups = new Map();
   for (const node of shown) {
     const title = node.NodePool === "default" ? node.Datacenter : `${node.Datacenter}, pool ${node.NodePool}`;
     if (!groups.get(title)?.push(node)) groups.set(title, [node]);
   }
-  /** @param {Tile} tile */
+  /** @param {AllocTile} tile */
   const toneOfTile = (tile) => toneOf(problems.find((it) => it.Allocation === tile.ID)?.State ?? tile.Status);
   const filter = html`<${FilterLine} label="Filter the map" hint="Node, pool, state or job" />`;
   return html`<${Section} title="Map" aside=${filter}>

@@ -10,7 +10,7 @@ import { useUsage } from "../usage.js";
 import { LastChanges } from "./changes.js";
 import { ClusterMap } from "./map.js";
 
-/** @import {NodeRow, Overview, Problem} from "./types.js" */
+/** @import {ClusterProblem, NodeOverview, Overview} from "../../core/api_types.js" */
 
 /** @param {string} text Its timestamps become times relative to the present. */
 const withTimes = (text) =>
@@ -19,7 +19,7 @@ const withTimes = (text) =>
     .split(/(\d{4}-\d\d-\d\dT[\d:.]+Z)/)
     .map((part, index) => (index % 2 ? html`<${Time} at=${part} />` : part));
 
-/** @param {{problem: Problem}} props */
+/** @param {{problem: ClusterProblem}} props */
 function ProblemRow({ problem }) {
   const { Kind, ID, Name, Namespace, Text } = problem;
   const isJob = Kind === "job" || Kind === "deployment";
@@ -45,7 +45,7 @@ const SERVERS_EVERY_MS = 10_000;
 /** More full nodes share one row: the scheduler fills nodes one by one, so a busy cluster has many. */
 const MAX_FULL_NODES = 3;
 
-/** @param {{nodes: Problem[], isAll: boolean}} props */
+/** @param {{nodes: ClusterProblem[], isAll: boolean}} props */
 const FullNodes = ({ nodes, isAll }) => html`<li data-row>
   <${State} of="full" />
   <div class="problem-text">
@@ -88,7 +88,7 @@ function Reserved({ title, reserved, used, total, format }) {
 function Figures({ overview: { Jobs, Nodes, Allocations }, usageOf }) {
   const jobs = Object.entries(Jobs ?? {}).filter(([, amount]) => amount > 0);
   const ready = (Nodes ?? []).filter((node) => node.Status === "ready");
-  /** @param {(node: NodeRow) => number} part */
+  /** @param {(node: NodeOverview) => number} part */
   const sum = (part) => ready.reduce((total, node) => total + part(node), 0);
   /** @param {"CPU" | "MemoryMB"} field */
   const used = (field) => (ready.some(usageOf) ? sum((node) => usageOf(node)?.[field] ?? 0) : undefined);
@@ -112,7 +112,7 @@ const NoNodes =
   <p>Jobs run on nodes, and wait until one has joined.</p>
 <//>`;
 
-/** @type {() => Problem[]} */
+/** @type {() => ClusterProblem[]} */
 function useServerProblems() {
   const { cluster } = useServerHealth(SERVERS_EVERY_MS);
   const risk = cluster?.FailureTolerance ? "" : ". If one more voter fails, nothing can be changed";
@@ -124,7 +124,7 @@ function useServerProblems() {
   };
   return (cluster?.Servers ?? [])
     .filter((it) => !it.Healthy)
-    .map(({ ID, Name }) => /** @type {Problem} */ ({ ...problem, ID, Name }));
+    .map(({ ID, Name }) => /** @type {ClusterProblem} */ ({ ...problem, ID, Name }));
 }
 
 /** @param {{overview: Overview}} props */
@@ -142,7 +142,6 @@ function Content({ overview: read }) {
 
 export default function OverviewPage() {
   const watch = ["Job", "Allocation", "Deployment", "Evaluation", "Service", "Node"];
-  /** @type {import("../../core/read.js").Read<Overview>} */
   const read = useRead("/orch/overview", { params: { namespace: namespace() }, watch });
   return html`<${Page} title="Overview">${loaded(read, "the overview", (overview) => html`<${Content} overview=${overview} />`)}<//>`;
 }

@@ -6,13 +6,15 @@ import { Failure } from "../../core/parts.js";
 import { html } from "../../lib/core.js";
 import { restart, stop } from "../allocation/actions.js";
 
-/** @typedef {{AllocID: string}} Instance */
+/** @import {ServiceRegistration} from "../../core/api_types.js" */
 
-/** @type {(label: string, change: typeof stop) => {label: string, run: (instances: Instance[]) => unknown}} */
+/** @type {(label: string, change: typeof stop) => {label: string, run: (instances: ServiceRegistration[]) => unknown}} */
 const onAllocations = (label, change) => ({
   label,
   run: (instances) =>
-    Promise.all([...new Set(instances.map((it) => it.AllocID))].map((id) => get(path`/allocation/${id}`))).then(
+    Promise.all(
+      [...new Set(instances.map((it) => it.AllocID))].map((id) => get(path("/allocation/{alloc_id}", id))),
+    ).then(
       (allocs) => change(allocs),
       (error) => ask({ title: `${label} allocations?`, body: html`<${Failure} error=${error} />` }),
     ),
@@ -21,5 +23,5 @@ const onAllocations = (label, change) => ({
 /** Properties of a list of instances. */
 export const TICKED_INSTANCES = {
   bulk: [onAllocations("Restart", restart), onAllocations("Stop", stop)],
-  rowName: (/** @type {Instance} */ it) => short(it.AllocID),
+  rowName: (/** @type {ServiceRegistration} */ it) => short(it.AllocID),
 };

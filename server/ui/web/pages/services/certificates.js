@@ -9,7 +9,7 @@ import { pageOf, useAnswer } from "../cluster/parts.js";
 import { variableLink, variableRoute } from "../variables/shared.js";
 import { readCertificate } from "./x509.js";
 
-/** @import {Variable} from "../cluster/types.js" */
+/** @import {Variable} from "../../core/api_types.js" */
 
 /** @typedef {{variable: Variable, found?: ReturnType<typeof readCertificate>, problem: string}} Row */
 
@@ -19,7 +19,7 @@ const DAY_MS = 86_400_000;
 /** @param {Variable} variable Its private key stays on the server. */
 const open = (variable) =>
   get(variableRoute(variable.Path), { stale: true, item: "certificate" }).then(
-    (/** @type {Variable} */ { Items }) => ({
+    ({ Items }) => ({
       variable,
       found: readCertificate(Items?.certificate ?? ""),
       problem: "It has no certificate in PEM",
@@ -53,7 +53,6 @@ const COLUMNS = [
 ];
 
 export function Certificates() {
-  /** @type {import("../../core/read.js").Read<Variable[]>} */
   const listed = useRead("/vars", { params: { prefix: FOLDER }, watch: ["Variable"] });
   const [shown, pager] = pageOf(listed.data ?? [], "certificates");
   const opened = useAnswer(

@@ -11,10 +11,10 @@ import { TICKED_INSTANCES } from "./bulk.js";
 import { Certificates } from "./certificates.js";
 import { ServiceTraffic, trafficColumns, useTraffic } from "./traffic.js";
 
+/** @import {ServiceRegistration, ServiceStub,  ServiceSummary} from "../../core/api_types.js" */
 /** @import {Column} from "../../core/list.js" */
-/** @import {Read} from "../../core/read.js" */
-/** @import {Instance, Service, ServiceSummary as Summary} from "../cluster/types.js" */
 
+/** @typedef {ServiceStub & Pick<ServiceSummary, "Namespace">} Service */
 /** @typedef {{service: Service, protocol: string, name: string, rule: string, entrypoints: string}} Route */
 
 /** @param {Service} it */
@@ -29,7 +29,7 @@ function addressOf({ Address, Port }) {
   return text ? html`<span class="mono id">${text}<${Copy} text=${text} what="the address ${text}" /></span>` : none;
 }
 
-/** @param {Summary} it */
+/** @param {ServiceSummary} it */
 const readiness = ({ Ready, Instances }) =>
   html`<${Bar} value=${Ready} max=${Instances} tone=${Ready === Instances ? "good" : Ready ? "warn" : "bad"}>
     ${number(Ready)} of ${number(Instances)}
@@ -44,11 +44,11 @@ const searchServices = (text) => ({
 });
 
 function ServiceList() {
-  /** @type {Column<Summary>[]} */
+  /** @type {Column<ServiceSummary>[]} */
   const columns = [
     { title: "Service", cell: serviceOf },
     { title: "Ready", cell: readiness },
-    ...trafficColumns(useTraffic(namespace()), (/** @type {Summary} */ it) => ({
+    ...trafficColumns(useTraffic(namespace()), (/** @type {ServiceSummary} */ it) => ({
       Namespace: it.Namespace,
       Service: it.ServiceName,
       Route: "",
@@ -151,17 +151,16 @@ function RouteTable({ services }) {
 }
 
 function Routes() {
-  /** @type {Read<{Namespace: string, Services: Service[]}[]>} */
   const read = useRead("/services", { params: { namespace: namespace() }, watch: ["Service"] });
   return loaded(
     read,
     "services",
     (found) =>
-      html`<${RouteTable} services=${found.flatMap(({ Namespace, Services }) => Services.map((it) => ({ ...it, Namespace })))} />`,
+      html`<${RouteTable} services=${found.flatMap(({ Namespace, Services }) => (Services ?? []).map((it) => ({ ...it, Namespace })))} />`,
   );
 }
 
-/** @type {Column<Instance>[]} */
+/** @type {Column<ServiceRegistration>[]} */
 const INSTANCES = [
   { title: "Allocation", cell: (it) => html`<${Id} id=${it.AllocID} href=${allocationLink(it.AllocID)} />` },
   {
@@ -202,7 +201,7 @@ export default function Services({ rest }) {
   return html`<${Page} title=${name} crumbs=${[["Services", link(["services"])]]} note="In the namespace ${Namespace}">
     <${ServiceTraffic} Namespace=${Namespace} Service=${name} />
     <h2>Instances</h2>
-    <${List} label="Instances" route=${path`/service/${name}`} params=${{ namespace: Namespace }} watch=${[`Service:${name}`]} search=${search}
+    <${List} label="Instances" route=${path("/service/{service_name}", name)} params=${{ namespace: Namespace }} watch=${[`Service:${name}`]} search=${search}
       hint="Filter by state, address, node or job" columns=${INSTANCES} rowKey=${byId} ...${TICKED_INSTANCES}
       empty=${html`<${Empty} title="No instances"><p>No allocation that runs offers this service.</p><//>`} />
   <//>`;

@@ -8,11 +8,11 @@ import { LiveChart } from "../charts.js";
 import { none } from "../cluster/parts.js";
 import { USAGE_EVERY_MS } from "../usage.js";
 
+/** @import {TrafficRow} from "../../core/api_types.js" */
 /** @import {Column} from "../../core/list.js" */
 
-/** @typedef {Record<"Namespace" | "Service" | "Route", string>} Target An empty `Route` is the whole service. */
-/** @typedef {Target & Record<"RequestsPerSecond" | "ErrorsPerSecond" | "MedianMs" | "P99Ms", number>} Traffic */
-/** @typedef {Traffic & {rates: number[]}} Series `rates` are the last values of `RequestsPerSecond`. */
+/** @typedef {Pick<TrafficRow, "Namespace" | "Service" | "Route">} Target An empty `Route` is the whole service. */
+/** @typedef {TrafficRow & {rates: number[]}} Series `rates` are the last values of `RequestsPerSecond`. */
 
 const POINTS = 24;
 
@@ -29,10 +29,9 @@ const latency = (ms) => (ms < 1000 ? `${number(ms)} ms` : `${number(ms / 1000)} 
  * @param {string} [service]
  */
 export function useTraffic(namespace, service) {
-  /** @type {import("../../core/read.js").Read<Traffic[] | null>} */
   const { data, error } = useRead("/orch/traffic", { params: { namespace, service }, every: USAGE_EVERY_MS });
   const last = useRef(/** @type {Map<string, Series>} */ (new Map()));
-  /** @param {Traffic} it */
+  /** @param {TrafficRow} it */
   const extended = (it) => ({
     ...it,
     rates: [...(last.current.get(targetKey(it))?.rates ?? []), it.RequestsPerSecond].slice(-POINTS),
@@ -52,7 +51,7 @@ function sparkline(rates) {
   </svg>`;
 }
 
-/** @param {Traffic} it */
+/** @param {TrafficRow} it */
 const errorShare = ({ ErrorsPerSecond, RequestsPerSecond }) =>
   html`<span class=${ErrorsPerSecond ? "toned bad" : "muted"}>${number((100 * ErrorsPerSecond) / (RequestsPerSecond || 1))} %</span>`;
 

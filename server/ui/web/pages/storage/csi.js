@@ -8,17 +8,12 @@ import { useRead } from "../../core/read.js";
 import { html } from "../../lib/core.js";
 import { byId, jobAnchor, namespaceTag, tags } from "../cluster/parts.js";
 
+/** @import {AllocListStub, CsiAttachment, CsiPluginStub, CsiVolume} from "../../core/api_types.js" */
 /** @import {Column} from "../../core/list.js" */
-/** @import {Read} from "../../core/read.js" */
-/** @import {VolumeUser} from "../cluster/types.js" */
 
-/** @typedef {{NodesHealthy: number, NodesExpected: number, ControllersHealthy: number, ControllersExpected: number}} Health */
-/** @typedef {Health & {ID: string, Provider: string, ControllerRequired: boolean}} Plugin */
-/** @typedef {{ID: string, Namespace: string, PluginID: string, AccessMode: string, Schedulable: boolean}} Listed */
-/** @typedef {{NodeID: string, NodeName: string, State: string, Wait: string, Command: string}} Attachment */
 /**
- * @typedef {Listed & {ExternalID: string, Capacity: number, CreateTime: number, RequestedCapabilities: {AccessMode: string}[],
- *   Attachments?: Attachment[], Allocations: VolumeUser[]}} CsiVolume
+ * A row of `/volumes?type=csi`. The OpenAPI document has only the host volumes of that route.
+ * @typedef {Pick<CsiVolume, "ID" | "Namespace" | "PluginID" | "AccessMode" | "Schedulable">} Listed
  */
 
 const POLL_MS = 3000;
@@ -27,7 +22,7 @@ const POLL_MS = 3000;
 const readiness = (it) =>
   html`<${State} of=${it.Schedulable ? "ready" : "unavailable"} tone=${it.Schedulable ? undefined : "bad"} />`;
 
-/** @type {Column<VolumeUser>[]} */
+/** @type {Column<AllocListStub>[]} */
 export const USERS = [
   { title: "Allocation", cell: (it) => html`<${Id} id=${it.ID} href=${allocationLink(it.ID)} />` },
   { title: "State", cell: (it) => html`<${State} of=${it.ClientStatus} />` },
@@ -38,7 +33,7 @@ export const USERS = [
   },
 ];
 
-/** @type {Column<Attachment>[]} */
+/** @type {Column<CsiAttachment>[]} */
 const ATTACHMENTS = [
   {
     title: "Node",
@@ -57,9 +52,8 @@ const ATTACHMENTS = [
 ];
 
 /** @param {{ID: string, Namespace: string}} props */
-export function CsiVolume({ ID, Namespace }) {
-  /** @type {Read<CsiVolume>} */
-  const read = useRead(path`/volume/csi/${ID}`, { params: { namespace: Namespace }, every: POLL_MS });
+export function CsiVolumePage({ ID, Namespace }) {
+  const read = useRead(path("/volume/csi/{volume_id}", ID), { params: { namespace: Namespace }, every: POLL_MS });
   return html`<${Page} title=${ID} crumbs=${[["CSI volumes", link(["storage", "volumes", "csi"])]]}>
     ${loaded(
       read,
@@ -70,18 +64,18 @@ export function CsiVolume({ ID, Namespace }) {
         ["Plugin", it.PluginID],
         ["External ID", html`<code>${it.ExternalID}</code>`],
         ["Capacity", it.Capacity > 0 && bytes(it.Capacity)],
-        ["Access", tags(it.RequestedCapabilities.map((mode) => mode.AccessMode))],
+        ["Access", tags(it.RequestedCapabilities?.map((mode) => mode.AccessMode))],
         ["Created", html`<${Time} at=${it.CreateTime} />`],
       ]} />
       ${
         it.Attachments &&
         html`<${Section} title="Nodes">
-        <${Table} label="Nodes" columns=${ATTACHMENTS} rows=${it.Attachments} rowKey=${(/** @type {Attachment} */ { NodeID }) => NodeID} />
+        <${Table} label="Nodes" columns=${ATTACHMENTS} rows=${it.Attachments} rowKey=${(/** @type {CsiAttachment} */ { NodeID }) => NodeID} />
       <//>`
       }
       <${Section} title="Allocations">
         ${
-          it.Allocations.length
+          it.Allocations?.length
             ? html`<${Table} label="Allocations" columns=${USERS} rows=${it.Allocations} rowKey=${byId} />`
             : html`<p class="muted">No allocation uses it.</p>`
         }
@@ -114,7 +108,7 @@ export const CsiVolumeList =
     <${Command} text="orch volume init -type csi" />
   <//>`} />`;
 
-/** @type {Column<Plugin>[]} */
+/** @type {Column<CsiPluginStub>[]} */
 const PLUGINS = [
   { title: "Plugin", kind: "wide", cell: (it) => html`${it.ID} <span class="muted">${it.Provider}</span>` },
   {

@@ -9,16 +9,16 @@ import { html, useState } from "../../lib/core.js";
 import { entered, Field, submitted } from "../cluster/parts.js";
 import { concealed, folderLink, showButton, variableLink, variableRoute } from "./shared.js";
 
-/** @import {Named, Texts, Variable} from "../cluster/types.js" */
+/** @import {Variable} from "../../core/api_types.js" */
 /** @import {VariableKey} from "./shared.js" */
 
 /** @typedef {{id: number, name: string, value: string}} Item */
 
 let lastId = 0;
-/** @type {(items?: Texts) => Item[]} */
-const rowsOf = (items = { "": "" }) => Object.entries(items).map(([name, value]) => ({ id: ++lastId, name, value }));
+/** @type {(items?: Variable["Items"]) => Item[]} */
+const rowsOf = (items) => Object.entries(items ?? { "": "" }).map(([name, value]) => ({ id: ++lastId, name, value }));
 
-/** @type {(one: Texts, other: Texts) => {name: string, one?: string, other?: string}[]} */
+/** @type {(one: Record<string, string>, other: Record<string, string>) => {name: string, one?: string, other?: string}[]} */
 function differences(one, other) {
   const [a, b] = [new Map(Object.entries(one)), new Map(Object.entries(other))];
   return [...new Set([...a.keys(), ...b.keys()])]
@@ -38,7 +38,7 @@ async function conflictingVariable(key, error) {
   return get(variableRoute(key.Path), { namespace: key.Namespace }).catch(() => stored);
 }
 
-/** @param {{theirs: Variable, mine: Texts, isNew: boolean, isShown: boolean, onTake: () => void, onKeep: () => void}} props */
+/** @param {{theirs: Variable, mine: Record<string, string>, isNew: boolean, isShown: boolean, onTake: () => void, onKeep: () => void}} props */
 function Conflict({ theirs, mine, isNew, isShown, onTake, onKeep }) {
   const title = `The variable ${!theirs.ModifyIndex ? "was deleted meanwhile" : isNew ? "exists already" : "was changed meanwhile"}`;
   const rows = theirs.Items ? differences(theirs.Items, mine) : [];
@@ -57,7 +57,6 @@ function Conflict({ theirs, mine, isNew, isShown, onTake, onKeep }) {
 }
 
 function PathFields() {
-  /** @type {import("../../core/read.js").Read<Named[]>} */
   const { data } = useRead("/namespaces");
   const chosen = namespace() === "*" ? "default" : namespace();
   const names = [...new Set([chosen, ...(data ?? []).map((it) => it.Name)])];

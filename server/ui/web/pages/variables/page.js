@@ -12,9 +12,8 @@ import { Editor } from "./editor.js";
 import { concealed, crumbsOf, folderLink, showButton, variableLink, variableRoute } from "./shared.js";
 import { VariableUse } from "./use.js";
 
+/** @import {Variable} from "../../core/api_types.js" */
 /** @import {Column} from "../../core/list.js" */
-/** @import {Read} from "../../core/read.js" */
-/** @import {Variable} from "../cluster/types.js" */
 /** @import {VariableKey} from "./shared.js" */
 
 /** @typedef {{name: string, href: string, changed: number, variable?: Variable, size: number}} Entry A variable, or a folder of `size` variables. */
@@ -70,7 +69,6 @@ const ENTRIES = [
 function Folder({ folder }) {
   const [prefix, text] = [folder && `${folder}/`, searchText().trim()];
   const params = { namespace: namespace(), prefix, filter: wordsIn(text, ["Path"]), per_page: LISTED_VARIABLES };
-  /** @type {Read<Variable[]>} */
   const read = useRead("/vars", { params, watch: ["Variable"], keep: true });
   const create = link(["variables", "new"], { path: prefix, namespace: param("namespace") });
   const actions = !settings.readOnly && html`<a class="button primary" href=${create}>Create a variable</a>`;
@@ -144,7 +142,6 @@ function Items({ variable: { Path, Namespace, Items: items, Lock, CreateTime, Mo
 
 /** @param {VariableKey} props */
 function VariablePage({ Path, Namespace }) {
-  /** @type {Read<Variable>} */
   const read = useRead(variableRoute(Path), { params: { namespace: Namespace }, watch: [`Variable:${Path}`] });
   const { data } = read;
   const actions =
@@ -158,7 +155,6 @@ function VariablePage({ Path, Namespace }) {
 
 /** @param {VariableKey} props */
 function Edit({ Path, Namespace }) {
-  /** @type {Read<Variable>} */
   const read = useAnswer(() => get(variableRoute(Path), { namespace: Namespace }), `${Path}@${Namespace}`);
   return html`<${Page} title="Edit ${Path.split("/").at(-1)}" crumbs=${crumbsOf(Path)} note="In the namespace ${Namespace}">
     ${loaded(read, "the variable", (stored) => html`<${Editor} stored=${stored} />`)}

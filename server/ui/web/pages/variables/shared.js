@@ -14,7 +14,7 @@ export const folderLink = (folder, namespace) =>
   link(folder ? ["variables", "path", ...folder.split("/")] : ["variables"], { namespace });
 
 /** @param {string} name */
-export const variableRoute = (name) => path`/var/${name}`.replaceAll("%2F", "/");
+export const variableRoute = (name) => path("/var/{path}", ...name.split("/"));
 
 /** @param {string} name A variable or folder; the result links to the folders above it. */
 export function crumbsOf(name) {

@@ -7,12 +7,10 @@ import { useRead } from "../../core/read.js";
 import { html } from "../../lib/core.js";
 import { jobAnchor, namespaceTag } from "../cluster/parts.js";
 
+/** @import {VariablePolicy, VariableTask} from "../../core/api_types.js" */
 /** @import {Column} from "../../core/list.js" */
 
-/** @typedef {{Namespace: string, JobID: string, Group: string, Task: string, Reads: boolean, Allowed: boolean}} User */
-/** @typedef {{Name: string, Capabilities: string[]}} Grant */
-
-/** @type {Column<User>[]} */
+/** @type {Column<VariableTask>[]} */
 const TASKS = [
   { title: "Job", cell: (it) => html`${jobAnchor(it)} ${namespaceTag(it.Namespace)}` },
   { title: "Group and task", cell: (it) => html`${it.Group} <span class="muted">${it.Task}</span>` },
@@ -26,7 +24,7 @@ const TASKS = [
   },
 ];
 
-/** @type {Column<Grant>[]} */
+/** @type {Column<VariablePolicy>[]} */
 const POLICIES = [
   {
     title: "Policy",
@@ -38,7 +36,6 @@ const POLICIES = [
 
 /** @param {import("./shared.js").VariableKey} props */
 export function VariableUse({ Path, Namespace }) {
-  /** @type {import("../../core/read.js").Read<{Tasks: User[] | null, MoreTasks: number, Policies: Grant[] | null}>} */
   const { data } = useRead("/orch/variable-use", {
     params: { namespace: Namespace, path: Path },
     watch: ["Job", "ACLPolicy"],
