@@ -51,7 +51,7 @@ pub struct AclToken {
     /// Names of policies.
     pub policies: Vec<String>,
     pub roles: Vec<AclRoleId>,
-    /// Whether it is valid in all regions.
+    /// Whether the token is valid in all regions.
     pub global: bool,
     pub created: Timestamp,
     /// `None` for a token that does not expire.
@@ -76,7 +76,7 @@ impl fmt::Debug for SecretHash {
 pub enum AclTokenKind {
     /// Its policies and roles say what it may do.
     Client,
-    /// It may do everything.
+    /// The token may do everything.
     Management,
 }
 

@@ -1,4 +1,4 @@
-//! Records for logging in with the tokens of others: how they are verified, and what they permit.
+//! Records for logging in with the tokens of other issuers: how they are verified, and what they permit.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ pub struct AuthMethod {
     pub token_name_format: String,
     /// Lifetime of the tokens.
     pub max_token_ttl: Nanos,
-    /// Whether it is used by logins that name none.
+    /// Whether logins that name no method use this one.
     pub is_default: bool,
     pub config: AuthMethodConfig,
     pub create_time: Timestamp,

@@ -82,7 +82,7 @@ impl Deployment {
         self.groups.values().any(GroupRollout::needs_promotion)
     }
 
-    /// Whether it has failed, but a group that was asleep goes on trying the version: it has no old instance to protect.
+    /// Whether it has failed, but a group that was asleep keeps trying the version: it has no old instance to protect.
     pub fn exempts(&self, group: &TaskGroup) -> bool {
         self.status == DeploymentStatus::Failed
             && !matches!(self.reason, DeploymentReason::FailedByUser(_))
@@ -90,7 +90,8 @@ impl Deployment {
             && self.groups.get(&group.name).is_none_or(|rollout| rollout.from_zero)
     }
 
-    /// Whether a higher count adds no instance to a group. Beside canaries and behind a gate, it adds old ones.
+    /// Whether a higher count adds no instance to a group. Beside canaries and behind a gate, a higher count adds old
+    /// instances.
     pub fn halts(&self, group: &TaskGroup, gate: &Gate) -> bool {
         matches!(self.status, DeploymentStatus::Paused | DeploymentStatus::Failed)
             && group.update.as_ref().is_some_and(UpdateStrategy::is_rolling)

@@ -8,7 +8,7 @@ use crate::ids::{NodeId, RaftId, StateIndex};
 use crate::keyring::Sealed;
 use crate::time::Timestamp;
 
-/// An agent of the cluster. One that is both server and client counts as two.
+/// An agent of the cluster. An agent that is both server and client counts as two.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AgentId {
@@ -25,7 +25,7 @@ impl fmt::Display for AgentId {
     }
 }
 
-/// An agent that has a certificate. The record outlives that of its node, so that a node can return after years.
+/// An agent that has a certificate. The record outlives the node's record, so that a node can return after years.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EnrolledAgent {
     pub id: AgentId,
@@ -66,9 +66,9 @@ pub struct CertificateAuthority {
     pub create_index: StateIndex,
 }
 
-/// A certificate authority that was replaced, or that of a cluster whose backup was restored here.
+/// A certificate authority that was replaced, or the CA of a cluster whose backup was restored here.
 ///
-/// Agents that were away since then know no other.
+/// Agents that were away since then know no other CA.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FormerAuthority {
     /// Its certificate, in PEM.
@@ -101,7 +101,7 @@ impl CertificatesRequired {
 pub struct JoinToken {
     /// The SHA-256 hash of its secret.
     pub secret: [u8; 32],
-    /// Whether it admits servers instead of clients.
+    /// Whether the token admits servers instead of clients.
     pub for_servers: bool,
     /// The node pool of the clients; empty for any.
     pub node_pool: String,

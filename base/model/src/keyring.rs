@@ -59,7 +59,7 @@ pub enum SealedRecord {
 }
 
 impl SealedRecord {
-    /// What the encryption is bound to, so that the data opens in no other place.
+    /// The associated data of the encryption, so that the secret cannot be decrypted in another record.
     pub fn seal_context(&self) -> Vec<u8> {
         match self {
             Self::Variable { namespace, path } | Self::FormerItems { namespace, path, index: _ } => {

@@ -64,7 +64,7 @@ pub fn key_of(path: &str) -> Option<String> {
         key.push(u8::from_str_radix(digits, 16).ok()?);
         key.extend(plain.bytes());
     }
-    // Or `~61` would be a second path of `a`, which a policy for that one does not cover.
+    // Otherwise `~61` would be a second path of `a`, which a policy for the key `a` does not cover.
     String::from_utf8(key).ok().filter(|key| path_of(key) == path)
 }
 

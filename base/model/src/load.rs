@@ -70,19 +70,19 @@ impl MeteredService {
         ServiceName::new(&self.namespace, &self.name)
     }
 
-    /// Whether the instances of a group belong to it. Servers up to 0.3.0 name no `group` in instances.
+    /// Whether the instances of a group belong to this service. Servers up to 0.3.0 name no `group` in instances.
     pub fn covers(&self, job: &str, group: &str) -> bool {
         self.owner.as_ref().is_none_or(|owner| owner.job == job && (group.is_empty() || owner.group == group))
     }
 }
 
-/// What proxies need to know of a service without instances.
+/// The proxies' settings for a service without instances.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct OnDemand {
     pub tags: Vec<String>,
     pub job_create_index: u64,
-    /// Why no instance is coming. Visitors read it.
+    /// Why no instance is coming. The text is shown to visitors.
     pub failure: Option<String>,
 }
 
@@ -147,7 +147,7 @@ pub struct ServiceTraffic {
     pub busy: Nanos,
     /// Requests that wait for an instance now.
     pub held: u32,
-    /// Allocations with open requests at the end of the period, and the number of those.
+    /// Allocations with open requests at the end of the period, and the number of their requests.
     pub busy_allocs: BTreeMap<AllocId, u32>,
     /// Results of all instances but canaries, and the proxy's own refusals.
     pub outcomes: Outcomes,
@@ -156,7 +156,7 @@ pub struct ServiceTraffic {
 }
 
 impl ServiceTraffic {
-    /// Whether it counts for a group that offers its service.
+    /// Whether the traffic counts for a group that offers its service.
     pub fn counts_for(&self, job: &str, group: &str) -> bool {
         self.owner.as_ref().is_none_or(|owner| owner.job == job && owner.group == group)
     }
@@ -189,7 +189,8 @@ impl Outcomes {
         }
     }
 
-    /// At least the errors: a response may break off in a later period than it began.
+    /// The number of attempts, and at least the number of errors: a response may break off in a later period than it
+    /// began.
     pub fn attempts(&self) -> u64 {
         self.latencies.values().copied().fold(0, u64::saturating_add).max(self.errors)
     }

@@ -15,9 +15,8 @@ use crate::time::Nanos;
 pub struct NodePool {
     pub name: String,
     pub description: String,
-    /// Metadata.
     pub meta: BTreeMap<String, String>,
-    /// Scheduler algorithm; `None` for that of the cluster.
+    /// Scheduler algorithm; `None` for the cluster's algorithm.
     pub algorithm: Option<Algorithm>,
     /// Whether memory oversubscription is enabled; `None` for the setting of the cluster.
     pub memory_oversubscription: Option<bool>,
@@ -31,7 +30,7 @@ pub struct NodePool {
 impl NodePool {
     /// The pool that contains all nodes.
     pub const ALL: &'static str = "all";
-    /// The pool of the nodes and jobs that state none.
+    /// The pool of the nodes and jobs that name no pool.
     pub const DEFAULT: &'static str = "default";
 
     /// Whether the pool always exists.

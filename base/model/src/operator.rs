@@ -103,7 +103,7 @@ impl Default for AutopilotConfig {
     }
 }
 
-/// Autopilot settings that an operator has written. They replace those in the servers' configuration files.
+/// Autopilot settings that an operator has written. They replace the settings in the servers' configuration files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StoredAutopilot {

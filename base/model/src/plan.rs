@@ -106,7 +106,7 @@ pub struct Placement {
     /// Allocations of less important jobs on the same node, to evict for it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub preempts: Vec<AllocId>,
-    /// The deployment that it is part of: an existing one, or that of the plan.
+    /// The deployment that the allocation joins: an existing deployment, or the plan's.
     #[serde(default)]
     pub deployment: Option<DeploymentId>,
     /// Whether it is a canary of that deployment.

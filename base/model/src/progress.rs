@@ -1,4 +1,4 @@
-//! How far a job has come whose groups wait for others, or run only once.
+//! The progress of a job whose groups have dependencies, or run only once.
 //!
 //! It is kept with the job, so that the garbage collection of allocations neither closes a gate nor repeats a step.
 
@@ -20,7 +20,7 @@ pub struct JobProgress {
     pub since: Timestamp,
     /// The gate of each group with dependencies, for the current version.
     pub gates: BTreeMap<String, Gate>,
-    /// The groups of a service or system job that end on success, also those of earlier versions.
+    /// The groups of a service or system job that end on success, including groups of earlier versions.
     pub runs: BTreeMap<String, GroupRuns>,
 }
 
@@ -53,7 +53,8 @@ pub struct GroupRuns {
     pub changed_in: u64,
     /// The versions in the job's history for which all instances have completed.
     pub completed_in: BTreeSet<u64>,
-    /// The newest of them whose group is the one that last ran to its end. An automatic revert does not change it.
+    /// The newest of those versions that has the group as it last ran to its end. An automatic revert does not change
+    /// it.
     pub last_completed: Option<u64>,
 }
 
@@ -105,8 +106,8 @@ impl JobProgress {
         self.runs.get(&group.name).is_some_and(|runs| version >= runs.changed_in) && group.ends_on_success()
     }
 
-    /// The progress with which `new` begins; `self` is that of the previous version. `history` has the earlier versions,
-    /// oldest first.
+    /// The progress with which `new` begins; `self` is the progress of the previous version. `history` has the earlier
+    /// versions, oldest first.
     ///
     /// Servers run this while they apply a command, so any change to its results, or to what [`update_kind`] finds
     /// destructive, needs a new rules version.
@@ -149,7 +150,7 @@ impl JobProgress {
         }
     }
 
-    /// Forgets the versions that have left the history, and the groups that only those had.
+    /// Forgets the versions that have left the history, and the groups that only those versions had.
     pub fn retain_versions(&mut self, job: &Job, is_kept: &dyn Fn(u64) -> bool) {
         self.runs.retain(|name, runs| {
             runs.completed_in.retain(|version| is_kept(*version));

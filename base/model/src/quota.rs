@@ -9,7 +9,8 @@ use crate::naming::{check_description, check_name};
 /// Bytes in a MiB.
 const MIB: u64 = 1 << 20;
 
-/// What a task without a memory limit counts for, in MiB: more than any quota, and so little that sums never overflow.
+/// The usage that is charged for a task without a memory limit, in MiB: more than any quota, and so little that sums
+/// never overflow.
 const UNLIMITED_MEMORY: u64 = 1 << 40;
 
 /// Limits for all namespaces that name the quota together.
@@ -63,7 +64,7 @@ impl Limit {
 /// Resources in use, as quotas count them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct QuotaUsage {
-    /// MHz, without those of reserved cores.
+    /// MHz, without the MHz of reserved cores.
     pub cpu: u64,
     pub cores: u64,
     pub memory_mb: u64,

@@ -57,14 +57,15 @@ pub struct RegionToken {
     pub used_by: Option<String>,
 }
 
-/// Identifies a rollout. Of two rollouts of a job, the one with the greater ID wins in every region.
+/// Identifies a rollout. Of two rollouts of a job, the rollout with the greater ID wins in every region.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RolloutId {
     pub stamp: Timestamp,
     pub unique: Uuid,
 }
 
-/// A request to change a job in several regions. It is the same in all of them, and each passes it on to the others.
+/// A request to change a job in several regions. It is the same in all regions, and each region passes it on to the
+/// others.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RolloutOrder {
     pub job: JobKey,
@@ -97,7 +98,7 @@ pub enum OrderedRequest {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OnFailure {
-    /// Those after it.
+    /// The regions after the failed one.
     #[default]
     FailLater,
     FailAll,
@@ -133,7 +134,7 @@ pub enum RegionPhase {
     Aborted(String),
     /// The region has not accepted the job or the token, for this reason.
     Refused(String),
-    /// Another change of the job there has taken its place.
+    /// Another change of the job there has taken the rollout's place.
     Superseded,
 }
 

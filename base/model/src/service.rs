@@ -120,8 +120,8 @@ impl ServiceRegistration {
 
 /// The instances that should get requests.
 ///
-/// If none is ready, those that were ready before are used as long as they are proven: a broken check must not take a
-/// service down, but an update that does not work gets no requests. The tag `orch.fallback=false` switches that off.
+/// If none is ready, instances that were ready before are used as long as they are proven: a broken check must not take
+/// a service down, but an update that does not work gets no requests. The tag `orch.fallback=false` switches that off.
 pub fn usable(instances: &[ServiceRegistration]) -> impl Iterator<Item = &ServiceRegistration> {
     let has_ready = instances.iter().any(|instance| instance.status.is_ready());
     instances.iter().filter(move |instance| match instance.status {

@@ -51,7 +51,7 @@ pub struct NamedItems {
     pub index: StateIndex,
     /// Number of job versions that name them.
     pub users: u32,
-    /// `None` while they are those of the variable itself.
+    /// `None` while the items equal the variable's own.
     pub items: Option<Sealed>,
 }
 
@@ -61,7 +61,7 @@ pub struct VariableLock {
     pub id: Uuid,
     /// How long it is valid after it was acquired or renewed.
     pub ttl: Nanos,
-    /// How long nobody can acquire it after it has expired, so that work of its former holder can end.
+    /// How long the lock cannot be acquired after it has expired, so that work of its former holder can end.
     pub delay: Nanos,
     /// When it was acquired or last renewed.
     pub renewed: Timestamp,
@@ -91,7 +91,7 @@ impl VariableLock {
 }
 
 impl Variable {
-    /// What the encryption of the items is bound to, so that they open in no other place.
+    /// The associated data of the items' encryption, so that they cannot be decrypted in another record.
     pub fn seal_context(namespace: &Namespace, path: &str) -> Vec<u8> {
         SealedRecord::Variable { namespace: namespace.clone(), path: path.to_owned() }.seal_context()
     }
@@ -138,8 +138,8 @@ pub fn check_items(items: &Items) -> Result<(), String> {
     Ok(())
 }
 
-/// The paths that a task may read without a policy: those of its job, group and itself. A child of a periodic or
-/// parameterized job reads those of its parent.
+/// The paths that a task may read without a policy: the paths of its job, its group and itself. A child of a periodic
+/// or parameterized job reads its parent's paths.
 pub fn paths_of_task(job: &str, group: &str, task: &str) -> [String; 4] {
     [
         "nomad/jobs".to_owned(),

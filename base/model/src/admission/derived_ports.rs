@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::job::{DEFAULT_HOST_NETWORK, Job, NetworkResource, Port, Service, Task, TaskGroup, TaskPort};
 
-/// Adds them to a group whose ports have their defaults. Idempotent.
+/// Adds the derived ports to a group whose ports have their defaults. Idempotent.
 pub(super) fn add(group: &mut TaskGroup) {
     let ports = group.task_ports();
     if !has_all(group, &ports) {

@@ -18,7 +18,7 @@ pub(super) enum Form {
     Shown,
 }
 
-/// Replaces the implied constraints of any form by those of `form`.
+/// Replaces the implied constraints of any form by the constraints of `form`.
 pub(super) fn set(job: &mut Job, form: Form) {
     let tasks = job.task_groups.iter().flat_map(|group| &group.tasks);
     let providers: BTreeSet<_> = tasks.flat_map(|task| &task.secrets).map(|secret| secret.provider.clone()).collect();

@@ -87,7 +87,7 @@ pub struct Report {
     pub warnings: Vec<String>,
 }
 
-/// Adds a finding, or once that of `omitted`, which says that the list is cut.
+/// Adds a finding, or at the limit the finding `omitted`, which says once that the list is cut.
 fn push_within_limit<T>(findings: &mut Vec<T>, finding: T, omitted: impl FnOnce() -> T) {
     match findings.len().cmp(&MAX_FINDINGS) {
         Ordering::Less => findings.push(finding),

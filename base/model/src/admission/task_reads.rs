@@ -22,7 +22,7 @@ pub enum TaskRead {
     Unknown,
 }
 
-/// All that `task` of a job in `namespace` reads.
+/// All data that `task` of a job in `namespace` reads.
 pub fn reads_of_task(task: &Task, namespace: &Namespace) -> BTreeSet<TaskRead> {
     let own = namespace.as_str();
     let mut reads = BTreeSet::new();

@@ -113,7 +113,7 @@ pub struct Allocation<J = Arc<Job>> {
     pub create_index: StateIndex,
     #[serde(default)]
     pub modify_index: StateIndex,
-    /// Index of the last change by the servers. Clients ignore changes with an older one.
+    /// Index of the last change by the servers. Clients ignore changes with an older index.
     #[serde(default)]
     pub alloc_modify_index: StateIndex,
     #[serde(default)]
@@ -229,7 +229,8 @@ impl<J> Allocation<J> {
         self.client_status == ClientStatus::Pending && self.tasks.iter().any(|task| task.paused.is_paused())
     }
 
-    /// Whether it has not begun, because its node downloads what it needs or its predecessor holds off the update.
+    /// Whether the allocation has not begun, because its node downloads what it needs or its predecessor holds off the
+    /// update.
     pub fn is_staging(&self) -> bool {
         !self.is_terminal() && self.tasks.iter().any(|task| task.staging)
     }
@@ -264,7 +265,7 @@ impl<J> Allocation<J> {
         self.preemption.as_ref()?.by
     }
 
-    /// The allocation that it replaces, and those that it preempted. It may have taken over their resources.
+    /// The allocation that it replaces, and the allocations that it preempted. It may have taken over their resources.
     pub fn predecessors(&self) -> impl Iterator<Item = AllocId> + '_ {
         self.previous.into_iter().chain(self.victims().iter().copied())
     }
@@ -433,7 +434,7 @@ pub struct AllocDevice {
     /// Name of the task that gets it.
     pub task: String,
     pub model: DeviceModel,
-    /// Id of the device among those of its model on the node.
+    /// Id of the device among the devices of its model on the node.
     pub id: String,
 }
 
@@ -477,7 +478,7 @@ pub struct Transition {
     pub reschedule: bool,
     /// Skip its shutdown delay when it stops.
     pub no_shutdown_delay: bool,
-    /// The autoscaler has stopped it, and its tasks go on until their open requests have ended. Since rules 10.
+    /// The autoscaler has stopped it, and its tasks keep running until their open requests have ended. Since rules 10.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub finishes_requests: bool,
 }

@@ -64,7 +64,7 @@ fn last(events: &[RescheduleEvent], most: usize) -> &[RescheduleEvent] {
     events.get(events.len().saturating_sub(most)..).unwrap_or(events)
 }
 
-/// The delay after the failure at `at`, given those before it.
+/// The delay after the failure at `at`, given the earlier failures.
 ///
 /// A delay that has reached its limit starts over once an allocation ran for longer than the limit.
 fn next_delay(policy: &ReschedulePolicy, events: &[RescheduleEvent], at: Timestamp) -> Nanos {

@@ -53,7 +53,7 @@ impl fmt::Display for ServiceStatus {
     }
 }
 
-/// Identifies a service among those of its group, in every version of the job: a hash of its task, name and port.
+/// Identifies a service within its group, in every version of the job: a hash of its task, name and port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ServiceKey(pub u64);
@@ -164,7 +164,7 @@ impl<'a> ServiceInstance<'a> {
             && self.tags().iter().any(|tag| tag.contains("${"))
     }
 
-    /// Whether its address is that of its allocation on the node's bridge.
+    /// Whether its address is its allocation's address on the node's bridge.
     pub fn is_on_bridge(&self) -> bool {
         let mut networks = self.alloc.task_group().into_iter().flat_map(|group| &group.networks);
         let is_own = |address: IpAddr| self.alloc.services.as_ref().is_some_and(|it| it.addresses.contains(&address));
@@ -206,7 +206,7 @@ impl<'a> ServiceInstance<'a> {
 }
 
 impl TaskGroup {
-    /// All services: those of the group, then those of each task.
+    /// All services: the group's, then each task's.
     pub fn all_services(&self) -> impl Iterator<Item = (Option<&Task>, &Service)> {
         let of_tasks =
             self.tasks.iter().flat_map(|task| task.services.iter().map(move |service| (Some(task), service)));

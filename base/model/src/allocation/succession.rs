@@ -25,7 +25,8 @@ impl TaskGroup {
 }
 
 impl Allocation {
-    /// Whether both have the same namespace and [name](Self::name). The job may have been purged between them.
+    /// Whether both allocations have the same namespace and [name](Self::name). The job may have been purged between
+    /// them.
     pub fn is_same_instance(&self, other: &Self) -> bool {
         self.index == other.index
             && self.job.id == other.job.id

@@ -8,7 +8,7 @@ use super::{VolumeKey, VolumeUse};
 use crate::ids::{NodeId, StateIndex};
 use crate::time::{Nanos, Timestamp};
 
-/// A volume on a node. No attachment is created while a conflicting one exists, in any state.
+/// A volume on a node. No attachment is created while a conflicting attachment exists, in any state.
 ///
 /// It outlives allocations, plugins and its node, and has all that is needed to undo it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -28,16 +28,17 @@ pub struct Attachment {
     pub has_controller: bool,
     /// Opaque values of the controller for the node.
     pub publish_context: BTreeMap<String, String>,
-    /// Time after the loss of the node by which its client has stopped all users; `None` if one of them never stops.
+    /// Time after the loss of the node by which its client has stopped all users; `None` if a user never stops.
     pub stops_after_loss: Option<Nanos>,
-    /// When the node fell silent, while it is.
+    /// When the node fell silent, if it is still silent.
     pub away_since: Option<Timestamp>,
     /// Why the last attempt to leave `state` failed; may be empty.
     pub failure: String,
 }
 
 impl Attachment {
-    /// Whether an allocation on its node can use the volume through it, now or once it is attached.
+    /// Whether an allocation on its node can use the volume through this attachment, now or once the volume is
+    /// attached.
     pub fn serves(&self, usage: VolumeUse) -> bool {
         !self.state.is_ending() && self.usage.capability == usage.capability && (self.usage.writes || !usage.writes)
     }
@@ -50,11 +51,11 @@ pub enum AttachmentState {
     /// The controller is asked to attach the volume.
     #[default]
     Attaching,
-    /// The node may mount it.
+    /// The node may mount the volume.
     Attached,
-    /// The node is asked to unmount it. Only its answer or a fence ends this.
+    /// The node is asked to unmount the volume. Only the node's answer or a fence ends this step.
     Releasing,
-    /// The controller is asked to detach it.
+    /// The controller is asked to detach the volume.
     Detaching,
 }
 

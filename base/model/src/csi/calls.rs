@@ -1,4 +1,4 @@
-//! Messages between servers and nodes about CSI volumes. All calls can be repeated.
+//! Messages between servers and nodes about CSI volumes. All calls are idempotent.
 
 use std::collections::BTreeMap;
 
@@ -76,7 +76,7 @@ pub struct CsiReply {
     pub volumes: Vec<ExternalVolume>,
     pub snapshots: Vec<ExternalSnapshot>,
     pub next_token: String,
-    /// Of an attached volume; `None` from a controller that attaches nothing.
+    /// The context of an attached volume; `None` from a controller that attaches nothing.
     pub publish_context: Option<BTreeMap<String, String>>,
     /// Size in bytes of an expanded volume.
     pub capacity: u64,
@@ -120,7 +120,7 @@ pub struct ExternalSnapshot {
 #[error("{message}")]
 pub struct CsiFailure {
     pub message: String,
-    /// Whether the plugin has refused the call. Otherwise it, or an earlier one like it, may still take effect.
+    /// Whether the plugin has refused the call. Otherwise this call, or an earlier attempt, may still take effect.
     pub is_final: bool,
 }
 
@@ -145,7 +145,7 @@ pub enum MountAnswer {
     Refused(String),
 }
 
-/// All that a node needs to mount a volume, with the mount options of the job.
+/// Everything that a node needs to mount a volume, with the mount options of the job.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MountOrder {
     pub volume: CsiVolume,

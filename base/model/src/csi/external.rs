@@ -33,7 +33,7 @@ impl ExternalKey {
         Self { kind: ExternalKind::Snapshot, ..Self::volume(plugin_id, id) }
     }
 
-    /// The snapshot or the volume that data is copied from, if one of them is named.
+    /// The snapshot or the volume that data is copied from, if either is named.
     pub fn source(plugin_id: &str, snapshot_id: &str, volume_id: &str) -> Option<Self> {
         match (snapshot_id, volume_id) {
             ("", "") => None,
@@ -78,7 +78,7 @@ impl CsiVolume {
         Ownership { key: self.external_key(), namespace, topologies: self.topologies.clone() }
     }
 
-    /// The snapshot or the volume that it was filled from.
+    /// The snapshot or the volume that this volume was filled from.
     pub fn source(&self) -> Option<ExternalKey> {
         ExternalKey::source(&self.plugin_id, &self.snapshot_id, &self.clone_id)
     }

@@ -40,7 +40,7 @@ pub fn check_id(id: &str) -> Result<(), &'static str> {
     }
 }
 
-/// Whether the place of a node has all segments of a topology.
+/// Whether a node's topology has all segments of the required topology.
 pub fn is_within(place: &Topology, topology: &Topology) -> bool {
     topology.iter().all(|(name, value)| place.get(name) == Some(value))
 }
@@ -77,7 +77,7 @@ pub struct CsiVolume {
     /// The name under which the plugin creates it.
     pub name: String,
     pub plugin_id: String,
-    /// Namespace of the plugin's jobs. No other may run a plugin with that ID, which would get the secrets.
+    /// Namespace of the plugin's jobs. No other namespace may run a plugin with that ID, which would get the secrets.
     pub plugin_namespace: Namespace,
     /// Its ID in the storage system.
     pub external_id: String,
@@ -102,11 +102,12 @@ pub struct CsiVolume {
     pub fs_type: String,
     /// Whether `secrets` contains mount flags.
     pub has_mount_flags: bool,
-    /// Its [`VolumeSecrets`] as JSON, if it has any.
+    /// Its [`VolumeSecrets`] as JSON, if the volume has secrets.
     pub secrets: Option<Sealed>,
     /// Whether the plugin may have been asked to delete it.
     pub deleting: bool,
-    /// Whether it is the same as every volume with its plugin and external ID. Earlier rules let a context tell them apart.
+    /// Whether this volume counts as identical to every volume with its plugin and external ID. Earlier rules let a
+    /// context tell them apart.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_known_by_external_id: bool,
     /// Whether the plugin has expanded it, and has left its file system to the nodes.
@@ -120,12 +121,12 @@ pub struct CsiVolume {
 }
 
 impl CsiVolume {
-    /// Whether a node at this place can use the volume.
+    /// Whether a node with this topology can use the volume.
     pub fn is_reachable_from(&self, place: &Topology) -> bool {
         self.topologies.is_empty() || self.topologies.iter().any(|topology| is_within(place, topology))
     }
 
-    /// Whether each of its topologies contradicts each of the required ones.
+    /// Whether each of its topologies contradicts each of the required topologies.
     pub fn is_misplaced(&self) -> bool {
         let agree = |own: &Topology, required: &Topology| {
             own.iter().all(|(name, value)| required.get(name).is_none_or(|wanted| wanted == value))
@@ -134,7 +135,7 @@ impl CsiVolume {
         !self.topologies.is_empty() && !self.required_topologies.is_empty() && !self.topologies.iter().any(is_required)
     }
 
-    /// Whether one of its capabilities permits this one.
+    /// Whether one of its capabilities permits the given capability.
     pub fn offers(&self, asked: CsiCapability) -> bool {
         self.capabilities.iter().any(|own| own.attachment == asked.attachment && own.access.covers(asked.access))
     }
@@ -173,7 +174,7 @@ pub struct VolumeSecrets {
 }
 
 impl VolumeSecrets {
-    /// Adds values, which replace those with the same key.
+    /// Adds values, replacing values with the same key.
     #[must_use]
     pub fn with(self, more: BTreeMap<String, String>) -> Self {
         Self { values: Secret::new(self.values.reveal().clone().into_iter().chain(more).collect()), ..self }

@@ -13,7 +13,8 @@ pub const BUILT_IN_PREFIX: &str = "builtin-";
 /// Size limit of the options of a mount. The kernel cuts them at 4 KiB.
 const MAX_OPTION_BYTES: usize = 3000;
 
-/// Jobs can override mount flags. With these, they could reach another share, send its password elsewhere, or gain privileges.
+/// Jobs can override mount flags. With these flags, a job could reach another share, send its password elsewhere, or
+/// gain privileges.
 const FORBIDDEN_FLAGS: [&str; 19] = [
     "addr",
     "ip",
@@ -57,7 +58,7 @@ impl Protocol {
         }
     }
 
-    /// The kernel's name for it.
+    /// The kernel's name for the file system.
     pub const fn file_system(self) -> &'static str {
         match self {
             Self::Nfs => "nfs",
@@ -74,7 +75,7 @@ pub struct Share {
     pub server: String,
     /// The export or share, without slashes around it.
     pub share: String,
-    /// The volume's directory in it; empty for all of it.
+    /// The volume's directory in the share; empty for the whole share.
     pub subdir: String,
     /// Mode of a directory that is created.
     pub mode: u32,
@@ -113,7 +114,7 @@ impl Share {
         })
     }
 
-    /// The same for all keys that name one directory, so that it is not registered twice.
+    /// The canonical context: equal for all spellings of a directory, so that the directory is not registered twice.
     pub fn context(&self) -> BTreeMap<String, String> {
         let pairs =
             [("server", self.server.clone()), ("share", format!("/{}", self.share)), ("subDir", self.subdir.clone())];
@@ -131,7 +132,8 @@ impl Share {
         }
     }
 
-    /// The options of a mount, without the server's address. They contain the password. Later ones override earlier ones.
+    /// The options of a mount, without the server's address. They contain the password. Later options override earlier
+    /// ones.
     pub fn options(&self, secrets: &VolumeSecrets) -> Result<Vec<String>, String> {
         let flags = secrets.mount_flags.reveal().iter().flat_map(|flags| flags.split(',')).map(str::trim);
         let flags: Vec<_> = flags.filter(|flag| !flag.is_empty()).collect();
@@ -188,7 +190,7 @@ impl Share {
     }
 }
 
-/// Without slashes around it.
+/// A path without leading and trailing slashes.
 fn path(key: &str, given: &str) -> Result<String, String> {
     let parts: Vec<_> = given.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
     if parts.contains(&"..")

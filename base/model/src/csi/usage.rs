@@ -89,7 +89,7 @@ pub struct VolumeUse {
 }
 
 impl VolumeUse {
-    /// Whether the two cannot take place at the same time.
+    /// Whether two uses cannot take place at the same time.
     pub fn excludes(self, other: Self) -> bool {
         let access = self.capability.access;
         self.capability != other.capability

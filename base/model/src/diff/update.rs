@@ -15,9 +15,9 @@ use crate::time::Timestamp;
 pub enum UpdateKind {
     /// None: nothing has changed for the group.
     None,
-    /// They are updated without a restart, if their node is still feasible.
+    /// The allocations are updated without a restart, if their node is still feasible.
     InPlace,
-    /// They must be replaced.
+    /// The allocations must be replaced.
     Destructive,
 }
 

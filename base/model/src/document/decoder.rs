@@ -1,8 +1,7 @@
 //! Decodes what `rmp_serde` encodes with named fields.
 //!
 //! The decoder of `rmp_serde` accepts any token for any type, so its whole dispatch, and each struct's decoder from a
-//! list, is compiled for every type. This one offers a type only the token that the encoder writes
-//! for it.
+//! list, is compiled for every type. This decoder offers a type only the token that the encoder writes for it.
 
 use std::fmt;
 

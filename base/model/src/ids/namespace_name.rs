@@ -11,7 +11,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::Namespace;
 
-/// Behaves as its text. The default namespace is `None`: most keys begin with it, and each step of a search compares it.
+/// A namespace's name, which compares and hashes like its text. The default namespace is stored as `None`, because most
+/// keys begin with it and each step of a search compares it.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct NamespaceName(Option<Arc<str>>);
 

@@ -76,10 +76,10 @@ pub struct PortAsk {
 /// A port inside the allocation's network, as the job states it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum PortTo {
-    /// Not stated. The port is that of the host, and recorded as 0.
+    /// Not stated. The port equals the host's port, and is recorded as 0.
     #[default]
     Unset,
-    /// The port is that of the host, and recorded with its number.
+    /// The port equals the host's port, and is recorded with its number.
     Assigned,
     /// A fixed port.
     Number(u16),

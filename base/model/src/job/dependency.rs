@@ -26,12 +26,12 @@ pub struct Dependency {
 }
 
 impl Dependency {
-    /// The condition. Admission rejects unknown ones, so they count as `healthy` here.
+    /// The condition. Admission rejects unknown conditions, so they count as `healthy` here.
     pub fn condition(&self) -> Condition {
         Condition::parse(&self.condition).unwrap_or(Condition::Healthy)
     }
 
-    /// The job that it names; `owner` is the one that contains it.
+    /// The job that the dependency names; `owner` is the job that contains the dependency.
     pub fn job_key(&self, owner: &Job) -> JobKey {
         if self.job.is_empty() { owner.key() } else { JobKey::new(&owner.namespace, &self.job.as_str().into()) }
     }
@@ -62,7 +62,7 @@ impl fmt::Display for Dependency {
 }
 
 impl Condition {
-    /// Whether only a target that has ended can meet it.
+    /// Whether only a target that has ended can meet the condition.
     pub const fn needs_end(self) -> bool {
         match self {
             Self::Started | Self::Healthy => false,
@@ -72,12 +72,12 @@ impl Condition {
 }
 
 impl Task {
-    /// Whether `restart.on` lets it end with success, although its job is a service.
+    /// Whether `restart.on` lets the task end with success, although its job is a service.
     pub fn ends_on_success(&self) -> bool {
         self.restart_policy.as_ref().is_some_and(|policy| policy.on() == Some(RestartOn::Failure))
     }
 
-    /// Whether it is left dead once it has succeeded.
+    /// Whether the task is left dead once it has succeeded.
     pub fn may_end(&self, job: &Job) -> bool {
         match self.lifecycle_kind() {
             Some(LifecycleKind::Main) | None => job.is_batch() || self.ends_on_success(),
@@ -95,7 +95,7 @@ impl TaskGroup {
             || (main().next().is_some() && main().all(Task::ends_on_success))
     }
 
-    /// Whether it needs a client that knows `depends_on`, `restart.on` and `exec` checks.
+    /// Whether the group needs a client that knows `depends_on`, `restart.on` and `exec` checks.
     pub fn needs_client_with_dependencies(&self) -> bool {
         let mut checks = self.all_services().flat_map(|(_, service)| &service.checks);
         checks.any(|check| check.r#type == "exec")
@@ -112,17 +112,17 @@ impl Job {
         }
     }
 
-    /// Whether a group as a whole can complete. That of a system job cannot: another node may join.
+    /// Whether a group as a whole can complete. A group of a system job cannot: another node may join.
     pub fn may_complete(&self, group: &TaskGroup) -> bool {
         self.is_batch() || (self.kind() == Some(JobType::Service) && group.ends_on_success())
     }
 
-    /// Whether another group of the job waits for the end of this one, as for a migration.
+    /// Whether another group of the job waits for the end of this group, as for a migration.
     pub fn awaits_end_of(&self, group: &str) -> bool {
         self.dependencies().any(|it| it.job.is_empty() && it.group == group && it.condition().needs_end())
     }
 
-    /// The dependencies of a group: its own, and those of the job unless they name the group itself.
+    /// The dependencies of a group: its own, and the job's, unless they name the group itself.
     pub fn dependencies_of<'j>(&'j self, group: &'j TaskGroup) -> impl Iterator<Item = &'j Dependency> {
         let inherited = self.depends_on.iter().filter(|it| !it.job.is_empty() || it.group != group.name);
         inherited.chain(&group.depends_on)

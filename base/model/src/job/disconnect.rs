@@ -6,7 +6,7 @@ use crate::time::Nanos;
 /// Time without an answered heartbeat after which a client counts as cut off. No allocation is stopped before.
 pub const CONTACT_TIMEOUT: Nanos = Nanos::from_secs(10);
 
-/// What the servers wait beyond the time that a stop takes.
+/// The margin that the servers wait beyond the time that a stop takes.
 ///
 /// A client that was restarted while it was cut off waits for [`CONTACT_TIMEOUT`] before it stops allocations. The rest
 /// is for timers that are late under load.

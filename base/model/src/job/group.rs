@@ -140,17 +140,17 @@ impl ScalingPolicy {
         Uuid::new_v5(&Uuid::NAMESPACE_OID, name.as_bytes()).to_string()
     }
 
-    /// The same for this policy of a task.
+    /// The ID of this policy if it belongs to a task.
     pub fn id_in_task(&self, job: &JobKey, group: &str, task: &str) -> String {
         Self::id_of(job, &format!("{group}\n{task}\n{}", self.r#type))
     }
 
-    /// Whether it has checks for an autoscaler to follow. Otherwise it only bounds the count.
+    /// Whether the policy has checks for an autoscaler to follow. Otherwise it only bounds the count.
     pub fn is_automatic(&self) -> bool {
         self.enabled && self.has_checks()
     }
 
-    /// Whether it is automatic, or paused with `enabled = false`.
+    /// Whether the policy is automatic, or paused with `enabled = false`.
     pub fn has_checks(&self) -> bool {
         self.policy.contains_key("check")
     }

@@ -13,7 +13,7 @@ pub const MAX_JOB_NAME: usize = 1024;
 /// Maximum length of a task's name, in bytes. With an allocation ID or a suffix, it must still be a file name.
 pub const MAX_TASK_NAME: usize = 200;
 
-/// Checks that a task's name is one plain part of a path: it names a directory in that of the allocation.
+/// Checks that a task's name is one plain part of a path: it names a directory in the allocation's directory.
 ///
 /// # Errors
 /// Why it cannot be that name.

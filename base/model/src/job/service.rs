@@ -140,14 +140,14 @@ pub struct ServiceWeights {
 }
 
 impl ServiceCheck {
-    /// Whether it is a command in a task, and so needs no port.
+    /// Whether the check is a command in a task, and so needs no port.
     pub fn runs_command(&self) -> bool {
         matches!(self.r#type.as_str(), "script" | "exec")
     }
 }
 
 impl Service {
-    /// Whether it asks for a sidecar proxy.
+    /// Whether the service asks for a sidecar proxy.
     pub fn has_sidecar(&self) -> bool {
         self.connect.as_ref().is_some_and(|connect| connect.sidecar_service.is_some())
     }

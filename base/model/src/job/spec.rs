@@ -248,7 +248,7 @@ impl Job {
         self.is_parameterized() || self.is_periodic()
     }
 
-    /// ID of the job that was submitted: this one, or the one that it was dispatched or launched from. Tasks have the
+    /// ID of the job that was submitted: this job, or the job that it was dispatched or launched from. Tasks have the
     /// variables, policies and identity of that job.
     pub fn submitted_id(&self) -> &str {
         if self.parent_id.is_empty() {
@@ -262,7 +262,7 @@ impl Job {
         }
     }
 
-    /// The metadata of a task: that of the job, overridden by that of the group, then by its own.
+    /// The metadata of a task: the job's, overridden by the group's, then by the task's own.
     pub fn combined_meta(&self, group: &str, task: &str) -> BTreeMap<String, String> {
         let mut meta = self.meta.clone();
         if let Some(group) = self.group(group) {

@@ -20,7 +20,7 @@ impl UpdateStrategy {
         }
     }
 
-    /// Whether it has any key for fleets. Then the first version of a system job takes steps, too.
+    /// Whether the block has any key for fleets. Then the first version of a system job takes steps, too.
     pub fn is_staged(&self) -> bool {
         !self.max_parallel_share.is_empty() || self.tolerates_failures() || !self.stages.is_empty()
     }
@@ -42,7 +42,8 @@ impl UpdateStrategy {
 }
 
 impl Job {
-    /// Whether the instances of a group stay on their nodes while those are away, instead of being replaced elsewhere.
+    /// Whether the instances of a group stay on their nodes while the nodes are away, instead of being replaced
+    /// elsewhere.
     pub fn keeps_nodes(&self, group: &TaskGroup) -> bool {
         matches!(self.kind(), Some(JobType::System | JobType::Sysbatch))
             || group.disconnect.as_ref().is_some_and(|disconnect| disconnect.replace == Some(false))

@@ -115,7 +115,7 @@ impl Job {
         })
     }
 
-    /// Has its templates render the items that its variables got at the index that `current` returns.
+    /// Makes the templates render the items that their variables got at the index that `current` returns.
     pub fn pin_variables(&mut self, current: impl Fn(&Namespace, &str) -> StateIndex) {
         let tasks = self.task_groups.iter_mut().flat_map(|group| &mut group.tasks);
         for (name, index) in tasks.flat_map(|task| &mut task.templates).flat_map(|it| &mut it.variable_indexes) {

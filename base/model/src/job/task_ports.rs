@@ -11,7 +11,7 @@ use super::{NetworkResource, Port, Task, TaskGroup};
 pub struct TaskPort {
     /// Position of the task in its group.
     pub task: usize,
-    /// The label by which the task knows it.
+    /// The label by which the task knows the port.
     pub label: String,
     /// The port in the group's network. If another task has the same label, its label is `TASK.LABEL`.
     pub in_group: Port,

@@ -42,7 +42,7 @@ impl TaskWindows {
         start.is_some_and(|start| start <= now)
     }
 
-    /// When the current window ends, or else the next one starts; `None` if there is no further one.
+    /// When the current window ends, or else the next one starts; `None` if there is no further window.
     pub fn next_change(&self, now: Timestamp) -> Option<Timestamp> {
         if self.is_open(now) { self.ends.next_after(now) } else { self.starts.next_after(now) }
     }

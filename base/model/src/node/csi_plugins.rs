@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::ids::AllocId;
 use crate::time::Timestamp;
 
-/// A place in the terms of a plugin, such as `zone` = `a`.
+/// A location in the terms of a plugin, such as `zone` = `a`.
 pub type Topology = BTreeMap<String, String>;
 
 /// The services that a plugin's task provides.
@@ -57,7 +57,7 @@ pub struct PluginReport {
     pub node: NodeService,
 }
 
-/// What a plugin says about the node that it runs on.
+/// A plugin's description of the node that it runs on.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeService {

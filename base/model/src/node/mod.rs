@@ -106,7 +106,7 @@ impl Node {
         self.status == NodeStatus::Ready && self.eligibility == Eligibility::Eligible
     }
 
-    /// Resources that are available to allocations: those of the machine without the reserved ones.
+    /// Resources that are available to allocations: the machine's resources minus the reserved ones.
     pub fn capacity(&self) -> Usage {
         let resources = &self.described.resources;
         let reserved = &self.described.reserved;
@@ -169,7 +169,8 @@ pub struct NodeDescription {
     /// The running tasks of CSI plugins, oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub csi_plugins: Vec<PluginReport>,
-    /// What only the node knows about dynamic host volumes, also those that it cannot offer or has given up.
+    /// Facts about dynamic host volumes that only the node knows, also about volumes that it cannot offer or has given
+    /// up.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volume_notices: Vec<VolumeNotice>,
 }

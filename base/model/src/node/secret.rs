@@ -7,7 +7,7 @@ use crate::ids::Secret;
 /// Begins the secrets that are stored as a hash.
 const HASHED: &str = "sha256:";
 
-/// What the state stores of the secret that a node has presented.
+/// The hash that the state stores of the secret that a node has presented.
 pub fn hashed(presented: &Secret<String>) -> Secret<String> {
     let digest = Sha256::digest(presented.reveal().as_bytes());
     Secret::new(format!("{HASHED}{}", hex::encode(digest)))

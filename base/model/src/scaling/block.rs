@@ -87,7 +87,7 @@ impl<'v> Block<'v> {
         self.parsed(key, "a duration such as \"30s\"", duration)
     }
 
-    /// The block without a label of which there may be one.
+    /// The block without a label that may appear at most once.
     pub(super) fn block(&mut self, kind: &str) -> Result<Option<Self>, PolicyError> {
         match self.unread.remove(kind).map(bodies).as_ref().map(Option::as_deref) {
             None => Ok(None),
@@ -96,7 +96,7 @@ impl<'v> Block<'v> {
         }
     }
 
-    /// The blocks with one label each, of which there may be `limit`.
+    /// The blocks with one label each, at most `limit` of them.
     pub(super) fn labelled(&mut self, kind: &str, limit: usize) -> Result<Vec<(String, Self)>, PolicyError> {
         let Some(value) = self.unread.remove(kind) else { return Ok(Vec::new()) };
         let unlabelled = || self.error(kind, &format!("must be a block with a name: {kind} \"name\" {{ … }}"));

@@ -13,7 +13,7 @@ pub struct Policy {
     pub min: u32,
     pub max: u32,
     pub evaluation_interval: Nanos,
-    /// Pause after a change. Without one, the autoscaler sets the pace.
+    /// Pause after a change. Without a cooldown, the autoscaler sets the pace.
     pub cooldown: Option<Nanos>,
     /// Pause after an increase; `cooldown` unless it is written.
     pub cooldown_on_scale_up: Option<Nanos>,
@@ -69,7 +69,7 @@ impl Check {
 /// Where the readings of a check come from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Source {
-    /// The strategy needs none.
+    /// The strategy needs no readings.
     None,
     /// `nomad-apm`: the newest reading.
     Latest(Query),
@@ -82,7 +82,7 @@ pub enum Source {
 /// How readings become a count.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Strategy {
-    /// Keeps the newest reading near `target`. `tolerance` is a fraction of it.
+    /// Keeps the newest reading near `target`. `tolerance` is a fraction of `target`.
     TargetValue {
         target: f64,
         tolerance: Option<f64>,

@@ -92,12 +92,12 @@ impl fmt::Display for Resource {
 }
 
 impl Task {
-    /// Whether it has an enabled `scaling` block.
+    /// Whether the task has an enabled `scaling` block.
     pub fn is_sized(&self) -> bool {
         self.scaling_policies.iter().any(|policy| policy.enabled)
     }
 
-    /// The memory in MiB at which it is killed. `memory_max` counts only in a pool that oversubscribes.
+    /// The memory in MiB at which the task is killed. `memory_max` counts only in a pool that oversubscribes.
     pub fn memory_limit(&self, is_oversubscribed: bool) -> u32 {
         let limit = self.resources.as_ref().map_or(0, |resources| {
             resources.memory_mb.max(if is_oversubscribed { resources.memory_max_mb } else { 0 })

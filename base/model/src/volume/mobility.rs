@@ -16,7 +16,7 @@ pub struct Mobility {
     pub moving: Option<VolumeMove>,
     /// Why the last move did not take place, until the next begins.
     pub failure: Option<MoveFailure>,
-    /// Other nodes that may have a copy, and have to be told that it is not in force.
+    /// Other nodes that may have a copy, and have to be told that their copy is outdated.
     pub leftovers: BTreeSet<NodeId>,
 }
 
@@ -34,13 +34,13 @@ impl Mobility {
 /// A move in progress. The volume stays in force on its node until one entry of the log changes that node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeMove {
-    /// Index of its beginning. Volumes that an allocation uses together move together, with one ID.
+    /// Index at which the move began. Volumes that an allocation uses together move together, with one ID.
     pub id: StateIndex,
     pub target: NodeId,
     pub phase: MovePhase,
     /// When the phase began.
     pub since: Timestamp,
-    /// Whether a drain has begun it, so that the users stop only when the drain lets them.
+    /// Whether a drain has begun the move, so that the users stop only when the drain lets them.
     pub is_of_drain: bool,
 }
 

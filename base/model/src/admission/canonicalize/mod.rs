@@ -15,7 +15,7 @@ use crate::job::{Affinity, Constraint, Job, JobType, MAX_JOB_NAME, Operator, Wor
 
 /// Fills in every default of `job`. Idempotent.
 ///
-/// The job's `update`, `reschedule` and `migrate` are merged into those of its groups. A policy that the job's type
+/// The job's `update`, `reschedule` and `migrate` are merged into its groups' policies. A policy that the job's type
 /// does not support stays at the job, where [`validate`](super::validate) refuses it.
 pub fn canonicalize(job: &mut Job, ctx: &AdmissionContext<'_>) {
     fill_job(job, ctx);

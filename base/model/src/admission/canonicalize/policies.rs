@@ -6,7 +6,7 @@ use crate::time::Nanos;
 /// The bytes of a policy's text that are inherited.
 const MAX_WORD: usize = 64;
 
-/// Merges the job's policies into those of its groups and removes them from the job.
+/// Merges the job's policies into its groups' policies, and removes them from the job.
 pub(super) fn merge_into_groups(job: &mut Job) {
     let Some(kind) = job.kind() else { return };
     let (updates, reschedules, migrates) = supported_policies(kind);

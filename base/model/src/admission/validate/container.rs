@@ -67,7 +67,8 @@ fn port(checks: &mut Checks<'_>, group: &TaskGroup, task: &Task, label: &str) {
     if is_ignored { checks.warn_of("config", &message) } else { checks.refuse("config", message) }
 }
 
-/// What a `port` block needs to publish a port of Compose, `[[ADDRESS:]HOST:]INSIDE[/PROTOCOL]`; `None` for other text.
+/// The settings that a `port` block needs to publish a port of Compose, `[[ADDRESS:]HOST:]INSIDE[/PROTOCOL]`; `None`
+/// for other text.
 fn port_settings(published: &str) -> Option<String> {
     let first_of_range = |part: &str| {
         let (first, last) = part.split_once('-').unwrap_or((part, part));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::Checks;
 use crate::job::{Condition, Dependency, LifecycleKind, MAX_JOB_NAME, Task, TaskGroup, find_cycle};
 
-/// Most `depends_on` blocks of one job, group or task.
+/// Maximum number of `depends_on` blocks of one job, group or task.
 const MAX_DEPENDENCIES: usize = 100;
 
 pub(super) fn check(checks: &mut Checks<'_>) {
@@ -26,7 +26,7 @@ pub(super) fn check(checks: &mut Checks<'_>) {
     }
 }
 
-/// Checks the rules of every dependency, then those of its owner.
+/// Checks the rules of every dependency, then the rules for its kind of owner.
 fn each(checks: &mut Checks<'_>, all: &[Dependency], of_owner: &mut dyn FnMut(&mut Checks<'_>, &Dependency)) {
     if all.len() > MAX_DEPENDENCIES {
         return checks.refuse_block(format!("has {} `depends_on` blocks; the limit is {MAX_DEPENDENCIES}", all.len()));

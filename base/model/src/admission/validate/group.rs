@@ -53,7 +53,7 @@ fn counts(checks: &mut Checks<'_>, group: &TaskGroup) {
     }
 }
 
-/// The count with which a group starts. A count of 0 in a multiregion job stands for that of the region.
+/// The count with which a group starts. A count of 0 in a multiregion job stands for the region's count.
 fn count_in_region(checks: &Checks<'_>, group: &TaskGroup, scaling: &ScalingPolicy) -> i64 {
     let Some(multiregion) = checks.job.multiregion.as_ref().filter(|_| group.count == 0) else { return group.count };
     let own = multiregion.regions.iter().find(|region| region.name == checks.ctx.region);

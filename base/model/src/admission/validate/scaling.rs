@@ -30,7 +30,7 @@ fn unusable(checks: &mut Checks<'_>, scaling: &ScalingPolicy, error: PolicyError
     if error.is_foreign {
         checks.warn_of("policy", &format!("is left to a separate autoscaler: {error}"));
     } else if scaling.enabled {
-        // No refusal: Nomad and version 0.2.0 store any content, for the autoscalers of others.
+        // No refusal: Nomad and version 0.2.0 store any content, for third-party autoscalers.
         checks.warn_of("policy", &format!("has no effect: {error}"));
     } else {
         checks.warn_of("policy", &format!("cannot be enabled: {error}"));

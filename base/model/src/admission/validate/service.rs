@@ -10,7 +10,7 @@ use super::text::{is_dns_label, is_interpolated, without_interpolation};
 use crate::interpolation::replace_variables;
 use crate::job::{MAX_JOB_NAME, NetworkMode, NetworkResource, Service, ServiceCheck, ServiceProvider, Task, TaskGroup};
 
-/// Rules about a group's own services, and rules that span those of its tasks too.
+/// Rules about a group's own services, and rules that span its tasks' services too.
 pub(super) fn of_group(checks: &mut Checks<'_>, group: &TaskGroup) {
     let owner = ServiceOwner { ports: port_labels(&group.networks), task: None, group };
     checks.each("service", &group.services, |checks, service| check_service(checks, service, &owner));

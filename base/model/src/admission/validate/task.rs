@@ -77,7 +77,7 @@ fn shell_variables(checks: &mut Checks<'_>, task: &Task) {
     if task.templates.iter().any(|template| template.envvars) {
         return;
     }
-    // Variables of the agent's environment have capitals, and those of the node have dots.
+    // Variables of the agent's environment have capitals, and variables of the node have dots.
     let is_of_shell = |name: &str| name.bytes().all(|c| matches!(c, b'a'..=b'z' | b'0'..=b'9' | b'_'));
     let mut found = None;
     for text in task.config.get("args").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str) {

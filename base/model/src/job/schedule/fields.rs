@@ -54,7 +54,8 @@ fn seven_fields(text: &str) -> Result<Vec<&str>, &'static str> {
     }
 }
 
-/// The field at position `at`, without what only Nomad reads: full names, `?` anywhere, `*` or nothing in a list.
+/// The field at position `at`, without the syntax that only Nomad reads: full names, `?` anywhere, `*` or nothing in a
+/// list.
 fn basic_syntax(at: usize, field: &str) -> String {
     let mut field = field.to_ascii_uppercase();
     if field == "?" && [DAY, WEEKDAY].contains(&at) {
