@@ -6,12 +6,12 @@ use sha2::{Digest as _, Sha256};
 /// Key with the hash of the record before.
 pub(crate) const PREVIOUS: &str = "previous";
 
-/// The hash of a record, as the next one holds it.
+/// The hash of a record, as the next record holds it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Link(String);
 
 impl Link {
-    /// What the first record of a log holds.
+    /// The link in the first record of a log.
     pub(crate) fn first() -> Self {
         Self("0".repeat(64))
     }

@@ -30,7 +30,7 @@ impl OpenFile {
         let mut file = OpenOptions::new().read(true).append(true).create(true).mode(config.mode).open(&config.path)?;
         let (len, last) = end_of(&mut file)?;
         if len < file.metadata()?.len() {
-            // It was cut off by a crash, so its request never went on.
+            // The last line was cut off by a crash, so its request was never carried out.
             warn!(path = %config.path.display(), "removed an incomplete record at the end of the audit log");
             file.set_len(len)?;
         }
@@ -66,7 +66,7 @@ impl OpenFile {
     pub(crate) fn append(&mut self, lines: &[u8], last: Link, sync: bool) -> io::Result<()> {
         let written = self.file.write_all(lines).and_then(|()| if sync { self.file.sync_data() } else { Ok(()) });
         if let Err(error) = written {
-            // Or the next record would follow a part of this one.
+            // Otherwise the next record would follow a partial record.
             self.file.set_len(self.len)?;
             return Err(error);
         }
@@ -116,7 +116,7 @@ fn number(path: &Path, stem: &str, extension: &str) -> Option<u128> {
     name.strip_prefix(stem)?.strip_prefix('-')?.strip_suffix(extension)?.parse().ok()
 }
 
-/// The length of all complete lines, and the hash of the last one.
+/// The length of all complete lines, and the hash of the last line.
 fn end_of(file: &mut File) -> io::Result<(u64, Option<Link>)> {
     /// More than any record.
     const TAIL: u64 = 1 << 20;
@@ -137,7 +137,7 @@ pub(crate) fn lines(path: &Path, mut each: impl FnMut(u64, &[u8])) -> io::Result
     for number in 1.. {
         line.clear();
         reader.read_until(b'\n', &mut line)?;
-        // The last one may be about to be written.
+        // The last line may be about to be written.
         let Some((b'\n', complete)) = line.split_last() else { break };
         each(number, complete);
     }

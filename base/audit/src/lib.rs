@@ -15,7 +15,7 @@ use std::time::Duration;
 pub use self::log::{AuditError, AuditLog};
 pub use self::verify::{Damage, Verified, verify};
 
-/// Whether a record must be on the disk before its request goes on.
+/// Whether a record must be on the disk before its request is carried out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Guarantee {
     /// A request whose record cannot be written fails.

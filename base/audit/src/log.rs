@@ -24,7 +24,7 @@ const BATCH: usize = 256;
 #[error("cannot write the audit log {}: {reason}", path.display())]
 pub struct AuditError {
     pub path: PathBuf,
-    /// What the system said.
+    /// The error of the operating system.
     pub reason: String,
 }
 
@@ -41,7 +41,7 @@ pub struct AuditLog {
 #[derive(Debug)]
 struct Entry {
     record: Map<String, Value>,
-    /// Told the outcome, if someone waits for it.
+    /// Receives the outcome, if the caller waits for it.
     done: Option<oneshot::Sender<Result<(), AuditError>>>,
 }
 
@@ -122,7 +122,7 @@ impl Writer {
             Some(file) if file.is_at(path) => file,
             former => {
                 let mut file = OpenFile::open(&self.config)?;
-                // If somebody has removed the former file, the chain shows that records are missing.
+                // If the former file was removed, the chain shows that records are missing.
                 if let Some(former) = former.filter(|_| file.is_empty()) {
                     file.last = former.last;
                 }

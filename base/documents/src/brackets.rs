@@ -8,7 +8,7 @@ const MAX_DEPTH: usize = 128;
 /// Limit on the open brackets beyond [`MAX_DEPTH`], summed over all characters: about a tenth of a second.
 const MAX_WORK: usize = 100_000_000;
 
-/// What a character between brackets is a part of.
+/// The kind of token that a character between brackets belongs to.
 #[derive(Debug, Clone, Copy)]
 enum Token {
     /// The space between tokens.
@@ -71,8 +71,8 @@ const fn is_space(letter: char) -> bool {
 
 /// Whether the parser could take long to find out that `text` is nested too deeply.
 ///
-/// Only the parser knows whether a bracket in an indented block begins a list or is text. So each one is assumed to begin a
-/// list, and of the readings that are in the same kind of token, the deepest is followed.
+/// Only the parser knows whether a bracket in an indented block begins a list or is text. So each bracket is assumed to
+/// begin a list, and of the readings that are in the same kind of token, the deepest is followed.
 pub(crate) fn are_too_deep(text: &str) -> bool {
     let opened = text.bytes().filter(|byte| matches!(byte, b'[' | b'{')).count();
     if opened.saturating_sub(MAX_DEPTH).saturating_mul(text.len()) <= MAX_WORK {

@@ -24,7 +24,7 @@
 //! # Ok::<(), serde_json::Error>(())
 //! ```
 //!
-//! The derives of serde and schemars can do the same, with a type and several functions for each field. This one emits
+//! The derives of serde and schemars can do the same, with a type and several functions for each field. `GoJson` emits
 //! tables and a call for each field, so code is compiled once for each type of field instead.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]

@@ -1,7 +1,7 @@
 //! Durations in Go's syntax: `1h30m`, `500ms`, `1.5s`, `-5s`.
 //!
-//! Job files, agent files and the HTTP API share this parser. Those of `jiff` and `humantime` accept more, such as
-//! `1hour`, which Go rejects.
+//! Job files, agent files and the HTTP API share this parser. The parsers of `jiff` and `humantime` accept more, such
+//! as `1hour`, which Go rejects.
 
 /// Units and their length in nanoseconds. Go accepts both code points for µ.
 const UNITS: [(&str, i64); 8] = [
@@ -18,7 +18,7 @@ const UNITS: [(&str, i64); 8] = [
 /// The reason why a text is not a duration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidDuration {
-    /// It is not a sequence of numbers with units.
+    /// The text is not a sequence of numbers with units.
     #[error("\"{0}\" is not a duration; write a number with a unit, such as 30s or 1h30m")]
     Syntax(String),
     /// A number has no unit.
@@ -32,7 +32,7 @@ pub enum InvalidDuration {
         /// The unknown unit.
         unit: String,
     },
-    /// It is longer than 292 years, which is the range of 64-bit nanoseconds.
+    /// The duration is longer than 292 years, which is the range of 64-bit nanoseconds.
     #[error("\"{0}\" is too long: the limit is 292 years")]
     TooLong(String),
 }

@@ -1,4 +1,4 @@
-//! Translates regular expressions from Go's syntax, which users of Nomad write, to that of the crate `regex`.
+//! Translates regular expressions from Go's syntax, which users of Nomad write, to the syntax of the crate `regex`.
 //!
 //! Both syntaxes descend from RE2 and differ in a few points. In Go, a `{` that begins no repetition is a literal, and
 //! so is a `[` within a class; `\w`, `\d`, `\s` and `\b` match ASCII only; `\Q..\E` quotes literal text.

@@ -1,4 +1,4 @@
-//! Resource limits: capturing those of the agent's start, and raising its own.
+//! Resource limits: capturing the limits with which the agent started, and raising the agent's own.
 
 use std::fmt;
 use std::io;

@@ -1,4 +1,4 @@
-//! Listing and sharing mounts, and unmounting those of the agent.
+//! Listing and sharing mounts, and unmounting the agent's mounts.
 
 use std::ffi::CString;
 use std::io;

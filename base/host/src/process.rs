@@ -137,7 +137,7 @@ impl Stat {
     }
 
     fn parse(text: &str) -> Option<Self> {
-        // The name is in parentheses and may itself contain some, so only the last one ends it.
+        // The name is in parentheses and may itself contain parentheses, so only the last `)` ends it.
         let (head, tail) = text.rsplit_once(") ")?;
         let pid = head.split_once(' ')?.0.parse().ok()?;
         let fields: Vec<&str> = tail.split_ascii_whitespace().collect();

@@ -12,7 +12,7 @@ use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, sigaction
 
 /// CPU time between two samples.
 pub const PERIOD: Duration = Duration::from_millis(10);
-/// Later samples are dropped. These last for 20 minutes of CPU time.
+/// Maximum number of samples, enough for 20 minutes of CPU time. Later samples are dropped.
 const CAPACITY: usize = 120_000;
 
 static IS_RUNNING: AtomicBool = AtomicBool::new(false);
@@ -20,7 +20,7 @@ static TAKEN: AtomicUsize = AtomicUsize::new(0);
 /// Never freed: a signal may still arrive after the timer has stopped.
 static ADDRESSES: OnceLock<Box<[AtomicU64]>> = OnceLock::new();
 
-/// Takes samples until it is dropped. A process has one at a time.
+/// Takes samples until it is dropped. A process has one sampler at a time.
 #[derive(Debug)]
 pub struct Sampler(());
 

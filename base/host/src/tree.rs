@@ -72,7 +72,7 @@ enum EntryKind {
     Other,
 }
 
-/// A directory that the walk is in.
+/// One directory on the walk's current path.
 struct Level {
     name: OsString,
     id: FileId,

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 pub struct UserIds {
     pub uid: u32,
     pub gid: u32,
-    /// Supplementary groups. They replace those of the supervisor.
+    /// Supplementary groups. They replace the supervisor's groups.
     pub groups: Vec<u32>,
 }
 

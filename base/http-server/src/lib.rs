@@ -1,7 +1,7 @@
 //! Serves HTTP/1 and HTTP/2 on a connection, with timeouts from its first moment.
 //!
-//! hyper's own timeout covers only the heads of HTTP/1. Without those here, a client that sends nothing, or that vanishes
-//! behind a NAT, would hold a descriptor for ever.
+//! hyper's own timeout covers only the heads of HTTP/1. Without this crate's timeouts, a client that sends nothing, or
+//! that vanishes behind a NAT, would hold a descriptor for ever.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
@@ -22,19 +22,19 @@ use tokio::net::TcpStream;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-/// Time for the head of the first request.
+/// Timeout for the head of the first request.
 pub const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// Time without a new request after which a connection is closed, once its responses are complete. Load balancers keep theirs
-/// for 60 seconds, and must be the first to close them.
+/// Time without a new request after which a connection is closed, once its responses are complete. Load balancers keep
+/// idle connections for 60 seconds, and must be the first to close them.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(180);
 /// Silence after which a client is probed, and the pause between probes.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
-/// Bytes of the headers of a request by HTTP/2. hyper's 16 KiB are too few for the cookies of some logins.
+/// Size limit of the headers of an HTTP/2 request. hyper's 16 KiB are too few for the cookies of some logins.
 const MAX_HTTP2_HEADERS: u32 = 64 << 10;
 
 pub type BoxError = Box<dyn Error + Send + Sync>;
 
-/// Sets the options of an accepted connection. It works without them, so failures are ignored.
+/// Sets the options of an accepted connection. The connection works without them, so failures are ignored.
 pub fn configure(stream: &TcpStream) {
     // Otherwise Nagle's algorithm delays small responses.
     drop(stream.set_nodelay(true));
@@ -80,7 +80,7 @@ fn builder() -> Builder<TokioExecutor> {
     builder
 }
 
-/// Returns after one to two idle timeouts without a new request. Fails if there is no first one.
+/// Returns after one to two idle timeouts without a new request. Fails if there is no first request.
 async fn wait_until_idle(was_used: &AtomicBool) -> Result<(), BoxError> {
     sleep(FIRST_REQUEST_TIMEOUT).await;
     if !was_used.load(Ordering::Relaxed) {

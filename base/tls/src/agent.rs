@@ -51,7 +51,7 @@ pub enum TlsError {
 /// A certificate that a cluster has issued to an agent, and the roots that vouch for the other agents, in PEM.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Membership {
-    /// The agent's certificate, then those between it and a root.
+    /// The agent's certificate, then its intermediate certificates.
     pub chain: String,
     pub roots: String,
 }
@@ -263,7 +263,7 @@ impl AgentTls {
     /// Uses a new certificate from the next connection on, and stores it. Blocks.
     pub fn install(&self, membership: Membership) -> Result<(), TlsError> {
         if let Some(dir) = &self.dir {
-            // The roots first: they only grow while there is an agent with a certificate of an older one.
+            // The roots first: they only grow while there is an agent with a certificate of an older root.
             write_private(&dir.join(ROOTS), membership.roots.as_bytes())?;
             write_private(&dir.join(CERTIFICATE), membership.chain.as_bytes())?;
         }

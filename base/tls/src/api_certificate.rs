@@ -12,7 +12,7 @@ use rustls::sign::CertifiedKey;
 use crate::inspect::CertificateInfo;
 use crate::name::Role;
 
-/// Most hosts in one certificate.
+/// Maximum number of hosts in one certificate.
 pub const MAX_HOSTS: usize = 64;
 
 /// Filled by [`crate::AgentTls`] with each certificate that the agent gets, and read by the HTTPS port.
@@ -74,8 +74,8 @@ impl ResolvesServerCert for ApiCertificate {
 
 /// The hosts among `requested` that the CA vouches for. `source` is the address that the request came from.
 ///
-/// Servers hold the CA's key, so they get any. A client must not pass for a server, which is sent everyone's tokens: it
-/// gets loopback and the address that it has shown to own.
+/// Servers hold the CA's key, so they get any host. A client must not pass for a server, which is sent everyone's
+/// tokens: it gets loopback and the address that it has shown to own.
 pub fn granted_hosts(role: Role, requested: &[String], source: Option<IpAddr>) -> Vec<String> {
     let is_own = |host: &String| match host.parse::<IpAddr>() {
         Ok(ip) => ip.is_loopback() || Some(ip) == source.map(|source| source.to_canonical()),

@@ -132,7 +132,7 @@ fn authority_params(common_name: &str) -> Result<CertificateParams, AuthorityErr
     Ok(params)
 }
 
-/// What the certificate of an agent says to other agents. Nothing of it comes from the agent's request.
+/// The contents of an agent's certificate. None of them come from the agent's request.
 pub(crate) fn leaf_params(name: &AgentName, now: SystemTime) -> Result<CertificateParams, AuthorityError> {
     let mut params = CertificateParams::new(vec![name.host()])?;
     let uri = name.uri().try_into().map_err(|_| AuthorityError::Name(name.uri()))?;

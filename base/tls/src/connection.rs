@@ -98,7 +98,7 @@ pub enum Peer {
     SecretHolder,
     /// An agent with a certificate of the cluster.
     Member(Arc<Member>),
-    /// It claims to be a server of another region.
+    /// The peer claims to be a server of another region.
     Foreign(Arc<ForeignServer>),
 }
 
@@ -177,7 +177,7 @@ impl AgentTls {
 
     /// The configuration of connections to servers, and the name that they must have; `None` in plain text.
     ///
-    /// `of_cluster` prefers the certificate that the cluster has issued to that of the operator.
+    /// `of_cluster` prefers the certificate that the cluster has issued to the operator's certificate.
     fn client_config(&self, of_cluster: bool) -> Option<(Arc<ClientConfig>, ServerName<'static>)> {
         let members = self.members();
         if let Some(operator) = self.operator().filter(|_| !of_cluster || members.is_none()) {

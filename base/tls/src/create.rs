@@ -41,7 +41,7 @@ pub enum CreateError {
 pub struct CreatedFiles {
     pub certificate: String,
     pub key: PrivateKeyText,
-    /// What the certificate says.
+    /// The contents of the certificate.
     pub info: CertificateInfo,
 }
 

@@ -1,4 +1,4 @@
-//! What an agent presents on its connections to others.
+//! The credentials that an agent presents to other agents.
 
 use std::sync::Arc;
 

@@ -34,7 +34,7 @@ const MAX_MESSAGE: u32 = 1 << 20;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What an agent says of itself. The key is that of the connection.
+/// An agent's description of itself. Its public key comes from the TLS handshake.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EnrolmentRequest {
     pub role: Role,
@@ -74,7 +74,7 @@ pub enum EnrolmentReply {
 pub struct Enrolled {
     pub cluster_id: String,
     pub membership: Membership,
-    /// What servers need to read the secrets of the cluster.
+    /// The keys that servers need to read the secrets of the cluster.
     #[serde(default)]
     pub key_encryption_keys: Vec<String>,
 }
@@ -126,8 +126,8 @@ impl AgentTls {
         }
     }
 
-    /// Asks the server at `address` for a certificate. An error means that the server does not know enrolment, or that it
-    /// is not the one that `trust` expects.
+    /// Asks the server at `address` for a certificate. An error means that the server does not know enrolment, or that
+    /// it is not the server that `trust` expects.
     pub async fn enrol(&self, address: &str, trust: Trust, request: &EnrolmentRequest) -> io::Result<EnrolmentReply> {
         let exchange = async {
             let config = self.enrolling_config(trust, request).map_err(io::Error::other)?;

@@ -70,7 +70,7 @@ impl ReloadableCertificate {
 
     /// Reads the files again. After an error, the old certificate stays in use.
     ///
-    /// So it does if the new one is not valid now, unless that holds for the old one as well.
+    /// The old certificate also stays if it is valid now and the new one is not.
     pub fn reload(&self, files: &HttpsFiles, now: Timestamp) -> Result<(), FileError> {
         let next = Loaded::read(files, self.issued.as_ref())?;
         if self.check_validity(now).is_ok() {

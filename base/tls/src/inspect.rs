@@ -23,7 +23,7 @@ pub struct CertificateInfo {
     pub dns_names: Vec<String>,
     /// Addresses for which it is valid.
     pub ips: Vec<IpAddr>,
-    /// Whether it may sign others.
+    /// Whether it may sign other certificates.
     pub is_ca: bool,
     /// Domains to which the certificates that it signs are limited.
     pub permitted_domains: Vec<String>,

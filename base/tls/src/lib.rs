@@ -1,4 +1,4 @@
-//! Certificates of agents and of the HTTP API: making them, reading them, and checking those of others.
+//! Certificates of agents and of the HTTP API: making them, reading them, and checking the certificates of peers.
 //!
 //! Files are read by [`files`], and become configurations of rustls in [`https`] for agents and in [`trust`] for the
 //! command line. [`create`] makes a certificate authority (CA) and certificates, [`inspect`] describes them.

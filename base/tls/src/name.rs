@@ -51,7 +51,7 @@ impl AgentName {
         format!("{URI_PREFIX}{}", self.id.as_deref().unwrap_or_default())
     }
 
-    /// Reads the name in a certificate; `None` if it is not that of an agent.
+    /// Reads the name in a certificate; `None` if it is not an agent's name.
     ///
     /// A certificate with the names of both roles is a server's.
     pub fn of(certificate: &CertificateDer<'_>) -> Option<Self> {

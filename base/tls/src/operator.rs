@@ -67,7 +67,7 @@ impl OperatorCertificate {
 
     /// Reads the files again, for new connections. After an error, the old certificate stays in use.
     ///
-    /// So it does if the new one is not valid now, unless that holds for the old one as well.
+    /// The old certificate also stays if it is valid now and the new one is not.
     pub fn reload(&self, files: &RpcFiles, now: Timestamp) -> Result<(), FileError> {
         let next = Loaded::read(files)?;
         if self.check_validity(now).is_ok() {
@@ -159,7 +159,7 @@ impl Loaded {
 fn has_unknown_issuer(chain: &[CertificateDer<'_>], roots: &RootCertStore) -> bool {
     let Some((leaf, others)) = chain.split_first() else { return false };
     let (Ok(parsed), Some((begin, _))) = (ParsedCertificate::try_from(leaf), validity(leaf)) else { return false };
-    // It may have expired, which is another question.
+    // The certificate may have expired, which is checked elsewhere.
     let made = UnixTime::since_unix_epoch(begin.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default());
     let algorithms = crate::provider().signature_verification_algorithms.all;
     let checked = verify_server_cert_signed_by_trust_anchor(&parsed, roots, others, made, algorithms);

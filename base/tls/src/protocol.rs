@@ -8,7 +8,7 @@ pub(crate) const OPERATOR: &[u8] = b"orch-operator";
 pub(crate) const FORMATION: &[u8] = b"orch-formation";
 /// Asking for a certificate.
 pub(crate) const ENROLMENT: &[u8] = b"orch-enrolment";
-/// The same between holders of the shared secret.
+/// Enrolment between holders of the shared secret.
 pub(crate) const SECRET_ENROLMENT: &[u8] = b"orch-secret-enrolment";
 /// Between the servers of two regions.
 pub(crate) const REGION: &[u8] = b"orch-region";

@@ -22,7 +22,8 @@ use crate::name::{AgentName, Role, host};
 use crate::protocol::REGION;
 use crate::verifier::{CheckServer, ServerVerifier};
 
-/// Certificates of a chain that are tried as its root. An honest chain has a root's key twice: self- and cross-signed.
+/// Maximum number of certificates of a chain that are tried as its root. An honest chain has a root's key twice: self-
+/// and cross-signed.
 const TRIED_ROOTS: usize = 4;
 
 /// The holder of a server's certificate that has not been verified yet.
@@ -76,7 +77,7 @@ impl AgentTls {
         if let Some(operator) = self.operator().filter(|_| !self.uses_built_in_ca()) {
             let (mut key, authorities) = operator.key_and_authorities();
             let (leaf, others) = key.cert.split_first().ok_or(io::ErrorKind::InvalidData)?;
-            // Not all of them: the file may be a system's bundle, which no handshake has room for.
+            // Not all roots: the file may be a system's bundle, which no handshake has room for.
             let own: Vec<_> = authorities.into_iter().filter(|root| leads_to(root, leaf, others)).collect();
             key.cert.extend(own);
             return Ok(key);

@@ -31,7 +31,7 @@ impl MinVersion {
     }
 }
 
-/// Cipher suites of TLS 1.2. Those of TLS 1.3 cannot be configured, as in Nomad.
+/// Cipher suites of TLS 1.2. The suites of TLS 1.3 cannot be configured, as in Nomad.
 const SUITES: [(&str, SupportedCipherSuite); 6] = [
     ("TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256", known::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256),
     ("TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384", known::TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384),
@@ -46,7 +46,7 @@ const SUITES: [(&str, SupportedCipherSuite); 6] = [
 pub struct CipherSuites(Vec<SupportedCipherSuite>);
 
 impl Default for CipherSuites {
-    /// All that exist.
+    /// All supported suites.
     fn default() -> Self {
         Self(known_suites().to_vec())
     }

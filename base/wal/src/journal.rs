@@ -66,7 +66,7 @@ pub struct Journal {
     disk: Arc<dyn LogDisk>,
     options: JournalOptions,
     state: Mutex<JournalState>,
-    /// Held during a sync, so that callers arriving meanwhile share the next one.
+    /// Held during a sync, so that callers arriving meanwhile share the next sync.
     syncing: Mutex<()>,
 }
 

@@ -43,7 +43,7 @@ impl SharedState {
 /// The log after the last call. The disk may be behind.
 #[derive(Debug)]
 pub(crate) struct LogState {
-    /// Bounds that callers see. Those of `table` are durable.
+    /// Bounds that callers see. The bounds in `table` are durable.
     pub(crate) view: Bounds,
     pub(crate) table: RecordTable,
     /// The newest records, up to `view.next`: all that are not durable yet, and a cache of durable ones.
@@ -174,7 +174,8 @@ impl LogState {
         self.source(index).map_or(0, |source| (source.bytes() + format::RECORD_HEADER) as u64)
     }
 
-    /// Removes the oldest records from memory until at most `keep` bytes are left. Those numbered above `durable` stay.
+    /// Removes the oldest records from memory until at most `keep` bytes are left. Records numbered above `durable`
+    /// stay.
     pub(crate) fn trim_tail(&mut self, durable: u64, keep: usize) {
         while self.tail_bytes > keep && self.tail.front().is_some_and(|record| record.number <= durable) {
             self.drop_oldest();

@@ -67,8 +67,8 @@ impl SegmentRecords {
 
 /// Bounds, segments and record locations of the durable log.
 ///
-/// Segments are sorted by `first`. One without live records has the `first` of its successor or, as the last one, the
-/// log's next index.
+/// Segments are sorted by `first`. A segment without live records has the `first` of its successor or, as the last one,
+/// the log's next index.
 #[derive(Debug, Default)]
 pub(crate) struct RecordTable {
     pub(crate) bounds: Bounds,

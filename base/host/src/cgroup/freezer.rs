@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use super::files;
 use super::task::{Role, TaskCgroup};
 
-/// Time for all processes to leave the kernel. One that waits for a disk or a network share may take longer.
+/// Time for all processes to leave the kernel. A process that waits for a disk or a network share may take longer.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(2);
 
@@ -24,7 +24,7 @@ impl TaskCgroup {
         Ok(())
     }
 
-    /// Lets the processes go on. May be repeated, also after the group was removed.
+    /// Resumes the processes. Idempotent, also after the group was removed.
     pub fn thaw(&self) -> io::Result<()> {
         self.set_freezer("0", "THAWED").or_else(|error| if self.exists() { Err(error) } else { Ok(()) })
     }
