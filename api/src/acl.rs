@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::json::{Blob, Time};
 
-/// A duration that is written as a text such as `1h0m0s`, or as an empty one.
+/// A duration that is written as a text such as `1h0m0s`, or as an empty text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct TextDuration(pub Nanos);
 

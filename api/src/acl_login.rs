@@ -300,7 +300,7 @@ impl AclAuthMethod {
     pub fn of(stored: &StoredMethod) -> Self {
         let config = &stored.config;
         let assertion = config.client_assertion.as_ref();
-        // With a private key, that is what is stored in place of the secret.
+        // A private key is stored in place of the secret.
         let is_client_secret = assertion.is_none_or(|it| it.key_source != AssertionKeySource::PrivateKey);
         let client_secret = config.client_secret.as_ref().filter(|_| is_client_secret);
         Self {

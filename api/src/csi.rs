@@ -11,7 +11,7 @@ use crate::allocation::AllocListStub;
 use crate::json::Time;
 use crate::volume::HostVolumeCapability;
 
-/// Stands for the mount flags of a volume in responses. In a request, it keeps the stored ones.
+/// Stands for the mount flags of a volume in responses. In a request, it keeps the stored flags.
 pub const REDACTED: &str = "[REDACTED]";
 
 /// A volume of a CSI plugin.

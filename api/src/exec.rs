@@ -77,12 +77,12 @@ fn is_empty(data: &Blob) -> bool {
 }
 
 impl ExecPiece {
-    /// These bytes.
+    /// A message with these bytes.
     pub fn data(bytes: impl Into<bytes::Bytes>) -> Self {
         Self { data: Blob(bytes.into()), close: false }
     }
 
-    /// The end.
+    /// A message that closes the stream.
     pub fn end() -> Self {
         Self { data: Blob::default(), close: true }
     }

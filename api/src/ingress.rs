@@ -25,15 +25,15 @@ pub const CERTIFICATES: &str = "ingress/certificates/";
 /// Variables with certificates that are being issued are below this path.
 pub const ORDERS: &str = "ingress/orders/";
 
-/// What proves to a certificate authority that a host name is ours.
+/// The answer to an ACME challenge, which proves to a CA that a host name is ours.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ChallengeAnswer {
     pub host: String,
     pub token: String,
-    /// What the authority has to read by HTTP or DNS.
+    /// The text that the CA has to read by HTTP or DNS.
     pub answer: String,
-    /// What it has to see in an encrypted connection instead.
+    /// The certificate that the CA has to see in a TLS handshake instead.
     pub certificate: Option<Certificate>,
 }
 

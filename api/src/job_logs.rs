@@ -31,7 +31,7 @@ pub struct JobLogLine {
 }
 
 impl JobLogLine {
-    /// Whether it is a heartbeat. The first one follows the past lines.
+    /// Whether the line is a heartbeat. The first heartbeat follows the past lines.
     pub fn is_heartbeat(&self) -> bool {
         self.allocation.is_empty() && self.error.is_empty()
     }
@@ -118,7 +118,7 @@ pub struct LoggedJob {
 }
 
 impl LoggedJob {
-    /// Its ID and those of its ancestors. A job that is periodic and parameterized has grandchildren.
+    /// The ID of the job and the IDs of its ancestors. A job that is periodic and parameterized has grandchildren.
     pub fn lineage(&self) -> impl Iterator<Item = &str> {
         let grandparent = self.parent.rsplit_once("/dispatch-").map_or("", |(id, _)| id);
         [self.id.as_str(), self.parent.as_str(), grandparent].into_iter().filter(|id| !id.is_empty())

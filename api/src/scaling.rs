@@ -131,7 +131,8 @@ pub struct PoolScaling {
     pub problem: String,
 }
 
-/// What the target of a node pool receives. It may receive the same request again. Empty lists are `[]`.
+/// The request that the target of a node pool receives. The target may receive the same request again. Empty lists are
+/// `[]`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct PoolSizeRequest {

@@ -220,9 +220,9 @@ pub enum InUse {
     /// The export is refused.
     #[default]
     Refuse,
-    /// They are frozen until the archive is complete. It then has the files as a crash would leave them.
+    /// The tasks are frozen until the archive is complete. The archive then has the files as a crash would leave them.
     Pause,
-    /// They go on, so the files in the archive may not belong together.
+    /// The tasks keep running, so the files in the archive may not belong together.
     Live,
 }
 

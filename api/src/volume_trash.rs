@@ -47,7 +47,7 @@ impl TrashListing {
     /// Length limit of `entries`.
     pub const MAX_ENTRIES: usize = 1000;
 
-    /// Sorts the entries, and leaves out those beyond [`Self::MAX_ENTRIES`].
+    /// Sorts the entries, and leaves out the oldest beyond [`Self::MAX_ENTRIES`].
     pub fn keep_newest(&mut self) {
         self.entries.sort_by_key(|entry| std::cmp::Reverse(entry.trash_time));
         self.omitted += self.entries.len().saturating_sub(Self::MAX_ENTRIES) as u64;

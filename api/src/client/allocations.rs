@@ -14,7 +14,7 @@ use crate::stats::AllocResourceUsage;
 use crate::why::AllocReasons;
 
 impl Client {
-    /// The allocations.
+    /// Lists the allocations.
     pub async fn allocations(&self, options: &QueryOptions) -> Result<(Vec<AllocListStub>, QueryMeta), Error> {
         self.get("/v1/allocations", options).await
     }
@@ -57,7 +57,7 @@ impl Client {
         self.write(Method::PUT, &path(["client", "allocation", id, "hold"]), &[], Some(request)).await
     }
 
-    /// Ends the hold of a task, or with an empty name those of all.
+    /// Ends the hold of a task, or with an empty name the holds of all tasks.
     pub async fn release_tasks(&self, id: &str, task: &str) -> Result<ActionResponse, Error> {
         self.write(Method::DELETE, &path(["client", "allocation", id, "hold"]), &[("task", task)], None::<&()>).await
     }

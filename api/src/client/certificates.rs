@@ -14,7 +14,7 @@ impl Client {
         self.get("/v1/orch/certificates", options).await
     }
 
-    /// Replaces the certificate authority of the agents. Returns the new one.
+    /// Replaces the certificate authority of the agents. Returns the new CA.
     pub async fn rotate_authority(&self) -> Result<AuthorityCertificate, Error> {
         self.write(Method::PUT, "/v1/orch/certificate-authority/rotate", &[], None::<&()>).await
     }
@@ -29,7 +29,7 @@ impl Client {
         self.write_bytes(Method::PUT, "/v1/orch/certificates/require", &[], None::<&()>).await.map(drop)
     }
 
-    /// Creates a token with which agents join. Each call creates another one.
+    /// Creates a token with which agents join. Each call creates another token.
     pub async fn create_join_token(&self, request: &JoinTokenRequest) -> Result<JoinTokenCreated, Error> {
         self.write(Method::PUT, "/v1/orch/join-token", &[], Some(request)).await
     }

@@ -20,7 +20,7 @@ const USAGE: &str = "/v1/orch/usage";
 /// Keeps an address below the 8 KiB that proxies allow.
 const IDS_PER_REQUEST: usize = 150;
 
-/// The log that [`Client::monitor`] follows. The default is that of the agent itself, at the level `info`.
+/// The log that [`Client::monitor`] follows. The default is the agent's own log, at the level `info`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct MonitorRequest {
     /// `trace`, `debug`, `info`, `warn` or `error`.
@@ -224,7 +224,7 @@ impl Client {
         self.get(AUTOPILOT, &QueryOptions::default()).await.map(|(configuration, _)| configuration)
     }
 
-    /// Writes these settings, unless they were changed since their `modify_index`. Returns whether it has.
+    /// Writes these settings, unless they were changed since their `modify_index`. Returns whether they were written.
     pub async fn set_autopilot_configuration(&self, configuration: &AutopilotConfiguration) -> Result<bool, Error> {
         let cas = configuration.modify_index.to_string();
         self.write(Method::PUT, AUTOPILOT, &[("cas", cas.as_str())], Some(configuration)).await

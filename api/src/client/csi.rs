@@ -38,13 +38,13 @@ impl Client {
         self.write(Method::PUT, &path, &[], Some(&CsiVolumeWriteRequest { volumes: vec![volume] })).await
     }
 
-    /// Forgets a volume and keeps its data. With `force`, also one that is still attached.
+    /// Forgets a volume and keeps its data. With `force`, also a volume that is still attached.
     pub async fn deregister_csi_volume(&self, id: &str, force: bool) -> Result<(), Error> {
         let params = [("force", if force { "true" } else { "false" })];
         self.write_bytes(Method::DELETE, &path(["volume", "csi", id]), &params, NO_BODY).await.map(drop)
     }
 
-    /// Deletes a volume with its data. `secrets` are added to its own.
+    /// Deletes a volume with its data. `secrets` are added to the volume's own.
     pub async fn delete_csi_volume(&self, id: &str, secrets: &BTreeMap<String, String>) -> Result<(), Error> {
         let path = path(["volume", "csi", id, "delete"]);
         self.with_secrets(&path, secrets)?.write_bytes(Method::DELETE, &path, &[], NO_BODY).await.map(drop)

@@ -11,7 +11,7 @@ use super::tls::HttpsFailure;
 pub enum ErrorKind {
     /// No connection could be made. Nothing was sent.
     Unreachable,
-    /// A check of TLS failed, such as that of a certificate.
+    /// A check of TLS failed, such as the verification of a certificate.
     Tls,
     /// The connection broke or timed out. A write may have been applied.
     Interrupted,
@@ -139,7 +139,7 @@ impl Error {
         }
     }
 
-    /// Whether a check of TLS failed, such as that of a certificate. Another attempt would fail as well.
+    /// Whether a check of TLS failed, such as the verification of a certificate. Another attempt would fail as well.
     pub fn is_tls(&self) -> bool {
         matches!(self, Self::Unreachable { source, .. } if HttpsFailure::of(source).is_some_and(HttpsFailure::is_tls))
     }
@@ -165,7 +165,7 @@ impl Error {
     }
 }
 
-/// Whether the message begins like `2 error(s) occurred:`, as that of a failed validation does.
+/// Whether the message begins like `2 error(s) occurred:`, as the message of a failed validation does.
 fn is_list_of_problems(message: &str) -> bool {
     message.lines().next().is_some_and(|line| line.starts_with(char::is_numeric) && line.ends_with(" occurred:"))
 }

@@ -22,8 +22,8 @@ pub struct EventOptions {
 impl Client {
     /// Subscribes to changes of the cluster. Each item has the events of one index; heartbeats are left out.
     ///
-    /// The stream ends after its first error, and 90 seconds without a heartbeat are one. It does not reconnect, because
-    /// that would hide missed deletions.
+    /// The stream ends after its first error. 90 seconds without a heartbeat are an error. The stream does not
+    /// reconnect, because that would hide missed deletions.
     pub async fn events(&self, options: &EventOptions) -> Result<BoxStream<'static, Result<Events, Error>>, Error> {
         let index = options.index.to_string();
         let mut params: Vec<_> = options.topics.iter().map(|topic| ("topic", topic.as_str())).collect();

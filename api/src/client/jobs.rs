@@ -27,7 +27,7 @@ pub struct DeregisterOptions {
     /// Whether the job is deleted as well.
     pub purge: bool,
     pub no_shutdown_delay: bool,
-    /// Priority of the evaluation; defaults to that of the job.
+    /// Priority of the evaluation; defaults to the job's priority.
     pub eval_priority: Option<u16>,
 }
 
@@ -61,7 +61,7 @@ impl Client {
         self.deregister(id, options, &[]).await
     }
 
-    /// As [`Self::deregister_job`], in all regions of a multiregion job. One that is away follows when it returns.
+    /// As [`Self::deregister_job`], in all regions of a multiregion job. A region that is away follows when it returns.
     pub async fn deregister_job_globally(
         &self,
         id: &str,

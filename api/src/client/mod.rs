@@ -107,9 +107,9 @@ impl fmt::Debug for Config {
 #[derive(Debug, Clone)]
 pub struct Client {
     config: Config,
-    /// Without it, the client connects to `http://` and `unix://` addresses.
+    /// Without TLS settings, the client connects to `http://` and `unix://` addresses.
     tls: Option<Tls>,
-    /// They replace the client's own headers with their names.
+    /// Extra headers, which replace the client's own headers of the same name.
     headers: HeaderMap,
     idle: Arc<Mutex<Vec<Connection>>>,
 }

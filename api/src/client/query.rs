@@ -27,7 +27,7 @@ pub struct QueryOptions {
     pub per_page: u32,
     /// [`QueryMeta::next_token`] of the previous page.
     pub next_token: String,
-    /// Namespace, or `*` for all; defaults to that of the client.
+    /// Namespace, or `*` for all; defaults to the client's namespace.
     pub namespace: Option<String>,
     pub params: Vec<(String, String)>,
 }

@@ -13,7 +13,7 @@ impl Client {
         self.get("/v1/orch/regions", options).await
     }
 
-    /// Creates a token with which one region joins this one. Each call creates another one.
+    /// Creates a token with which one region joins this one. Each call creates another token.
     pub async fn create_region_token(&self, request: &RegionTokenRequest) -> Result<JoinTokenCreated, Error> {
         self.write(Method::PUT, "/v1/orch/regions/join-token", &[], Some(request)).await
     }

@@ -31,7 +31,7 @@ impl Client {
         self.get(&path(["orch", "job", id, "sizes"]), &QueryOptions::default()).await.map(|(sizes, _)| sizes)
     }
 
-    /// Only the sizes with a hint or a recommendation. Fewer nodes are asked, and slow ones are left out.
+    /// Only the sizes with a hint or a recommendation. Fewer nodes are asked, and slow nodes are left out.
     pub async fn job_size_hints(&self, id: &str) -> Result<Vec<TaskSize>, Error> {
         let (path, options) = (path(["orch", "job", id, "sizes"]), QueryOptions::default());
         self.get_with(&path, &options, &[("hints", "true")]).await.map(|(sizes, _)| sizes)

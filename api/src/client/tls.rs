@@ -61,7 +61,7 @@ impl HttpsFailure {
         io::Error::new(source.kind(), Self { address: address.clone(), source })
     }
 
-    /// Finds it in the source of an error.
+    /// Finds the failure in the source of an error.
     pub(super) fn of(source: &io::Error) -> Option<&Self> {
         source.get_ref()?.downcast_ref()
     }

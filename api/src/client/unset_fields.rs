@@ -5,7 +5,8 @@ use serde_json::Value;
 
 use super::Error;
 
-/// The blocks with such fields, and those around them. Maps of the user, such as `Env`, must keep their empty values.
+/// The blocks with fields that can be unset, and the blocks that contain them. Maps of the user, such as `Env`, must
+/// keep their empty values.
 const BLOCKS: [&str; 14] = [
     "Artifacts",
     "Disconnect",

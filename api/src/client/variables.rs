@@ -13,7 +13,7 @@ use crate::variable::{
 pub enum VariableWritten {
     /// The variable as it is stored now.
     Done(Variable),
-    /// The write was refused: the variable has changed, or is locked. This is the stored one, without items.
+    /// The write was refused: the variable has changed, or is locked. This is the stored variable, without items.
     Conflict(Variable),
 }
 
@@ -95,7 +95,7 @@ impl Client {
         self.write(Method::PUT, "/v1/orch/keyring/recover", &[], Some(&body)).await
     }
 
-    /// Deletes a root key; with `force`, also one that still encrypts something.
+    /// Deletes a root key; with `force`, also a key that still encrypts something.
     pub async fn delete_root_key(&self, id: &str, force: bool) -> Result<KeyringDeleteResponse, Error> {
         let params = [("force", "true")];
         let params = if force { &params[..] } else { &[] };
@@ -108,7 +108,7 @@ fn variable_path(at: &str) -> String {
     path(["var"].into_iter().chain(at.split('/')))
 }
 
-/// Tells a conflict, whose answer is the stored variable, from other errors.
+/// Distinguishes a conflict, whose answer is the stored variable, from other errors.
 fn conflict(written: Result<Variable, Error>) -> Result<VariableWritten, Error> {
     match written {
         Ok(variable) => Ok(VariableWritten::Done(variable)),

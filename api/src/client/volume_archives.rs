@@ -12,7 +12,7 @@ use hyper::body::Frame;
 use super::{ANSWER_TIMEOUT, Client, Error, Query, decode, path};
 use crate::volume::{HostVolumeImportResponse, InUse};
 
-/// The parts of an archive. It is complete only if the stream ends without an error.
+/// The parts of an archive. The archive is complete only if the stream ends without an error.
 pub type Archive<E> = BoxStream<'static, Result<Bytes, E>>;
 
 impl Client {

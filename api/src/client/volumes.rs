@@ -25,7 +25,7 @@ impl Client {
         self.get(&path(["volume", "host", id]), options).await
     }
 
-    /// Creates a host volume. Repeating the call creates another one, unless the volume has an ID.
+    /// Creates a host volume. Repeating the call creates another volume, unless the volume has an ID.
     pub async fn create_host_volume(&self, volume: HostVolume) -> Result<HostVolumeWriteResponse, Error> {
         let request = HostVolumeWriteRequest { volume: Some(volume), policy_override: false };
         self.write(Method::PUT, "/v1/volume/host/create", &[], Some(&request)).await

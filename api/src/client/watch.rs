@@ -17,8 +17,8 @@ impl Client {
     /// Repeats a read as a blocking query, and yields its result each time its index has changed.
     ///
     /// The first item is the present result, unless `options.index` is its index. Changes between two polls are merged.
-    /// Every error is yielded. After a [temporary](super::ErrorKind::is_temporary) one the stream retries with backoff,
-    /// after any other it ends.
+    /// Every error is yielded. After a [temporary](super::ErrorKind::is_temporary) error the stream retries with
+    /// backoff, after any other error it ends.
     pub fn watch<'a, T, Read, Reading>(
         &self,
         options: QueryOptions,
@@ -46,7 +46,7 @@ impl Client {
 
 struct Watch {
     client: Client,
-    /// Its index is that of the last result.
+    /// Its index is the index of the last result.
     options: QueryOptions,
     /// Longest delay after the next failure.
     backoff: Duration,
@@ -55,7 +55,7 @@ struct Watch {
 }
 
 impl Watch {
-    /// Schedules the next request, and returns whether the outcome of this one is to be yielded.
+    /// Schedules the next request, and returns whether the outcome of the last request is to be yielded.
     fn advance(&mut self, started: Instant, outcome: Result<u64, &Error>) -> bool {
         match outcome {
             Ok(index) => {
