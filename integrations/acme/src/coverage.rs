@@ -1,4 +1,4 @@
-//! Which names a certificate covers, and when they need another one.
+//! Which names a certificate covers, and when they need a new certificate.
 
 use std::collections::BTreeSet;
 

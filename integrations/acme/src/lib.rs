@@ -1,6 +1,6 @@
 //! Certificates from a certificate authority (CA) that speaks ACME, such as Let's Encrypt.
 //!
-//! An [`Order`] is plain data: whoever stores it can go on where another process has stopped.
+//! An [`Order`] is plain data: once it is stored, another process can resume it.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
@@ -23,10 +23,10 @@ pub use self::coverage::{Coverage, needs_order, without_redundant};
 /// The directory of Let's Encrypt.
 pub const DEFAULT_DIRECTORY: &str = "https://acme-v02.api.letsencrypt.org/directory";
 
-/// Time for the CA to validate all names, and to sign.
+/// Timeout for the CA to validate all names, and to sign.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Time for the requests of one step, apart from the time in which the CA validates or signs.
+/// Timeout for the requests of one step, apart from the time in which the CA validates or signs.
 const REQUESTS_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An ACME CA, and the challenge with which it validates host names.
@@ -40,7 +40,7 @@ pub struct Settings {
     pub ca_file: Option<PathBuf>,
     pub binding: Option<AccountBinding>,
     pub challenge: ChallengeKind,
-    /// Domains whose names, and those below them, get certificates; all if it is empty.
+    /// Domains that get certificates, with their subdomains; empty allows all.
     pub domains: Vec<String>,
 }
 
@@ -113,7 +113,7 @@ pub struct Order {
     pub names: Vec<String>,
     /// The private key of the certificate, in PEM.
     pub key: String,
-    /// What nodes with ingress have to answer before [`Client::finish`].
+    /// The challenges that nodes with ingress have to answer before [`Client::finish`].
     pub challenges: Vec<ChallengeAnswer>,
 }
 
@@ -140,9 +140,9 @@ fn builder_with_root(file: &Path) -> Result<AccountBuilder, Error> {
 }
 
 impl Client {
-    /// Opens the account with these credentials, or else a new one. Returns the credentials of a new one.
+    /// Opens the account with these credentials, or else creates an account and returns its credentials.
     ///
-    /// Either gets the configured email address as its contact.
+    /// In both cases the account gets the configured email address as its contact.
     ///
     /// # Errors
     /// The CA does not answer, or refuses.
@@ -219,7 +219,7 @@ impl Client {
         Ok(Order { url: order.url().to_owned(), names: names.to_vec(), key, challenges })
     }
 
-    /// Has the names checked, and gets the certificate.
+    /// Asks the CA to validate the names, and gets the certificate.
     ///
     /// # Errors
     /// The CA does not answer, or refuses.

@@ -77,7 +77,7 @@ impl ConsulDouble {
         self.records.lock().paths.contains(path)
     }
 
-    /// Describes the present tokens as valid for the first hour of 1970. It goes on accepting them.
+    /// Describes the present tokens as valid for the first hour of 1970. The double still accepts them.
     pub fn backdate_tokens(&self) {
         let mut records = self.records.lock();
         records.backdated = records.logins.keys().cloned().collect();

@@ -1,4 +1,4 @@
-//! Follows keys with blocking queries. All readers of the same keys with the same token share one.
+//! Follows keys with blocking queries. All readers of the same keys with the same token share one query.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -18,9 +18,9 @@ use tracing::{info, warn};
 
 use crate::client::{ConsulClient, ConsulError, Token};
 
-/// How long Consul may wait for a change. It adds up to a sixteenth.
+/// How long Consul may wait for a change. Consul adds up to a sixteenth as jitter.
 const WAIT: Duration = Duration::from_secs(60);
-/// Between two queries: the index of a missing key grows with each write of another one.
+/// Pause between two queries: the index of a missing key grows with each write of another key.
 const PAUSE: Duration = Duration::from_millis(100);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(10);
 const MAX_ANSWER_BYTES: usize = 8 << 20;
@@ -28,7 +28,7 @@ const MAX_ANSWER_BYTES: usize = 8 << 20;
 /// Each request holds a connection. By default Consul takes 200 from one address, and registrations need some too.
 const MAX_BLOCKING: usize = 128;
 const MAX_IMMEDIATE: usize = 16;
-/// Between two reads of a key for which no blocking query is left.
+/// Pause between two reads of a key for which no blocking query is left.
 const POLL: Duration = Duration::from_secs(5);
 
 /// The running queries of a node.
@@ -63,7 +63,8 @@ enum ReadMode {
 /// A query that runs until it is dropped.
 #[derive(Debug)]
 pub struct KeyWatch {
-    /// The last answer; `None` before the first. A failure leaves it, but is signalled: the token may have expired.
+    /// The last answer; `None` before the first. A failure leaves the answer unchanged, but is signalled: the token may
+    /// have expired.
     pub values: watch::Receiver<Option<Arc<KeyValues>>>,
     _task: JoinSet<()>,
 }
@@ -111,7 +112,7 @@ async fn repeat(
         let answer = read(&client, &query, &token, mode).await;
         drop(permit);
         let pause = match answer {
-            // A poll without news wakes no template.
+            // A poll without a change wakes no template.
             Ok((values, _))
                 if mode == ReadMode::Immediate && index > 0 && sender.borrow().as_deref() == Some(&values) =>
             {

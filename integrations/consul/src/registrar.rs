@@ -13,7 +13,7 @@ use crate::registration::Registration;
 /// How often [`Registrar::repair`] must be called.
 pub const REPAIR_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The key in the metadata of services that names their registrar. Services of others are never touched.
+/// The key in the metadata of services that names their registrar. Services of other registrars are never touched.
 const OWNER: &str = "orch-owner";
 
 /// Makes Consul's registrations equal to wanted ones. Failures are logged when they begin, and repeated by the next call.
@@ -38,7 +38,7 @@ struct Registered {
 }
 
 impl Registrar {
-    /// `owner` must be the same after a restart, and differ from that of all others at this Consul agent.
+    /// `owner` must be the same after a restart, and differ from all other owners at this Consul agent.
     pub fn new(client: ConsulClient, owner: String) -> Self {
         Self { client, owner, registered: BTreeMap::new(), refusals: BTreeMap::new(), is_unreachable: false }
     }
@@ -79,7 +79,7 @@ impl Registrar {
         if std::mem::take(&mut self.is_unreachable) {
             info!("Consul answers again");
         }
-        // Those that are not wanted stay, to be removed with their own token: ours may not even see them.
+        // Services that are not wanted stay, to be removed with their own token: ours may not even see them.
         let is_lost = |it: &&Registration| {
             services.get(&it.id).is_none() || it.checks.iter().any(|it| checks.get(&it.id).is_none())
         };
@@ -110,8 +110,8 @@ impl Registrar {
     }
 
     async fn keep_registered(&mut self, service: &Registration) -> Result<(), ConsulError> {
-        // Consul may take a whole interval to see that a new instance is ready, while a deployment stops the next old one.
-        // It accepts a status only for checks that it does not have.
+        // Consul may take a whole interval to see that a new instance is ready, while a deployment stops the next old
+        // instance. Consul accepts a status only for checks that it does not have.
         if service.is_ready() && self.registered.get(&service.id).is_some_and(|known| !known.was_ready) {
             self.deregister(&service.id).await?;
         }

@@ -37,7 +37,7 @@ pub struct TaggedAddress {
 
 /// A health check. One of `http`, `tcp`, `grpc` and `ttl` is set.
 ///
-/// Consul refuses fields that it does not know, so those of newer versions are left out unless they are used.
+/// Consul refuses fields that it does not know, so fields of newer versions are left out unless they are used.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Check {

@@ -34,7 +34,7 @@ impl StandbyRedirects {
         let response = http.execute(request).await.map_err(|error| cause(&error))?;
         let (Some(location), Some(mut copy)) = (location(&response), copy) else { return Ok(response) };
         let Ok(target) = Url::parse(location) else {
-            // A relative redirect, such as that to a path without double slashes.
+            // A relative redirect, such as a redirect to a path without double slashes.
             *copy.url_mut() = same_origin(copy.url(), location).ok_or("it redirects to an invalid address")?;
             return http.execute(copy).await.map_err(|error| cause(&error));
         };
@@ -57,7 +57,7 @@ impl StandbyRedirects {
         active.http.execute(request).await.map_err(|error| cause(&error))
     }
 
-    /// The standby's client does not serve: with a `server_name`, it reaches only the standby.
+    /// The standby's client cannot be reused: with a `server_name`, it reaches only the standby.
     async fn endpoint(&self, origin: &str) -> Result<Arc<Endpoint>, String> {
         let mut active = self.active.lock().await;
         if let Some((_, endpoint)) = active.as_ref().filter(|(known, _)| known == origin) {

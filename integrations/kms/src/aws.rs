@@ -19,7 +19,7 @@ pub(crate) struct AwsKms {
 }
 
 impl AwsKms {
-    /// Takes the credentials of `settings` only. Those of an instance are never asked for.
+    /// Takes the credentials of `settings` only. The instance metadata service is never asked.
     pub(crate) fn open(settings: &KmsSettings) -> Result<Self, InvalidSettings> {
         let region = settings.required("region")?;
         let is_plain = region.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');

@@ -1,4 +1,4 @@
-//! A double of the transit engine, for tests of those who use a key management service.
+//! A double of the transit engine, for tests of code that uses a key management service.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::{KmsSettings, Provider, Variables};
 
 const TOKEN: &str = "t0ken";
 
-/// Encrypts in name only: its ciphertext holds the plaintext and the name of the key. It stops when it is dropped.
+/// Only pretends to encrypt: its ciphertext holds the plaintext and the name of the key. It stops when it is dropped.
 #[derive(Debug)]
 pub struct TransitDouble {
     url: String,

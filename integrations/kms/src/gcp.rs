@@ -104,7 +104,7 @@ impl ServiceAccount {
         })
     }
 
-    /// A signed statement of who asks, which is exchanged for an access token.
+    /// A signed JWT of the service account, which is exchanged for an access token.
     fn assertion(&self) -> Result<String, String> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_err(|error| error.to_string())?.as_secs();
         let claims = json!({

@@ -11,7 +11,7 @@ use crate::InvalidSettings;
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// More than any response about one key.
+/// Size limit of a response: more than any response about one key.
 const MAX_RESPONSE: usize = 64 << 10;
 
 /// The longest message of a service that is repeated.
@@ -67,7 +67,7 @@ impl HttpClient {
     }
 }
 
-/// What a service says about a failed request.
+/// A service's error message about a failed request.
 fn message(response: &Value) -> String {
     let text = |path: &str| response.pointer(path).and_then(Value::as_str);
     let found = ["/errors/0", "/error/message", "/error_description", "/message", "/Message", "/error", "/__type"]

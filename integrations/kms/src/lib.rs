@@ -1,8 +1,8 @@
 //! Keys of key management services, which encrypt the root keys of a cluster.
 //!
 //! [`KmsKey`] sends one request for each encryption and decryption. It uses the credentials of its configuration and of
-//! the environment variables that its provider names, and never looks for others: no request goes to the metadata
-//! service of a cloud.
+//! the environment variables that its provider names, and never looks for other credentials: no request goes to the
+//! metadata service of a cloud.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
@@ -53,7 +53,7 @@ impl Provider {
 #[error("{0}")]
 pub struct InvalidSettings(pub String);
 
-/// A key management service has not done what it was asked for.
+/// A request to a key management service has failed.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{key}: {problem}")]
 pub struct KmsError {
@@ -120,8 +120,8 @@ impl KmsKey {
         Ok(Self { id, client, service })
     }
 
-    /// The provider, the name of the block if it has one, and the key: `awskms:alias/orch`. What is encrypted is stored
-    /// beside it.
+    /// The provider, the name of the block if it has one, and the key: `awskms:alias/orch`. It is stored beside each
+    /// ciphertext.
     pub fn id(&self) -> &str {
         &self.id
     }

@@ -24,7 +24,7 @@ impl fmt::Debug for KmsSettings {
     }
 }
 
-/// The keys of each provider, and the variables that stand in for missing ones.
+/// The keys of each provider, and the variables that stand in for missing keys.
 const fn keys(provider: Provider) -> &'static [(&'static str, &'static [&'static str])] {
     match provider {
         Provider::Transit => &[
@@ -79,7 +79,7 @@ const fn required(provider: Provider) -> &'static [&'static str] {
 }
 
 impl KmsSettings {
-    /// Takes the keys of a block, and variables for those that it lacks. Fails if a key is missing or unknown.
+    /// Takes the keys of a block, and variables for the keys that it lacks. Fails if a key is missing or unknown.
     pub fn read(
         provider: Provider,
         block: &BTreeMap<String, String>,

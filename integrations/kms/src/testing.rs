@@ -27,7 +27,7 @@ pub(crate) fn open(provider: Provider, keys: &[(&str, &str)]) -> KmsKey {
 /// A request as the service has received it.
 #[derive(Clone)]
 pub(crate) struct Received {
-    /// With its query.
+    /// The path, with its query.
     pub(crate) path: String,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Vec<u8>,

@@ -16,7 +16,7 @@ use crate::{InvalidSettings, KmsSettings};
 const MIN_RENEWAL: Duration = Duration::from_secs(5);
 
 pub(crate) struct Transit {
-    /// Of the API, ends with `/v1`.
+    /// Base URL of the API, which ends with `/v1`.
     base: String,
     mount: String,
     key: String,
@@ -68,7 +68,7 @@ impl Transit {
         STANDARD.decode(text(&response, "/data/plaintext")?).map_err(|error| error.to_string())
     }
 
-    /// Renews the token at half of its life.
+    /// Renews the token at half of its TTL.
     pub(crate) async fn renew_token(&self, client: &HttpClient) -> Result<Option<Duration>, String> {
         if !self.renews {
             return Ok(None);

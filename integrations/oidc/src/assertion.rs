@@ -16,7 +16,7 @@ use crate::LoginError;
 /// Lifetime of an assertion, in seconds.
 const TTL: u64 = 300;
 
-/// What an assertion says.
+/// The claims of an assertion.
 #[derive(Debug, Serialize)]
 pub struct AssertionClaims<'a> {
     iss: &'a str,
@@ -60,7 +60,7 @@ fn thumbprint(pem: &str, algorithm: &'static aws_lc_rs::digest::Algorithm) -> Re
 /// Adds the configured fields to the header of an assertion.
 pub fn add_headers(header: &mut Header, more: &BTreeMap<String, String>) {
     for (name, value) in more {
-        // A field of the library's own would appear twice.
+        // A field that the library also writes would appear twice.
         match name.as_str() {
             "kid" => header.kid = Some(value.clone()),
             "typ" => header.typ = Some(value.clone()),

@@ -30,7 +30,7 @@ fn text(value: &Value) -> Option<String> {
 }
 
 impl MappedClaims {
-    /// Picks the claims that the auth method names. Missing ones are left out.
+    /// Picks the claims that the auth method names. Missing claims are left out.
     pub fn of(config: &AuthMethodConfig, claims: &Value) -> Result<Self, LoginError> {
         let mut mapped = Self::default();
         for (source, name) in &config.claims {

@@ -32,7 +32,7 @@ pub struct PendingLogin {
 
 /// Proves to a provider that a request is from this cluster.
 pub enum ClientProof {
-    /// PKCE has to do.
+    /// A public client, which relies on PKCE alone.
     None,
     Secret(String),
     /// A signed token.
@@ -140,7 +140,7 @@ impl CodeFlow<'_> {
     }
 
     /// Sends the token request. A secret goes by `client_secret_basic` and then by `client_secret_post`: providers
-    /// announce both, but may accept only the one that the client was registered with.
+    /// announce both, but may accept only the method that the client was registered with.
     async fn tokens(&self, http: &Client, endpoint: &str, form: String) -> Result<Tokens, LoginError> {
         const WHAT: &str = "a token for the code";
         let post =
@@ -153,7 +153,7 @@ impl CodeFlow<'_> {
             answer => return answer,
         };
         match document(WHAT, post(format!("{form}&client_id={id}&client_secret={secret}")).send().await).await {
-            // Either may name the real cause.
+            // Either error may name the real cause.
             Err(LoginError::Refused(second)) if second != first => {
                 Err(LoginError::Refused(format!("{first}; with client_secret_post, {second}")))
             }

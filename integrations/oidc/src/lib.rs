@@ -1,4 +1,4 @@
-//! Logging in with the tokens of others: JWT from programs, and OpenID Connect for people.
+//! Logging in with the tokens of other issuers: JWT from programs, and OpenID Connect for people.
 //!
 //! This crate speaks with identity providers and verifies what they sign. What a login permits is up to the servers.
 //!
@@ -20,13 +20,13 @@ pub use code_flow::{ClientProof, CodeFlow, PendingLogin};
 pub use provider::Providers;
 pub use verify::is_public_key;
 
-/// Why nobody is logged in.
+/// Why a login has failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LoginError {
     /// The token is not accepted.
     #[error("{0}")]
     Refused(String),
-    /// The provider cannot be asked.
+    /// The provider is unavailable.
     #[error("{0}")]
     Unavailable(String),
 }

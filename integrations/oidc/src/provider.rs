@@ -15,18 +15,18 @@ use tokio::time::Instant;
 
 use crate::LoginError;
 
-/// Time for an answer of a provider.
+/// Timeout for an answer of a provider.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Size limit of an answer.
 const MAX_BYTES: usize = 1 << 20;
-/// Redirects that are followed to a public document.
+/// Maximum number of redirects that are followed to a public document.
 const MAX_REDIRECTS: usize = 5;
-/// How long descriptions and keys are used without asking for newer ones.
+/// How long descriptions and keys are cached.
 const KEYS_TTL: Duration = Duration::from_secs(300);
-/// Shortest time between two requests for keys, so that wrong tokens do not cause one each.
+/// Shortest time between two requests for keys, so that wrong tokens do not cause a request each.
 const KEYS_PAUSE: Duration = Duration::from_secs(5);
 
-/// What an OpenID Connect provider says of itself.
+/// The discovery document of an OpenID Connect provider.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 pub(crate) struct Discovery {
     pub(crate) issuer: String,
@@ -142,7 +142,7 @@ impl Providers {
         Ok(found)
     }
 
-    /// The keys at `url`; newer ones if those that are known lack `kid`.
+    /// The keys at `url`; they are fetched again if the cached keys lack `kid`.
     pub(crate) async fn keys(
         &self,
         url: &str,

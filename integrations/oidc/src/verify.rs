@@ -12,20 +12,20 @@ use crate::provider::Providers;
 
 /// How long an expired token, or one that begins later, is accepted by default, in seconds.
 const DEFAULT_LEEWAY: i64 = 150;
-/// The same for differences between clocks.
+/// The default allowance for clock skew, in seconds.
 const DEFAULT_CLOCK_SKEW: i64 = 60;
 
 fn refused(reason: impl ToString) -> LoginError {
     LoginError::Refused(reason.to_string())
 }
 
-/// Zero stands for the default, and less for none.
+/// Zero stands for the default, and a negative value for none.
 fn seconds(configured: Nanos, default: i64) -> u64 {
     let seconds = if configured == Nanos::ZERO { default } else { configured.0 / 1_000_000_000 };
     u64::try_from(seconds).unwrap_or(0)
 }
 
-/// What a token must say besides being signed.
+/// The claims that a token must have, besides a valid signature.
 #[derive(Debug)]
 pub(crate) struct Expected<'a> {
     pub(crate) kind: TokenKind,

@@ -1,8 +1,8 @@
 //! Metrics and traces in the formats of other programs: Prometheus, statsd, Datadog and OpenTelemetry.
 //!
-//! Most metrics go through the recorder of the `metrics` crate, which never drops a series. Those of jobs, tasks and
-//! nodes come and go, so their owners write them into [`Readings`] when somebody asks. [`push`] sends both kinds to
-//! sinks, and [`traces`] exports spans. Neither costs anything unless it is configured.
+//! Most metrics go through the recorder of the `metrics` crate, which never drops a series. The series of jobs, tasks
+//! and nodes come and go, so their owners write them into [`Readings`] on demand. [`push`] sends both kinds to sinks,
+//! and [`traces`] exports spans. Neither costs anything unless it is configured.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 

@@ -34,7 +34,7 @@ impl std::fmt::Debug for VaultClient {
     }
 }
 
-/// What a Vault cluster says about itself.
+/// The health of a Vault cluster, as it reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Health {
     pub version: String,
@@ -72,7 +72,7 @@ impl VaultClient {
 
     /// Asks for version and state, which needs no token.
     pub async fn health(&self) -> Result<Health, VaultError> {
-        // It belongs to no namespace, and its status tells of the state.
+        // This endpoint belongs to no namespace, and its HTTP status encodes the cluster's state.
         let (_, body) = self.in_namespace("root").exchange(Method::GET, "sys/health", None, None).await?;
         let text = |name: &str| body.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
         let flag = |name: &str| body.get(name).and_then(Value::as_bool);
@@ -148,7 +148,8 @@ impl VaultClient {
         }
     }
 
-    /// `path` with `part` after that of its secrets engine if it lacks one; `None` outside version 2 key-value engines.
+    /// `path` with `part` after the mount path of its secrets engine, unless it is there already; `None` outside
+    /// version 2 key-value engines.
     async fn versioned_path(
         &self,
         path: &str,

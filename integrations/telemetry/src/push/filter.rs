@@ -1,9 +1,9 @@
 //! Selects the metrics that sinks get.
 
-/// Rules by the beginning of a name. The longest that matches decides.
+/// Rules by the prefix of a metric's name. The longest matching prefix decides.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PrefixFilter {
-    /// Prefixes, and whether they are allowed. Of equal ones, a denial wins.
+    /// Prefixes, and whether they are allowed. Between equal prefixes, a denial wins.
     pub rules: Vec<(String, bool)>,
     /// Whether names without a rule are allowed.
     pub allows_others: bool,

@@ -23,7 +23,7 @@ use self::wire::{Point, Value};
 use crate::losses::count_dropped;
 use crate::readings::Readings;
 
-/// Intervals whose lines may wait for a slow sink. Later ones are dropped.
+/// Number of intervals whose lines may wait for a slow sink. Later lines are dropped.
 const QUEUED_INTERVALS: usize = 4;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,7 +46,7 @@ pub enum Protocol {
     Statsd,
     /// The same lines over TCP.
     Statsite,
-    /// Datagrams, with labels as tags after these.
+    /// Datagrams, with labels as tags after these fixed tags.
     Datadog { tags: Vec<String> },
 }
 

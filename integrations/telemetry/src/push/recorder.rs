@@ -1,4 +1,4 @@
-//! A recorder that keeps the values of one interval for the sinks, and passes all on to another.
+//! A recorder that keeps the values of one interval for the sinks, and passes all values on to another recorder.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -11,7 +11,8 @@ use parking_lot::{Mutex, RwLock};
 
 use super::wire::{Point, Value};
 
-/// Values of one timer that are sent per interval. With more, the sample rate tells the sink how many there were.
+/// Maximum number of values of one timer that are sent per interval. With more, the sample rate tells the sink how many
+/// there were.
 pub(super) const MAX_SAMPLES: usize = 100;
 
 pub struct PushRecorder {

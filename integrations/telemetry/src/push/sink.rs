@@ -29,7 +29,7 @@ enum Socket {
     Tcp(TcpStream),
 }
 
-/// Sends each batch of lines once. After an error it connects again for the next.
+/// Sends each batch of lines once. After an error it connects again for the next batch.
 pub(super) async fn send_all(sink: Sink, mut batches: mpsc::Receiver<String>) {
     let name = sink.protocol.name();
     let (mut outages, mut connection, mut failed_at) = (OutageLog::new(name), None, Instant::now());
@@ -81,7 +81,7 @@ async fn connect(Sink { protocol, address }: &Sink) -> io::Result<Socket> {
         socket.connect(path)?;
         return Ok(Socket::Unix(socket));
     }
-    // IPv4 first: `localhost` has both, and sinks listen on 127.0.0.1.
+    // IPv4 first: `localhost` has both kinds of address, and sinks listen on 127.0.0.1.
     let peer = lookup_host(address).await?.min_by_key(SocketAddr::is_ipv6);
     let peer = peer.ok_or_else(|| io::Error::other("the name has no address"))?;
     let local: SocketAddr =

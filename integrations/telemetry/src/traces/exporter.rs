@@ -73,7 +73,7 @@ impl Exporter {
         Ok(Self { endpoint, resource, spans, batch: Vec::new(), outages: OutageLog::new(SINK), is_rejecting: false })
     }
 
-    /// Exports until `shutdown`, and then for a moment what is left.
+    /// Exports until `shutdown`, and then flushes the remaining spans for a moment.
     pub async fn run(mut self, shutdown: CancellationToken) {
         shutdown.run_until_cancelled(self.export()).await;
         self.spans.close();

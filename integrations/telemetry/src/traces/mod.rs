@@ -20,7 +20,7 @@ pub use self::exporter::Exporter;
 pub use self::span::{Span, SpanContext, SpanKind, is_requested};
 use crate::losses::count_dropped;
 
-/// Spans that may wait for the collector. Further ones are dropped.
+/// Number of spans that may wait for the collector. Further spans are dropped.
 const QUEUED_SPANS: usize = 4096;
 
 /// Name of the collector in logs and metrics.

@@ -55,7 +55,7 @@ impl SpanContext {
 
 /// Whether evaluations with this trigger have the span of a request as their parent.
 ///
-/// The others also come from the leader, and an evaluation does not record which.
+/// The other triggers can also come from the leader, and an evaluation does not record its origin.
 pub const fn is_requested(trigger: Trigger) -> bool {
     matches!(trigger, Trigger::JobRegister | Trigger::JobDeregister)
 }
@@ -72,7 +72,7 @@ pub struct Span {
     pub context: SpanContext,
     /// A span of the same trace.
     pub parent: Option<SpanContext>,
-    /// A span of another trace that has caused this one.
+    /// A span of another trace that has caused this span.
     pub link: Option<SpanContext>,
     pub name: String,
     pub kind: SpanKind,
