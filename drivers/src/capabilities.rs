@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The features that a driver supports. The agent refuses a task that needs another one before it starts anything.
+/// The features that a driver supports. The agent refuses a task that needs another feature before it starts anything.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Capabilities {
     /// Tasks can be sent signals.

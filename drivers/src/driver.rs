@@ -118,10 +118,10 @@ pub trait Driver: Send + Sync + std::fmt::Debug {
         Ok(None)
     }
 
-    /// Creates a network for the tasks of an allocation, and returns the file of its namespace. Returns the same one as long
-    /// as that exists.
+    /// Creates a network for the tasks of an allocation, and returns the file of its namespace. Returns the same
+    /// network as long as it exists.
     ///
-    /// Only for drivers whose tasks cannot enter a network that the agent has created: those return `None`.
+    /// Only for drivers whose tasks cannot enter a network that the agent has created. Other drivers return `None`.
     async fn create_network(&self, alloc: AllocId, hostname: Option<&str>) -> Result<Option<PathBuf>, Error> {
         let _unused = (alloc, hostname);
         Ok(None)

@@ -23,7 +23,7 @@ pub struct ExecSpec {
 pub struct ExecSession {
     /// The command's input. Shut it down or drop it to end the input.
     pub stdin: Box<dyn AsyncWrite + Send + Unpin>,
-    /// The command's output. A terminal has only this one.
+    /// The command's output. A terminal has only this stream.
     pub stdout: Box<dyn AsyncRead + Send + Unpin>,
     /// The command's error output; ends immediately for a terminal.
     pub stderr: Box<dyn AsyncRead + Send + Unpin>,

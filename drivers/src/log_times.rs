@@ -123,7 +123,7 @@ struct LastEntry {
 impl TimeWriter {
     /// Dates the bytes from `offset` on in the log file with the number `file`, unless the last entry is recent.
     ///
-    /// Call it before the bytes are written, so that readers never find them undated. Errors are ignored: output
+    /// Call this before the bytes are written, so that readers never find them undated. Errors are ignored: output
     /// matters more than its time.
     pub fn mark(&mut self, target: LoggedStream<'_>, file: u64, offset: u64, time: Timestamp) {
         let entry = TimeEntry { offset, time };

@@ -15,8 +15,8 @@ pub const FILE: &str = "/etc/resolv.conf";
 /// The words that begin a line with search domains.
 const SEARCH: &[&str] = &["search", "domain"];
 
-/// Writes the file for `dns` to a directory that the task cannot change, and returns its path. Missing settings are those of
-/// the host. Blocks on the disk.
+/// Writes the file for `dns` to a directory that the task cannot change, and returns its path. Missing settings come
+/// from the host. Blocks on the disk.
 pub fn write(dns: &DnsConfig, dirs: &TaskDirs) -> Result<PathBuf, Error> {
     // If the file is missing, the host has no name servers to inherit.
     let host = std::fs::read_to_string(FILE).unwrap_or_default();
@@ -36,7 +36,7 @@ pub fn write_hosts(spec: &TaskSpec) -> Result<Option<PathBuf>, Error> {
     write_private("hosts", &table, &spec.dirs).map(Some)
 }
 
-/// Appends the names of a group's tasks to a table of host names, except those that it has already.
+/// Appends the names of a group's tasks to a table of host names, except names that the table has already.
 pub fn add_task_names(table: &mut String, network: &TaskNetwork) {
     for name in &network.task_names {
         let mut known = table.lines().filter_map(|line| line.split('#').next()).flat_map(str::split_whitespace);

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 pub struct TaskId {
     pub alloc_id: AllocId,
     pub task: String,
-    /// Counts the starts of the task from 0, so that late results of an earlier run are not mistaken for this one's.
+    /// Counts the starts of the task from 0, so that late results of an earlier run are not mistaken for this run's.
     pub run: u32,
 }
 
@@ -106,7 +106,7 @@ pub struct TaskPort {
     pub inside: u16,
 }
 
-/// A network that the tasks of an allocation share, apart from that of the host.
+/// A network that the tasks of an allocation share, separate from the host's network.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TaskNetwork {
     /// The file of the network namespace.
@@ -115,7 +115,7 @@ pub struct TaskNetwork {
     pub address: Option<IpAddr>,
     /// The address of the host in the same network.
     pub gateway: Option<IpAddr>,
-    /// The name that the tasks see as that of their machine.
+    /// The hostname that the tasks see.
     pub hostname: Option<String>,
     /// The names of the group's tasks that are valid as host names. They stand for the allocation's address.
     pub task_names: Vec<String>,
@@ -188,7 +188,7 @@ pub struct LogSpec {
     pub dir: PathBuf,
     /// Files kept per stream; at least 1.
     pub max_files: u32,
-    /// Size of a file in bytes at which the next one is begun; at least 1 MiB.
+    /// Size of a file in bytes at which it is rotated; at least 1 MiB.
     pub max_file_bytes: u64,
     /// Discards the output.
     pub disabled: bool,

@@ -60,7 +60,7 @@ pub(crate) enum AuthError {
     Helper { helper: String, cause: String },
 }
 
-/// Finds the credentials for `registry`: those of the task, else those of the node's file, else those of its helper.
+/// Finds the credentials for `registry`: in the task, else in the node's file, else from its helper.
 pub(crate) async fn find(
     registry: &str,
     task: Option<&TaskAuth>,

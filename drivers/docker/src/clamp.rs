@@ -44,7 +44,7 @@ pub(crate) fn clamp(error: &str, body: &mut ContainerCreateBody, allowed: HostLi
         let requested = ulimits.get(index)?.clone();
         let lower = |hard: &i64| *hard < requested.hard.map_or(i64::MAX, unlimited);
         let Some(hard) = (allowed.hard_limit)(number).filter(lower) else {
-            // This process could set the limit, so that of the engine must be lower. Its value is unknown: the
+            // This process could set the limit, so the engine's limit must be lower. Its value is unknown: the
             // container inherits it.
             ulimits.remove(index);
             return Some(format!("the host does not allow the ulimit {name}: the engine's own limit applies"));

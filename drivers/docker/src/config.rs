@@ -51,7 +51,7 @@ pub struct Config {
     pub tls: Option<Tls>,
     /// Sources of registry credentials.
     pub auth: Auth,
-    /// Patterns of the labels that containers get besides those of the driver; `*` matches any text.
+    /// Patterns of the labels that containers get besides the driver's labels; `*` matches any text.
     pub extra_labels: Vec<String>,
     /// Default log driver of containers. Drivers with rotated files keep two files of the size of the task's own log
     /// files by default.
@@ -123,7 +123,7 @@ pub struct Logging {
 pub struct Gc {
     /// Whether to remove unused images.
     pub image: bool,
-    /// Delay between the removal of an image's last container and that of the image.
+    /// Delay between the removal of an image's last container and the removal of the image.
     pub image_delay: Duration,
     /// Whether to remove containers when their task is destroyed.
     pub container: bool,

@@ -243,7 +243,7 @@ impl DriverCore {
         let attempts = task.container_exists_attempts.unwrap_or(self.config.container_exists_attempts);
         let launched = launch(&docker, &spec.id, &self.owner, plan, attempts).await?;
         if let Some(pinned) = pinned {
-            // It logs its own failure.
+            // `release` logs its own failure.
             drop(spawn_blocking(move || pinned.release()).await);
         }
         let container = TaskContainer::of(&launched.container, &self.owner);

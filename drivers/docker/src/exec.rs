@@ -26,7 +26,8 @@ use crate::engine;
 const BUFFER: usize = 64 * 1024;
 /// Interval for asking whether a command has exited while its output is still open.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Attempts to find and kill the processes of an abandoned command. Those of a remote engine are never found.
+/// Number of attempts to find and kill the processes of an abandoned command. Processes of a remote engine are never
+/// found.
 const KILL_ATTEMPTS: u32 = 50;
 const SIGKILL: i32 = 9;
 
@@ -181,7 +182,7 @@ impl Drop for DockerExec {
                 if found.running != Some(true) {
                     return;
                 }
-                // The engine reports PID 0 until it has recorded that of a command that runs already.
+                // The engine may report PID 0 for a command that is running already.
                 if let Some(pid) = found.pid.and_then(|pid| i32::try_from(pid).ok()).filter(|pid| *pid > 0) {
                     let container = container.clone();
                     let _panicked = spawn_blocking(move || kill_session(&container, pid)).await;

@@ -19,7 +19,7 @@ const WAIT: Duration = Duration::from_millis(900);
 /// Time after which a silent engine is unhealthy. A busy one takes seconds to answer.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Takes the fingerprints of an engine. A slow query goes on in the background, and the last result holds meanwhile.
+/// Takes the fingerprints of an engine. A slow query continues in the background, and the last result holds meanwhile.
 #[derive(Debug, Default)]
 pub(crate) struct Fingerprinter(Mutex<State>);
 

@@ -120,7 +120,8 @@ impl Images {
             return Ok(());
         }
         match self.pull(reference, spec, task).await {
-            // A task that has run here goes on without its registry. `force_pull` may be meant to check its credentials.
+            // A task that has run here starts again without its registry. `force_pull` may be meant to check its
+            // credentials.
             Err(error) if spec.id.run > 0 && !task.force_pull => {
                 spec.progress.report(format!("Using the image on this node: {error}"));
                 Ok(())
@@ -228,7 +229,7 @@ impl Images {
             self.0.fetched().extend(local);
             return Ok(());
         };
-        // A restart goes on with the local image.
+        // A restart continues with the local image.
         if local.is_some() && self.is_mutable(reference) && !task.force_pull && spec.id.run == 0 {
             message.push_str("; the node has it, but `latest` is always pulled: give a local image another tag");
         }

@@ -105,7 +105,8 @@ async fn create(
     }
 }
 
-/// Frees the name of a new container: removes the one that has it, or renames it if it is of an earlier run.
+/// Frees the name of a new container: removes the container that has the name, or renames it if it is of an earlier
+/// run.
 ///
 /// Returns the existing container if it is of the same run and running.
 async fn free_name(
@@ -137,7 +138,7 @@ async fn free_name(
     };
     match outcome {
         Ok(()) => Ok(None),
-        // It was removed or renamed in the meantime. The next attempt to create the container decides.
+        // The container was removed or renamed in the meantime. The next attempt to create the container decides.
         Err(error) if engine::is_missing(&error) || engine::is_conflict(&error) => Ok(None),
         Err(error) => Err(start_failed(&format!("removing or renaming the container {name}"), &error)),
     }

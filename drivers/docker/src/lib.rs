@@ -44,8 +44,8 @@ pub use driver::DockerDriver;
 pub use podman::{PODMAN_OPTIONS, podman_config};
 pub use task_config::OPTIONS;
 
-/// The node that a driver runs on. Containers are labelled with it, and the driver only ever removes those of its own
-/// node.
+/// The node that a driver runs on. Containers are labelled with it, and the driver only ever removes its own node's
+/// containers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeIdentity {
     /// ID of the node.

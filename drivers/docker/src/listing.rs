@@ -12,7 +12,7 @@ pub(crate) const FORGOTTEN_PREFIX: &str = "forgotten-";
 /// A container of this node as the engine lists it.
 pub(crate) struct ListedContainer {
     pub(crate) name: String,
-    /// Its start time is that of its creation: the engine's list has no other.
+    /// Its start time is the time of its creation: the engine's list has no other.
     pub(crate) container: TaskContainer,
     state: Option<ContainerSummaryStateEnum>,
 }

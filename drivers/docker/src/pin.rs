@@ -50,11 +50,11 @@ pub(crate) fn pin_sources(
             Confined::Own(path) => path,
             Confined::Shared(below) if below.as_os_str().is_empty() => dirs.shared.clone(),
             Confined::Shared(below) => {
-                // The engine creates missing sources of `volumes`, but not those of `mount` blocks.
+                // The engine creates missing sources of `volumes`, but not sources of `mount` blocks.
                 let creates = container.binds.iter().flatten().any(is_source);
                 let opened = match open_below(&dirs.shared, &below, creates) {
                     Ok(opened) => opened,
-                    // An agent that is not root.
+                    // This happens to an agent that is not root.
                     Err(error) if error.raw_os_error() == Some(Errno::ACCESS.raw_os_error()) => continue,
                     Err(error) => return Err(format!("cannot mount {text}: {error}")),
                 };

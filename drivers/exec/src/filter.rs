@@ -80,8 +80,8 @@ const PRIVILEGED: &[(Capability, &[libc::c_long])] = &[
     (Capability::CAP_SYS_RAWIO, &[libc::SYS_iopl, libc::SYS_ioperm]),
 ];
 
-/// System calls that no task may use: key rings belong to no namespace, and the others are obsolete or a frequent way
-/// out of sandboxes.
+/// System calls that no task may use: key rings belong to no namespace, and the other calls are obsolete or a frequent
+/// way out of sandboxes.
 const FORBIDDEN: &[libc::c_long] = &[
     libc::SYS_add_key,
     libc::SYS_keyctl,

@@ -64,7 +64,7 @@ pub(crate) fn layers(named: &str, task_dir: &Path, image_dirs: &[PathBuf]) -> Re
         let made = std::fs::DirBuilder::new().recursive(true).mode(0o755).create(path);
         made.map_err(|source| ImageError::Make { path: path.clone(), source })?;
     }
-    // The mode of this directory is that of the task's `/`.
+    // The mode of this directory becomes the mode of the task's `/`.
     std::fs::set_permissions(&changes, std::os::unix::fs::PermissionsExt::from_mode(0o755))
         .map_err(|source| ImageError::Make { path: changes.clone(), source })?;
     Ok(Layers { image, changes, work })

@@ -39,8 +39,8 @@ pub struct JavaConfig {
 }
 
 impl JavaConfig {
-    /// Reads the `config` of `plugin "java"`. What it leaves open is as in `plugin "exec"`, so that the restrictions of
-    /// that sandbox hold for both drivers.
+    /// Reads the `config` of `plugin "java"`. Unset keys take their values from `plugin "exec"`, so that the
+    /// restrictions of that sandbox hold for both drivers.
     ///
     /// # Errors
     /// [`Error::InvalidConfig`] with all errors.

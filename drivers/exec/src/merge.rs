@@ -39,7 +39,7 @@ pub(crate) struct OverlayLink {
 /// Additions to the overlays of a task.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Additions {
-    /// Mounts on top of the overlays: those of the host, which overlays leave out, and directories that only the task
+    /// Mounts on top of the overlays: the host's mounts, which overlays leave out, and directories that only the task
     /// has.
     pub(crate) mounts: Vec<HostPath>,
     pub(crate) links: Vec<OverlayLink>,
@@ -65,7 +65,7 @@ fn has_place(path: &Path, is_dir: bool) -> bool {
     path.symlink_metadata().is_ok_and(|found| !found.is_symlink() || is_dir && path.is_dir())
 }
 
-/// Finds the task's files in the directories of `uppers`, except for those below `mounted`.
+/// Finds the task's files in the directories of `uppers`, except for files below `mounted`.
 pub(crate) fn find(
     uppers: &[UpperLayer],
     dirs: &TaskDirs,

@@ -27,9 +27,9 @@ pub(crate) enum MountpointError {
     Missing(PathBuf),
 }
 
-/// Makes sure that the mount point exists. Created ones stay as long as the allocation.
+/// Makes sure that the mount point exists. Created mount points stay as long as the allocation.
 ///
-/// Directories that an overlay needs above it get owner and mode of those in the lower layer.
+/// Directories that an overlay needs above it get owner and mode of their counterparts in the lower layer.
 pub(crate) fn prepare(mountpoint: &Mountpoint, uppers: &[UpperLayer]) -> Result<(), MountpointError> {
     match mountpoint {
         Mountpoint::Made { base, inside, is_dir } => {

@@ -56,7 +56,7 @@ pub(crate) struct SandboxInput<'a> {
     pub(crate) chroot: Vec<HostPath>,
     /// Directories of the host that are merged with the task's files at the same place, outer ones before inner ones.
     pub(crate) merged: Vec<HostPath>,
-    /// The upper layers of the overlays; those of `merged` are in the same order.
+    /// The upper layers of the overlays; the layers of `merged` are in the same order.
     pub(crate) uppers: Vec<UpperLayer>,
     pub(crate) additions: Additions,
     /// The volumes, and whether each is a directory.

@@ -30,8 +30,8 @@ pub(crate) struct UpperLayer {
 }
 
 impl UpperLayer {
-    /// Empties or creates the upper layer and copies owner and mode of the lower one, because the task sees those of
-    /// the upper layer.
+    /// Empties or creates the upper layer and copies owner and mode of the lower layer, because the task sees the upper
+    /// layer's owner and mode.
     pub(crate) fn clear(&self) -> io::Result<()> {
         orch_host::tree::remove(&self.dir)?;
         std::fs::DirBuilder::new().recursive(true).mode(0o755).create(&self.dir)?;
@@ -48,7 +48,7 @@ impl UpperLayer {
     }
 }
 
-/// The upper layers of all overlays of a task: that of its image, or one for each directory in `merged`.
+/// The upper layers of all overlays of a task: one for its image, or one for each directory in `merged`.
 pub(crate) fn all(dirs: &TaskDirs, layers: Option<&Layers>, merged: &[HostPath]) -> Vec<UpperLayer> {
     let root = layers.map(|Layers { image, changes, work: _ }| UpperLayer {
         target: "/".into(),

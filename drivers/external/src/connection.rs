@@ -20,16 +20,16 @@ pub(crate) const BASE: &str = "hashicorp.nomad.plugins.base.proto.BasePlugin";
 pub(crate) const DRIVER: &str = "hashicorp.nomad.plugins.drivers.proto.Driver";
 pub(crate) const STDIO: &str = "plugin.GRPCStdio";
 
-/// Time for a call that does not wait for a task.
+/// Timeout of a call that does not wait for a task.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Characters of a plugin's text that are kept. Events of tasks are stored in the log of the servers.
+/// Maximum length of a plugin's message. Events of tasks are stored in the log of the servers.
 const MAX_MESSAGE_CHARS: usize = 1000;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Connection {
     channel: Channel,
-    /// The channel reaches the socket through it, because the path of a socket has at most 107 bytes.
+    /// The channel reaches the socket through this directory, because the path of a socket has at most 107 bytes.
     _dir: Arc<File>,
 }
 
@@ -66,7 +66,7 @@ impl Connection {
         answer.ok_or_else(|| Status::internal(format!("{method} has ended without an answer")))
     }
 
-    /// A call with several answers.
+    /// A streaming call.
     pub(crate) async fn watch(
         &self,
         service: &str,
@@ -98,12 +98,12 @@ pub(crate) async fn next<R: Message + Default>(answers: &mut Streaming<Bytes>) -
     answers.message().await?.map(R::decode).transpose().map_err(malformed)
 }
 
-/// Whether the connection has failed, so that the plugin has not said this.
+/// Whether the connection has failed, so that this status is not the plugin's.
 pub(crate) fn is_broken(status: &Status) -> bool {
     status.source().is_some() || matches!(status.code(), Code::Unavailable | Code::Cancelled | Code::DeadlineExceeded)
 }
 
-/// What the plugin has said, or how its connection has failed.
+/// The plugin's error message, or how its connection has failed.
 pub(crate) fn cause(status: &Status) -> String {
     status.source().map_or_else(|| excerpt(status.message()), |source| ErrorChain(source).to_string())
 }

@@ -27,7 +27,7 @@ use crate::records::{Records, TaskRecord};
 use crate::task::{Phase, Task};
 use crate::{exec, request, schema};
 
-/// Time for the first fingerprint, and for the first statistics of a task.
+/// Timeout for the first fingerprint, and for the first statistics of a task.
 const FINGERPRINT_WAIT: Duration = Duration::from_millis(900);
 const STATS_WAIT: Duration = Duration::from_secs(5);
 
@@ -47,7 +47,8 @@ pub struct ExternalDriver {
 }
 
 impl ExternalDriver {
-    /// Starts the plugin unless it runs, configures it, and gives it the tasks of earlier agents. The error is the end of a sentence.
+    /// Starts the plugin unless it is running, configures it, and gives it the tasks of earlier agents. The error is
+    /// the end of a sentence.
     pub async fn load(program: PluginProgram, node: NodeFacts, supervisor: Handle) -> Result<Self, String> {
         let records = Records::below(&program.dir);
         let known = records.all();
@@ -62,7 +63,7 @@ impl ExternalDriver {
         for record in known {
             match record.plugin_handle {
                 Some(_) => driver.add(Task::new(record, Output::default(), None)),
-                // The agent has died in the middle of its start.
+                // The agent has died in the middle of the task's start.
                 None => driver.remove(&record.handle.id, &Output::default()).await,
             }
         }
@@ -109,7 +110,7 @@ impl ExternalDriver {
         }
     }
 
-    /// Removes all of a task that has ended, or has not started.
+    /// Removes all traces of a task that has ended, or has not started.
     async fn remove(&self, id: &TaskId, output: &Output) {
         self.release(id).await;
         output.close(&self.plugin.supervisor, id).await;
@@ -118,7 +119,7 @@ impl ExternalDriver {
         self.plugin.listeners.lock().remove(&id.to_string());
     }
 
-    /// Returns the connection that has started it.
+    /// Returns the connection to the plugin process that has started the task.
     async fn start_recorded(&self, record: &mut TaskRecord, task: m::Task) -> Result<Connection, Error> {
         let failed = |message, recoverable| Error::StartFailed { message, recoverable };
         let put = |record: &TaskRecord| {
@@ -258,7 +259,7 @@ impl Driver for ExternalDriver {
     }
 }
 
-/// Such as `SIGHUP`, for any of its spellings.
+/// The canonical name of a signal, such as `SIGHUP`, for any of its spellings.
 fn signal_name(given: &str) -> Result<String, Error> {
     let unknown = || Error::Failed { message: format!("there is no signal {given:?}"), source: None };
     signals::number(given).and_then(signals::name).ok_or_else(unknown)

@@ -14,7 +14,7 @@ use crate::messages::{Chunk, ExecInput, ExecOutput, exec_input};
 
 const BUFFER_BYTES: usize = 32 << 10;
 
-/// The protocol has no environment for the command, so it gets that of its task.
+/// The protocol has no environment for the command, so the command gets its task's environment.
 pub(crate) fn start(connection: Connection, task: &TaskId, spec: ExecSpec) -> ExecSession {
     let ((stdin, input), (stdout, output), (stderr, errors)) =
         (duplex(BUFFER_BYTES), duplex(BUFFER_BYTES), duplex(BUFFER_BYTES));

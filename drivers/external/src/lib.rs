@@ -1,4 +1,4 @@
-//! Task drivers that are programs of others, in the plugin protocol of Nomad.
+//! Third-party task drivers, which speak Nomad's plugin protocol.
 //!
 //! The supervisor runs each plugin, so it outlives the agent. A plugin that dies is started again, and gets its tasks back.
 //!

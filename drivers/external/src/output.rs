@@ -12,7 +12,7 @@ use rustix::fs::{CWD, FileType, Mode};
 
 use crate::process::plain_process;
 
-/// Opened for writing, too, so that the pipes do not end when a plugin does.
+/// The pipes are opened for writing, too, so that they do not reach end of file when a plugin exits.
 const COPY: &str = r#"exec 3<>"$1" 4<>"$2"; cat <&3 & exec cat <&4 >&2"#;
 
 /// Time for the last output to reach the log.
@@ -24,12 +24,12 @@ const POLL: Duration = Duration::from_millis(10);
 pub(crate) struct Output(Vec<(PathBuf, File)>);
 
 impl Output {
-    /// Returns it with the paths for stdout and stderr.
+    /// Also returns the paths for stdout and stderr.
     pub(crate) async fn open(supervisor: &Handle, spec: &TaskSpec) -> Result<(Self, [String; 2]), Error> {
         if spec.logs.disabled {
             return Ok((Self::default(), ["/dev/null"; 2].map(str::to_owned)));
         }
-        // Not among the logs, where tasks could put links in their place.
+        // The pipes are not in the log directory, where tasks could put links in their place.
         let (dir, TaskId { task, run, .. }) = (spec.dirs.task.parent().unwrap_or(&spec.dirs.task), &spec.id);
         let paths = ["stdout", "stderr"].map(|stream| dir.join(format!(".{task}.{run}.{stream}")));
         let mut output = Self::default();
@@ -55,7 +55,8 @@ impl Output {
         Ok((output, paths))
     }
 
-    /// Ends the copying once the pipes are empty. Pipes of an earlier agent go with the allocation's directory.
+    /// Ends the copying once the pipes are empty. Pipes of an earlier agent are removed with the allocation's
+    /// directory.
     pub(crate) async fn close(&self, supervisor: &Handle, task: &TaskId) {
         if !self.0.is_empty() {
             let has_rest =
@@ -64,7 +65,7 @@ impl Output {
             while has_rest() && began.elapsed() < DRAIN_TIMEOUT {
                 tokio::time::sleep(POLL).await;
             }
-            // For the write that follows the last read.
+            // Leaves time for the write that follows the last read.
             tokio::time::sleep(POLL).await;
         }
         let _ends_with_supervisor = supervisor.forget(&key(task)).await;

@@ -1,4 +1,4 @@
-//! A plugin across its processes: the present connection, and what the plugin says about itself.
+//! A plugin across its processes: the present connection, and the plugin's description of itself.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -27,7 +27,7 @@ const RESTARTS: Backoff = Backoff::new(Duration::from_millis(100), Duration::fro
 /// A process that has run for this long is replaced at once.
 const STABLE: Duration = Duration::from_secs(60);
 
-/// What a plugin has said when the agent started. Another program file takes effect with the next agent.
+/// A plugin's description of itself when the agent started. A replaced program file takes effect with the next agent.
 #[derive(Debug, Clone)]
 pub(crate) struct Description {
     pub(crate) name: String,
@@ -49,16 +49,16 @@ pub(crate) struct Plugin {
     pub(crate) node: NodeFacts,
     pub(crate) supervisor: Handle,
     pub(crate) description: Description,
-    /// `None` while no process is ready. Each value is another process.
+    /// `None` while no process is ready. Each new value belongs to a new process.
     pub(crate) connection: watch::Sender<Option<Connection>>,
-    /// `None` until the plugin has sent one.
+    /// `None` until the plugin has sent a fingerprint.
     pub(crate) fingerprint: watch::Sender<Option<Fingerprint>>,
-    /// Where the plugin's messages about each task go, by its ID.
+    /// Where the plugin's messages about each task go, by task ID.
     pub(crate) listeners: Mutex<BTreeMap<String, Progress>>,
 }
 
 impl Plugin {
-    /// Starts the plugin unless it runs. [`Self::keep`] has to follow.
+    /// Starts the plugin unless it is running. [`Self::keep`] has to follow.
     pub(crate) async fn load(
         program: PluginProgram,
         node: NodeFacts,
@@ -105,7 +105,7 @@ impl Plugin {
         }
     }
 
-    /// Returns with the reason when the process is of no more use.
+    /// Returns with the reason when the process has become unusable.
     async fn follow(&self, entry: &TaskEntry) -> String {
         let Some(connection) = self.connection.borrow().clone() else { return String::new() };
         let fingerprints = async {
@@ -121,9 +121,9 @@ impl Plugin {
                 self.listeners.lock().get(&id).inspect(|listener| listener.report(excerpt(&message)));
             }
         };
-        // A closed handle means that this agent ends. The process stays for the next one.
+        // A closed handle means that this agent ends. The process stays for the next agent.
         let is_closed = self.supervisor.wait(&entry.key).map(|end| matches!(end, Err(orch_supervisor::Error::Closed)));
-        // A stream that ends by itself has said all there is.
+        // A stream that ends by itself is no failure.
         tokio::select! {
             false = is_closed => "its process has ended".to_owned(),
             Err(status) = fingerprints => format!("Fingerprint: {}", cause(&status)),

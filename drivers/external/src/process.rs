@@ -1,7 +1,7 @@
 //! The process of a plugin, as a child of the supervisor.
 //!
 //! Tasks may be its children or share its process group. So only the process itself is ever killed, and the supervisor
-//! forgets an ended one only when the driver has no tasks.
+//! forgets an ended process only when the driver has no tasks.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
@@ -39,7 +39,7 @@ pub struct PluginProgram {
     pub dir: PathBuf,
 }
 
-/// What plugins are told about their node.
+/// The facts about their node that plugins get.
 #[derive(Debug, Clone, Default)]
 pub struct NodeFacts {
     pub id: String,
@@ -53,18 +53,18 @@ impl PluginProgram {
         self.path.file_name().unwrap_or_default().to_string_lossy().into_owned()
     }
 
-    /// Begins the keys of its processes.
+    /// The prefix of the supervisor's keys for this plugin's processes.
     fn key_prefix(&self) -> String {
         format!("{KEY_PREFIX}{}.", hash(&self.name()))
     }
 
-    /// Begins the keys of its processes with this program file and these settings.
+    /// The key prefix for processes with this program file and these settings.
     fn current_prefix(&self) -> String {
         let file = std::fs::metadata(&self.path).map(|facts| (facts.ino(), facts.len(), facts.mtime())).ok();
         format!("{}{}.", self.key_prefix(), hash(&format!("{:?}", (&self.path, file, &self.args, &self.config))))
     }
 
-    /// Connects to the running process if it is current. Otherwise it replaces it.
+    /// Connects to the running process if it is current. Otherwise replaces that process.
     pub(crate) async fn ensure_running(&self, supervisor: &Handle) -> Result<(TaskEntry, Connection), String> {
         let (known, current) = (self.processes(supervisor).await?, self.current_prefix());
         let (wanted, outdated): (Vec<_>, Vec<_>) =
@@ -80,7 +80,7 @@ impl PluginProgram {
         let connected = async { Connection::open(&self.handshake(&entry).await?).await };
         let connected = connected.await;
         if connected.is_err() && wanted.is_empty() {
-            // It has no tasks, so its children can go too.
+            // The new process has no tasks, so its children can be killed too.
             let _ends_with_supervisor = supervisor.kill(&entry.key).await;
         }
         let connection = connected.inspect_err(|_| kill(&entry))?;
@@ -114,7 +114,7 @@ impl PluginProgram {
         let own = [COOKIE, ("PLUGIN_PROTOCOL_VERSIONS", "2"), ("TMPDIR", &dir), ("PLUGIN_UNIX_SOCKET_DIR", socket_dir)];
         let inherited =
             std::env::vars_os().filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)));
-        // With it, a program believes that systemd supervises it.
+        // With this variable, a program believes that systemd supervises it.
         let inherited = inherited.filter(|(key, _)| key != "NOTIFY_SOCKET");
         let env: BTreeMap<_, _> = inherited.chain(own.map(|(key, value)| (key.to_owned(), value.to_owned()))).collect();
         let logs = LogSpec {
@@ -132,7 +132,7 @@ impl PluginProgram {
         supervisor.start(spec).await.map(|started| started.entry).map_err(|error| ErrorChain(&error).to_string())
     }
 
-    /// The socket that the first line of the process names. It is noted, because that line may be rotated away.
+    /// The socket that the first line of the process names. The path is saved, because that line may be rotated away.
     async fn handshake(&self, entry: &TaskEntry) -> Result<PathBuf, String> {
         let (note, began) = (self.dir.join("socket"), tokio::time::Instant::now());
         if let Ok(socket) = std::fs::read_link(&note) {
@@ -162,7 +162,7 @@ impl PluginProgram {
     }
 }
 
-/// Ends the plugins of an earlier agent that are not among `programs`. Their tasks go on.
+/// Ends the plugins of an earlier agent that are not among `programs`. Their tasks keep running.
 pub async fn stop_unconfigured(supervisor: &Handle, programs: &[PluginProgram]) {
     let is_configured = |key: &str| programs.iter().any(|program| key.starts_with(&program.key_prefix()));
     let all = supervisor.list().await.unwrap_or_default();
@@ -194,7 +194,7 @@ pub(crate) fn plain_process(key: TaskKey, command: PathBuf, args: Vec<String>, l
     }
 }
 
-/// A name for any text, for keys and files.
+/// A short hash of any text, for the names of keys and files.
 pub(crate) fn hash(text: &str) -> String {
     Sha256::digest(text).first_chunk::<12>().map(hex::encode).unwrap_or_default()
 }

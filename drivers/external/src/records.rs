@@ -1,4 +1,4 @@
-//! The driver's list of its tasks, one file each. Plugins have none, and forget their tasks when they die.
+//! The driver's list of its tasks, one file each. Plugins keep no such list, and forget their tasks when they die.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use crate::process::hash;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct TaskRecord {
-    /// Without a state: the plugin's handle has the task's environment, which the agent should not store again.
+    /// Has no `state`: the plugin's handle has the task's environment, which the agent should not store again.
     pub(crate) handle: TaskHandle,
     /// `None` until the plugin has answered that the task has started.
     pub(crate) plugin_handle: Option<Vec<u8>>,
@@ -30,7 +30,7 @@ impl Records {
         Self { dir: plugin_dir.join("tasks") }
     }
 
-    /// Damaged ones are left out: only a loss of power damages them, and that has ended their tasks.
+    /// Damaged records are left out: only a loss of power damages them, and that has ended their tasks.
     pub(crate) fn all(&self) -> Vec<TaskRecord> {
         let files = std::fs::read_dir(&self.dir).into_iter().flatten().flatten().map(|file| file.path());
         let complete = files.filter(|file| file.extension().is_some_and(|it| it == "json"));
@@ -56,7 +56,7 @@ impl Records {
     }
 }
 
-/// The number of tasks in the directory of a plugin that have started, and that it has not seen end.
+/// The number of tasks in the directory of a plugin that have started, and whose end the driver has not seen.
 pub fn count_unfinished_tasks(plugin_dir: &Path) -> usize {
     Records::below(plugin_dir).all().iter().filter(|record| record.exit.is_none()).count()
 }

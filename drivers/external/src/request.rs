@@ -11,7 +11,7 @@ use crate::schema;
 /// The network mode in which a task enters a namespace that exists.
 const GROUP_NETWORK: i32 = 1;
 
-/// Without the paths of its output.
+/// The task's configuration for the plugin, without the paths of stdout and stderr.
 pub(crate) fn task(plugin: &Plugin, spec: &TaskSpec) -> Result<Task, Error> {
     let (name, capabilities) = (&plugin.description.name, &plugin.description.capabilities);
     let config = schema::encode(&plugin.description.task_schema, &spec.config)

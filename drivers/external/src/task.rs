@@ -1,4 +1,4 @@
-//! One started task: it is given to each new process of its plugin, until one says that it has ended.
+//! One started task: it is given to each new process of its plugin, until a process reports the task's exit.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,17 +17,17 @@ use crate::plugin::Plugin;
 use crate::records::{Records, TaskRecord};
 
 const STATS_INTERVAL: m::Duration = m::Duration { seconds: 1, nanos: 0 };
-/// Pause before a call is repeated that has broken although the plugin's process goes on.
+/// Delay before a broken call is retried, if the plugin's process is still running.
 const RETRY: Duration = Duration::from_secs(1);
 const SIGKILL: i32 = 9;
 
 #[derive(Debug, Clone)]
 pub(crate) enum Phase {
-    /// No process of the plugin has it.
+    /// No process of the plugin has the task.
     Detached,
     Attached(Connection),
     Ended(ExitStatus),
-    /// The plugin has not found it again.
+    /// The plugin could not recover the task.
     Lost(ExitStatus),
 }
 
@@ -42,7 +42,7 @@ pub(crate) struct Task {
     pub(crate) record: TaskRecord,
     pub(crate) output: Output,
     pub(crate) phase: watch::Sender<Phase>,
-    /// `None` until the plugin has sent some.
+    /// `None` until the plugin has sent statistics.
     pub(crate) stats: watch::Sender<Option<TaskStats>>,
     is_stopping: AtomicBool,
     /// Each open call of `StopTask` holds a receiver.
@@ -52,7 +52,7 @@ pub(crate) struct Task {
 }
 
 impl Task {
-    /// `connection` is that of the process which has just started it.
+    /// `connection` leads to the process that has just started the task.
     pub(crate) fn new(record: TaskRecord, output: Output, connection: Option<Connection>) -> Self {
         let phase =
             record.exit.clone().map(Phase::Ended).or(connection.map(Phase::Attached)).unwrap_or(Phase::Detached);
@@ -86,7 +86,7 @@ impl Task {
             match outcome {
                 Ok(phase) if phase.exit().is_some() => break phase,
                 Ok(phase) => drop(self.phase.send_replace(phase)),
-                // A broken call is no exit.
+                // A broken call does not mean that the task has exited.
                 Err(_) => {
                     let mut connections = plugin.connection.subscribe();
                     self.phase.send_replace(Phase::Detached);
@@ -121,7 +121,7 @@ impl Task {
         // The plugin for Podman reports a success as soon as a container begins to stop. Only `StopTask` waits for its end.
         self.stop_calls.closed().await;
         let m::Exit { code, signal, oom_killed } = exit.unwrap_or_default();
-        // Engines of containers tell only the code.
+        // Container engines report only the exit code.
         let is_killed = (code == 128 + SIGKILL && (oom_killed || self.is_stopping.load(Ordering::Relaxed)))
             || (code == 0 && self.is_overdue.load(Ordering::Relaxed));
         let signal = (signal > 0).then_some(signal).or(is_killed.then_some(SIGKILL));
@@ -129,7 +129,7 @@ impl Task {
         Ok(Phase::Ended(ExitStatus { code, signal, oom_killed, message: excerpt(&error) }))
     }
 
-    /// Plugins report the present use of the CPU, which is added up to a time here. Never returns.
+    /// Plugins report the current CPU usage, which this sums up to CPU time. Never returns.
     async fn measure<T>(&self, connection: &Connection) -> T {
         let request = m::WatchTask { id: self.id().to_string(), interval: Some(STATS_INTERVAL) };
         if let Ok(mut all) = connection.watch(DRIVER, "TaskStats", request).await {
@@ -170,7 +170,7 @@ impl Task {
             let mut failure = String::new();
             while Instant::now() < deadline + TIMEOUT {
                 let Some(connection) = self.connection().await? else { return Ok(()) };
-                // Plugins cut it to whole seconds.
+                // Plugins truncate the timeout to whole seconds.
                 let left = deadline.saturating_duration_since(Instant::now());
                 let seconds = i64::try_from(left.as_millis().div_ceil(1000)).unwrap_or(i64::MAX);
                 let signal = if left.is_zero() && !timeout.is_zero() { "SIGKILL" } else { signal };

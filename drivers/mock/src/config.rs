@@ -53,7 +53,7 @@ pub(crate) struct Config {
     pub(crate) command: Option<Box<CommandConfig>>,
 }
 
-/// What every command does that `exec` runs in the task. By default it exits at once with code 0.
+/// The behaviour of every command that `exec` runs in the task. By default it exits at once with code 0.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct CommandConfig {
     pub(crate) run_for: Duration,

@@ -6,7 +6,7 @@ use orch_driver::{Error, TaskDirs};
 
 /// The absolute path of a task's image, which QEMU cannot mistake for a protocol such as `nbd:`. Blocks on the disk.
 ///
-/// Links in the allocation must not lead out of it. Those in `image_paths` are the operator's, as in `/dev/mapper`.
+/// Links in the allocation must not lead out of it. Links in `image_paths` are the operator's, as in `/dev/mapper`.
 pub(crate) fn locate(image_path: &str, dirs: &TaskDirs, image_paths: &[PathBuf]) -> Result<PathBuf, Error> {
     let named = dirs.task.join(image_path);
     let is_below = |path: &Path, allowed: &[PathBuf]| allowed.iter().any(|directory| path.starts_with(directory));

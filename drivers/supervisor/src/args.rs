@@ -16,7 +16,7 @@ pub struct SupervisorArgs {
     pub lifetime: Lifetime,
     /// The resource limits of tasks.
     pub limits: OriginalLimits,
-    /// The descriptor of a memory file with the state of the previous program, if this one replaces it.
+    /// The descriptor of a memory file with the state of the previous program, if this program replaces it.
     pub(crate) resume: Option<i32>,
 }
 

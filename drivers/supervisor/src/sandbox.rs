@@ -58,7 +58,7 @@ pub struct Namespaces {
     pub uts: bool,
 }
 
-/// The privileges of a task beyond those of its user. It can never gain more.
+/// The privileges of a task beyond its user's. The task can never gain more.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Privileges {
     /// The bounding set of capabilities as a bit mask. Root has them all.

@@ -62,12 +62,12 @@ pub struct SpawnSpec {
     pub sandbox: Option<Box<Sandbox>>,
 }
 
-/// A network apart from that of the host.
+/// A network separate from the host's network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkSpec {
     /// The file of the network namespace.
     pub namespace: PathBuf,
-    /// The name that the task sees as that of its machine.
+    /// The hostname that the task sees.
     pub hostname: Option<String>,
     /// Take the place of the files with their names in `/etc`, for tasks that see the host's files.
     pub etc_files: Vec<PathBuf>,
@@ -92,7 +92,7 @@ impl NetworkSpec {
 /// The control group of a task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CgroupSpec {
-    /// A new one with these limits. It is removed when the task is forgotten.
+    /// A new control group with these limits. It is removed when the task is forgotten.
     Own(Limits),
     /// Existing directories of an administrator, which the task joins. They get no limits and are never removed.
     ///
@@ -196,7 +196,7 @@ impl TaskContext {
 /// The resource usage of a task.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskUsage {
-    /// The usage of its control group. Without one, that of its processes, not including ended ones.
+    /// The usage of its control group. Without a group, the usage of its running processes.
     pub usage: CgroupStats,
     /// Bytes of output that are not in the log, because the disk was full or did not respond. Counted since this
     /// supervisor has the task.

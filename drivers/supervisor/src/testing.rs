@@ -147,7 +147,7 @@ pub fn conformance_config(program: &Program, unstartable: &Path) -> Config {
 /// Creates or replaces the shell script `name` in `dir`, and returns its path.
 pub fn install_script(dir: &Path, name: &str, script: &str) -> PathBuf {
     let path = dir.canonicalize().unwrap().join(name);
-    // Another process writes it: a fork of this one could hold the file open, and so keep it from being run.
+    // Another process writes the file: a fork of this process could hold the file open, and so keep it from being run.
     let write = r#"rm -f "$1"; printf '#!/bin/sh\n%s\n' "$2" >"$1"; chmod 755 "$1""#;
     let written = std::process::Command::new("sh").args(["-c", write, "sh"]).arg(&path).arg(script).status();
     assert!(written.unwrap().success());

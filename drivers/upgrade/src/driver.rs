@@ -1,4 +1,4 @@
-//! The driver. Its tasks have no process: one that runs stands for a confirmed binary.
+//! The driver. Its tasks have no process: a running task stands for a confirmed binary.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -22,7 +22,7 @@ use crate::slots::{Setback, SlotRecord, Slots, TrialFailure};
 /// The driver's name in job files.
 pub const NAME: &str = "agent_upgrade";
 
-/// Time with a server before a trial, in which the node reports the last one, and learns if its job was stopped.
+/// Time with a server before a trial, in which the node reports the last trial, and learns if its job was stopped.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
 /// Length of [`SlotRecord::finished`].
 const REMEMBERED_ALLOCS: usize = 16;
@@ -34,7 +34,7 @@ pub struct RunningBinary {
     pub version: String,
     /// The version of the installed binary, which has started it.
     pub installed: String,
-    /// Its digest, if it is a confirmed one.
+    /// Its digest, if it is a confirmed binary.
     pub sha256: Option<String>,
     /// Whether it is yet to be confirmed.
     pub is_on_trial: bool,
@@ -71,7 +71,8 @@ impl UpgradeDriver {
         }
     }
 
-    /// Returns when the release is confirmed. Before that, it ends the agent, whose successor calls it again.
+    /// Returns when the release is confirmed. Before that, it stops the agent, whose successor calls this function
+    /// again.
     async fn install(&self, Upgrade { release, min_uptime }: Upgrade, spec: &TaskSpec) -> Result<(), Error> {
         let (alloc, download) = (spec.id.alloc_id, spec.dirs.local.join("orch"));
         if self.slots.load().finished.contains(&alloc) {
@@ -95,7 +96,7 @@ impl UpgradeDriver {
             record.finished.insert(0, alloc);
             record.finished.truncate(REMEMBERED_ALLOCS);
             self.save(record).await?;
-            // The slot has the binary. If the copy stays, it goes with the allocation.
+            // The slot has the binary. If the copy stays, it is removed with the allocation.
             drop(tokio::fs::remove_file(download).await);
             return Ok(());
         }
@@ -159,7 +160,7 @@ impl UpgradeDriver {
             Ok(record)
         };
         let record = blocking("cannot put local/orch into a slot", fill).await?;
-        // Without a pause between them, at which the start could be cancelled.
+        // No `await` between these steps, at which the start could be cancelled.
         self.slots.save(&record).map_err(|error| Error::failed("cannot record the upgrade", error))?;
         self.restart.cancel();
         Ok(())

@@ -29,7 +29,7 @@ pub enum ReleaseError {
 pub struct Release {
     pub(crate) version: Version,
     pub(crate) sha256: String,
-    /// Without it, the signature of an old release cannot bring its faults back to a node.
+    /// Whether nodes with a newer version accept the release. If not, an old signature cannot bring old bugs back.
     pub(crate) allows_downgrade: bool,
 }
 

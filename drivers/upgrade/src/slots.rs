@@ -26,17 +26,18 @@ pub struct Slots {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SlotRecord {
-    /// The version of the installed binary. When another is installed, it takes the place of those in the slots.
+    /// The version of the installed binary. When another version is installed, it takes the place of the binaries in
+    /// the slots.
     pub installed: String,
     /// The confirmed binary, which runs in place of the installed one.
     pub active: Option<Build>,
-    /// The confirmed binary before it, until a trial needs its slot.
+    /// The previous confirmed binary, until a trial needs its slot.
     pub former: Option<Build>,
     /// The binary that is on trial.
     pub trial: Option<Build>,
     /// The last trial that failed, or the last binary that was withdrawn.
     pub setback: Option<Setback>,
-    /// The last allocations whose binary was confirmed. They do not bring it back over a later one.
+    /// The last allocations whose binary was confirmed. They do not bring their binary back over a later one.
     pub finished: Vec<AllocId>,
 }
 
@@ -47,7 +48,7 @@ pub struct Build {
     /// The version that was signed.
     pub version: String,
     pub sha256: String,
-    /// The last allocation that has brought it.
+    /// The last allocation that has brought this binary.
     pub(crate) alloc: AllocId,
 }
 
@@ -62,11 +63,11 @@ enum Slot {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Setback {
     pub(crate) alloc: AllocId,
-    /// The reason of the last one.
+    /// The reason of the last failure.
     pub(crate) failure: TrialFailure,
-    /// Whether the last one is yet to be counted or excused.
+    /// Whether the last failure is yet to be counted or excused.
     pub(crate) is_new: bool,
-    /// The number of those that were the binary's fault.
+    /// The number of failures that were the binary's fault.
     pub(crate) faults: u32,
 }
 
@@ -74,7 +75,7 @@ pub struct Setback {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum TrialFailure {
-    /// It could not be started, or has ended.
+    /// The binary could not be started, or has ended.
     #[error("{0}")]
     Crashed(String),
     #[error("it hung")]
@@ -106,7 +107,7 @@ impl SlotRecord {
         }
     }
 
-    /// Gives up the confirmed binary for the one before it. Its allocation fails with `reason`.
+    /// Gives up the confirmed binary for its predecessor. Its allocation fails with `reason`.
     pub fn withdraw(&mut self, reason: String) {
         let Some(Build { alloc, .. }) = std::mem::replace(&mut self.active, self.former.take()) else { return };
         self.finished.retain(|finished| *finished != alloc);
@@ -124,7 +125,7 @@ impl Slots {
         &self.dir
     }
 
-    /// A missing or damaged record is an empty one: the installed binary runs.
+    /// A missing or damaged record counts as empty: the installed binary runs.
     pub fn load(&self) -> SlotRecord {
         let Ok(bytes) = fs::read(self.dir.join(RECORD_FILE)) else { return SlotRecord::default() };
         let damaged = |error: &serde_json::Error| warn!(%error, "ignoring the damaged record of agent upgrades");

@@ -1,6 +1,7 @@
-//! Counts the starts of a confirmed binary that ended early, so that one that keeps crashing is withdrawn.
+//! Counts the starts of a confirmed binary that ended early, so that a binary that keeps crashing is withdrawn.
 //!
-//! The installed binary adds to the count, and the confirmed one removes it. So the file never changes its form.
+//! The installed binary adds to the count, and the confirmed binary removes the count. So the file never changes its
+//! form.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -13,8 +14,8 @@ use crate::Slots;
 const FILE: &str = "starts";
 
 impl Slots {
-    /// Records a start. Returns how many before it are unsettled. Those of earlier boots do not count, because a power cut
-    /// is no failure.
+    /// Records a start. Returns the number of earlier starts that are unsettled. Starts of earlier boots do not count,
+    /// because a power cut is no failure.
     pub fn count_start(&self, boot_id: &str) -> u32 {
         let path = self.dir().join(FILE);
         let stored = fs::read_to_string(&path).unwrap_or_default();

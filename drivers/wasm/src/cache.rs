@@ -108,7 +108,7 @@ impl ModuleCache {
         codegen: Codegen,
         progress: &Progress,
     ) -> Result<CompiledModule, Error> {
-        // Also if the cache has the module from a time when the node allowed it.
+        // Refused even if the cache has the module from a time when the node allowed it.
         if !self.allow_precompiled && is_compiled(from_start(module)?).await? {
             return Err(refused(PRECOMPILED_REFUSED.to_owned()));
         }

@@ -5,7 +5,7 @@ use orch_host::cgroup::Limits;
 use orch_model::MebiBytes;
 use orch_supervisor::{limits_of, quota_of};
 
-/// Memory for the process itself, in bytes, in addition to that of the program.
+/// Memory for the process itself, in bytes, in addition to the program's memory.
 ///
 /// The engine limits the program to the task's memory, and the cgroup has this much more. So a program that exceeds its
 /// memory traps with a backtrace before the kernel kills the process.

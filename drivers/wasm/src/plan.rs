@@ -26,7 +26,7 @@ pub(crate) struct RunPlan {
     pub(crate) codegen: Codegen,
     /// Arguments of the program, starting with its name.
     pub(crate) args: Vec<String>,
-    /// Environment of the program. That of the process is empty.
+    /// Environment of the program. The process's own environment is empty.
     pub(crate) env: Vec<(String, String)>,
     pub(crate) dirs: Vec<Preopen>,
     /// Set if the module serves HTTP requests.
@@ -39,7 +39,7 @@ pub(crate) struct RunPlan {
     pub(crate) allowed_hosts: Vec<HostPattern>,
     /// Ports of the task, on which the program may listen.
     pub(crate) ports: Vec<u16>,
-    /// User of the task; `None` keeps that of the supervisor.
+    /// User of the task; `None` keeps the supervisor's user.
     pub(crate) user: Option<UserIds>,
 }
 
@@ -147,7 +147,7 @@ struct TaskDir<'a> {
     read_only: bool,
 }
 
-/// Directories that every task has, and the volumes of this one.
+/// Directories that every task has, and this task's volumes.
 fn task_dirs(spec: &TaskSpec) -> impl Iterator<Item = TaskDir<'_>> {
     let standard = [("/alloc", &spec.dirs.shared), ("/local", &spec.dirs.local), ("/secrets", &spec.dirs.secrets)];
     let standard =

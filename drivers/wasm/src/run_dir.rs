@@ -57,7 +57,7 @@ impl RunDir {
         &self.path
     }
 
-    /// Creates the directory with the plan and the pipe. Replaces that of an earlier attempt.
+    /// Creates the directory with the plan and the pipe. Replaces the directory of an earlier attempt.
     pub(crate) fn create(&self, plan: &RunPlan) -> io::Result<()> {
         self.remove()?;
         DirBuilder::new().recursive(true).mode(0o700).create(&self.path)?;

@@ -14,7 +14,7 @@ use crate::time;
 /// take equal lines with equal timestamps for a repetition. Counting up gives the same times each time a log is read.
 #[derive(Debug, Default)]
 pub(super) struct PodmanRecords {
-    /// Podman's last timestamp and the one that was made of it, for stdout and stderr.
+    /// Podman's last timestamp and the unique timestamp derived from it, for stdout and stderr.
     last: [(Timestamp, Timestamp); 2],
 }
 

@@ -152,7 +152,8 @@ impl LogSink {
         Ok(())
     }
 
-    /// Marks missing output in the log files of each stream that had output before, or in those of stdout if none had.
+    /// Marks missing output in the log files of each stream that had output before, or in the files of stdout if none
+    /// had.
     pub(super) fn mark_gap(&mut self) -> io::Result<()> {
         let is_silent = |sink: &mut Self, stream| sink.stream(stream).position.seen == 0;
         let all_silent = Stream::BOTH.into_iter().all(|stream| is_silent(self, stream));

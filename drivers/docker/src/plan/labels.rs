@@ -1,4 +1,4 @@
-//! Labels of containers: the task's own, descriptive ones for other tools, and those by which the driver finds its
+//! Labels of containers: the task's own, descriptive ones for other tools, and the labels by which the driver finds its
 //! containers.
 
 use std::collections::HashMap;
@@ -32,7 +32,7 @@ const fn default_pinned() -> bool {
 }
 
 pub(super) fn labels(spec: &TaskSpec, task: &TaskConfig, node: NodeContext<'_>) -> HashMap<String, String> {
-    // First the task's own, so that they cannot override those of the driver.
+    // The task's own labels come first, so that they cannot override the driver's.
     let mut labels: HashMap<String, String> = task.labels.clone().into_iter().collect();
     let parent = ["/dispatch-", "/periodic-"].iter().find_map(|infix| spec.job_id.rfind(infix));
     let extra_labels = [

@@ -59,7 +59,7 @@ pub(crate) fn container(spec: &TaskSpec, task: &TaskConfig, node: NodeContext<'_
     host_config.init = Some(task.process.init);
     let body = ContainerCreateBody {
         image: Some(Reference::parse(&task.image).to_string()),
-        // The engine refuses these for a container that joins the network of another one.
+        // The engine refuses these options for a container that joins another container's network.
         hostname: task.network.hostname.clone().filter(|_| !network::joins_allocation(spec, &task.network)),
         user: spec.user.clone().filter(|user| !user.is_empty()),
         env: Some(spec.env.iter().map(|(name, value)| format!("{name}={value}")).collect()),
@@ -85,7 +85,7 @@ pub(crate) fn name(id: &TaskId) -> String {
     let escape = |byte: u8| match byte {
         b'/' => "_".to_owned(),
         _ if byte.is_ascii_alphanumeric() || b"_.-".contains(&byte) => char::from(byte).to_string(),
-        // With its code, so that the tasks `a b` and `a_b` of one group get different names.
+        // A character is replaced by its code, so that the tasks `a b` and `a_b` of one group get different names.
         _ => format!("_{byte:02x}"),
     };
     let task: String = id.task.bytes().map(escape).collect();

@@ -15,8 +15,8 @@ pub(super) fn apply(container: &mut HostConfig, spec: &TaskSpec, task: &Network)
     }
     container.network_mode = task.mode.clone();
     container.extra_hosts = some_of(task.extra_hosts.clone());
-    // A container that joins the network of another one uses the other's DNS settings. The engine rejects any of its
-    // own.
+    // A container that joins another container's network uses that container's DNS settings. The engine rejects
+    // settings of its own.
     let joins_network = task.mode.as_ref().is_some_and(|mode| mode.starts_with("container:"));
     let (servers, searches, options) = match spec.dns.as_ref().filter(|_| !joins_network) {
         // The group's `dns` block overrides the task's options.

@@ -1,4 +1,4 @@
-//! The container of a task of `podman`: the one that `docker` would create, and the differences. Without I/O.
+//! The container of a task of `podman`: the container that `docker` would create, adapted to Podman. Without I/O.
 
 use bollard::models::{HostConfig, HostConfigLogConfig};
 use orch_driver::{Error, Propagation, TaskId, TaskSpec};
@@ -8,7 +8,7 @@ use crate::config::{Config, Logging};
 use crate::plan::{self, ContainerPlan, NodeContext};
 use crate::task_config::TaskConfig;
 
-/// The names in `security_opt` that need no `allow_privileged`: those that Docker has too, but for `seccomp`.
+/// The names in `security_opt` that need no `allow_privileged`: the names that Docker has too, except `seccomp`.
 const UNPRIVILEGED_SECURITY_OPTIONS: [&str; 3] = ["apparmor", "label", "no-new-privileges"];
 
 /// Plans the container, and completes `task` with what follows from the allocation and the node.
@@ -42,7 +42,8 @@ pub(crate) fn plan_container(
     Ok(plan)
 }
 
-/// Podman includes the mounts below a source only for `Binds`. A restarted CSI plugin has to see those of its predecessor.
+/// Podman includes the mounts below a source only for `Binds`. A restarted CSI plugin has to see its predecessor's
+/// mounts.
 fn bind_recursively(host: &mut HostConfig, spec: &TaskSpec) {
     for mount in &spec.mounts {
         let propagation = match mount.propagation {

@@ -59,13 +59,14 @@ pub fn podman_config(config: &BTreeMap<String, Value>) -> Result<Config, Error> 
         selinux_label,
         allow_privileged,
         allow_caps: if allow_privileged { vec!["all".to_owned()] } else { default.allow_caps.clone() },
-        // The default of Podman, as of Docker.
+        // Podman has the same default as Docker.
         allowed_modes: AllowedModes { userns: vec!["host".to_owned()], ..AllowedModes::default() },
         dns_servers: reader.texts("dns_servers"),
         extra_labels: config::extra_labels(&mut reader),
         logging: Logging { driver: FILE_LOG_DRIVER.to_owned(), ..Logging::default() },
         disable_log_collection: reader.boolean("disable_log_collection"),
-        // Podman gives every image a digest, so one that was built on the node would look as if it could be pulled again.
+        // Podman gives every image a digest, so an image that was built on the node would look as if it could be pulled
+        // again.
         gc: Gc { image: false, container, ..Gc::default() },
         ..default
     };

@@ -141,7 +141,7 @@ fn image(reader: &mut ConfigReader<'_>) -> (String, Option<String>) {
     if archive.contains("://") {
         reader.refuse("image", "cannot be an archive at a URL: download it with an artifact block");
     }
-    // As `${NOMAD_TASK_DIR}` has it.
+    // The form that `${NOMAD_TASK_DIR}` expands to.
     let in_local = archive.strip_prefix("/local/").map(|rest| format!("local/{rest}"));
     (String::new(), Some(in_local.unwrap_or_else(|| archive.to_owned())))
 }

@@ -72,7 +72,7 @@ enum Greeting {
 }
 
 enum GreetError {
-    /// The supervisor went away. Another attempt may find the next one.
+    /// The supervisor went away. Another attempt may find its successor.
     Transient(io::Error),
     Permanent(Error),
 }
@@ -110,7 +110,7 @@ pub(super) async fn request_upgrade(options: &Options) -> Result<(), Error> {
     Ok(())
 }
 
-/// Starts a supervisor. Returns when it listens, or when another one holds the lock.
+/// Starts a supervisor. Returns when it listens, or when another supervisor holds the lock.
 async fn launch(options: &Options) -> Result<(), Error> {
     let failed = |source| Error::Launch { exe: options.exe.clone(), source };
     if init::is_reachable() {

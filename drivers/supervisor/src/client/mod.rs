@@ -49,7 +49,7 @@ impl Options {
     }
 }
 
-/// The agent's handle of the supervisor. Cheap to clone. The [`Service`] ends when the last one is dropped.
+/// The agent's handle of the supervisor. Cheap to clone. The [`Service`] ends when the last handle is dropped.
 ///
 /// Calls wait while a lost supervisor is being replaced, and fail with [`Error::Lost`] if that takes more than 10
 /// seconds.

@@ -11,7 +11,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use crate::spec::TaskEntry;
 
-/// Processes of a task that are searched. The first one of a sandbox has no pipes.
+/// Maximum number of a task's processes that are searched. The first process of a sandbox has no pipes.
 const MAX_PROCESSES: usize = 16;
 
 /// New read ends for the task's standard output and error, or none.
@@ -25,7 +25,7 @@ pub(super) fn reopen(entry: &TaskEntry) -> Vec<OwnedFd> {
     [libc::STDOUT_FILENO, libc::STDERR_FILENO].into_iter().map(stream).collect::<Option<_>>().unwrap_or_default()
 }
 
-/// Opens a descriptor of a process for reading, if it is a pipe that nobody reads. The task may have redirected it.
+/// Opens a descriptor of a process for reading, if it is a pipe without a reader. The task may have redirected it.
 fn unread_pipe(pid: i32, fd: i32) -> Option<OwnedFd> {
     // O_PATH keeps the file from being exchanged, and does not open what may be a device.
     let held = OpenOptions::new().read(true).custom_flags(libc::O_PATH).open(format!("/proc/{pid}/fd/{fd}")).ok()?;

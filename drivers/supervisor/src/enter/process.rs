@@ -102,7 +102,7 @@ fn join(request: &ExecRequest, task: &PidFd) -> Result<(), ExecFailure> {
     setns(task, flags).map_err(failed("joining the task's namespaces"))
 }
 
-/// Whether a process has another namespace of this kind than this one.
+/// Whether a process has another namespace of this kind than this process.
 fn is_apart(pid: i32, kind: &str) -> bool {
     let namespace = |process: &str| std::fs::read_link(format!("/proc/{process}/ns/{kind}"));
     matches!((namespace(&pid.to_string()), namespace("self")), (Ok(theirs), Ok(own)) if theirs != own)

@@ -11,9 +11,9 @@ pub(super) struct AgentConnection {
     stream: UnixStream,
     reader: FrameReader,
     writer: FrameWriter,
-    /// Whether it has greeted with our protocol version.
+    /// Whether the peer has greeted with our protocol version.
     pub(super) greeted: bool,
-    /// Whether it has requested all tasks, and so gets their exits.
+    /// Whether the peer has requested all tasks, and so gets their exits.
     pub(super) attached: bool,
     pub(super) token: u64,
     /// Whether the event loop reports when the socket is writable.

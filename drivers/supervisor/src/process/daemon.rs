@@ -31,8 +31,8 @@ const LOCKED: &[u8] = b"locked";
 
 /// Runs the supervisor of this node.
 ///
-/// Forks. The original process returns success when the supervisor listens, or when another one holds the lock. The
-/// child, detached from its parent, returns when the supervisor ends. Must be called before any thread exists.
+/// Forks. The original process returns success when the supervisor listens, or when another supervisor holds the lock.
+/// The child, detached from its parent, returns when the supervisor ends. Must be called before any thread exists.
 pub fn run_supervisor(args: SupervisorArgs) -> Result<ExitCode, RunError> {
     check_threads()?;
     if let Some(fd) = args.resume {

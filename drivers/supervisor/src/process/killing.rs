@@ -158,7 +158,7 @@ impl Supervisor {
     }
 }
 
-/// A snapshot of all processes, with the marks of those that may belong to a task.
+/// A snapshot of all processes, with the marks of the processes that may belong to a task.
 struct ProcessSnapshot {
     all: Vec<Stat>,
     /// The marks by pid, without processes that are older than every task in question.

@@ -341,7 +341,7 @@ impl LogStream {
     }
 
     /// Decides which bytes come next; `None` at the end of the stream. Rotates the file if a line has to begin in the
-    /// next one.
+    /// next file.
     fn next_span(&mut self, scratch: &mut [u8], peek: &PipePeek) -> Result<Option<Span>, Errno> {
         loop {
             let room = self.log.position().map_err(errno_of)?.room;

@@ -156,7 +156,7 @@ pub(super) unsafe fn run(task: i32, status: RawFd, spare: &SpareMemory, line: Co
     }
 }
 
-/// Frees the stack from `bottom` to `top` except for its own frame, then does the work of [`run`]. The supervisor goes on
+/// Frees the stack from `bottom` to `top` except for its own frame, then does the work of [`run`]. The supervisor keeps
 /// writing to its stack, so each fork would be left with a copy of its own.
 ///
 /// # Safety

@@ -187,7 +187,7 @@ fn hide(path: &CStr) -> Result<(), i32> {
     let flags = libc::MS_NOSUID | libc::MS_NODEV | libc::MS_NOEXEC | libc::MS_RDONLY;
     match mount(c"tmpfs", path, c"size=0,mode=0755", flags) {
         Err(libc::ENOTDIR) => {
-            // This ENOENT must not look like that of a missing `path`, which is ignored.
+            // This ENOENT must not look like the error for a missing `path`, which is ignored.
             let tree = sys::open_tree(c"/dev/null").map_err(|_| libc::ENODEV)?;
             sys::move_mount(tree, path)?;
             close(tree);

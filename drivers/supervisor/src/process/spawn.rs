@@ -164,7 +164,8 @@ pub(super) fn spawn(
     let v2 = cgroup.open_v2().map_err(|error| (Stage::Cgroup, error))?;
     let mut into = v2.as_ref();
     let pid = loop {
-        // If the child is not created in the version 2 group, it has to join that like those of version 1.
+        // If the child is not created in the version 2 group, it has to join that group as it joins the groups of
+        // version 1.
         let join = cgroup.open_join_files(into.is_none()).map_err(|error| (Stage::Cgroup, error))?;
         let status = status_end.as_ref().map_or(null, AsFd::as_fd);
         let own = [output(0), output(1), report_end.as_fd(), status];

@@ -450,7 +450,7 @@ impl Supervisor {
     }
 
     pub(super) fn reply_with(&mut self, connection: u64, id: u64, reply: Reply, fds: Vec<OwnedFd>) {
-        // The agent may have gone. The next one gets the result when it attaches.
+        // The agent may have gone. The next agent gets the result when it attaches.
         let Some(connection) = self.connections.get_mut(&connection) else { return };
         if let Err(error) = connection.send(&SupervisorMessage::Reply { id, reply }, fds) {
             let errno = error.raw_os_error().unwrap_or(libc::EMSGSIZE);

@@ -39,7 +39,7 @@ pub(super) enum Phase {
     Flushing(ProcessExit),
     /// Ended, and reported.
     Ended,
-    /// Not a task, but the control group that one left behind. It is being removed.
+    /// Not a task, but the control group that a task left behind. It is being removed.
     Leftover,
 }
 
@@ -114,7 +114,7 @@ impl Task {
         }
     }
 
-    /// The task's status. `raw` is that of our child.
+    /// The task's status. `raw` is the wait status of our child.
     pub(super) fn status_of(&self, raw: i32) -> ProcessExit {
         let mut written = [0; size_of::<i32>()];
         let read = self.status.as_ref().map(|status| nix::unistd::read(status, &mut written));

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-/// How long one fingerprint waits for the program. A slower one goes on until the next fingerprint.
+/// How long one fingerprint waits for the program. A slower program keeps running until the next fingerprint.
 const WAIT: Duration = Duration::from_millis(900);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Time after which a program that has not printed its version is killed.
@@ -115,7 +115,7 @@ impl HostPrograms {
         }
     }
 
-    /// Asks the program, unless the known version is that of its present file.
+    /// Runs the program, unless the cached version belongs to its present file.
     fn refresh(&self, probe: &mut VersionProbe, program: &Path, flag: &str) -> io::Result<()> {
         let facts = program.metadata()?;
         let file = FileStamp { path: program.to_owned(), changed: (facts.ctime(), facts.ctime_nsec()) };

@@ -11,13 +11,13 @@ use crate::spec::TaskEntry;
 /// A message that asks a task to shut down.
 #[derive(Debug, Clone, Copy)]
 pub struct ShutdownRequest {
-    /// The name of a Unix socket in the task's working directory. A task without it gets its signal at once.
+    /// The name of a Unix socket in the task's working directory. A task without that socket gets its signal at once.
     pub socket: &'static str,
     pub message: &'static str,
 }
 
 impl ShutdownRequest {
-    /// Sends the message. The connection must stay open: a task may discard the input of a closed one.
+    /// Sends the message. The connection must stay open: a task may discard the input of a closed connection.
     pub(super) async fn send(self, task: &TaskEntry) -> io::Result<UnixStream> {
         // Through a descriptor, because the path of a socket may only have 107 bytes.
         let directory = tokio::fs::File::open(&task.context.work_dir).await?;

@@ -52,7 +52,7 @@ fn compile_into_cache(request: &CompileRequest, bytes: &[u8]) -> Result<CompileR
     let key = cache::key_of(engine, &content);
     let lock_file = cache::lock_file(dir, &key);
     let _lock = lock(&lock_file).map_err(failed)?;
-    // Another agent or an earlier request may have compiled it while this one waited for the lock.
+    // Another agent or an earlier request may have compiled the module while this process waited for the lock.
     if cache::exists(dir, &key) {
         return Ok(Ok(key));
     }

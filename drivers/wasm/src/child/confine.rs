@@ -39,8 +39,8 @@ const NETWORK_FILES: [&str; 17] = [
 
 /// Restricts access to files and ports, changes to the task's user and drops all capabilities, irrevocably.
 ///
-/// Must be called before other threads are started, because the restrictions apply to the calling thread and those that
-/// it starts. Returns warnings about restrictions that the host does not support.
+/// Must be called before other threads are started, because the restrictions apply to the calling thread and the
+/// threads that it starts. Returns warnings about restrictions that the host does not support.
 pub(super) fn confine(plan: &RunPlan, dirs: &[OpenDir]) -> Result<Vec<String>, String> {
     let mut warnings = Vec::new();
     match restrict(plan, dirs) {

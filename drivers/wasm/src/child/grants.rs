@@ -24,7 +24,7 @@ pub(super) struct OpenDir {
     pub(super) read_only: bool,
 }
 
-/// Resources of the process, from which those of its instances are derived.
+/// Resources of the process, from which the resources of its instances are derived.
 pub(super) struct Grants {
     args: Vec<String>,
     env: Vec<(String, String)>,

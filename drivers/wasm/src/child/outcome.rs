@@ -7,11 +7,11 @@ use super::clock::TimedOut;
 use super::memory::OutOfMemory;
 use crate::run_dir::ExitReason;
 
-/// Exit code after a trap: that of SIGABRT in a shell.
+/// Exit code after a trap: as a shell reports SIGABRT.
 const TRAPPED: u8 = 134;
-/// Exit code after exceeding the memory: that of SIGKILL in a shell.
+/// Exit code after exceeding the memory: as a shell reports SIGKILL.
 const OUT_OF_MEMORY: u8 = 137;
-/// Exit code after a timeout: that of the command `timeout`.
+/// Exit code after a timeout: as the command `timeout` reports it.
 const TIMED_OUT: u8 = 124;
 /// Maximum size of an error message with its backtrace, in bytes.
 const MAX_MESSAGE_BYTES: usize = 4096;

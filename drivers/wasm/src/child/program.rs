@@ -106,7 +106,7 @@ fn start_ticking<T: 'static>(
     Some(ticker?.watch(store, plan.timeout?))
 }
 
-/// Applies the timeout to a program that waits. One that computes is interrupted by the ticker.
+/// Applies the timeout to a program that waits. A program that computes is interrupted by the ticker.
 async fn with_timeout(plan: &RunPlan, program: impl Future<Output = wasmtime::Result<()>>) -> wasmtime::Result<()> {
     match plan.timeout {
         None => program.await,

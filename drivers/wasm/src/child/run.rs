@@ -90,7 +90,7 @@ fn prepare(plan: RunPlan, faults: FaultReporter) -> Result<(LinkedProgram, Vec<S
     Ok((program, warnings))
 }
 
-/// Creates the engine. That of a server allocates instances from a pool.
+/// Creates the engine. A server's engine allocates instances from a pool.
 fn engine(codegen: Codegen, http: Option<&HttpPlan>) -> wasmtime::Result<Engine> {
     let Some(HttpPlan { listen: _, max_concurrency }) = http else { return Engine::new(&codegen.config()) };
     let mut pool = PoolingAllocationConfig::new();
@@ -130,7 +130,8 @@ fn bind(address: &SocketAddr) -> Result<TcpListener, String> {
     Ok(listener)
 }
 
-/// Fails if the initial memory of the module exceeds the limit, for a clearer error than that of its first allocation.
+/// Fails if the initial memory of the module exceeds the limit, for a clearer error than its first allocation would
+/// give.
 fn check_memory(code: &CompiledCode, limit: Option<u64>) -> Result<(), ChildStatus> {
     let needed = match code {
         CompiledCode::Module(module) => Some(module.resources_required()),

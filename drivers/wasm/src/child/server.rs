@@ -166,7 +166,7 @@ async fn accept(server: Arc<Server>, listener: tokio::net::TcpListener, stopping
         });
         let stopping = stopping.child_token();
         connections.spawn(async move {
-            // Errors are only those of the client, for example a closed connection.
+            // Errors are always the client's fault, for example a closed connection.
             let _closed = orch_http_server::serve(stream, service, &stopping).await;
             drop(permit);
         });

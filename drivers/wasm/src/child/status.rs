@@ -14,7 +14,7 @@ const MAX_FAULT_BYTES: usize = 1 << 10;
 /// Minimum interval between reported faults. Each becomes an event of the task, which keeps only a few events.
 const FAULT_INTERVAL: Duration = Duration::from_secs(600);
 
-/// Reports failed requests to the agent, at most one per [`FAULT_INTERVAL`], with the number of those in between.
+/// Reports failed requests to the agent, at most one per [`FAULT_INTERVAL`], with the number of failures in between.
 #[derive(Debug)]
 pub(super) struct FaultReporter {
     pipe: File,
