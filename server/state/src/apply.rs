@@ -37,7 +37,7 @@ pub fn apply(state: &mut State, log_index: u64, entry: &Entry) -> Applied {
     meta.last_index = index;
     let now = meta.now;
     discard_stalled_restore(state, now);
-    // A new leader may propose an entry before it has applied the one that raised the rules.
+    // A new leader may propose an entry before it has applied the entry that raised the rules.
     let rules = entry.rules.max(state.meta.version.min(RULES));
     let keeps_digest = rules >= RULES_WITH_DEPLOYMENTS;
     let mut digest = Digest::resume(state.meta.digest, keeps_digest);

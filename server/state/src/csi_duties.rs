@@ -15,11 +15,11 @@ use crate::state::State;
 pub enum Duty {
     /// Ask a controller to attach the volume.
     Attach,
-    /// Ask the node to unmount it.
+    /// Ask the node to unmount the volume.
     Release,
     /// Go on without the node, because a fence holds.
     Fence,
-    /// Ask a controller to detach it.
+    /// Ask a controller to detach the volume.
     Detach,
 }
 
@@ -74,7 +74,7 @@ impl State {
             .filter(|_| !group.tasks.iter().any(|it| node.described.has_driver_plugin(&it.driver)))
     }
 
-    /// The nodes that can mount a volume from which the storage does not keep others away.
+    /// The nodes that can mount a volume that the storage does not fence.
     pub(crate) fn nodes_without_fence(&self) -> BTreeSet<NodeId> {
         let kinds: BTreeSet<_> = self.csi_volumes().map(|it| (&it.plugin_id, it.needs_attaching)).collect();
         let unguarded = kinds.into_iter().filter(|(plugin, attaches)| !attaches || !self.trusts_controller(plugin));

@@ -17,9 +17,9 @@ pub enum VolumeRefusal<'a> {
     Deleting,
     /// The volume lacks the capability.
     Unsupported,
-    /// The allocation has to be the only writer, but others could write under another ID.
+    /// The allocation has to be the only writer, but other allocations could write under another ID.
     SecondId,
-    /// This allocation uses it, and is not stopping.
+    /// This allocation uses the volume, and is not stopping.
     Taken(&'a Allocation),
 }
 

@@ -57,7 +57,7 @@ macro_rules! commands {
 /// - `save` (optional): the position in a snapshot of the records that its function `save` writes;
 /// - `check` (optional): the functions that check its invariants;
 /// - `sealed` (optional): the function that lists its encrypted data;
-/// - `restore`: the rows that a restore leaves: those of the `backup`, the `present(field)` of `State`, or a
+/// - `restore`: the rows that a restore leaves: the rows of the `backup`, the `present(field)` of `State`, or a
 ///   `merge(function)` of both, by a function in `tables/merges`. Merges run in the order of the entries;
 /// - `gc`: the records that garbage collection must leave for it: `nothing`, or `keep(function)`, by a function in
 ///   `tables/retention.rs`.
@@ -150,7 +150,7 @@ macro_rules! tables {
                     $($($($module::$check(state, breaches);)+)?)*
                 }
 
-                /// Applies the `restore` rule of each table. The state of `tx` is that of the backup.
+                /// Applies the `restore` rule of each table. The state of `tx` is the backup's.
                 pub(crate) fn merge(tx: &mut Tx<'_>, present: &Present) {
                     $(restore_rule!(tx, present, $restore $($restored)?);)*
                 }

@@ -4,10 +4,11 @@ use imbl::OrdSet;
 use orch_model::{Nanos, StateIndex, Timestamp};
 use serde::{Deserialize, Serialize};
 
-/// Time for which an ID is remembered at least. A server repeats a proposal for a third of it.
+/// Minimum time for which an ID is remembered. A server retries a proposal for a third of that time.
 pub const PROPOSAL_LIFETIME: Nanos = Nanos::from_secs(30);
 
-/// Most entries of one generation of IDs. It bounds their memory while the clock of the state stands still.
+/// Maximum number of log entries in one generation of IDs. It bounds their memory while the clock of the state stands
+/// still.
 const GENERATION_ENTRIES: u64 = 1_000_000;
 
 /// Identifies a proposal and its repetitions.
@@ -24,7 +25,7 @@ pub struct ProposalId {
 pub(crate) enum Sighting {
     First,
     Repeated,
-    /// The IDs of its time are forgotten, so it may be a repetition.
+    /// The IDs of that age are forgotten, so the proposal may be a repetition.
     Expired,
 }
 
@@ -49,7 +50,7 @@ pub(crate) struct RecentProposals {
 }
 
 impl RecentProposals {
-    /// Forgets the IDs that have had their time. The arguments are index and time of the previous and the present entry.
+    /// Forgets expired IDs. The arguments are index and time of the previous and the present entry.
     pub(crate) fn expire(&mut self, previous: (StateIndex, Timestamp), present: (StateIndex, Timestamp)) {
         let (previous_index, previous_time) = previous;
         let (index, now) = present;

@@ -1,7 +1,7 @@
-//! A rollout over regions as one of them knows it.
+//! A rollout over regions as one region knows it.
 //!
-//! No region coordinates. Each has the whole order, asks the others for their phases, and decides only about itself. So
-//! the loss of any region, also of the one that received the job, holds up no other.
+//! No region coordinates. Each region has the whole order, asks the other regions for their phases, and decides only
+//! about itself. So the loss of any region, also of the one that received the job, holds up no other.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ pub struct RegionRollout {
     pub order: Arc<RolloutOrder>,
     /// The name of this region.
     pub region: String,
-    /// The last known phase of each region. A missing one is waiting.
+    /// The last known phase of each region. A missing region is waiting.
     pub phases: BTreeMap<String, RegionPhase>,
     /// The admitted change of the job, until it is this region's turn.
     pub pending: Option<RegionalChange>,
@@ -29,7 +29,8 @@ pub struct RegionRollout {
     pub version: Option<u64>,
     /// Whether the rollout has written that version. Only then may another region's failure revert it.
     pub is_new_version: bool,
-    /// The version of an earlier rollout that had not succeeded in all regions. If this one repeats it, it counts as new.
+    /// The version of an earlier rollout that had not succeeded in all regions. If this rollout repeats that version,
+    /// the version counts as new.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inherited: Option<u64>,
     /// If the order is a stop: the registration before it, and its version here. `job start` repeats it.
@@ -135,7 +136,8 @@ impl RegionRollout {
         match self.phase_of(region) {
             RegionPhase::Waiting => true,
             RegionPhase::Refused(_) => may_retry,
-            // The region had it. It has either been restored, or forgotten a job that was removed long ago.
+            // The region had the rollout. The region has either been restored, or forgotten a job that was removed long
+            // ago.
             RegionPhase::Running
             | RegionPhase::Done
             | RegionPhase::Failed(_)
@@ -145,7 +147,8 @@ impl RegionRollout {
         }
     }
 
-    /// The phase of a region in this rollout, given its own newest rollout of the job. `None` if it lacks this one.
+    /// The phase of a region in this rollout, given its own newest rollout of the job. `None` if the region lacks this
+    /// rollout.
     pub fn phase_from(&self, theirs: Option<(RolloutId, RegionPhase)>) -> Option<RegionPhase> {
         let (id, phase) = theirs?;
         match id.cmp(&self.order.id) {

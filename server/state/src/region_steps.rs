@@ -71,7 +71,7 @@ impl RegionRollout {
         (is_old && state.job(&self.order.job).is_none()).then_some(RolloutStep::Forget)
     }
 
-    /// The phase with which this region's deployment has ended; `None` while it goes on.
+    /// The phase with which this region's deployment has ended; `None` while it runs.
     fn outcome(&self, state: &State) -> Option<RegionPhase> {
         if let Some(deployment) = self.deployment(state) {
             return match deployment.status {

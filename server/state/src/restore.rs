@@ -10,10 +10,10 @@ use orch_model::ids::ClusterId;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// Size of a part in bytes; only the last one is smaller.
+/// Size of a part in bytes; only the last part is smaller.
 pub const PART_BYTES: usize = 1 << 20;
 
-/// One part of a backup's `state.bin`. The last part replaces the state of the cluster by that of the backup.
+/// One part of a backup's `state.bin`. The last part replaces the state of the cluster by the backup's.
 ///
 /// Other commands still apply between the parts, but what they write is lost with the last part.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

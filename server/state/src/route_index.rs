@@ -34,7 +34,7 @@ pub struct RouteIndex {
     with_host_patterns: OrdMap<(Arc<Claimant>, usize), Arc<ServiceClaim>>,
 }
 
-/// The claims in the tags of a group's services, those for canaries included.
+/// The claims in the tags of a group's services, including the canary tags.
 pub fn claims_of(group: &TaskGroup) -> impl Iterator<Item = ServiceClaim> {
     group.all_services().flat_map(|(_, service)| {
         let tags = [&service.tags, &service.canary_tags].into_iter().filter(|tags| ask_for_ingress(*tags));
@@ -78,7 +78,7 @@ impl RouteIndex {
             .flat_map(|((claimant, _), it)| it.claim.host_patterns.iter().map(move |pattern| (pattern, &**claimant)))
     }
 
-    /// Replaces the claims of a job by those of this version.
+    /// Replaces the claims of a job by the claims of this version.
     pub(crate) fn put(&mut self, key: &JobKey, job: &Job) {
         self.remove(key);
         let groups = job.task_groups.iter().filter(|group| !job.stop && (group.count > 0 || group.is_autoscaled()));

@@ -59,7 +59,7 @@ pub struct JobRow {
     pub summary: Arc<BTreeMap<String, GroupSummary>>,
     pub summary_index: StateIndex,
     pub active_deployment: Option<DeploymentId>,
-    /// That of the active deployment.
+    /// Whether the active deployment lacks room.
     pub lacks_room: bool,
     /// Index of the last change to one of its deployments.
     pub deployments_index: StateIndex,
@@ -77,7 +77,7 @@ impl JobRow {
         Job { status: self.status, modify_index: self.modify_index, ..(*self.job).clone() }
     }
 
-    /// Whether the job's health is that of its last ended launch.
+    /// Whether the job's health follows its last ended launch.
     pub fn follows_launches(&self) -> bool {
         self.job.is_periodic() && !self.job.is_parameterized() && !self.job.stop
     }
@@ -153,7 +153,7 @@ pub struct Submission {
 }
 
 impl Submission {
-    /// Whether it was stored only to name its submitter.
+    /// Whether the submission was stored only to name its submitter.
     pub fn lacks_source(&self) -> bool {
         self.submitter.is_some() && self.source.is_empty() && self.format.is_empty()
     }

@@ -224,7 +224,7 @@ impl State {
     /// Index of the last write to `scope`, deletions included; at least 1.
     ///
     /// It never goes back, or blocking queries would miss changes. A missing record therefore has the index of its
-    /// table, and no index is lower than that of the last restored backup.
+    /// table, and no index is lower than the index of the last restored backup.
     pub fn scope_index(&self, scope: &Scope) -> StateIndex {
         let index = match scope {
             Scope::Table(table) => self.table_index(*table),

@@ -1,4 +1,4 @@
-//! What an allocation leaves on its node for its successor, and old allocations that go on after a revert.
+//! What an allocation leaves on its node for its successor, and old allocations that keep running after a revert.
 
 use std::sync::Arc;
 
@@ -13,12 +13,13 @@ use crate::rules::RULES_WITH_SUCCESSION;
 use crate::state::State;
 use crate::tx::Tx;
 
-/// Successors that are followed. A longer row of allocations that never began has left its data behind.
+/// Maximum number of successors that are followed. A longer chain of allocations that never began has left its data
+/// behind.
 const MAX_SUCCESSORS: usize = 100;
 
 impl State {
     /// Whether an allocation has written data to its node that its replacement should find: on a sticky disk, or on a
-    /// volume other than a directory that every node may have, such as that of a socket.
+    /// volume other than a directory that every node may have, such as a socket's directory.
     pub fn has_data_on_node(&self, alloc: &Allocation) -> bool {
         let is_dynamic = |name: &str| self.volumes_of_alloc(alloc).any(|volume| volume.name == name);
         let mut written = alloc.host_volumes().filter(|ask| !ask.read_only);
@@ -44,12 +45,13 @@ impl State {
         is_needed.then_some(job)
     }
 
-    /// The successor that has yet to take over the sticky disk of an allocation. Those between them never began.
+    /// The successor that has yet to take over the sticky disk of an allocation. The allocations between them never
+    /// began.
     pub fn heir_of_disk(&self, alloc: &Allocation) -> Option<&Arc<Allocation>> {
         self.successors_without_disk(alloc).find(|next| !next.is_terminal())
     }
 
-    /// The allocation that the next one of the instance will follow, unless a successor of `alloc` has begun.
+    /// The allocation that the next allocation of the instance will follow, unless a successor of `alloc` has begun.
     pub fn end_of_succession<'a>(&'a self, alloc: &'a Allocation) -> Option<&'a Allocation> {
         Some(self.successors_without_disk(alloc).last().map_or(alloc, Arc::as_ref)).filter(|last| last.next.is_none())
     }
@@ -77,7 +79,7 @@ impl State {
         std::iter::successors(self.alloc(&alloc.next?), next).take(MAX_SUCCESSORS).last()
     }
 
-    /// Whether the node of an allocation went away while that waited for its disk.
+    /// Whether the node of an allocation went away while the allocation waited for its disk.
     fn is_lost_in_handover(&self, alloc: &Allocation) -> bool {
         let is_away = self
             .node(&alloc.node_id)
@@ -85,7 +87,7 @@ impl State {
         is_away && alloc.has_migrating_disk() && !alloc.has_begun()
     }
 
-    /// The allocation that an update has stopped for `successor`, if it still runs and could go on in its place.
+    /// The allocation that an update has stopped for `successor`, if it still runs and could continue in its place.
     pub fn resumable_for(&self, successor: &Allocation) -> Option<&Arc<Allocation>> {
         let is_replaceable = successor.is_staging() || successor.client_status == ClientStatus::Failed;
         if self.rules() < RULES_WITH_SUCCESSION || !is_replaceable || successor.previous.is_none() {
@@ -101,7 +103,7 @@ impl State {
         (is_running && self.has_room_again(stand_in, successor)).then_some(stand_in)
     }
 
-    /// Others may have taken what a stand-in has, beyond the needs of its successor.
+    /// Whether a stand-in still fits. Other allocations may have taken the resources that its successor did not need.
     fn has_room_again(&self, stand_in: &Allocation, successor: &Allocation) -> bool {
         let holders = [stand_in, successor].into_iter().filter(|alloc| alloc.holds_resources());
         let taken_over = TakenOver::of(holders);
@@ -151,7 +153,7 @@ impl Tx<'_> {
         }
     }
 
-    /// The same for an allocation that returns only after its last replacement was stopped.
+    /// Like [`Self::unlink_survivor`], for an allocation that returns only after its last replacement was stopped.
     pub(crate) fn unlink_returned(&mut self, returned: &Allocation) {
         let line = std::iter::successors(returned.next, |id| self.state.alloc(id)?.next).take(MAX_SUCCESSORS);
         if let Some(last) = line.last().filter(|id| self.state.alloc(id).is_some_and(|it| it.desired.is_stop())) {
@@ -159,9 +161,9 @@ impl Tx<'_> {
         }
     }
 
-    /// Stops the successor of a stand-in, and returns the stand-in as wanted again; `None` if it cannot go on.
+    /// Stops the successor of a stand-in, and returns the stand-in as wanted again; `None` if it cannot continue.
     ///
-    /// If its node has just stopped it, it ends as a service that completes, and is replaced.
+    /// If its node has just stopped the stand-in, it ends like a service that completes, and is replaced.
     pub(crate) fn resume(&mut self, stand_in: &Allocation) -> Option<Allocation> {
         let is_successor = |other: &&Arc<Allocation>| {
             !other.desired.is_stop() && self.state.resumable_for(other).is_some_and(|old| old.id == stand_in.id)

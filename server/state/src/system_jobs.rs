@@ -13,15 +13,14 @@ use crate::scope::Table;
 use crate::state::State;
 use crate::tx::Tx;
 
-/// Has the `system` and `sysbatch` jobs of a node's pool evaluated that it may lack, because it takes new work from now
-/// on.
+/// Creates evaluations for the `system` and `sysbatch` jobs that may be missing on a node which now takes work.
 ///
 /// A `sysbatch` job runs only on nodes that were eligible when it was submitted, so it may lack the node only if it was
 /// interrupted there, or has not run at all.
 pub(crate) fn evaluate_system_jobs(tx: &mut Tx<'_>, node: &Node) {
     let in_pool = |job: &Job| matches!(job.node_pool.as_str(), "" | "all") || job.node_pool == node.described.node_pool;
     let is_interrupted = |alloc: &&Arc<Allocation>| {
-        // A plan from before the node's return may be about to stop it.
+        // A plan from before the node's return may be about to stop the allocation.
         let is_at_risk = tx.rules >= crate::RULES_WITH_SUCCESSION && !alloc.is_client_terminal();
         is_at_risk || alloc.desired.is_stop() || alloc.client_status == ClientStatus::Lost
     };
@@ -47,8 +46,8 @@ fn is_queued(state: &State, key: &JobKey) -> bool {
     state.live_evals_of_job(key).filter(pending).nth(1).is_some()
 }
 
-/// Makes up for evaluations of system jobs that the leader has `canceled`. Until now they were pending, so a node may have
-/// become ready without an evaluation of its own.
+/// Makes up for evaluations of system jobs that the leader has `canceled`. While those evaluations were pending, they
+/// stood for new nodes too. So a node may have become ready without an evaluation of its own.
 pub(crate) fn evaluate_missed_nodes<'a>(tx: &mut Tx<'_>, canceled: impl Iterator<Item = &'a Evaluation>) {
     let nodes_changed = tx.state.table_index(Table::Nodes);
     let keys = canceled.filter(|eval| eval.create_index < nodes_changed).map(Evaluation::job_key);

@@ -1,4 +1,4 @@
-//! The progress of jobs whose groups wait for others, or run only once.
+//! The progress of jobs whose groups have dependencies, or run only once.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -104,7 +104,7 @@ impl RetryJob {
             return Reply::invalid(format!("job {:?} {refusal}", self.key.job_id.as_str()));
         }
         for alloc in failed {
-            // Its successor begins with all attempts of the reschedule policy.
+            // The allocation's successor begins with all attempts of the reschedule policy.
             let (desired, stop_reason) = (DesiredStatus::Stop, Some(StopReason::StoppedByUser));
             tx.put_alloc_and_notify(Allocation { desired, stop_reason, ..(*alloc).clone() });
         }

@@ -1,5 +1,5 @@
 //! Committing plans of the scheduler. Placements are checked against the present state, because plans are made from
-//! older ones.
+//! older states.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::fits::{Demand, TakenOver, fits};
 use crate::tables::nodes::is_connected;
 use crate::tx::Tx;
 
-/// Commit plans in order. Each one sees the changes of those before it.
+/// Commit plans in order. Each plan sees the changes of the earlier plans.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ApplyPlans {
     pub plans: Vec<Plan>,
@@ -142,7 +142,7 @@ fn commit_fitting(tx: &mut Tx<'_>, plan: &Plan, job: &Arc<Job>) -> Vec<Refusal> 
     refused
 }
 
-/// Commits a plan if all its placements fit. Returns those that do not.
+/// Commits a plan if all its placements fit. Returns the placements that do not fit.
 fn commit_all_or_nothing(tx: &mut Tx<'_>, plan: &Plan, job: &Arc<Job>) -> Vec<Refusal> {
     let mut trial = tx.state.clone();
     let mut attempt = tx.trial(&mut trial);
@@ -176,7 +176,7 @@ fn update_deployments(tx: &mut Tx<'_>, plan: &Plan) {
     }
 }
 
-/// Records which evaluations will reschedule failed allocations. Only for complete plans, because others write no
+/// Records which evaluations will reschedule failed allocations. Only for complete plans: partial ones write no
 /// evaluations.
 fn set_follow_ups(tx: &mut Tx<'_>, plan: &Plan) {
     for follow_up in &plan.follow_ups {

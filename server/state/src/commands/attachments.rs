@@ -1,4 +1,4 @@
-//! Moving attachments on: by the outcomes of the leader's calls, and at an operator's request.
+//! Advancing attachments: by the outcomes of the leader's calls, and at an operator's request.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,7 +56,7 @@ impl AdvanceAttachment {
         let is_wanted = tx.state.users_of_attachment(&old).next().is_some();
         match (&self.outcome, old.state) {
             (StepOutcome::Done { publish_context }, Attaching) => tx.put_attachment(Attachment {
-                // The node has never heard of it, so there is nothing to release.
+                // The node has never heard of the attachment, so there is nothing to release.
                 state: if is_wanted { Attached } else { Detaching },
                 has_controller: publish_context.is_some(),
                 publish_context: publish_context.clone().unwrap_or_default(),
@@ -64,7 +64,7 @@ impl AdvanceAttachment {
             }),
             (StepOutcome::Done { .. }, Releasing) => tx.detach(&old),
             (StepOutcome::Done { .. }, Detaching) => tx.remove_attachment(&old),
-            // A call that may still take effect is repeated: it could attach the volume after its opposite.
+            // A call that may still take effect is repeated: it could attach the volume after a later detach.
             (StepOutcome::Failed(failure), Attaching) if failure.is_final && !is_wanted => {
                 tx.put_attachment(Attachment { state: Detaching, ..old });
             }

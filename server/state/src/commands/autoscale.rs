@@ -24,7 +24,7 @@ pub struct Autoscale {
     /// The version that the decision was made for. The command is rejected unless it is still the current one.
     pub job: JobVersionKey,
     pub group: String,
-    /// The same for the count.
+    /// The count that the decision was made for, which must still be current too.
     pub from: u32,
     pub to: u32,
     /// Reason and data for the scaling event.
@@ -96,11 +96,11 @@ impl Autoscale {
         let group =
             job.group(&self.group).filter(|group| self.from == 0 && self.to > 0 && is_rolled_out(job, group))?;
         let (update, gate) = (group.update.as_ref()?, state.job_row(&self.job.job)?.progress.gate(&self.group));
-        // Behind its gate, it wakes in its old version.
+        // Behind its gate, the group wakes in its old version.
         let old = state.last_served(job, &self.group).filter(|_| !gate.is_open());
         let is_replaced = old.is_some_and(|old| update_kind(&old.job, job, &self.group) == UpdateKind::Destructive);
         let canaries = if is_replaced { u32::try_from(update.canary()).unwrap_or(0).min(self.to) } else { 0 };
-        // The sleep may have been too short to stop it.
+        // The sleep may have been too short to stop the group's instances.
         let has_old_instance =
             state.rules() >= crate::RULES_WITH_SUCCESSION && state.has_old_instance(job, &self.group, state.rules());
         Some(GroupRollout {

@@ -252,7 +252,7 @@ pub(super) fn revert(tx: &mut Tx<'_>, deployment: &Deployment, rollback: Rollbac
 impl State {
     /// What happens to the job if its deployment fails now.
     pub fn rollback_of(&self, deployment: &Deployment) -> Rollback {
-        // Nodes that return late get further deployments, which must not take a proven version from all the others.
+        // Nodes that return late get further deployments, which must not take a proven version from all other nodes.
         let is_proven = |job: &Job| job.stable && job.version == deployment.job.version && deployment.is_active();
         match (self.job(deployment.job_key()), newest_other_stable(self, deployment)) {
             _ if !deployment.auto_revert() => Rollback::None,

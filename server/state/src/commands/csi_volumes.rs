@@ -15,7 +15,8 @@ use crate::tx::Tx;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ChangeCsiVolume {
-    /// Create or update the record. Its indexes and times are ignored. A new one must not name the data of another namespace.
+    /// Create or update the record. Its indexes and times are ignored. A new volume must not name the data of another
+    /// namespace.
     Put(Box<CsiVolume>),
     /// Stop new uses, before the plugin is asked to delete it. Rejected while it is in use.
     BeginDelete(VolumeKey),
@@ -189,7 +190,7 @@ fn rejection(state: &State, new: &CsiVolume) -> Option<Reply> {
     )))
 }
 
-/// Names `alias` to someone who may only know the namespace of `volume`.
+/// Describes `alias` for a caller that may only know the namespace of `volume`.
 fn whereabouts(alias: &CsiVolume, volume: &CsiVolume) -> String {
     let is_near = alias.key.namespace == volume.key.namespace;
     if is_near { format!("as {:?}", alias.key.id) } else { "in another namespace".into() }

@@ -40,7 +40,8 @@ impl DeregisterJob {
         Reply::Job { eval_id: Some(self.eval_id), job_modify_index }
     }
 
-    /// Marks all allocations of the job to skip their shutdown delay. Those that are already stopping are notified.
+    /// Marks all allocations of the job to skip their shutdown delay. Allocations that are already stopping are
+    /// notified.
     fn skip_shutdown_delays(&self, tx: &mut Tx<'_>) {
         let allocs: Vec<_> =
             tx.state.allocs_of_job(&self.job).filter(|alloc| !alloc.is_client_terminal()).cloned().collect();

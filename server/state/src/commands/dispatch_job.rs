@@ -22,7 +22,7 @@ pub struct DispatchJob {
     pub meta: BTreeMap<String, String>,
     /// If the job has a child with the same token, that is returned instead of a new one. Ignored if it is empty.
     pub idempotency_token: String,
-    /// Priority of the child; default: that of the job.
+    /// Priority of the child; default: the job's.
     pub priority: Option<i64>,
     /// ID of the new evaluation.
     pub eval_id: EvalId,
@@ -77,7 +77,7 @@ impl DispatchJob {
         (!missing.is_empty()).then(|| format!("Dispatch did not provide required meta keys: {}", missing.join(", ")))
     }
 
-    /// The child with the same idempotency token. Even one that has ended counts, or a repeated request would run a
+    /// The child with the same idempotency token. Even a child that has ended counts, or a repeated request would run a
     /// short job twice.
     fn earlier_child(&self, tx: &Tx<'_>) -> Option<std::sync::Arc<Job>> {
         if self.idempotency_token.is_empty() {

@@ -196,7 +196,7 @@ impl MigrateAllocs {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CompleteDrain {
     pub node_id: NodeId,
-    /// Identifies the drain: another one may have started since.
+    /// Identifies the drain: another drain may have started since.
     pub started_at: Timestamp,
 }
 

@@ -156,7 +156,7 @@ impl EnrolAgent {
         Reply::Done
     }
 
-    /// Whether the join token was made for the agent `known`. One for any agent only admits new ones.
+    /// Whether the join token was made for the agent `known`. A token for any agent only admits new agents.
     fn has_token_for(&self, known: &EnrolledAgent, tx: &Tx<'_>) -> bool {
         let token = self.join_token.as_ref().and_then(|secret| tx.state.join_token(secret));
         token.is_some_and(|token| !token.agent_name.is_empty() && token.agent_name == known.name)

@@ -143,7 +143,7 @@ commands! {
     Reap(Reap) = "reap", rules 1, |_| Cluster;
     /// Set the configuration of the scheduler.
     SetSchedulerConfig(SetSchedulerConfig) = "set_scheduler_config", rules 1, |_| Cluster;
-    /// Raise the rules to those that all servers know.
+    /// Raise the rules to the version that all servers know.
     RaiseVersion(RaiseVersion) = "raise_version", rules 1, |_| Cluster;
     /// Pause, resume, promote or end a deployment.
     ChangeDeployment(ChangeDeployment) = "change_deployment", rules 2, |_| Record;
@@ -165,7 +165,7 @@ commands! {
     DeleteHostVolume(DeleteHostVolume) = "delete_host_volume", rules 3, |_| Record;
     /// Delete a claim on a host volume.
     DeleteVolumeClaim(DeleteVolumeClaim) = "delete_volume_claim", rules 3, |_| Record;
-    /// Replace the state by that of a backup.
+    /// Replace the state by a backup's state.
     RestoreState(RestoreState) = "restore_state", rules 5, |_| Cluster;
     /// Create or update a namespace.
     PutNamespace(PutNamespace) = "put_namespace", rules 6, |_| Cluster;

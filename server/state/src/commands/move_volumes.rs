@@ -19,11 +19,11 @@ use crate::tx::Tx;
 pub enum MoveVolumes {
     /// The volumes are on one node. The index of this entry is the ID of the move.
     Begin { volumes: Vec<HostVolumeId>, target: NodeId, is_of_drain: bool },
-    /// Record why a drain finds no node for them.
+    /// Record why a drain finds no node for the volumes.
     Refuse { volumes: Vec<HostVolumeId>, message: String },
     /// Rejected unless the move is in progress.
     Advance { id: StateIndex, step: MoveStep },
-    /// A node has given up its copy, as the state with the index `seen` has asked.
+    /// A node has given up its copy, as the state at index `seen` required.
     Cleared { volume: HostVolumeId, node: NodeId, seen: StateIndex },
     /// The volume is on this node instead of its own, because it has moved after a restored backup was made.
     Found { volume: HostVolumeId, node: NodeId },
@@ -77,7 +77,7 @@ impl MoveVolumes {
     }
 }
 
-/// The volume exists, so the quota of its namespace does not keep it out.
+/// The volume exists, so the quota of its namespace cannot refuse it.
 fn adopt(tx: &mut Tx<'_>, volume: &HostVolume) -> Reply {
     if let Some(why) = tx.state.adoption_obstacle(volume) {
         return Reply::conflict(why);
@@ -90,8 +90,8 @@ fn adopt(tx: &mut Tx<'_>, volume: &HostVolume) -> Reply {
     Reply::Done
 }
 
-/// Whether the record of a volume that its node no longer has yields its name. Another tenant could not delete it. Within one
-/// namespace it stays, or its jobs would start on other data without a word.
+/// Whether the record of a volume that its node no longer has yields its name. Another tenant could not delete the
+/// record. Within one namespace the record stays, or its jobs would silently start on other data.
 fn gives_way(stored: &HostVolume, reported: &HostVolume) -> bool {
     stored.namespace != reported.namespace
         && stored.state == VolumeState::Unavailable

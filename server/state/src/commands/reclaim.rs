@@ -1,4 +1,4 @@
-//! Lost allocations that go on when their node returns, because no replacement was placed meanwhile.
+//! Lost allocations that continue when their node returns, because no replacement was placed meanwhile.
 
 use std::cmp::Reverse;
 
@@ -13,7 +13,7 @@ use crate::succession::collides;
 use crate::tx::Tx;
 
 /// Takes back the stop of such allocations; `away` is the node before its return. They are `unknown` until its client
-/// reports them. One that an update has stopped stays stopped, but may stand in for its successor again.
+/// reports them. An allocation that an update has stopped stays stopped, but may stand in for its successor again.
 ///
 /// This happens in the entry that makes the node ready, so that neither a placement nor the client sees them lost.
 pub(super) fn reclaim_lost(tx: &mut Tx<'_>, away: &Node) {
@@ -40,7 +40,7 @@ pub(super) fn reclaim_lost(tx: &mut Tx<'_>, away: &Node) {
 }
 
 impl State {
-    /// Whether a lost allocation goes on if `away`, its node, returns now.
+    /// Whether a lost allocation continues if `away`, its node, returns now.
     pub fn may_reclaim(&self, alloc: &Allocation, away: &Node) -> bool {
         let job = || self.job(&alloc.job_key());
         if !may_go_on(alloc, away) || job().is_none_or(|job| job.stop || job.create_index != alloc.job.create_index) {
@@ -48,7 +48,7 @@ impl State {
         }
         // Its client has reported the loss itself, and other allocations may have its resources.
         let has_ended = !alloc.tasks.is_empty() && alloc.tasks.iter().all(|task| task.state == TaskRunState::Dead);
-        // So may one that has outlasted a restore.
+        // The same holds for an allocation that has outlasted a restore.
         let is_displaced =
             self.allocs_of_node(&away.id).any(|other| collides(alloc, other) && !other.is_same_instance(alloc));
         if (has_ended || is_displaced) && self.rules() >= RULES_WITH_SUCCESSION {
@@ -63,7 +63,7 @@ impl State {
 fn may_go_on(alloc: &Allocation, away: &Node) -> bool {
     alloc.client_status == ClientStatus::Lost
         && alloc.alloc_modify_index > away.last_missed_heartbeat
-        // One that has not started keeps its predecessor running until its downloads are complete.
+        // An allocation that has not started keeps its predecessor running until its downloads are complete.
         && (alloc.keeps_node() || alloc.tasks.iter().any(|task| !task.started_at.is_none()))
         && alloc.task_group().and_then(TaskGroup::stopped_after_loss).is_none()
         // Its attachments have ended with it.
@@ -71,13 +71,13 @@ fn may_go_on(alloc: &Allocation, away: &Node) -> bool {
         && !was_drained(away)
 }
 
-/// Whether a drain has ended while the node was down. The operator then takes it for empty.
+/// Whether a drain has ended while the node was down. The operator then assumes that the node is empty.
 fn was_drained(away: &Node) -> bool {
     let mut completed = away.last_drain.iter().filter(|drain| drain.status == DrainStatus::Complete);
     away.eligibility == Eligibility::Ineligible && completed.any(|drain| drain.updated_at >= away.status_updated_at)
 }
 
-/// Whether nothing has taken its place, and its volumes are not being deleted or switched to another node.
+/// Whether nothing has taken the allocation's place, and its volumes are not being deleted or switched to another node.
 fn is_wanted(state: &State, alloc: &Allocation) -> bool {
     let key = alloc.job_key();
     if alloc.next.is_some() || alloc.handed_over {

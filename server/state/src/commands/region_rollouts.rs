@@ -16,7 +16,7 @@ use crate::tx::Tx;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ChangeRollout {
-    /// Replace an older rollout of the job, and start if it is this region's turn. Rejected if that start is.
+    /// Replace an older rollout of the job, and start if it is this region's turn. Rejected if that start is rejected.
     Begin {
         rollout: Box<RegionRollout>,
         /// As in [`RegisterJob`](super::RegisterJob), for the job of this region.
@@ -170,7 +170,7 @@ fn report(tx: &mut Tx<'_>, mut rollout: RegionRollout, region: &str, phase: &Reg
     if region == rollout.region {
         return;
     }
-    // The failed region may have gone away before it could tell this one.
+    // The failed region may have gone away before it could tell this region.
     if let RegionPhase::Aborted(failed) = phase
         && *failed != rollout.region
         && rollout.includes(failed)

@@ -48,7 +48,7 @@ impl ChangeRegion {
             Self::Remove { name } if tx.state.region(name).is_none() => not_joined(name),
             Self::Remove { name } => {
                 tx.remove_region(name);
-                // Or the region could join again with the token that it has used.
+                // Otherwise the region could join again with the token that it has used.
                 let others = tx.state.region_tokens.values().filter(|token| token.region != *name).cloned();
                 tx.state.region_tokens = others.map(|token| (token.secret, token)).collect();
                 Reply::Done

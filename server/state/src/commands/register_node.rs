@@ -76,7 +76,7 @@ impl RegisterNode {
                 .allocs_of_node(&self.node_id)
                 .filter(|alloc| !alloc.is_terminal())
                 .map(|alloc| alloc.job_key())
-                // Those were evaluated when the node was written, unless it takes no new work.
+                // System jobs were evaluated when the node was written, unless it takes no new work.
                 .filter(|key| !is_ready || !tx.state.system_jobs.contains(key))
                 .map(|key| (key, Trigger::NodeUpdate))
                 .collect();

@@ -11,7 +11,7 @@ use crate::JobRow;
 use crate::rules::RULES_WITH_FINISHED_REQUESTS;
 use crate::tx::Tx;
 
-/// Let the tasks of allocations end that were finishing their requests.
+/// Release allocations that were finishing their requests, so that their tasks stop.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReleaseAllocs {
     pub allocs: Vec<AllocId>,

@@ -22,7 +22,7 @@ use crate::tx::Tx;
 /// Maximum time between two parts, after which a restore is discarded.
 const PART_TIMEOUT: Nanos = Nanos::from_secs(300);
 
-/// Distance by which indexes rise above those of a backup of another cluster.
+/// Distance by which indexes rise above the indexes in a backup of another cluster.
 ///
 /// After the backup that cluster may have reached much higher indexes, and its clients ignore everything below them.
 const FOREIGN_INDEX_GAP: u64 = 10_000_000_000;
@@ -190,8 +190,8 @@ fn announce_ended_allocs(tx: &mut Tx<'_>, present: &State) {
     }
 }
 
-/// Gives each job with an open evaluation a new one. A late proposal from before the restore may cancel the old one, in favor
-/// of an evaluation that the restore has removed.
+/// Gives each job with an open evaluation a new evaluation. A late proposal from before the restore may cancel the old
+/// evaluation, in favor of an evaluation that the restore has removed.
 fn evaluate_waiting_jobs(tx: &mut Tx<'_>, restore: Uuid) {
     let waiting = tx.state.jobs().filter(|row| row.live_evals > 0 && tx.rules >= RULES_WITH_LASTING_FACTS);
     let jobs: Vec<_> = waiting.map(|row| (row.job.key(), Trigger::NodeUpdate)).collect();

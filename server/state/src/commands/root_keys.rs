@@ -47,7 +47,7 @@ pub struct Resealed {
 /// The active key that a new one replaces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FormerKey {
-    /// The active key that the proposer knows. A command that was made for another one is rejected, so that two leaders
+    /// The active key that the proposer knows. A command that was made for another key is rejected, so that two leaders
     /// do not both replace it.
     pub id: Option<RootKeyId>,
     /// Whether everything that it encrypts is to be encrypted again.

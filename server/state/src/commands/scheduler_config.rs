@@ -43,7 +43,7 @@ impl SetSchedulerConfig {
     }
 }
 
-/// Has blocked jobs of these types evaluated again, because they may preempt others from now on.
+/// Creates evaluations for the blocked jobs of these types, because they may preempt others from now on.
 fn retry_blocked(tx: &mut Tx<'_>, kinds: &[JobType]) {
     let is_blocked = |eval: &&Arc<Evaluation>| eval.status == EvalStatus::Blocked && kinds.contains(&eval.kind);
     if kinds.is_empty() {

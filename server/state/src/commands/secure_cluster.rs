@@ -1,4 +1,4 @@
-//! Securing a cluster that anybody could use.
+//! Securing a cluster that needed no tokens.
 
 use std::sync::Arc;
 

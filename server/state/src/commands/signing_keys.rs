@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::Reply;
 use crate::tx::Tx;
 
-/// Add a key that signs identities from now on. Ignored if another one has replaced `former` in the meantime.
+/// Add a key that signs identities from now on. Ignored if another key has replaced `former` in the meantime.
 ///
 /// Keys stay as long as a task may have a token that they have signed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -21,7 +21,7 @@ use crate::tx::Tx;
 /// lose it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct UpdateAllocs {
-    /// Updates with the node that sent them. Those for allocations of other nodes are ignored.
+    /// Updates with the node that sent them. Updates for allocations of other nodes are ignored.
     pub updates: Vec<(NodeId, AllocUpdate)>,
     /// Seed for the IDs of new evaluations.
     pub seed: u64,
@@ -105,10 +105,10 @@ fn is_fallback(old: &Allocation, update: &AllocUpdate) -> bool {
         && latest(&update.tasks) > latest(&old.tasks)
 }
 
-/// The health of an allocation whose client has `reported` this one.
+/// The health of an allocation after its client's report.
 ///
-/// One that has finished is healthy, even before `min_healthy_time`. A migration is healthy only then: otherwise each
-/// attempt that runs for a while before it fails would extend the progress deadline.
+/// An allocation that has finished is healthy, even before `min_healthy_time`. A migration is healthy only then:
+/// otherwise each attempt that runs for a while before it fails would extend the progress deadline.
 fn health_after(alloc: &Allocation, reported: Option<bool>) -> Option<bool> {
     if alloc.deployment_id.is_some() && alloc.has_finished() {
         return Some(true);

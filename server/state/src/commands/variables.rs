@@ -44,7 +44,7 @@ pub enum VariableChange {
         /// Its time of renewal is ignored.
         lock: VariableLock,
         items: Sealed,
-        /// Whether `items` replace those of an existing variable.
+        /// Whether `items` replace the items of an existing variable.
         replace: bool,
     },
     /// Begin the time to live of a lock anew.

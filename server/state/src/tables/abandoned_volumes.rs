@@ -1,7 +1,7 @@
 //! The table of host volumes that were deleted with force, while their node could not be told.
 //!
-//! The node may return at any time, also after its own record is gone. So an ID outlasts garbage collection and restores, and goes
-//! only if a user restores the volume from the trash.
+//! The node may return at any time, also after its own record is gone. So an ID outlasts garbage collection and
+//! restores, and is removed only if a user restores the volume from the trash.
 
 use orch_model::HostVolumeId;
 

@@ -46,7 +46,7 @@ impl State {
         self.acl_roles.values()
     }
 
-    /// The policies of a token, those of its roles included, by name. Missing ones grant nothing.
+    /// The policies of a token, including its roles' policies, by name. Missing policies grant nothing.
     pub fn policies_of_token<'a>(&'a self, token: &'a AclToken) -> Vec<&'a Arc<AclPolicy>> {
         let of_roles = token.roles.iter().filter_map(|id| self.acl_role(id)).flat_map(|role| &role.policies);
         let mut names: Vec<&String> = token.policies.iter().chain(of_roles).collect();
@@ -119,7 +119,7 @@ impl Tx<'_> {
     }
 }
 
-/// What is encrypted in the tables.
+/// The encrypted values in the tables.
 pub(crate) fn sealed(state: &State) -> impl Iterator<Item = (&Sealed, SealedRecord)> {
     state.acl_tokens().map(|token| (&token.secret, SealedRecord::AclToken(token.accessor)))
 }

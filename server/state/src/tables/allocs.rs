@@ -81,8 +81,8 @@ impl State {
         self.allocs_by_node.get(node).into_iter().flat_map(|allocs| &allocs.ids).filter_map(|id| self.allocs.get(id))
     }
 
-    /// Index of the last change to an allocation of a node. For a missing node without allocations it is that of both
-    /// tables, so that it never goes back.
+    /// Index of the last change to an allocation of a node. For a missing node without allocations it is the higher
+    /// index of both tables, so that it never goes back.
     pub(crate) fn node_allocs_index(&self, node: &NodeId) -> StateIndex {
         match self.allocs_by_node.get(node) {
             Some(allocs) => allocs.index,
@@ -276,7 +276,7 @@ struct NodeTotals {
 /// No placement exceeded the capacity of its node, and no port, core or device is held twice.
 ///
 /// Nodes that changed after their newest placement are left out, because they may have shrunk. So are allocations that
-/// got their resources back from a successor: others may have taken a part of those in the meantime.
+/// got their resources back from a successor: other allocations may have taken a part of the resources in the meantime.
 pub(crate) fn check_nodes(state: &State, breaches: &mut Vec<String>) {
     let mut nodes: BTreeMap<NodeId, NodeTotals> = BTreeMap::new();
     for alloc in state.allocs().filter(|alloc| alloc.holds_resources() && !regained_resources(state, alloc)) {
@@ -360,7 +360,7 @@ fn check_creation<Id: Ord + Clone + Debug>(
     }
 }
 
-/// Saves allocations without their jobs: those are saved as versions.
+/// Saves allocations without their jobs: the jobs are saved as versions.
 pub(crate) fn save(state: &State, writer: &mut RecordWriter<'_>) -> Result<(), SnapshotError> {
     state.allocs().try_for_each(|alloc| writer.put(RecordTag::Alloc, &alloc.to_record()))
 }

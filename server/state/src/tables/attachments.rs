@@ -80,10 +80,11 @@ impl Tx<'_> {
         self.changes.csi_volumes.insert(attachment.volume.clone());
     }
 
-    /// Goes on with an attachment whose node has unmounted the volume, or is fenced.
+    /// Advances an attachment whose node has unmounted the volume, or is fenced.
     pub(crate) fn detach(&mut self, attachment: &Attachment) {
         match attachment.state {
-            // The outcome of a call may be unknown. It has no users now, so it ends when that is known.
+            // The outcome of a call may be unknown. The attachment has no users now, so it ends once the outcome is
+            // known.
             AttachmentState::Attaching | AttachmentState::Detaching => {}
             AttachmentState::Attached | AttachmentState::Releasing if attachment.has_controller => {
                 self.put_attachment(Attachment { state: AttachmentState::Detaching, ..attachment.clone() });
@@ -92,7 +93,7 @@ impl Tx<'_> {
         }
     }
 
-    /// Records in the attachments of a node since when it is silent.
+    /// Records in the attachments of a node since when the node has been silent.
     pub(super) fn follow_absence(&mut self, node: NodeId) {
         let is_there = self.state.node(&node).is_some_and(|node| is_connected(node));
         for attachment in self.state.attachments_on(node).cloned().collect::<Vec<_>>() {
@@ -144,8 +145,8 @@ impl Tx<'_> {
             return;
         }
         let own_limit = self.state.enforced_stop(alloc);
-        // A stricter limit holds only once the node has shown that it follows it. Until then it may run a predecessor
-        // that the servers take for lost, or the version from before an update in place.
+        // A stricter limit holds only once the node has shown that it obeys the limit. Until then the node may run a
+        // predecessor that the servers take for lost, or the version from before an update in place.
         let is_new_and_alone = alloc.job.job_modify_index <= alloc.create_index
             && alloc.client_status == ClientStatus::Running
             && attachment.away_since.is_none()

@@ -25,7 +25,7 @@ impl State {
         self.csi_owners.get(key).cloned().or_else(first_registered)
     }
 
-    /// Whether an external volume was deleted, and none has had its ID since.
+    /// Whether an external volume was deleted, and no volume has had its ID since.
     pub(crate) fn is_csi_deleted(&self, key: &ExternalKey) -> bool {
         key.kind == ExternalKind::Volume
             && !self.csi_owners.contains_key(key)
@@ -39,7 +39,7 @@ impl Tx<'_> {
         self.state.csi_owners.insert(owner.key.clone(), owner);
     }
 
-    /// Frees the external ID of a volume. Its first owner stays known, or a later one could inherit the copies.
+    /// Frees the external ID of a volume. Its first owner stays known, or a later owner could inherit the copies.
     pub(crate) fn record_csi_deletion(&mut self, volume: &CsiVolume) {
         let external = volume.external_key();
         let key = external.with_kind(ExternalKind::DeletedVolume);

@@ -12,7 +12,8 @@ use crate::state::State;
 use crate::tx::Tx;
 
 impl State {
-    /// A healthy controller of a plugin on a ready node. It is always the same one, so that its node can order the calls.
+    /// A healthy controller of a plugin on a ready node. It is always the same controller, so that its node can order
+    /// the calls.
     pub fn csi_controller(&self, plugin: &str) -> Option<(&Arc<Node>, &PluginReport)> {
         self.csi_controller_at(plugin, &[])
     }
@@ -32,7 +33,8 @@ impl State {
         near.or_else(|| controllers().find(|(node, report)| topologies.is_empty() || !self.is_local(node, report)))
     }
 
-    /// Whether a controller serves only the storage of its own node. Asked about other data, it would report it as deleted.
+    /// Whether a controller serves only the storage of its own node. Asked about other data, such a controller would
+    /// report the data as deleted.
     ///
     /// CSI has no capability for that. Such plugins attach nothing, and run a controller on each node.
     fn is_local(&self, node: &Node, report: &PluginReport) -> bool {
@@ -47,8 +49,8 @@ impl State {
         tasks.filter(|it| it.id == plugin).filter_map(|it| it.fences).max()
     }
 
-    /// Whether the servers have placed this plugin on the node. Otherwise any node could get the secrets of volumes, as it can
-    /// those of the built-in plugins.
+    /// Whether the servers have placed this plugin on the node. Otherwise any node could get the secrets of volumes, as
+    /// it can for the built-in plugins.
     fn is_genuine(&self, node: &Node, report: &PluginReport) -> bool {
         if Protocol::of_plugin(&report.id).is_some() {
             return true;
@@ -79,7 +81,7 @@ impl State {
     }
 }
 
-/// Where a node is in the terms of a plugin, if the plugin has said so.
+/// A node's topology, if the plugin has reported one.
 fn place_of<'n>(node: &'n Node, plugin: &str) -> Option<&'n Topology> {
     Some(&node.described.csi_node_plugin(plugin)?.node.topology).filter(|place| !place.is_empty())
 }
@@ -89,7 +91,7 @@ pub(super) fn controllers_on(node: &Node) -> impl Iterator<Item = (String, NodeI
 }
 
 impl Tx<'_> {
-    /// Updates all that depends on the status and the plugins of a node that was added, changed or removed.
+    /// Updates everything that depends on the status and the plugins of a node that was added, changed or removed.
     pub(super) fn follow_plugins(&mut self, old: Option<&Node>, new: Option<&Node>) {
         let Some(node) = new.or(old) else { return };
         let [before, after] = [old, new].map(|node| node.map_or(&[][..], |node| &node.described.csi_plugins[..]));

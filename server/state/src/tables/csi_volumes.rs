@@ -26,7 +26,8 @@ impl State {
         self.csi_volumes.values()
     }
 
-    /// The allocations that ask for a volume and have not ended on their node. One that asks twice is listed twice.
+    /// The allocations that ask for a volume and have not ended on their node. An allocation that asks twice is listed
+    /// twice.
     pub fn csi_users<'a>(
         &'a self,
         key: &VolumeKey,
@@ -114,7 +115,7 @@ impl Tx<'_> {
     }
 }
 
-/// What is encrypted in the table.
+/// The encrypted values in the table.
 pub(crate) fn sealed(state: &State) -> impl Iterator<Item = (&Sealed, SealedRecord)> {
     state.csi_volumes().filter_map(|volume| Some((volume.secrets.as_ref()?, volume.key.sealed_record())))
 }

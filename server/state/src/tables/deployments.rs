@@ -61,10 +61,10 @@ impl State {
         self.deployments_of_job(key).max_by_key(|deployment| (deployment.create_index, deployment.id))
     }
 
-    /// Whether a group has an instance of another version than that of `job`.
+    /// Whether a group has an instance of another version than `job`.
     pub(crate) fn has_old_instance(&self, job: &Job, group: &str, rules: u16) -> bool {
         self.allocs_of_job(&job.key()).any(|alloc| {
-            // A lost allocation goes on if its node returns.
+            // A lost allocation continues if its node returns.
             let may_return = rules >= crate::RULES_WITH_SUCCESSION
                 && alloc.stop_reason == Some(orch_model::allocation::StopReason::Lost)
                 && alloc.next.is_none();
@@ -229,7 +229,7 @@ impl Tx<'_> {
         }
     }
 
-    /// Stops the progress deadline of an evicted allocation's group until the next one has a node.
+    /// Stops the progress deadline of an evicted allocation's group until its replacement has a node.
     pub(crate) fn await_placement(&mut self, evicted: &Allocation) {
         let Some(id) = evicted.deployment_id else { return };
         self.update_deployment(id, |deployment| {
@@ -337,13 +337,13 @@ struct RolloutMember<'a> {
 /// Why the time that an allocation takes says nothing about the new version. Each change restarts the progress deadline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum DeadlinePause {
-    /// It has just been placed on a node that keeps its instances, which may have returned only now.
+    /// The allocation has just been placed on a node that keeps its instances, which may have returned only now.
     Placed,
     /// Its node is away.
     Away,
     /// Its node downloads what it needs, or its predecessor holds off the update.
     Staging,
-    /// It has failed, and `max_failures` may tolerate that.
+    /// The allocation has failed, and `max_failures` may tolerate that.
     Tolerated,
 }
 

@@ -74,7 +74,7 @@ impl State {
         if !(self.meta.restored.is_some() && is_back && is_missing) {
             return None;
         }
-        // Until a node has registered again, its list of volumes is that of the backup.
+        // Until a node has registered again, its list of volumes comes from the backup.
         let has_reported =
             |node: &&Arc<Node>| node.status == NodeStatus::Ready || self.rules() < crate::RULES_WITH_SUCCESSION;
         let others = self

@@ -69,7 +69,7 @@ impl State {
         let is_in_range =
             move |key: &JobKey| key.namespace == parent.namespace && key.job_id.as_str().starts_with(&prefix);
         let rows = self.jobs.range(first..).take_while(move |(key, _)| is_in_range(key)).map(|(_, row)| row);
-        // Any user may give a job an ID that looks like that of a child.
+        // Any user may give a job an ID that looks like a child's ID.
         rows.filter(move |row| row.job.parent_id == parent_id)
     }
 

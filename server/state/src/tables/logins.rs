@@ -114,7 +114,7 @@ fn id_of(token: &OneTimeToken) -> Uuid {
     Uuid::from_bytes(id)
 }
 
-/// What is encrypted in the tables.
+/// The encrypted values in the tables.
 pub(crate) fn sealed(state: &State) -> impl Iterator<Item = (&Sealed, SealedRecord)> {
     let secret = |method: &AuthMethod| SealedRecord::AuthMethod(method.name.clone());
     state.auth_methods().filter_map(move |method| Some((method.config.client_secret.as_ref()?, secret(method))))

@@ -39,7 +39,7 @@ fn keys_of(job: &Job) -> impl Iterator<Item = Key> {
 }
 
 impl Tx<'_> {
-    /// Has the templates of a job render the variables as they are now.
+    /// Makes the templates of a job render the variables as they are now.
     pub(crate) fn pin_variables(&self, job: &mut Job) {
         job.pin_variables(|namespace, path| self.state.items_index(namespace, path));
     }
@@ -103,7 +103,7 @@ pub(crate) fn check(state: &State, breaches: &mut Vec<String>) {
     }
 }
 
-/// What is encrypted in the table.
+/// The encrypted values in the table.
 pub(crate) fn sealed(state: &State) -> impl Iterator<Item = (&Sealed, SealedRecord)> {
     state.named_items().filter_map(|named| {
         let (namespace, path) = (named.namespace.clone(), named.path.clone());

@@ -79,7 +79,7 @@ pub(crate) fn is_alloc_awaited(alloc: &Allocation, away: Nanos, rules: u16) -> b
     let is_undelivered = alloc.client_status == ClientStatus::Pending && alloc.previous.is_some() && alloc.keeps_node();
     let has_instance = has_run(alloc, rules) || is_undelivered && rules >= RULES_WITH_FLEETS;
     let may_return = has_instance && alloc.is_awaited_for(away);
-    // One that has not reported its start may run as well.
+    // An allocation that has not reported its start may run as well.
     may_return || rules >= RULES_WITH_CLIENT_LIMITS && alloc.may_run_offline(away)
 }
 
@@ -109,7 +109,7 @@ impl Tx<'_> {
         let grew = old.as_ref().is_none_or(|old| !node.capacity().fits_in(old.capacity()));
         let has_other_volumes =
             old.as_ref().is_some_and(|old| old.described.host_volumes != node.described.host_volumes);
-        // Clients reserve the ports of other programs until those end.
+        // Clients reserve the ports of other programs until those programs end.
         let has_other_ports =
             old.as_ref().is_some_and(|old| old.described.reserved.ports != node.described.reserved.ports);
         // Keys that begin with `unique.` are not part of the class.

@@ -17,7 +17,7 @@ impl State {
         self.progressing_jobs.iter().filter_map(|key| self.jobs.get(key))
     }
 
-    /// Whether a job that is not stopped depends on this one, and so needs its result for each new version.
+    /// Whether a job that is not stopped depends on this job, and so needs its result for each new version.
     pub fn has_dependents(&self, key: &JobKey) -> bool {
         let first = JobKey::new(&key.namespace, &"".into());
         let keys = self.dependent_jobs.range(first..).take_while(|other| other.namespace == key.namespace);
@@ -52,7 +52,7 @@ impl Tx<'_> {
                 let progress = Arc::make_mut(&mut row.progress);
                 progress.retain_versions(&row.job, &|version| versions.contains(&version));
                 if progress.is_empty() {
-                    // Snapshots leave it out.
+                    // Snapshots leave empty progress out.
                     *progress = JobProgress::default();
                 }
                 fields.extend(progress.gates.values().map(|gate| match gate {
@@ -94,7 +94,8 @@ pub(crate) fn index(state: &mut State, key: &JobKey) {
     }
 }
 
-/// The parent stands for its children. There may be thousands, and garbage collection asks for each of them.
+/// The parent stands for its children. There may be thousands of children, and garbage collection asks for each of
+/// them.
 fn is_dependent(job: &Job) -> bool {
     !job.stop && job.parent_id.is_empty() && job.dependencies().any(|dependency| !dependency.job.is_empty())
 }

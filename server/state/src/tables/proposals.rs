@@ -17,7 +17,7 @@ impl State {
     }
 }
 
-/// Saves the generations first, because they decide to which of them an ID belongs.
+/// Saves the generations first, because loading needs their bounds to assign each ID to one.
 pub(crate) fn save(state: &State, writer: &mut RecordWriter<'_>) -> Result<(), SnapshotError> {
     // Servers with older rules must be able to read the snapshot.
     if state.proposals.generations == Generations::default() && state.proposals.len() == 0 {

@@ -1,4 +1,5 @@
-//! The table of purged jobs. Nodes keep logs of jobs that were garbage collected, but must delete those of purged ones.
+//! The table of purged jobs. Nodes keep logs of jobs that were garbage collected, but must delete the logs of purged
+//! jobs.
 
 use orch_model::{JobKey, StateIndex};
 use serde::{Deserialize, Serialize};
@@ -33,7 +34,7 @@ impl State {
         self.purges_by_index.get_max().map(|(index, _)| *index).unwrap_or_default()
     }
 
-    /// The purges of jobs whose ID is that of a child of `parent`.
+    /// The purges of jobs whose ID names a child of `parent`.
     pub fn purged_children(&self, parent: &JobKey) -> impl Iterator<Item = (&JobKey, &StateIndex)> {
         let first = JobKey::new(&parent.namespace, &format!("{}/", parent.job_id).as_str().into());
         self.purges.range(first.clone()..).take_while(move |(key, _)| {

@@ -32,7 +32,7 @@ impl State {
         self.namespace(namespace).and_then(|namespace| self.quotas.get(&namespace.quota))
     }
 
-    /// What the namespaces of a quota use together.
+    /// The total usage of a quota's namespaces.
     pub fn quota_usage(&self, name: &str) -> QuotaUsage {
         self.quota_usage.get(name).map(|usage| QuotaUsage::clone(usage)).unwrap_or_default()
     }
@@ -45,7 +45,7 @@ impl State {
         }
     }
 
-    /// What a namespace uses, computed from its records.
+    /// The usage of a namespace, computed from its records.
     fn usage_of_namespace(&self, name: &Namespace) -> QuotaUsage {
         let mut sum = QuotaUsage::default();
         let jobs =

@@ -14,7 +14,7 @@ use crate::state::State;
 use crate::tx::Tx;
 
 impl State {
-    /// A joined region. The own region has no record.
+    /// A joined region. The local region has no record.
     pub fn region(&self, name: &str) -> Option<&Arc<Region>> {
         self.regions.get(name)
     }
@@ -44,7 +44,7 @@ impl State {
         })
     }
 
-    /// The newest rollout of a job over regions. It outlives the job, so that no region brings an older one back.
+    /// The newest rollout of a job over regions. It outlives the job, so that no region brings an older rollout back.
     pub fn region_rollout(&self, job: &JobKey) -> Option<&Arc<RegionRollout>> {
         self.region_rollouts.get(job)
     }

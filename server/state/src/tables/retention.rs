@@ -30,7 +30,7 @@ pub(super) fn for_jobs(state: &State, garbage: Garbage<'_>) -> bool {
             state.job_row(key).is_some_and(|row| row.progress.is_waiting() || is_alive(row))
                 || state.has_dependents(key)
         }
-        // Without its failed deployment, the scheduler would deploy the current version again.
+        // Without the job's failed deployment, the scheduler would deploy the current version again.
         Garbage::Deployment(deployment) => {
             let is_current = state.job(deployment.job_key()).is_some_and(|job| job.version_key() == deployment.job);
             is_current && deployment.status == DeploymentStatus::Failed
@@ -95,7 +95,7 @@ impl State {
     ///
     /// Ended allocations of a batch job are kept while their version is current, or the scheduler would run them again.
     /// A failed service allocation is kept until it is replaced, or until it no longer counts towards the limit of its
-    /// reschedule policy. One that has finished is kept until its whole group has.
+    /// reschedule policy. A finished service allocation is kept until its whole group has finished.
     fn may_forget_alloc(&self, alloc: &Allocation) -> bool {
         if !alloc.is_client_terminal() {
             return false;
@@ -133,7 +133,8 @@ impl State {
         allocs.filter(|alloc| has_served_in(alloc, job, group)).max_by_key(|alloc| recency(alloc))
     }
 
-    /// Whether an allocation is that one of a group at 0, which may have to return in this version behind a later gate.
+    /// Whether an allocation is the [last that served](Self::last_served) in a group with count 0, which may have to
+    /// return in this version behind a later gate.
     fn outlasts_sleep(&self, row: &JobRow, alloc: &Allocation) -> bool {
         let group = row.job.group(alloc.group_name()).filter(|group| group.count == 0);
         let is_newer =
@@ -144,7 +145,7 @@ impl State {
             && !self.allocs_of_job(&alloc.job_key()).any(|other| is_newer(other))
     }
 
-    /// Whether a failed service allocation still prevents another from being placed for its instance.
+    /// Whether a failed service allocation still prevents another allocation from being placed for its instance.
     fn stands_for_an_instance(&self, alloc: &Allocation) -> bool {
         if alloc.client_status != ClientStatus::Failed {
             return false;

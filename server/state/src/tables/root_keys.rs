@@ -29,7 +29,7 @@ impl State {
 }
 
 impl State {
-    /// The key-encryption key without which nobody can read the secrets of users in this state, if there are any.
+    /// The key-encryption key without which the users' secrets in this state cannot be decrypted, if there are any.
     ///
     /// `None` if a recovery key or a key management service opens them as well.
     pub fn unrecoverable_key(&self) -> Option<&str> {

@@ -53,7 +53,7 @@ impl Tx<'_> {
     }
 }
 
-/// What is encrypted in the table.
+/// The encrypted values in the table.
 pub(crate) fn sealed(state: &State) -> impl Iterator<Item = (&Sealed, SealedRecord)> {
     state.signing_keys().map(|key| (&key.private, SealedRecord::SigningKey(key.id)))
 }

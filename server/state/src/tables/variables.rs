@@ -35,7 +35,7 @@ impl State {
 impl Tx<'_> {
     /// Writes a variable with new items or another lock, for which its readers wait.
     ///
-    /// If its `items_index` is that of the stored variable, the items are the same, though they may be encrypted anew.
+    /// If its `items_index` equals the stored variable's, the items are the same, though they may be encrypted anew.
     pub(crate) fn put_variable(&mut self, mut variable: Variable) {
         variable.modify_index = self.index;
         let former = self.state.variable(&variable.namespace, &variable.path).cloned();
@@ -82,7 +82,7 @@ impl Tx<'_> {
     }
 }
 
-/// What is encrypted in the table.
+/// The encrypted values in the table.
 pub(crate) fn sealed(state: &State) -> impl Iterator<Item = (&Sealed, SealedRecord)> {
     state.variables().map(|variable| {
         let (namespace, path) = (variable.namespace.clone(), variable.path.clone());

@@ -31,7 +31,8 @@ pub struct Changes {
     pub csi_volumes: BTreeSet<VolumeKey>,
     /// Jobs whose blocked evaluation may ask for other room now: an allocation was collected, or a rollout has advanced.
     pub changed_needs: BTreeSet<JobKey>,
-    /// Priorities of new allocations. A blocked evaluation could not preempt those while they were only planned.
+    /// Priorities of new allocations. A blocked evaluation could not preempt these allocations while they were only
+    /// planned.
     pub placed_priorities: BTreeSet<i64>,
     /// Written deployments.
     pub deployments: Vec<Arc<Deployment>>,

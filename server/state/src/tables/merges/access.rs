@@ -19,7 +19,8 @@ pub(crate) fn enrolment(tx: &mut Tx<'_>, present: &Present) {
     }
 }
 
-/// The present tokens stay, with the policies and roles that were created since. Those of the backup return.
+/// The present tokens stay, with the policies and roles that were created since. The backup's policies and roles
+/// return.
 pub(crate) fn acl(tx: &mut Tx<'_>, present: &Present) {
     if !present.keeps_tokens {
         return;

@@ -45,7 +45,7 @@ pub(crate) fn meta(tx: &mut Tx<'_>, present: &Present) {
     }
 }
 
-/// A region that was removed since the backup is not trusted again, and the present CAs of the others stay.
+/// A region that was removed since the backup is not trusted again, and the present CAs of the other regions stay.
 pub(crate) fn regions(tx: &mut Tx<'_>, present: &Present) {
     let saved = std::mem::replace(&mut tx.state.regions, present.state.regions.clone());
     let is_new_cluster = present.is_other_cluster && !present.is_later;
@@ -54,7 +54,8 @@ pub(crate) fn regions(tx: &mut Tx<'_>, present: &Present) {
     }
     tx.state.region_tokens = present.state.region_tokens.clone();
     let Some(later) = present.later() else { return };
-    // The restore is the operator's last word here. If this region forgot a rollout, the others would send it again.
+    // A restore counts as the operator's latest change in this region. If this region forgot a rollout, the other
+    // regions would send it again.
     for rollout in later.region_rollouts() {
         let saved = tx.state.region_rollout(&rollout.order.job);
         let is_current = |saved: &&Arc<RegionRollout>| {
@@ -66,7 +67,7 @@ pub(crate) fn regions(tx: &mut Tx<'_>, present: &Present) {
         if current.is_none() {
             restored.supersede();
         }
-        // Also against an order that has not arrived yet.
+        // The restore also wins against an order that has not arrived yet.
         restored.overridden_at = Some(tx.now);
         tx.put_region_rollout(restored);
     }

@@ -30,7 +30,8 @@ pub(crate) fn root_keys(tx: &mut Tx<'_>, present: &Present) {
     }
 }
 
-/// Running tasks have tokens that the present keys have signed. The tasks of another cluster need those of its backup.
+/// Running tasks have tokens that the present keys have signed. The tasks of another cluster need the keys of its
+/// backup.
 pub(crate) fn signing_keys(tx: &mut Tx<'_>, present: &Present) {
     if present.is_later {
         tx.state.signing_keys.clear();

@@ -31,7 +31,7 @@ pub(crate) struct Present {
     pub(crate) is_other_cluster: bool,
     /// Whether the restore is applied under [`RULES_WITH_LASTING_FACTS`].
     keeps_facts: bool,
-    /// Whether the present state knows what has happened since the backup. That of a new cluster does not.
+    /// Whether the present state knows what has happened since the backup. The state of a new cluster does not.
     is_later: bool,
     /// Whether no restore lies between the backup and the present, so that a missing record was removed since.
     is_unbroken: bool,
@@ -45,7 +45,7 @@ impl Present {
         let is_other_cluster = backup.meta.cluster_id != state.meta.cluster_id;
         let is_taken_over = backup.meta.cluster_id.is_some_and(|id| state.has_taken_over(&id.to_string()));
         // The last server of a cluster that has lost its quorum can be behind the backup. So can a new cluster that has
-        // restored an older one first, although its own indexes are higher.
+        // restored an older backup first, although its own indexes are higher.
         let known_until =
             state.meta.restored.as_ref().and_then(|restored| restored.known_until.get(&backup.meta.cluster_id?));
         let is_behind = known_until.copied().unwrap_or(state.last_index()) < backup.last_index();
@@ -63,7 +63,7 @@ impl Present {
     }
 }
 
-/// Has the scheduler follow up on an allocation that the restore has ended.
+/// Creates an evaluation for the job of an allocation that the restore has ended.
 fn evaluate_job_of(tx: &mut Tx<'_>, alloc: &Allocation) {
     tx.add_evals([(alloc.job_key(), Trigger::AllocStop)], None, Seed::of(alloc.id.as_uuid(), tx.index.0).next_u64());
 }

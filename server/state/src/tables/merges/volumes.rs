@@ -69,7 +69,7 @@ pub(crate) fn host_volumes(tx: &mut Tx<'_>, present: &Present) {
         tx.put_volume(HostVolume::clone(volume));
     }
     for claim in later.volume_claims() {
-        // Also if the backup lacks the job: it finds its volume when it is run again.
+        // The claim stays even if the backup lacks the job, so that the job finds its volume when it is run again.
         let saved = tx.state.volume_claims.insert(claim_key(claim), Arc::clone(claim));
         // After a purge, the instance has gone on with another volume.
         let outdated = saved.filter(|saved| saved.volume_id != claim.volume_id);
@@ -96,8 +96,8 @@ fn replace(tx: &mut Tx<'_>, alloc: &Allocation) {
     evaluate_job_of(tx, alloc);
 }
 
-/// The present CSI volumes stay. One that was deregistered since returns, unless its disk is deleted, or has another ID or
-/// owner by now.
+/// The present CSI volumes stay. A volume that was deregistered since returns, unless its disk is deleted, or has
+/// another ID or owner by now.
 pub(crate) fn csi_volumes(tx: &mut Tx<'_>, present: &Present) {
     let Some(later) = present.later() else { return };
     let disks: BTreeSet<_> = later.csi_volumes().map(|volume| (&volume.plugin_id, &volume.external_id)).collect();

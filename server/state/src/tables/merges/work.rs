@@ -17,7 +17,7 @@ use crate::tx::Tx;
 /// Each periodic job keeps the time of its last launch.
 pub(crate) fn jobs(tx: &mut Tx<'_>, present: &Present) {
     let rows = tx.state.jobs.iter().map(|(key, row)| {
-        // The new index makes plans stale that were made from the replaced state.
+        // The new index invalidates plans that were made from the replaced state.
         let mut row = JobRow { placed_index: tx.index, ..JobRow::clone(row) };
         if present.keeps_facts && row.job.is_periodic() {
             let last_launch = present.state.job_row(key).map(|own| own.last_launch).unwrap_or_default();
