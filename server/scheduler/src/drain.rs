@@ -76,7 +76,7 @@ impl DrainStep {
         let is_due = |volume: &Arc<HostVolume>| leaves_in_drain(volume) && volume.state == VolumeState::Ready;
         let has_time = drain.force_at.is_none_or(|at| now < at);
         let has_data = || state.host_volumes_of_node(&node.id).any(is_due) || has_disks_to_copy(state, &node.id);
-        // A move goes on past the deadline, and fails if the node is switched off.
+        // A move continues past the deadline, and fails if the node is switched off.
         let is_sending = || state.host_volumes_of_node(&node.id).any(|volume| volume.mobility.moving.is_some());
         if left.is_empty() && !(has_time && has_data() || is_sending()) {
             self.complete.push((node.id, drain.started_at));
@@ -122,7 +122,7 @@ fn is_relieved(state: &State, alloc: &Allocation, drain_started: Timestamp, now:
     replacements.iter().any(|new| new.is_ready() && health.is_settled(new))
 }
 
-/// Whether a replacement on another node has yet to copy an ephemeral disk from this one.
+/// Whether a replacement on another node has yet to copy an ephemeral disk from this node.
 fn has_disks_to_copy(state: &State, node: &NodeId) -> bool {
     let is_connected = state.node(node).is_some_and(|node| node.status == NodeStatus::Ready);
     // An heir that was lost with its node counts while its replacement waits for room.
@@ -199,8 +199,8 @@ pub struct AwaitedAlloc<'a> {
     pub until: Timestamp,
 }
 
-/// The allocation among `allocs`, those of `group`, that a drain waits for: an unhealthy one before a healthy one,
-/// and of those the one whose wait ends first.
+/// The allocation that a drain waits for among `allocs`, which belong to `group`. Unhealthy allocations come before
+/// healthy ones, and then the allocation whose wait ends first.
 pub fn awaited_by_drain<'a>(
     state: &State,
     group: &TaskGroup,
@@ -249,7 +249,8 @@ impl MigrationHealth<'_> {
         if !self.is_healthy(alloc) {
             return alloc.create_time.max(self.drain_started).plus(deadline);
         }
-        // Each change of health modifies the allocation, but so does each event of a task. Age covers one that has many.
+        // Each change of health modifies the allocation, but so does each event of a task. Its age covers an allocation
+        // with many events.
         alloc.modify_time.plus(self.migrate.min_healthy_time.unwrap_or_default()).min(alloc.create_time.plus(deadline))
     }
 }

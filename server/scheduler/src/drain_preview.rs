@@ -68,7 +68,7 @@ pub fn simulate_drain(state: &State, node: NodeId, drain: DrainRequest, mut seed
     for ((_, key), leaving) in jobs {
         let Some(decision) = evaluate(&copy, &key, Seed::new(seed.next_u64()), &mut memo) else { continue };
         effects.extend(effects_of(&decision, &leaving));
-        // Later jobs must see the room that this one takes.
+        // Later jobs must see the room that this job takes.
         commit(&mut copy, Command::ApplyPlans(ApplyPlans { plans: vec![decision.plan] }));
     }
     let with_effect = |alloc: Arc<Allocation>| {
@@ -91,7 +91,7 @@ fn move_volumes(state: &mut State, node: NodeId, seed: Seed) -> BTreeMap<AllocId
     effects
 }
 
-/// The effect on an allocation that needs no other node; `None` if it does. The rules are those of
+/// The effect on an allocation that needs no other node; `None` if it does. The rules are the same as in
 /// [`DrainStep`](crate::DrainStep).
 fn effect_in_place(alloc: &Allocation, drain: DrainRequest) -> Option<DrainEffect> {
     let may_finish = drain.deadline != DrainDeadline::Immediate;

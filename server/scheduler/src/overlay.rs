@@ -112,7 +112,7 @@ impl InFlightPlacement {
 }
 
 impl InFlightPlan {
-    /// Whether it is committed, or stale and so never will be.
+    /// Whether the plan is committed, or stale and so never will be.
     fn is_decided(&self, state: &State) -> bool {
         let Some(row) = state.job_row(&self.job) else { return false };
         row.placed_index > self.placed_index || row.last_plan.as_ref().is_some_and(|(id, _)| *id == self.plan)

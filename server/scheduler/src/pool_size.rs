@@ -16,13 +16,13 @@ use crate::simulation::{Scenario, Simulation, simulate, simulate_shrinking};
 /// The most drains that one search for spare nodes simulates.
 const MAX_TRIALS: usize = 5;
 
-/// The fewest nodes like `model` that give as many waiting allocations a node as `limit` of them would.
+/// The fewest nodes like `model` that place as many waiting allocations as `limit` such nodes would.
 pub fn lacking_nodes(state: &State, model: &Arc<NodeDescription>, limit: u32, seed: Seed) -> u32 {
     let started = |count| {
         let scenario = Scenario { added: vec![(Arc::clone(model), count)], ..Scenario::default() };
         simulate(state, scenario, seed).map_or(0, |outcome| placed(&outcome))
     };
-    // Some may fit already, on a node that has only just joined.
+    // Some allocations may fit already, on a node that has only just joined.
     let (most, anyway) = (started(limit), started(0));
     if most <= anyway {
         return 0;
@@ -36,7 +36,8 @@ pub fn lacking_nodes(state: &State, model: &Arc<NodeDescription>, limit: u32, se
     enough
 }
 
-/// Waiting allocations that have got a node, except those of jobs for every node, which would use any number of nodes.
+/// Waiting allocations that have got a node, except allocations of system and sysbatch jobs, which would use any number
+/// of nodes.
 fn placed(outcome: &Simulation) -> u32 {
     let is_counted = |job| outcome.state.job(job).is_some_and(|job| !runs_on_every_node(job));
     let groups = outcome.groups.iter().filter(|((job, _), _)| is_counted(job));
@@ -75,7 +76,7 @@ impl fmt::Display for StayReason {
 /// The result of a search for nodes to give up. Nodes that the search did not reach are in neither list.
 #[derive(Debug, Default)]
 pub struct SpareNodes<'n> {
-    /// They can be drained together without leaving work behind; the least busy first.
+    /// Nodes that can be drained together without leaving work behind; the least busy first.
     pub spare: Vec<NodeId>,
     pub staying: BTreeMap<StayReason, Vec<&'n Node>>,
 }

@@ -42,7 +42,8 @@ pub struct Decision {
 }
 
 impl Decision {
-    /// Whether it only confirms the blocked evaluation `stored`: nothing is to be done, for the same reasons as before.
+    /// Whether the result only confirms the blocked evaluation `stored`: nothing is to be done, for the same reasons as
+    /// before.
     pub fn only_confirms(&self, stored: &Evaluation) -> bool {
         let [eval] = self.plan.when_whole.as_slice() else { return false };
         stored.status == EvalStatus::Blocked

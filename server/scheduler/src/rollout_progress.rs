@@ -1,4 +1,4 @@
-//! How far the current version of a job has come on its nodes. Unlike the counts of a deployment, this goes on changing
+//! How far the current version of a job has come on its nodes. Unlike the counts of a deployment, this keeps changing
 //! after the deployment has ended, as nodes return.
 
 use std::collections::BTreeMap;
@@ -32,7 +32,8 @@ pub enum InstanceProgress {
 #[derive(Debug, Clone, Copy)]
 pub struct RolloutInstance<'a> {
     pub node: &'a Node,
-    /// The version of its newest allocation, or of the one that its node has gone back to; `None` if it has none.
+    /// The version of its newest allocation, or of the allocation that its node has gone back to; `None` if it has
+    /// none.
     pub version: Option<u64>,
     pub progress: InstanceProgress,
 }
@@ -75,7 +76,7 @@ fn is_away(node: &Node) -> bool {
     node.status != NodeStatus::Ready
 }
 
-/// A lost allocation counts until it is replaced: its node runs it on.
+/// A lost allocation counts until it is replaced: its node keeps running it.
 fn holds_instance(alloc: &Allocation, job: &Job, group: &TaskGroup) -> bool {
     alloc.job.create_index == job.create_index
         && alloc.group_name() == group.name

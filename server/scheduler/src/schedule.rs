@@ -56,7 +56,7 @@ pub(crate) fn decide(request: Request<'_>, diagnoses: Option<&mut Diagnoses>) ->
     let key = eval.job_key();
     let allocs: Vec<&Arc<Allocation>> = state.allocs_of_job(&key).collect();
     let deployment = state.active_deployment(&key).or_else(|| state.latest_deployment(&key)).map(|found| &**found);
-    // It is only asked for the nodes of live allocations, which exist: purging a node ends its allocations.
+    // This is only called for the nodes of live allocations, which exist: purging a node ends its allocations.
     let node_status = |id: &NodeId| {
         if fitness.table.away.contains(id) { state.node(id).map(|node| node.status) } else { Some(NodeStatus::Ready) }
     };
@@ -231,7 +231,7 @@ impl<'a> DecisionBuilder<'a> {
             let unplaced = || placed.unplaced.iter().chain(&placed.over_quota);
             let missing = u32::try_from(unplaced().count()).unwrap_or(u32::MAX);
             if let Some(total) = &mut decisions.rollout_total {
-                // A node without room does not hold up the rollout on the others.
+                // A node without room does not hold up the rollout on the other nodes.
                 *total -= unplaced().filter(|request| request.joins_rollout()).count().min(*total);
             }
             if decisions.has_no_node || (placed.failed.is_none() && !placed.over_quota.is_empty()) {
@@ -318,7 +318,7 @@ impl<'a> DecisionBuilder<'a> {
 
     /// Adds the placed and updated allocations to the active deployment, or to a new one.
     ///
-    /// A deployment starts with the first plan that changes something. It also does if a service has no room, because
+    /// A deployment starts with the first plan that changes something. It also starts if a service has no room, because
     /// programs wait for it, and if all its groups wait for dependencies, so that their timeout can fail it.
     fn attach_deployment(
         &mut self,
@@ -457,7 +457,7 @@ impl<'a> DecisionBuilder<'a> {
                 rest.split_at(rest.partition_point(|(due, _)| due.since(*first) <= RESCHEDULE_WINDOW));
             let mut follow_up = self.successor(trigger);
             follow_up.status_description = description.into();
-            // No allocation may be lost before its full timeout, so the last one counts.
+            // No allocation may be lost before its full timeout, so the latest timeout counts.
             follow_up.wait_until = if trigger == Trigger::MaxDisconnectTimeout {
                 together.last().map_or(*first, |(due, _)| *due)
             } else {
@@ -471,7 +471,7 @@ impl<'a> DecisionBuilder<'a> {
         follow_ups
     }
 
-    /// The job's older blocked evaluations, as canceled: this one covers everything that they wait for.
+    /// The job's older blocked evaluations, as canceled: this evaluation covers everything that they wait for.
     fn superseded_evals(&self, blocked: Option<&Evaluation>) -> Vec<Evaluation> {
         let key = self.eval.job_key();
         if self.state.job_row(&key).is_some_and(|row| row.live_evals <= 1) {

@@ -17,7 +17,7 @@ use crate::memo::Memo;
 use crate::volume_node::{VolumeRequirements, rejection_of};
 use crate::what_if::{commit, evaluate};
 
-/// Nodes that a refusal names.
+/// Maximum number of nodes that a refusal names.
 const MAX_NAMED: usize = 3;
 
 /// A move that was carried out on a copy of the state.
@@ -28,7 +28,7 @@ pub struct PlannedMove {
     pub state: State,
 }
 
-/// A volume with all that have to move with it, because an allocation uses them together. It comes first.
+/// A volume, followed by the volumes that have to move with it because an allocation uses them together.
 pub fn companions(state: &State, volume: &Arc<HostVolume>) -> Vec<Arc<HostVolume>> {
     let mut all = vec![Arc::clone(volume)];
     loop {
@@ -113,7 +113,7 @@ fn users(state: &State, volumes: &[Arc<HostVolume>]) -> Vec<Arc<Allocation>> {
     on_node.filter(|alloc| is_wanted(alloc) && uses(alloc)).cloned().collect()
 }
 
-/// While the volume is closed, the replacement of a user could take another of that name, with other data.
+/// While the volume is closed, the replacement of a user could take another volume of that name, with other data.
 fn rival(state: &State, volume: &HostVolume, users: &[Arc<Allocation>]) -> Option<String> {
     let is_loose = |ask: VolumeAsk| ask.source == volume.name && !ask.sticky;
     let user = users.iter().find(|user| !runs_on_every_node(&user.job) && user.host_volumes().any(is_loose))?;

@@ -28,7 +28,7 @@ pub struct VolumeRequirements<'a> {
 }
 
 impl<'a> VolumeRequirements<'a> {
-    /// Those of a volume that its plugin creates on `node`, or on any.
+    /// The requirements of a volume that its plugin creates on `node`, or on any node.
     pub fn of(volume: &'a HostVolume, node: Option<NodeId>) -> Self {
         let HostVolume { name, node_pool, constraints, plugin_id, capacity_min, capacity, .. } = volume;
         let bytes = if plugin_id == HostVolume::LOOP { *capacity_min.max(capacity) } else { 0 };

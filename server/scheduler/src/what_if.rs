@@ -32,7 +32,7 @@ pub(crate) fn evaluate(state: &State, key: &JobKey, mut seed: Seed, memo: &mut M
 
 /// Opens the waiting gates of a job. Returns the dependencies that were not met, by group, as many as are listed.
 ///
-/// The later steps of a batch job stay closed: they get the room of the earlier ones, and need none beside them.
+/// The later steps of a batch job stay closed: they get the room of the earlier steps, and need none beside them.
 pub fn open_gates(state: &mut State, key: &JobKey, eval_id: EvalId) -> BTreeMap<String, Vec<String>> {
     let Some(row) = state.job_row(key).filter(|row| row.progress.is_waiting()).cloned() else {
         return BTreeMap::new();

@@ -24,7 +24,7 @@ pub struct DependencyStep {
 }
 
 impl DependencyStep {
-    /// Looks at the jobs that have changed after `checked`, whose targets have, or whose timeout is due.
+    /// Checks the jobs that have changed after `checked`, whose targets have changed, or whose timeout is due.
     pub fn next(state: &State, now: Timestamp, checked: StateIndex, mut seed: Seed) -> Self {
         let (mut step, mut targets) = (Self::default(), Targets::new(state));
         for row in state.progressing_jobs() {
@@ -55,7 +55,7 @@ fn waiting_groups(row: &JobRow) -> impl Iterator<Item = &TaskGroup> {
     row.job.task_groups.iter().filter(|group| *row.progress.gate(&group.name) == Gate::Waiting)
 }
 
-/// The dependencies of the waiting groups. Those that they inherit from the job come once.
+/// The dependencies of the waiting groups. Dependencies that the groups inherit from the job are listed once.
 fn awaited(row: &JobRow) -> impl Iterator<Item = &Dependency> {
     let is_inherited = |it: &&Dependency| waiting_groups(row).any(|group| !it.job.is_empty() || it.group != group.name);
     row.job.depends_on.iter().filter(is_inherited).chain(waiting_groups(row).flat_map(|group| &group.depends_on))

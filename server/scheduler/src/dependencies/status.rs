@@ -1,4 +1,4 @@
-//! How far the newest version of a group has come, and whether that meets a dependency.
+//! The progress of the newest version of a group, and whether that meets a dependency.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,12 +16,12 @@ use crate::reconcile::reschedule_due;
 /// The state of the newest version of a group. The first four are ordered by progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum GroupStatus {
-    /// It waits for its dependencies, or not all instances have started.
+    /// The group waits for its dependencies, or not all instances have started.
     Pending,
     Started,
     Healthy,
     Completed,
-    /// It was only meant for a failure that has not happened.
+    /// The group was only meant for a failure that has not happened.
     NotNeeded,
     /// One of its dependencies has failed or timed out.
     Skipped,
@@ -47,7 +47,8 @@ pub enum Verdict {
 pub struct Targets<'s> {
     state: &'s State,
     statuses: BTreeMap<JobKey, BTreeMap<&'s str, GroupStatus>>,
-    /// By the address of the dependency. Each group inherits those of its job, and a verdict may visit all groups.
+    /// A cache by the address of the dependency. Each group inherits its job's dependencies, and judging one may visit
+    /// all groups.
     verdicts: BTreeMap<usize, Verdict>,
 }
 
@@ -117,14 +118,14 @@ impl<'s> Targets<'s> {
         latest.is_some_and(|it| it.status == DeploymentStatus::Failed && it.job == row.job.version_key())
     }
 
-    /// Whether it has failed for lack of progress.
+    /// Whether that deployment has failed for lack of progress.
     pub(super) fn has_missed_deadline(&self, row: &JobRow) -> bool {
         let latest = self.state.latest_deployment(&row.job.key());
         self.has_failed_deployment(row)
             && latest.is_some_and(|it| matches!(it.reason, DeploymentReason::ProgressDeadline(_)))
     }
 
-    /// The status of the group that has come least far. A batch job has failed only once all its groups have ended.
+    /// The status of the group with the least progress. A batch job has failed only once all its groups have ended.
     fn of_job(&mut self, row: &'s JobRow) -> Option<GroupStatus> {
         let statuses = self.statuses_of(row);
         let least = statuses.values().copied().min()?.min(GroupStatus::Completed);
@@ -176,10 +177,10 @@ impl<'s> Targets<'s> {
     }
 }
 
-/// The instances of a group by state. Each is in all sets up to the furthest state that it has reached.
+/// The instances of a group by state. An instance is in all sets up to the furthest state that it has reached.
 #[derive(Debug, Default)]
 struct Instances {
-    /// Also those of older versions.
+    /// Includes instances of older versions.
     existing: BTreeSet<InstanceId>,
     started: BTreeSet<InstanceId>,
     healthy: BTreeSet<InstanceId>,
@@ -210,7 +211,7 @@ impl Instances {
                     set.insert(id);
                 }
             }
-            // The scheduler does not replace it, although `max_run_duration` has cut it short.
+            // The scheduler does not replace the allocation, although `max_run_duration` has cut it short.
             ClientStatus::Complete if is_current && job.is_batch() => drop(self.failed.insert(id)),
             ClientStatus::Failed if is_current && has_no_attempt() => drop(self.failed.insert(id)),
             ClientStatus::Running if is_current && !alloc.canary && have_main_tasks_started(alloc) => {

@@ -82,7 +82,7 @@ impl CompiledConstraint {
         &self.text
     }
 
-    /// Whether it uses an attribute in which the nodes of a class may differ.
+    /// Whether the constraint uses an attribute in which the nodes of a class may differ.
     pub(crate) fn is_unique(&self) -> bool {
         self.left.is_unique() || self.right.is_unique()
     }
@@ -155,7 +155,7 @@ impl Comparison {
 }
 
 fn compile_regex(text: &str) -> Option<Regex> {
-    // The limit is that of admission: with a lower one, an accepted constraint would match no node.
+    // The limit is the same as at admission: with a lower limit, an accepted constraint would match no node.
     let checked = orch_go_syntax::regexp::check(text).ok()?;
     RegexBuilder::new(&checked.translated).size_limit(usize::MAX).dfa_size_limit(REGEX_CACHE).build().ok()
 }

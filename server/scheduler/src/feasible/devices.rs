@@ -186,7 +186,7 @@ impl DeviceChoice {
     /// Chooses a model for each block, so that all of them get their devices; `None` if that is impossible.
     ///
     /// The devices of a block are of one model. Earlier blocks choose first, each the model with the best affinities
-    /// that leaves enough for the others.
+    /// that leaves enough for the later blocks.
     pub(crate) fn find(
         rules: &[DeviceRule],
         groups: &[DeviceGroup],

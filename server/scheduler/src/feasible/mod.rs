@@ -219,7 +219,7 @@ impl GroupRules {
         unmet
     }
 
-    /// The same for what nodes of a class do not have in common.
+    /// Like [`Self::unmet_by_class`], for the rules in which the nodes of a class may differ.
     pub(crate) fn unmet_by_node(&self, node: &Node) -> impl Iterator<Item = String> {
         let constraints = self.unique.iter().filter(|constraint| !constraint.holds(node));
         let lacks_devices = self.has_unique_devices && !self.has_devices(node);

@@ -21,7 +21,7 @@ pub(crate) struct SpreadRule {
 /// The desired distribution of allocations over the values.
 #[derive(Debug)]
 enum Distribution {
-    /// The same number on each value.
+    /// The same number of allocations on each value.
     Even,
     /// A desired number per value; `rest` applies to each value that is not named, if it is set.
     Explicit { desired: BTreeMap<String, f64>, rest: Option<f64>, weight: f64 },
@@ -88,7 +88,8 @@ impl SpreadRule {
         }
     }
 
-    /// The boost of a value with an explicit target; `None` if that is 0, so that the lowest of the others applies.
+    /// The boost of a value with an explicit target; `None` if that is 0, so that the lowest of the other boosts
+    /// applies.
     pub(crate) fn boost(&self, desired: Option<f64>, used: u32) -> Option<Points> {
         let weight = match &self.distribution {
             Distribution::Even => return None,

@@ -1,6 +1,6 @@
 //! What would have to change for a group to find a node.
 //!
-//! Each node is checked against all rules of the group. One that breaks a single rule is a near miss: it could take
+//! Each node is checked against all rules of the group. A node that breaks a single rule is a near miss: it could take
 //! another allocation if that rule were relaxed.
 
 use std::collections::{BTreeMap, BTreeSet};

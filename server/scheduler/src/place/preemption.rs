@@ -60,7 +60,7 @@ impl<'a> Placer<'a> {
         for request in requests {
             let mut pinned = request.node.and_then(|node| self.state.usage().place_of(&node)).map(|row| row.0);
             let is_pinned = request.node.is_some();
-            // A node may still lack a free port, so the next one is tried.
+            // A node may still lack a free port, so the next node is tried.
             let placed = loop {
                 let next = if is_pinned { pinned.take() } else { self.cheapest(&context, feasibility, &mut options) };
                 let Some(row_id) = next else { break None };
@@ -225,7 +225,7 @@ fn adjustment<'t>(taken_over: &'t TakenOver, predecessor: Option<&'t Arc<Allocat
     }
 }
 
-/// Whether the client of a node waits for the end of preempted allocations before it starts the new one.
+/// Whether the client of a node waits for the end of preempted allocations before it starts the new allocation.
 ///
 /// Clients of 0.1.0 do not wait, and do not report `orch.version`.
 fn waits_for_preempted(node: &Node) -> bool {

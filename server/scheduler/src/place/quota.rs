@@ -51,7 +51,7 @@ impl QuotaBudget {
     }
 }
 
-/// What the predecessor of a placement uses until it is stopped for it.
+/// The usage of a placement's predecessor, until the placement stops it.
 fn predecessor(request: &PlacementRequest<'_>) -> QuotaUsage {
     let stopped = request.previous.filter(|old| request.stop_previous.is_some() && !old.is_terminal());
     let group = stopped.and_then(|old| old.job.task_groups.get(usize::from(old.group)));

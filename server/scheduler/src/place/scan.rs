@@ -37,8 +37,8 @@ impl<'a> Placer<'a> {
         self.scan_rows(context, feasibility, prunes, rows, changed, table.class_of.len())
     }
 
-    /// `rows` are at most `count` rows with their positions and classes, and `changed` the positions of those with
-    /// planned changes and the numbers of these. Both ascend.
+    /// `rows` yields at most `count` rows with their positions and classes. `changed` has the positions of the rows
+    /// with planned changes, each with the number of its changes. Both are in ascending order.
     fn scan_rows<'t>(
         &self,
         context: &GroupContext<'_>,

@@ -1,5 +1,5 @@
-//! The versions of a group that new allocations run. Until a new version is promoted, older ones are replaced by their
-//! like.
+//! The versions of a group that new allocations run. Until a new version is promoted, an old allocation is replaced by
+//! one of the same old version.
 
 use orch_model::Job;
 use orch_model::evaluation::Explanation;
@@ -40,7 +40,7 @@ pub(super) struct GroupVersion<'a> {
 #[derive(Debug)]
 pub(crate) struct GroupVersions<'a> {
     current: GroupVersion<'a>,
-    /// Those of allocations that are replaced before the current version is promoted.
+    /// The versions of allocations that are replaced before the current version is promoted.
     older: Vec<GroupVersion<'a>>,
 }
 

@@ -17,7 +17,7 @@ use crate::feasible::MISSING_VOLUMES;
 use crate::obstacle::Obstacle;
 use crate::reconcile::PlacementRequest;
 
-/// Kinds of nodes whose verdicts are remembered. Most clusters have one for each zone.
+/// Number of CSI profiles of nodes whose results are cached. Most clusters have one profile for each zone.
 const CACHED_VERDICTS: usize = 16;
 
 /// Whether a node limits its number of CSI volumes, or the position of a volume that it refuses.
@@ -28,12 +28,12 @@ type CsiVerdict = Result<bool, (usize, NodeRefusal)>;
 pub(super) struct VolumeNeeds<'a> {
     state: &'a State,
     pub(super) host: Vec<VolumeAsk>,
-    /// The rows that have the rarest of `host`, ascending. `None` if that is empty.
+    /// The rows that have the rarest of `host`, ascending. `None` if `host` is empty.
     pub(super) holders: Option<&'a [RowId]>,
     csi: Vec<CsiNeed<'a>>,
     /// By `csi_profile`: reading the plugins of each node would take most of a scan's time.
     verdicts: [Cell<Option<(u64, CsiVerdict)>>; CACHED_VERDICTS],
-    /// Why no node can provide them.
+    /// Why no node can provide the volumes.
     refusal: Option<String>,
 }
 
@@ -123,7 +123,7 @@ impl<'a> VolumeNeeds<'a> {
         self.csi.iter().filter(|_| is_limited).map(|need| need.volume.key.clone()).collect()
     }
 
-    /// Whether the same nodes can provide both.
+    /// Whether the same nodes can provide both sets of volumes.
     fn is_like(&self, other: &Self) -> bool {
         let place = |need: &CsiNeed<'a>| (&need.volume.plugin_id, &need.volume.topologies);
         self.host == other.host

@@ -16,7 +16,7 @@ use crate::points::{Points, Total};
 /// Number of placements up to which a scan over all nodes is cheaper than heaps.
 const SCAN_LIMIT: usize = 4;
 
-/// Largest number of scores in a base score: fit, collisions, affinities and those of devices.
+/// Largest number of scores in a base score: fit, collisions, affinities and device affinities.
 const MAX_SCORES: usize = 4;
 
 /// A feasible node.
@@ -30,7 +30,7 @@ pub(crate) struct Candidate<'a> {
     /// Index of its combination of spread values.
     pub(crate) combination: u32,
     pub(crate) base_score: BaseScore,
-    /// Whether it is in no heap, because a distinct property has reached its limit.
+    /// Whether the candidate is in no heap, because a distinct property has reached its limit.
     is_parked: bool,
 }
 

@@ -32,8 +32,8 @@ impl BaseScore {
 
 /// Scores of a node for one more allocation of a group.
 ///
-/// The final score is the mean of those that count: the fit always, the affinities if the group has any, and the others
-/// unless they are 0.
+/// The final score is the mean of the scores that count: the fit always, the affinities if the group has any, and the
+/// others unless they are 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Scores {
     /// Bin packing or spreading, depending on the scheduler's algorithm: 0 to 1.
@@ -44,7 +44,7 @@ pub(crate) struct Scores {
     pub(crate) penalty: Points,
     /// -1 to 1; `None` if the group has no affinities.
     pub(crate) affinity: Option<Points>,
-    /// The same for the affinities of `device` blocks.
+    /// The score of the affinities of `device` blocks.
     pub(crate) devices: Option<Points>,
     /// Boost of the node's spread values; `None` if the group has no spreads.
     pub(crate) spread: Option<Points>,

@@ -24,7 +24,7 @@ struct SpreadCounts<'r> {
     boosts: Vec<Points>,
     /// Desired allocations per value, where the spread has explicit targets.
     desired: Vec<Option<f64>>,
-    /// Whether a value has a target of 0, so that its boost depends on those of all others.
+    /// Whether a value has a target of 0, so that its boost depends on the boosts of all other values.
     has_zero_target: bool,
     /// Number of values by how many allocations they have; unused values are left out.
     values_by_use: BTreeMap<u32, u32>,

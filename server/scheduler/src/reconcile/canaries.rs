@@ -66,7 +66,7 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
                 usize::try_from(rollout.desired_canaries).ok()
             }
             RolloutPace::Stepwise { deployment: None, .. } => {
-                // The canary of a migration would run beside the one that it replaces.
+                // The canary of a migration would run beside the allocation that it replaces.
                 let is_migration = || self.job.awaits_end_of(&self.group.name);
                 let update = self.group.update.as_ref().filter(|update| update.canary() > 0 && !is_migration())?;
                 let holders = slots.iter().filter_map(|slot| slot.holder.as_ref());
@@ -121,7 +121,7 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
 
     /// Decides about canaries that run beside the allocations they may replace: `members` are the existing ones.
     ///
-    /// Those of other deployments stop, and so do all of them when the deployment fails.
+    /// Canaries of other deployments stop, and so do all canaries when the deployment fails.
     pub(super) fn settle_canaries(
         &self,
         members: Vec<GroupAlloc<'a>>,
@@ -180,7 +180,8 @@ const fn is_outdated(holder: &SlotHolder<'_>) -> bool {
     }
 }
 
-/// Instance numbers for new canaries: first those of outdated allocations, which they will replace, then the others.
+/// Instance numbers for new canaries: first the numbers of outdated allocations, which they will replace, then the
+/// others.
 fn canary_numbers(slots: &[Slot<'_>], canaries: &[Slot<'_>]) -> impl Iterator<Item = u32> {
     let taken: Vec<u32> = canaries.iter().map(|slot| slot.instance).collect();
     let outdated = slots.iter().filter(|slot| slot.holder.as_ref().is_some_and(is_outdated));

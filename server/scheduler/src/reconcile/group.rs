@@ -28,7 +28,7 @@ pub(super) struct GroupReconciler<'s, 'a> {
     pub(super) pace: RolloutPace<'a>,
     /// Kept here, because it is read for each allocation and the job stores its type as text.
     pub(super) is_batch: bool,
-    /// Whether its instances stay on nodes that are away. A rollout then goes on without them.
+    /// Whether its instances stay on nodes that are away. A rollout then continues without them.
     pub(super) keeps_nodes: bool,
     /// Set while the current version waits for its promotion, or for its dependencies.
     pub(super) canaries: Option<CanaryPhase<'a>>,
@@ -66,7 +66,7 @@ pub(super) struct RolloutCounts<'a> {
     away: usize,
     /// Allocations of the current version.
     current: usize,
-    /// Those of them that have failed, if the group has `max_failures`.
+    /// Allocations of the current version that have failed, if the group has `max_failures`.
     tolerated: usize,
     /// Whether one of those failures belongs to the active deployment.
     has_tolerated_member: bool,
@@ -113,8 +113,8 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
             return self.leave_complete(&members, stops);
         }
         self.last_served = self.find_last_served(&members);
-        // A proven version that returns from a count of 0 is not deployed again. With several groups, another one
-        // may have made it stable.
+        // A proven version that returns from a count of 0 is not deployed again. With several groups, another group may
+        // have made it stable.
         let is_proven = self.job.stable && self.group.is_autoscaled() && self.job.task_groups.len() == 1;
         let is_first = !is_proven && !members.iter().any(|member| member.update == RequiredUpdate::Current);
         let mut decisions = GroupDecisions::default();
@@ -215,7 +215,7 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
     /// A new allocation for a vacant instance; `slot` holds its previous allocations, if there were any.
     ///
     /// While the deployment is paused or has failed, only allocations that were lost, moved or stopped by a user are
-    /// replaced, unless the new one runs an older version.
+    /// replaced, unless the new allocation runs an older version.
     pub(super) fn fill(&self, instance: u32, slot: Option<&Slot<'a>>) -> Option<PlacementRequest<'a>> {
         if self.pace.is_held() && self.canaries.is_none() && !slot.is_some_and(Slot::was_displaced) {
             return None;
@@ -302,7 +302,8 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
         counts.up_to_date += usize::from(is_current || is_finished);
         counts.canaries += usize::from(is_member && alloc.canary);
         counts.current += usize::from(is_current);
-        // One that fails after it was healthy counts as long as its deployment runs, and is replaced afterwards.
+        // An allocation that fails after it was healthy counts as long as its deployment runs, and is replaced
+        // afterwards.
         let fails_late = is_member
             && matches!(holder, SlotHolder::Failed(_))
             && self.group.update.as_ref().is_some_and(UpdateStrategy::tolerates_failures);
@@ -422,8 +423,9 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
         waits_until.is_some_and(|at| at <= due.plus(reschedule::RESCHEDULE_WINDOW))
     }
 
-    /// Places as many `paced` first instances, and replaces as many outdated allocations, as may be down now on nodes up
-    /// to `stage`. Those that are not serving go first. Returns whether all first instances have had their turn.
+    /// Places as many `paced` first instances, and replaces as many outdated allocations, as may be down now on nodes
+    /// up to `stage`. Allocations that are not serving go first. Returns whether all first instances have had their
+    /// turn.
     fn take_step(
         &self,
         counts: RolloutCounts<'a>,

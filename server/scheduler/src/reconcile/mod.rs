@@ -145,7 +145,7 @@ pub enum PlacedVersion<'a> {
     Current,
     /// The current one, before its promotion.
     Canary,
-    /// That of this allocation, because the current one was not promoted yet.
+    /// The version of this allocation, because the current version was not promoted yet.
     Like(&'a Arc<Allocation>),
 }
 
@@ -190,7 +190,7 @@ impl<'a> PlacementRequest<'a> {
         }
     }
 
-    /// Whether it adds an instance of the current version.
+    /// Whether the placement adds an instance of the current version.
     pub(crate) fn joins_rollout(&self) -> bool {
         self.stop_previous.is_none() && self.version.older().is_none()
     }
@@ -260,8 +260,8 @@ impl<'a> Reconciled<'a> {
     fn stop_unneeded(&mut self, input: &ReconcileInput<'_, 'a>, alloc: &Allocation) {
         let ended = match alloc.client_status {
             ClientStatus::Complete | ClientStatus::Lost => true,
-            // It would be replaced if the job were started again. Without a link, its node runs a service again until it
-            // is stopped.
+            // The allocation would be replaced if the job were started again. Without a link, its node runs a service
+            // again until it is stopped.
             ClientStatus::Failed => input.job.is_none() && alloc.previous.is_none() && alloc.job.is_batch(),
             ClientStatus::Pending | ClientStatus::Running | ClientStatus::Unknown => false,
         };

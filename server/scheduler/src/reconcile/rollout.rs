@@ -13,7 +13,7 @@ use orch_model::{Allocation, Job};
 /// The state of the deployment of the job's current version.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Rollout<'a> {
-    /// There is none, or it has ended: a new one may start.
+    /// There is no deployment, or it has ended: a new one may start.
     Free,
     Running(&'a Deployment),
     /// Paused or failed: no allocations of the new version are added.

@@ -24,7 +24,7 @@ pub(super) struct Slot<'a> {
     pub(super) duplicates: SmallVec<[&'a Arc<Allocation>; 1]>,
     /// The predecessor of a new allocation.
     pub(super) replaces: Option<&'a Arc<Allocation>>,
-    /// An allocation that was stopped without a successor. A new one follows it for its data, but in nothing else.
+    /// An allocation that was stopped without a successor. A new allocation takes over its data, and nothing else.
     pub(super) left_data: Option<&'a Arc<Allocation>>,
     /// Whether `replaces` was lost or disconnected just now, so that this instance is filled before others.
     pub(super) was_just_lost: bool,
@@ -203,7 +203,7 @@ impl<'a> GroupReconciler<'_, 'a> {
         }
     }
 
-    /// Whether the group's `reschedule` block allows another attempt after one that has ended `at`.
+    /// Whether the group's `reschedule` block allows another attempt after `alloc`, which has ended `at`.
     fn has_attempts_left(&self, alloc: &Allocation, at: Timestamp) -> bool {
         self.policy().is_none_or(|policy| policy.delay_after(&alloc.reschedules, at).is_some())
     }
@@ -230,7 +230,7 @@ impl<'a> GroupReconciler<'_, 'a> {
             && self.policy().is_some_and(|policy| !policy.is_enabled())
     }
 
-    /// Whether a new allocation of the same instance counts as the successor of one that has ended.
+    /// Whether a new allocation of the same instance counts as the successor of an allocation that has ended.
     fn allows_successor(&self, alloc: &Allocation) -> bool {
         if alloc.next.is_some() || (self.is_batch && alloc.job.version != self.job.version) {
             return false;
@@ -311,7 +311,7 @@ impl<'a> SlotCandidates<'a> {
             AllocCondition::Ended if self.has_better_disk_than(alloc) => {}
             AllocCondition::Ended if group.allows_successor(alloc) => self.ended = Some(alloc),
             AllocCondition::Ended if !group.is_batch && may_have_left_data(alloc) => {
-                // An older one would lead the successor to an outdated disk.
+                // An older allocation would lead the successor to an outdated disk.
                 self.ended.take_if(|_| alloc.has_sticky_disk());
                 self.left_data = Some(alloc);
             }
@@ -345,7 +345,8 @@ impl<'a> SlotCandidates<'a> {
         alloc.has_sticky_disk() && is_lost(alloc) && self.ended.or(self.left_data).is_some_and(has_run_on)
     }
 
-    /// Takes out the migrating allocations that run on beside a later one. Without that, one needs a replacement again.
+    /// Takes out the migrating allocations that keep running beside a later allocation. Without such a successor, a
+    /// migrating allocation needs a replacement again.
     fn take_overlapped(&mut self, group: &GroupReconciler<'_, 'a>) -> Vec<&'a Arc<Allocation>> {
         let awaited = self.disconnected.iter().filter(|(_, replaced)| !replaced).map(|(alloc, _)| *alloc);
         let holders = self.live.iter().chain(&self.failed).map(|member| member.alloc).chain(awaited);

@@ -30,8 +30,8 @@ impl<'a> GroupReconciler<'_, 'a> {
 
     /// The last stage whose nodes may get the new version now.
     ///
-    /// A stage opens when all reached nodes of the earlier ones are done. It stays open when one of those returns late:
-    /// in a fleet whose nodes come and go, it would otherwise wait most of the time.
+    /// A stage opens when all reached nodes of the earlier stages are done. It stays open when one of those nodes
+    /// returns late: in a fleet whose nodes come and go, it would otherwise wait most of the time.
     pub(super) fn open_stage(&self, slots: &[Slot<'a>], paced: &[PlacementRequest<'a>]) -> usize {
         if self.group.update.as_ref().is_none_or(|update| update.stages.is_empty()) {
             return 0;

@@ -31,7 +31,7 @@ pub(super) fn needed_groups<'a>(input: &ReconcileInput<'_, 'a>) -> BTreeSet<&'a 
     needed
 }
 
-/// Whether it has not ended, and its client can report its end.
+/// Whether an allocation has not ended, and its client can report its end.
 pub(super) fn is_alive(input: &ReconcileInput<'_, '_>, alloc: &Allocation) -> bool {
     matches!(alloc.client_status, ClientStatus::Pending | ClientStatus::Running)
         && (input.node_status)(&alloc.node_id) == Some(NodeStatus::Ready)

@@ -31,7 +31,7 @@ pub(super) enum RequiredUpdate {
     Destructive,
 }
 
-/// Maps the groups of earlier versions of the job to those of the current one.
+/// Maps the groups of earlier versions of the job to the groups of the current version.
 ///
 /// A group of a version is compared at most once, and only for an allocation that can hold a slot: a comparison is
 /// costly, and a job that is deployed often has ended allocations of hundreds of versions.

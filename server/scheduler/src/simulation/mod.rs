@@ -37,7 +37,7 @@ const MAX_ROUNDS: usize = 16;
 pub struct Scenario {
     pub lost: BTreeSet<NodeId>,
     pub drained: BTreeSet<NodeId>,
-    /// So many new nodes like each of these.
+    /// Nodes to copy, each with the number of copies.
     pub added: Vec<(Arc<NodeDescription>, u32)>,
     /// New jobs and new versions, which admission has accepted.
     pub jobs: Vec<Job>,
@@ -53,12 +53,12 @@ pub struct Simulation {
     pub added: Vec<NodeId>,
 }
 
-/// Plays a scenario. Fails if the state rejects one of its jobs or nodes.
+/// Simulates a scenario. Fails if the state rejects one of its jobs or nodes.
 pub fn simulate(state: &State, scenario: Scenario, seed: Seed) -> Result<Simulation, Rejection> {
     play(state, scenario, &BTreeMap::new(), seed)
 }
 
-/// Plays the drains of a shrinking pool, whose replacements need room and quota beside their predecessors.
+/// Simulates the drains of a shrinking pool, whose replacements need room and quota beside their predecessors.
 pub(crate) fn simulate_shrinking(
     state: &State,
     drained: BTreeSet<NodeId>,
@@ -159,7 +159,7 @@ impl SimulationRun<'_> {
             let due = created.filter(|eval| eval.status == EvalStatus::Pending && eval.wait_until.is_none());
             let evaluated = due.filter_map(|eval| self.state.job(&eval.job_key()));
             let waiting = has_more_room.then(|| waiting_jobs(&self.state)).into_iter().flatten();
-            // On a new node, system jobs are there first.
+            // On a new node, system jobs are placed first.
             let order = |job: &Arc<Job>| (!runs_on_every_node(job), Reverse(job.priority), job.key());
             let jobs: BTreeSet<_> = evaluated.chain(waiting).map(order).collect();
             if jobs.is_empty() {
@@ -210,7 +210,7 @@ fn like(model: &NodeDescription, name: &str) -> NodeDescription {
     node
 }
 
-/// The description of the newest node among those of the most common class.
+/// The description of the newest node of the most common class.
 pub fn typical<'n>(nodes: impl Iterator<Item = &'n Arc<Node>>) -> Option<Arc<NodeDescription>> {
     let mut classes: BTreeMap<_, (usize, &Node)> = BTreeMap::new();
     for node in nodes {

@@ -37,15 +37,15 @@ impl fmt::Debug for GroupNodes<'_> {
 /// Whether a node should have an instance of a group that runs on every node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fitness {
-    /// It should have an instance.
+    /// The node should have an instance.
     Eligible,
-    /// It keeps an existing instance but gets no new one: it accepts no new allocations, or joined after a `sysbatch`
-    /// job was submitted.
+    /// The node keeps an existing instance but gets no new one: it accepts no new allocations, or joined after a
+    /// `sysbatch` job was submitted.
     KeepOnly,
     /// A constraint, driver or volume excludes it. It keeps an existing instance until the job changes, because drivers
     /// and attributes may be missing for a moment only.
     Infeasible,
-    /// It is in another datacenter or node pool, or the row is vacant.
+    /// The node is in another datacenter or node pool, or the row is vacant.
     OutOfScope,
 }
 
@@ -53,7 +53,7 @@ pub enum Fitness {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NodeTurn {
     pub stage: usize,
-    /// Whether it has resources for a first instance. A full node would take up a step for ever.
+    /// Whether the node has resources for a first instance. A full node would take up a step for ever.
     pub has_room: bool,
 }
 
@@ -80,13 +80,13 @@ impl<'s> PerNode<'s> {
             SlotHolder::Migrating(_) => return Some(StopReason::NodeTainted),
             // Its node is disconnected, so a stop would not reach it.
             SlotHolder::Disconnected(_) | SlotHolder::Finished(_) => return None,
-            // It would be replaced, which its node does not allow now.
+            // The allocation would be replaced, which its node does not allow now.
             SlotHolder::Failed(_) if !runs_once && fitness != Fitness::Eligible => {
                 return Some(StopReason::NodeTainted);
             }
             SlotHolder::Live(member) | SlotHolder::Failed(member) => member,
         };
-        // Older versions stay as they are until the new one is promoted, and while its deployment is held.
+        // Older versions stay as they are until the new version is promoted, and while its deployment is held.
         let is_kept = group.canaries.is_some() || group.pace.is_held();
         let update = if is_kept { RequiredUpdate::Current } else { member.update };
         match (fitness, update) {
@@ -137,8 +137,8 @@ impl Strategy for PerNode<'_> {
                 && !group.is_batch
                 && (member.alloc.previous.is_some() || member.alloc.is_tolerated_failure())
             {
-                // It waits for its node. A stop would end the older version that may stand in for it, and the failed
-                // version would be placed anew.
+                // The allocation waits for its node. A stop would end the older version that may stand in for it, and
+                // the failed version would be placed anew.
                 slot.holder = Some(SlotHolder::Disconnected(member.alloc));
             }
             if let Some(SlotHolder::Live(member)) = slot.holder
