@@ -29,7 +29,7 @@ pub struct Acl {
 }
 
 impl Acl {
-    /// Permission for everything: that of management tokens.
+    /// Permission for everything, as management tokens have.
     pub fn management() -> Self {
         Self { is_management: true, ..Self::default() }
     }

@@ -148,7 +148,7 @@ capabilities! {
     }
 }
 
-/// A set of capabilities. One that contains `deny` grants nothing.
+/// A set of capabilities. A set that contains `deny` grants nothing.
 pub struct CapabilitySet<C> {
     bits: u64,
     of: PhantomData<C>,

@@ -9,7 +9,7 @@ use crate::capability::{
     OperatorCapability, VariableCapability,
 };
 
-/// The rules of a policy. Its JSON is that of `RulesJSON` in the API.
+/// The rules of a policy. It serializes to `RulesJSON` in the API.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Policy {
@@ -29,7 +29,7 @@ pub struct Policy {
 pub struct NamespaceRule {
     /// Name or glob.
     pub name: String,
-    /// Those of its `policy` included.
+    /// Includes the capabilities that `policy` implies.
     pub capabilities: CapabilitySet<NamespaceCapability>,
     pub variables: Option<VariableRules>,
 }
@@ -56,7 +56,7 @@ pub struct PathRule {
 pub struct NamedRule<C: Capability> {
     /// Name or glob.
     pub name: String,
-    /// Those of its `policy` included.
+    /// Includes the capabilities that `policy` implies.
     pub capabilities: CapabilitySet<C>,
 }
 
@@ -72,7 +72,7 @@ pub struct LevelRule {
 #[serde(rename_all = "PascalCase")]
 pub struct OperatorRule {
     pub policy: Option<Level>,
-    /// Those of its `policy` included.
+    /// Includes the capabilities that `policy` implies.
     pub capabilities: CapabilitySet<OperatorCapability>,
 }
 

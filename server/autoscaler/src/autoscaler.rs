@@ -35,9 +35,9 @@ pub enum Event<'a> {
 pub enum Action {
     Query(GroupKey, Vec<ExternalQuery>),
     Propose(GroupKey, Command),
-    /// Propose this. It needs no event, and is repeated with each tick until it has taken effect.
+    /// Propose this release. It needs no event, and is repeated with each tick until it has taken effect.
     Release(ReleaseAllocs),
-    /// A check lacks data, for this reason; with `None`, all have it again.
+    /// A check lacks data, for this reason; with `None`, all checks have data again.
     Report(GroupKey, Option<String>),
 }
 
@@ -194,7 +194,7 @@ impl Autoscaler {
     }
 
     fn tick(&mut self, state: &State, now: Timestamp, actions: &mut Vec<Action>) {
-        // The clock was set, or this process has stood still.
+        // The clock was set, or this process was paused.
         if !(Nanos::ZERO..=MAX_SILENCE).contains(&now.since(std::mem::replace(&mut self.ticked, now))) {
             (self.reports, self.next_expiry) = (NodeReports::default(), now);
             self.groups.values_mut().for_each(|group| group.restart(now, &mut self.seed));
@@ -288,7 +288,7 @@ impl Autoscaler {
     }
 }
 
-/// Whether `next` has come. If so, it moves on by `interval`, without drifting.
+/// Whether `next` has come. If so, `next` advances by `interval`, without drifting.
 fn is_due(next: &mut Timestamp, now: Timestamp, interval: Nanos) -> bool {
     let is_due = *next <= now;
     if is_due {
@@ -309,7 +309,7 @@ fn external_queries(policy: &Policy, now: Timestamp) -> Vec<ExternalQuery> {
 }
 
 impl ManagedGroup {
-    /// Goes on with `former` if the policy is the same. `None` for a policy that is left to a separate autoscaler.
+    /// Keeps `former` if the policy is the same. `None` for a policy that is left to a separate autoscaler.
     fn of(job: &Job, group: &TaskGroup, former: Option<Self>, now: Timestamp, seed: &mut Seed) -> Option<Self> {
         let scaling = group.scaling.as_ref()?;
         let is_same =

@@ -70,7 +70,7 @@ impl CheckSeries {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct CheckResult {
     pub(crate) reading: Option<f64>,
-    /// The count before the bounds of the policy; `None` if the check has no say.
+    /// The count before the bounds of the policy; `None` if the check takes no part in the decision.
     pub(crate) wanted: Option<u32>,
     /// Missing data, which keeps the group from scaling in.
     pub(crate) problem: Option<String>,
@@ -121,9 +121,10 @@ impl CheckInput<'_> {
     }
 }
 
-/// The position of the check that decides: the one that wants most. `bounded` applies the policy's bounds.
+/// The position of the check that decides: the check that wants the highest count. `bounded` applies the policy's
+/// bounds.
 ///
-/// A check that wants no change yields to the others of its `group`.
+/// A check that wants no change yields to the other checks of its `group`.
 pub(crate) fn deciding(
     checks: &[Check],
     results: &[CheckResult],
@@ -171,7 +172,7 @@ pub(crate) fn reason(check: &Check, result: &CheckResult, count: u32) -> String 
     }
 }
 
-/// Names a threshold that wants fewer instances, if the `deciding` one blocks it only by wanting no change.
+/// Names a threshold that wants fewer instances, if the `deciding` check blocks it only by wanting no change.
 pub(crate) fn blocked_threshold(
     checks: &[Check],
     results: &[CheckResult],

@@ -37,7 +37,7 @@ pub(crate) struct Controller {
     pub(crate) policy: Policy,
     pub(crate) traffic: GroupTraffic,
     pace: Pace,
-    /// For each check.
+    /// One series for each check.
     series: Vec<CheckSeries>,
     results: Vec<CheckResult>,
     sampled: Timestamp,
@@ -109,7 +109,7 @@ impl Controller {
         all.find_map(|(check, result)| Some(format!("check {:?}: {}", check.name, result.problem.as_ref()?)))
     }
 
-    /// Only the lack of requests takes the last instance of a group that sleeps.
+    /// Only the lack of requests removes the last instance of a group that sleeps.
     fn bounded(&self, wanted: u32, group: &GroupStatus<'_>) -> u32 {
         let keeps_one = group.count > 0 && (self.policy.idle_after.is_some() || group.rollout == Rollout::Rejected);
         wanted.max(keeps_one.into()).min(self.policy.max).min(group.limit.max(group.count)).max(self.policy.min)
@@ -135,7 +135,8 @@ impl Controller {
             let reason = "the count is outside the bounds of the policy".to_owned();
             return Ok(Decision { count: within, unbounded: count, cause: "bounds", reason });
         }
-        // Behind its next gate, the group can only return to a version that has run. An older one may not fit the schema.
+        // Behind its next gate, the group can only return to a version that has run. An older version may not fit the
+        // schema.
         if count == 0 && group.has_passed_gate && self.policy.idle_after.is_some() {
             let reason = "a new version runs once when its dependencies are met".to_owned();
             return Ok(Decision { count: 1, unbounded: 1, cause: WAKE, reason });
@@ -232,7 +233,7 @@ impl Controller {
         })
     }
 
-    /// Why the count stays although nothing holds it.
+    /// Why the count stays although nothing blocks a change.
     fn steady(&self, now: Timestamp, group: &GroupStatus<'_>, wanted: &Decision) -> String {
         let count = group.count;
         let is_idle = now.since(self.traffic.last_active) > Nanos::from_secs(5);

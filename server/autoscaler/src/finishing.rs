@@ -9,7 +9,8 @@ use orch_state::{JobRow, State};
 use crate::readings::MAX_SILENCE;
 use crate::traffic::ProxyId;
 
-/// Time without a report of open requests after which there are none. Proxies report them each second.
+/// Time without a report of open requests after which an allocation counts as idle. Proxies report open requests each
+/// second.
 const QUIET: Nanos = Nanos::from_secs(3);
 
 /// How long the last report of a silent proxy holds. A proxy serves on while its agent restarts, but cannot report.
@@ -21,9 +22,9 @@ pub(crate) struct FinishingAllocs(BTreeMap<AllocId, OpenRequests>);
 
 #[derive(Debug)]
 struct OpenRequests {
-    /// The last time at which there may have been one.
+    /// The last time at which there may have been an open request.
     last_busy: Timestamp,
-    /// The proxies whose last report had one.
+    /// The proxies whose last report had an open request.
     proxies: BTreeSet<ProxyId>,
 }
 
@@ -38,7 +39,7 @@ impl OpenRequests {
 }
 
 impl FinishingAllocs {
-    /// Adds those of a job.
+    /// Adds the finishing allocations of a job.
     pub(crate) fn find(&mut self, state: &State, job: &JobKey, now: Timestamp) {
         for alloc in state.allocs_of_job(job).filter(|alloc| is_finishing(alloc)) {
             self.0.entry(alloc.id).or_insert(OpenRequests::until(now));
@@ -60,13 +61,14 @@ impl FinishingAllocs {
         }
     }
 
-    /// The number of their open requests in `traffic`.
+    /// The number of the open requests of finishing allocations in `traffic`.
     pub(crate) fn requests_in(&self, traffic: &ServiceTraffic) -> u32 {
         let own = traffic.busy_allocs.iter().filter(|(id, _)| self.0.contains_key(id));
         own.fold(0, |sum, (_, open)| sum.saturating_add(*open))
     }
 
-    /// Finds all of them, also those of jobs that have lost their policy under an earlier leader. Proxies get time to reconnect.
+    /// Finds all finishing allocations, also in jobs that have lost their policy under an earlier leader. Proxies get
+    /// time to reconnect.
     pub(crate) fn restart(&mut self, state: &State, now: Timestamp) {
         let finishing = state.allocs().filter(|alloc| is_finishing(alloc));
         self.0 = finishing.map(|alloc| (alloc.id, OpenRequests::until(now.plus(MAX_SILENCE)))).collect();

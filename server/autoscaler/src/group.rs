@@ -1,4 +1,4 @@
-//! What a controller needs to know of its group, from the replicated state.
+//! The status of a controller's group, from the replicated state.
 
 use std::sync::Arc;
 
@@ -34,7 +34,8 @@ pub(crate) struct GroupStatus<'s> {
     pub(crate) ready: u32,
     /// Instances of the count that have no node. They have no load either.
     pub(crate) unplaced: u32,
-    /// The `ready` instances that run beside the count: canaries, and those that wait for their replacement in a drain.
+    /// The `ready` instances that run beside the count: canaries, and instances that wait for their replacement in a
+    /// drain.
     pub(crate) extra: u32,
     /// Set while an instance makes its first attempt to start: how long that may take.
     pub(crate) start_time: Option<Nanos>,
@@ -53,9 +54,9 @@ pub(crate) enum Rollout {
     Settled,
     /// Only increases.
     Running,
-    /// Its canaries have failed. New instances copy an old one, so the last one must stay.
+    /// Its canaries have failed. New instances copy an old instance, so the last old instance must stay.
     Rejected,
-    /// It is paused or has failed, and the scheduler places nothing.
+    /// The deployment is paused or has failed, and the scheduler places nothing.
     Halted(DeploymentStatus),
 }
 

@@ -1,7 +1,7 @@
 //! How fast a count may change.
 //!
-//! A policy with a `cooldown` pauses after each change. Without one, the count rises at once, and falls only to the highest
-//! recommendation of the last five minutes.
+//! A policy with a `cooldown` pauses after each change. Without a cooldown, the count rises at once, and falls only to
+//! the highest recommendation of the last five minutes.
 
 use std::collections::VecDeque;
 
@@ -20,7 +20,7 @@ const MIN_INCREASE: u32 = 4;
 pub(crate) struct Pace {
     /// Since when the load is known without a break.
     pub(crate) observed_since: Timestamp,
-    /// The recommendations that no later one has exceeded, so the first is the highest.
+    /// The recommendations that no later recommendation has exceeded, so the first is the highest.
     peaks: VecDeque<(Timestamp, u32)>,
     /// The counts before recent increases.
     increases: VecDeque<(Timestamp, u32)>,

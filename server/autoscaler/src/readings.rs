@@ -23,7 +23,7 @@ pub(crate) struct Reading {
     pub(crate) value: f64,
     /// Instances of the count that the value describes.
     pub(crate) instances: u32,
-    /// Placed instances that it leaves out.
+    /// Placed instances that the value leaves out.
     pub(crate) missing: u32,
 }
 
@@ -40,7 +40,7 @@ impl Reading {
     }
 }
 
-/// What nodes have reported last.
+/// The latest reports of the nodes.
 #[derive(Debug, Default)]
 pub(crate) struct NodeReports {
     pub(crate) usage: BTreeMap<AllocId, (Timestamp, AllocUsage)>,
@@ -73,7 +73,7 @@ impl NodeReports {
     }
 }
 
-/// All that is known of a group at the time of a reading.
+/// The data about a group at the time of a reading.
 #[derive(Debug)]
 pub(crate) struct Sample<'a> {
     pub(crate) state: &'a State,

@@ -9,7 +9,7 @@ use orch_model::{Nanos, NodeId, Timestamp};
 
 /// Age up to which the report of a proxy describes the present.
 const CURRENT: Nanos = Nanos::from_millis(2_500);
-/// How much the reports within a period may cover less than it, because they arrive once a second.
+/// How much of a period its reports may leave uncovered, because reports arrive once a second.
 const REPORT_JITTER: Nanos = Nanos::from_secs(1);
 
 pub(crate) type ProxyId = (NodeId, ProxyKind);
@@ -83,7 +83,8 @@ fn seconds(duration: Nanos) -> f64 {
 }
 
 impl GroupTraffic {
-    /// `finishing` of the open requests are those of removed instances. They are no load on the others, and are left out.
+    /// `finishing` of the open requests belong to removed instances. They are no load on the remaining instances, and
+    /// are left out.
     pub(crate) fn record(&mut self, now: Timestamp, proxy: ProxyId, report: &ServiceTraffic, finishing: u32) {
         if finishing > 0 {
             self.last_finishing = Some(now);
@@ -112,7 +113,7 @@ impl GroupTraffic {
         self.current(now).fold(0, |sum, stream| sum.saturating_add(stream.held))
     }
 
-    /// The level that the last two seconds have both reached, and that of the last one.
+    /// The level that the last two seconds have both reached, and the level of the last second.
     pub(crate) fn sustained_and_newest(&self, now: Timestamp, metric: TrafficMetric) -> (f64, f64) {
         self.current(now).fold((0.0, 0.0), |(sustained, newest), stream| {
             let last = stream.newest.of(metric);

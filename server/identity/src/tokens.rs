@@ -60,7 +60,7 @@ impl Signer {
     }
 }
 
-/// Whether a secret has the form of a signed token, unlike those of ACL tokens.
+/// Whether a secret has the form of a signed token, unlike the secrets of ACL tokens.
 pub fn looks_like_token(secret: &str) -> bool {
     secret.split('.').count() == 3
 }

@@ -19,10 +19,10 @@ pub const HINT_AFTER: Nanos = Nanos::from_secs(60);
 /// Reservations up to so many MHz or MiB are never called oversized: there is little to gain.
 const SMALL: u32 = 100;
 
-/// Added to the usage.
+/// Headroom that is added to the measured usage.
 const HEADROOM_PERCENT: u32 = 15;
 
-/// Added to the limit at which a task was killed. Its real need is unknown.
+/// Added to the limit at which a task was killed. The task's real need is unknown.
 const OOM_PERCENT: u32 = 50;
 
 /// A smaller change is worth neither a deployment nor an entry in the log. It is less than the headroom.
@@ -54,7 +54,7 @@ pub struct Assessment<'s> {
     pub(super) now: Timestamp,
 }
 
-/// What becomes of the stored recommendation.
+/// What to do with the stored recommendation.
 enum Verdict {
     Keep,
     Withdraw,
@@ -157,7 +157,7 @@ impl Assessment<'_> {
             return (keep, obstacle);
         }
         let (unit, is_killed) = (self.resource.unit(), self.unresolved_kill().is_some());
-        // A value at the edge of the tolerance must not come and go.
+        // A value at the edge of the tolerance must not make the recommendation flap.
         let tolerance = if stored.is_some() { TOLERANCE_PERCENT / 2 } else { TOLERANCE_PERCENT };
         if value == self.reserved
             || (is_allowed(self.reserved) && !is_killed && is_near(value, self.reserved, tolerance))

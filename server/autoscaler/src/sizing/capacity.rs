@@ -25,7 +25,7 @@ impl LargestNode {
         Some(Self { resource, capacity: capacities.max()? })
     }
 
-    /// Says so if the tasks of `group` together need more.
+    /// A message if the tasks of `group` together need more than this node offers.
     pub fn shortfall(self, group: &TaskGroup) -> Option<String> {
         let Self { resource, capacity } = self;
         let needed = amount(resource, group.ask().ok()?.usage);

@@ -81,7 +81,7 @@ impl<'s> Evidence<'s> {
         }
     }
 
-    /// One for each task and resource, except the CPU of tasks with whole cores.
+    /// An assessment for each task and resource, except the CPU of tasks with whole cores.
     pub fn assessments(&self) -> Vec<Assessment<'s>> {
         let (job, mut found) = (self.job, Vec::new());
         let rows = self.state.recommendations_of(&job.key());
@@ -113,7 +113,7 @@ impl<'s> Evidence<'s> {
     }
 }
 
-/// The allocations that have started, without those of a purged job with the same ID.
+/// The allocations that have started, without the allocations of a purged job with the same ID.
 fn allocs_with_children<'s>(state: &'s State, job: &Job) -> Vec<&'s Arc<Allocation>> {
     let (mut keys, mut allocs) = (vec![job.key()], Vec::new());
     let mut next = 0;
