@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub struct FollowedServices {
     /// By name in lower case, with the [version](ServiceChange::version) that the node has; 0 for none.
     pub names: BTreeMap<String, u64>,
-    /// Whether it follows the list of all services.
+    /// Whether the node follows the list of all services.
     pub list: bool,
 }
 

@@ -61,7 +61,7 @@ impl Entry {
                 known.append(&mut instances);
                 known
             }
-            // It was under way when the service was forgotten. All instances follow.
+            // The update was under way when the service was forgotten. All instances follow.
             (Some(_), None) => return false,
         };
         sort(known);

@@ -158,7 +158,7 @@ impl Catalog {
         self.wants_more.notified().await;
     }
 
-    /// What to ask the servers for. Forgets what was not looked up for long.
+    /// The services to ask the servers for. Forgets services that were not looked up for a long time.
     pub fn followed(&self) -> FollowedServices {
         let (mut known, now) = (self.known.lock(), Instant::now());
         known.names.retain(|_, entry| entry.interests > 0 || now - entry.looked_up < FOLLOWED);
@@ -175,7 +175,7 @@ impl Catalog {
         let Known { names, own, unlisted, .. } = &mut *known;
         let mut has_loss = false;
         for (name, change) in services {
-            // It may be forgotten by now.
+            // The service may be forgotten by now.
             if let Some(entry) = names.get_mut(&name) {
                 has_loss |= entry.apply(change, own);
                 unlisted.remove(&name, &|id| entry.lists(id));
@@ -224,7 +224,8 @@ impl Catalog {
         }
     }
 
-    /// All that is known, for [`Self::restore`]. It has no versions, so that the next answer of the servers replaces it.
+    /// The whole catalogue, for [`Self::restore`]. It has no versions, so that the next answer of the servers replaces
+    /// it.
     pub fn snapshot(&self) -> ChangedServices {
         let known = self.known.lock();
         let answered =

@@ -1,4 +1,4 @@
-//! The instances of one namespace. Those of a catalogue are ordered by namespace, so none has to be copied.
+//! The instances of one namespace. The instances in a catalogue are ordered by namespace, so none has to be copied.
 
 use orch_model::service::ServiceRegistration;
 
@@ -12,8 +12,8 @@ pub fn in_namespace<'a>(instances: &'a [ServiceRegistration], namespace: &str) -
     &from[..from.partition_point(|instance| instance.namespace == namespace)]
 }
 
-/// The instances that a name without a namespace means: those of the `own` namespace, else of `default`, else of the one
-/// whose instances are the oldest. Never those of several.
+/// The instances that a name without a namespace means. They come from exactly one namespace: `own`, else `default`,
+/// else the namespace whose instances are the oldest.
 pub fn in_nearest_namespace<'a>(instances: &'a [ServiceRegistration], own: &str) -> &'a [ServiceRegistration] {
     let oldest = || by_namespace(instances).min_by_key(|all| all.iter().map(|instance| instance.create_index).min());
     let mut named = [own, "default"].into_iter().map(|namespace| in_namespace(instances, namespace));

@@ -40,7 +40,8 @@ impl UnlistedInstances {
         listed
     }
 
-    /// Adds only services that `is_answered` selects: a reader of the list would wait for the instances of others.
+    /// Adds only services that `is_answered` selects: a reader of the list would wait for the instances of other
+    /// services.
     pub(crate) fn add_to_list(
         &self,
         listed: Arc<[NamespaceServices]>,

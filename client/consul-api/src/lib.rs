@@ -33,12 +33,12 @@ const DEFAULT_WAIT: Duration = Duration::from_secs(300);
 const MAX_WAIT: Duration = Duration::from_secs(600);
 /// Time for the servers to tell the node about a service that it has not followed before.
 const FIRST_ANSWER: Duration = Duration::from_secs(2);
-/// Connections served at a time. Further ones wait in the backlog.
+/// Connections served at a time. Further connections wait in the backlog.
 const MAX_CONNECTIONS: usize = 10_000;
-/// Pause after a failed accept. Without free file descriptors the next one would fail at once.
+/// Pause after a failed accept. Without free file descriptors the next accept would fail at once.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// What the API says about this node.
+/// The facts about this node that the API returns.
 #[derive(Debug, Clone)]
 pub struct NodeFacts {
     pub name: String,
@@ -76,7 +76,7 @@ pub async fn serve(listener: TcpListener, catalog: Arc<Catalog>, node: NodeFacts
         };
         orch_http_server::configure(&stream);
         let service = TowerToHyperService::new(router.clone());
-        // Errors are those of the client, such as a closed connection.
+        // Errors are the client's fault, such as a closed connection.
         connections
             .spawn(async move { drop(orch_http_server::serve(stream, service, &CancellationToken::new()).await) });
     }
@@ -192,7 +192,7 @@ fn wants_passing(query: &Pairs) -> Result<bool, Refusal> {
     }
 }
 
-/// The instances of a service, by ID: two lists of them must have one order.
+/// The instances of a service, sorted by ID, so that the order is stable.
 async fn instances(catalog: &Catalog, name: &str, query: &Pairs) -> Result<Vec<ServiceRegistration>, Refusal> {
     let wants_passing = wants_passing(query)?;
     let found = wait_for_answer(catalog, |catalog| catalog.look_up(name)).await?;

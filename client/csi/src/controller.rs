@@ -50,7 +50,7 @@ impl Controllers {
         }
     }
 
-    /// Refuses a call that a newer one has overtaken on its way.
+    /// Refuses a call that a newer call has overtaken on its way.
     fn admit(&self, attachment: &Attachment, seen: StateIndex) -> Result<(), CsiFailure> {
         let mut volumes = self.newest.lock();
         let newest = volumes
@@ -119,7 +119,7 @@ impl VolumeCall<'_> {
         };
         let response: m::ValidateResponse =
             self.plugin.socket.call("Controller/ValidateVolumeCapabilities", request).await?;
-        // A plugin that cannot tell confirms nothing, and says nothing.
+        // A plugin that cannot validate capabilities returns neither a confirmation nor a message.
         if response.confirmed.is_none() && !response.message.is_empty() {
             return Err(CsiFailure::refused(format!("ValidateVolumeCapabilities: {}", response.message)));
         }
@@ -172,7 +172,7 @@ impl VolumeCall<'_> {
     }
 
     async fn detach(&self, attachment: &Attachment) -> Answer {
-        // Also if the plugin no longer lists the feature: a success may be the fence of a silent node.
+        // Detaches even if the plugin no longer lists the feature: a success may be the fence of a silent node.
         if attachment.has_controller {
             let node_id = attachment.external_node_id.clone();
             let request = m::ControllerUnpublishRequest { volume_id: self.id(), node_id, secrets: self.secrets() };

@@ -8,10 +8,10 @@ use std::time::Duration;
 use nix::errno::Errno;
 use parking_lot::Mutex;
 
-/// The kernel answers at once for a dead mount. A program that lives may never answer.
+/// The kernel answers at once for a dead mount. A FUSE program that still runs may never answer.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Asks each mount on a thread of its own, which nothing else waits for.
+/// Probes each mount on a thread of its own, which nothing else waits for.
 #[derive(Debug, Default)]
 pub(crate) struct FuseProbe {
     /// A mount that hangs holds only one thread.
@@ -19,7 +19,7 @@ pub(crate) struct FuseProbe {
 }
 
 impl FuseProbe {
-    /// Those of `paths` at which such a mount is. Other file systems are not touched.
+    /// The `paths` that are dead FUSE mounts. Other file systems are not touched.
     pub(crate) async fn dead(&self, mut paths: Vec<PathBuf>) -> Vec<PathBuf> {
         let mounts = tokio::task::spawn_blocking(orch_host::mounts::list).await.ok().and_then(Result::ok);
         let is_fuse = |path: &PathBuf| {

@@ -1,4 +1,5 @@
-//! Calls to the socket of a plugin. Each has a connection of its own, so a restart of the plugin leaves none broken.
+//! Calls to the socket of a plugin. Each call has a connection of its own, so a restart of the plugin leaves none
+//! broken.
 
 use std::collections::BTreeMap;
 use std::error::Error as _;
@@ -20,7 +21,7 @@ use tonic::{Code, Status};
 
 pub(crate) const SOCKET_NAME: &str = "csi.sock";
 
-/// Characters of a plugin's error that are kept. Errors are stored in the log of the servers.
+/// Maximum length of a plugin's error. Errors are stored in the log of the servers.
 const MAX_MESSAGE_CHARS: usize = 1000;
 
 /// A failed call.
@@ -44,7 +45,7 @@ impl From<CallError> for CsiFailure {
     }
 }
 
-/// For deletions, and for unmounts whose result the caller checks: what does not exist is removed.
+/// For deletions, and for unmounts whose result the caller checks: a missing object counts as removed.
 pub(crate) fn unless_missing<T>(result: Result<T, CallError>) -> Result<(), CallError> {
     result.map(drop).or_else(|error| if error.code == Code::NotFound { Ok(()) } else { Err(error) })
 }
@@ -142,7 +143,7 @@ fn failed(method: &str, status: &Status) -> CallError {
         (None, "") => status.code().description().to_owned(),
         (None, message) => message.to_owned(),
     };
-    // With these, the plugin may still be at work. A source means that the status is not the plugin's.
+    // With these codes, the plugin may still be at work. A source means that the status is not the plugin's.
     let is_open = matches!(status.code(), Code::Aborted | Code::Cancelled | Code::DeadlineExceeded | Code::Unavailable);
     let message = format!("{name}: {}", text.chars().take(MAX_MESSAGE_CHARS).collect::<String>());
     CallError { failure: CsiFailure { message, is_final: !is_open && status.source().is_none() }, code: status.code() }

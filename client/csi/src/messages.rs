@@ -53,7 +53,7 @@ impl Capabilities {
         kinds.contains(&OFFLINE) && !kinds.contains(&ONLINE)
     }
 
-    /// Those of `known`, which are numbered from 1, that the plugin has.
+    /// The features in `known` that the plugin has. They are numbered from 1.
     pub(crate) fn among<T: Ord + Copy>(&self, known: &[T]) -> BTreeSet<T> {
         known.iter().zip(1..).filter(|(_, number)| self.has(*number)).map(|(feature, _)| *feature).collect()
     }
@@ -94,7 +94,7 @@ impl CapacityRange {
     }
 }
 
-/// A size or a limit, of which a negative one is unknown.
+/// A size or a limit, where a negative number means unknown.
 pub(crate) fn amount(number: i64) -> u64 {
     u64::try_from(number).unwrap_or(0)
 }

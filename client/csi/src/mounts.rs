@@ -28,10 +28,10 @@ use crate::turns::{Turns, uninterrupted};
 /// How long an unused volume stays staged, for a replacement or until the leader asks for it. Also the interval of retries.
 const LINGER: Duration = Duration::from_secs(10);
 
-/// More than a node has mounts.
+/// Capacity of the channel for dead mounts: more than a node has mounts.
 const LOSSES: usize = 1024;
 
-/// What mounts the volumes of a plugin.
+/// The plugin's task or built-in code that mounts volumes.
 enum Provider {
     Task(Box<Plugin>),
     BuiltIn(Protocol),
@@ -51,7 +51,7 @@ pub struct Mounts {
     turns: Turns,
     /// The allocations that have asked for a mount, and whose tasks may run.
     users: watch::Sender<BTreeSet<AllocId>>,
-    /// The newest epoch of each volume that was released. Orders do not outlive the agent, so this need not either.
+    /// The newest epoch of each volume that was released. Orders do not outlive the agent, so this map need not either.
     released: Mutex<BTreeMap<VolumeKey, StateIndex>>,
     fuse: FuseProbe,
     /// Announces each dead mount of an allocation that has been removed.
@@ -110,7 +110,7 @@ impl Mounts {
         mounted.map_err(|failure| without_secrets(failure, &secrets))
     }
 
-    /// Lets go of the volumes of the allocations for which `has_ended` holds: none of their tasks runs.
+    /// Releases the volumes of the allocations for which `has_ended` holds: none of their tasks runs.
     pub fn end_use(&self, has_ended: impl Fn(AllocId) -> bool) {
         self.users.send_if_modified(|users| users.extract_if(.., |alloc| has_ended(*alloc)).count() > 0);
     }
@@ -160,7 +160,7 @@ impl Mounts {
         }
     }
 
-    /// Succeeds once nothing of the volume is mounted under this epoch or an older one, or ever will be.
+    /// Succeeds once nothing of the volume is mounted under this epoch or an older epoch, or ever will be.
     pub(crate) async fn release(&self, volume: &VolumeKey, epoch: StateIndex) -> Result<(), CsiFailure> {
         self.released.lock().entry(volume.clone()).and_modify(|newest| *newest = epoch.max(*newest)).or_insert(epoch);
         let record = || self.records.get(volume).filter(|record| record.epoch <= epoch);
@@ -253,7 +253,7 @@ impl Mounts {
                     record.targets.iter().find(|it| it.alloc != target.alloc && it.usage.excludes(target.usage));
                 return rival.map(still_used).map_or(Ok(record), Err);
             }
-            // It was fenced while this node was away, and its mounts lead to a disk that is gone.
+            // The volume was fenced while this node was away, and its mounts lead to a disk that is gone.
             Some(former) => self.remove(former).await?,
             None => {}
         }
@@ -319,7 +319,7 @@ impl Mounts {
         Ok(())
     }
 
-    /// Unmounts all of a volume.
+    /// Removes all mounts of a volume.
     async fn remove(&self, mut record: MountRecord) -> Result<(), CsiFailure> {
         self.unpublish_ended(&mut record).await?;
         match record.targets.first() {
@@ -385,7 +385,7 @@ impl Mounts {
         if is_mounted(&path).await? {
             return Err(CsiFailure::refused(format!("the plugin has left a mount at {}", path.display())));
         }
-        // Only empty directories go: that of the mode, of the volume, and of the allocation or namespace.
+        // Only empty directories are removed: those of the mode, the volume, and the allocation or namespace.
         path.ancestors().take(3).for_each(|dir| drop(std::fs::remove_dir(dir)));
         Ok(())
     }

@@ -32,16 +32,16 @@ pub struct PluginTask {
     pub alloc_id: AllocId,
     /// Its position in the group.
     pub position: usize,
-    /// Where it sees [`PluginDirs::volumes`]; `None` if it sees the host's files.
+    /// Where the task sees [`PluginDirs::volumes`]; `None` if it sees the host's files.
     pub volumes_inside: Option<PathBuf>,
 }
 
 /// The directories of a plugin's task on the host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PluginDirs {
-    /// Has the socket of this task.
+    /// Contains the socket of this task.
     pub socket: PathBuf,
-    /// Has the mounts of all tasks of the plugin, so that one unmounts what its predecessor has mounted.
+    /// Contains the mounts of all tasks of the plugin, so that a task can unmount what its predecessor has mounted.
     pub volumes: PathBuf,
 }
 
@@ -93,7 +93,7 @@ impl Plugins {
         let dirs = self.dirs(task);
         std::fs::create_dir_all(&dirs.socket)?;
         std::fs::create_dir_all(&dirs.volumes)?;
-        // The plugin may run as any user. The state directory above it admits only the agent's.
+        // The plugin may run as any user. The state directory above it admits only the agent's user.
         std::fs::set_permissions(&dirs.socket, std::os::unix::fs::PermissionsExt::from_mode(0o777))?;
         let _there_was_none = std::fs::remove_file(dirs.socket.join(SOCKET_NAME));
         if task.volumes_inside.is_some() {
@@ -185,7 +185,7 @@ impl Plugins {
     }
 }
 
-/// A task's place among the running plugins, which it loses when this is dropped.
+/// A task's place among the running plugins, which it loses when the entry is dropped.
 struct Entry<'a> {
     plugins: &'a Plugins,
     task: PluginTask,
@@ -206,7 +206,7 @@ impl Drop for Entry<'_> {
     }
 }
 
-/// Probes a plugin, and asks it about itself unless that is `known`.
+/// Probes a plugin, and asks for its description unless that is `known`.
 async fn examine(
     socket: &Socket,
     known: Option<PluginReport>,

@@ -19,7 +19,7 @@ pub(crate) struct MountRecord {
     pub(crate) key: VolumeKey,
     pub(crate) plugin_id: String,
     pub(crate) external_id: String,
-    /// That of the attachment.
+    /// The epoch of the attachment.
     pub(crate) epoch: StateIndex,
     /// Below the plugin's directory; `None` if the plugin does not stage.
     pub(crate) staging: Option<PathBuf>,
@@ -34,24 +34,24 @@ pub(crate) struct MountRecord {
 pub(crate) struct Target {
     pub(crate) alloc: AllocId,
     pub(crate) usage: VolumeUse,
-    /// Whether the plugin has said that it is mounted.
+    /// Whether the plugin has said that the target is mounted.
     pub(crate) is_complete: bool,
 }
 
 impl Target {
-    /// Below the plugin's directory.
+    /// The target's path below the plugin's directory.
     pub(crate) fn path(&self, volume: &VolumeKey) -> PathBuf {
         ["per-alloc", &self.alloc.to_string(), &volume.id, &mode_name(self.usage)].iter().collect()
     }
 }
 
-/// Below the plugin's directory.
+/// The staging path below the plugin's directory.
 pub(crate) fn staging_path(volume: &VolumeKey, usage: VolumeUse) -> PathBuf {
     let of_all_users = VolumeUse { writes: !usage.capability.access.is_read_only(), ..usage };
     ["staging", volume.namespace.as_str(), &volume.id, &mode_name(of_all_users)].iter().collect()
 }
 
-/// Such as `rw-file-system-single-node-writer`.
+/// The directory name of a capability, such as `rw-file-system-single-node-writer`.
 fn mode_name(VolumeUse { capability, writes }: VolumeUse) -> String {
     format!("{}-{}-{}", if writes { "rw" } else { "ro" }, capability.attachment.as_str(), capability.access.as_str())
 }
@@ -94,7 +94,7 @@ impl Records {
         self.save().await
     }
 
-    /// Changes a record in a way that a later agent can find out again. It is saved with the next write.
+    /// Changes a record in a way that a later agent can reconstruct. The change is saved with the next write.
     pub(crate) fn note(&self, record: &MountRecord) {
         self.all.lock().insert(record.key.clone(), record.clone());
     }
@@ -111,7 +111,7 @@ impl Records {
         let _turn = self.writing.lock().await;
         let (file, records) = (self.file.clone(), self.all());
         let write = move || {
-            // A node that only mounts shares has no plugin that has created it.
+            // A node that only mounts shares has no plugin that has created the directory.
             file.parent().map_or(Ok(()), std::fs::create_dir_all)?;
             files::replace(&file, &serde_json::to_vec(&records)?, Mode::OwnerOnly, Durability::Synced)
         };

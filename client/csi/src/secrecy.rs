@@ -3,7 +3,7 @@
 use orch_model::csi::VolumeSecrets;
 use orch_model::csi::calls::CsiFailure;
 
-/// A shorter value would match parts of any message.
+/// Shortest secret that is redacted. A shorter value would match parts of any message.
 const SHORTEST: usize = 4;
 
 pub(crate) fn without_secrets(mut failure: CsiFailure, secrets: &VolumeSecrets) -> CsiFailure {
@@ -11,7 +11,7 @@ pub(crate) fn without_secrets(mut failure: CsiFailure, secrets: &VolumeSecrets) 
     let flags = flags.map(|flag| flag.split_once('=').map_or(flag, |(_, value)| value));
     let values = secrets.values.reveal().values().map(String::as_str);
     let mut hidden: Vec<_> = values.chain(flags).filter(|value| value.len() >= SHORTEST).collect();
-    // One may be a part of another.
+    // Longest first: one secret may be a part of another.
     hidden.sort_by_key(|value| std::cmp::Reverse(value.len()));
     for value in hidden {
         failure.message = failure.message.replace(value, "***");

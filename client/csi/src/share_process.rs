@@ -12,7 +12,7 @@ use nix::sched::{CloneFlags, unshare};
 use orch_model::csi::{Protocol, Share};
 use serde::{Deserialize, Serialize};
 
-/// The first argument of the process. It reads its order from standard input, because that has the password.
+/// The first argument of the process. It reads its order from standard input, because the order has the password.
 pub const CHILD: &str = "__share";
 
 /// Options that the program `mount` would turn into flags, or keep for itself.
@@ -80,7 +80,7 @@ fn carry_out(order: ShareOrder) -> Result<(), String> {
         },
         ShareOrder::Create { share, options, scratch } => {
             let dir = mount_privately(&share, &options, &scratch)?;
-            // One that exists keeps its mode.
+            // An existing directory keeps its mode.
             let mode = std::fs::Permissions::from_mode(share.mode);
             let create = || std::fs::create_dir_all(&dir).and_then(|()| std::fs::set_permissions(&dir, mode));
             if dir.is_dir() {
@@ -129,7 +129,7 @@ fn mount_share(share: &Share, options: &[String], target: &Path) -> Result<(), S
     Err(format!("cannot mount {source}: {}", failure.desc()))
 }
 
-/// The kernel resolves no names.
+/// The flags and data for mount(2). They name the server by `address`, because the kernel resolves no names.
 fn arguments(protocol: Protocol, address: IpAddr, options: &[String]) -> (MsFlags, String) {
     let mut flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
     let mut data = vec![format!("{}={address}", if protocol == Protocol::Nfs { "addr" } else { "ip" })];

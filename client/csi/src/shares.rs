@@ -10,7 +10,7 @@ use tokio::io::AsyncWriteExt as _;
 
 use crate::share_process::{CHILD, ShareOrder};
 
-/// Time for a mount or an unmount, and for a change of the share's directories.
+/// Timeout for a mount or an unmount, and for a change of the share's directories.
 const MOUNT_TIMEOUT: Duration = Duration::from_secs(30);
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -37,7 +37,7 @@ pub(crate) fn reports() -> Vec<PluginReport> {
     Protocol::ALL.into_iter().filter(|_| nix::unistd::geteuid().is_root()).filter(is_possible).map(report).collect()
 }
 
-/// Does what a controller does. `scratch` is a directory for a mount that no other process sees.
+/// Carries out a controller's action. `scratch` is a directory for a mount that no other process sees.
 pub(crate) async fn act(
     protocol: Protocol,
     volume: &CsiVolume,
@@ -56,7 +56,7 @@ pub(crate) async fn act(
         }
         VolumeAction::Create => run(&ShareOrder::Create { share, options, scratch }, CHANGE_TIMEOUT).await?,
         VolumeAction::Delete => run(&ShareOrder::Delete { share, options, scratch }, CHANGE_TIMEOUT).await?,
-        // Other nodes may reach a server that this one does not.
+        // Other nodes may reach a server that this node does not.
         VolumeAction::Validate => {}
         VolumeAction::Expand
         | VolumeAction::Snapshot { .. }

@@ -59,7 +59,7 @@ pub trait DevicePlugin: Send + Sync + Debug {
     /// The present devices, one group for each model.
     fn fingerprint(&self) -> Vec<DeviceGroup>;
 
-    /// Whether devices of this model are those of the plugin.
+    /// Whether devices of this model belong to this plugin.
     fn owns(&self, model: &DeviceModel) -> bool;
 
     /// What a task needs to use `devices`, all of which the plugin owns. The task may have them already.
@@ -69,7 +69,7 @@ pub trait DevicePlugin: Send + Sync + Debug {
 /// All devices of this machine.
 #[derive(Debug, Clone)]
 pub struct Devices {
-    /// If two own a model, its devices are those of the first.
+    /// If two plugins own a model, its devices belong to the first.
     plugins: Arc<[Box<dyn DevicePlugin>]>,
 }
 

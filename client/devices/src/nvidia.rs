@@ -21,9 +21,10 @@ const VENDOR: &str = "nvidia";
 const TYPE: &str = "gpu";
 /// The variable by which NVIDIA's container runtime knows the GPUs of a task.
 const VARIABLE: &str = "NVIDIA_VISIBLE_DEVICES";
-/// The same for CUDA. Isolated tasks do not get it: they see only their own GPUs, and some programs expect numbers in it.
+/// The variable that names a task's GPUs for CUDA. Isolated tasks do not get it: they see only their own GPUs, and some
+/// programs expect numbers in it.
 const CUDA_VARIABLE: &str = "CUDA_VISIBLE_DEVICES";
-/// Device files that programs need beside that of their GPU.
+/// Device files that programs need beside their GPU's own file.
 const COMMON_FILES: [&str; 4] = ["nvidiactl", "nvidia-uvm", "nvidia-uvm-tools", "nvidia-modeset"];
 /// Bandwidth of a PCI Express lane in MB/s, by generation.
 const LANE_BANDWIDTH: [u32; 7] = [0, 250, 500, 985, 1969, 3938, 7563];
@@ -94,7 +95,7 @@ impl NvidiaGpus {
         let is_ignored = |gpu: &Device<'_>| gpu.uuid().is_ok_and(|id| self.config.ignored_gpu_ids.contains(&id));
         let mut models: BTreeMap<String, DeviceGroup> = BTreeMap::new();
         for number in 0..library.device_count()? {
-            // A GPU that has failed does not answer; tasks can still get the others.
+            // A GPU that has failed does not answer; tasks can still get the other GPUs.
             let Some(gpu) = library.device_by_index(number).ok().filter(|gpu| !is_ignored(gpu)) else { continue };
             for gpu in instances(gpu).iter().filter(|gpu| !is_ignored(gpu)) {
                 let (Ok(id), Ok(name)) = (gpu.uuid(), gpu.name()) else { continue };
@@ -105,7 +106,7 @@ impl NvidiaGpus {
                     attributes: attributes.clone(),
                     instances: Vec::new(),
                 });
-                // Attributes in which the GPUs of a model differ say nothing about the one that a task gets.
+                // Attributes in which the GPUs of a model differ say nothing about the GPU that a task gets.
                 group.attributes.retain(|name, value| attributes.get(name) == Some(value));
                 let device = DeviceInstance { id, healthy: true, pci_bus_id, ..DeviceInstance::default() };
                 group.instances.push(device);
@@ -171,7 +172,8 @@ impl DevicePlugin for NvidiaGpus {
         let mut files: Vec<String> = Vec::new();
         for device in devices {
             let minor = |library: &Nvml| library.device_by_uuid(device.id.as_str())?.minor_number();
-            // Instances of a divided GPU have no file of their own: the container runtime knows those that they need.
+            // Instances of a divided GPU have no file of their own: the container runtime knows the files that they
+            // need.
             if !device.id.starts_with("MIG-") {
                 let minor = state.library(&self.library).and_then(minor);
                 files.push(format!("nvidia{}", minor.map_err(|error| Error::unavailable(device, error))?));

@@ -34,7 +34,7 @@ pub trait NodeDirectory: Send + Sync + 'static {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Unavailable;
 
-/// What the names stand for.
+/// The data from which names are answered.
 #[derive(Clone)]
 pub struct Sources {
     pub catalog: Arc<Catalog>,

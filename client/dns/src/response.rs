@@ -17,13 +17,13 @@ use super::names::write_address_name;
 
 /// UDP payload that we announce and send at most: it fits one packet on all usual networks.
 const UDP_PAYLOAD: u16 = 1232;
-/// The same for clients without EDNS.
+/// Maximum size of a UDP response for clients without EDNS.
 const CLASSIC_PAYLOAD: u16 = 512;
 
 /// Addresses change with each deployment, so no answer may be cached.
 const TTL: u32 = 0;
 
-/// The two highest bits mark a pointer to a name earlier in the message; the others are its offset.
+/// The two highest bits mark a pointer to a name earlier in the message; the other bits are its offset.
 const POINTER: u16 = 0xc000;
 /// The name in the question, which follows the header.
 const ASKED_NAME: [u8; 2] = (POINTER | 12).to_be_bytes();
@@ -33,7 +33,8 @@ const PRIORITY: u16 = 1;
 /// The record that announces EDNS: an empty name, type 41, the payload, and no flags or options.
 const EDNS: [u8; 11] = [0, 0, 41, UDP_PAYLOAD.to_be_bytes()[0], UDP_PAYLOAD.to_be_bytes()[1], 0, 0, 0, 0, 0, 0];
 
-/// The response to a request, with as many records as the client accepts: one that cannot ask again by TCP uses those.
+/// The response to a request, with as many records as the client accepts: a client that cannot retry over TCP uses the
+/// truncated answer.
 pub(crate) fn respond(request: &Message, answer: &Answer, by_udp: bool) -> Option<Vec<u8>> {
     let query = request.queries.first()?;
     let limit = match &request.edns {

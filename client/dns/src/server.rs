@@ -63,7 +63,7 @@ struct Shared {
 }
 
 impl Server {
-    /// Listens on the addresses that are free. Returns the others with the reason.
+    /// Listens on the addresses that are free. Returns the other addresses, each with its error.
     pub async fn bind(addresses: &[SocketAddr], sources: Sources) -> (Self, Vec<BindError>) {
         let (mut sockets, mut failed) = (Vec::new(), Vec::new());
         for address in addresses {
@@ -113,7 +113,7 @@ impl Server {
 
 async fn bind(address: SocketAddr) -> std::io::Result<(ServerSocket, TcpListener)> {
     let tcp = TcpListener::bind(address).await?;
-    // With port 0, both get the same one.
+    // With port 0, UDP and TCP get the same port.
     let udp = UdpSocket::bind(tcp.local_addr()?).await?;
     Ok((ServerSocket::new(udp)?, tcp))
 }
@@ -132,7 +132,7 @@ impl Shared {
             let (length, asker) = match socket.receive(&mut buffer).await {
                 Ok(received) => received,
                 Err(error) => {
-                    // Such as an unreachable port of an earlier asker.
+                    // Errors are transient, such as an unreachable port of an earlier client.
                     debug!(%error, "DNS socket failed");
                     continue;
                 }

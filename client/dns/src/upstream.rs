@@ -10,8 +10,8 @@ use tokio::net::{TcpStream, UdpSocket};
 /// The file with the name servers that programs of the machine ask.
 pub(crate) const AS_HOST: &[&str] = &["/etc/resolv.conf"];
 
-/// The same for a server to which systemd-resolved may forward questions, and which therefore must not ask it. The first
-/// file has the name servers behind systemd-resolved, but not which of them it asks for which domain.
+/// The resolver files for a server to which systemd-resolved may forward questions, and which therefore must not ask
+/// it. The first file has the name servers behind systemd-resolved, but not which of them it asks for which domain.
 pub(crate) const PAST_RESOLVED: &[&str] = &["/run/systemd/resolve/resolv.conf", "/etc/resolv.conf"];
 
 /// Response codes after which glibc asks the next name server: SERVFAIL, NOTIMP and REFUSED.

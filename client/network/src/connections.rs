@@ -117,7 +117,7 @@ fn delete(like: IpAddr, listing: ConntrackMessage, is_chosen: impl Fn(&[Tuple], 
         }
     })?;
     for connection in found {
-        // It may have ended by itself.
+        // The connection may have ended by itself.
         drop(netlink.request(message(ConntrackMessage::Delete(vec![connection])), 0));
     }
     Ok(())

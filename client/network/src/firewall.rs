@@ -1,7 +1,7 @@
 //! Firewalls made with `iptables` that drop packets unless a rule accepts them, such as Docker's and ufw's.
 //!
-//! No table of ours can bring a packet back that another one drops, so the rules have to be in theirs. They are changed with
-//! the program `iptables`, which such firewalls need themselves.
+//! No table of ours can bring a packet back that another table drops, so the rules have to be in the firewall's tables.
+//! They are changed with the program `iptables`, which such firewalls need themselves.
 
 use std::process::{Command, Output, Stdio};
 
@@ -107,7 +107,8 @@ fn succeeds(program: &str, args: &str) -> bool {
     iptables(program, args).is_some_and(|output| output.status.success())
 }
 
-/// The programs for the network's family. The kernel's older tables filter beside nftables, where somebody has used them.
+/// The programs for the network's family. The kernel's older tables filter beside nftables, once a program has used
+/// them.
 fn programs(network: IpNet) -> impl Iterator<Item = &'static str> {
     let (usual, legacy, tables) = match network {
         IpNet::V4(_) => ("iptables", "iptables-legacy", "/proc/thread-self/net/ip_tables_names"),

@@ -96,7 +96,7 @@ impl BaseChain {
     }
 }
 
-/// The expressions of each rule of the chain. Those for firewalld's zones are in other chains of its table.
+/// The expressions of each rule of the chain. The rules for firewalld's zones are in other chains of its table.
 fn rules_of(chain: &BaseChain) -> io::Result<Vec<Vec<Expression>>> {
     let mut attributes = vec![RuleAttribute::Table(chain.table.clone())];
     attributes.extend((chain.table != FIREWALLD).then(|| RuleAttribute::Chain(chain.name.clone())));

@@ -162,7 +162,7 @@ struct State {
     attached: BTreeMap<String, Attachment>,
     /// Number of the address that was given last, so that addresses are not used again soon.
     last: u32,
-    /// That of the packet filter, when firewalls were last looked at.
+    /// The generation of the packet filter when firewalls were last checked.
     generation: Option<u32>,
     /// Firewalls that we cannot open, each with the remedy.
     firewall_warnings: BTreeSet<String>,
@@ -220,7 +220,7 @@ impl Bridge {
         Table::without_bridge("orch-probe").remove(&mut Netlink::netfilter()?)
     }
 
-    /// Takes over the allocations that were attached when the agent ended. Without any, removes a bridge that nobody uses.
+    /// Takes over the allocations that were attached when the agent ended. Without any, removes an unused bridge.
     pub fn restore(&self, attached: BTreeMap<String, Attachment>) -> Result<(), Error> {
         let mut state = self.state.lock();
         if attached.is_empty() {
@@ -230,7 +230,7 @@ impl Bridge {
             };
             return match is_abandoned().map(|()| self.claim(&mut state)) {
                 Some(Ok(())) => self.take_down(&mut state),
-                // It belongs to another agent.
+                // The bridge belongs to another agent.
                 Some(Err(_)) | None => Ok(()),
             };
         }
@@ -416,7 +416,7 @@ impl Bridge {
         Ok(self.subnet.host(number))
     }
 
-    /// Disconnects an allocation. With the last one, the packet filter table and the bridge are removed.
+    /// Disconnects an allocation. With the last allocation, the packet filter table and the bridge are removed.
     pub fn detach(&self, id: &str) -> Result<(), Error> {
         let mut state = self.state.lock();
         let Some(attached) = state.attached.remove(id) else { return Ok(()) };

@@ -42,10 +42,10 @@ fn link(attributes: Vec<LinkAttribute>) -> LinkMessage {
     link
 }
 
-/// Creates a bridge, unless there is one of this name. Its hardware address follows from that of the gateway.
+/// Creates a bridge, unless there is one of this name. Its hardware address follows from the gateway's address.
 ///
-/// Without one of its own, a bridge has the lowest of its members, and those who know the one before lose their connections
-/// when that changes.
+/// Without an address of its own, a bridge takes the lowest address of its members. When that changes, peers that have
+/// cached the old address lose their connections.
 pub(crate) fn add_bridge(netlink: &mut Netlink, name: &str, gateway: Ipv4Addr) -> io::Result<()> {
     let kind = LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Bridge)]);
     let message = link(vec![LinkAttribute::IfName(name.to_owned()), kind]);

@@ -86,7 +86,7 @@ pub fn read_table(namespace: &Path, name: &str) -> io::Result<String> {
     enter(namespace, move || fs::read_to_string(path))
 }
 
-/// Forwards IPv4 ports within a namespace, also to its loopback addresses. Replaces those of an earlier call.
+/// Forwards IPv4 ports within a namespace, also to its loopback addresses. Replaces the rules of an earlier call.
 pub fn redirect(namespace: &Path, ports: Vec<PortForward>) -> io::Result<()> {
     enter(namespace, move || {
         Table::without_bridge("orch").rebuild(&mut Netlink::netfilter()?, &ports)?;

@@ -85,7 +85,7 @@ type Message = (NetfilterMessage, u16);
 
 /// Builds messages for one table.
 pub(crate) struct Table<'a> {
-    /// That of the bridge, too.
+    /// The name of the table, and of the bridge.
     pub(crate) name: &'a str,
     /// The networks of the bridge. A table in the namespace of an allocation has none.
     pub(crate) networks: Vec<IpNet>,
@@ -104,8 +104,9 @@ impl<'a> Table<'a> {
         self.replace(netlink, ports, self.table(true))
     }
 
-    /// The same, and returns the only connection that can change the table as long as it is open: `nft flush ruleset`
-    /// then spares it. Kernels before 6.9 cannot protect a table without removing it when its owner ends.
+    /// Like [`Self::rebuild`], and returns the only connection that can change the table as long as it is open:
+    /// `nft flush ruleset` then spares it. Kernels before 6.9 cannot protect a table without removing it when its owner
+    /// ends.
     pub(crate) fn rebuild_protected(&self, ports: &[PortForward]) -> io::Result<Netlink> {
         let flags = TableAttribute::Flags(TableFlags::Owner | TableFlags::Persisent);
         let table = TableMessage { attributes: vec![TableAttribute::Name(self.name.to_owned()), flags] };
@@ -118,7 +119,7 @@ impl<'a> Table<'a> {
     }
 
     fn replace(&self, netlink: &mut Netlink, ports: &[PortForward], table: Message) -> io::Result<()> {
-        // Deleting a table that does not exist would fail, creating one that does is harmless.
+        // Deleting a table that does not exist would fail, but creating an existing table is harmless.
         let mut messages = vec![self.table(true), self.table(false), table];
         messages.extend(self.maps().map(|(family, name, _)| self.map(family, name)));
         messages.extend(self.maps().flat_map(|(family, name, _)| self.elements(family, name, ports, true)));
@@ -233,7 +234,7 @@ impl<'a> Table<'a> {
         message(NfTablesMessage::NewChain(ChainMessage { attributes }), NLM_F_CREATE)
     }
 
-    /// A map from addresses and ports of the host to those of allocations.
+    /// A map from addresses and ports of the host to addresses and ports of allocations.
     fn map(&self, family: &Family, name: &str) -> Message {
         let (kind, length) = (family.address_type << 6 | TYPE_PORT, family.address_length + 4);
         let attributes = vec![
@@ -287,8 +288,8 @@ impl<'a> Table<'a> {
         message(NfTablesMessage::NewRule(RuleMessage { attributes }), NLM_F_CREATE | NLM_F_APPEND)
     }
 
-    /// Drops packets of others for loopback addresses. The kernel would let them pass, because ports are forwarded from or
-    /// to such addresses (CVE-2020-8558).
+    /// Drops packets from other interfaces to loopback addresses. The kernel would let them pass, because ports are
+    /// forwarded from or to such addresses (CVE-2020-8558).
     fn guard(&self) -> Vec<Expressions> {
         let is_foreign = if self.networks.is_empty() {
             compare(Operator::NotEqual, interface("lo"))

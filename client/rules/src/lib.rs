@@ -41,18 +41,18 @@ pub trait LocalAllocs {
 
     fn all(&self) -> impl ExactSizeIterator<Item = LocalAlloc<'_>>;
 
-    /// Whether the servers have announced a newer record of it, which has not arrived yet.
+    /// Whether the servers have announced a newer record of the allocation, which has not arrived yet.
     fn is_outdated(&self, id: AllocId) -> bool;
 
-    /// Whether it stops only when its own successor is ready.
+    /// Whether the allocation stops only when its own successor is ready.
     fn runs_on(&self, id: AllocId) -> bool;
 
-    /// Whether the servers have forgotten it, and its sticky disk waits for a successor.
+    /// Whether the servers have forgotten the allocation, and its sticky disk waits for a successor.
     fn is_kept(&self, id: AllocId) -> bool;
 
-    /// Whether its directory has files that a successor would take over.
+    /// Whether the allocation's directory has files that a successor would take over.
     fn has_data(&self, alloc: &Allocation) -> bool;
 
-    /// Whether the trash has a sticky disk of its instance.
+    /// Whether the trash has a sticky disk of the allocation's instance.
     fn has_trashed_disk(&self, alloc: &Allocation) -> bool;
 }

@@ -1,6 +1,7 @@
 //! Finds the allocation that has the sticky disk of an instance.
 //!
-//! That is the nearest predecessor that has begun. One that was replaced while it waited has passed nothing on.
+//! That is the nearest predecessor that has begun. A predecessor that was replaced while it waited has passed nothing
+//! on.
 
 use std::sync::Arc;
 
@@ -10,13 +11,13 @@ use orch_model::{AllocId, Allocation};
 /// An allocation of this node, with the latest states of its tasks.
 pub type Ancestor = (Arc<Allocation>, Arc<[TaskState]>);
 
-/// Where the data is.
+/// Where the sticky disk of an instance is.
 #[derive(Debug, Clone)]
 pub enum DiskHolder {
     Local(Arc<Allocation>),
     /// This node does not have the allocation.
     Unknown(AllocId),
-    /// None of them has begun.
+    /// No predecessor has begun.
     Nobody,
 }
 

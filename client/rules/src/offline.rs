@@ -8,8 +8,8 @@ use orch_model::job::JobType;
 
 use crate::{LocalAlloc, LocalAllocs};
 
-/// How long after a reboot even those allocations wait for a server that no other node may take over. With a link, it
-/// answers sooner, and tasks get current values instead of being restarted for them.
+/// How long an allocation that no other node may take over waits for a server after a reboot. With a working link, a
+/// server answers sooner, and tasks get current values instead of being restarted for them.
 pub const SHORT_HOLD: Duration = Duration::from_secs(1);
 
 /// The time after a reboot at which a wanted allocation starts without a server; `None` if it waits for one.
@@ -28,7 +28,7 @@ pub fn restart_delay(alloc: &Allocation, configured: Duration) -> Option<Duratio
 /// Whether an allocation has failed, is still wanted, and may run again without a server.
 pub fn may_retry(node: &impl LocalAllocs, local: LocalAlloc<'_>) -> bool {
     let alloc = local.alloc;
-    // After a restore, the servers want it again although its disk has passed on.
+    // After a restore, the servers want the allocation again although its disk has passed on.
     let is_heir = |other: LocalAlloc<'_>| other.alloc.previous == Some(alloc.id) && other.has_begun();
     if local.status == ClientStatus::Failed && alloc.has_sticky_disk() && node.all().any(is_heir) {
         return false;
@@ -40,6 +40,6 @@ pub fn may_retry(node: &impl LocalAllocs, local: LocalAlloc<'_>) -> bool {
         || group.ends_on_success() && !alloc.keeps_node()
         || group.has_csi_volumes()
         || group.offline_limit().is_some();
-    // One that has not begun lacks its downloads, and the data of its predecessor.
+    // An allocation that has not begun lacks its downloads, and the data of its predecessor.
     local.status == ClientStatus::Failed && is_wanted && local.has_begun() && !needs_server
 }

@@ -5,16 +5,16 @@ use orch_model::allocation::{ClientStatus, DesiredStatus};
 
 use crate::LocalAlloc;
 
-/// The status to report when the servers ask again for one that they have acknowledged.
+/// The status to report when the servers ask again for a status that they have acknowledged.
 ///
-/// If that was its end, a restore has made them forget it. They would take interrupted work for done, and would leave a
-/// service down for a failure that has been dealt with.
+/// If that status was terminal, a restore has made the servers forget it. They would take interrupted work for done,
+/// and would leave a service down for a failure that has been dealt with.
 pub fn repeated_status(local: LocalAlloc<'_>) -> ClientStatus {
     let is_past_failure = local.status == ClientStatus::Failed && !local.alloc.job.is_batch();
     if is_past_failure || is_interrupted_batch(local) { ClientStatus::Lost } else { local.status }
 }
 
-/// Whether it is batch work that has ended only because the servers stopped or removed it.
+/// Whether an allocation is batch work that has ended only because the servers stopped or removed it.
 fn is_interrupted_batch(local: LocalAlloc<'_>) -> bool {
     let ended = Allocation {
         desired: DesiredStatus::Run,
@@ -26,7 +26,7 @@ fn is_interrupted_batch(local: LocalAlloc<'_>) -> bool {
     was_stopped && ended.job.is_batch() && ended.client_status == ClientStatus::Complete && !ended.has_succeeded()
 }
 
-/// Whether an allocation of which the node has nothing has run there, and was collected before a restore brought it back.
+/// Whether an unknown allocation has run on this node, and was garbage collected before a restore brought it back.
 pub fn was_collected(alloc: &Allocation) -> bool {
     alloc.client_status == ClientStatus::Unknown && !alloc.is_terminal() && alloc.has_begun()
 }

@@ -18,13 +18,13 @@ pub const KEPT_FOR: Duration = Duration::from_secs(10 * 60);
 /// The allocation whose data is taken over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PreviousAlloc {
-    /// It ran on this node and has ended.
+    /// The predecessor ran on this node and has ended.
     Local(AllocId),
-    /// It ran on another node.
+    /// The predecessor ran on another node.
     Remote(AllocId),
-    /// Its data is in use, was garbage collected, or stays on another node.
+    /// The predecessor's data is in use, was garbage collected, or stays on another node.
     Unavailable(AllocId),
-    /// It was removed with its job, which may have been another of the same name.
+    /// The predecessor was removed with its job, which may have been another job of the same name.
     Trashed,
 }
 
@@ -56,8 +56,8 @@ pub fn follows(node: &impl LocalAllocs, alloc: &Allocation, previous: AllocId) -
         || node.get(previous).is_some_and(|ended| alloc.is_same_instance(ended.alloc) || share_port(alloc, ended.alloc))
 }
 
-/// The allocation that `alloc` replaces, and those whose resources it has by a preemption: its own, or that of a
-/// predecessor that never began.
+/// The allocation that `alloc` replaces, and the allocations that were preempted for `alloc` or for a predecessor that
+/// never began.
 fn linked_predecessors<'a>(node: &'a impl LocalAllocs, alloc: &'a Allocation) -> impl Iterator<Item = AllocId> + 'a {
     let skipped = |alloc: &Allocation| {
         let previous = node.get(alloc.previous?)?;
@@ -110,7 +110,7 @@ fn holder_for(node: &impl LocalAllocs, alloc: &Allocation) -> DiskHolder {
         DiskHolder::Unknown(_) if alloc.has_migrating_disk() => other.alloc.create_index > alloc.create_index,
         DiskHolder::Unknown(_) | DiskHolder::Nobody => true,
     };
-    // One restore can run an old allocation again, and the next take it for long ended.
+    // One restore can run an old allocation again, and the next restore can record it as ended long ago.
     let has_run_again = |other: LocalAlloc<'_>| {
         let DiskHolder::Local(holder) = &linked else { return false };
         let is_over = other.alloc.is_terminal() && !other.alloc.canary && !other.collected;

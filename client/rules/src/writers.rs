@@ -26,12 +26,12 @@ pub struct WrittenVolume<D> {
 pub struct Rival {
     pub volume: String,
     pub alloc: AllocId,
-    /// Whether the two run together all the same. Two jobs on a configured volume always have.
+    /// Whether both allocations may run anyway. Two jobs have always been able to share a configured volume.
     pub is_tolerated: bool,
 }
 
 impl<D: PartialEq> Holder<D> {
-    /// The volumes that the two should not use together.
+    /// The volumes that two allocations should not use together.
     pub fn rivals(&self, other: &Self) -> Vec<Rival> {
         let rival = |volume, is_tolerated| Rival { volume, alloc: other.alloc.id, is_tolerated };
         let is_other_job = self.alloc.job_key() != other.alloc.job_key();

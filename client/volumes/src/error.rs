@@ -9,7 +9,7 @@ pub enum Error {
     /// The request or the archive is wrong.
     #[error("{0}")]
     Invalid(String),
-    /// A program has failed, or the other node.
+    /// A program or the other node has failed.
     #[error("{0}")]
     Failed(String),
     /// The stream of an archive has broken.
@@ -24,7 +24,7 @@ pub(crate) fn cannot<E: Into<io::Error>>(action: &'static str, path: &Path) -> i
     move |source| Error::Io { action, path: path.to_owned(), source: source.into() }
 }
 
-/// For calls that remove something: what does not exist is removed.
+/// For calls that remove something: a missing path counts as removed.
 pub(crate) fn unless_missing(result: io::Result<()>) -> io::Result<()> {
     result.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }

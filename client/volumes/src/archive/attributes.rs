@@ -14,7 +14,7 @@ const MAX_XATTR_BYTES: usize = 64 << 10;
 
 /// Extended attributes that give no privileges.
 const PLAIN_XATTRS: [&[u8]; 2] = [b"user.", b"system.posix_acl_"];
-/// The others that are copied. Labels of security modules belong to the node.
+/// Privileged extended attributes that are copied too. Labels of security modules belong to the node.
 const PRIVILEGED_XATTRS: [&[u8]; 2] = [b"trusted.", b"security.capability"];
 
 const SET_IDS: u32 = 0o6000;
@@ -49,7 +49,7 @@ impl Attributes {
         Ok(())
     }
 
-    /// Removes what would let a file raise the rights of its user. Returns whether there was any.
+    /// Removes the attributes that would let a file raise its user's privileges. Returns whether there were any.
     pub(super) fn drop_privileges(&mut self, is_dir: bool) -> bool {
         let before = (self.mode, self.xattrs.len());
         self.mode &= if is_dir { !0 } else { !SET_IDS };
@@ -60,7 +60,7 @@ impl Attributes {
     /// Follows no symbolic link at the end of `path`.
     pub(super) fn apply(&self, path: &Path) -> io::Result<()> {
         if rustix::process::geteuid().is_root() {
-            // First, because it clears set-ID bits and capabilities.
+            // The owner first, because changing it clears set-ID bits and capabilities.
             std::os::unix::fs::lchown(path, Some(self.uid), Some(self.gid))?;
         }
         if !path.is_symlink() {
@@ -80,7 +80,7 @@ impl Attributes {
 }
 
 fn xattr_names(path: &Path) -> io::Result<Vec<Vec<u8>>> {
-    // Most files have none, and the kernel allocates what it is offered.
+    // Most files have no extended attributes, and the kernel allocates as much as the buffer holds.
     match rustix::fs::listxattr(path, [0; 1].as_mut_slice()) {
         Ok(_) | Err(Errno::NOTSUP) => return Ok(Vec::new()),
         Err(Errno::RANGE) => {}

@@ -14,7 +14,7 @@ pub(super) struct MemoryBudget {
     used: AtomicUsize,
 }
 
-/// The part of a budget that one archive has, until this is dropped.
+/// The part of a budget that one archive has, until the reservation is dropped.
 pub(super) struct Reservation<'b> {
     budget: &'b MemoryBudget,
     bytes: usize,

@@ -1,4 +1,4 @@
-//! The parts of a file that are no holes.
+//! The extents of a sparse file: the ranges that are not holes.
 
 use std::fs::File;
 use std::ops::Range;
@@ -8,7 +8,7 @@ use rustix::io::Errno;
 
 use super::records::BLOCK;
 
-/// With more, the map of a file would exceed the size limit of an entry's headers.
+/// With more extents, the map of a file would exceed the size limit of an entry's headers.
 const MAX_EXTENTS: usize = 100_000;
 
 /// The data in the first `size` bytes, widened to multiples of `grain`. The ranges do not overlap.

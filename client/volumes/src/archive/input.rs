@@ -9,7 +9,7 @@ use crate::Error;
 const MAX_HEADER_BYTES: u64 = 4 << 20;
 const BUFFER_BYTES: usize = 256 << 10;
 
-/// What has happened to the input.
+/// The read limit and the errors of the input.
 #[derive(Debug, Default)]
 pub(super) struct InputState {
     /// Bytes that may still be read; `None` for any number.
@@ -38,7 +38,7 @@ impl InputState {
         broken.or_else(damaged).or_else(|| self.has_ended.get().then(|| invalid("it is cut short")))
     }
 
-    /// Takes tar with zstd, with gzip, or plain.
+    /// Accepts a tar archive that is plain, or compressed with zstd or gzip.
     pub(super) fn open<'a>(&'a self, stream: &'a mut dyn Read) -> io::Result<impl Read + 'a> {
         let (mut stream, mut magic) = (Stream(stream, self), Vec::new());
         stream.by_ref().take(4).read_to_end(&mut magic)?;

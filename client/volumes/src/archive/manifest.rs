@@ -26,7 +26,7 @@ const RECORD_BYTES: usize = 21;
 const PAGE_BYTES: usize = 4096;
 const BUFFER_BYTES: usize = 32 * PAGE_BYTES;
 
-/// The complete files of a copy. Those that may have changed without a new stamp have their digest.
+/// The complete files of a copy. Files that may have changed without a new stamp have their digest.
 #[derive(Debug, Default)]
 pub struct Manifest(pub(super) BTreeMap<PathBuf, (Stamp, Option<Digest>)>);
 
@@ -47,7 +47,7 @@ impl Manifest {
 }
 
 impl Stamps {
-    /// Enough for three million files.
+    /// Size limit of the list, enough for three million files.
     pub const MAX_BYTES: usize = 64 << 20;
 
     pub fn decode(bytes: &[u8]) -> Self {
@@ -92,7 +92,7 @@ pub(super) fn digest(file: &File) -> io::Result<Digest> {
         for start in range.clone().step_by(BUFFER_BYTES) {
             let length = usize::try_from(range.end - start).map_or(BUFFER_BYTES, |left| left.min(BUFFER_BYTES));
             match file.read_exact_at(&mut buffer[..length], start) {
-                // It has shrunk meanwhile, so no complete copy equals it.
+                // The file has shrunk meanwhile, so no complete copy equals it.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(Digest::default()),
                 read => read?,
             }

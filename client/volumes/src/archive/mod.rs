@@ -18,7 +18,8 @@ pub use manifest::{Manifest, Stamps};
 pub use pack::{Writers, check_limits, export, send_changes};
 pub use unpack::{Unpacked, apply_changes, copy, empty, import, is_empty};
 
-/// Length limit of a path in a volume. With that of the volume's directory, it has to stay below the kernel's 4,096 bytes.
+/// Length limit of a path in a volume. Together with the path of the volume's directory, it has to stay below the
+/// kernel's 4,096 bytes.
 const MAX_PATH_BYTES: usize = 3500;
-/// Limit on the levels of directories. Each holds a descriptor while a volume is read.
+/// Limit on the levels of directories. Each level holds a descriptor while a volume is read.
 const MAX_DEPTH: usize = 256;

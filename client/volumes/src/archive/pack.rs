@@ -20,7 +20,7 @@ use super::survey::{self, Survey};
 use super::walk::{Found, reopened, walk};
 use crate::error::{Error, cannot};
 
-/// Entries that [`check_limits`] looks at, so that a large volume does not delay its export.
+/// Maximum number of entries that [`check_limits`] reads, so that a large volume does not delay its export.
 const CHECKED_ENTRIES: usize = 50_000;
 const BUFFER_BYTES: usize = 256 << 10;
 const COMPRESSION: i32 = 1;
@@ -57,8 +57,8 @@ pub fn export(root: &Path, out: &mut dyn Write, is_consistent: &dyn Fn() -> Resu
     packer.finish()
 }
 
-/// Lists the files below `root`, with the content of those that are not among `known`. Only a round with stopped writers
-/// is complete.
+/// Lists the files below `root`, with the content of the files that are not among `known`. Only a round with stopped
+/// writers is complete.
 pub fn send_changes(root: &Path, known: &Stamps, writers: Writers, out: &mut dyn Write) -> Result<(), Error> {
     let mut packer = Packer::new(out)?;
     match packer.add_round(root, known, writers) {
@@ -76,13 +76,13 @@ struct Round<'a> {
     known: &'a Stamps,
     writers: Writers,
     survey: Survey,
-    /// Files with an older ctime, in seconds since 1970, get a new one with any change.
+    /// Files with an older ctime, in seconds since 1970, get a new ctime with any change.
     settled: i64,
 }
 
 struct Packer<'a> {
     out: zstd::Encoder<'static, &'a mut dyn Write>,
-    /// The first path of each inode that has several.
+    /// The first path of each inode that has hard links.
     linked: HashMap<FileId, PathBuf>,
     is_inside_entry: bool,
 }

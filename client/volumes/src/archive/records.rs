@@ -1,6 +1,7 @@
-//! The headers of an entry in tar's format, with ours among its PAX records.
+//! The headers of an entry in tar's format, with our own keys among its PAX records.
 //!
-//! They are written here, because the library's builder takes a file's size for fixed, and ends an archive even after a failure.
+//! The headers are written here, because the library's builder takes a file's size for fixed, and ends an archive even
+//! after a failure.
 
 use std::io::{self, Read, Write};
 use std::ops::Range;
@@ -14,14 +15,15 @@ pub(super) const BLOCK: u64 = 512;
 const ZEROS: [u8; 512] = [0; 512];
 
 const XATTR: &str = "SCHILY.xattr.";
-/// Name and value in hex, for those with a line break, at which the library's reader would stop.
+/// Key for extended attributes whose name and value are in hex, because they have a line break, at which the library's
+/// reader would stop.
 const BINARY_XATTR: &str = "ORCH.xattr.";
 const STAMP: &str = "ORCH.stamp";
 const UNSURE: &str = "ORCH.unsure";
 const UNCHANGED: &str = "ORCH.unchanged";
 const FAILURE: &str = "ORCH.failure";
 
-/// What an entry says in a copy between nodes.
+/// The extra facts about an entry in a copy between nodes.
 #[derive(Debug, Clone, Default)]
 pub(super) struct CopyNote {
     pub(super) stamp: Option<Stamp>,
@@ -33,7 +35,7 @@ pub(super) struct CopyNote {
     pub(super) failure: Option<String>,
 }
 
-/// All of an entry but its data.
+/// An entry without its data.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Record<'a> {
     pub(super) kind: EntryType,
@@ -43,7 +45,7 @@ pub(super) struct Record<'a> {
     /// The target of a link.
     pub(super) link: &'a [u8],
     pub(super) device: u64,
-    /// Of a file, with its holes.
+    /// Size of a file, including its holes.
     pub(super) size: u64,
     /// The parts of the file that follow the headers.
     pub(super) extents: &'a [Range<u64>],
@@ -127,7 +129,7 @@ fn put_name(out: &mut dyn Write, field: &mut [u8; 100], long: EntryType, name: &
     if name.len() < field.len() { Ok(()) } else { extension(out, Header::new_gnu(), long, &[name, &[0]].concat()) }
 }
 
-/// Writes an entry that describes the next one, unless `data` is empty.
+/// Writes an entry that describes the next entry, unless `data` is empty.
 pub(super) fn extension(out: &mut dyn Write, mut header: Header, kind: EntryType, data: &[u8]) -> io::Result<()> {
     if data.is_empty() {
         return Ok(());

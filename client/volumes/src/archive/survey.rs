@@ -1,4 +1,5 @@
-//! The look at a volume with which a round begins. It keeps the copy from needing more room than the volume's content.
+//! The survey of a volume's files with which a round begins. It keeps the copy from needing more room than the volume's
+//! content.
 //!
 //! The copy first removes all files that the survey does not confirm, so a renamed file is never there twice. The round
 //! then sends no more of each file than the survey has seen, so what tasks write meanwhile waits for the next round.

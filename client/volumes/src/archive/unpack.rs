@@ -23,10 +23,10 @@ const MAX_ENTRIES: usize = 5_000_000;
 /// Memory for a directory or an extended attribute, besides its text.
 const OVERHEAD_BYTES: usize = 200;
 
-/// A file system has it from the start.
+/// A new file system already has this directory.
 const LOST_AND_FOUND: &str = "lost+found";
 
-/// What was written.
+/// The result of unpacking an archive.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Unpacked {
     pub files: u64,
@@ -76,7 +76,7 @@ pub fn copy(from: &Path, to: &Path) -> Result<(), Error> {
 }
 
 enum Seen {
-    /// Its attributes are set last: the mode may forbid new files, and each changes the time.
+    /// Its attributes are set last: the mode may forbid new files, and each new file changes the mtime.
     Directory(Option<Box<Attributes>>),
     /// Only in a move, which removes all that it has not seen.
     Other,
@@ -129,7 +129,7 @@ impl<'a> Unpacker<'a> {
                     self.begin_round(&survey)?;
                 }
                 let (attributes, note) = records::read(&mut entry).map_err(malformed)?;
-                // The records of moves are no business of a user's archive.
+                // In a user's archive, the records of moves are ignored.
                 let note = if self.copy.is_some() { note } else { CopyNote::default() };
                 state.expect_data();
                 self.add(&mut entry, attributes, &note)?;
@@ -153,7 +153,7 @@ impl<'a> Unpacker<'a> {
         Ok(())
     }
 
-    /// Counts an entry that is in the volume now, and keeps what the end of the archive needs of it.
+    /// Counts an entry that is in the volume now, and keeps what is needed of the entry when the archive ends.
     fn remember(&mut self, path: PathBuf, seen: Seen) -> Result<(), Error> {
         self.entries += 1;
         if self.entries > MAX_ENTRIES {
@@ -228,7 +228,7 @@ impl<'a> Unpacker<'a> {
             EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
                 self.done.bytes = self.done.bytes.saturating_add(entry.size());
                 entry.set_preserve_mtime(false);
-                // Only for the agent, until it has its owner.
+                // Only the agent may access the file until its owner is set.
                 entry.set_mask(0o077);
                 entry.unpack(&full).map(drop).map_err(root_cause)
             }
@@ -259,7 +259,7 @@ impl<'a> Unpacker<'a> {
             }
         }
         if self.copy.is_some() {
-            // An earlier round may have made it read-only.
+            // An earlier round may have made the directory read-only.
             fs::set_permissions(&full, Permissions::from_mode(0o700)).map_err(cannot("set the mode of", &full))?;
         }
         self.remember(path, Seen::Directory(Some(attributes.into())))
@@ -314,7 +314,7 @@ impl<'a> Unpacker<'a> {
         self.remember(path, Seen::Other)
     }
 
-    /// Removes what is at `path`, and forgets all below it.
+    /// Removes what is at `path`, and forgets all entries below it.
     fn clear(&mut self, path: &Path) -> Result<(), Error> {
         forget_below(&mut self.seen, path);
         self.copy.iter_mut().for_each(|copy| forget_below(&mut copy.0, path));
@@ -353,10 +353,10 @@ fn inside(path: &Path) -> Result<PathBuf, Error> {
     Ok(inside)
 }
 
-/// Removes all below `dir` that is not in the manifest, and the directories that this leaves empty.
+/// Removes everything below `dir` that is not in the manifest, and the directories that this leaves empty.
 fn remove_unlisted(root: &Path, dir: &Path, copy: &Manifest) -> Result<(), Error> {
     let full = root.join(dir);
-    // An earlier round may have made it read-only.
+    // An earlier round may have made the directory read-only.
     fs::set_permissions(&full, Permissions::from_mode(0o700)).map_err(cannot("set the mode of", &full))?;
     for child in children(&full)? {
         let path = dir.join(child.file_name().unwrap_or_default());
@@ -397,7 +397,7 @@ fn children(dir: &Path) -> Result<Vec<PathBuf>, Error> {
 }
 
 fn remove(path: &Path) -> Result<(), Error> {
-    // The usual case, and this test is the cheaper one.
+    // The usual case, and this test is cheaper.
     if fs::symlink_metadata(path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
         return Ok(());
     }

@@ -1,4 +1,5 @@
-//! Visits the files of a volume whose tasks may be running. They can swap any path for a link, so no path is resolved twice.
+//! Visits the files of a volume whose tasks may be running. Tasks can swap any path for a link, so no path is resolved
+//! twice.
 
 use std::fs::{self, File, Metadata};
 use std::io;
@@ -24,7 +25,7 @@ pub(super) struct Found<'a> {
 
 type Visitor<'a> = &'a mut dyn FnMut(Found<'_>) -> Result<(), Error>;
 
-/// Visits each directory before its entries, and those by name.
+/// Visits each directory before its entries, and the entries in the order of their names.
 pub(super) fn walk(root: &Path, visit: Visitor<'_>) -> Result<(), Error> {
     descend(&File::open(root).map_err(cannot("open", root))?, Path::new("."), root, 0, visit)
 }
@@ -55,7 +56,7 @@ fn descend(handle: &File, path: &Path, shown: &Path, depth: usize, visit: Visito
     Ok(())
 }
 
-/// A path that leads to the open file, wherever that is by now.
+/// A path that leads to the open file, even if the file has been renamed.
 pub(super) fn reopened(handle: &File) -> PathBuf {
     format!("/proc/self/fd/{}", handle.as_raw_fd()).into()
 }

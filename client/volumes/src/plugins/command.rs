@@ -10,7 +10,7 @@ use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::process::{Pid, Signal, kill_process_group};
 
 const MAX_OUTPUT_BYTES: u64 = 64 << 10;
-/// Characters of a program's output that an error repeats.
+/// Maximum length of a program's output in an error.
 const MAX_MESSAGE_CHARS: usize = 500;
 const POLL: Duration = Duration::from_millis(5);
 
@@ -22,7 +22,7 @@ pub(super) struct Output {
 }
 
 pub(super) fn run(command: &mut Command, limit: Duration) -> io::Result<Output> {
-    // Not pipes: a daemon that the program starts, as for a FUSE mount, would keep them open.
+    // Files instead of pipes: a daemon that the program starts, as for a FUSE mount, would keep them open.
     let buffer = || memfd_create("output", MemfdFlags::CLOEXEC).map(File::from);
     let (stdout, stderr) = (buffer()?, buffer()?);
     command.stdin(Stdio::null()).stdout(stdout.try_clone()?).stderr(stderr.try_clone()?).process_group(0);

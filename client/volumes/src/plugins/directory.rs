@@ -37,7 +37,7 @@ impl DirPermissions {
         })
     }
 
-    /// Gives `path` the values that differ from `before`. The others may have been changed by hand, and stay.
+    /// Gives `path` the values that differ from `before`. Other values may have been changed by hand, and stay.
     pub(super) fn apply_changes(self, before: Self, path: &Path) -> Result<(), Error> {
         let uid = self.uid.filter(|_| self.uid != before.uid);
         let gid = self.gid.filter(|_| self.gid != before.gid);

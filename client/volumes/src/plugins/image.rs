@@ -19,7 +19,8 @@ use crate::error::{Error, cannot, unless_missing};
 const MIN_BYTES: u64 = 8 << 20;
 /// Sizes are rounded up to a multiple of this.
 const GRAIN: u64 = 1 << 20;
-/// The directory that tasks get. PostgreSQL refuses one with `lost+found`, and this one is absent while nothing is mounted.
+/// The directory that tasks get. PostgreSQL refuses a directory with `lost+found`, and this subdirectory is absent
+/// while nothing is mounted.
 pub(super) const DATA: &str = "data";
 const TOOL_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -125,7 +126,7 @@ impl Image {
         Ok(mounts.into_iter().rfind(|mount| mount.target == home).map(|mount| mount.source.into()))
     }
 
-    /// From the superblock. After an interrupted growth, the file is larger.
+    /// The size in the superblock. After an interrupted growth, the file is larger.
     fn size_of_file_system(&self) -> Result<u64, Error> {
         use std::os::unix::fs::FileExt as _;
         let path = self.device()?.unwrap_or_else(|| self.file.clone());
@@ -189,7 +190,7 @@ fn tool(name: &str, arguments: &[impl AsRef<OsStr>], last: &Path) -> Result<Stri
     let mut command = Command::new(name);
     command.env_clear().env("PATH", DEFAULT_PATH).args(arguments).arg(last);
     match command::run(&mut command, TOOL_TIMEOUT) {
-        // With 1, `e2fsck` has corrected something.
+        // With exit code 1, `e2fsck` has corrected something.
         Ok(output) if output.status.success() || name == "e2fsck" && output.status.code() == Some(1) => {
             Ok(output.stdout)
         }

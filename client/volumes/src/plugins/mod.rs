@@ -21,7 +21,7 @@ pub const LOOP: &str = "loop";
 
 const BUILT_IN_VERSION: &str = "1.0.0";
 
-/// All that a plugin is told about a volume. Nodes store it.
+/// A plugin's input for a volume. Nodes store it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct VolumeOrder {
@@ -29,7 +29,7 @@ pub struct VolumeOrder {
     pub name: String,
     pub namespace: String,
     pub plugin: String,
-    /// The name that built-in plugins give it in the directory of volumes.
+    /// The name that built-in plugins give the volume in the directory of volumes.
     pub dir_name: String,
     pub min_bytes: u64,
     pub max_bytes: u64,
@@ -37,12 +37,12 @@ pub struct VolumeOrder {
 }
 
 impl VolumeOrder {
-    /// Whether it is for `mkdir` or `loop`.
+    /// Whether the order is for `mkdir` or `loop`.
     pub fn is_built_in(&self) -> bool {
         matches!(self.plugin.as_str(), MKDIR | LOOP)
     }
 
-    /// The size of its file, if it is for `loop`. Fails if that plugin would refuse the order.
+    /// The size of the volume's image, if the order is for `loop`. Fails if that plugin would refuse the order.
     pub fn image_bytes(&self) -> Result<Option<u64>, Error> {
         if self.plugin != LOOP {
             return Ok(None);
@@ -85,7 +85,7 @@ impl Plugins {
         names.into_iter().flatten().map(|name| (name.to_owned(), BUILT_IN_VERSION.to_owned())).collect()
     }
 
-    /// Creates a volume, or brings an existing one to the size that `order` asks for.
+    /// Creates a volume, or brings an existing volume to the size that `order` asks for.
     pub fn create(&self, order: &VolumeOrder, usage: Use) -> Result<Created, Error> {
         match order.plugin.as_str() {
             MKDIR => directory::create(&self.home(order), DirPermissions::parse(order)?),
@@ -94,7 +94,8 @@ impl Plugins {
         }
     }
 
-    /// Makes a volume at `path` usable again, as after a reboot. Built-in plugins never replace a lost one by an empty one.
+    /// Makes a volume at `path` usable again, as after a reboot. Built-in plugins never replace a lost volume by an
+    /// empty one.
     pub fn restore(&self, order: &VolumeOrder, path: &Path) -> Result<Created, Error> {
         match (order.plugin.as_str(), path.parent()) {
             (MKDIR, _) | (LOOP, None) => Ok(Created { path: path.to_owned(), bytes: 0 }),
@@ -129,7 +130,7 @@ impl Plugins {
         if order.plugin == LOOP { Image::at(self.home(order)).close() } else { Ok(()) }
     }
 
-    /// The directory that tasks get of a built-in plugin's volume.
+    /// The directory that tasks get, for a volume of a built-in plugin.
     pub fn path(&self, order: &VolumeOrder) -> PathBuf {
         if order.plugin == LOOP { self.home(order).join(image::DATA) } else { self.home(order) }
     }
