@@ -45,7 +45,7 @@ pub(super) fn alert(text: &str) {
     drop(writeln!(io::stderr(), "==> {text}"));
 }
 
-/// Writes to standard output and ignores errors: an agent goes on without its terminal.
+/// Writes to standard output and ignores errors: an agent keeps running without its terminal.
 fn print(text: &str) {
     let mut out = io::stdout().lock();
     drop(out.write_all(text.as_bytes()).and_then(|()| out.flush()));

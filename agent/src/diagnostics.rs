@@ -12,7 +12,7 @@ use orch_http::{Diagnostics, PastLog, PastLogReader};
 use tokio::process::Command;
 
 const REDACTED: &str = "<redacted>";
-/// Variables whose values are shown. Any other may hold a password, whatever its name.
+/// Variables whose values are shown. Any other variable may hold a password, whatever its name.
 const SHOWN_VARIABLES: [&str; 9] = ["HOME", "LANG", "LOGNAME", "PATH", "PWD", "SHELL", "TMPDIR", "TZ", "USER"];
 /// Parts of the names of flags whose values are secret.
 const SECRET_FLAGS: [&str; 3] = ["-auth", "-encrypt", "-token"];

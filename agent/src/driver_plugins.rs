@@ -9,7 +9,8 @@ use orch_driver_external::{ExternalDriver, NodeFacts, PluginProgram, count_unfin
 use orch_supervisor::Handle;
 use tracing::{error, info};
 
-/// A plugin that fails is logged and left out, unless it has tasks. `is_allowed` judges the name of a driver.
+/// A plugin that fails is logged and left out, unless it has tasks. `is_allowed` says whether a driver with that name
+/// may run.
 pub(crate) async fn load(
     config: &orch_config::Agent,
     client: &orch_client::Config,

@@ -16,7 +16,7 @@ pub(crate) const SUPERVISOR: &str = "supervisor";
 const SUPERVISED: &str = "supervised";
 
 /// Runs the helper process that `args` name, and returns its exit code. Returns `None` for a command line of a user;
-/// that of a supervised agent loses its prefix.
+/// the command line of a supervised agent loses its prefix.
 ///
 /// Helpers fork or drop privileges, so the process must have a single thread.
 ///

@@ -29,7 +29,7 @@ pub(super) struct Https {
 }
 
 impl Https {
-    /// Reads the certificate. One that has expired is served as well, because the agent also runs tasks.
+    /// Reads the certificate. An expired certificate is served as well, because the agent also runs tasks.
     pub(super) fn load(config: &HttpsConfig) -> anyhow::Result<Self> {
         let certificate = ReloadableCertificate::load(&config.files)?;
         Ok(Self { certificate, handshake_timeout: config.handshake_timeout, expiry: Expiry::new("HTTPS") })

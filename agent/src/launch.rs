@@ -1,8 +1,8 @@
 //! Chooses the binary that runs the agent: the installed one, or one that an upgrade has put into a slot.
 //!
-//! Every start, restart and reboot takes the same way. The installed binary executes the confirmed one, if there is
-//! one. If a trial is due, that binary becomes the watchdog of the new one, and afterwards begins the way again.
-//! So the process keeps the ID that the service manager knows.
+//! Every start, restart and reboot takes the same path. The installed binary executes the confirmed one, if there is
+//! one. If a trial is due, that binary becomes the watchdog of the new one, and afterwards starts over. So the process
+//! keeps the ID that the service manager knows.
 
 use std::convert::Infallible;
 use std::env;
@@ -19,17 +19,17 @@ use tracing::{error, info, warn};
 use crate::watchdog::{self, TrialEnd};
 use crate::{VERSION, helpers};
 
-// Binaries of different versions pass these on to each other, so they never change.
+// Binaries of different versions pass these variables on to each other, so they never change.
 /// The directory of the slots from which the process was started. Tasks inherit it, and may be agents of their own.
 const SLOTS_VARIABLE: &str = "ORCH_UPGRADE_SLOTS";
 /// The path of the installed binary.
 const INSTALLED_VARIABLE: &str = "ORCH_UPGRADE_INSTALLED";
-/// Set during a trial, to the formats that the binary before it reads.
+/// Set during a trial, to the formats that the previous binary reads.
 const TRIAL_VARIABLE: &str = "ORCH_UPGRADE_TRIAL";
 
 /// A confirmed binary is withdrawn when so many starts in a row have ended early.
 const MAX_EARLY_ENDS: u32 = 3;
-/// An end after this time is not early.
+/// An exit after this time does not count as early.
 const SETTLE_TIME: Duration = Duration::from_secs(600);
 
 /// How this process came to run the agent.
@@ -114,7 +114,7 @@ impl Launch {
         std::future::pending().await
     }
 
-    /// Executes the confirmed binary, or else the one before it. Returns if there is none that can run.
+    /// Executes the confirmed binary, or else its predecessor. Returns if neither can run.
     fn execute_active(&self, record: &mut SlotRecord) -> anyhow::Result<()> {
         if record.installed != VERSION && (record.active.is_some() || record.trial.is_some()) {
             info!(version = VERSION, "another version was installed: it replaces the upgraded binary");
@@ -134,7 +134,7 @@ impl Launch {
             };
             error!(version = active.version, reason, "withdrawing the upgraded binary: running the one before it");
             record.withdraw(reason);
-            // If both slots are lost, the allocation of the newer binary is the one that still runs.
+            // If both slots are lost, the allocation that still runs belongs to the newer binary.
             newest_setback = newest_setback.or(record.setback.take());
             record.setback.clone_from(&newest_setback);
             self.slots.save(record).context("cannot record that the upgraded binary is withdrawn")?;
@@ -161,8 +161,8 @@ fn formats() -> OsString {
     format!("state={} supervisor={}", orch_client::STATE_FORMAT, orch_supervisor::PROTOCOL_VERSION).into()
 }
 
-/// Fails if the binary before this one could not take over again. A version that changes a format has to write the
-/// former one until it is confirmed.
+/// Fails if the previous binary could not take over again. A version that changes a format has to write the former
+/// format until it is confirmed.
 fn is_on_trial() -> anyhow::Result<bool> {
     match env::var_os(TRIAL_VARIABLE) {
         Some(former) if former != formats() => {

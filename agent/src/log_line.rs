@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level};
 
-/// Bytes of a value; the rest is cut off.
+/// Maximum bytes of a value; the rest is cut off.
 const VALUE_BYTES: usize = 4096;
 
 /// One message, with its fields.

@@ -59,7 +59,8 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Monitors {
         }
         let mut line = LogLine::of(event);
         for span in context.event_scope(event).into_iter().flatten() {
-            // The layers of the agent's own log have formatted them, also for spans that are older than the monitor.
+            // The layers of the agent's own log have formatted the fields of the spans, also for spans that are older
+            // than the monitor.
             let extensions = span.extensions();
             let text = extensions.get::<FormattedFields<DefaultFields>>().map(|it| &it.fields);
             if let Some(fields) = text.or(extensions.get::<FormattedFields<JsonFields>>().map(|it| &it.fields)) {

@@ -115,7 +115,8 @@ fn filter(level: LogLevel, monitored: LevelFilter) -> Targets {
         .with_target("orch", own)
         .with_target("openraft", openraft)
         .with_target("bollard", own.min(LevelFilter::ERROR))
-        // It logs each certificate that it refuses, such as in every run of a health check. Callers report the error.
+        // This library logs each certificate that it refuses, such as in every run of a health check. Callers report
+        // the error.
         .with_target("rustls_platform_verifier", LevelFilter::OFF)
 }
 

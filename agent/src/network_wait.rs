@@ -14,9 +14,9 @@ use crate::{banner, host};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Loads the configuration once the network is there. No signal has a handler yet, so any ends the wait.
+/// Loads the configuration once the network is there. No signal has a handler yet, so any signal ends the wait.
 ///
-/// A development agent does not wait: a person starts it, who would rather see the error.
+/// A development agent does not wait: the person who starts it would rather see the error.
 pub(crate) fn load_when_online(sources: &Sources) -> Result<Agent, Error> {
     let mut announced = None;
     loop {

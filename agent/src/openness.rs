@@ -1,4 +1,4 @@
-//! The warning of an agent that lets everybody in.
+//! The warning of an agent that accepts unauthenticated requests.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -234,7 +234,8 @@ impl AgentParts {
         self.client.as_ref().is_some_and(|client| client.handle.is_connected())
     }
 
-    /// Stops all parts. Tasks keep running, except those of a copy, and of a development agent without a data directory.
+    /// Stops all parts. Tasks keep running, except on a copy of another node, and on a development agent without a data
+    /// directory.
     pub(super) async fn stop(self, config: &orch_config::Agent, mode: StopMode, restart: Option<Restart>) {
         let Self { server, client, http, http_addrs: _, https: _, rpc_certificate: _, consul, telemetry, upkeep } =
             self;

@@ -70,7 +70,7 @@ impl Launcher for SupervisedProxy {
         }
         std::fs::create_dir_all(&self.dir).map_err(|error| format!("cannot create {}: {error}", self.dir.display()))?;
         let exe = std::env::current_exe().map_err(|error| error.to_string())?;
-        // In a file, because everybody can read the arguments of a process.
+        // The settings go in a file, because every user can read the arguments of a process.
         let file = self.dir.join("proxy.json");
         write_private(&file, config).map_err(|error| format!("cannot write {}: {error}", file.display()))?;
         let started = self.supervisor.start(self.spawn_spec(key, exe, [&file, &socket], !running.is_empty())).await;
@@ -80,7 +80,7 @@ impl Launcher for SupervisedProxy {
     async fn stop_others(&self, config: Option<&str>) -> Result<(), String> {
         let wanted = config.map(|config| self.key_of(config));
         let terminate = signals::number("SIGTERM").unwrap_or(15);
-        // They close their ports at once, and end after their last request.
+        // The old proxies close their ports at once, and end after their last request.
         for key in self.running().await?.iter().filter(|key| wanted.as_ref() != Some(key)) {
             self.supervisor.signal(key, terminate).await.map_err(describe)?;
         }
@@ -112,7 +112,7 @@ impl SupervisedProxy {
         Self { mode, prefix: format!("{name}."), supervisor, dir: state_dir.join(name) }
     }
 
-    /// The proxies that run. Forgets those that have ended.
+    /// The proxies that run. Forgets proxies that have ended.
     async fn running(&self) -> Result<Vec<TaskKey>, String> {
         let mut running = Vec::new();
         for entry in self.supervisor.list().await.map_err(describe)? {

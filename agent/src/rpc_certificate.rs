@@ -19,7 +19,7 @@ pub(super) struct RpcCertificate {
 }
 
 impl RpcCertificate {
-    /// Reads the certificate. One that has expired is used as well, because the agent also runs tasks.
+    /// Reads the certificate. An expired certificate is used as well, because the agent also runs tasks.
     pub(super) fn load(files: &RpcFiles, config: &orch_config::Agent) -> anyhow::Result<Self> {
         let certificate = OperatorCertificate::load(files)?;
         let expiry = Expiry::new("RPC");
@@ -30,7 +30,7 @@ impl RpcCertificate {
         Ok(loaded)
     }
 
-    /// Other agents only close the connection, so this one has to say why.
+    /// Other agents only close the connection, so this agent has to log the cause.
     fn check_name(&self, files: &RpcFiles) {
         let names = self.certificate.info().dns_names;
         // A server may do all that a client may.

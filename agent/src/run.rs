@@ -28,13 +28,14 @@ const FEW_FILES: u64 = 8_192;
 /// How an agent that had started has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// It was asked to stop, and has stopped in order.
+    /// The agent was asked to stop, and has stopped in order.
     Stopped,
     /// Its storage has failed, or a second signal has cut its stop short. The cause is in the log.
     Aborted,
 }
 
-/// Checks a configuration with that of its drivers and its certificates, and returns the warnings. Writes nothing.
+/// Checks a configuration with the settings of its drivers and its certificates, and returns the warnings. Writes
+/// nothing.
 ///
 /// # Errors
 ///
@@ -209,7 +210,7 @@ const RELOADABLE: [&str; 9] = [
 ];
 
 /// Reopens the log file, and reads the configuration and the certificate again. Applies the [`RELOADABLE`] keys, and
-/// logs which of the others changed.
+/// logs which other keys changed.
 fn reload(sources: &Sources, current: &mut orch_config::Agent, logging: &Logging, parts: &AgentParts) {
     if let Err(error) = logging.reopen() {
         warn!(%error, "cannot reopen the log file; still writing to the old one");

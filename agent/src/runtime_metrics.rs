@@ -1,4 +1,4 @@
-//! Gauges of the process, under the names that Nomad has for those of Go's runtime.
+//! Gauges of the process, under the names that Nomad has for the gauges of Go's runtime.
 
 use metrics::Unit;
 use orch_telemetry::{Labels, Readings};

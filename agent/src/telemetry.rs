@@ -22,7 +22,7 @@ const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(super) struct Telemetry {
     recorded: PrometheusHandle,
-    /// Until it is started.
+    /// `None` once it has been started.
     pusher: Option<Pusher>,
     tasks: JoinSet<()>,
     shutdown: CancellationToken,
@@ -79,7 +79,7 @@ impl Telemetry {
         Ok(telemetry)
     }
 
-    /// Begins to push to the sinks. Returns what renders the metrics for the API.
+    /// Begins to push to the sinks. Returns the function that renders the metrics for the API.
     pub(super) fn start(&mut self, config: &orch_config::Agent, sources: MetricSources) -> RenderMetrics {
         let settings = &config.telemetry;
         let summaries =

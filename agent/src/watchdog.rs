@@ -1,7 +1,7 @@
 //! The trial of a new agent binary: the previous binary watches it as its parent process.
 //!
-//! The new agent's standard input is a socket. It writes a byte there twice a second, and stops when the socket is
-//! closed. Binaries of different versions speak this with each other, so it never changes.
+//! The new agent's standard input is a socket. The agent writes a byte there twice a second, and stops when the socket
+//! is closed. Binaries of different versions speak this protocol with each other, so it never changes.
 
 use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
@@ -36,11 +36,11 @@ const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 #[derive(Debug)]
 pub(crate) enum TrialEnd {
     Decided(Result<(), TrialFailure>),
-    /// By a signal to the agent. The trial begins again at its next start.
+    /// A signal has stopped the agent. The trial begins again at the next start.
     Stopped,
 }
 
-/// Runs the new agent until it is confirmed or has failed. It has `timeout` to reach a server.
+/// Runs the new agent until it is confirmed or has failed. The agent has `timeout` to reach a server.
 pub(crate) fn watch(command: &mut Command, timeout: Duration) -> anyhow::Result<TrialEnd> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.context("cannot start the async runtime")?.block_on(async {
@@ -71,7 +71,7 @@ pub(crate) fn watch(command: &mut Command, timeout: Duration) -> anyhow::Result<
             child.kill().and_then(|()| child.wait()).context("cannot kill the new agent")?;
         }
         if end.is_err() {
-            // Its helpers. The supervisor of tasks has a session of its own.
+            // Kills the agent's helper processes. The supervisor of tasks has a session of its own.
             let _none_is_left = kill_process_group(pid, rustix::process::Signal::KILL);
         }
         Ok(TrialEnd::Decided(end))
@@ -127,7 +127,7 @@ impl Proof {
     }
 }
 
-/// Returns when it has forwarded one that stops the agent.
+/// Forwards signals, and returns after a signal that stops the agent.
 async fn forward_signals(signals: &mut Signals, agent: Pid) {
     loop {
         let signal = signals.next().await;

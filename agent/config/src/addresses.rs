@@ -6,7 +6,7 @@ use crate::host::Host;
 use crate::merged::MergedSettings;
 
 const DEFAULT_HTTP_PORT: u16 = 4646;
-/// That of Consul, whose clients ask here.
+/// Consul's DNS port, where its clients expect a server.
 const DEFAULT_DNS_PORT: u16 = 8600;
 pub(crate) const DEFAULT_RPC_PORT: u16 = 4647;
 

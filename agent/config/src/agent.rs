@@ -75,7 +75,7 @@ pub struct Agent {
     pub chroot_env: BTreeMap<String, String>,
     /// Configuration files, in the order they were read.
     pub files: Vec<PathBuf>,
-    /// Addresses beyond loopback on which the agent lets everybody in, unless the cluster was secured.
+    /// Addresses beyond loopback on which the agent accepts unauthenticated requests, unless the cluster was secured.
     pub open_ports: Vec<String>,
     /// Warnings for the operator.
     pub warnings: Vec<String>,

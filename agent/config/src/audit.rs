@@ -19,7 +19,7 @@ pub struct AuditConfig {
 
 /// The settings of a block, which are taken one by one.
 struct BlockSettings<'a> {
-    /// Such as `audit.sink "file"`.
+    /// The block as messages name it, such as `audit.sink "file"`.
     title: String,
     settings: BTreeMap<String, Setting>,
     problems: &'a mut Vec<String>,

@@ -47,7 +47,7 @@ pub(crate) fn build(merged: &mut MergedSettings, host: &Host) -> Option<BackupCo
 fn s3(merged: &mut MergedSettings, host: &Host) -> Option<S3Settings> {
     let text = |key: &str| merged.text(&format!("server.backup.s3.{key}")).map(str::to_owned);
     let env = |name: &str| host.env.get(name).filter(|value| !value.is_empty()).cloned();
-    // All from one source: a token of the environment does not fit a key of the file.
+    // All credentials come from one source: a token of the environment does not fit a key of the file.
     let credentials = match [text("access_key_id"), text("secret_access_key"), text("session_token")] {
         [None, None, None] => [env("AWS_ACCESS_KEY_ID"), env("AWS_SECRET_ACCESS_KEY"), env("AWS_SESSION_TOKEN")],
         configured => configured,
@@ -87,7 +87,7 @@ fn s3(merged: &mut MergedSettings, host: &Host) -> Option<S3Settings> {
 }
 
 fn check(merged: &mut MergedSettings, S3Settings { bucket, prefix, region, endpoint, .. }: &S3Settings) {
-    // Both become part of a host name.
+    // Bucket and region become part of a host name.
     for (path, name) in [("server.backup.s3.bucket", bucket), ("server.backup.s3.region", region)] {
         let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
         if !is_plain || !name.starts_with(|c: char| c.is_ascii_alphanumeric()) || name.len() > 63 {

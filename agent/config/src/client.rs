@@ -88,7 +88,7 @@ pub(crate) fn build(merged: &mut MergedSettings, common: &CommonSettings<'_>) ->
     }
     config.telemetry = telemetry(merged, *dev);
     config.host_env = host.env.clone();
-    // With it, a task would believe that systemd supervises it.
+    // With this variable, a task would believe that systemd supervises it.
     config.host_env.remove("NOTIFY_SOCKET");
     options(merged, &mut config);
     artifacts_and_templates::build(merged, &mut config);

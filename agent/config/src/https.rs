@@ -88,7 +88,7 @@ pub(crate) fn build_rpc(merged: &mut MergedSettings, https: Option<&HttpsConfig>
         );
         return None;
     };
-    // Or warnings about these keys would appear twice.
+    // Otherwise warnings about these keys would appear twice.
     let (min_version, cipher_suites) = match https {
         Some(https) => (https.files.min_version, https.files.cipher_suites.clone()),
         None => (

@@ -25,7 +25,7 @@ pub(crate) fn directory(merged: &MergedSettings, data_dir: &Path) -> PathBuf {
 pub(crate) fn sort_out(merged: &mut MergedSettings, dir: &Path) -> BTreeMap<String, DriverProgram> {
     let mut programs = BTreeMap::new();
     for PluginBlock { label, args, config } in std::mem::take(&mut merged.plugin_blocks) {
-        // The programs, by which Nomad names these.
+        // Nomad names these drivers after their programs.
         let name = match label.as_str() {
             "nomad-device-nvidia" => "nvidia-gpu",
             "nomad-driver-podman" => "podman",

@@ -140,7 +140,7 @@ fn secret(merged: &mut MergedSettings) -> Option<Secret<Vec<u8>>> {
     }
 }
 
-/// Whether new clients need a join token even while anybody may use the API.
+/// Whether new clients need a join token even while the API needs no token.
 fn requires_introduction(merged: &mut MergedSettings) -> bool {
     match merged.text("server.client_introduction.enforcement") {
         Some("strict") => {

@@ -29,7 +29,7 @@ const EXPLICIT: [&str; 17] = [
 /// Whether Nomad would treat this value of a key as if the file did not have it.
 pub(crate) fn is_absent(path: &str, value: &SettingValue) -> bool {
     match value {
-        // It is written as text, and "0s" is not empty.
+        // A duration is written as text, and "0s" is not empty.
         SettingValue::Duration(_) | SettingValue::Bytes(_) => false,
         SettingValue::Text(_) | SettingValue::List(_) | SettingValue::Map(_) => !value.is_set(),
         SettingValue::Bool(_) | SettingValue::Int(_) | SettingValue::Float(_) => {

@@ -19,7 +19,7 @@ const IDENTITY_TTL: Nanos = Nanos::from_secs(3600);
 pub struct VaultConfig {
     /// How clients reach them, by name.
     pub clusters: BTreeMap<String, VaultSettings>,
-    /// What servers add to jobs that use them.
+    /// The settings that servers add to jobs that use these clusters.
     pub admitted: Vec<VaultCluster>,
 }
 
