@@ -50,7 +50,7 @@ pub(crate) fn escaped(text: &str) -> String {
     escape(text, if HAS_COLOURS.load(Ordering::Relaxed) { &COLOURS } else { &[] })
 }
 
-/// Writes control characters as escapes, except line ends, tabs, and those that begin one of the `allowed` sequences.
+/// Writes control characters as escapes, except line ends, tabs, and escapes that begin one of the `allowed` sequences.
 fn escape(text: &str, allowed: &[&str]) -> String {
     let mut escaped = String::with_capacity(text.len());
     for (at, letter) in text.char_indices() {

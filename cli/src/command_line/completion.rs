@@ -11,7 +11,7 @@ use super::go_flags;
 /// First argument with which a script asks for candidates. The words after `orch` follow, the unfinished one last.
 pub(super) const MODE: &str = "__complete";
 
-/// The candidates for the last of `words`. Without any, the shell completes file names.
+/// The candidates for the last of `words`. Without candidates, the shell completes file names.
 pub(super) fn candidates(root: &Command, words: &[OsString]) -> Vec<String> {
     let words: Vec<_> = words.iter().map(|word| word.to_string_lossy()).collect();
     let Some((unfinished, before)) = words.split_last() else { return Vec::new() };

@@ -39,7 +39,7 @@ pub(crate) fn parse(mut args: Vec<OsString>, failure: u8) -> Result<Cli, u8> {
     parsed.and_then(|matches| Cli::from_arg_matches(&matches)).map_err(|error| report_clap(&error, failure))
 }
 
-/// The tree of commands, in which those that `args` may select have their inherited flags.
+/// The tree of commands, in which the commands that `args` may select have their inherited flags.
 fn command_tree(args: &[OsString]) -> Command {
     // `Command::build` would copy the general options into each of some hundred commands.
     fn build_named(command: &mut Command, name: &str, args: &[OsString]) {

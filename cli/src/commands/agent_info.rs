@@ -14,7 +14,7 @@ pub(crate) struct AgentInfoArgs {
 pub(crate) async fn run(context: &Context, args: AgentInfoArgs) -> CommandResult {
     let agent = context.client.agent_self().await?;
     if args.format.is_requested() {
-        // Templates for Nomad name the fields of its struct, which here differ from those of the JSON.
+        // Templates for Nomad name the fields of its struct, which here differ from the names in the JSON.
         let fields = serde_json::json!({"Config": agent.config, "Member": agent.member, "Stats": agent.stats});
         terminal::out(if args.format.has_template() {
             args.format.render(&fields)

@@ -87,7 +87,7 @@ impl FmtArgs {
     }
 }
 
-/// Gives a file new content. Its owner, its mode and the links to it stay, and on a full disk also its content.
+/// Gives a file new content. Its owner, its mode and the links to it stay, and on a full disk also its old content.
 fn rewrite(path: &Path, content: &[u8]) -> io::Result<()> {
     let path = fs::canonicalize(path)?;
     // A rename would also replace a file that is read-only.
@@ -120,7 +120,8 @@ fn replace(path: &Path, old: &fs::Metadata, content: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-/// For a file that cannot be replaced. It grows first, so that a full disk shows before anything is overwritten.
+/// Overwrites a file that cannot be replaced. The file grows first, so that a full disk shows before anything is
+/// overwritten.
 fn overwrite(file: &File, old_length: u64, content: &[u8]) -> io::Result<()> {
     let added = usize::try_from(old_length).ok().and_then(|length| content.get(length..)).unwrap_or_default();
     if let Err(error) = file.write_all_at(added, old_length) {

@@ -64,8 +64,8 @@ pub(crate) struct Cli {
 }
 
 impl Cli {
-    /// The definition of a command line that begins with `first`. If that is a command, the others are left out: clap
-    /// would copy the general options into each, which takes longer than most requests.
+    /// The definition of a command line that begins with `first`. If that is a command, the other commands are left
+    /// out: clap would copy the general options into each, which takes longer than most requests.
     pub(crate) fn beginning_with(first: &OsStr) -> clap::Command {
         let all = Self::command();
         let Some(named) = all.find_subcommand(first) else { return all };
@@ -261,7 +261,7 @@ enum Command {
 pub(crate) fn run(cli: Cli, failure: u8) -> u8 {
     let Cli { general, command } = cli;
     let result = match command {
-        // An agent has a runtime of its own; the others need no agent to talk to.
+        // An agent has a runtime of its own; the other commands here need no agent to talk to.
         Command::Agent(args) => return agent::run(&args, general.region.as_deref()),
         Command::Version => version::run(),
         Command::Completion(args) => completion::run(&args),

@@ -30,7 +30,7 @@ pub(crate) struct Problem {
 }
 
 impl Problem {
-    /// The present problem of a job. `known` is the last one, whose log is not read again.
+    /// The present problem of a job. `known` is the last problem, whose log is not read again.
     ///
     /// Errors count as no problem: servers of older releases do not explain, and a token may lack `read-logs`.
     pub(super) async fn of_job(context: &Context, job: &str, known: Option<&Self>) -> Option<Self> {
@@ -67,7 +67,7 @@ impl Problem {
 
     async fn of_newest_failure(context: &Context, deployment: &str, known: Option<&Self>) -> Option<Self> {
         let (allocs, _) = context.client.deployment_allocations(deployment, &QueryOptions::default()).await.ok()?;
-        // While the deployment ran, the job's problem may have been that of an earlier version.
+        // While the deployment ran, the job's problem may have belonged to an earlier version.
         let seen = known.and_then(|known| known.cause.clone());
         let seen = seen.filter(|cause| allocs.iter().any(|alloc| alloc.id == cause.allocation));
         let failed = allocs.into_iter().filter(|alloc| {
@@ -87,7 +87,7 @@ impl Problem {
         self.render_after(None, style)
     }
 
-    /// The same without the parts that were shown for `earlier`.
+    /// Like [`Self::render`], without the parts that were shown for `earlier`.
     pub(super) fn render_after(&self, earlier: Option<&Self>, style: Style) -> String {
         let Self { reason, output, outlook, cause: _ } = self;
         let mut text = String::new();

@@ -84,7 +84,7 @@ impl Progress {
     }
 }
 
-/// The block with the bars of at most `max_groups` groups. If some are left out, unfinished groups come first.
+/// The block with the bars of at most `max_groups` groups. If some groups are left out, unfinished groups come first.
 fn block(shown: &Snapshot<'_>, max_groups: usize) -> String {
     let Snapshot { deployment, problem, verbose, style, .. } = *shown;
     let mut text = if verbose.on {

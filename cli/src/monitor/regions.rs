@@ -14,7 +14,7 @@ pub(crate) async fn regions(context: &Context, job: &Job, eval: &str, verbose: V
     let mut context = context.clone();
     let rollout = present_rollout(&context, job).await;
     if rollout.is_none() {
-        // The agent's region is not one of the job's, and has passed it on.
+        // The agent's region is not one of the job's, and has passed the rollout on.
         let (joined, _) = context.client.joined_regions(&QueryOptions::default()).await.unwrap_or_default();
         let is_away = |name: &&str| joined.iter().any(|region| region.name == *name && region.status == "away");
         context = context.in_region(job.regions().min_by_key(is_away).unwrap_or_default());
@@ -26,7 +26,7 @@ pub(crate) async fn regions(context: &Context, job: &Job, eval: &str, verbose: V
     follow(&context, job.id.as_str(), rollout).await
 }
 
-/// The ID of the newest rollout of a multiregion job, if the agent's region tells one.
+/// The ID of the newest rollout of a multiregion job, if the agent's region knows one.
 pub(crate) async fn present_rollout(context: &Context, job: &Job) -> Option<String> {
     job.multiregion.as_ref()?;
     let read = async || context.client.job_regions(job.id.as_str(), &QueryOptions::default()).await;

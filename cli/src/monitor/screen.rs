@@ -10,7 +10,7 @@ pub(super) struct Screen {
 }
 
 impl Screen {
-    /// That of standard output. A terminal that does not know its size gets the usual one.
+    /// The size of standard output's terminal. A terminal that does not know its size gets the usual size.
     pub(super) fn of_stdout() -> Self {
         let size =
             rustix::termios::tcgetwinsize(std::io::stdout()).ok().filter(|size| size.ws_row > 0 && size.ws_col > 0);
@@ -61,7 +61,7 @@ impl Screen {
     }
 }
 
-/// Each character with the columns that it takes at most. Those that set a colour take none.
+/// Each character with the columns that it takes at most. Characters that set a colour take none.
 fn widths(text: &str) -> impl Iterator<Item = (char, usize)> {
     let mut in_escape = false;
     text.chars().map(move |letter| {

@@ -40,7 +40,7 @@ fn traffic(nodes: &[NodeTraffic], verbose: Verbose) -> Table {
     table
 }
 
-/// A rate of 0 is one that is not known yet.
+/// A rate of 0 means that the rate is not known yet.
 fn rate(bytes_per_day: u64) -> String {
     if bytes_per_day == 0 { "-".to_owned() } else { size(bytes_per_day) }
 }

@@ -7,7 +7,7 @@ use orch_api::job_statuses::JobStatusRow;
 use crate::context::Context;
 use crate::env::is_called_nomad;
 
-/// The health of jobs, ordered by namespace and ID. Without any, a list has no such columns.
+/// The health of jobs, ordered by namespace and ID. If it is empty, a list leaves both columns out.
 #[derive(Debug, Default)]
 pub(crate) struct HealthColumns(Vec<JobStatusRow>);
 

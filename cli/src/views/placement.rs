@@ -9,7 +9,7 @@ use crate::output::{Style, Table};
 
 /// A group whose allocations could not all be placed, with the reasons below it. The last line has no line end.
 pub(crate) fn failed_group(group: &str, metric: &AllocMetric, indent: &str) -> String {
-    // The metric is that of the first failure; further ones of the group are only counted.
+    // The metric describes the first failure; further failures of the group are only counted.
     let count = metric.coalesced_failures + 1;
     let plural = if count == 1 { "" } else { "s" };
     let reasons = reasons(metric, &format!("{indent}  "));

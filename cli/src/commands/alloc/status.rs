@@ -35,7 +35,7 @@ pub(crate) struct AllocStatusArgs {
 }
 
 impl AllocStatusArgs {
-    /// For one allocation, with the defaults of the other options.
+    /// The arguments for one allocation, with the defaults of the other options.
     pub(crate) fn of(alloc: &str, verbose: Verbose, ui: UiFlag) -> Self {
         Self {
             allocation: Some(alloc.to_owned()),
@@ -110,7 +110,7 @@ async fn followup(context: &Context, alloc: &Allocation) -> anyhow::Result<Optio
     }
 }
 
-/// The result of the placement: why nodes were ruled out, and the scores of the others.
+/// The result of the placement: why nodes were ruled out, and the scores of the other nodes.
 fn placement_metrics(metrics: &AllocMetric, style: Style) -> String {
     let mut text = format!("\n{}\n", style.bold("Placement Metrics"));
     if metrics.nodes_evaluated > 0 {

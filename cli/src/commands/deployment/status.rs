@@ -41,7 +41,7 @@ fn parse_wait(text: &str) -> anyhow::Result<Duration> {
 }
 
 impl DeploymentStatusArgs {
-    /// For one deployment, with the defaults of the other options.
+    /// The arguments for one deployment, with the defaults of the other options.
     pub(crate) fn of(deployment: &str, verbose: Verbose, ui: UiFlag) -> Self {
         Self {
             deployment: Some(deployment.to_owned()),

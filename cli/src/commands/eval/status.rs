@@ -26,7 +26,7 @@ pub(crate) struct EvalStatusArgs {
 }
 
 impl EvalStatusArgs {
-    /// For one evaluation, with the defaults of the other options.
+    /// The arguments for one evaluation, with the defaults of the other options.
     pub(crate) fn of(eval: &str, verbose: Verbose, ui: UiFlag) -> Self {
         Self { eval: eval.to_owned(), monitor: false, format: DataFormat::default(), ui, verbose }
     }

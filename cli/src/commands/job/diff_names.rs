@@ -3,7 +3,8 @@
 use orch_model::Nanos;
 use orch_model::diff::{DiffType, FieldDiff, JobDiff, ObjectDiff};
 
-/// Fields and blocks whose name in a job file is not their own in snake case. `Block.Field` holds in that block only.
+/// Fields and blocks whose name in a job file is not their API name in snake case. `Block.Field` applies to that block
+/// only.
 const RENAMED: &[(&str, &str)] = &[
     ("Audience", "aud"),
     ("CNIConfig", "cni"),

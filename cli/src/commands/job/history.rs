@@ -65,7 +65,7 @@ pub(crate) async fn run(context: &Context, args: JobHistoryArgs) -> CommandResul
     Ok(SUCCESS)
 }
 
-/// The versions, newest first, each with its changes if those were requested. The oldest one has none.
+/// The versions, newest first, each with its changes if changes were requested. The oldest version has none.
 fn versions(response: &JobVersionsResponse) -> Vec<(&Job, Option<&JobDiff>)> {
     let jobs = response.versions.iter().map(AsRef::as_ref);
     jobs.enumerate().map(|(number, job)| (job, response.diffs.get(number))).collect()

@@ -118,7 +118,7 @@ async fn print(past: PastLines, mut log: JobLogLines, args: &JobLogsArgs) -> any
     Ok(())
 }
 
-/// Prints the logs of one allocation: one that has crashed, or else the newest.
+/// Prints the logs of one allocation: a crashed allocation, or else the newest.
 async fn show_one(context: &Context, job: &str, args: &JobLogsArgs) -> anyhow::Result<()> {
     // Servers of older releases do not explain.
     let cause = context.client.job_reasons(job).await.ok().and_then(|reasons| reasons.cause);

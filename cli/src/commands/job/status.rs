@@ -39,7 +39,7 @@ pub(crate) struct JobStatusArgs {
 }
 
 impl JobStatusArgs {
-    /// For one job, with the defaults of the other options.
+    /// The arguments for one job, with the defaults of the other options.
     pub(crate) fn of(job: &str, verbose: Verbose, ui: UiFlag) -> Self {
         Self {
             job: Some(job.to_owned()),

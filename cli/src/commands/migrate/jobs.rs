@@ -75,7 +75,7 @@ impl Migration<'_> {
                 return Ok(Finding::because(Outcome::Waiting, note));
             }
         };
-        // Whether the job runs is the newest version's matter.
+        // Whether the job runs depends on the newest version.
         let mut original = Job { stop: newest.job.stop, status: newest.job.status, ..chosen.job.clone() };
         take_counts(&mut original, &newest.job);
         let mut job = original.clone();
@@ -110,7 +110,7 @@ impl Migration<'_> {
         let response = self.target.in_namespace(&namespace.name).validate_job(running).await?;
         notes.extend(response.warnings.lines().filter_map(|line| line.strip_prefix("* ")).map(str::to_owned));
         let mut refusals = response.validation_errors;
-        // A dry run has not created the namespace and the pool, so the agent misses them.
+        // A dry run has not created the namespace and the pool, so the agent does not find them.
         let is_planned =
             |kind, name: &str| self.args.dry_run && self.report.outcome(kind, name) == Some(Outcome::Copied);
         if is_planned(Kind::Namespace, &namespace.name) {
@@ -132,7 +132,8 @@ impl Migration<'_> {
         Ok(finding)
     }
 
-    /// Compares the job with the one that orch has, and starts that one if it is the untouched copy of an earlier run.
+    /// Compares the job with orch's job of that ID, and starts orch's job if it is the untouched copy of an earlier
+    /// run.
     async fn reconcile(&self, original: &Job, job: Job, own: Job) -> Result<Finding, Failure> {
         if job.kind() != own.kind() || job.is_template() != own.is_template() {
             return Ok(Finding::existing(&["Type".to_owned()]));
@@ -201,7 +202,7 @@ impl Migration<'_> {
         Ok(self.source.allocations(namespace, id).await?.iter().any(|alloc| !alloc.client_status.is_terminal()))
     }
 
-    /// Registers the job with its source, if orch's job of that ID is at `index`; 0 is for none.
+    /// Registers the job with its source, if orch's job of that ID is at `index`; 0 means that it must not exist.
     async fn register(&self, original: &Job, job: Job, index: u64) -> Result<(), Failure> {
         let request = JobRegisterRequest {
             job: Some(Arc::new(job)),

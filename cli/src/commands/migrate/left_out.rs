@@ -54,7 +54,8 @@ impl Migration<'_> {
         Ok(())
     }
 
-    /// The objects at `path`. An older Nomad lacks some lists, so one that cannot be read is only skipped, as `name`.
+    /// The objects at `path`. An older Nomad lacks some lists, so an unreadable list is only reported as skipped, under
+    /// `name`.
     async fn list(&mut self, kind: Kind, name: &str, namespace: &str, path: &str) -> anyhow::Result<Vec<Value>> {
         match self.source.json(namespace, path).await {
             Ok(Value::Array(objects)) => return Ok(objects),

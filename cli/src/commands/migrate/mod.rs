@@ -42,7 +42,7 @@ struct Migration<'a> {
 
 pub(crate) fn run(general: &GeneralOptions, args: &MigrateArgs) -> CommandResult {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start")?;
-    // In a shell that is set up for Nomad, `NOMAD_ADDR` and `NOMAD_TOKEN` would be taken for those of orch.
+    // In a shell that is set up for Nomad, `NOMAD_ADDR` and `NOMAD_TOKEN` would be taken for orch's.
     let context = Context::with_env(general, orch_env)?;
     let anonymous = Context::with_env(&general.anonymous(), orch_env)?;
     let source = Source::new(&args.source)?;
@@ -56,7 +56,7 @@ pub(crate) fn run(general: &GeneralOptions, args: &MigrateArgs) -> CommandResult
         migration.copy_all(&context).await
     });
     terminal::out(migration.report.summary(context.style));
-    // Nomad's words are in some errors.
+    // Some errors quote Nomad's messages.
     copied.map_err(|error| anyhow::anyhow!(printable(terminal::describe(&error))))?;
     if args.dry_run {
         terminal::line("\nThis was a dry run: nothing was written.");
@@ -80,7 +80,7 @@ fn is_acl_disabled(error: &Error) -> bool {
 }
 
 impl Migration<'_> {
-    /// Copies each kind of object before those that refer to it.
+    /// Copies each kind of object before the kinds that refer to it.
     async fn copy_all(&mut self, context: &Context) -> anyhow::Result<()> {
         let target_has_acl = match self.target.acl_own_policies().await {
             Err(error) if is_acl_disabled(&error) => false,

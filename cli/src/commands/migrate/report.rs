@@ -94,7 +94,7 @@ impl Finding {
         Self { outcome, notes: vec![note.into()] }
     }
 
-    /// For an object that orch has already, given the fields in which it differs.
+    /// The finding for an object that orch has already, given the fields in which it differs.
     pub(super) fn existing(differing: &[String]) -> Self {
         if differing.is_empty() {
             return Self::of(Outcome::Present);

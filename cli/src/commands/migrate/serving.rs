@@ -6,7 +6,7 @@ use orch_model::job::UpdateStrategy;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Serving {
     Newest,
-    /// The version with this number. No later one has completed its deployment.
+    /// The version with this number. No later version has completed its deployment.
     Earlier(u64),
     /// The newest version has canaries, and no version has completed a deployment.
     Unknown,

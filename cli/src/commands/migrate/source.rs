@@ -82,7 +82,7 @@ impl From<Error> for SourceError {
 impl SourceError {
     /// The reason why one object cannot be read; `None` if further reads would fail as well.
     ///
-    /// Causes are left out, because those of decoding quote the response.
+    /// Causes are left out, because decoding errors quote the response.
     pub(super) fn about_object(&self) -> Option<String> {
         match self {
             Self::Request(error) if error.kind().is_temporary() || error.is_tls() => None,

@@ -60,7 +60,7 @@ pub(crate) struct NodeStatusArgs {
 }
 
 impl NodeStatusArgs {
-    /// For one node, with the defaults of the other options.
+    /// The arguments for one node, with the defaults of the other options.
     pub(crate) fn of(node: &str, verbose: Verbose, ui: UiFlag) -> Self {
         Self {
             node: Some(node.to_owned()),

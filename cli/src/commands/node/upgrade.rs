@@ -30,7 +30,7 @@ const JOB_PREFIX: &str = "orch-upgrade-";
 /// A key of the job's `meta`. A change replaces the allocations, and so gives the nodes another trial.
 const ATTEMPT: &str = "attempt";
 
-/// Far more than a key in PEM has.
+/// Size limit of a key file: far more than a key in PEM has.
 const KEY_BYTES: u64 = 16 << 10;
 
 #[derive(Debug, clap::Args)]
@@ -94,7 +94,7 @@ pub(crate) async fn run(context: &Context, args: NodeUpgradeArgs) -> CommandResu
     follow(context, &response.eval_id, args.detach, args.verbose).await
 }
 
-/// The number of the job's last attempt, or the next one if that has failed on a node.
+/// The number of the job's last attempt, or the next number if that attempt has failed on a node.
 async fn attempt(context: &Context, id: &str) -> anyhow::Result<u64> {
     let options = QueryOptions::default();
     let (last, _) = match context.client.job(id, &options).await {
@@ -129,7 +129,7 @@ async fn settle_overlaps(context: &Context, id: &str, pool: &str) -> anyhow::Res
     Ok(())
 }
 
-/// The rollout does not count them. A token that may not list nodes gets no warning.
+/// The rollout does not count these nodes. A token that may not list nodes gets no warning.
 async fn warn_of_nodes_left_out(context: &Context, pool: &str) {
     if let Ok((nodes, _)) = context.client.nodes(&QueryOptions::default()).await {
         nodes_left_out(&nodes, pool).into_iter().for_each(terminal::err);

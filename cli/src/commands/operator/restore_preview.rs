@@ -10,7 +10,8 @@ use crate::terminal;
 
 /// Restores a backup on a copy of the cluster's state, and prints the difference.
 ///
-/// That runs here. As a parameter of the request, older servers would ignore it and restore the backup.
+/// The preview runs in this process. If it were a parameter of the request, older servers would ignore it and restore
+/// the backup.
 pub(super) async fn show(context: &Context, archive: &[u8]) -> anyhow::Result<()> {
     let scratch = std::env::temp_dir();
     let (manifest, saved) = backup::load(archive, &scratch)?;

@@ -175,7 +175,7 @@ struct SnapshotMeta {
     manifest: Manifest,
     index: u64,
     size: u64,
-    /// Of the archive's format.
+    /// Version of the archive's format.
     version: u32,
 }
 

@@ -93,7 +93,8 @@ impl Acl {
         Ok(listed.as_array().and_then(|records| records.iter().find(is_wanted).cloned()))
     }
 
-    /// Creates `record`, unless one has its values in `identity`. That one may have been adapted, and stays as it is.
+    /// Creates `record`, unless a record has the same values in the fields `identity`. Such a record may have been
+    /// adapted, and stays as it is.
     async fn ensure(&self, (singular, plural): (&str, &str), identity: &[&str], record: Value) -> anyhow::Result<()> {
         let wanted: Vec<_> = identity.iter().map(|&field| (field, &record[field])).collect();
         let name = format!("{singular} {}", wanted[0].1.as_str().unwrap_or_default());

@@ -7,7 +7,7 @@ const SHELL: &str = "command -v bash >/dev/null && exec bash; exec sh";
 const HELP: &str = "1-3 lists  Enter open  Esc back  / filter  l log  e shell  r restart  q quit";
 /// Title, heading and the last line.
 const FIXED_LINES: usize = 3;
-/// A narrower terminal leaves out the minor columns of a list.
+/// Width in columns below which the board leaves out the minor columns of a list.
 const WIDE: usize = 100;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -157,7 +157,7 @@ impl Board {
         Some(Effect::Read)
     }
 
-    /// Exactly `height` lines, if that is more than the fixed ones. The terminal cuts those that are too wide.
+    /// Exactly `height` lines, if that is more than the fixed lines. The terminal cuts lines that are too wide.
     pub(super) fn render(&self, height: usize, width: usize, style: Style) -> Vec<String> {
         let (shown, position) = (self.shown(), self.position());
         let hidden = if width < WIDE { self.view.minor_columns() } else { &[] };

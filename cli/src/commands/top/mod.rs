@@ -23,7 +23,7 @@ use crate::terminal;
 
 const REFRESH: Duration = Duration::from_secs(1);
 
-/// The terminal's second screen, without cursor and wrapping. Dropping this restores the first.
+/// The terminal's alternate screen, without cursor and wrapping. Dropping this restores the main screen.
 struct FullScreen {
     _raw: RawMode,
 }
@@ -47,10 +47,10 @@ pub(crate) async fn run(context: &Context) -> CommandResult {
     ensure!(has_terminal, "`orch top` needs a terminal: `orch job status` prints a list once");
     let mut board = Board::new(View::Jobs);
     board.update(Ok(board.view.read(&context.client).await?));
-    // Only for its readiness. The terminal stays blocking, as other commands expect it.
+    // Registered only to learn when input is ready. The terminal stays blocking, as other commands expect it.
     let keyboard = io::stdin().as_fd().try_clone_to_owned().and_then(Receiver::from_owned_fd_unchecked);
     let keyboard = keyboard.context("cannot read the terminal")?;
-    // Ctrl+C ends a command that has the terminal, and must not end this one too.
+    // Ctrl+C ends a command that has the terminal, and must not end `orch top` too.
     let _interrupts = signal(SignalKind::interrupt()).context("cannot handle signals")?;
     while let Some(words) = show(context, &mut board, &keyboard).await? {
         if !hand_over(&words, &keyboard).await? {
@@ -116,7 +116,8 @@ async fn keys(keyboard: &Receiver) -> anyhow::Result<Vec<Key>> {
     }
 }
 
-/// Runs a command of orch with this command's general options. Returns whether the user has ended it, and so has seen its output.
+/// Runs a command of orch with this command's general options. Returns whether the user has ended the command, and so
+/// has seen its output.
 async fn hand_over(words: &[String], keyboard: &Receiver) -> anyhow::Result<bool> {
     let program = std::env::current_exe().context("cannot find the orch binary")?;
     let options = general_options(std::env::args_os().skip(1).collect());
@@ -130,7 +131,7 @@ async fn hand_over(words: &[String], keyboard: &Receiver) -> anyhow::Result<bool
     Ok(succeeded && words.get(1).is_some_and(|verb| verb == "exec"))
 }
 
-/// Shows a log until it ends or the user leaves it. Returns whether the user has.
+/// Shows a log until it ends or the user leaves it. Returns whether the user has left.
 async fn follow_log(command: &mut Command, keyboard: &Receiver) -> anyhow::Result<bool> {
     let mut interrupts = signal(SignalKind::interrupt()).context("cannot handle signals")?;
     let _keys = RawMode::for_keys()?;

@@ -24,7 +24,7 @@ const USAGE_COLUMN: usize = 4;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum View {
     Jobs,
-    /// With the job or node whose allocations these are.
+    /// Has the job or node whose allocations these are.
     Allocations(Option<Row>),
     Nodes,
 }
@@ -43,7 +43,7 @@ pub(super) struct Row {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Object {
     Job,
-    /// With the first task that runs, else the first.
+    /// Has the first task that runs, else the first.
     Allocation {
         task: String,
     },
@@ -71,7 +71,7 @@ impl View {
         }
     }
 
-    /// The columns that give way to the others in a narrow terminal.
+    /// The columns that are left out in a narrow terminal.
     pub(super) const fn minor_columns(&self) -> &'static [&'static str] {
         match self {
             Self::Jobs => &["Namespace", "MHz", "Memory", "Restarts"],

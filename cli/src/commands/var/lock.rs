@@ -56,7 +56,7 @@ pub(super) async fn run(context: &Context, args: VarLockArgs) -> CommandResult {
     let Some(lock) = holder.acquire().await? else { return Ok(FAILURE) };
     holder.report("lock acquired");
     let ended = holder.run_command(&lock).await;
-    // Also after an error, so that nobody waits for the lock to expire.
+    // The lock is released after an error too, so that other callers need not wait for it to expire.
     if let Err(error) = holder.request(&lock, LockOperation::Release).await {
         terminal::err(format!("the lock was not released, and will expire: {}", terminal::describe(&error)));
     }
@@ -77,7 +77,7 @@ impl Holder {
         }
     }
 
-    /// Waits for the lock. `None` if someone else holds it and the caller does not want to wait.
+    /// Waits for the lock. `None` if another caller holds it and the caller does not want to wait.
     async fn acquire(&self) -> anyhow::Result<Option<VariableLock>> {
         let wanted = VariableLock { id: String::new(), ttl: self.args.ttl, lock_delay: self.args.delay };
         let mut reported = false;

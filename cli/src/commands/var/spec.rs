@@ -40,7 +40,7 @@ fn decode(body: &mut BodyReader<'_>) -> anyhow::Result<Variable> {
         items: body.opt_string_map_or_block("items").unwrap_or_default(),
         ..Variable::default()
     };
-    // Those of `var get -out hcl`; the servers set them.
+    // `var get -out hcl` writes these keys, but only the servers set them.
     for key in ["create_index", "create_time", "modify_time"] {
         body.opt_value(key);
     }
@@ -76,7 +76,7 @@ fn quoted(value: &str) -> String {
         }
     }
     text.push('"');
-    // They would begin an interpolation or a directive.
+    // These sequences would begin an interpolation or a directive.
     text.replace("${", "$${").replace("%{", "%%{")
 }
 

@@ -35,7 +35,7 @@ pub(super) async fn run(args: VarTetheredArgs) -> CommandResult {
     let mut stop = signal(SignalKind::hangup()).context("cannot handle signals")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot handle signals")?;
     let mut terminate = signal(SignalKind::terminate()).context("cannot handle signals")?;
-    // Processes whose parent has ended stay descendants of this one.
+    // Processes whose parent has ended stay descendants of this process.
     set_child_subreaper(Some(getpid())).context("cannot watch the command")?;
     set_parent_process_death_signal(Some(STOP)).context("cannot watch the holder of the lock")?;
     if getppid().map(Pid::as_raw_pid) != Some(args.holder) {
@@ -45,7 +45,7 @@ pub(super) async fn run(args: VarTetheredArgs) -> CommandResult {
     let mut child = Command::new(name).args(rest).spawn().with_context(|| format!("cannot run {name:?}"))?;
     let (mut ended, mut is_stopping, mut kill_at) = (None, false, None);
     loop {
-        // What a command leaves behind on purpose goes on, unless it is stopped.
+        // Processes that a command leaves behind on purpose keep running, unless the command is stopped.
         if let Some(code) = ended
             && (!is_stopping || running().is_empty())
         {
@@ -83,7 +83,7 @@ fn running() -> Vec<Pid> {
 
 fn send(signal: Signal) {
     for process in running() {
-        // It may have ended meanwhile.
+        // The process may have ended meanwhile.
         kill_process(process, signal).ok();
     }
 }

@@ -93,7 +93,7 @@ async fn write_file(
     start: impl Future<Output = anyhow::Result<Archive<anyhow::Error>>>,
 ) -> anyhow::Result<u64> {
     let unwritable = || format!("cannot write {}", path.display());
-    // Such as a pipe or a tape.
+    // Not a regular file, such as a pipe or a tape.
     if path.exists() && !path.is_file() {
         let mut device = tokio::fs::File::create(path).await.with_context(unwritable)?;
         return copy(start.await?, &mut device).await;

@@ -15,11 +15,11 @@ use orch_failure::ErrorChain;
 
 use crate::env::aws_env;
 
-/// S3 takes 10,000 parts. They grow by this after each thousand, which is enough for 850 GiB.
+/// S3 takes at most 10,000 parts. Their size grows by this amount after each thousand, which is enough for 850 GiB.
 const PART_BYTES: usize = 16 << 20;
-/// Where parts may not grow. It is enough for 625 GiB.
+/// Part size for services that need equal parts. It is enough for 625 GiB.
 const EQUAL_PART_BYTES: usize = 64 << 20;
-/// Time without an answer, which includes the sending of a part. The volume's node waits longer, so that a slow upload
+/// Timeout for an answer, which includes the sending of a part. The volume's node waits longer, so that a slow upload
 /// ends with an error that names the bucket.
 const STALL: Duration = Duration::from_secs(9 * 60);
 
@@ -91,7 +91,7 @@ impl Object {
             _ = tokio::signal::ctrl_c() => Err(anyhow!("interrupted: nothing was written")),
         };
         if sent.is_err() {
-            // The first error says more. Parts that stay are billed, until a rule of the bucket removes them.
+            // The first error says more. Leftover parts are billed until a lifecycle rule of the bucket removes them.
             drop(upload.abort().await);
         }
         sent
@@ -118,14 +118,15 @@ impl Object {
     }
 }
 
-/// The size of the part that follows `parts` others.
+/// The size of the part that follows `parts` earlier parts.
 fn part_bytes(endpoint: Option<&str>, parts: usize) -> usize {
     // R2 refuses parts of different sizes, and only after the last one.
     let is_r2 = endpoint.is_some_and(|url| url.contains(".r2.cloudflarestorage.com"));
     if is_r2 { EQUAL_PART_BYTES } else { PART_BYTES * (1 + parts / 1000) }
 }
 
-/// Without the XML of the service, except its code: the other elements can repeat the session token.
+/// An error's text without the service's XML, except for the error code: the other elements can repeat the session
+/// token.
 fn cause(error: &object_store::Error) -> String {
     let text = ErrorChain(error).to_string();
     match text.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>")) {

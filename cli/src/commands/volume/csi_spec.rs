@@ -18,7 +18,7 @@ pub(super) fn fields(body: &mut BodyReader<'_>) -> CsiVolume {
         clone_id: text("clone_id"),
         ..CsiVolume::default()
     };
-    // Files for Nomad 1.0 have them instead of `capability`. Later versions ignore them, too.
+    // Files for Nomad 1.0 have these keys instead of `capability`. Later versions ignore them, too.
     let _outdated = [text("access_mode"), text("attachment_mode")];
     volume.requested_capacity_min = size(body, "capacity_min");
     volume.requested_capacity_max = size(body, "capacity_max");

@@ -14,7 +14,7 @@ pub(super) fn table(volumes: Vec<CsiVolumeStub>) -> Table {
     table
 }
 
-/// Such as `rack=1,zone=a`.
+/// A topology as text, such as `rack=1,zone=a`.
 pub(crate) fn topology(place: &CsiTopology) -> String {
     place.segments.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(",")
 }

@@ -16,7 +16,7 @@ pub(crate) struct VolumeDetachArgs {
 }
 
 pub(super) async fn run(context: &Context, VolumeDetachArgs { volume, node }: VolumeDetachArgs) -> CommandResult {
-    // Its attachments name the node even after that was removed.
+    // The volume's attachments name the node even after the node was removed.
     let (found, _) = context.client.csi_volume(&volume, &QueryOptions::default()).await?;
     let named = found
         .attachments

@@ -40,7 +40,7 @@ pub(super) async fn find(context: &Context, kind: Option<VolumeKind>, given: &st
     let namespace = context.client.config().namespace.is_empty().then(|| "*".to_owned());
     let options = QueryOptions { prefix: given.to_owned(), namespace, ..QueryOptions::default() };
     let (mut host, mut csi) = list(context, kind, &options, &[]).await?;
-    // Users choose the IDs of CSI volumes, so several namespaces often have the same.
+    // Users choose the IDs of CSI volumes, so several namespaces often have the same ID.
     if csi.iter().any(|volume| volume.id == given && volume.namespace == "default") {
         csi.retain(|volume| volume.namespace == "default");
     }
@@ -52,7 +52,7 @@ pub(super) async fn find(context: &Context, kind: Option<VolumeKind>, given: &st
     only(host, csi)?.ok_or_else(|| anyhow::anyhow!("No volume with the prefix or ID {given:?}"))
 }
 
-/// Fails if there are several.
+/// The only volume in both lists. Fails if there are several.
 fn only(mut host: Vec<HostVolumeStub>, mut csi: Vec<CsiVolumeStub>) -> anyhow::Result<Option<FoundVolume>> {
     if host.len() + csi.len() > 1 {
         let tables = [status::table(host, Verbose { on: true }), csi_status::table(csi)];
@@ -75,7 +75,7 @@ pub(super) async fn host(context: &Context, given: &str) -> anyhow::Result<(Cont
     }
 }
 
-/// The volume that `given` names beyond doubt. A slip must not hit `data-archive` for `data`, or another namespace.
+/// The volume that `given` names unambiguously. A typo must not hit `data-archive` for `data`, or another namespace.
 pub(super) async fn exact(context: &Context, kind: Option<VolumeKind>, given: &str) -> anyhow::Result<FoundVolume> {
     let own = Some(context.client.config().namespace.as_str()).filter(|it| !it.is_empty());
     let namespace = own.is_none().then(|| "*".to_owned());
@@ -97,7 +97,8 @@ pub(super) async fn exact(context: &Context, kind: Option<VolumeKind>, given: &s
     })
 }
 
-/// Whether `given` is enough of `id` for a command that erases data. A name such as `db` begins one ID in 256.
+/// Whether `given` is a long enough prefix of `id` for a command that erases data. A name such as `db` begins one ID in
+/// 256.
 pub(super) fn is_id_prefix(given: &str, id: &str) -> bool {
     given.len() >= 4 && id.starts_with(given)
 }

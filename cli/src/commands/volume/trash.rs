@@ -10,7 +10,7 @@ use crate::exit::{CommandResult, SUCCESS};
 use crate::output::{DataFormat, Style, Table, Verbose, or_none, short_id, size};
 use crate::terminal;
 
-/// Nodes that a warning names.
+/// Maximum number of nodes that a warning names.
 const MAX_NAMED: usize = 5;
 
 #[derive(Debug, Subcommand)]

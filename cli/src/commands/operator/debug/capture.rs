@@ -29,7 +29,8 @@ const CLUSTER: [(&str, &str); 5] = [
     ("operator-scheduler", "operator/scheduler/configuration"),
 ];
 
-/// Those of each interval. Lists have no job specifications, whose `env`, `config` and templates often hold secrets.
+/// Files and paths that are read at each interval. Lists have no job specifications, whose `env`, `config` and
+/// templates often hold secrets.
 const STATE: [(&str, &str); 9] = [
     ("allocations", "allocations"),
     ("deployments", "deployments"),
@@ -52,7 +53,7 @@ pub(super) enum Target {
 }
 
 impl Target {
-    /// Its name has no slash then, so it is also safe as the name of a directory.
+    /// The name or ID, escaped for a URL. It has no slash, so it is also safe as the name of a directory.
     fn escaped(&self) -> String {
         let (Self::Server(name) | Self::Client(name)) = self;
         form_urlencoded::byte_serialize(name.as_bytes()).collect()
@@ -183,7 +184,7 @@ impl<'a> Capture<'a> {
         let path = format!("/v1/{path}{}stale={}", if path.contains('?') { '&' } else { '?' }, self.is_stale);
         let sent = timeout(REQUEST_TIMEOUT, self.client.raw(http::Method::GET, &path, None)).await;
         let response = sent.with_context(|| format!("no answer within {REQUEST_TIMEOUT:?}"))??;
-        // Whatever the status: that of unhealthy servers is 429.
+        // The body is kept whatever the status: unhealthy servers answer with 429.
         let document = serde_json::from_slice(&response.body);
         ensure!(document.is_ok(), "{}: {}", response.status, String::from_utf8_lossy(&response.body));
         let mut document = document?;

@@ -134,7 +134,7 @@ impl OperatorDebugArgs {
         logs.into_iter().chain([states]).collect()
     }
 
-    /// If the members cannot be listed, there are none here, and their record in the archive has the error.
+    /// If the members cannot be listed, the result is empty, and the members' file in the archive has the error.
     async fn servers(&self, context: &Context) -> Vec<Target> {
         if self.server_id != "all" {
             return items(&self.server_id).map(|name| Target::Server(name.to_owned())).collect();

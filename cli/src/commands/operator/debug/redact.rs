@@ -7,7 +7,7 @@ const REDACTED: &str = "<redacted>";
 /// Parts of the names of fields that may hold a secret.
 const SECRET_NAMES: [&str; 9] = ["auth", "credential", "encrypt", "headers", "hmac", "key", "passw", "secret", "token"];
 
-/// Replaces all texts below a field with the name of a secret, and cleans the URLs in the others.
+/// Replaces all texts below a field with the name of a secret, and cleans the URLs in other texts.
 pub(super) fn document(value: &mut Value) {
     visit(value, &text);
 }
