@@ -33,6 +33,7 @@ pub fn apply(state: &mut State, log_index: u64, entry: &Entry) -> Applied {
     let index = StateIndex(meta.index_base.saturating_add(log_index));
     let is_checkpoint = crosses_checkpoint(meta, index);
     let previous = (meta.last_index, meta.now);
+    // Time in the state never goes back, although a new leader's clock may be behind.
     meta.now = meta.now.max(entry.stamp);
     meta.last_index = index;
     let now = meta.now;
@@ -65,6 +66,7 @@ pub fn apply(state: &mut State, log_index: u64, entry: &Entry) -> Applied {
     tx.settle_volumes();
     // Restoring a backup moves the entry to a higher index.
     let Tx { state, index, mut digest, mut changes, deployments_written, .. } = tx;
+    // One entry can write a deployment many times, once for each allocation. Only the last form is published.
     let written = deployments_written.iter().filter_map(|id| state.deployments.get(id));
     for deployment in written {
         deployments::fold_deployment(&mut digest, deployment);

@@ -126,6 +126,7 @@ pub fn fits_space(row: &NodeRow, used: Usage, allocs: u32, demand: &Demand<'_>) 
     if wanted.disk > row.capacity.disk {
         return Err(Misfit::Disk);
     }
+    // A replacement takes its predecessor's place in the count, so it fits on a node that is at the limit.
     let takes_over = demand.handed_over != Usage::default() || !demand.handed_over_ports.is_empty();
     if row.max_allocs > 0 && allocs.saturating_add(u32::from(!takes_over)) > row.max_allocs {
         return Err(Misfit::MaxAllocs);
@@ -206,6 +207,7 @@ pub fn fits_volumes<'v>(
 pub fn has_volume<'r>(row: &'r NodeRow, ask: &VolumeAsk) -> Result<Option<&'r HostVolume>, Misfit> {
     let configured = row.node.as_ref().and_then(|node| node.described.host_volumes.get(&ask.source));
     if let Some(configured) = configured.filter(|volume| volume.id.is_none()) {
+        // A claim names a dynamic volume. A configured volume of the same name has other data.
         let is_allowed = (ask.read_only || !configured.read_only) && ask.claimed.is_none();
         return if is_allowed { Ok(None) } else { Err(Misfit::Volume) };
     }

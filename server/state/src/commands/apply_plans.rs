@@ -61,6 +61,7 @@ fn commit(tx: &mut Tx<'_>, plan: &Plan) -> PlanResult {
     if job.is_none() && !plan.placements.is_empty() || repeats_work(tx, plan) {
         return PlanResult::Stale { placed_index: seen };
     }
+    // A purged job has no version, but its plan still has to stop the allocations.
     let version = tx.state.job_version(&plan.job).cloned().or_else(|| job.cloned());
     let refused = match &version {
         Some(job) if plan.all_at_once => commit_all_or_nothing(tx, plan, job),
@@ -73,10 +74,12 @@ fn commit(tx: &mut Tx<'_>, plan: &Plan) -> PlanResult {
     };
     if refused.is_empty() {
         set_follow_ups(tx, plan);
+        // After a refusal the evaluation stays open, because the scheduler runs it again for the rest.
         for eval in &plan.when_whole {
             tx.put_eval(eval.clone());
         }
     }
+    // Other plans for this job were made without these changes, and could place the same instances again.
     if !plan.is_empty() {
         tx.invalidate_plans(key);
     }
@@ -122,6 +125,7 @@ fn commit_fitting(tx: &mut Tx<'_>, plan: &Plan, job: &Arc<Job>) -> Vec<Refusal> 
     if let Some(deployment) = plan.deployment.as_ref().filter(|deployment| deployment.job == plan.job) {
         tx.create_deployment(deployment.clone());
     }
+    // Stops come before placements: a placement takes over the resources only of a predecessor that is stopping.
     stop_allocs(tx, plan);
     update_in_place(tx, plan, job);
     let mut refused = Vec::new();
@@ -144,6 +148,7 @@ fn commit_fitting(tx: &mut Tx<'_>, plan: &Plan, job: &Arc<Job>) -> Vec<Refusal> 
 
 /// Commits a plan if all its placements fit. Returns the placements that do not fit.
 fn commit_all_or_nothing(tx: &mut Tx<'_>, plan: &Plan, job: &Arc<Job>) -> Vec<Refusal> {
+    // Each placement must see the earlier ones, and a `Tx` has no rollback. So the plan runs on a copy of the state.
     let mut trial = tx.state.clone();
     let mut attempt = tx.trial(&mut trial);
     let refused = commit_fitting(&mut attempt, plan, job);
@@ -247,6 +252,7 @@ fn update_in_place(tx: &mut Tx<'_>, plan: &Plan, job: &Arc<Job>) {
         }
         alloc.eval_id = plan.eval_id;
         let deployment = active_deployment(tx, plan, update.deployment);
+        // Each deployment judges health anew, and canaries belong to the deployment that placed them.
         if alloc.deployment_id != deployment {
             alloc.deployment_id = deployment;
             alloc.canary = false;
@@ -265,6 +271,7 @@ fn place(tx: &mut Tx<'_>, plan: &Plan, job: &Arc<Job>, placement: &Placement) ->
         Some(id) => tx.state.alloc(&id).map(|older| Arc::clone(&older.job)).ok_or(Misfit::VersionGone)?,
     };
     let previous = placement.previous.and_then(|id| tx.state.alloc(&id).cloned());
+    // If an older allocation still stands in for the predecessor, the stand-in is the one with resources to hand over.
     let stand_in = previous.as_ref().and_then(|previous| tx.state.stand_in_for(previous)).cloned();
     let handing_over = stand_in
         .as_ref()
@@ -287,6 +294,7 @@ fn place(tx: &mut Tx<'_>, plan: &Plan, job: &Arc<Job>, placement: &Placement) ->
     if !tx.state.quota_excess(&plan.job.job.namespace, asked).is_empty() {
         return Err(Misfit::Quota);
     }
+    // All checks come before the first write, so that a refused placement changes nothing.
     let hands_over = handing_over.is_some();
     if let Some(stand_in) = stand_in.as_ref().filter(|_| hands_over) {
         tx.put_alloc(Allocation { handed_over: true, ..(**stand_in).clone() });
@@ -315,6 +323,7 @@ fn place(tx: &mut Tx<'_>, plan: &Plan, job: &Arc<Job>, placement: &Placement) ->
             && taken_over.devices[..] == placement.devices[..]
             && taken_over.volumes.iter().all(|old| volumes.iter().any(|new| new.source == old.source))
     };
+    // Resources that were taken over but are not needed are free now, and may unblock other evaluations.
     let leaves_room = (hands_over || !victims.is_empty()) && !needs_all();
     if leaves_room && let Some(node) = tx.state.node(&placement.node_id) {
         tx.changes.freed.insert(node.id, node.computed_class);
@@ -347,6 +356,7 @@ fn evict(tx: &mut Tx<'_>, placement: &Placement, victims: &[Arc<Allocation>]) {
         alloc.preemption.get_or_insert_default().by = Some(placement.alloc_id);
         tx.put_alloc_and_notify(alloc);
     }
+    // Plans in flight for these jobs still count the victims as running.
     jobs.keys().for_each(|key| tx.invalidate_plans(key));
     tx.add_evals(jobs, None, Seed::of(placement.alloc_id.as_uuid(), tx.index.0).next_u64());
 }

@@ -25,6 +25,7 @@ pub struct Reap {
 
 impl Reap {
     pub(crate) fn apply(&self, tx: &mut Tx<'_>) -> Reply {
+        // The leader chose these records from an older state, so each is checked again before it is removed.
         for id in &self.allocs {
             let may_go = tx.state.alloc(id).is_some_and(|alloc| {
                 alloc.is_client_terminal() && (!tx.knows_deployments() || tx.state.may_collect(Garbage::Alloc(alloc)))

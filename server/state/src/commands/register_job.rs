@@ -61,6 +61,7 @@ impl RegisterJob {
             Some(current) if same_spec(&current, &job) && !is_retry => current,
             Some(_) | None => write_version(tx, job, self.submission.clone().map(Arc::new)),
         };
+        // Periodic and parameterized jobs have nothing to schedule: only their children run.
         if job.is_template() {
             return Reply::Job { eval_id: None, job_modify_index: job.job_modify_index };
         }

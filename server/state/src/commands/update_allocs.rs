@@ -68,6 +68,7 @@ fn apply_update(tx: &mut Tx<'_>, node: &NodeId, update: &AllocUpdate) -> Option<
     }
     let health = health_after(&alloc, update.health);
     let health_moved = health.is_some_and(|healthy| set_health(tx, &mut alloc, healthy));
+    // A repeated report writes nothing, so that it wakes no blocking query.
     let is_same =
         alloc.client_status == old.client_status && alloc.tasks == old.tasks && alloc.services == old.services;
     if is_same && !health_moved {
@@ -82,6 +83,7 @@ fn apply_update(tx: &mut Tx<'_>, node: &NodeId, update: &AllocUpdate) -> Option<
     let trigger = trigger.or_else(|| started_before_update(tx, &old, &alloc).then_some(Trigger::NodeUpdate));
     let trigger = trigger.or_else(|| failed_again(tx, &old, &alloc).then_some(Trigger::AllocFailure));
     let key = alloc.job_key();
+    // The rollout can take its next step, so the job's blocked evaluation may need other room than before.
     if begins_to_serve(&old, &alloc) && tx.state.job_row(&key).is_some_and(|row| row.active_deployment.is_some()) {
         tx.changes.changed_needs.insert(key.clone());
     }
@@ -176,6 +178,7 @@ fn eval_trigger(old: &Allocation, new: &Allocation) -> Option<Trigger> {
         return None;
     }
     match (new.client_status, new.job.kind()) {
+        // Completed batch work needs no replacement, but a service is expected to keep running.
         (ClientStatus::Complete, Some(JobType::Batch | JobType::Sysbatch)) => None,
         (ClientStatus::Complete, Some(JobType::Service | JobType::System) | None) => Some(Trigger::AllocStop),
         (ClientStatus::Failed | ClientStatus::Lost, _) => Some(Trigger::AllocFailure),

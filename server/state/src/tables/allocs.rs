@@ -219,10 +219,12 @@ impl Tx<'_> {
         self.update_row(&alloc.job_key(), |row, index| {
             row.allocs_index = index;
             row.live_allocs = adjust(row.live_allocs, was_live, is_live);
+            // Allocations of a purged job with the same ID do not count in the new job's summary.
             if was == is || row.job.create_index != created {
                 return false;
             }
             let counts = Arc::make_mut(&mut row.summary).entry(group).or_default();
+            // Counts of terminal statuses are running totals: garbage collection does not lower them.
             if let Some(status) = was.filter(|status| !status.is_terminal()) {
                 let count = counts.of(status);
                 *count = count.saturating_sub(1);

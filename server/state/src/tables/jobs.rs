@@ -109,6 +109,7 @@ impl Tx<'_> {
         index_by_kind(self.state, &key, &job);
         self.state.routes.put(&key, &job);
         let job = Arc::new(job);
+        // Before the new version is stored, because its progress follows from the earlier versions.
         let progress = progress::for_version(self.state, &job);
         let mut row = match old {
             Some(row) => JobRow {
@@ -469,6 +470,7 @@ fn is_unset(time: &Timestamp) -> bool {
 }
 
 fn job_record(row: &JobRow) -> JobRecord {
+    // No `..` in this pattern: a new field must be either saved, or listed here as derived.
     let JobRow {
         job: _,
         status: _,

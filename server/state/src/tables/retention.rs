@@ -101,6 +101,7 @@ impl State {
             return false;
         }
         let Some(row) = self.job_row(&alloc.job_key()) else { return true };
+        // A purged or stopped job places nothing, so the scheduler needs no record of its earlier work.
         if row.job.create_index != alloc.job.create_index || row.job.stop {
             return true;
         }

@@ -103,6 +103,7 @@ impl Tx<'_> {
             new.services_index = old.map_or(StateIndex(0), |old| old.services_index);
         }
         let (before, after) = (old.map(Visible::of), new.as_deref().map(Visible::of));
+        // Changes that the catalogue does not show must not raise its index, which would wake every reader.
         if before == after || !before.is_some_and(|it| it.is_listed) && !after.is_some_and(|it| it.is_listed) {
             return;
         }
