@@ -55,6 +55,7 @@ pub(crate) fn decide(request: Request<'_>, diagnoses: Option<&mut Diagnoses>) ->
     let nodes: Vec<_> = groups.map(|(fitness, turns)| GroupNodes { ids, fitness, turns, row_of: &row_of }).collect();
     let key = eval.job_key();
     let allocs: Vec<&Arc<Allocation>> = state.allocs_of_job(&key).collect();
+    // An ended deployment matters too: after a failed one, the version is not rolled out again.
     let deployment = state.active_deployment(&key).or_else(|| state.latest_deployment(&key)).map(|found| &**found);
     // This is only called for the nodes of live allocations, which exist: purging a node ends its allocations.
     let node_status = |id: &NodeId| {
@@ -143,6 +144,7 @@ struct DecisionBuilder<'a> {
 impl<'a> DecisionBuilder<'a> {
     fn new(state: &'a State, eval: &'a Evaluation, tie_seed: Seed, diagnoses: Option<&'a mut Diagnoses>) -> Self {
         let mut drawn = tie_seed;
+        // With the index, an evaluation that runs again on a later state draws new IDs, even from the same seed.
         let mut seed = Seed::new(drawn.next_u64() ^ state.last_index().0.rotate_left(32));
         let key = eval.job_key();
         let row = state.job_row(&key);
@@ -213,6 +215,7 @@ impl<'a> DecisionBuilder<'a> {
         let counts: Vec<_> =
             requests.iter().map(|requests| u32::try_from(requests.len()).unwrap_or(u32::MAX)).collect();
         let mut placed = place_all(&mut placer, &versions, requests);
+        // Preemption comes after all groups have used the free room, so that no allocation is evicted needlessly.
         let may_preempt = self.state.rules() >= RULES_WITH_PREEMPTION
             && job.kind().is_some_and(|kind| self.state.meta().scheduler.preemption.is_enabled_for(kind));
         for ((group, versions), result) in (0_u16..).zip(&versions).zip(&mut placed).filter(|_| may_preempt) {
@@ -257,6 +260,7 @@ impl<'a> DecisionBuilder<'a> {
                 note_feasible_classes(&mut self.waits_for, feasibility, &table, lacks_nodes);
             }
         }
+        // With `all_at_once`, one unplaced allocation drops all placements, and the stops that they would cause.
         if is_abandoned {
             return Ok(());
         }
@@ -276,6 +280,7 @@ impl<'a> DecisionBuilder<'a> {
         for alloc in std::mem::take(&mut decisions.in_place) {
             let is_accepted = placer.still_accepts(&feasibility.rules, &feasibility.verdicts, alloc);
             let has_budget = decisions.budget > 0;
+            // An update in place takes nothing down, so a serving allocation on a feasible node uses no budget.
             if !is_accepted || !is_serving(alloc) {
                 decisions.budget = decisions.budget.saturating_sub(1);
             }
@@ -346,6 +351,7 @@ impl<'a> DecisionBuilder<'a> {
         let is_part =
             |group: u16| job.task_groups.get(usize::from(group)).is_some_and(|group| groups.contains_key(&group.name));
         let mut parts = 0_usize;
+        // A replacement that runs an older version is no part of the new version's deployment.
         let placed = self.plan.placements.iter_mut().filter(|placement| placement.version_of.is_none());
         let placed = placed.map(|placement| (placement.group, &mut placement.deployment));
         let changed = self.plan.in_place.iter_mut().map(|update| (update.group, &mut update.deployment));
@@ -393,6 +399,7 @@ impl<'a> DecisionBuilder<'a> {
         let mut blocked = None;
         if has_unplaced {
             let waits_for = Some(Arc::new(std::mem::take(&mut self.waits_for)));
+            // A retry blocks itself again. Otherwise a job without room would get a new evaluation at each retry.
             if was_blocked(self.eval) {
                 self.block(&mut eval, waits_for);
                 blocked = Some(eval.clone());
@@ -474,6 +481,7 @@ impl<'a> DecisionBuilder<'a> {
     /// The job's older blocked evaluations, as canceled: this evaluation covers everything that they wait for.
     fn superseded_evals(&self, blocked: Option<&Evaluation>) -> Vec<Evaluation> {
         let key = self.eval.job_key();
+        // The usual case: the job's only live evaluation is this one.
         if self.state.job_row(&key).is_some_and(|row| row.live_evals <= 1) {
             return Vec::new();
         }

@@ -193,6 +193,7 @@ impl<'a> Placer<'a> {
         let mut has_failed = false;
         for request in requests {
             let mut outcome = self.place(&mut context, &request, &mut ranking);
+            // Earlier placements have lowered the scores of the best nodes, so a pruned node may now be better.
             if outcome == PlaceOutcome::NeedsFullScan {
                 let (candidates, _) = self.scan(&context, feasibility, false, only);
                 ranking = Ranking::new(candidates, 1, combinations, &table, self.tie_seed);
@@ -272,6 +273,7 @@ impl<'a> Placer<'a> {
         let mut adjusted = self.adjusted_nodes(context.rules, request, ranking);
         let stopping = self.stopping_predecessor(request);
         if let Some(node_ref) = stopping {
+            // The predecessor stops, so it must not count against its replacement in spreads and distinct properties.
             context.remove_alloc(node_ref, ranking);
         }
         context.spreads.refresh();

@@ -205,6 +205,7 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
         let Some(rollout) = deployment.groups.get(&self.group.name) else { return true };
         match self.strategy.count() {
             Some(_) => {
+                // Instances on absent nodes count as done, but only once the version has been healthy somewhere.
                 let away = if counts.healthy > 0 { counts.away } else { 0 };
                 !waits && counts.healthy + away >= usize::try_from(rollout.desired_total).unwrap_or(usize::MAX)
             }
