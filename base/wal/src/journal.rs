@@ -186,6 +186,7 @@ impl Journal {
 
     /// Makes all earlier changes durable.
     pub fn sync(&self) -> Result<(), Error> {
+        // Read before waiting for the lock: the sync of another caller may cover these changes meanwhile.
         let wanted = self.lock().changes;
         let _guard = self.syncing.lock().expect("nothing panics while syncing");
         let (file, changes) = {
@@ -198,6 +199,7 @@ impl Journal {
             }
             (state.file.clone(), state.changes)
         };
+        // Without the state's lock, so that reads and changes continue during the sync.
         let outcome = file.sync_data();
         let mut state = self.lock();
         match outcome {
@@ -233,6 +235,7 @@ impl Journal {
         }
         state.append(key, value, self.options.grow_bytes)?;
         let garbage = state.position - FILE_HEADER - state.live_bytes;
+        // A rewrite copies all live records. Waiting for more garbage than that keeps its cost per change constant.
         if garbage > state.rewrite_at.max(self.options.garbage_bytes) && garbage > state.live_bytes {
             self.rewrite_if_possible(&mut state);
         }
@@ -242,6 +245,7 @@ impl Journal {
     /// Rewrites the file to save space. After a failure, the journal continues with the old file.
     fn rewrite_if_possible(&self, state: &mut JournalState) {
         if let Err(error) = self.rewrite(state) {
+            // Otherwise every further change would try again, for example on a full disk.
             state.rewrite_at = 2 * (state.position - FILE_HEADER - state.live_bytes);
             tracing::warn!(file = %state.file.path.display(), error = %ErrorChain(&error), "failed to rewrite the journal");
         }
@@ -262,12 +266,14 @@ impl Journal {
                 }
             }
         }
+        // Before the rename, or a power failure could leave an incomplete file in place of the journal.
         fresh.file.sync_data()?;
         disk::rename(&*self.disk, &name, &self.options.name)?;
         fresh.file.path = self.disk.path(&self.options.name).into();
         fresh.changes = state.changes;
         fresh.synced = state.changes;
         *state = fresh;
+        // Until the rename is durable, a power failure could bring the old file back and lose later changes.
         if let Err(error) = disk::sync_dir(&*self.disk) {
             state.needs_rewrite = true;
             return Err(error);

@@ -155,6 +155,8 @@ impl Log {
                 }
             }
         }
+        // The disk is read without the lock, so that the writer is not held up. Records on disk precede those in
+        // memory.
         if on_disk.is_empty() {
             return Ok(records);
         }

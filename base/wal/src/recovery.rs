@@ -118,6 +118,7 @@ pub(crate) fn recover(
     let (Some(first), Some(last)) = (numbers.first().copied(), numbers.last().copied()) else { return Ok(None) };
 
     let mut replay: Option<Replay> = None;
+    // Every number in the range, not only the listed files, so that a missing segment in between is an error.
     for number in first..=last {
         let file = NamedFile::open(disk, &segment::file_name(number)).map_err(|e| missing_segment(e, disk, number))?;
         let mut bytes = vec![0; to_usize(file.size()?)];
@@ -132,6 +133,7 @@ pub(crate) fn recover(
         if number == last {
             return current.finish(file, number, &bytes, end, segment_bytes, expected.synced).map(Some);
         }
+        // Not an error yet: if the next header continues from here, this was only a torn flush mark.
         if let SegmentEnd::Invalid { offset, detail } = end {
             current.invalid_end = Some((file, offset as u64, detail));
         }
@@ -301,6 +303,7 @@ impl Replay {
             SegmentEnd::Invalid { offset, detail } => (offset, 0, detail),
         };
         let after = (offset + skip).min(bytes.len());
+        // A batch is written only after the previous one was synced. So a later valid header proves damage here.
         if let Some((at, later)) = self.valid_after(number, bytes, offset + ALIGN) {
             let flushed = later.flushed_next;
             let detail = format!(
@@ -327,6 +330,7 @@ impl Replay {
         }
         let content = after + format::end_of_content(&bytes[after..]);
         let torn = (content > after).then(|| TornTail { path: file.path.to_path_buf(), offset: offset as u64, detail });
+        // The writer and the next recovery rely on zeros after the last batch.
         file.write_zeros(after as u64, content as u64)?;
         // After a failed sync, Linux marks the unwritten pages as clean, and a later sync skips them. So write the part
         // that is not known to be durable again.

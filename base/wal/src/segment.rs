@@ -75,6 +75,7 @@ pub(crate) fn file_name(number: u64) -> String {
 pub(crate) fn number_of(name: &str) -> Option<u64> {
     let digits = name.strip_prefix("log-")?.strip_suffix(".seg")?;
     let number = digits.parse().ok()?;
+    // `parse` also accepts spellings such as `+7`, which are not our files.
     (file_name(number) == name).then_some(number)
 }
 

@@ -117,6 +117,7 @@ impl StoredSlots {
                 SlotContent::Value(..) => {}
             }
         }
+        // A crash tears at most the one slot that was being written.
         if damaged == 2 {
             return Err(file.damaged(0, "both slots fail their checksum"));
         }

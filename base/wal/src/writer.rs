@@ -141,6 +141,7 @@ impl Writer {
             }
             if state.closed {
                 drop(state);
+                // The flush mark is the only write that has not been synced.
                 if let Err(error) = self.active.file.sync_data() {
                     self.fail(&error, VecDeque::new());
                 }
@@ -175,6 +176,7 @@ impl Writer {
     fn gather(&mut self, records: &[(u64, Arc<[u8]>)]) -> Result<(), Error> {
         for (index, bytes) in records {
             if *index > self.batch.bounds.next {
+                // Only an empty log can skip indexes. The record tells recovery where the log now begins.
                 self.batch.add(RecordKind::Start, *index, &[]);
             }
             if self.batch.bytes.len() > BATCH_HEADER
@@ -240,6 +242,7 @@ impl Writer {
         self.active.file.sync_data()?;
         self.seq += 1;
         self.durable = self.batch.bounds;
+        // No second sync: recovery uses this position only as a lower bound, so an older value is harmless.
         self.synced.write_unsynced(Arc::new(SyncedPosition { log_id: self.log_id, seq: self.seq }.encode()))
     }
 
@@ -249,6 +252,7 @@ impl Writer {
         let header = SegmentHeader { log_id: self.log_id, number, first_seq: self.seq, start, next };
         let capacity = self.options.segment_bytes.max(SEGMENT_HEADER as u64 + batch);
         self.active = ActiveSegment::create(&*self.disk, &header, capacity, self.options.grow_bytes)?;
+        // Only after the segment is durable, because recovery fails if the newest segment is missing.
         self.newest.write(number.to_le_bytes().into())?;
         self.shared.lock().table.push_segment(number, self.active.file.clone());
         Ok(())
@@ -287,6 +291,7 @@ impl Writer {
             return Ok(());
         }
         let mark = BatchHeader { seq: self.seq, flushed_next: self.durable.next, count: 0, body: 0 };
+        // The position does not advance, so the next batch overwrites the mark.
         self.active.file.write_at(&mark.encode(self.next_address()), self.active.position)
     }
 
