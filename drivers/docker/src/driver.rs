@@ -198,6 +198,7 @@ impl DriverCore {
     /// Pulls the image, then creates and starts the container.
     async fn launch(&self, spec: TaskSpec) -> Result<TaskHandle, Error> {
         let mut task = self.read_task(&spec.config)?;
+        // Before the slow steps, so that a second start is refused, and the sweeper leaves the new container alone.
         let reservation = self.tasks.reserve(&spec.id)?;
         let config = Arc::clone(&self.config);
         let identity = self.identity.clone();
@@ -229,6 +230,7 @@ impl DriverCore {
             network::check_joined(&docker, &spec, &task.network, self.config.dialect.name()).await?;
         }
         let image = self.images.ensure(&spec, &task).await?;
+        // An image that was loaded from an archive without a name is only known by its ID.
         if task.image.is_empty() {
             plan.body.image = Some(image.id().to_owned());
         }
@@ -456,6 +458,7 @@ impl Driver for DockerDriver {
     }
 
     async fn create_network(&self, alloc: AllocId, hostname: Option<&str>) -> Result<Option<PathBuf>, Error> {
+        // Podman can enter the network namespace that the agent creates.
         if self.0.config.dialect == Dialect::Podman {
             return Ok(None);
         }
@@ -521,6 +524,7 @@ impl Driver for DockerDriver {
         // The agent sweeps after it has recovered its tasks, so from now on started containers without a task are
         // dangling, too.
         self.0.sweeper.get_or_init(|| {
+            // Weak, because the driver owns this task: a strong reference would keep both alive for ever.
             let (driver, period) = (Arc::downgrade(&self.0), self.0.config.gc.dangling_period);
             AbortOnDropHandle::new(tokio::spawn(sweep_periodically(driver, period)))
         });

@@ -56,6 +56,7 @@ pub(crate) async fn launch(
                 return Ok(Launched { container, warnings });
             }
             Err(error) => {
+                // The next attempt creates a new container with the lowered limit, and needs the name.
                 guard.remove().await;
                 let Some(warning) = clamp(&engine::describe(&error), &mut plan.body, HostLimits::of_this_process())
                 else {
@@ -98,6 +99,7 @@ async fn create(
             }
             Err(error) => return Err(start_failed("creating the container", &error)),
         }
+        // The first retry needs no delay: the name has usually just been freed.
         if attempt > 1 {
             sleep(backoff.next_delay()).await;
         }

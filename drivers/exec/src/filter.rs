@@ -120,6 +120,7 @@ pub(crate) fn program(capabilities: CapabilitySet) -> Vec<u64> {
         instruction(JUMP_EQUAL, 1, 0, OUR_ARCHITECTURE),
         instruction(RETURN, 0, 0, libc::SECCOMP_RET_KILL_PROCESS),
         instruction(LOAD, 0, 0, CALL_NUMBER),
+        // Calls of the x32 ABI pass the check of the architecture, but have other numbers than the rules below.
         instruction(JUMP_AT_LEAST, 0, 1, X32_BIT),
         fail_with(libc::ENOSYS),
     ];

@@ -29,6 +29,7 @@ pub(crate) fn make(mut spec: TaskSpec, node: &Config) -> Result<PlannedTask, Err
     let user = spec.user.as_deref().filter(|user| !user.is_empty()).unwrap_or(DEFAULT_USER);
     let user = users::resolve(Some(user), denied).map_err(|error| Error::permanent(ErrorChain(&error)))?;
     let held = host::held();
+    // Only capabilities that the job names are an error. Default ones that the host lacks are left out below.
     let missing = task.requested - held;
     if !missing.is_empty() {
         return Err(Error::permanent(format_args!(
@@ -41,6 +42,7 @@ pub(crate) fn make(mut spec: TaskSpec, node: &Config) -> Result<PlannedTask, Err
         && let Some(host_path) = orch_driver::resolver::write_hosts(&spec)?
     {
         let (task_path, propagation) = (orch_driver::resolver::HOSTS.into(), orch_driver::Propagation::Private);
+        // First, so that a volume of the job at the same path covers this mount.
         spec.mounts.insert(0, TaskMount { host_path, task_path, read_only: true, propagation });
     }
     let mounts =
@@ -98,6 +100,7 @@ pub(crate) fn make(mut spec: TaskSpec, node: &Config) -> Result<PlannedTask, Err
         user,
         cgroup: Some(CgroupSpec::Own(limits)),
         logs: LogSpec::of_task(spec.id.task, spec.logs),
+        // With `None`, the task would inherit the supervisor's score.
         oom_score_adj: Some(task.oom_score_adj.unwrap_or(0)),
         network: spec.network.as_ref().map(NetworkSpec::of_sandbox),
         sandbox: Some(Box::new(sandbox)),
@@ -170,6 +173,7 @@ fn programs(command: &str, env: &BTreeMap<String, String>) -> Vec<PathBuf> {
 /// name takes precedence.
 fn own_program(command: &str, spec: &TaskSpec) -> Result<(), Error> {
     let (dirs, searched) = (&spec.dirs, programs(command, &spec.env));
+    // The first two paths are the task's own directories, and the rest are from `PATH`.
     if !command.contains('/') && searched.iter().skip(2).any(|path| path.is_file()) {
         return Ok(());
     }

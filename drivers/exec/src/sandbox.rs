@@ -183,6 +183,7 @@ pub(crate) fn plan(input: &SandboxInput<'_>) -> Result<SandboxPlan, PlanError> {
 fn binds(input: &SandboxInput<'_>) -> Result<Vec<BindMount>, PlanError> {
     let TaskDirs { task, local, secrets, shared } = input.dirs;
     let mut binds = Vec::new();
+    // A directory above the task's own would show it the files and secrets of other allocations.
     if let Some(shows) = input.chroot.iter().chain(&input.merged).find(|path| task.starts_with(&path.source)) {
         return Err(PlanError::ShowsAllocations(shows.source.clone()));
     }
@@ -273,6 +274,7 @@ fn mountpoint(bind: &BindMount, binds: &[BindMount], input: &SandboxInput<'_>) -
 /// Mounts `source` at `lower`, and at `target` a read-only overlay of the upper layer and `lower`.
 fn merge(source: &Path, target: &Path, lower: PathBuf) -> [Step; 2] {
     let upper = Path::new("/").join(upper::DIRECTORY).join(relative(target));
+    // An overlay without `upperdir` is read-only. The task's layer is the first lower one, and so wins.
     let data = format!("lowerdir={}:{}", upper.display(), lower.display());
     let flags = MountFlags { read_only: true, devices: false, executables: true };
     [

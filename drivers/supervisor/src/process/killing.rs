@@ -184,6 +184,7 @@ impl ProcessSnapshot {
         let mark = mark_of(key.as_str());
         let belongs = |stat: &&Stat| {
             let related = !reused && (stat.pid == first.pid || stat.session == first.pid || stat.group == first.pid);
+            // A process that is older than the task cannot descend from it, whatever its IDs or its mark.
             stat.start_time >= first.start_time && (related || self.marks.get(&stat.pid) == Some(&mark))
         };
         let mut found: BTreeMap<i32, Stat> = BTreeMap::new();

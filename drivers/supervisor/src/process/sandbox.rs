@@ -114,6 +114,7 @@ impl PreparedSandbox {
     }
 
     fn change_root(&self) -> Result<(), i32> {
+        // The new root has to be a mount point, so the directory is mounted on itself.
         let root = sys::open_tree(&self.root)?;
         let attributes = sys::ATTR_NODEV | sys::ATTR_NOSUID;
         sys::set_attributes(root, c"", true, attributes, libc::MS_PRIVATE)?;
@@ -186,6 +187,7 @@ fn lock(path: &CStr) -> Result<(), i32> {
 fn hide(path: &CStr) -> Result<(), i32> {
     let flags = libc::MS_NOSUID | libc::MS_NODEV | libc::MS_NOEXEC | libc::MS_RDONLY;
     match mount(c"tmpfs", path, c"size=0,mode=0755", flags) {
+        // A tmpfs can only cover a directory. A file is covered with /dev/null.
         Err(libc::ENOTDIR) => {
             // This ENOENT must not look like the error for a missing `path`, which is ignored.
             let tree = sys::open_tree(c"/dev/null").map_err(|_| libc::ENODEV)?;

@@ -150,6 +150,7 @@ pub(super) fn spawn(
     let mut ends = Vec::new();
     for _ in 0..if logged { 2 } else { 0 } {
         let (pipe, end) = nix::unistd::pipe2(OFlag::O_CLOEXEC).map_err(at(Stage::Pipe))?;
+        // Only the read end is non-blocking: programs expect their standard output to block.
         nix::fcntl::fcntl(&pipe, nix::fcntl::FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).map_err(at(Stage::Pipe))?;
         // Many programs open /dev/stdout, which only the owner of the pipe may.
         plan.user.iter().for_each(|user| user.give(&end));
@@ -181,6 +182,7 @@ pub(super) fn spawn(
         context.slots.take_back(null);
         match forked {
             Ok(pid) => break unshared.map(|()| pid).map_err(|error| (Stage::Fork, error))?,
+            // `CLONE_INTO_CGROUP` needs Linux 5.7, and `clone3` may be filtered. The second attempt does without.
             Err(_) if into.is_some() => into = None,
             Err(error) => return Err((Stage::Fork, error)),
         }
@@ -308,11 +310,13 @@ impl ChildSetup<'_> {
                 libc::syscall(libc::SYS_rt_sigaction, signal, default.as_ptr(), old, size_of::<u64>());
             }
             check(Stage::Session, i64::from(libc::setsid()))?;
+            // Writing 0 moves the writer itself. This comes before any fork, so that all descendants are in the group.
             for fd in self.join {
                 if libc::write(*fd, b"0".as_ptr().cast(), 1) < 0 {
                     self.report_refused(Stage::Cgroup, errno());
                 }
             }
+            // Before privileges are dropped: lowering the score needs them.
             self.set_oom_score();
             self.limits.restore(|errno| self.report_refused(Stage::Limits, errno));
             for (target, source) in (0..).zip(self.stdio) {
@@ -333,10 +337,12 @@ impl ChildSetup<'_> {
             }
             let privileges = sandbox.map(|sandbox| sandbox.privileges);
             privileges::become_user(self.plan.user.as_ref(), privileges).map_err(without_step)?;
+            // After the change of user, so that the task's own permissions decide.
             check(Stage::WorkDir, i64::from(libc::chdir(self.plan.work_dir.as_ptr())))?;
             if let Some(sandbox) = sandbox {
                 privileges::close_in(sandbox.privileges, &sandbox.filter).map_err(without_step)?;
             }
+            // The signal mask survives exec, and the supervisor blocks the signals that it reads from a signalfd.
             let mut none = std::mem::MaybeUninit::<libc::sigset_t>::uninit();
             libc::sigemptyset(none.as_mut_ptr());
             libc::sigprocmask(libc::SIG_SETMASK, none.as_ptr(), std::ptr::null_mut());
@@ -389,6 +395,7 @@ impl ChildSetup<'_> {
             unsafe { libc::execve(*program, self.arguments.as_ptr(), self.environment.as_ptr()) };
             match errno() {
                 libc::ENOENT | libc::ENOTDIR => {}
+                // As in execvp(3), a later directory may still have an executable program of that name.
                 libc::EACCES => worst = libc::EACCES,
                 other => return other,
             }

@@ -305,6 +305,7 @@ impl Supervisor {
                 broken.push(*id);
                 continue;
             };
+            // EPOLLOUT is only requested while output is queued: a writable socket would wake the loop all the time.
             if connection.waits_to_write == done {
                 let flags = if done { EpollFlags::EPOLLIN } else { EpollFlags::EPOLLIN | EpollFlags::EPOLLOUT };
                 let mut event = EpollEvent::new(flags, connection.token);
@@ -389,13 +390,16 @@ impl Supervisor {
 
     pub(super) fn first_process_ended(&mut self, key: &TaskKey, mut status: ProcessExit) {
         let Some(task) = self.tasks.get_mut(key) else { return };
+        // The kernel may have killed only a child, which the task survived. So a successful exit is never an OOM kill.
         status.oom_killed = !status.success() && task.entry.cgroup.oom_kills() > 0;
         match &mut task.phase {
             Phase::Starting(starting) => {
+                // The child's report decides whether the start failed or the task ran and exited.
                 starting.ended = Some(status);
                 self.read_report(key);
             }
             Phase::Running => {
+                // The exit is reported after the last output, so that the log is complete when the task is seen to end.
                 task.phase = Phase::Flushing(status);
                 self.flushing.insert(key.clone(), Instant::now() + FLUSH_TIMEOUT);
                 if task.outputs.is_empty() {
