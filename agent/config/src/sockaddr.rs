@@ -29,8 +29,13 @@ const ADDRESS_SETTINGS: [&str; 13] = [
     "server.server_join.start_join",
 ];
 
-/// The end of the error for a template that is well-formed.
-const NO_MATCH: &str = "matches no address of this machine";
+/// Why a setting's templates cannot be expanded. The text is the end of a sentence about the setting.
+#[derive(Debug, PartialEq, Eq)]
+enum TemplateError {
+    /// The template is well-formed, and may match once the network is up.
+    NoAddress(String),
+    Invalid(String),
+}
 
 /// An address of an interface.
 #[derive(Debug, Clone, Copy)]
@@ -48,26 +53,29 @@ enum PipelineValue<'i> {
 
 /// Expands the templates in all settings for addresses.
 pub(crate) fn expand_settings(merged: &mut MergedSettings, interfaces: &[Interface]) {
-    let mut problems = Vec::new();
+    let mut failures = Vec::new();
     for path in ADDRESS_SETTINGS {
         let Some(mut setting) = merged.take(path) else { continue };
         match expand_value(&mut setting.value, interfaces) {
             Ok(()) => merged.set(path, None, setting),
-            Err(message) => problems.push(format!("{}: `{path}` {message}", setting.origin)),
+            Err(error) => failures.push((format!("{}: `{path}`", setting.origin), error)),
         }
     }
     for (name, settings) in &mut merged.host_networks {
         for (key, Setting { value, origin }) in settings {
-            if let Err(message) = expand_value(value, interfaces) {
-                problems.push(format!("{origin}: `{key}` of host_network \"{name}\" {message}"));
+            if let Err(error) = expand_value(value, interfaces) {
+                failures.push((format!("{origin}: `{key}` of host_network \"{name}\""), error));
             }
         }
     }
-    merged.network_problems += problems.iter().filter(|problem| problem.ends_with(NO_MATCH)).count();
-    merged.problems.append(&mut problems);
+    for (setting, error) in failures {
+        merged.network_problems += usize::from(matches!(error, TemplateError::NoAddress(_)));
+        let (TemplateError::NoAddress(message) | TemplateError::Invalid(message)) = error;
+        merged.problems.push(format!("{setting} {message}"));
+    }
 }
 
-fn expand_value(value: &mut SettingValue, interfaces: &[Interface]) -> Result<(), String> {
+fn expand_value(value: &mut SettingValue, interfaces: &[Interface]) -> Result<(), TemplateError> {
     match value {
         SettingValue::Text(text) => *text = expand(text, interfaces)?,
         SettingValue::List(list) => {
@@ -93,19 +101,19 @@ fn expand_value(value: &mut SettingValue, interfaces: &[Interface]) -> Result<()
 }
 
 /// Expands the templates in `text` for a machine with these interfaces.
-///
-/// # Errors
-///
-/// The end of a message with the name of the setting as subject.
-pub(crate) fn expand(text: &str, interfaces: &[Interface]) -> Result<String, String> {
+fn expand(text: &str, interfaces: &[Interface]) -> Result<String, TemplateError> {
+    let unresolved = |reason: &str| format!("cannot be resolved: {text:?} {reason}");
     let mut expanded = String::new();
     let mut rest = text;
     while let Some((before, after)) = rest.split_once("{{") {
-        let (template, behind) =
-            after.split_once("}}").ok_or_else(|| format!("has an unterminated template: {text:?}"))?;
+        let (template, behind) = after
+            .split_once("}}")
+            .ok_or_else(|| TemplateError::Invalid(format!("has an unterminated template: {text:?}")))?;
         expanded.push_str(before);
-        let value =
-            evaluate(template, interfaces).map_err(|reason| format!("cannot be resolved: {text:?} {reason}"))?;
+        let value = evaluate(template, interfaces).map_err(|reason| TemplateError::Invalid(unresolved(&reason)))?;
+        if value.is_empty() {
+            return Err(TemplateError::NoAddress(unresolved("matches no address of this machine")));
+        }
         expanded.push_str(&value);
         rest = behind;
     }
@@ -120,7 +128,6 @@ fn evaluate(template: &str, interfaces: &[Interface]) -> Result<String, String> 
         value = Some(call(name, args, value, interfaces)?);
     }
     match value {
-        Some(PipelineValue::Text(text)) if text.is_empty() => Err(NO_MATCH.to_owned()),
         Some(PipelineValue::Text(text)) => Ok(text),
         Some(PipelineValue::Addresses(_)) => Err("results in a list: add `| attr \"address\"`".to_owned()),
         None => Err("has an empty command".to_owned()),
@@ -414,7 +421,6 @@ mod tests {
     #[test]
     fn an_invalid_template_is_rejected_with_a_reason() {
         for (template, reason) in [
-            ("{{ GetInterfaceIP \"wlan7\" }}", "matches no address of this machine"),
             ("{{ GetPrivatIP }}", "`GetPrivatIP`, which is unknown"),
             ("{{ GetPrivateInterfaces }}", "add `| attr \"address\"`"),
             ("{{ GetPrivateIP", "unterminated template"),
@@ -424,7 +430,14 @@ mod tests {
             ("{{ range GetAllInterfaces }}x{{ end }}", "`range`, which is unknown"),
         ] {
             let error = expand(template, &interfaces()).unwrap_err();
-            assert!(error.contains(reason), "{template}: {error}");
+            assert!(matches!(&error, TemplateError::Invalid(text) if text.contains(reason)), "{template}: {error:?}");
         }
+    }
+
+    #[test]
+    fn a_template_without_a_matching_address_is_not_invalid() {
+        let error = expand("{{ GetInterfaceIP `wlan7` }}", &interfaces()).unwrap_err();
+        let message = "cannot be resolved: \"{{ GetInterfaceIP `wlan7` }}\" matches no address of this machine";
+        assert_eq!(error, TemplateError::NoAddress(message.to_owned()));
     }
 }
