@@ -1,4 +1,4 @@
-//! Warns of certificates that end soon.
+//! Warns of certificates that expire soon.
 
 use std::time::Duration;
 
@@ -9,28 +9,28 @@ use tracing::{error, warn};
 
 /// Longest time between two checks of a certificate's dates.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(3600);
-/// Time before the certificate's end at which the operator is warned.
+/// Time before a certificate expires at which the operator is warned.
 const EARLY_WARNING: SignedDuration = SignedDuration::from_hours(30 * 24);
-/// Time before its end at which the operator is warned again.
+/// Time before it expires at which the operator is warned again.
 const LATE_WARNING: SignedDuration = SignedDuration::from_hours(3 * 24);
 
-/// Time until the next check of a certificate that ends at `not_after`.
+/// Time until the next check of a certificate that expires at `not_after`.
 pub(super) fn until_next_check(not_after: Timestamp, now: Timestamp) -> Duration {
-    // Connections fail from the end on, and the log has to say why.
+    // Connections fail as soon as the certificate expires, and the log has to say why.
     let left = Duration::try_from(not_after.duration_since(now)).ok().map(|left| left + Duration::from_secs(1));
     left.map_or(CHECK_INTERVAL, |left| left.min(CHECK_INTERVAL))
 }
 
-/// What was logged about the end of a certificate.
+/// What was logged about the expiry of a certificate.
 #[derive(Debug)]
 pub(super) struct Expiry {
-    /// What the certificate is for.
+    /// The purpose of the certificate.
     name: &'static str,
-    /// The last logged stage, and the end of the certificate that it was about.
+    /// The last logged stage, and the expiry time of the certificate that it was about.
     logged: Mutex<(Timestamp, Lifetime)>,
 }
 
-/// How far a certificate is from its end.
+/// How close a certificate is to its expiry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Lifetime {
     Long,
@@ -44,7 +44,7 @@ impl Expiry {
         Self { name, logged: Mutex::new((Timestamp::MIN, Lifetime::Long)) }
     }
 
-    /// Logs each stage before the certificate's end once.
+    /// Logs each stage of the certificate's expiry once.
     pub(super) fn check(&self, certificate: &CertificateInfo, validity: Result<(), FileError>, now: Timestamp) {
         let CertificateInfo { not_before, not_after, .. } = *certificate;
         let left = not_after.duration_since(now);
@@ -66,7 +66,10 @@ impl Expiry {
             Ok(()) if lifetime == Lifetime::Long => {}
             Ok(()) => {
                 let days_left = left.as_hours() / 24;
-                warn!(certificate = name, %not_after, days_left, "certificate ends soon; replace it and send SIGHUP");
+                warn!(
+                    certificate = name, %not_after, days_left,
+                    "certificate expires soon; replace it and send SIGHUP"
+                );
             }
         }
     }
@@ -82,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_of_a_certificate_is_noticed_at_once() {
+    fn the_expiry_of_a_certificate_is_noticed_at_once() {
         let now = Timestamp::now();
         let pause = |left| until_next_check(now + SignedDuration::from_secs(left), now).as_secs();
         assert_eq!((pause(30), pause(0), pause(-5), pause(86_400)), (31, 1, 3600, 3600));
