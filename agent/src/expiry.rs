@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn each_stage_before_the_end_of_a_certificate_is_logged_once() {
+    fn each_stage_of_the_expiry_of_a_certificate_is_logged_once() {
         let dir = tempfile::tempdir().unwrap();
         let valid_for = Duration::from_secs(100 * 24 * 60 * 60);
         let request = AuthorityRequest { subject: Subject::default(), valid_for, permitted_domains: Vec::new() };
@@ -101,17 +101,24 @@ mod tests {
         std::fs::write(&path, format!("{}{}", created.certificate, created.key.as_str())).unwrap();
         let certificate = CertifiedIdentity::load(&path, &path).unwrap();
         let expiry = Expiry::new("test");
-        let mut stages = Vec::new();
+        let log = tempfile::NamedTempFile::new().unwrap();
+        let subscriber = tracing_subscriber::fmt().with_writer(log.reopen().unwrap()).with_ansi(false).finish();
+        let _default = tracing::subscriber::set_default(subscriber);
+        let mut logged = Vec::new();
         for day in 0..102 {
             let now = Timestamp::now() + SignedDuration::from_hours(day * 24);
             expiry.check(certificate.info(), certificate.check_validity(now), now);
-            let (_, lifetime) = *expiry.logged.lock();
-            if stages.last().is_none_or(|(_, last)| *last != lifetime) {
-                stages.push((day, lifetime));
-            }
+            let text = std::fs::read_to_string(log.path()).unwrap();
+            logged.extend(text.lines().skip(logged.len()).map(|line| (day, line.to_owned())));
         }
-        let expected =
-            [(0, Lifetime::Long), (70, Lifetime::DaysLeft), (97, Lifetime::HoursLeft), (100, Lifetime::Invalid)];
-        assert_eq!(stages, expected);
+        let expected = [
+            (70, "WARN", "certificate expires soon"),
+            (97, "WARN", "certificate expires soon"),
+            (100, "ERROR", "certificate is not valid"),
+        ];
+        assert_eq!(logged.len(), expected.len(), "{logged:#?}");
+        for ((day, line), (expected_day, level, message)) in logged.iter().zip(expected) {
+            assert!(*day == expected_day && line.contains(level) && line.contains(message), "day {day}: {line}");
+        }
     }
 }
