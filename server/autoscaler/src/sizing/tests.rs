@@ -69,19 +69,31 @@ impl SizedTask {
     }
 }
 
+/// The recommendation for a task that uses `used` MiB: 15 % more.
+const fn with_headroom(used: u32) -> u32 {
+    used + used * 15 / 100
+}
+
+/// The recommendation after an OOM kill at `limit` MiB: 50 % more.
+const fn above_kill(limit: u32) -> u32 {
+    limit + limit / 2
+}
+
 fn killed_at(limit_mb: u32) -> impl Fn(&mut Assessment<'_>) {
     move |it| it.oom_kill = Some(OomKill { limit_mb, age: HOUR })
 }
 
 #[test]
 fn the_highest_strategy_with_headroom_is_recommended_within_the_bounds() {
+    // Their median is 100, their mean 200, and their maximum 400, which is the default strategy for memory.
+    let samples = [100, 100, 400];
     let median = json!({ "strategy": { "app-sizing-percentile": { "percentile": "50" } } });
     let named = |name: &str| json!({ "strategy": { name: {} } });
     for (scaling, expected) in [
-        (json!({}), Some(460)),
-        (json!({ "Policy": { "check": { "a": named("app-sizing-max") } } }), Some(460)),
-        (json!({ "Policy": { "check": { "a": median } } }), Some(115)),
-        (json!({ "Policy": { "check": { "a": median, "b": named("app-sizing-avg") } } }), Some(230)),
+        (json!({}), Some(with_headroom(400))),
+        (json!({ "Policy": { "check": { "a": named("app-sizing-max") } } }), Some(with_headroom(400))),
+        (json!({ "Policy": { "check": { "a": median } } }), Some(with_headroom(100))),
+        (json!({ "Policy": { "check": { "a": median, "b": named("app-sizing-avg") } } }), Some(with_headroom(200))),
         (json!({ "Policy": { "check": { "a": named("a-plugin") } } }), None),
         (json!({ "Policy": { "evaluate_after": "61m" } }), None),
         (json!({ "Min": 500 }), Some(500)),
@@ -89,14 +101,18 @@ fn the_highest_strategy_with_headroom_is_recommended_within_the_bounds() {
         (json!({ "Min": 1001 }), Some(1001)),
         (json!({ "Enabled": false }), None),
     ] {
-        assert_eq!(SizedTask::new(scaling.clone()).evaluate(&[100, 100, 400], |_| {}), expected, "{scaling}");
+        assert_eq!(SizedTask::new(scaling.clone()).evaluate(&samples, |_| {}), expected, "{scaling}");
     }
 }
 
 #[test]
 fn a_recommendation_follows_large_changes_and_ends_when_the_reservation_fits() {
     let mut task = SizedTask::new(json!({}));
-    assert_eq!([800, 200, 210, 400, 860].map(|used| task.using(used)), [None, Some(230), Some(230), Some(460), None]);
+    // With headroom, 800 and 860 are within 10 % and 5 % of the reservation, and 210 is within 10 % of 200.
+    assert_eq!(
+        [800, 200, 210, 400, 860].map(|used| task.using(used)),
+        [None, Some(with_headroom(200)), Some(with_headroom(200)), Some(with_headroom(400)), None]
+    );
 }
 
 #[test]
@@ -104,29 +120,33 @@ fn a_dismissed_recommendation_returns_only_with_another_value() {
     let mut task = SizedTask::new(json!({}));
     task.using(200);
     task.stored.as_mut().unwrap().is_dismissed = true;
-    assert_eq!([200, 240, 300].map(|used| task.using(used)), [None, None, Some(345)]);
+    // 240 is within 25 % of the dismissed usage, and 300 is not.
+    assert_eq!([200, 240, 300].map(|used| task.using(used)), [None, None, Some(with_headroom(300))]);
 }
 
 #[test]
 fn a_cooldown_delays_only_lower_values() {
     let mut task = SizedTask::new(json!({ "Policy": { "cooldown": "1h" } }));
-    assert_eq!([200, 400, 200].map(|used| task.using(used)), [Some(230), Some(460), Some(460)]);
-    assert_eq!(task.evaluate(&[200], |it| it.now = it.now.plus(HOUR)), Some(230));
-    assert_eq!(task.evaluate(&[], killed_at(1000)), Some(1500));
+    assert_eq!(
+        [200, 400, 200].map(|used| task.using(used)),
+        [Some(with_headroom(200)), Some(with_headroom(400)), Some(with_headroom(400))]
+    );
+    assert_eq!(task.evaluate(&[200], |it| it.now = it.now.plus(HOUR)), Some(with_headroom(200)));
+    assert_eq!(task.evaluate(&[], killed_at(1000)), Some(above_kill(1000)));
 }
 
 #[test]
 fn the_peak_with_page_cache_bounds_decreases_and_asks_for_no_increase() {
     let with_peak = |scaling, peak| SizedTask::new(scaling).evaluate(&[20], |it| it.peak = Some(peak));
-    assert_eq!([with_peak(json!({}), 200), with_peak(json!({}), 1000)], [Some(230), None]);
+    assert_eq!([with_peak(json!({}), 200), with_peak(json!({}), 1000)], [Some(with_headroom(200)), None]);
     let of_samples = json!({ "Policy": { "check": { "a": { "strategy": { "app-sizing-percentile": {} } } } } });
-    assert_eq!(with_peak(of_samples, 1000), Some(23));
+    assert_eq!(with_peak(of_samples, 1000), Some(with_headroom(20)));
 }
 
 #[test]
 fn memory_is_not_lowered_where_peaks_cannot_be_measured() {
     for (driver, kind, expected) in
-        [("wasm", "service", None), ("docker", "batch", None), ("docker", "service", Some(23))]
+        [("wasm", "service", None), ("docker", "batch", None), ("docker", "service", Some(with_headroom(20)))]
     {
         let mut task = SizedTask::new(json!({}));
         (task.job.task_groups[0].tasks[0].driver, task.job.r#type) = (driver.into(), kind.into());
@@ -137,7 +157,7 @@ fn memory_is_not_lowered_where_peaks_cannot_be_measured() {
 #[test]
 fn a_kill_at_a_former_limit_bounds_decreases_and_asks_for_no_increase() {
     let after = |limit| SizedTask::new(json!({})).evaluate(&[20], killed_at(limit));
-    assert_eq!([after(400), after(900)], [Some(600), None]);
+    assert_eq!([after(400), after(900)], [Some(above_kill(400)), None]);
 }
 
 #[test]
@@ -183,6 +203,7 @@ fn a_recommendation_says_that_no_node_is_large_enough() {
         let largest = LargestNode { resource: Resource::Memory, capacity };
         task.assess(&[2000], |it| it.largest_node = Some(largest)).decision().unwrap()
     };
+    assert_eq!(with_headroom(2000), 2300);
     assert!(decision(2048).ends_with("then needs 2300 MiB, but the largest node of its pool has 2048"));
     assert!(decision(2300).ends_with("plus 15%"));
 }
