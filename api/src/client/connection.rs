@@ -111,8 +111,8 @@ async fn timed<T>(within: Duration, connecting: impl Future<Output = std::io::Re
     tokio::time::timeout(within, connecting).await.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()))
 }
 
-/// The path of a socket has at most 107 bytes, which that of a task's `api.sock` can exceed. A longer one is reached
-/// through a descriptor of its directory.
+/// The path of a socket has at most 107 bytes, and the path of a task's `api.sock` can be longer. Such a socket is
+/// reached through a descriptor of its directory.
 async fn connect_unix(path: &Path) -> std::io::Result<UnixStream> {
     match path.parent().zip(path.file_name()).filter(|_| path.as_os_str().len() > 107) {
         Some((dir, name)) => {

@@ -20,7 +20,7 @@ impl Client {
         self.accepted(connection, response, TRANSFER_TIMEOUT).await
     }
 
-    /// Replaces the replicated state by that of a backup.
+    /// Replaces the replicated state by a backup's state.
     pub async fn restore_snapshot(&self, backup: Bytes) -> Result<(), Error> {
         let query = Query::default().add_defaults(self.config());
         let (connection, response) = self.send(Method::PUT, PATH, &query, backup, TRANSFER_TIMEOUT).await?;

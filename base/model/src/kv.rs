@@ -21,7 +21,7 @@ pub struct KeyQuery {
     /// A folder ends with a slash, unless it is the root.
     pub name: String,
     pub is_folder: bool,
-    /// Consul's datacenter; empty for that of its agent.
+    /// Consul's datacenter; empty for the datacenter of its agent.
     pub datacenter: String,
 }
 

@@ -24,7 +24,7 @@ pub(crate) enum DnsCommand {
 #[derive(Debug, clap::Args)]
 pub(crate) struct DnsSetupArgs {
     /// Address at which the agent answers DNS questions
-    // Not `address`, which is that of the agent's HTTP API in all commands.
+    // Not `address`, which names the agent's HTTP API in all commands.
     #[arg(long, value_name = "address", default_value = "127.0.0.1:8600")]
     dns_address: SocketAddr,
     /// Only print what would be written

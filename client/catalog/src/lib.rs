@@ -59,7 +59,7 @@ struct Known {
     follows_metered: bool,
     /// `None` until the servers have answered.
     metered: Option<Arc<[MeteredService]>>,
-    /// The status of this node's instances, by ID. It is newer than that from the servers.
+    /// The status of this node's instances, by ID. It is newer than the servers' status.
     own: BTreeMap<String, ServiceStatus>,
     unlisted: UnlistedInstances,
 }

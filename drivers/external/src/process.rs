@@ -16,7 +16,7 @@ use crate::connection::{Connection, excerpt};
 
 const KEY_PREFIX: &str = "plugin.";
 
-/// Plugins refuse to run without it, so that nobody starts one by mistake.
+/// The handshake variable. Plugins refuse to run without it, so that they are not started by mistake.
 const COOKIE: (&str, &str) =
     ("NOMAD_PLUGIN_MAGIC_COOKIE", "e4327c2e01eabfd75a8a67adb114fb34a757d57eee7728d857a8cec6e91a7255");
 

@@ -87,7 +87,7 @@ pub enum TrialFailure {
 }
 
 impl Setback {
-    /// Whether the binary gets no further trial. One fault may be that of a busy machine, and a bad link breaks often.
+    /// Whether the binary gets no further trial. One fault may come from a busy machine, and a bad link breaks often.
     pub(crate) const fn is_final(&self) -> bool {
         match self.failure {
             TrialFailure::Crashed(_) | TrialFailure::Hung | TrialFailure::NoServer => self.faults >= 2,

@@ -2,7 +2,7 @@
 //! missing ones.
 //!
 //! An entry consists of `<key>.cwasm` with the machine code, and `<key>.json` with its size and hash, which is written
-//! last. The key contains the engine's hash and that of the module. An agent verifies the hash of an entry on first use
+//! last. The key contains the engine's hash and the module's hash. An agent verifies the hash of an entry on first use
 //! and whenever the file has changed since. Damaged entries are removed and compiled again.
 
 use std::collections::HashMap;

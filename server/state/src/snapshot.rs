@@ -1,7 +1,7 @@
 //! Snapshots of the state: written from a clone while the applier continues, read when a server starts.
 //!
-//! The file format is that of `records`. Counts, indexes and the usage view are derived when a snapshot is read.
-//! No function here is generic, so that only this crate compiles the encoders and decoders of the records.
+//! `records` defines the file format. Counts, indexes and the usage view are derived when a snapshot is read. No
+//! function here is generic, so that only this crate compiles the encoders and decoders of the records.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};

@@ -142,7 +142,7 @@ mod tests {
 
     use super::*;
 
-    /// Every name with its new value; that of a block is empty.
+    /// Every name with its new value; a block's value is empty.
     fn entries(fields: &[FieldDiff], objects: &[ObjectDiff]) -> Vec<(String, String)> {
         let mut all: Vec<_> = fields.iter().map(|field| (field.name.clone(), field.new.clone())).collect();
         for object in objects.iter().filter(|it| !FREE_FORM.iter().any(|name| snake_case(name) == it.name)) {

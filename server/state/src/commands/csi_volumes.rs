@@ -123,7 +123,7 @@ fn record_owner(tx: &mut Tx<'_>, volume: &CsiVolume) {
     }
 }
 
-/// Rejects data of another namespace than that of `key`.
+/// Rejects data that belongs to another namespace than `key` does.
 fn require_own(state: &State, data: &ExternalKey, key: &VolumeKey) -> Result<(), Reply> {
     if state.csi_owner(data).is_none_or(|owner| owner.namespace == key.namespace) {
         return Ok(());
