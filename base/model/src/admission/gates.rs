@@ -18,9 +18,9 @@ pub enum Effect {
     Warned,
 }
 
-/// An unimplemented feature.
+/// A feature that jobs can ask for, and how admission answers them.
 #[derive(Debug, Clone, Copy)]
-pub struct Gate {
+pub struct UnimplementedFeature {
     /// The block, attribute or template function that requests it.
     pub block: &'static str,
     /// What happens to a job that uses it.
@@ -30,41 +30,50 @@ pub struct Gate {
     uses: fn(&Job) -> Vec<FieldPath>,
 }
 
+/// The earlier name, which programs can reach through `orch_api::model`.
+#[deprecated = "renamed to `UnimplementedFeature`"]
+#[doc(hidden)]
+pub type Gate = UnimplementedFeature;
+
 /// All unimplemented features.
-pub fn remaining() -> &'static [Gate] {
-    GATES
+pub fn remaining() -> &'static [UnimplementedFeature] {
+    FEATURES
 }
 
 /// Reports the unimplemented features that a canonical job uses.
 pub(super) fn check(job: &Job, ctx: &AdmissionContext<'_>, report: &mut Report) {
-    for gate in GATES {
-        let uses = (gate.uses)(job);
+    for feature in FEATURES {
+        let uses = (feature.uses)(job);
         let Some(first) = uses.first() else { continue };
-        match gate.effect {
+        match feature.effect {
             Effect::Refused => {
-                let message = format!("`{}` {}", gate.block, gate.sentence);
+                let message = format!("`{}` {}", feature.block, feature.sentence);
                 for error in uses.into_iter().map(|path| FieldError { path, message: message.clone() }) {
                     if ctx.servers_decide { report.doubt(error) } else { report.refuse(error) }
                 }
             }
             Effect::Warned => {
                 let more = if uses.len() > 1 { format!(" (and {} more)", uses.len() - 1) } else { String::new() };
-                report.warnings.push(format!("{first}{more}: `{}` {}", gate.block, gate.sentence));
+                report.warnings.push(format!("{first}{more}: `{}` {}", feature.block, feature.sentence));
             }
         }
     }
 }
 
-const fn refused(block: &'static str, sentence: &'static str, uses: fn(&Job) -> Vec<FieldPath>) -> Gate {
-    Gate { block, effect: Effect::Refused, sentence, uses }
+const fn refused(
+    block: &'static str,
+    sentence: &'static str,
+    uses: fn(&Job) -> Vec<FieldPath>,
+) -> UnimplementedFeature {
+    UnimplementedFeature { block, effect: Effect::Refused, sentence, uses }
 }
 
-const fn warned(block: &'static str, sentence: &'static str, uses: fn(&Job) -> Vec<FieldPath>) -> Gate {
-    Gate { block, effect: Effect::Warned, sentence, uses }
+const fn warned(block: &'static str, sentence: &'static str, uses: fn(&Job) -> Vec<FieldPath>) -> UnimplementedFeature {
+    UnimplementedFeature { block, effect: Effect::Warned, sentence, uses }
 }
 
 #[rustfmt::skip]
-const GATES: &[Gate] = &[
+const FEATURES: &[UnimplementedFeature] = &[
     refused("native", "needs Consul's mesh, which is not supported: use `sidecar_service` with `upstreams`", |job| {
         in_connect(job, |service| service.connect.as_ref().is_some_and(|connect| connect.native))
     }),
@@ -272,10 +281,10 @@ mod tests {
     #[test]
     #[expect(clippy::print_stdout, reason = "run with --no-capture, it lists the unimplemented features")]
     fn each_unimplemented_feature_has_one_row() {
-        for gate in remaining() {
-            println!("{:?}: {} {}", gate.effect, gate.block, gate.sentence);
+        for feature in remaining() {
+            println!("{:?}: {} {}", feature.effect, feature.block, feature.sentence);
         }
-        let mut names: Vec<_> = remaining().iter().map(|gate| gate.block).collect();
+        let mut names: Vec<_> = remaining().iter().map(|feature| feature.block).collect();
         names.sort_unstable();
         names.dedup();
         assert_eq!(names.len(), remaining().len());
