@@ -4,12 +4,9 @@ use std::collections::BTreeMap;
 
 use orch_acl::{Acl, Level, NamespaceCapability as Capability};
 use orch_model::Job;
+use orch_model::csi::FENCES_ADVICE;
 use orch_model::job::TaskGroup;
 use orch_state::State;
-
-/// For a plugin that detaches volumes, and whose job does not say whether that is a fence.
-pub(crate) const FENCES_ADVICE: &str =
-    "if a detach cuts a node off, set `fences = true` in the plugin's `csi_plugin` block";
 
 pub(crate) fn uses_csi(job: &Job) -> bool {
     job.task_groups.iter().any(TaskGroup::has_csi_volumes) || job.csi_plugins().next().is_some()

@@ -23,6 +23,7 @@ mod usage;
 pub use crate::node::csi_plugins::{ControllerFeature, NodeFeature, NodeService, PluginReport, PluginRole, Topology};
 pub use attachment::{Attachment, AttachmentState};
 pub use external::{ExternalKey, ExternalKind, Ownership};
+pub use plugin::FENCES_ADVICE;
 pub use share::{BUILT_IN_PREFIX, Protocol, Share};
 pub use usage::{CsiAccess, CsiAsk, CsiCapability, VolumeUse};
 

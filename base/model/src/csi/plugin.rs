@@ -3,6 +3,9 @@
 use super::PluginRole;
 use crate::job::{Job, TaskCsiPluginConfig, TaskGroup};
 
+/// Advice for a plugin that detaches volumes, and whose job does not say whether a detach is a fence.
+pub const FENCES_ADVICE: &str = "if a detach cuts a node off, set `fences = true` in the plugin's `csi_plugin` block";
+
 impl TaskCsiPluginConfig {
     /// Admission refuses other types.
     pub fn role(&self) -> PluginRole {

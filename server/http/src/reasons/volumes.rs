@@ -4,14 +4,13 @@ use std::collections::BTreeSet;
 
 use orch_api::why::Reason;
 use orch_model::allocation::{EventKind, TaskRunState};
-use orch_model::csi::{Attachment, AttachmentState, CsiAsk};
+use orch_model::csi::{Attachment, AttachmentState, CsiAsk, FENCES_ADVICE};
 use orch_model::node::NodeStatus;
 use orch_model::{Allocation, Job, Namespace};
 use orch_state::State;
 use orch_state::csi_fit::{NodeRefusal, VolumeRefusal, has_one_writer, reaches};
 
 use super::command::{command, short_id, status_command};
-use crate::csi_admission::FENCES_ADVICE;
 
 fn reason(text: String, command: String) -> Reason {
     Reason { text, command, ..Reason::default() }
