@@ -11,7 +11,7 @@ use orch_client::Client;
 use orch_config::{AuditConfig, VaultConfig};
 use orch_failure::ErrorChain;
 
-use orch_http::{Admission, AgentInfo, AgentLog, AllowedHosts, AuditTrail, LocalNode};
+use orch_http::{AgentInfo, AgentLog, AllowedHosts, AuditTrail, LocalNode};
 use orch_jobspec::{ParseOptions, Source, Variables};
 use orch_model::NodeId;
 use orch_server::{Server, StopMode};
@@ -384,7 +384,7 @@ fn agent_info(config: &orch_config::Agent) -> AgentInfo {
         acl: config.http.acl.clone(),
         oidc_issuer: config.http.oidc_issuer.clone(),
         search: config.http.search.clone(),
-        admission: Admission {
+        admission: orch_admission::Settings {
             default_priority: config.http.job_default_priority,
             max_priority: config.http.job_max_priority,
             max_count: config.http.job_max_count,
@@ -396,8 +396,8 @@ fn agent_info(config: &orch_config::Agent) -> AgentInfo {
             drivers: NAMES.to_vec(),
             driver_options: OPTIONS,
             vaults: config.vault.admitted.clone(),
-            consul: config.consul.as_ref().map(|consul| consul.identities.clone()).unwrap_or_default(),
         },
+        consul_identities: config.consul.as_ref().map(|consul| consul.identities.clone()).unwrap_or_default(),
         allowed_hosts: AllowedHosts {
             own_names: config.http.own_names.clone(),
             configured: config.http.allowed_hosts.clone(),

@@ -39,6 +39,8 @@ pub(crate) const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-telemetry", &["orch-failure", "orch-http-client", "orch-model"]),
     // Policies are text that users write; what they permit does not depend on the state.
     ("orch-acl", &["orch-hcl"]),
+    // Judges a job by the state and by policies. The scheduler knows which dependencies can never be met.
+    ("orch-admission", &["orch-acl", "orch-ingress-tags", "orch-model", "orch-scheduler", "orch-state"]),
     // Tokens depend on keys and the clock only; the servers store the keys.
     ("orch-identity", &["orch-model"]),
     // Speaks with identity providers, and knows nothing of tokens and the state.
@@ -53,6 +55,7 @@ pub(crate) const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-go-syntax",
             "orch-model",
             "orch-acl",
+            "orch-admission",
             "orch-identity",
             "orch-oidc",
             "orch-api",
@@ -65,8 +68,6 @@ pub(crate) const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-node-api",
             "orch-tls",
             "orch-http-server",
-            // Whether another job has the same route.
-            "orch-ingress-tags",
             // A trace begins with its request.
             "orch-telemetry",
             // Requests are recorded where they arrive.
@@ -245,6 +246,7 @@ pub(crate) const BANNED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-wal", &["tokio", "openraft"]),
     ("orch-state", &["tokio", "openraft", "rand"]),
     ("orch-acl", &["tokio", "openraft", "rand"]),
+    ("orch-admission", &["tokio", "axum", "http", "openraft", "rand"]),
     ("orch-identity", &["tokio", "openraft"]),
     ("orch-scheduler", &["tokio", "openraft", "rand"]),
     ("orch-autoscaler", &["tokio", "openraft", "rand"]),
@@ -295,6 +297,7 @@ pub(crate) const WITHOUT_CYCLES: &[&str] = &[
     "proto",
     "server",
     "server/acl",
+    "server/admission",
     "server/autoscaler",
     "integrations/acme",
     "server/identity",

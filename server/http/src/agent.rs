@@ -7,7 +7,6 @@ use std::time::Duration;
 use http::{HeaderName, HeaderValue};
 use orch_api::job::JobParseRequest;
 use orch_model::Job;
-use orch_model::admission::{AdmissionContext, VaultCluster};
 use orch_model::identity::ConsulIdentities;
 use orch_thread_safe::ThreadSafe;
 use serde_json::Value;
@@ -88,8 +87,10 @@ pub struct AgentInfo {
     pub oidc_issuer: Option<String>,
     /// Settings of the fuzzy search.
     pub search: SearchSettings,
-    /// Inputs of admission besides the job.
-    pub admission: Admission,
+    /// Defaults and limits of jobs.
+    pub admission: orch_admission::Settings,
+    /// The identities with which workloads log in to Consul.
+    pub consul_identities: ConsulIdentities,
     /// Names of the agent beside `localhost` and addresses; web pages of these hosts may change things.
     pub allowed_hosts: AllowedHosts,
     /// Headers added to every answer.
@@ -144,71 +145,10 @@ impl Default for SearchSettings {
     }
 }
 
-/// The cluster's limits on jobs, as the agent is configured.
-#[derive(Debug, Clone)]
-pub struct Admission {
-    /// The priority of a job that names none.
-    pub default_priority: i64,
-    /// The highest priority.
-    pub max_priority: i64,
-    /// Maximum number of allocations in the groups of a job together; 0 is unlimited.
-    pub max_count: i64,
-    /// Names of the `apm` blocks; `None` without a built-in autoscaler.
-    pub metric_sources: Option<Vec<String>>,
-    /// The names of the drivers that exist.
-    pub drivers: Vec<&'static str>,
-    /// The keys that the `config` of a driver's tasks may have, by the driver's name.
-    pub driver_options: &'static [(&'static str, &'static [&'static str])],
-    /// The Vault clusters that tasks can use.
-    pub vaults: Vec<VaultCluster>,
-    /// The identities with which workloads log in to Consul.
-    pub consul: ConsulIdentities,
-}
-
-impl Default for Admission {
-    fn default() -> Self {
-        let usual = AdmissionContext::new(&[]);
-        Self {
-            default_priority: usual.default_priority,
-            max_priority: usual.max_priority,
-            max_count: usual.max_count,
-            metric_sources: None,
-            drivers: Vec::new(),
-            driver_options: &[],
-            vaults: Vec::new(),
-            consul: ConsulIdentities::default(),
-        }
-    }
-}
-
 impl AgentInfo {
     /// Rejects requests for another region; an empty name means the agent's own.
     pub(crate) fn check_region(&self, wanted: &str) -> Result<(), Error> {
         if wanted.is_empty() || wanted == self.region { Ok(()) } else { Err(Error::other_region(wanted, &self.region)) }
-    }
-
-    /// Settings of the agent that admission needs.
-    pub(crate) fn admission_context(&self) -> AdmissionContext<'_> {
-        let Admission {
-            default_priority,
-            max_priority,
-            max_count,
-            drivers,
-            driver_options,
-            vaults,
-            consul: _,
-            metric_sources: _,
-        } = &self.admission;
-        let mut context = AdmissionContext::new(drivers);
-        if !self.region.is_empty() {
-            context.region = &self.region;
-        }
-        context.default_priority = *default_priority;
-        context.max_priority = *max_priority;
-        context.max_count = *max_count;
-        context.driver_options = driver_options;
-        context.vaults = vaults;
-        context
     }
 }
 

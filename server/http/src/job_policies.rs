@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use orch_acl::{Policy, Workload};
+use orch_admission::task_variables::workloads;
 use orch_model::acl::{AclPolicy, WorkloadScope};
 use orch_model::admission::{TaskRead, reads_of_task};
 use orch_model::job::JobStatus;
@@ -19,7 +20,6 @@ use crate::control::Consistency;
 use crate::error::Error;
 use crate::other_region::authority;
 use crate::routes::acl::change;
-use crate::task_variables::workloads;
 
 /// Policies that are proposed at a time.
 const BATCH: usize = 64;

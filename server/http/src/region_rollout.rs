@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use orch_api::job::JobRegisterRequest;
-use orch_model::admission::{FieldError, FieldPath, Step};
 use orch_model::diff::same_spec;
 use orch_model::region::{OnFailure, OrderedRequest, RegionPhase, RolloutId, RolloutOrder};
 use orch_model::{Job, JobKey, StateIndex, Timestamp};
 use orch_node_api::token_of;
 use orch_state::commands::{ChangeRollout, DeregisterJob, RegisterJob};
 use orch_state::region_rollout::{RegionRollout, RegionalChange};
-use orch_state::{Command, RULES_WITH_LOCAL_OVERRIDES, RULES_WITH_REGIONS, State};
+use orch_state::{Command, RULES_WITH_LOCAL_OVERRIDES, State};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use uuid::Uuid;
 
@@ -45,23 +44,6 @@ impl OfferedRollout {
         };
         request.extension(self).body(body)
     }
-}
-
-/// Turns a multiregion job into the copy for this region, or for its first one if it does not run here.
-///
-/// Returns an error for each region that is not joined: this one could not wait for its turn.
-pub(crate) fn specialise(job: &mut Job, own: &str, state: &State) -> Vec<FieldError> {
-    let error = |message| FieldError { path: FieldPath(vec![Step::Attr("multiregion")]), message };
-    let Some(first) = job.regions().next() else { return Vec::new() };
-    if state.rules() < RULES_WITH_REGIONS {
-        return vec![error("is not supported by all servers yet: upgrade them first".to_owned())];
-    }
-    let region = job.regions().find(|name| *name == own).unwrap_or(first).to_owned();
-    job.specialise_for(&region);
-    let unknown = job.regions().filter(|name| *name != own && state.region(name).is_none());
-    unknown
-        .map(|name| error(format!("region {name:?} is not joined to region {own:?}: see `orch region list`")))
-        .collect()
 }
 
 /// Begins the rollout of the multiregion job in `request`. `command` registers this region's copy.

@@ -11,7 +11,7 @@ use orch_model::evaluation::{EvalStatus, Trigger};
 use orch_model::{Allocation, Job, JobKey, diff};
 use orch_state::{Command, commands};
 
-use super::{allocations, deployments, evaluations, jobs};
+use super::{admission, allocations, deployments, evaluations, jobs};
 use crate::Response;
 use crate::access::denied;
 use crate::call::Call;
@@ -217,7 +217,7 @@ fn submission_of(view: &View, key: &JobKey, version: u64) -> Option<JobSubmissio
 async fn plan(mut call: Call, id: String) -> Result<Response, Error> {
     let request: JobPlanRequest = call.json().await?;
     let mut job = jobs::given(&call, request.job, Some(&id))?;
-    let report = jobs::admit(&call, &mut job).await?;
+    let report = admission::admit(&call, &mut job).await?;
     if job.pinned_variables().next().is_some() {
         // As a registration would, or the job would always differ from the stored one.
         let view = call.agent.control()?.view(Consistency::Linearizable).await?;

@@ -10,6 +10,7 @@ mod acl_binding_rules;
 mod acl_login;
 mod acl_roles;
 mod acl_tokens;
+mod admission;
 mod agent;
 mod allocations;
 mod audit_log;

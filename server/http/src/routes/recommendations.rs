@@ -12,7 +12,7 @@ use orch_state::commands::{ChangeRecommendations, RegisterJob};
 use orch_state::{Command, State, Submission};
 use uuid::Uuid;
 
-use super::jobs;
+use super::{admission, jobs};
 use crate::access::denied;
 use crate::call::Call;
 use crate::control::{Consistency, Scope, Table};
@@ -203,8 +203,8 @@ fn ids(recommendations: &[&Recommendation]) -> Vec<String> {
 async fn resize(call: &Call, state: &State, stored: &Job, chosen: &[&Recommendation]) -> Result<ResizedJob, Error> {
     let mut job = Job { version_tag: None, ..stored.clone() };
     chosen.iter().for_each(|recommendation| recommendation.apply_to(&mut job));
-    jobs::permit_use_of_nodes(&call.acl(), &job)?;
-    let mut report = jobs::admit(call, &mut job).await?;
+    admission::permit_use_of_nodes(call, &job)?;
+    let mut report = admission::admit(call, &mut job).await?;
     let shortfall =
         |it: &&Recommendation| LargestNode::find(state, &job, it.resource)?.shortfall(job.group(&it.group)?);
     let shortfalls: BTreeSet<_> = chosen.iter().filter_map(shortfall).collect();

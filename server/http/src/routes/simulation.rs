@@ -9,7 +9,7 @@ use orch_model::{Job, JobKey, Node, NodeId};
 use orch_scheduler::simulation::{GroupEffect, Scenario, typical};
 use orch_state::{RULES_WITH_DRAINS, State};
 
-use super::jobs;
+use super::admission;
 use crate::access::denied;
 use crate::call::Call;
 use crate::control::Consistency;
@@ -88,7 +88,7 @@ async fn admit(call: &Call, job: Arc<Job>) -> Result<Job, Error> {
     if !call.acl().allows(job.namespace.as_str(), &[Capability::SubmitJob, Capability::PlanJob]) {
         return Err(denied());
     }
-    jobs::admit(call, &mut job).await?;
+    admission::admit(call, &mut job).await?;
     if job.is_template() {
         let remedy = "simulate it without its `periodic` or `parameterized` block";
         return Err(Error::invalid(format!("job {:?} never runs itself: {remedy}", job.id.as_str())));

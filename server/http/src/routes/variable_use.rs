@@ -1,6 +1,7 @@
 //! Which tasks use a variable, and which policies permit that.
 
 use orch_acl::{Acl, Policy, VariableCapability};
+use orch_admission::task_variables::{named_variables, workloads};
 use orch_api::variable::{VariablePolicy, VariableTask, VariableUse};
 use orch_state::State;
 
@@ -9,7 +10,6 @@ use crate::call::Call;
 use crate::control::{Scope, Table};
 use crate::error::Error;
 use crate::route::{Access, Capability, Route, text};
-use crate::task_variables::{named_variables, workloads};
 use crate::{Response, query};
 
 const MAX_TASKS: usize = 100;

@@ -10,7 +10,7 @@ use orch_model::diff::{self, JobDiff};
 use orch_model::{Job, JobKey};
 use orch_state::{Command, Submitter, commands};
 
-use super::jobs;
+use super::{admission, jobs};
 use crate::Response;
 use crate::call::Call;
 use crate::control::{Consistency, Scope, Table, View};
@@ -133,7 +133,7 @@ async fn revert(mut call: Call, id: String) -> Result<Response, Error> {
     let key = jobs::key(&call, &id);
     let view = call.agent.control()?.view(Consistency::Linearizable).await?;
     if let Some(version) = view.job_versions(&key).find(|job| job.version == request.job_version) {
-        jobs::permit_use_of_nodes(&call.acl(), version)?;
+        admission::permit_use_of_nodes(&call, version)?;
     }
     drop(view);
     let command = commands::RevertJob {

@@ -233,11 +233,23 @@ async fn put(mut call: Call, origin: VolumeOrigin) -> Result<Response, Error> {
     let is_new = !request.exists;
     let written = control.put_host_volume(request).await?;
     let view = control.view(Consistency::Stale).await?;
-    let namesake = crate::volume_warnings::of_new_volume(&view, &written.volume).filter(|_| is_new);
+    let namesake = namesake_warning(&view, &written.volume).filter(|_| is_new);
     let warnings =
         [warnings].into_iter().filter(|text| !text.is_empty()).chain(namesake).collect::<Vec<_>>().join("; ");
     let volume = Some(full(&view, &written.volume));
     call.written(&HostVolumeWriteResponse { volume, warnings, index: written.index.0 }, written.index)
+}
+
+/// The warning for a new volume whose name its namespace has on another node, too.
+fn namesake_warning(view: &View, volume: &HostVolume) -> Option<String> {
+    let is_namesake =
+        |other: &HostVolume| other.name == volume.name && other.namespace == volume.namespace && other.id != volume.id;
+    let other = view.host_volumes().find(|other| is_namesake(other))?;
+    Some(format!(
+        "volume {} on another node has the name {:?}, too: a job without `sticky = true` in its `volume` block may \
+         start on either. To change a volume, set its `id`",
+        other.id, volume.name
+    ))
 }
 
 fn checked(call: &Call, mut requested: HostVolumeShape, origin: VolumeOrigin) -> Result<PutHostVolume, Error> {

@@ -3,10 +3,11 @@
 use orch_model::Job;
 use orch_model::job::TaskGroup;
 use orch_model::load::fixed_services;
-use orch_state::State;
+
+use crate::inputs::Inputs;
 
 /// A warning for each analysed group that keeps no service name of the version that serves.
-pub(crate) fn of_job(state: &State, job: &Job) -> Vec<String> {
+pub(super) fn warnings(&Inputs { state, .. }: &Inputs<'_>, job: &Job) -> Vec<String> {
     let key = job.key();
     let warning = |group: &TaskGroup| {
         // Not the stored version: its canaries may have failed for this very reason.

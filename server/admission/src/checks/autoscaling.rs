@@ -1,23 +1,23 @@
 //! The admission of jobs whose counts an autoscaler sets.
 
 use orch_model::Job;
+use orch_model::admission::Report;
 use orch_model::scaling::{Policy, Source};
-use orch_state::{RULES_WITH_AUTOSCALING, State};
+use orch_state::RULES_WITH_AUTOSCALING;
 
-/// Gives groups without a `count` their present one, so that a plan shows no change. Returns warnings.
-///
-/// `sources` are the names of this server's `apm` blocks; `None` if its autoscaler is off.
-pub(crate) fn admit(state: &State, job: &mut Job, sources: Option<&[String]>) -> Vec<String> {
+use crate::inputs::Inputs;
+
+/// Gives groups without a `count` their present one, so that a plan shows no change. Adds only warnings.
+pub(super) fn check(&Inputs { state, settings, .. }: &Inputs<'_>, job: &mut Job, report: &mut Report) {
     let stored = state.job(&job.key());
     if let Some(stored) = stored {
         job.keep_autoscaled_counts(stored, |scaling| scaling.keep_count);
     }
-    let mut warnings = Vec::new();
     for group in &mut job.task_groups {
         // The field means nothing for tasks, and older servers could not read it in the log.
         group.tasks.iter_mut().flat_map(|task| &mut task.scaling_policies).for_each(|policy| policy.keep_count = false);
         let Some(scaling) = group.scaling.as_mut() else { continue };
-        let mut warn = |text: String| warnings.push(format!("group {:?}: {text}", group.name));
+        let mut warn = |text: String| report.warnings.push(format!("group {:?}: {text}", group.name));
         let old = stored.filter(|stored| !stored.stop).and_then(|stored| stored.group(&group.name));
         if let Some(old) = old.filter(|old| old.is_autoscaled() && old.count != group.count)
             && scaling.is_automatic()
@@ -30,12 +30,11 @@ pub(crate) fn admit(state: &State, job: &mut Job, sources: Option<&[String]>) ->
         scaling.keep_count &= state.rules() >= RULES_WITH_AUTOSCALING;
         let policy = Policy::parse(scaling).ok().flatten().filter(|_| scaling.enabled);
         for check in policy.iter().flat_map(|policy| &policy.checks) {
-            if let (Source::External { name, .. }, Some(sources)) = (&check.source, sources)
+            if let (Source::External { name, .. }, Some(sources)) = (&check.source, &settings.metric_sources)
                 && !sources.contains(name)
             {
                 warn(format!("check {:?} has no readings, because this server has no block apm {name:?}", check.name));
             }
         }
     }
-    warnings
 }

@@ -6,21 +6,21 @@ use orch_acl::{Acl, Level, NamespaceCapability as Capability};
 use orch_model::Job;
 use orch_model::csi::FENCES_ADVICE;
 use orch_model::job::TaskGroup;
-use orch_state::State;
 
-pub(crate) fn uses_csi(job: &Job) -> bool {
-    job.task_groups.iter().any(TaskGroup::has_csi_volumes) || job.csi_plugins().next().is_some()
-}
+use super::Denial;
+use super::specification::is_driver_plugin;
+use crate::inputs::Inputs;
 
-/// Whether the caller may mount the job's CSI volumes and run its plugins.
-pub(crate) fn is_permitted(acl: &Acl, job: &Job) -> bool {
-    let has = |capability| acl.allows(job.namespace.as_str(), &[capability]);
+/// Fails unless the submitter may mount the job's CSI volumes and run its plugins.
+pub(super) fn permit(submitter: &Acl, job: &Job) -> Result<(), Denial> {
+    let has = |capability| submitter.allows(job.namespace.as_str(), &[capability]);
     let mounts = job.task_groups.iter().any(TaskGroup::has_csi_volumes);
-    (!mounts || has(Capability::CsiMountVolume) && acl.allows_plugin(Level::Read))
-        && (job.csi_plugins().next().is_none() || has(Capability::CsiRegisterPlugin))
+    let is_permitted = (!mounts || has(Capability::CsiMountVolume) && submitter.allows_plugin(Level::Read))
+        && (job.csi_plugins().next().is_none() || has(Capability::CsiRegisterPlugin));
+    if is_permitted { Ok(()) } else { Err(Denial::default()) }
 }
 
-pub(crate) fn warnings(state: &State, job: &Job) -> Vec<String> {
+pub(super) fn warnings(&Inputs { state, .. }: &Inputs<'_>, job: &Job) -> Vec<String> {
     let mut warnings = Vec::new();
     let mut fences = BTreeMap::new();
     for group in &job.task_groups {
@@ -33,7 +33,7 @@ pub(crate) fn warnings(state: &State, job: &Job) -> Vec<String> {
                 .map(|it| *fences.entry(&it.plugin_id).or_insert_with(|| state.csi_plugin_fences(&it.plugin_id)));
             let has_no_fence = volume.is_some() && promise != Some(Some(true));
             let undeclared = if promise == Some(None) { format!("; {FENCES_ADVICE}") } else { String::new() };
-            let has_plugin_task = || group.tasks.iter().any(|it| crate::external_drivers::is_plugin(state, &it.driver));
+            let has_plugin_task = || group.tasks.iter().any(|task| is_driver_plugin(state, &task.driver));
             let advice = match (has_no_fence, group.offline_limit()) {
                 (true, _) if has_plugin_task() => {
                     Some("`stop_on_client_after` is no fence for the tasks of a driver plugin")

@@ -2,10 +2,11 @@
 
 use orch_model::node::{DEFAULT_MAX_KILL_TIMEOUT, NodeStatus};
 use orch_model::{Job, Nanos};
-use orch_state::State;
+
+use crate::inputs::Inputs;
 
 /// A warning for each task whose `kill_timeout` is above the limit of a node in the job's pool.
-pub(crate) fn warnings(state: &State, job: &Job) -> Vec<String> {
+pub(super) fn warnings(&Inputs { state, .. }: &Inputs<'_>, job: &Job) -> Vec<String> {
     let tasks = job.task_groups.iter().flat_map(|group| group.tasks.iter().map(move |task| (group, task)));
     // Few jobs have such a task, and only those pay for a look at every node.
     let long: Vec<_> = tasks.filter(|(_, task)| task.kill_timeout > DEFAULT_MAX_KILL_TIMEOUT).collect();

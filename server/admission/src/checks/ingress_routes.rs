@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use orch_acl::{Acl, NamespaceCapability};
 use orch_ingress_tags::{Claim, HostPattern};
 use orch_model::{Job, StateIndex};
-use orch_state::State;
 use orch_state::route_index::{Claimant, RouteIndex, ServiceClaim, claims_of};
+
+use crate::inputs::Inputs;
 
 /// Maximum number of warnings.
 const MAX_WARNINGS: usize = 100;
@@ -15,8 +16,9 @@ const MAX_PATTERNS: usize = 256;
 /// .. and looks at so many pairs of a name and a pattern.
 const MAX_COMPARISONS: usize = 20_000;
 
-/// The warnings for `job`. Jobs that `acl` does not let the caller see are not named, nor are their host names.
-pub(crate) fn warnings(state: &State, job: &Job, acl: &Acl) -> Vec<String> {
+/// The warnings for `job`. Jobs that the submitter may not read are not named, nor are their host names.
+pub(super) fn warnings(&Inputs { state, permissions, .. }: &Inputs<'_>, job: &Job) -> Vec<String> {
+    let acl = permissions.submitter;
     let create_index = state.job(&job.key()).map_or(StateIndex(u64::MAX), |stored| stored.create_index);
     let mut rivals = Rivals { routes: state.routes(), job, create_index, acl, comparisons: MAX_COMPARISONS };
     let (mut warnings, mut seen) = (Vec::new(), BTreeSet::new());

@@ -1,14 +1,32 @@
-//! Warnings of host volumes on which a job could find other data than its own, or a second writer.
+//! Host volumes: the permission to mount them, and warnings that a job could find other data than its own, or a second writer.
 
 use std::collections::BTreeSet;
 
+use orch_acl::Acl;
 use orch_model::job::{JobType, TaskGroup};
 use orch_model::volume::VolumeAsk;
-use orch_model::{Allocation, HostVolume, Job, Node};
+use orch_model::{Allocation, Job, Node};
 use orch_state::State;
 
+use super::Denial;
+use crate::inputs::Inputs;
+
+pub(super) fn permit(submitter: &Acl, job: &Job) -> Result<(), Denial> {
+    for group in &job.task_groups {
+        for (name, volume) in group.volumes.iter().filter(|(_, volume)| volume.r#type != "csi") {
+            let mut mounts = group.tasks.iter().flat_map(|task| &task.volume_mounts);
+            // Such a mount can write even if the volume is read-only.
+            let propagates = mounts.any(|mount| mount.volume == *name && mount.propagation_mode == "bidirectional");
+            if !submitter.allows_host_volume(&volume.source, volume.read_only && !propagates) {
+                return Err(Denial::default());
+            }
+        }
+    }
+    Ok(())
+}
+
 /// The warnings for `job`. Jobs of other namespaces are not named.
-pub(crate) fn of_job(state: &State, job: &Job) -> Vec<String> {
+pub(super) fn warnings(&Inputs { state, .. }: &Inputs<'_>, job: &Job) -> Vec<String> {
     let mut warnings = BTreeSet::new();
     for group in &job.task_groups {
         for ask in group.host_volumes(&job.namespace, 0).filter(|ask| !ask.read_only) {
@@ -22,18 +40,6 @@ pub(crate) fn of_job(state: &State, job: &Job) -> Vec<String> {
         }
     }
     warnings.into_iter().collect()
-}
-
-/// The warning for a new volume whose name its namespace has on another node, too.
-pub(crate) fn of_new_volume(state: &State, volume: &HostVolume) -> Option<String> {
-    let is_namesake =
-        |other: &HostVolume| other.name == volume.name && other.namespace == volume.namespace && other.id != volume.id;
-    let other = state.host_volumes().find(|other| is_namesake(other))?;
-    Some(format!(
-        "volume {} on another node has the name {:?}, too: a job without `sticky = true` in its `volume` block may \
-         start on either. To change a volume, set its `id`",
-        other.id, volume.name
-    ))
 }
 
 fn nodes_with<'a>(state: &'a State, name: &str) -> impl Iterator<Item = &'a Node> + use<'a> {

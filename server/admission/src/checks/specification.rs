@@ -1,11 +1,34 @@
-//! Admission of jobs for drivers that are plugins of some node. Only that node can check their options.
+//! The defaults and rules of the job specification, which [`orch_model::admission`] has, applied to this cluster.
+
+use std::sync::Arc;
 
 use orch_model::Job;
 use orch_model::admission::{self, AdmissionContext, Report};
 use orch_state::State;
 
-/// Like [`admission::validate`], with the plugins of the nodes among the drivers.
-pub(crate) fn validate(state: &State, job: &Job, stored: Option<&Job>, context: &AdmissionContext<'_>) -> Report {
+use crate::inputs::Inputs;
+
+pub(super) fn fill_defaults(inputs: &Inputs<'_>, job: &mut Job) {
+    admission::canonicalize(job, &inputs.context());
+}
+
+pub(super) fn keep_stored_forms(inputs: &Inputs<'_>, job: &mut Job) {
+    if let Some(stored) = inputs.state.job(&job.key()) {
+        admission::keep_stored_forms(job, stored);
+    }
+}
+
+pub(super) fn check(inputs: &Inputs<'_>, job: &Job, report: &mut Report) {
+    let memory_oversubscription = inputs.state.oversubscribes_memory(&job.node_pool);
+    let context = AdmissionContext { memory_oversubscription, ..inputs.context() };
+    let found = validate(inputs.state, job, &context);
+    report.errors.extend(found.errors);
+    report.warnings.extend(found.warnings);
+}
+
+/// Like [`admission::validate`], with the driver plugins of nodes among the drivers. Only a node can check their options.
+fn validate(state: &State, job: &Job, context: &AdmissionContext<'_>) -> Report {
+    let stored = state.job(&job.key()).map(Arc::as_ref);
     let report = admission::validate(job, stored, context);
     let used = || job.task_groups.iter().flat_map(|group| &group.tasks).map(|task| task.driver.as_str());
     // The usual job needs no visit of all nodes.
@@ -18,7 +41,7 @@ pub(crate) fn validate(state: &State, job: &Job, stored: Option<&Job>, context: 
         stored_tasks.map(|task| task.driver.as_str()).filter(|driver| !context.drivers.contains(driver)).collect();
     let distinct: std::collections::BTreeSet<_> = used().collect();
     let external: Vec<_> =
-        distinct.into_iter().filter(|driver| earlier.contains(driver) || is_plugin(state, driver)).collect();
+        distinct.into_iter().filter(|driver| earlier.contains(driver) || is_driver_plugin(state, driver)).collect();
     if external.is_empty() {
         return report;
     }
@@ -29,6 +52,6 @@ pub(crate) fn validate(state: &State, job: &Job, stored: Option<&Job>, context: 
 }
 
 /// Whether some node has a plugin for this driver.
-pub(crate) fn is_plugin(state: &State, driver: &str) -> bool {
+pub(super) fn is_driver_plugin(state: &State, driver: &str) -> bool {
     state.nodes().any(|node| node.described.has_driver_plugin(driver))
 }

@@ -1,18 +1,21 @@
 //! The admission of jobs with `depends_on`: the rules that involve other jobs, or the version of the servers.
 
 use orch_model::Job;
-use orch_model::admission::{FieldError, FieldPath, Report, Step};
+use orch_model::admission::Report;
 use orch_scheduler::dependencies::Targets;
-use orch_state::{RULES_WITH_DEPENDENCIES, State};
+use orch_state::RULES_WITH_DEPENDENCIES;
 
-pub(crate) fn admit(state: &State, job: &Job, report: &mut Report) {
-    let mut refuse =
-        |field, message| report.errors.push(FieldError { path: FieldPath(vec![Step::Attr(field)]), message });
+use super::field_error;
+use super::server_versions::too_new;
+use crate::inputs::Inputs;
+
+pub(super) fn check(&Inputs { state, .. }: &Inputs<'_>, job: &mut Job, report: &mut Report) {
     if let Some(field) = new_field(job).filter(|_| state.rules() < RULES_WITH_DEPENDENCIES) {
-        return refuse(field, "is not supported by all servers yet: upgrade them first".to_owned());
+        return report.errors.push(too_new(field));
     }
+    let mut refuse = |message| report.errors.push(field_error("depends_on", message));
     if let Some(message) = state.dependency_cycle(job) {
-        return refuse("depends_on", message);
+        return refuse(message);
     }
     let mut warnings = Vec::new();
     for dependency in job.dependencies().filter(|dependency| !dependency.job.is_empty()) {
@@ -20,7 +23,7 @@ pub(crate) fn admit(state: &State, job: &Job, report: &mut Report) {
         match target.filter(|target| dependency.group.is_empty() || target.group(&dependency.group).is_some()) {
             None => warnings.push(format!("depends_on: {named} does not exist, and is waited for")),
             Some(target) if let Some(obstacle) = Targets::obstacle(target, dependency) => {
-                refuse("depends_on", format!("{named} {obstacle}"));
+                refuse(format!("{named} {obstacle}"));
             }
             Some(target) if target.stop => warnings.push(format!("depends_on: {named} is stopped, and is waited for")),
             Some(_) => {}

@@ -2,20 +2,17 @@
 
 use orch_acl::{Acl, VariableCapability};
 use orch_model::Job;
-use orch_state::State;
 
-use crate::call::Call;
+use crate::inputs::Inputs;
 use crate::task_variables::{named_variables, workloads};
 
 /// A warning for each task that would wait for a policy.
-pub(crate) fn warnings(call: &Call, state: &State, job: &Job) -> Vec<String> {
-    if !call.agent.requires_tokens() {
-        return Vec::new();
-    }
+pub(super) fn warnings(inputs: &Inputs<'_>, job: &Job) -> Vec<String> {
+    let Some(task_acl) = inputs.permissions.task_acl else { return Vec::new() };
     let warnings = workloads(job).filter_map(|(workload, task)| {
         let mut named = named_variables(task, &workload).peekable();
         named.peek()?;
-        let acl = call.callers.acl_of_task(state, &workload).ok()?;
+        let acl = task_acl(&workload)?;
         let (namespace, path) = named.find(|(namespace, path)| !may_read(&acl, namespace, path))?;
         let denied = if namespace == workload.namespace { path } else { format!("{path}@{namespace}") };
         Some(format!(
@@ -30,14 +27,15 @@ pub(crate) fn warnings(call: &Call, state: &State, job: &Job) -> Vec<String> {
 /// Keeps the job from pinning variables of other namespaces that its tasks may not read.
 ///
 /// The index of a pin shows whether the variable exists, and each new version of the job that it has changed.
-pub(crate) fn unpin(call: &Call, state: &State, job: &mut Job) {
-    if !call.agent.requires_tokens() || job.pinned_variables().all(|pinned| pinned.namespace == job.namespace) {
+pub(super) fn unpin_denied(inputs: &Inputs<'_>, job: &mut Job) {
+    let Some(task_acl) = inputs.permissions.task_acl else { return };
+    if job.pinned_variables().all(|pinned| pinned.namespace == job.namespace) {
         return;
     }
     let identities: Vec<_> = workloads(job).map(|(workload, _)| workload).collect();
     let tasks = job.task_groups.iter_mut().flat_map(|group| &mut group.tasks);
     for (workload, task) in identities.iter().zip(tasks) {
-        let acl = call.callers.acl_of_task(state, workload).ok();
+        let acl = task_acl(workload);
         let is_permitted = |(path, namespace): (&str, &str)| {
             namespace == workload.namespace || acl.as_ref().is_some_and(|acl| may_read(acl, namespace, path))
         };

@@ -6,7 +6,7 @@ use orch_model::admission::{TaskRead, reads_of_task};
 use orch_model::job::Task;
 
 /// Each task of a job, with its identity.
-pub(crate) fn workloads(job: &Job) -> impl Iterator<Item = (Workload, &Task)> {
+pub fn workloads(job: &Job) -> impl Iterator<Item = (Workload, &Task)> {
     job.task_groups.iter().flat_map(move |group| {
         group.tasks.iter().map(move |task| {
             let (namespace, job_id) = (job.namespace.to_string(), job.submitted_id().to_owned());
@@ -16,7 +16,7 @@ pub(crate) fn workloads(job: &Job) -> impl Iterator<Item = (Workload, &Task)> {
 }
 
 /// Namespace and path of each variable that is written out in the task's templates and `secret` blocks.
-pub(crate) fn named_variables(task: &Task, workload: &Workload) -> impl Iterator<Item = (String, String)> {
+pub fn named_variables(task: &Task, workload: &Workload) -> impl Iterator<Item = (String, String)> {
     reads_of_task(task, &workload.namespace.as_str().into()).into_iter().filter_map(|read| match read {
         TaskRead::Variable { namespace, path } => Some((namespace, path)),
         TaskRead::VariableList { .. } | TaskRead::Keys(_) | TaskRead::Nodes | TaskRead::Unknown => None,

@@ -1,0 +1,22 @@
+//! Admission: decides whether a job may be registered in this cluster, and fills in its defaults.
+//!
+//! Everything here is a pure function of the job and the [`Inputs`]: a snapshot of the state, permissions, settings and the
+//! time. So a handler of the HTTP API and a task of the leader admit a job in the same way.
+//!
+//! `checks/mod.rs` lists all checks in their order, and each subject has a file beside it. Two kinds of rules are elsewhere:
+//!
+//! - A rule that needs only the job is in [`orch_model::admission`], so that the command line applies it, too.
+//! - A rule that must hold at the commit is also in `orch_state`'s `apply`, because the snapshot here may be outdated.
+//!
+//! Reading order: `inputs`, `checks`.
+
+#![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
+#![warn(clippy::wildcard_enum_match_arm)]
+
+pub mod task_variables;
+
+mod checks;
+mod inputs;
+
+pub use checks::{Denial, examine, permit_use_of_nodes};
+pub use inputs::{Inputs, Permissions, Settings, TaskAcl};

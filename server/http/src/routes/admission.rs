@@ -1,0 +1,57 @@
+//! Admission of the jobs in requests: its inputs from a call, and its refusals as errors of the API. It has no routes.
+
+use orch_acl::Workload;
+use orch_admission::{Denial, Inputs, Permissions, TaskAcl};
+use orch_model::Job;
+use orch_model::admission::Report;
+use orch_state::{RULES_WITH_PARTITIONS, State};
+
+use crate::access::denied;
+use crate::call::Call;
+use crate::control::Consistency;
+use crate::error::{Error, Kind};
+use crate::write::now;
+
+/// Fills in defaults and validates a job. The error lists all problems.
+pub(super) async fn admit(call: &Call, job: &mut Job) -> Result<Report, Error> {
+    let view = call.agent.control()?.view(Consistency::Linearizable).await?;
+    let report = examine(call, &view, job);
+    if report.is_accepted() { Ok(report) } else { Err(Error::job_refused(report.to_string())) }
+}
+
+/// Like [`admit`], for a job that is registered next.
+///
+/// `apply` repeats the checks that depend on the state, so local state is enough to accept a job, which saves a round
+/// trip to the quorum. Local state may be behind, for example lack a new namespace, so only a linearizable read can
+/// reject a job.
+pub(super) async fn admit_for_registration(call: &Call, job: &mut Job) -> Result<Report, Error> {
+    let view = call.agent.control()?.view(Consistency::Stale).await?;
+    if view.rules() >= RULES_WITH_PARTITIONS {
+        let report = examine(call, &view, job);
+        if report.is_accepted() {
+            return Ok(report);
+        }
+    }
+    drop(view);
+    admit(call, job).await
+}
+
+pub(super) fn examine(call: &Call, state: &State, job: &mut Job) -> Report {
+    with_inputs(call, state, |inputs| orch_admission::examine(inputs, job))
+}
+
+pub(super) fn permit_use_of_nodes(call: &Call, job: &Job) -> Result<(), Error> {
+    orch_admission::permit_use_of_nodes(&call.acl(), job).map_err(forbidden)
+}
+
+fn with_inputs<T>(call: &Call, state: &State, run: impl FnOnce(&Inputs<'_>) -> T) -> T {
+    let submitter = call.acl();
+    let task_acl: TaskAcl<'_> = &|workload: &Workload| call.callers.acl_of_task(state, workload).ok();
+    let permissions = Permissions { submitter: &submitter, task_acl: call.agent.requires_tokens().then_some(task_acl) };
+    let info = &call.agent.info;
+    run(&Inputs { state, permissions, settings: &info.admission, region: &info.region, now: now() })
+}
+
+fn forbidden(denial: Denial) -> Error {
+    denial.hint.map_or_else(denied, |hint| Error::new(Kind::Forbidden, format!("Permission denied: {hint}")))
+}
