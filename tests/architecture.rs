@@ -254,6 +254,22 @@ fn trees_of_users_are_removed_by_one_function() {
     assert!(wrong.is_empty(), "use orch_host::tree::remove in {wrong:?}");
 }
 
+/// The fields of the command are public, so the compiler cannot ensure this. The exceptions write only to copies of the state.
+#[test]
+fn servers_register_only_admitted_jobs() {
+    let exempt = ["server/state/", "server/admission/", "server/scheduler/", "server/src/control_plane/dry_run.rs"];
+    let is_checked = |path: &str| {
+        path.starts_with("server/") && !path.contains("tests") && !exempt.iter().any(|place| path.starts_with(place))
+    };
+    let builds_command = |text: &str| {
+        let production = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
+        production.contains("RegisterJob::new(") || production.contains("RegisterJob {")
+    };
+    let found = sources().into_iter().filter(|(path, text)| is_checked(path) && builds_command(text));
+    let wrong: Vec<_> = found.map(|(path, _)| path).collect();
+    assert!(wrong.is_empty(), "use orch_admission::AdmittedJob::into_command in {wrong:?}");
+}
+
 #[test]
 fn every_unsafe_block_has_a_safety_comment() {
     let mut wrong = Vec::new();

@@ -1,7 +1,7 @@
 //! Admission of the jobs in requests: its inputs from a call, and its refusals as errors of the API. It has no routes.
 
 use orch_acl::Workload;
-use orch_admission::{Denial, Inputs, Permissions, TaskAcl};
+use orch_admission::{AdmittedJob, Denial, Inputs, Permissions, Refusal, TaskAcl};
 use orch_model::Job;
 use orch_model::admission::Report;
 use orch_state::{RULES_WITH_PARTITIONS, State};
@@ -12,28 +12,38 @@ use crate::control::Consistency;
 use crate::error::{Error, Kind};
 use crate::write::now;
 
-/// Fills in defaults and validates a job. The error lists all problems.
-pub(super) async fn admit(call: &Call, job: &mut Job) -> Result<Report, Error> {
+/// Admits a job that the caller wants to register, against the current state.
+pub(super) async fn admit(call: &Call, job: Job) -> Result<AdmittedJob, Error> {
     let view = call.agent.control()?.view(Consistency::Linearizable).await?;
-    let report = examine(call, &view, job);
-    if report.is_accepted() { Ok(report) } else { Err(Error::job_refused(report.to_string())) }
+    with_inputs(call, &view, |inputs| orch_admission::admit(inputs, job)).map_err(|refusal| match refusal {
+        Refusal::Denied(denial) => forbidden(denial),
+        Refusal::Invalid { report, .. } => Error::job_refused(report.to_string()),
+    })
 }
 
-/// Like [`admit`], for a job that is registered next.
+/// Like [`admit`], but tries this server's own state first.
 ///
 /// `apply` repeats the checks that depend on the state, so local state is enough to accept a job, which saves a round
 /// trip to the quorum. Local state may be behind, for example lack a new namespace, so only a linearizable read can
 /// reject a job.
-pub(super) async fn admit_for_registration(call: &Call, job: &mut Job) -> Result<Report, Error> {
+pub(super) async fn admit_optimistically(call: &Call, mut job: Job) -> Result<AdmittedJob, Error> {
     let view = call.agent.control()?.view(Consistency::Stale).await?;
     if view.rules() >= RULES_WITH_PARTITIONS {
-        let report = examine(call, &view, job);
-        if report.is_accepted() {
-            return Ok(report);
-        }
+        job = match with_inputs(call, &view, |inputs| orch_admission::admit(inputs, job)) {
+            Ok(admitted) => return Ok(admitted),
+            Err(Refusal::Denied(denial)) => return Err(forbidden(denial)),
+            Err(Refusal::Invalid { job, .. }) => *job,
+        };
     }
     drop(view);
     admit(call, job).await
+}
+
+/// Fills in defaults and validates a job for a plan or a simulation. The error lists all problems.
+pub(super) async fn dry_run(call: &Call, job: &mut Job) -> Result<Report, Error> {
+    let view = call.agent.control()?.view(Consistency::Linearizable).await?;
+    let report = examine(call, &view, job);
+    if report.is_accepted() { Ok(report) } else { Err(Error::job_refused(report.to_string())) }
 }
 
 pub(super) fn examine(call: &Call, state: &State, job: &mut Job) -> Report {

@@ -217,7 +217,7 @@ fn submission_of(view: &View, key: &JobKey, version: u64) -> Option<JobSubmissio
 async fn plan(mut call: Call, id: String) -> Result<Response, Error> {
     let request: JobPlanRequest = call.json().await?;
     let mut job = jobs::given(&call, request.job, Some(&id))?;
-    let report = admission::admit(&call, &mut job).await?;
+    let report = admission::dry_run(&call, &mut job).await?;
     if job.pinned_variables().next().is_some() {
         // As a registration would, or the job would always differ from the stored one.
         let view = call.agent.control()?.view(Consistency::Linearizable).await?;

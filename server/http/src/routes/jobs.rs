@@ -10,9 +10,9 @@ use orch_api::{JobSubmission, JobSummary};
 use orch_model::admission;
 use orch_model::job::JobStatus;
 use orch_model::{Job, JobKey, Namespace, StateIndex};
-use orch_state::{Command, GroupSummary, JobRow, RULES_WITH_JOB_CHECKS, Submission, commands};
+use orch_state::{Command, GroupSummary, JobRow, RULES_WITH_JOB_CHECKS, Submission};
 
-use super::admission::{admit_for_registration, examine, permit_use_of_nodes};
+use super::admission::{admit_optimistically, examine, permit_use_of_nodes};
 use crate::Response;
 use crate::call::Call;
 use crate::control::{Consistency, Scope, Table, View};
@@ -169,6 +169,7 @@ async fn register(mut call: Call, id: Option<String>) -> Result<Response, Error>
     if job.id.as_str().is_empty() && job.name.is_empty() {
         return Err(Error::invalid("Job ID hasn't been provided"));
     }
+    // Admission checks this too, but a denial takes precedence over an invalid priority.
     permit_use_of_nodes(&call, &job)?;
     let eval_priority = eval_priority(request.eval_priority)?;
     if request.preserve_counts
@@ -177,16 +178,14 @@ async fn register(mut call: Call, id: Option<String>) -> Result<Response, Error>
         // Or admission would warn of a count that is not used.
         job.keep_autoscaled_counts(stored, |_| true);
     }
-    let report = admit_for_registration(&call, &mut job).await?;
-    let mut command = commands::RegisterJob {
-        job,
-        eval_id: new_eval_id(),
-        eval_priority,
-        enforce_index: request.enforce_index.then_some(StateIndex(request.job_modify_index)),
-        submission: request.submission.map(submission),
-        preserve_counts: request.preserve_counts,
-        preserve_resources: request.preserve_resources,
-    };
+    let admitted = admit_optimistically(&call, job).await?;
+    let warnings = admitted.report.warnings_text();
+    let mut command = admitted.into_command(new_eval_id());
+    command.eval_priority = eval_priority;
+    command.enforce_index = request.enforce_index.then_some(StateIndex(request.job_modify_index));
+    command.submission = request.submission.map(submission);
+    command.preserve_counts = request.preserve_counts;
+    command.preserve_resources = request.preserve_resources;
     if let Some(submitter) = call.submitter().await? {
         command.submission.get_or_insert_default().submitter = Some(submitter);
     }
@@ -199,12 +198,12 @@ async fn register(mut call: Call, id: Option<String>) -> Result<Response, Error>
     if let Some(request) = for_regions.filter(|_| command.job.parent_id.is_empty()) {
         let written =
             Box::pin(region_rollout::register(&mut call, request, command)).await.map_err(Error::about_job)?;
-        return registered(&call, &written, report.warnings_text());
+        return registered(&call, &written, warnings);
     }
     let key = command.job.key();
     let written = call.write_job(Command::RegisterJob(Box::new(command))).await.map_err(Error::about_job)?;
     region_rollout::withdraw(&call, key).await?;
-    registered(&call, &written, report.warnings_text())
+    registered(&call, &written, warnings)
 }
 
 /// The submitted source of a job. The state machine assigns the version.

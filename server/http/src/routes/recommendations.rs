@@ -8,7 +8,7 @@ use orch_api::sizing::{
 };
 use orch_autoscaler::sizing::LargestNode;
 use orch_model::{Job, JobKey, StateIndex};
-use orch_state::commands::{ChangeRecommendations, RegisterJob};
+use orch_state::commands::ChangeRecommendations;
 use orch_state::{Command, State, Submission};
 use uuid::Uuid;
 
@@ -203,20 +203,22 @@ fn ids(recommendations: &[&Recommendation]) -> Vec<String> {
 async fn resize(call: &Call, state: &State, stored: &Job, chosen: &[&Recommendation]) -> Result<ResizedJob, Error> {
     let mut job = Job { version_tag: None, ..stored.clone() };
     chosen.iter().for_each(|recommendation| recommendation.apply_to(&mut job));
-    admission::permit_use_of_nodes(call, &job)?;
-    let mut report = admission::admit(call, &mut job).await?;
-    let shortfall =
-        |it: &&Recommendation| LargestNode::find(state, &job, it.resource)?.shortfall(job.group(&it.group)?);
-    let shortfalls: BTreeSet<_> = chosen.iter().filter_map(shortfall).collect();
-    report.warnings.extend(shortfalls.iter().map(|it| format!("the new version waits for a larger node: {it}")));
-    let command = RegisterJob {
-        enforce_index: Some(stored.job_modify_index),
-        // The autoscaler changes counts without a new version.
-        preserve_counts: true,
-        // The source text has the old resources, so the new version has none.
-        submission: call.submitter().await?.map(|it| Submission { submitter: Some(it), ..Submission::default() }),
-        ..RegisterJob::new(job, new_eval_id())
+    let mut admitted = admission::admit(call, job).await?;
+    let job = admitted.job();
+    let shortfall = |recommendation: &&Recommendation| {
+        LargestNode::find(state, job, recommendation.resource)?.shortfall(job.group(&recommendation.group)?)
     };
+    let shortfalls: BTreeSet<_> = chosen.iter().filter_map(shortfall).collect();
+    let waits = shortfalls.iter().map(|shortfall| format!("the new version waits for a larger node: {shortfall}"));
+    admitted.report.warnings.extend(waits);
+    let warnings = admitted.report.warnings_text();
+    let mut command = admitted.into_command(new_eval_id());
+    command.enforce_index = Some(stored.job_modify_index);
+    // The autoscaler changes counts without a new version.
+    command.preserve_counts = true;
+    // The source text has the old resources, so the new version has none.
+    command.submission =
+        call.submitter().await?.map(|submitter| Submission { submitter: Some(submitter), ..Submission::default() });
     let written = call.write_job(Command::RegisterJob(Box::new(command))).await?;
     if written.job_modify_index == stored.job_modify_index {
         // The job had these values already, so no version was written.
@@ -228,7 +230,7 @@ async fn resize(call: &Call, state: &State, stored: &Job, chosen: &[&Recommendat
         job_modify_index: written.job_modify_index.0,
         eval_id: written.eval_id.map(|id| id.to_string()).unwrap_or_default(),
         eval_create_index: written.index.0,
-        warnings: report.warnings_text(),
+        warnings,
         recommendations: ids(chosen),
     })
 }

@@ -88,7 +88,7 @@ async fn admit(call: &Call, job: Arc<Job>) -> Result<Job, Error> {
     if !call.acl().allows(job.namespace.as_str(), &[Capability::SubmitJob, Capability::PlanJob]) {
         return Err(denied());
     }
-    admission::admit(call, &mut job).await?;
+    admission::dry_run(call, &mut job).await?;
     if job.is_template() {
         let remedy = "simulate it without its `periodic` or `parameterized` block";
         return Err(Error::invalid(format!("job {:?} never runs itself: {remedy}", job.id.as_str())));
