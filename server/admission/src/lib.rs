@@ -25,3 +25,6 @@ mod inputs;
 pub use admit::{AdmittedJob, Refusal, admit};
 pub use checks::{Denial, examine, permit_use_of_nodes};
 pub use inputs::{Inputs, Permissions, Settings, TaskAcl};
+
+#[cfg(test)]
+mod tests;

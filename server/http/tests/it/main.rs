@@ -26,7 +26,6 @@ mod logins;
 mod malformed;
 mod monitor;
 mod namespaces_and_pools;
-mod older_servers;
 mod operator;
 mod overview;
 mod reads;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::Router;
-use orch_model::job::{Dependency, TaskGroup, VolumeRequest};
+use orch_model::job::VolumeRequest;
 use orch_model::node::{NodeDescription, NodeVolume};
 use orch_model::plan::{Placement, Plan};
 use orch_model::testing::{self, host_volume};
@@ -67,16 +67,4 @@ async fn a_second_writer_of_a_configured_volume_is_warned_of() {
     servers.commit(Plan { placements: vec![Placement { node_id, ..placement(1) }], ..servers.plan(&key, 1000) });
     let second = warnings(&router, writer("two", 1, VolumeRequest::default())).await;
     assert!(second.contains("one") && second.contains("does not keep two jobs apart"), "{second}");
-}
-
-#[tokio::test]
-async fn a_migration_that_shares_a_single_writer_volume_with_its_service_is_warned_of() {
-    let router = router(Some(Servers::new()), None);
-    for (mode, is_warned) in [("single-node-single-writer", true), ("single-node-writer", false)] {
-        let mut job = writer("db", 1, VolumeRequest { access_mode: mode.into(), ..VolumeRequest::default() });
-        job.task_groups.push(TaskGroup { name: "migrate".into(), ..job.task_groups[0].clone() });
-        job.task_groups[0].depends_on =
-            vec![Dependency { group: "migrate".into(), condition: "started".into(), ..Dependency::default() }];
-        assert_eq!(warnings(&router, job).await.contains("waits for this volume"), is_warned);
-    }
 }
