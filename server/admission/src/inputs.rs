@@ -44,10 +44,10 @@ impl fmt::Debug for Permissions<'_> {
     }
 }
 
-/// The cluster's limits on jobs, as the agent is configured.
+/// Defaults and limits of jobs, from the agent's configuration.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// The priority of a job that names none.
+    /// The priority of a job that sets no priority.
     pub default_priority: i64,
     /// The highest priority.
     pub max_priority: i64,

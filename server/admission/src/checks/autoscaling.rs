@@ -1,4 +1,4 @@
-//! The admission of jobs whose counts an autoscaler sets.
+//! Jobs whose counts an autoscaler sets.
 
 use orch_model::Job;
 use orch_model::admission::Report;
@@ -7,7 +7,7 @@ use orch_state::RULES_WITH_AUTOSCALING;
 
 use crate::inputs::Inputs;
 
-/// Gives groups without a `count` their present one, so that a plan shows no change. Adds only warnings.
+/// Gives groups without a `count` their current count, so that a plan shows no change. Adds only warnings.
 pub(super) fn check(&Inputs { state, settings, .. }: &Inputs<'_>, job: &mut Job, report: &mut Report) {
     let stored = state.job(&job.key());
     if let Some(stored) = stored {

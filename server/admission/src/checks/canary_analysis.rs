@@ -6,11 +6,11 @@ use orch_model::load::fixed_services;
 
 use crate::inputs::Inputs;
 
-/// A warning for each analysed group that keeps no service name of the version that serves.
+/// A warning for each analysed group that keeps no service name of its running stable version.
 pub(super) fn warnings(&Inputs { state, .. }: &Inputs<'_>, job: &Job) -> Vec<String> {
     let key = job.key();
     let warning = |group: &TaskGroup| {
-        // Not the stored version: its canaries may have failed for this very reason.
+        // Not the stored version, which may be a failed attempt at the same rename.
         let mut serving = state.allocs_of_job(&key).filter(|alloc| !alloc.is_terminal() && !alloc.canary);
         let old = serving.find(|alloc| alloc.group_name() == group.name)?;
         renamed_service(&old.job, job, &group.name)

@@ -1,4 +1,4 @@
-//! Checks of jobs with CSI volumes or plugins: permissions, and warnings of waits that their authors can avoid.
+//! Checks of jobs with CSI volumes or plugins: permissions, and warnings that a volume would delay a failover or a canary.
 
 use std::collections::BTreeMap;
 
@@ -27,12 +27,12 @@ pub(super) fn warnings(&Inputs { state, .. }: &Inputs<'_>, job: &Job) -> Vec<Str
         for ask in group.csi_volumes(&job.namespace, 0).filter(|ask| ask.usage.is_exclusive()) {
             let place = format!("group {:?} > volume {:?}", group.name, ask.key.id);
             let volume = state.csi_volume(&ask.key);
-            // That of a plugin that detaches; the outer `None` if it does not.
-            let promise = volume
+            // The plugin's `fences` setting, which may be unset. The outer `None` means that the plugin does not detach.
+            let declared_fence = volume
                 .filter(|it| it.needs_attaching)
                 .map(|it| *fences.entry(&it.plugin_id).or_insert_with(|| state.csi_plugin_fences(&it.plugin_id)));
-            let has_no_fence = volume.is_some() && promise != Some(Some(true));
-            let undeclared = if promise == Some(None) { format!("; {FENCES_ADVICE}") } else { String::new() };
+            let has_no_fence = volume.is_some() && declared_fence != Some(Some(true));
+            let undeclared = if declared_fence == Some(None) { format!("; {FENCES_ADVICE}") } else { String::new() };
             let has_plugin_task = || group.tasks.iter().any(|task| is_driver_plugin(state, &task.driver));
             let advice = match (has_no_fence, group.offline_limit()) {
                 (true, _) if has_plugin_task() => {

@@ -1,4 +1,4 @@
-//! The admission of jobs with `depends_on`: the rules that involve other jobs, or the version of the servers.
+//! Jobs with `depends_on`: the rules that involve other jobs, or the version of the servers.
 
 use orch_model::Job;
 use orch_model::admission::Report;
@@ -34,11 +34,11 @@ pub(super) fn check(&Inputs { state, .. }: &Inputs<'_>, job: &mut Job, report: &
     report.warnings.append(&mut warnings);
 }
 
-/// A field of the job that servers with rules 8 do not know.
+/// A field of the job that servers know only from [`RULES_WITH_DEPENDENCIES`] on.
 fn new_field(job: &Job) -> Option<&'static str> {
     let tasks = || job.task_groups.iter().flat_map(|group| &group.tasks);
-    let of_groups = job.task_groups.iter().flat_map(|group| &group.restart_policy);
-    let mut policies = of_groups.chain(tasks().flat_map(|task| &task.restart_policy));
+    let group_policies = job.task_groups.iter().flat_map(|group| &group.restart_policy);
+    let mut policies = group_policies.chain(tasks().flat_map(|task| &task.restart_policy));
     if job.dependencies().next().is_some() || tasks().any(|task| !task.depends_on.is_empty()) {
         Some("depends_on")
     } else if policies.any(|policy| !policy.on.is_empty()) {

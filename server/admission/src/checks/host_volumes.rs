@@ -1,4 +1,4 @@
-//! Host volumes: the permission to mount them, and warnings that a job could find other data than its own, or a second writer.
+//! Host volumes: the permission to mount them, and warnings of volumes with the same name or with a second writer.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +25,7 @@ pub(super) fn permit(submitter: &Acl, job: &Job) -> Result<(), Denial> {
     Ok(())
 }
 
-/// The warnings for `job`. Jobs of other namespaces are not named.
+/// The warnings do not name jobs of other namespaces.
 pub(super) fn warnings(&Inputs { state, .. }: &Inputs<'_>, job: &Job) -> Vec<String> {
     let mut warnings = BTreeSet::new();
     for group in &job.task_groups {
@@ -89,7 +89,7 @@ fn blocked_migration(job: &Job, group: &TaskGroup, ask: &VolumeAsk) -> Option<St
     ))
 }
 
-/// The servers count the writers only of dynamic volumes.
+/// Warns of a second writer on a volume of an agent's configuration. The servers count writers only for dynamic volumes.
 fn second_writer(state: &State, job: &Job, group: &TaskGroup, ask: &VolumeAsk) -> Option<String> {
     let is_configured = |node: &&Node| node.described.host_volumes.get(&ask.source).is_some_and(|it| it.id.is_none());
     let mut nodes = nodes_with(state, &ask.source).filter(is_configured).peekable();

@@ -11,9 +11,9 @@ use crate::inputs::Inputs;
 
 /// Maximum number of warnings.
 const MAX_WARNINGS: usize = 100;
-/// No index tells which names a pattern matches. So a submission is compared only with so many patterns of other namespaces ..
+/// Maximum number of other namespaces' patterns that a host name is compared with. No index tells which names a pattern matches.
 const MAX_PATTERNS: usize = 256;
-/// .. and looks at so many pairs of a name and a pattern.
+/// Maximum number of comparisons of a name with a pattern, for one submission.
 const MAX_COMPARISONS: usize = 20_000;
 
 /// The warnings for `job`. Jobs that the submitter may not read are not named, nor are their host names.
@@ -23,8 +23,8 @@ pub(super) fn warnings(&Inputs { state, permissions, .. }: &Inputs<'_>, job: &Jo
     let mut rivals = Rivals { routes: state.routes(), job, create_index, acl, comparisons: MAX_COMPARISONS };
     let (mut warnings, mut seen) = (Vec::new(), BTreeSet::new());
     for ServiceClaim { service, claim } in job.task_groups.iter().flat_map(claims_of) {
-        let found = claim.hosts.iter().find_map(|host| rivals.of_host(host));
-        let found = found.or_else(|| rivals.of_rule(&service, &claim)).or_else(|| rivals.by_patterns(&claim));
+        let found = claim.hosts.iter().find_map(|host| rivals.same_host(host));
+        let found = found.or_else(|| rivals.same_rule(&service, &claim)).or_else(|| rivals.overlapping_pattern(&claim));
         let warning = found.map(|found| format!("service {service:?}: {found}"));
         warnings.extend(warning.filter(|warning| seen.insert(warning.clone())));
         if warnings.len() == MAX_WARNINGS {
@@ -38,18 +38,18 @@ pub(super) fn warnings(&Inputs { state, permissions, .. }: &Inputs<'_>, job: &Jo
 struct Rivals<'a> {
     routes: &'a RouteIndex,
     job: &'a Job,
-    /// Later than all others if the job is new.
+    /// The stored job's index, or the highest possible index if the job is new.
     create_index: StateIndex,
     acl: &'a Acl,
-    /// The rest of [`MAX_COMPARISONS`].
+    /// The unused part of [`MAX_COMPARISONS`].
     comparisons: usize,
 }
 
 impl Rivals<'_> {
     /// Another namespace spells out the same host name.
     ///
-    /// A running proxy leaves a name with the namespace that has it. One that starts gives it to that of the oldest job.
-    fn of_host(&self, host: &str) -> Option<String> {
+    /// A running proxy leaves a name with its current namespace. A starting proxy gives it to the namespace of the oldest job.
+    fn same_host(&self, host: &str) -> Option<String> {
         let (foreign, own): (Vec<_>, Vec<_>) = self.routes.claimants_of_host(host).partition(|it| self.is_foreign(it));
         let rival = foreign.into_iter().min()?;
         let oldest = own.first().map_or(self.create_index, |own| own.create_index.min(self.create_index));
@@ -67,7 +67,7 @@ impl Rivals<'_> {
     }
 
     /// Another job has the same rule.
-    fn of_rule(&self, service: &str, claim: &Claim) -> Option<String> {
+    fn same_rule(&self, service: &str, claim: &Claim) -> Option<String> {
         // Jobs of one namespace can provide one service together.
         let (rival, _) = self.routes.collisions(claim).find(|(claimant, other)| {
             self.is_foreign(claimant) || claimant.job.job_id != self.job.id && other.service != service
@@ -81,13 +81,13 @@ impl Rivals<'_> {
     }
 
     /// A pattern of one namespace matches a name that another spells out.
-    fn by_patterns(&mut self, claim: &Claim) -> Option<String> {
+    fn overlapping_pattern(&mut self, claim: &Claim) -> Option<String> {
         let taken = claim.hosts.iter().find_map(|host| self.taken_from_pattern(host));
         taken.or_else(|| claim.host_patterns.iter().find_map(|pattern| self.lost_by_pattern(pattern, claim)))
     }
 
     fn taken_from_pattern(&mut self, host: &str) -> Option<String> {
-        // A name that the namespace has already is not taken from anyone.
+        // Only a new, literal name takes requests away from a pattern.
         if host.starts_with('*') || self.routes.claimants_of_host(host).next().is_some() {
             return None;
         }

@@ -1,4 +1,4 @@
-//! Warnings of a `kill_timeout` that nodes would cut.
+//! Warnings of a `kill_timeout` that nodes would shorten.
 
 use orch_model::node::{DEFAULT_MAX_KILL_TIMEOUT, NodeStatus};
 use orch_model::{Job, Nanos};
@@ -8,7 +8,7 @@ use crate::inputs::Inputs;
 /// A warning for each task whose `kill_timeout` is above the limit of a node in the job's pool.
 pub(super) fn warnings(&Inputs { state, .. }: &Inputs<'_>, job: &Job) -> Vec<String> {
     let tasks = job.task_groups.iter().flat_map(|group| group.tasks.iter().map(move |task| (group, task)));
-    // Few jobs have such a task, and only those pay for a look at every node.
+    // Few jobs have such a task, so most jobs need no scan of all nodes.
     let long: Vec<_> = tasks.filter(|(_, task)| task.kill_timeout > DEFAULT_MAX_KILL_TIMEOUT).collect();
     if long.is_empty() {
         return Vec::new();

@@ -10,8 +10,8 @@ use crate::inputs::Inputs;
 pub(super) fn keep_stored(inputs: &Inputs<'_>, job: &mut Job) {
     // Earlier versions stored any parent that was sent.
     let is_child = |stored: &&Arc<Job>| {
-        let own = stored.id.as_str().strip_prefix(&stored.parent_id).filter(|_| !stored.parent_id.is_empty());
-        own.is_some_and(|own| own.starts_with("/dispatch-") || own.starts_with("/periodic-"))
+        let suffix = stored.id.as_str().strip_prefix(&stored.parent_id).filter(|_| !stored.parent_id.is_empty());
+        suffix.is_some_and(|suffix| suffix.starts_with("/dispatch-") || suffix.starts_with("/periodic-"))
     };
     let stored = inputs.state.job(&job.key());
     job.parent_id = stored.filter(is_child).map(|child| child.parent_id.clone()).unwrap_or_default();

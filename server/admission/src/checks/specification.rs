@@ -1,5 +1,6 @@
 //! The defaults and rules of the job specification, which [`orch_model::admission`] has, applied to this cluster.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use orch_model::Job;
@@ -31,17 +32,19 @@ fn validate(state: &State, job: &Job, context: &AdmissionContext<'_>) -> Report 
     let stored = state.job(&job.key()).map(Arc::as_ref);
     let report = admission::validate(job, stored, context);
     let used = || job.task_groups.iter().flat_map(|group| &group.tasks).map(|task| task.driver.as_str());
-    // The usual job needs no visit of all nodes.
+    // A valid job with built-in drivers needs no scan of all nodes.
     if report.is_accepted() && used().all(|driver| context.drivers.contains(&driver)) {
         return report;
     }
     // A job must stay editable while the nodes of its driver are away.
     let stored_tasks = stored.into_iter().flat_map(|job| &job.task_groups).flat_map(|group| &group.tasks);
-    let earlier: Vec<_> =
+    let stored_plugins: Vec<_> =
         stored_tasks.map(|task| task.driver.as_str()).filter(|driver| !context.drivers.contains(driver)).collect();
-    let distinct: std::collections::BTreeSet<_> = used().collect();
-    let external: Vec<_> =
-        distinct.into_iter().filter(|driver| earlier.contains(driver) || is_driver_plugin(state, driver)).collect();
+    let distinct: BTreeSet<_> = used().collect();
+    let external: Vec<_> = distinct
+        .into_iter()
+        .filter(|driver| stored_plugins.contains(driver) || is_driver_plugin(state, driver))
+        .collect();
     if external.is_empty() {
         return report;
     }

@@ -1,4 +1,4 @@
-//! Variables that a job names, and its tasks may not read.
+//! Variables that a job names but its tasks may not read.
 
 use orch_acl::{Acl, VariableCapability};
 use orch_model::Job;
@@ -26,7 +26,7 @@ pub(super) fn warnings(inputs: &Inputs<'_>, job: &Job) -> Vec<String> {
 
 /// Keeps the job from pinning variables of other namespaces that its tasks may not read.
 ///
-/// The index of a pin shows whether the variable exists, and each new version of the job that it has changed.
+/// A pin would leak: its index shows whether the variable exists, and each change of the variable makes a version of the job.
 pub(super) fn unpin_denied(inputs: &Inputs<'_>, job: &mut Job) {
     let Some(task_acl) = inputs.permissions.task_acl else { return };
     if job.pinned_variables().all(|pinned| pinned.namespace == job.namespace) {

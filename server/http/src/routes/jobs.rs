@@ -163,7 +163,7 @@ pub(crate) async fn register_one(call: Call, id: String) -> Result<Response, Err
 async fn register(mut call: Call, id: Option<String>) -> Result<Response, Error> {
     let mut request: JobRegisterRequest = call.json().await?;
     let mut job = given(&call, request.job.take(), id.as_deref())?;
-    // Before admission fills in the values of this region.
+    // Other regions get the job as it was sent, before admission fills in this region's values.
     let for_regions =
         job.multiregion.is_some().then(|| JobRegisterRequest { job: Some(Arc::new(job.clone())), ..request.clone() });
     if job.id.as_str().is_empty() && job.name.is_empty() {
@@ -175,7 +175,7 @@ async fn register(mut call: Call, id: Option<String>) -> Result<Response, Error>
     if request.preserve_counts
         && let Some(stored) = call.agent.control()?.view(Consistency::Stale).await?.job(&job.key())
     {
-        // Or admission would warn of a count that is not used.
+        // Otherwise admission would warn of a count that is not used.
         job.keep_autoscaled_counts(stored, |_| true);
     }
     let admitted = admit_optimistically(&call, job).await?;
@@ -194,7 +194,7 @@ async fn register(mut call: Call, id: Option<String>) -> Result<Response, Error>
         command.preserve_early(view.job(&command.job.key()).map(Arc::as_ref));
     }
     drop(view);
-    // A child has the block of its parent, but belongs to one region.
+    // A child job has its parent's `multiregion` block, but belongs to one region.
     if let Some(request) = for_regions.filter(|_| command.job.parent_id.is_empty()) {
         let written =
             Box::pin(region_rollout::register(&mut call, request, command)).await.map_err(Error::about_job)?;
