@@ -18,7 +18,7 @@ pub enum Effect {
     Warned,
 }
 
-/// A feature that jobs can ask for, and how admission answers them.
+/// A row of the table.
 #[derive(Debug, Clone, Copy)]
 pub struct UnimplementedFeature {
     /// The block, attribute or template function that requests it.
