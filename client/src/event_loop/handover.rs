@@ -13,7 +13,7 @@ use orch_model::{AllocId, Allocation};
 use tracing::warn;
 
 use super::{AllocEntry, EventLoop};
-use crate::alloc::hooks::{has_downloads, needs_link};
+use crate::alloc::hooks::task::{has_downloads, needs_link};
 use crate::alloc::runner::KillReason;
 use crate::state::{StandIn, StoredTask};
 

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::error;
 
 use super::{AllocEntry, EventLoop};
-use crate::alloc::hooks::has_downloads;
+use crate::alloc::hooks::task::has_downloads;
 use crate::alloc::runner::{AllocRunner, InitialTasks, KillReason};
 
 /// Capacity of the queue of status updates. Runners wait while it is full.

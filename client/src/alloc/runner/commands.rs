@@ -157,7 +157,7 @@ impl AllocRunner {
         };
         let setup = self.setup(index, running.id.run);
         self.io.push(Box::pin(async move {
-            let target = match hooks::environment(&setup).await {
+            let target = match hooks::task::environment(&setup).await {
                 Ok(env) => Ok(ExecTarget { task: running, env }),
                 Err(_) => Err(TaskRequestError::NotRunning),
             };

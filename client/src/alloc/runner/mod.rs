@@ -43,9 +43,8 @@ use self::machine::{AllocInput, AllocMachine, GroupTask, StopTiming, TaskAction,
 use self::services::Services;
 use self::staging::Staged;
 use crate::alloc::dir::AllocDir;
-use crate::alloc::hooks::template_watch::TemplateWatch;
+use crate::alloc::hooks::task::{TaskIdentity, TaskVault, TemplateWatch};
 use crate::alloc::hooks::{self, TaskReport, TaskReporter};
-use crate::alloc::hooks::{TaskIdentity, TaskVault};
 use crate::alloc::{job_type, ports};
 use crate::context::Context;
 use crate::metrics;
@@ -116,7 +115,7 @@ struct TaskQueue {
     identity: Arc<TaskIdentity>,
     /// The task's access to Vault, if it asks for that.
     vault: Option<Arc<TaskVault>>,
-    prefetched: Arc<hooks::Prefetched>,
+    prefetched: Arc<hooks::task::Prefetched>,
 }
 
 /// Result of asynchronous work for a task.
@@ -253,9 +252,9 @@ impl AllocRunner {
             }
         }
         for member in self.machine.tasks() {
-            hooks::stop(&self.dir, &self.alloc, &member.name).await;
+            hooks::task::stop(&self.dir, &self.alloc, &member.name).await;
         }
-        hooks::release_volumes(&self.context, &self.alloc);
+        hooks::task::release_volumes(&self.context, &self.alloc);
         self.share_services();
         let _set_up = self.network_turn.lock().await;
         self.context.networks.remove(&self.context.drivers, self.alloc.id).await;
@@ -489,7 +488,8 @@ impl AllocRunner {
 
     /// Whether it may run on after an update has stopped it: while it holds that off, or its successor downloads.
     fn may_outlive_update(&self) -> bool {
-        !self.machine.is_stopping() && (self.machine.is_held() || hooks::has_downloads(&self.context, &self.alloc))
+        !self.machine.is_stopping()
+            && (self.machine.is_held() || hooks::task::has_downloads(&self.context, &self.alloc))
     }
 
     /// Releases drivers' resources of tasks that ended just before the agent did.

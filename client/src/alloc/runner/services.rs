@@ -104,14 +104,16 @@ impl AllocRunner {
             task_addresses: &self.services.task_addresses,
             own_addresses: self.context.networks.addresses(self.alloc.id),
             namespace: self.context.networks.namespace(self.alloc.id),
-            variables: &|task| hooks::service_variables(&self.setup(task, 0), self.services.read_tasks.contains(&task)),
+            variables: &|task| {
+                hooks::task::service_variables(&self.setup(task, 0), self.services.read_tasks.contains(&task))
+            },
             reported,
         })
     }
 
     fn has_late_variables(&self, index: usize) -> bool {
         let task = self.alloc.task_group().and_then(|group| group.tasks.get(index));
-        self.services.monitor.is_some() && task.is_some_and(hooks::has_late_variables)
+        self.services.monitor.is_some() && task.is_some_and(hooks::task::has_late_variables)
     }
 
     /// Gives the services the values of a task's templates and secrets, which have just been read.
@@ -131,7 +133,7 @@ impl AllocRunner {
         };
         let setup = self.setup(index, running.id.run);
         self.services.probes.push(Box::pin(async move {
-            if let Err(error) = hooks::read_late_variables(&setup).await {
+            if let Err(error) = hooks::task::read_late_variables(&setup).await {
                 warn!(alloc_id = %setup.alloc.id, error = error.into_message(), "cannot read the variables of services");
             }
             ServiceEvent::VariablesRead(index)

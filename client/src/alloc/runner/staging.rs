@@ -28,7 +28,7 @@ impl AllocRunner {
     pub(super) async fn stage(&mut self, detach: &CancellationToken) -> Staged {
         self.step_tasks(&TaskInput::Staging(true));
         let setups: Vec<_> = (0..self.queues.len()).map(|index| self.setup(index, 0)).collect();
-        let mut downloads = Box::pin(try_join_all(setups.into_iter().map(hooks::prefetch)));
+        let mut downloads = Box::pin(try_join_all(setups.into_iter().map(hooks::task::prefetch)));
         let (mut desired, mut is_complete) = (self.desired.clone(), false);
         let staged = loop {
             let (is_stopped, gate) = {

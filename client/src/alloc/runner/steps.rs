@@ -44,7 +44,7 @@ impl AllocRunner {
             TaskAction::Prepare { run } => {
                 let setup = self.setup(index, run);
                 Box::pin(async move {
-                    match cancel.run_until_cancelled(hooks::prestart(&setup)).await {
+                    match cancel.run_until_cancelled(hooks::task::prestart(&setup)).await {
                         Some(Ok(spec)) => IoResult { spec: Some(Box::new(spec)), ..done(TaskInput::Prepared) },
                         Some(Err(error)) => done(TaskInput::PrepareFailed(error)),
                         None => done(TaskInput::Cancelled),
@@ -135,7 +135,7 @@ impl AllocRunner {
         let run = self.machine.tasks().get(index).map_or(0, |member| member.machine.run());
         let setup = self.setup(index, run);
         self.io.push(Box::pin(async move {
-            hooks::revoke_vault_token(&setup).await;
+            hooks::task::revoke_vault_token(&setup).await;
             IoResult { index, ..IoResult::default() }
         }));
     }
@@ -154,7 +154,7 @@ impl AllocRunner {
         let Some(run) = self.machine.tasks().get(index).and_then(|member| member.machine.running()) else { return };
         let setup = self.setup(index, run);
         self.io.push(Box::pin(async move {
-            let input = hooks::resume(&setup).await.err().map(|error| {
+            let input = hooks::task::resume(&setup).await.err().map(|error| {
                 let event = EventKind::Template(error.into_message().into());
                 TaskInput::Kill(KillReason::Failed(Box::new(event)))
             });
@@ -218,9 +218,9 @@ impl AllocRunner {
         let id = self.task_id(index, run);
         let (context, alloc) = (Arc::clone(&self.context), Arc::clone(&self.alloc));
         let plugin =
-            task.csi_plugin_config.is_some().then(|| Box::pin(hooks::supervise_plugin(self.setup(index, run))));
+            task.csi_plugin_config.is_some().then(|| Box::pin(hooks::task::supervise_plugin(self.setup(index, run))));
         let has_csi = !task.volume_mounts.is_empty() && alloc.csi_volumes().next().is_some();
-        let mounts = has_csi.then(|| Box::pin(hooks::watch_mounts(self.setup(index, run))));
+        let mounts = has_csi.then(|| Box::pin(hooks::task::watch_mounts(self.setup(index, run))));
         self.io.push(Box::pin(async move {
             let exit = tokio::select! {
                 exit = driver.wait(&id) => exit,
@@ -244,7 +244,7 @@ pub(super) async fn run_in_task(
     command: Vec<String>,
     timeout: Duration,
 ) -> Result<(i32, Vec<u8>), String> {
-    let env = hooks::environment(setup).await.map_err(PrepareError::into_message)?;
+    let env = hooks::task::environment(setup).await.map_err(PrepareError::into_message)?;
     let spec = ExecSpec { command, terminal: None, env: env.into_iter().collect() };
     let run = async {
         let mut session = running.driver.exec(&running.id, spec).await?;
@@ -288,7 +288,7 @@ async fn keep_beginning(from: &mut (impl AsyncRead + Unpin), kept: &mut Vec<u8>)
 async fn run_script(setup: &TaskSetup, running: &RunningTask, script: &ChangeScript) -> Result<(), String> {
     let ChangeScript { command, args, timeout, fail_on_error: _, run_on_first_render: _ } = script;
     let failed = |why: String| format!("Template failed to run script {command}: {why}");
-    let env = hooks::environment(setup).await.map_err(|error| failed(error.into_message()))?;
+    let env = hooks::task::environment(setup).await.map_err(|error| failed(error.into_message()))?;
     let variables = Variables { env, ..Variables::default() };
     let command_line = std::iter::once(command).chain(args).map(|text| variables.interpolate(text)).collect();
     match run_in_task(setup, running, command_line, timeout.to_std()).await {

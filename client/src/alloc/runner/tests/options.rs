@@ -30,7 +30,7 @@ fn machine() -> Machine {
 /// What the driver gets to start the task.
 async fn prepare(machine: &Machine, config: Config, alloc: &Allocation) -> Result<TaskSpec, PrepareError> {
     let (runner, ..) = machine.runner(config, alloc);
-    hooks::prestart(&runner.setup(0, 0)).await
+    hooks::task::prestart(&runner.setup(0, 0)).await
 }
 
 async fn spec_of(alloc: &Allocation) -> TaskSpec {

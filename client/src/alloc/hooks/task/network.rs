@@ -10,8 +10,8 @@ use orch_model::Allocation;
 use orch_model::job::{ConsulUpstream, DnsConfig, NetworkMode, NetworkResource, Service, TaskGroup, check_hostname};
 use orch_relay::Destination;
 
-use super::interpolate::Variables;
 use super::{PrepareError, PreparedTask, TaskHook, TaskSetup};
+use crate::alloc::hooks::interpolate::Variables;
 use crate::alloc::ports::{LabelledPort, open_elsewhere, ports_of};
 use crate::networks::NetworkAsk;
 
@@ -73,8 +73,7 @@ impl TaskHook for NetworkHook {
         let mut drivers: Vec<Arc<dyn Driver>> = drivers.collect::<Result<_, _>>()?;
         drivers.sort_by_key(|driver| driver.name());
         drivers.dedup_by_key(|driver| driver.name());
-        let (variables, ports) =
-            (super::variables(setup, &BTreeMap::new())?, ports_of(&setup.alloc).collect::<Vec<_>>());
+        let (variables, ports) = (setup.variables(&BTreeMap::new())?, ports_of(&setup.alloc).collect::<Vec<_>>());
         let upstreams = group.services.iter().flat_map(Service::upstreams);
         let ask = NetworkAsk {
             alloc: setup.alloc.id,

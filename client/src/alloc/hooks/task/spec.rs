@@ -10,9 +10,10 @@ use orch_model::job::{DnsConfig, LogConfig, Task};
 use orch_model::{Allocation, MebiBytes};
 use serde_json::Value;
 
-use super::interpolate::Variables;
-use super::{PrepareError, PreparedTask, TaskSetup, env, network};
+use super::{PrepareError, PreparedTask, TaskSetup, network};
 use crate::alloc::dir::AllocDir;
+use crate::alloc::hooks::env;
+use crate::alloc::hooks::interpolate::Variables;
 use crate::alloc::ports::{LabelledPort, ports_of_task};
 
 /// Combines the results of all hooks.

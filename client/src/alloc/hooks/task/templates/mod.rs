@@ -6,11 +6,18 @@ use async_trait::async_trait;
 use orch_model::job::{ChangeMode, RestartPolicy, Task, Template};
 use orch_template::{ChangeMarkers, Sandbox, Source, Wait};
 
-use super::interpolate::Variables;
+mod consul_keys;
+mod node_list;
+mod values;
+mod watch;
+
+pub(crate) use self::watch::TemplateWatch;
+
+use self::values::TaskValues;
+use self::watch::{ChangeAction, ChangeRule, TemplatePlan};
 use super::private_file::SealedRenderings;
-use super::task_values::TaskValues;
-use super::template_watch::{ChangeAction, ChangeRule, TemplatePlan};
 use super::{PrepareError, PreparedTask, TaskHook, TaskSetup};
+use crate::alloc::hooks::interpolate::Variables;
 use crate::config::TemplateConfig;
 
 /// Waits until all templates are rendered, and adds their variables to the environment.

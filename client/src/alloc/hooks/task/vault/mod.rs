@@ -149,7 +149,7 @@ fn interpolated(setup: &TaskSetup, text: &str) -> Result<String, PrepareError> {
     if !text.contains('$') {
         return Ok(text.to_owned());
     }
-    Ok(super::variables(setup, &BTreeMap::new())?.interpolate(text))
+    Ok(setup.variables(&BTreeMap::new())?.interpolate(text))
 }
 
 /// The variables for programs that use Vault: its address, and the token if the job wants it there.

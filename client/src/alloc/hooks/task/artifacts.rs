@@ -10,8 +10,8 @@ use orch_failure::ErrorChain;
 use orch_model::allocation::EventKind;
 use orch_model::job::TaskArtifact;
 
-use super::interpolate::Variables;
 use super::{Prefetched, PrepareError, PreparedTask, TaskHook, TaskSetup};
+use crate::alloc::hooks::interpolate::Variables;
 use tracing::warn;
 
 /// Parallel downloads per task.

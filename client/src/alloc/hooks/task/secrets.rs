@@ -7,10 +7,10 @@ use orch_model::allocation::EventKind;
 use orch_model::job::Secret;
 use orch_template::{Variable, VariablePath};
 
-use super::interpolate::Variables;
 use super::private_file::PrivateFile;
 use super::variables::{VariableQuery, VariableReader};
 use super::{PrepareError, TaskSetup, vault};
+use crate::alloc::hooks::interpolate::Variables;
 use crate::server_request::RequestError;
 
 /// Pause before the servers are asked again after a failure.

@@ -19,9 +19,9 @@ use tracing::{info, warn};
 
 use super::consul_keys::ConsulKeys;
 use super::node_list::NodeList;
-use super::variables::{KnownVariables, VariableQuery, VariableReader};
-use super::vault::VaultValues;
 use super::{PrepareError, TaskSetup};
+use crate::alloc::hooks::task::variables::{KnownVariables, VariableQuery, VariableReader};
+use crate::alloc::hooks::task::vault::VaultValues;
 
 /// Pause before the servers are asked again after a failure.
 const RETRY_DELAY: Duration = Duration::from_secs(2);

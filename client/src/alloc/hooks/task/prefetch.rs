@@ -13,10 +13,10 @@ use orch_model::identity::ConsulIdentities;
 use orch_model::job::check_task_name;
 use parking_lot::Mutex;
 
-use super::{
-    DirectoriesHook, EnvironmentHook, PrepareError, PreparedTask, TaskHook, TaskSetup, UserHook, artifacts, identity,
-    spec,
-};
+use super::directories::DirectoriesHook;
+use super::environment::EnvironmentHook;
+use super::users::UserHook;
+use super::{PrepareError, PreparedTask, TaskHook, TaskSetup, artifacts, identity, spec};
 use crate::context::Context;
 
 /// Attempts while a server is reachable. Without one, the link is taken to be down, and attempts do not count.

@@ -9,8 +9,8 @@ use orch_model::allocation::EventKind;
 use orch_model::job::{TaskGroup, VolumeMount};
 use tracing::warn;
 
-use super::interpolate::Variables;
 use super::{PrepareError, PreparedTask, TaskHook, TaskSetup};
+use crate::alloc::hooks::interpolate::Variables;
 use crate::node::volumes::MountableVolume;
 
 /// Resolves the volume mounts of a task.

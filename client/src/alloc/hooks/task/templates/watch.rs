@@ -15,9 +15,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::effects::{Changed, Effects};
-use super::task_values::TaskValues;
-use super::{PrepareError, TaskReport, TaskReporter};
+use super::values::TaskValues;
+use crate::alloc::hooks::{Changed, Effects, PrepareError, TaskReport, TaskReporter};
 use crate::config::TemplateConfig;
 
 /// The job's `change_mode` of a template.
@@ -107,7 +106,7 @@ impl TemplateWatch {
     }
 
     /// Waits until all templates are rendered for the first time.
-    pub(super) async fn wait_ready(&self) -> Result<(), PrepareError> {
+    pub(crate) async fn wait_ready(&self) -> Result<(), PrepareError> {
         let Some(mut state) = self.0.lock().as_ref().map(|rendering| rendering.state.clone()) else { return Ok(()) };
         let settled = state.wait_for(|state| !matches!(state, RenderState::Pending)).await;
         let error = match settled.as_deref() {
@@ -125,7 +124,7 @@ impl TemplateWatch {
     }
 
     /// Environment variables from templates.
-    pub(super) fn env(&self) -> BTreeMap<String, String> {
+    pub(crate) fn env(&self) -> BTreeMap<String, String> {
         match self.0.lock().as_ref().map(|rendering| rendering.state.borrow().clone()) {
             Some(RenderState::Ready(env)) => BTreeMap::clone(&env),
             Some(RenderState::Pending | RenderState::Failed(_)) | None => BTreeMap::new(),

@@ -1,0 +1,167 @@
+//! Task hooks: the steps that prepare a task for its start, in order. All are idempotent.
+
+use std::collections::BTreeMap;
+
+use async_trait::async_trait;
+use orch_driver::{TaskDevice, TaskMount, TaskSpec};
+use orch_failure::ErrorChain;
+use orch_model::Allocation;
+use orch_model::job::check_task_name;
+use tokio::time::Instant;
+use tracing::warn;
+
+mod artifacts;
+mod config;
+mod consul;
+mod csi_plugin;
+mod csi_volumes;
+mod devices;
+mod directories;
+mod environment;
+mod identity;
+pub(crate) mod network;
+mod payload;
+mod prefetch;
+mod private_file;
+mod secrets;
+mod spec;
+mod templates;
+mod users;
+mod variables;
+mod vault;
+mod volumes;
+
+pub(crate) use self::csi_plugin::supervise as supervise_plugin;
+pub(crate) use self::csi_volumes::watch as watch_mounts;
+pub(crate) use self::environment::{has_late_variables, read_late_variables, service_variables};
+pub(crate) use self::identity::TaskIdentity;
+pub(crate) use self::prefetch::{Prefetched, has_downloads, needs_link, prefetch};
+pub(crate) use self::templates::TemplateWatch;
+pub(crate) use self::vault::{TaskVault, revoke_token as revoke_vault_token};
+
+use super::interpolate::Variables;
+use super::{Changed, Effects, PrepareError, TaskReport, TaskSetup, driver};
+use crate::alloc::dir::AllocDir;
+use crate::context::Context;
+use crate::error::Error;
+use crate::metrics;
+
+/// Results of the hooks so far.
+#[derive(Debug, Default)]
+struct PreparedTask {
+    variables: Variables,
+    config: BTreeMap<String, serde_json::Value>,
+    user: Option<String>,
+    mounts: Vec<TaskMount>,
+    devices: Vec<TaskDevice>,
+}
+
+/// A step of preparing a task.
+#[async_trait]
+trait TaskHook: Send + Sync {
+    /// The hook's name in logs and metrics.
+    fn name(&self) -> &'static str;
+
+    async fn prestart(&self, setup: &TaskSetup, prepared: &mut PreparedTask) -> Result<(), PrepareError>;
+
+    /// Releases resources once the task has ended for good, instead of with the removal of the allocation.
+    async fn stop(&self, dir: &AllocDir, task: &str) -> Result<(), Error> {
+        let _unused = (dir, task);
+        Ok(())
+    }
+}
+
+const HOOKS: [&dyn TaskHook; 14] = [
+    &network::NetworkHook,
+    &environment::EnvironmentHook,
+    &devices::DevicesHook,
+    &users::UserHook,
+    &directories::DirectoriesHook,
+    &identity::IdentityHook,
+    &vault::VaultHook,
+    &consul::ConsulHook,
+    &payload::PayloadHook,
+    &volumes::VolumesHook,
+    &csi_plugin::CsiPluginHook,
+    &artifacts::ArtifactsHook,
+    &templates::TemplatesHook,
+    &config::ConfigHook,
+];
+
+/// The names of all hooks, for metrics.
+pub(crate) fn names() -> impl Iterator<Item = &'static str> {
+    HOOKS.iter().map(|hook| hook.name())
+}
+
+/// Runs all hooks.
+pub(crate) async fn prestart(setup: &TaskSetup) -> Result<TaskSpec, PrepareError> {
+    check_task_name(&setup.task()?.name).map_err(|problem| PrepareError::Invalid(problem.to_owned()))?;
+    let mut prepared = PreparedTask::default();
+    for hook in HOOKS {
+        let began = Instant::now();
+        let outcome = hook.prestart(setup, &mut prepared).await;
+        metrics::task_hook(hook.name(), outcome.is_ok(), began.elapsed());
+        // First, because a variable that was left out may be why the hook has failed.
+        prepared.variables.check_size().map_err(PrepareError::Invalid)?;
+        outcome?;
+    }
+    spec::build(setup, prepared)
+}
+
+/// Returns the environment of a running task, without running all hooks again.
+pub(crate) async fn environment(setup: &TaskSetup) -> Result<BTreeMap<String, String>, PrepareError> {
+    let mut prepared = prepared_before(setup).await?;
+    prepared.variables.env.extend(setup.identity.env());
+    prepared.variables.env.extend(vault::env(setup)?);
+    if let Some(templates) = &setup.templates {
+        prepared.variables.env.extend(templates.env());
+    }
+    Ok(prepared.variables.env)
+}
+
+/// The variables of a running task, apart from those of its templates.
+async fn prepared_before(setup: &TaskSetup) -> Result<PreparedTask, PrepareError> {
+    let mut prepared = PreparedTask::default();
+    let secrets = setup.identity.secrets();
+    environment::prepare_environment(setup, &mut prepared, secrets).await?;
+    consul::add_env(setup, &mut prepared)?;
+    // The task may run on although a device has failed.
+    if let Err(error) = devices::DevicesHook.prestart(setup, &mut prepared).await {
+        warn!(alloc_id = %setup.alloc.id, error = error.into_message(), "devices of a running task are not available");
+    }
+    Ok(prepared)
+}
+
+/// Resumes the background work for a task that was recovered after a restart of the agent.
+pub(crate) async fn resume(setup: &TaskSetup) -> Result<(), PrepareError> {
+    let task = setup.task()?;
+    if setup.dir.remount_secrets(&task.name, directories::secrets_mib(task)) {
+        warn!(alloc_id = %setup.alloc.id, task = task.name, "agent has another mount namespace than a running task: the task gets no new secrets");
+    }
+    identity::resume_socket(setup).await?;
+    vault::resume(setup).await?;
+    consul::start_replacement(setup)?;
+    if setup.templates.is_none() && !identity::has_tokens(task) {
+        return Ok(());
+    }
+    let mut prepared = prepared_before(setup).await?;
+    identity::resume(setup, &mut prepared).await?;
+    prepared.variables.env.extend(vault::env(setup)?);
+    templates::resume(setup, &prepared)
+}
+
+/// Runs the `stop` functions of all hooks, in reverse order. Failures are logged.
+pub(crate) async fn stop(dir: &AllocDir, alloc: &Allocation, task: &str) {
+    for hook in HOOKS.iter().rev() {
+        if let Err(error) = hook.stop(dir, task).await {
+            warn!(alloc_id = %alloc.id, task, hook = hook.name(), error = ErrorChain(&error).to_string(), "task hook failed to stop");
+        }
+    }
+}
+
+/// Lets go of the volumes and CSI sockets of an allocation whose last task has ended.
+pub(crate) fn release_volumes(context: &Context, alloc: &Allocation) {
+    context.volumes.release(alloc.id);
+    context.csi.mounts.end_use(|user| user == alloc.id);
+    csi_plugin::clean_up(context, alloc);
+}
