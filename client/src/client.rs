@@ -70,7 +70,7 @@ impl Client {
         mut config: Config,
         drivers: BTreeMap<String, Arc<dyn Driver>>,
     ) -> Result<(Handle, Service), Error> {
-        metrics::describe(hooks::task::names());
+        metrics::describe(hooks::names());
         create_dir(&config.state_dir, 0o700)?;
         // First, because a log shipper needs it as a host volume.
         create_dir(&config.alloc_dir, 0o711)?;

@@ -1,10 +1,10 @@
 //! Allocations on this node.
 //!
-//! A [`runner`] supervises the tasks of one allocation, [`hooks`] prepare each task's start, [`checks`] watch its services,
+//! A [`runner`] supervises the tasks of one allocation, [`hooks`] prepare it and its tasks, [`checks`] watch its services,
 //! and [`dir`] manages the directories. The [`registry`] shows all allocations to readers outside of the agent's loop.
 
 use orch_model::Allocation;
-use orch_model::job::JobType;
+use orch_model::job::{JobType, NetworkMode, NetworkResource, TaskGroup};
 
 pub(crate) mod checks;
 pub(crate) mod dir;
@@ -23,6 +23,12 @@ pub(crate) mod writer_leases;
 /// The type of an allocation's job. An unknown type counts as a service.
 pub(crate) fn job_type(alloc: &Allocation) -> JobType {
     alloc.job.kind().unwrap_or(JobType::Service)
+}
+
+/// The network of a group whose tasks do not use the host's network.
+fn own_network(group: &TaskGroup) -> Option<&NetworkResource> {
+    let is_own = |network: &&NetworkResource| network.mode().is_some_and(|mode| mode != NetworkMode::Host);
+    group.networks.first().filter(is_own)
 }
 
 pub(crate) fn task_names(alloc: &Allocation) -> Vec<String> {

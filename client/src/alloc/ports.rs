@@ -7,7 +7,7 @@ use orch_host::sockets;
 use orch_model::Allocation;
 use orch_model::job::DEFAULT_HOST_NETWORK;
 
-use crate::alloc::hooks::task::network::own_network;
+use crate::alloc::own_network;
 use crate::node::foreign_ports::ForeignPorts;
 
 /// An allocated port with its label in the job.

@@ -12,6 +12,7 @@ use tracing::{debug, error, warn};
 use super::EventLoop;
 use super::collection::ended_at;
 use crate::alloc::dir::AllocDir;
+use crate::alloc::hooks::allocation::AllocHooks;
 use crate::alloc::runner::KillReason;
 use crate::error::Error;
 use crate::metrics;
@@ -59,7 +60,8 @@ impl EventLoop {
         });
         let alloc = self.allocs.get(&id).map(|entry| Arc::clone(&entry.alloc));
         self.cleanups.spawn(async move {
-            context.networks.remove(&context.drivers, id).await;
+            // After a crash or a reboot, no runner may have done this.
+            AllocHooks::new().postrun(&context, id).await;
             // An error is impossible: the semaphore is never closed.
             let _permit = limit.acquire().await;
             let began = Instant::now();

@@ -1,4 +1,4 @@
-//! Errors of task hooks.
+//! Errors of hooks.
 
 use orch_model::allocation::EventKind;
 

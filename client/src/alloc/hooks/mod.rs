@@ -1,14 +1,22 @@
-//! Hooks: the steps that prepare a task for its start. They are in [`task`]; this module has their inputs and reports.
+//! Hooks: the steps around the runs of tasks.
+//!
+//! - [`allocation`]: what the tasks of one allocation share, such as its network and its volumes.
+//! - [`task`]: what one task needs, such as its environment, tokens, artifacts and templates.
+//!
+//! Before each start of a task, [`prepare`] runs the hooks of the allocation, then the hooks of the task. After the last
+//! task has ended, both are undone in reverse order. The other files here are their common inputs, errors and reports.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use orch_driver::Driver;
+use orch_driver::{Driver, TaskSpec};
 use orch_model::Allocation;
 use orch_model::allocation::EventKind;
-use orch_model::job::{Task, TaskGroup};
+use orch_model::job::{Task, TaskGroup, VolumeMount, check_task_name};
 use orch_thread_safe::ThreadSafe;
+use tokio::time::Instant;
 
+pub(crate) mod allocation;
 mod effects;
 mod env;
 mod error;
@@ -21,11 +29,33 @@ pub(crate) use self::env::restore_group_meta;
 pub(crate) use self::error::PrepareError;
 pub(crate) use self::report::{TaskReport, TaskReporter};
 
+use self::allocation::AllocHooks;
 use self::env::EnvInputs;
 use self::interpolate::Variables;
 use self::task::{Prefetched, TaskIdentity, TaskVault, TemplateWatch};
 use crate::alloc::dir::AllocDir;
 use crate::context::Context;
+use crate::metrics;
+
+/// Runs all hooks for one start of a task.
+pub(crate) async fn prepare(alloc_hooks: &AllocHooks, setup: &TaskSetup) -> Result<TaskSpec, PrepareError> {
+    check_task_name(&setup.task()?.name).map_err(|problem| PrepareError::Invalid(problem.to_owned()))?;
+    let prepared = alloc_hooks.prerun(setup).await?;
+    task::prestart(setup, prepared).await
+}
+
+/// The names of all hooks, for metrics.
+pub(crate) fn names() -> impl Iterator<Item = &'static str> {
+    AllocHooks::new().into_names().chain(task::names())
+}
+
+/// Runs a hook, and records its duration and outcome.
+async fn measured(name: &'static str, run: impl Future<Output = Result<(), PrepareError>>) -> Result<(), PrepareError> {
+    let began = Instant::now();
+    let outcome = run.await;
+    metrics::task_hook(name, outcome.is_ok(), began.elapsed());
+    outcome
+}
 
 /// Inputs of the hooks for one run of a task.
 #[derive(Debug, Clone, ThreadSafe)]
@@ -43,10 +73,6 @@ pub(crate) struct TaskSetup {
     pub(crate) identity: Arc<TaskIdentity>,
     /// The task's access to Vault, if it asks for that.
     pub(crate) vault: Option<Arc<TaskVault>>,
-    /// Held while the network of the allocation is set up.
-    pub(crate) network_turn: Arc<tokio::sync::Mutex<()>>,
-    /// Why the allocation cannot have its ports.
-    pub(crate) port_conflict: Option<Arc<str>>,
     pub(crate) prefetched: Arc<Prefetched>,
 }
 
@@ -59,6 +85,18 @@ impl TaskSetup {
     fn task(&self) -> Result<&Task, PrepareError> {
         let missing = || PrepareError::Invalid("the task is missing in its group".to_owned());
         self.group()?.tasks.get(self.index).ok_or_else(missing)
+    }
+
+    /// The task's `volume_mount` blocks. An error if it has some and its driver cannot mount.
+    fn volume_mounts(&self) -> Result<&[VolumeMount], PrepareError> {
+        let task = self.task()?;
+        if !task.volume_mounts.is_empty() && !driver(&self.context, task)?.capabilities().mounts {
+            return Err(PrepareError::Invalid(format!(
+                "task {:?} mounts volumes, which its driver {:?} does not support",
+                task.name, task.driver
+            )));
+        }
+        Ok(&task.volume_mounts)
     }
 
     /// A copy for background work that `templates`, `identity` or `vault` owns. It omits them, because a reference cycle

@@ -43,9 +43,10 @@ use self::machine::{AllocInput, AllocMachine, GroupTask, StopTiming, TaskAction,
 use self::services::Services;
 use self::staging::Staged;
 use crate::alloc::dir::AllocDir;
+use crate::alloc::hooks::allocation::AllocHooks;
 use crate::alloc::hooks::task::{TaskIdentity, TaskVault, TemplateWatch};
 use crate::alloc::hooks::{self, TaskReport, TaskReporter};
-use crate::alloc::{job_type, ports};
+use crate::alloc::job_type;
 use crate::context::Context;
 use crate::metrics;
 use crate::state::StoredTask;
@@ -88,12 +89,11 @@ pub(crate) struct AllocRunner {
     hook_reports: mpsc::Receiver<(usize, TaskReport)>,
     /// For new reporters. It also keeps the channel open.
     report_sender: mpsc::Sender<(usize, TaskReport)>,
-    network_turn: Arc<tokio::sync::Mutex<()>>,
+    hooks: Arc<AllocHooks>,
     /// Whether none of its tasks has ever been started.
     is_new: bool,
     is_staged: bool,
     is_downloading: Arc<AtomicBool>,
-    port_conflict: Option<Arc<str>>,
     previous: Option<PreviousAlloc>,
     updates: mpsc::Sender<AllocUpdate>,
     /// The latest update, to report only changes.
@@ -152,8 +152,9 @@ impl AllocRunner {
         let group = alloc.task_group().unwrap_or(&default);
         let now = context.clock.now();
         let is_new = initial.tasks.iter().all(Option::is_none);
-        if initial.tasks.iter().flatten().any(|task| task.handle.is_some()) {
-            context.volumes.hold_again(&alloc);
+        let mut hooks = AllocHooks::new();
+        if !is_new {
+            hooks.restore(&context, &alloc, &initial.tasks);
         }
         let mut stored = initial.tasks.into_iter();
         let members = group.tasks.iter().enumerate().map(|(index, task)| {
@@ -184,11 +185,10 @@ impl AllocRunner {
             commands,
             hook_reports,
             report_sender,
-            network_turn: Arc::default(),
+            hooks: Arc::new(hooks),
             is_new,
             is_staged: initial.is_staged,
             is_downloading: Arc::clone(&is_downloading),
-            port_conflict: None,
             previous: initial.previous,
             updates,
             reported: None,
@@ -222,9 +222,6 @@ impl AllocRunner {
         }
         // A stop may have come meanwhile.
         self.apply_desired();
-        if self.is_new {
-            self.port_conflict = ports::conflict(&self.alloc, &self.context.foreign_ports).map(Into::into);
-        }
         self.step(AllocInput::Start);
         if self.is_new {
             self.check_service_names();
@@ -251,13 +248,12 @@ impl AllocRunner {
                 }
             }
         }
-        for member in self.machine.tasks() {
-            hooks::task::stop(&self.dir, &self.alloc, &member.name).await;
+        for index in 0..self.queues.len() {
+            let setup = self.setup(index, 0);
+            hooks::task::stop(&setup).await;
         }
-        hooks::task::release_volumes(&self.context, &self.alloc);
         self.share_services();
-        let _set_up = self.network_turn.lock().await;
-        self.context.networks.remove(&self.context.drivers, self.alloc.id).await;
+        self.hooks.postrun(&self.context, self.alloc.id).await;
     }
 
     /// Waits for steps in progress, so that every started task is in the local state.

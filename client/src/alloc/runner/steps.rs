@@ -43,8 +43,9 @@ impl AllocRunner {
         Some(match action {
             TaskAction::Prepare { run } => {
                 let setup = self.setup(index, run);
+                let alloc_hooks = Arc::clone(&self.hooks);
                 Box::pin(async move {
-                    match cancel.run_until_cancelled(hooks::task::prestart(&setup)).await {
+                    match cancel.run_until_cancelled(hooks::prepare(&alloc_hooks, &setup)).await {
                         Some(Ok(spec)) => IoResult { spec: Some(Box::new(spec)), ..done(TaskInput::Prepared) },
                         Some(Err(error)) => done(TaskInput::PrepareFailed(error)),
                         None => done(TaskInput::Cancelled),
@@ -124,8 +125,6 @@ impl AllocRunner {
             templates: self.queues.get(index).and_then(|queue| queue.templates.clone()),
             identity: self.queues.get(index).map(|queue| Arc::clone(&queue.identity)).unwrap_or_default(),
             vault: self.queues.get(index).and_then(|queue| queue.vault.clone()),
-            network_turn: Arc::clone(&self.network_turn),
-            port_conflict: self.port_conflict.clone(),
             prefetched: self.queues.get(index).map(|queue| Arc::clone(&queue.prefetched)).unwrap_or_default(),
         }
     }
@@ -220,7 +219,7 @@ impl AllocRunner {
         let plugin =
             task.csi_plugin_config.is_some().then(|| Box::pin(hooks::task::supervise_plugin(self.setup(index, run))));
         let has_csi = !task.volume_mounts.is_empty() && alloc.csi_volumes().next().is_some();
-        let mounts = has_csi.then(|| Box::pin(hooks::task::watch_mounts(self.setup(index, run))));
+        let mounts = has_csi.then(|| Box::pin(hooks::allocation::watch_mounts(self.setup(index, run))));
         self.io.push(Box::pin(async move {
             let exit = tokio::select! {
                 exit = driver.wait(&id) => exit,

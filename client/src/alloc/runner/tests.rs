@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
+use crate::alloc::hooks::allocation::AllocHook;
 use crate::alloc::runner::{AllocRunner, InitialTasks, KillReason, RunnerHandle};
 use crate::clock::Clock;
 use crate::config::Config;
@@ -29,6 +30,7 @@ use crate::node::volumes::HostVolumes;
 use crate::probe::Probes;
 use crate::state::LocalState;
 
+mod alloc_hooks;
 mod options;
 
 /// Timeout of waiting for an update, in paused time.
@@ -66,7 +68,13 @@ impl Machine {
     }
 
     fn run_with(&self, config: Config, alloc: &Allocation) -> TestRunner {
-        let (runner, handle, updates, description) = self.runner(config, alloc);
+        self.run_with_hooks(config, alloc, Vec::new())
+    }
+
+    /// `hooks` follow the allocation's usual hooks.
+    fn run_with_hooks(&self, config: Config, alloc: &Allocation, hooks: Vec<Box<dyn AllocHook>>) -> TestRunner {
+        let (mut runner, handle, updates, description) = self.runner(config, alloc);
+        hooks.into_iter().for_each(|hook| Arc::get_mut(&mut runner.hooks).unwrap().push(hook));
         let context = Arc::clone(&runner.context);
         let task = tokio::spawn(runner.run(CancellationToken::new()));
         TestRunner { handle, updates, task, last: None, context, _description: description }

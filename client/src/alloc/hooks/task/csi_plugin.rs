@@ -12,6 +12,7 @@ use orch_model::job::TaskCsiPluginConfig;
 
 use super::{PrepareError, PreparedTask, TaskHook, TaskReport, TaskSetup};
 use crate::context::Context;
+use crate::error::Error;
 
 /// The longest path of a Unix socket, in bytes.
 const MAX_SOCKET_PATH: usize = 107;
@@ -50,6 +51,13 @@ impl TaskHook for CsiPluginHook {
         prepared.variables.env.entry("CSI_ENDPOINT".into()).or_insert_with(|| format!("unix://{socket}"));
         Ok(())
     }
+
+    async fn stop(&self, setup: &TaskSetup) -> Result<(), Error> {
+        if let Some((task, _)) = plugin_task(&setup.context, &setup.alloc, setup.index) {
+            setup.context.csi.plugins.clean_up(&task);
+        }
+        Ok(())
+    }
 }
 
 /// `None` unless the task at this position is a plugin.
@@ -81,10 +89,4 @@ pub(crate) async fn supervise(setup: TaskSetup) -> Infallible {
             .await;
     }
     std::future::pending().await
-}
-
-pub(super) fn clean_up(context: &Context, alloc: &Allocation) {
-    for position in 0..alloc.task_group().map_or(0, |group| group.tasks.len()) {
-        plugin_task(context, alloc, position).inspect(|(task, _)| context.csi.plugins.clean_up(task));
-    }
 }

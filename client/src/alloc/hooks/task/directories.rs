@@ -6,7 +6,7 @@ use orch_failure::ErrorChain;
 use orch_model::job::Task;
 
 use super::{PrepareError, PreparedTask, TaskHook, TaskSetup, driver};
-use crate::alloc::dir::{AllocDir, SecretsReader};
+use crate::alloc::dir::SecretsReader;
 use crate::error::Error;
 
 /// Default size of a task's secrets directory, in MiB.
@@ -23,17 +23,12 @@ impl TaskHook for DirectoriesHook {
 
     async fn prestart(&self, setup: &TaskSetup, prepared: &mut PreparedTask) -> Result<(), PrepareError> {
         let task = setup.task()?;
-        let isolation = |task: &Task| Ok(driver(&setup.context, task)?.capabilities().fs_isolation);
-        // Tasks without file system isolation access their directories by host paths, with the permissions of their
-        // user.
-        let needs_search = |task: &Task| !task.user.is_empty() && isolation(task) == Ok(FsIsolation::None);
-        let searchable = setup.group()?.tasks.iter().any(needs_search);
-        let (isolation, user) = (isolation(task)?, prepared.user.clone());
+        let isolation = driver(&setup.context, task)?.capabilities().fs_isolation;
+        let user = prepared.user.clone();
         let secrets_mib = secrets_mib(task);
         let uses_vault = task.vault.is_some();
         let (dir, task) = (setup.dir.clone(), task.name.clone());
         let created = start_step(move || {
-            dir.create_shared(searchable)?;
             let reader = match isolation {
                 // The driver rejects unknown users.
                 FsIsolation::None | FsIsolation::Chroot => {
@@ -54,8 +49,8 @@ impl TaskHook for DirectoriesHook {
         }
     }
 
-    async fn stop(&self, dir: &AllocDir, task: &str) -> Result<(), Error> {
-        dir.unmount_task(task)
+    async fn stop(&self, setup: &TaskSetup) -> Result<(), Error> {
+        setup.task().map_or(Ok(()), |task| setup.dir.unmount_task(&task.name))
     }
 }
 

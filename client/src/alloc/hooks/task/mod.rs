@@ -5,21 +5,16 @@ use std::collections::BTreeMap;
 use async_trait::async_trait;
 use orch_driver::{TaskDevice, TaskMount, TaskSpec};
 use orch_failure::ErrorChain;
-use orch_model::Allocation;
-use orch_model::job::check_task_name;
-use tokio::time::Instant;
 use tracing::warn;
 
 mod artifacts;
 mod config;
 mod consul;
 mod csi_plugin;
-mod csi_volumes;
 mod devices;
 mod directories;
 mod environment;
 mod identity;
-pub(crate) mod network;
 mod payload;
 mod prefetch;
 mod private_file;
@@ -32,23 +27,21 @@ mod vault;
 mod volumes;
 
 pub(crate) use self::csi_plugin::supervise as supervise_plugin;
-pub(crate) use self::csi_volumes::watch as watch_mounts;
 pub(crate) use self::environment::{has_late_variables, read_late_variables, service_variables};
 pub(crate) use self::identity::TaskIdentity;
 pub(crate) use self::prefetch::{Prefetched, has_downloads, needs_link, prefetch};
 pub(crate) use self::templates::TemplateWatch;
 pub(crate) use self::vault::{TaskVault, revoke_token as revoke_vault_token};
 
+use super::allocation::PreparedAlloc;
 use super::interpolate::Variables;
-use super::{Changed, Effects, PrepareError, TaskReport, TaskSetup, driver};
-use crate::alloc::dir::AllocDir;
-use crate::context::Context;
+use super::{Changed, Effects, PrepareError, TaskReport, TaskSetup, driver, measured};
 use crate::error::Error;
-use crate::metrics;
 
 /// Results of the hooks so far.
 #[derive(Debug, Default)]
 struct PreparedTask {
+    alloc: PreparedAlloc,
     variables: Variables,
     config: BTreeMap<String, serde_json::Value>,
     user: Option<String>,
@@ -65,14 +58,12 @@ trait TaskHook: Send + Sync {
     async fn prestart(&self, setup: &TaskSetup, prepared: &mut PreparedTask) -> Result<(), PrepareError>;
 
     /// Releases resources once the task has ended for good, instead of with the removal of the allocation.
-    async fn stop(&self, dir: &AllocDir, task: &str) -> Result<(), Error> {
-        let _unused = (dir, task);
+    async fn stop(&self, _setup: &TaskSetup) -> Result<(), Error> {
         Ok(())
     }
 }
 
-const HOOKS: [&dyn TaskHook; 14] = [
-    &network::NetworkHook,
+const HOOKS: &[&dyn TaskHook] = &[
     &environment::EnvironmentHook,
     &devices::DevicesHook,
     &users::UserHook,
@@ -88,19 +79,15 @@ const HOOKS: [&dyn TaskHook; 14] = [
     &config::ConfigHook,
 ];
 
-/// The names of all hooks, for metrics.
-pub(crate) fn names() -> impl Iterator<Item = &'static str> {
+pub(super) fn names() -> impl Iterator<Item = &'static str> {
     HOOKS.iter().map(|hook| hook.name())
 }
 
 /// Runs all hooks.
-pub(crate) async fn prestart(setup: &TaskSetup) -> Result<TaskSpec, PrepareError> {
-    check_task_name(&setup.task()?.name).map_err(|problem| PrepareError::Invalid(problem.to_owned()))?;
-    let mut prepared = PreparedTask::default();
+pub(super) async fn prestart(setup: &TaskSetup, alloc: PreparedAlloc) -> Result<TaskSpec, PrepareError> {
+    let mut prepared = PreparedTask { alloc, ..PreparedTask::default() };
     for hook in HOOKS {
-        let began = Instant::now();
-        let outcome = hook.prestart(setup, &mut prepared).await;
-        metrics::task_hook(hook.name(), outcome.is_ok(), began.elapsed());
+        let outcome = measured(hook.name(), hook.prestart(setup, &mut prepared)).await;
         // First, because a variable that was left out may be why the hook has failed.
         prepared.variables.check_size().map_err(PrepareError::Invalid)?;
         outcome?;
@@ -151,17 +138,11 @@ pub(crate) async fn resume(setup: &TaskSetup) -> Result<(), PrepareError> {
 }
 
 /// Runs the `stop` functions of all hooks, in reverse order. Failures are logged.
-pub(crate) async fn stop(dir: &AllocDir, alloc: &Allocation, task: &str) {
+pub(crate) async fn stop(setup: &TaskSetup) {
     for hook in HOOKS.iter().rev() {
-        if let Err(error) = hook.stop(dir, task).await {
-            warn!(alloc_id = %alloc.id, task, hook = hook.name(), error = ErrorChain(&error).to_string(), "task hook failed to stop");
+        if let Err(error) = hook.stop(setup).await {
+            let task = setup.task().map_or("", |task| task.name.as_str());
+            warn!(alloc_id = %setup.alloc.id, task, hook = hook.name(), error = ErrorChain(&error).to_string(), "task hook failed to stop");
         }
     }
-}
-
-/// Lets go of the volumes and CSI sockets of an allocation whose last task has ended.
-pub(crate) fn release_volumes(context: &Context, alloc: &Allocation) {
-    context.volumes.release(alloc.id);
-    context.csi.mounts.end_use(|user| user == alloc.id);
-    csi_plugin::clean_up(context, alloc);
 }

@@ -17,6 +17,7 @@ use super::directories::DirectoriesHook;
 use super::environment::EnvironmentHook;
 use super::users::UserHook;
 use super::{PrepareError, PreparedTask, TaskHook, TaskSetup, artifacts, identity, spec};
+use crate::alloc::hooks::allocation;
 use crate::context::Context;
 
 /// Attempts while a server is reachable. Without one, the link is taken to be down, and attempts do not count.
@@ -75,6 +76,8 @@ async fn attempt(setup: &TaskSetup) -> Result<(), PrepareError> {
         return Ok(());
     }
     check_task_name(&task.name).map_err(|problem| PrepareError::Invalid(problem.to_owned()))?;
+    // Of the allocation's hooks only this one runs: the predecessor still has the ports and the volumes.
+    allocation::create_directory(setup).await?;
     let mut prepared = PreparedTask::default();
     for hook in [&EnvironmentHook as &dyn TaskHook, &UserHook, &DirectoriesHook] {
         hook.prestart(setup, &mut prepared).await?;

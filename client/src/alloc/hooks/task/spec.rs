@@ -4,43 +4,31 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use orch_driver::{FsIsolation, LogSpec, Progress, TaskId, TaskLimits, TaskPort, TaskSpec};
+use orch_driver::{FsIsolation, LogSpec, Progress, TaskId, TaskLimits, TaskNetwork, TaskPort, TaskSpec, resolver};
 use orch_model::allocation::EventKind;
 use orch_model::job::{DnsConfig, LogConfig, Task};
 use orch_model::{Allocation, MebiBytes};
 use serde_json::Value;
 
-use super::{PrepareError, PreparedTask, TaskSetup, network};
+use super::{PrepareError, PreparedTask, TaskSetup};
 use crate::alloc::dir::AllocDir;
+use crate::alloc::hooks::allocation::hostname;
 use crate::alloc::hooks::env;
 use crate::alloc::hooks::interpolate::Variables;
+use crate::alloc::own_network;
 use crate::alloc::ports::{LabelledPort, ports_of_task};
 
 /// Combines the results of all hooks.
 pub(super) fn build(setup: &TaskSetup, prepared: PreparedTask) -> Result<TaskSpec, PrepareError> {
-    let TaskSetup {
-        context: _,
-        alloc,
-        dir,
-        index: _,
-        run,
-        reporter,
-        templates: _,
-        identity: _,
-        vault: _,
-        network_turn: _,
-        port_conflict: _,
-        prefetched: _,
-    } = setup;
+    let TaskSetup { alloc, dir, run, reporter, .. } = setup;
     let (task, group) = (setup.task()?, setup.group()?);
     let dns = group.networks.first().and_then(|network| network.dns.as_ref());
     let dns = dns.map(|dns| dns_config(dns, &prepared.variables));
     if let Some((_, problem)) = dns.iter().flat_map(DnsConfig::problems).next() {
         return Err(PrepareError::Invalid(format!("in the block `dns`, {problem}")));
     }
-    let network = network::task_network(setup, &prepared.variables)?;
-    let provided =
-        if network.is_some() { network::provided_resolver(setup, dns.as_ref()) } else { host_resolver(setup, task)? };
+    let network = task_network(setup, &prepared.variables)?;
+    let provided = if network.is_some() { provided_resolver(setup, dns.as_ref()) } else { host_resolver(setup, task)? };
     // A container may leave the group's network.
     let has_own_network = network.is_some() && task.config.contains_key("network_mode");
     let dns = with_defaults(dns, provided.filter(|_| !has_own_network), &prepared.config);
@@ -102,6 +90,34 @@ fn ports(alloc: &Allocation, task: &Task) -> Vec<TaskPort> {
         inside: port.task_port,
     };
     ports_of_task(alloc, &task.name).into_iter().map(port).collect()
+}
+
+/// The network for the task's specification.
+fn task_network(setup: &TaskSetup, variables: &Variables) -> Result<Option<TaskNetwork>, PrepareError> {
+    let group = setup.group()?;
+    let Some(network) = own_network(group) else { return Ok(None) };
+    let names = group.tasks.iter().map(|task| task.name.clone()).filter(|name| is_label(name)).collect();
+    Ok(Some(setup.context.networks.task_network(setup.alloc.id, hostname(network, variables)?, names)))
+}
+
+/// Whether a name is one label of a host name. A task named `example.com` must not hide that site.
+fn is_label(name: &str) -> bool {
+    (1..=63).contains(&name.len()) && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+}
+
+/// The resolver settings that the group's network provides. `own` is the job's `dns` block.
+fn provided_resolver(setup: &TaskSetup, own: Option<&DnsConfig>) -> Option<DnsConfig> {
+    let (networks, alloc) = (&setup.context.networks, &setup.alloc);
+    let mut provided = networks.resolver(alloc.id)?;
+    let namespace = alloc.job.namespace.to_string();
+    if networks.serves_names(alloc.id) && own.is_none_or(|own| own.servers.is_empty()) && is_label(&namespace) {
+        if provided.searches.is_empty() {
+            provided.searches = resolver::searches_of_host();
+        }
+        // Last, so that a service hides no machine. With the namespace, so that a bare name never leads to another tenant.
+        provided.searches.push(format!("{namespace}.service.nomad"));
+    }
+    Some(provided)
 }
 
 /// The agent's DNS server for an isolated task without a group network, if it listens where resolvers can ask it.

@@ -3,17 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
-use orch_client_rules::writers::Rival;
 use orch_driver::{Propagation, TaskMount};
 use orch_model::allocation::EventKind;
-use orch_model::job::{TaskGroup, VolumeMount};
-use tracing::warn;
+use orch_model::job::VolumeMount;
 
 use super::{PrepareError, PreparedTask, TaskHook, TaskSetup};
-use crate::alloc::hooks::interpolate::Variables;
 use crate::node::volumes::MountableVolume;
 
-/// Resolves the volume mounts of a task.
+/// Resolves the volume mounts of a task. The allocation's hooks have claimed the volumes, and mounted the CSI volumes.
 pub(super) struct VolumesHook;
 
 #[async_trait]
@@ -23,51 +20,22 @@ impl TaskHook for VolumesHook {
     }
 
     async fn prestart(&self, setup: &TaskSetup, prepared: &mut PreparedTask) -> Result<(), PrepareError> {
-        let task = setup.task()?;
-        if task.volume_mounts.is_empty() {
-            return Ok(());
-        }
-        if !super::driver(&setup.context, task)?.capabilities().mounts {
-            return Err(PrepareError::Invalid(format!(
-                "task {:?} mounts volumes, which its driver {:?} does not support",
-                task.name, task.driver
-            )));
-        }
-        setup.context.volumes.hold(&setup.alloc, &|rival| announce(setup, rival)).await;
-        let group = setup.group()?;
-        for mount in &task.volume_mounts {
-            let resolved = resolve(setup, group, mount, &prepared.variables).await?;
+        for mount in setup.volume_mounts()? {
+            let resolved = resolve(setup, mount, prepared).await?;
             prepared.mounts.push(resolved);
         }
         Ok(())
     }
 }
 
-fn announce(setup: &TaskSetup, rival: &Rival) {
-    let Rival { volume, alloc, is_tolerated } = rival;
-    let text = if *is_tolerated {
-        warn!(alloc_id = %setup.alloc.id, volume, other = %alloc, "two jobs write to a single-writer volume");
-        format!("Warning: volume {volume} is for a single writer, but allocation {} writes to it, too", alloc.short())
-    } else {
-        format!("Waiting for volume {volume}: allocation {} has not ended yet", alloc.short())
-    };
-    setup.reporter.event(EventKind::TaskSetup(text.into()));
-}
-
-async fn resolve(
-    setup: &TaskSetup,
-    group: &TaskGroup,
-    mount: &VolumeMount,
-    variables: &Variables,
-) -> Result<TaskMount, PrepareError> {
+async fn resolve(setup: &TaskSetup, mount: &VolumeMount, prepared: &PreparedTask) -> Result<TaskMount, PrepareError> {
+    let group = setup.group()?;
+    let variables = &prepared.variables;
     let invalid = PrepareError::Invalid;
     let VolumeMount { volume, destination, read_only, propagation_mode, selinux_label: _ } = mount;
     let request = group.volumes.get(volume).ok_or_else(|| invalid(format!("the group has no volume {volume:?}")))?;
-    let found = match request.csi_ask(&setup.alloc.job.namespace, setup.alloc.index) {
-        Some(ask) => {
-            let path = Box::pin(super::csi_volumes::mount(setup, volume, &ask)).await?;
-            MountableVolume { path, read_only: false, is_partial: false }
-        }
+    let found = match prepared.alloc.csi_paths.get(volume) {
+        Some(path) => MountableVolume { path: path.clone(), read_only: false, is_partial: false },
         None if request.r#type == "host" => {
             host_volume(setup, volume, &variables.interpolate(&request.source_for(setup.alloc.index))).await?
         }

@@ -7,7 +7,7 @@ use crate::alloc::hooks::{self, PrepareError};
 use crate::config::HostVolume;
 
 /// An allocation of one task, whose job, group and task have these further keys.
-fn alloc_with([in_job, in_group, in_task]: [Value; 3]) -> Allocation {
+pub(super) fn alloc_with([in_job, in_group, in_task]: [Value; 3]) -> Allocation {
     let mut job = serde_json::to_value(job(&[json!({})])).unwrap();
     for (pointer, keys) in [("", in_job), ("/TaskGroups/0", in_group), ("/TaskGroups/0/Tasks/0", in_task)] {
         let block = job.pointer_mut(pointer).unwrap().as_object_mut().unwrap();
@@ -21,7 +21,7 @@ fn task_with(keys: Value) -> Allocation {
 }
 
 /// A machine whose tasks can have mounts.
-fn machine() -> Machine {
+pub(super) fn machine() -> Machine {
     let mut machine = Machine::new();
     machine.driver = MockDriver::isolated(FsIsolation::Chroot);
     machine
@@ -30,7 +30,7 @@ fn machine() -> Machine {
 /// What the driver gets to start the task.
 async fn prepare(machine: &Machine, config: Config, alloc: &Allocation) -> Result<TaskSpec, PrepareError> {
     let (runner, ..) = machine.runner(config, alloc);
-    hooks::task::prestart(&runner.setup(0, 0)).await
+    hooks::prepare(&runner.hooks, &runner.setup(0, 0)).await
 }
 
 async fn spec_of(alloc: &Allocation) -> TaskSpec {

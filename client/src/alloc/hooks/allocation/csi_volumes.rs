@@ -1,15 +1,19 @@
-//! Waiting for the CSI volumes of a task. The wait uses up no restart attempt.
+//! Mounts of CSI volumes on the host. Waiting for one uses up no restart attempt.
 
 use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use orch_failure::Backoff;
+use orch_model::AllocId;
 use orch_model::allocation::EventKind;
 use orch_model::csi::CsiAsk;
 use orch_model::csi::calls::MountAnswer;
 
-use super::{PrepareError, TaskReport, TaskSetup};
+use super::{AllocHook, PreparedAlloc};
+use crate::alloc::hooks::{PrepareError, TaskReport, TaskSetup};
+use crate::context::Context;
 use crate::server_request::{self, RequestError};
 
 const RETRIES: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
@@ -20,8 +24,41 @@ const MAX_ANSWER_BYTES: usize = 1 << 20;
 /// Time without an answer after which the task says that it waits for the servers.
 const SERVER_PATIENCE: Duration = Duration::from_secs(5);
 
+/// Mounts each volume when the first task that needs it is about to start. Other tasks do not wait for it.
+#[derive(Debug)]
+pub(super) struct CsiVolumesHook;
+
+#[async_trait]
+impl AllocHook for CsiVolumesHook {
+    fn name(&self) -> &'static str {
+        "csi_volumes"
+    }
+
+    async fn prerun(&self, setup: &TaskSetup, prepared: &mut PreparedAlloc) -> Result<(), PrepareError> {
+        for (name, ask) in task_volumes(setup) {
+            // Boxed, so that a task without CSI volumes does not pay for the state of the requests.
+            let path = Box::pin(mount(setup, &name, &ask)).await?;
+            prepared.csi_paths.insert(name, path);
+        }
+        Ok(())
+    }
+
+    async fn postrun(&self, context: &Context, alloc: AllocId) {
+        // The volumes are unmounted in the background, so a plugin that hangs does not keep the allocation from ending.
+        context.csi.mounts.end_use(|user| user == alloc);
+    }
+}
+
+/// The CSI volumes that the task mounts, with their names in the group.
+fn task_volumes(setup: &TaskSetup) -> Vec<(String, CsiAsk)> {
+    let alloc = &setup.alloc;
+    let ask = |name: &str| alloc.task_group()?.volumes.get(name)?.csi_ask(&alloc.job.namespace, alloc.index);
+    let mounts = setup.volume_mounts().unwrap_or_default();
+    mounts.iter().filter_map(|mount| Some((mount.volume.clone(), ask(&mount.volume)?))).collect()
+}
+
 /// Mounts the volume that the group calls `name`, unless it is mounted, and returns its path on the host.
-pub(super) async fn mount(setup: &TaskSetup, name: &str, ask: &CsiAsk) -> Result<PathBuf, PrepareError> {
+async fn mount(setup: &TaskSetup, name: &str, ask: &CsiAsk) -> Result<PathBuf, PrepareError> {
     let (csi, alloc, id) = (&setup.context.csi, setup.alloc.id, &ask.key.id);
     if let Some(path) = csi.mounts.find(alloc, ask).await {
         return Ok(path);
@@ -73,9 +110,7 @@ pub(super) async fn mount(setup: &TaskSetup, name: &str, ask: &CsiAsk) -> Result
 /// Has a running task restarted when one of its mounts has died, which counts as no failure. Runs until it is dropped.
 pub(crate) async fn watch(setup: TaskSetup) -> Infallible {
     let TaskSetup { context, alloc, reporter, .. } = &setup;
-    let mounts = setup.task().into_iter().flat_map(|task| &task.volume_mounts);
-    let requests = mounts.filter_map(|mount| alloc.task_group()?.volumes.get(&mount.volume));
-    let asks: Vec<_> = requests.filter_map(|it| it.csi_ask(&alloc.job.namespace, alloc.index)).collect();
+    let asks: Vec<_> = task_volumes(&setup).into_iter().map(|(_, ask)| ask).collect();
     context.csi.mounts.lost(alloc.id, &asks).await;
     reporter.send(TaskReport::MountLost).await;
     std::future::pending().await

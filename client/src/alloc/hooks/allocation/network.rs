@@ -1,107 +1,101 @@
-//! Sets up the network that the tasks of an allocation share.
+//! The ports of an allocation, and the network that its tasks share.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
-use orch_driver::{Driver, TaskNetwork, resolver};
-use orch_model::Allocation;
-use orch_model::job::{ConsulUpstream, DnsConfig, NetworkMode, NetworkResource, Service, TaskGroup, check_hostname};
+use orch_driver::Driver;
+use orch_model::job::{ConsulUpstream, NetworkMode, NetworkResource, Service, check_hostname};
+use orch_model::{AllocId, Allocation};
 use orch_relay::Destination;
 
-use super::{PrepareError, PreparedTask, TaskHook, TaskSetup};
+use super::{AllocHook, PreparedAlloc};
 use crate::alloc::hooks::interpolate::Variables;
-use crate::alloc::ports::{LabelledPort, open_elsewhere, ports_of};
+use crate::alloc::hooks::{PrepareError, TaskSetup, driver};
+use crate::alloc::own_network;
+use crate::alloc::ports::{self, LabelledPort, open_elsewhere, ports_of};
+use crate::context::Context;
 use crate::networks::NetworkAsk;
+use crate::state::StoredTask;
 
-/// The network of a group whose tasks do not use that of the host.
-pub(crate) fn own_network(group: &TaskGroup) -> Option<&NetworkResource> {
-    let is_own = |network: &&NetworkResource| network.mode().is_some_and(|mode| mode != NetworkMode::Host);
-    group.networks.first().filter(is_own)
+#[derive(Debug, Default)]
+pub(super) struct NetworkHook {
+    /// Why the allocation cannot have its ports. Checked only once, because later its own tasks listen on them.
+    port_conflict: OnceLock<Option<String>>,
+    /// Held by the set-up in progress, which can outlive the `prerun` that began it.
+    turn: Arc<tokio::sync::Mutex<()>>,
 }
-
-/// The network for the task's specification.
-pub(super) fn task_network(setup: &TaskSetup, variables: &Variables) -> Result<Option<TaskNetwork>, PrepareError> {
-    let group = setup.group()?;
-    let Some(network) = own_network(group) else { return Ok(None) };
-    let names = group.tasks.iter().map(|task| task.name.clone()).filter(|name| is_label(name)).collect();
-    Ok(Some(setup.context.networks.task_network(setup.alloc.id, hostname(network, variables)?, names)))
-}
-
-/// Whether a name is one label of a host name. A task named `example.com` must not hide that site.
-fn is_label(name: &str) -> bool {
-    (1..=63).contains(&name.len()) && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
-}
-
-/// The resolver settings that the group's network provides. `own` are those of the job.
-pub(super) fn provided_resolver(setup: &TaskSetup, own: Option<&DnsConfig>) -> Option<DnsConfig> {
-    let (networks, alloc) = (&setup.context.networks, &setup.alloc);
-    let mut provided = networks.resolver(alloc.id)?;
-    let namespace = alloc.job.namespace.to_string();
-    if networks.serves_names(alloc.id) && own.is_none_or(|own| own.servers.is_empty()) && is_label(&namespace) {
-        if provided.searches.is_empty() {
-            provided.searches = resolver::searches_of_host();
-        }
-        // Last, so that a service hides no machine. With the namespace, so that a bare name never leads to another tenant.
-        provided.searches.push(format!("{namespace}.service.nomad"));
-    }
-    Some(provided)
-}
-
-fn hostname(network: &NetworkResource, variables: &Variables) -> Result<Option<String>, PrepareError> {
-    let name = variables.interpolate(&network.hostname);
-    check_hostname(&name).map_err(PrepareError::Invalid)?;
-    Ok(Some(name).filter(|name| !name.is_empty()))
-}
-
-pub(super) struct NetworkHook;
 
 #[async_trait]
-impl TaskHook for NetworkHook {
+impl AllocHook for NetworkHook {
     fn name(&self) -> &'static str {
         "network"
     }
 
-    async fn prestart(&self, setup: &TaskSetup, _prepared: &mut PreparedTask) -> Result<(), PrepareError> {
-        if let Some(conflict) = &setup.port_conflict {
-            return Err(PrepareError::Unplaceable(conflict.to_string()));
+    /// The network itself is taken over by [`Networks::open`](crate::networks::Networks::open), for all allocations at once.
+    fn restore(&mut self, _context: &Context, _alloc: &Arc<Allocation>, _tasks: &[Option<StoredTask>]) {
+        self.port_conflict = OnceLock::from(None);
+    }
+
+    async fn prerun(&self, setup: &TaskSetup, _prepared: &mut PreparedAlloc) -> Result<(), PrepareError> {
+        let conflict = self.port_conflict.get_or_init(|| ports::conflict(&setup.alloc, &setup.context.foreign_ports));
+        if let Some(conflict) = conflict {
+            return Err(PrepareError::Unplaceable(conflict.clone()));
         }
-        let (context, group) = (&setup.context, setup.group()?);
-        let Some(network) = own_network(group) else { return Ok(()) };
-        let drivers = group.tasks.iter().map(|task| super::driver(context, task).map(Arc::clone));
-        let mut drivers: Vec<Arc<dyn Driver>> = drivers.collect::<Result<_, _>>()?;
-        drivers.sort_by_key(|driver| driver.name());
-        drivers.dedup_by_key(|driver| driver.name());
-        let (variables, ports) = (setup.variables(&BTreeMap::new())?, ports_of(&setup.alloc).collect::<Vec<_>>());
-        let upstreams = group.services.iter().flat_map(Service::upstreams);
-        let ask = NetworkAsk {
-            alloc: setup.alloc.id,
-            owner: setup.alloc.job.namespace.clone(),
-            mode: network.mode().unwrap_or(NetworkMode::None),
-            hostname: hostname(network, &variables)?,
-            ports: ports.iter().map(|port| (SocketAddr::new(port.host_ip, port.host_port), port.task_port)).collect(),
-            further_ports: open_elsewhere(&setup.alloc),
-            local_services: group
-                .services
-                .iter()
-                .filter_map(|service| local_service(service, &ports, &variables))
-                .collect(),
-            upstreams: upstreams
-                .filter_map(|it| Some((it.local_address()?, destination(&setup.alloc, it, &variables))))
-                .collect(),
-            cni_args: cni_args(&setup.alloc, &context.config.region, network, &variables),
-            drivers,
-        };
-        // Tasks of the group may be prepared at the same time.
-        let (turn, context) = (Arc::clone(&setup.network_turn).lock_owned().await, Arc::clone(context));
-        // A task that is killed meanwhile must not leave half a network. The runner waits for the turn before it cleans up.
+        let Some(network) = own_network(setup.group()?) else { return Ok(()) };
+        let ask = network_ask(setup, network)?;
+        let turn = Arc::clone(&self.turn).lock_owned().await;
+        let context = Arc::clone(&setup.context);
+        // Spawned, because a task that is killed meanwhile must not leave half a network.
         let done = tokio::spawn(async move {
             let _turn = turn;
             context.networks.set_up(ask).await
         });
         done.await.unwrap_or_else(|error| Err(error.to_string())).map_err(PrepareError::Setup)
     }
+
+    async fn postrun(&self, context: &Context, alloc: AllocId) {
+        let _turn = self.turn.lock().await;
+        context.networks.remove(&context.drivers, alloc).await;
+    }
+}
+
+/// The group's `network` block, interpolated with the variables of the starting task.
+fn network_ask(setup: &TaskSetup, network: &NetworkResource) -> Result<NetworkAsk, PrepareError> {
+    let TaskSetup { context, alloc, .. } = setup;
+    let group = setup.group()?;
+    let drivers = group.tasks.iter().map(|task| driver(context, task).map(Arc::clone));
+    let mut drivers: Vec<Arc<dyn Driver>> = drivers.collect::<Result<_, _>>()?;
+    drivers.sort_by_key(|driver| driver.name());
+    drivers.dedup_by_key(|driver| driver.name());
+    let variables = setup.variables(&BTreeMap::new())?;
+    let ports: Vec<_> = ports_of(alloc).collect();
+    let upstreams = group.services.iter().flat_map(Service::upstreams);
+    Ok(NetworkAsk {
+        alloc: alloc.id,
+        owner: alloc.job.namespace.clone(),
+        mode: network.mode().unwrap_or(NetworkMode::None),
+        hostname: hostname(network, &variables)?,
+        ports: ports.iter().map(|port| (SocketAddr::new(port.host_ip, port.host_port), port.task_port)).collect(),
+        further_ports: open_elsewhere(alloc),
+        local_services: group
+            .services
+            .iter()
+            .filter_map(|service| local_service(service, &ports, &variables))
+            .collect(),
+        upstreams: upstreams
+            .filter_map(|upstream| Some((upstream.local_address()?, destination(alloc, upstream, &variables))))
+            .collect(),
+        cni_args: cni_args(alloc, &context.config.region, network, &variables),
+        drivers,
+    })
+}
+
+pub(crate) fn hostname(network: &NetworkResource, variables: &Variables) -> Result<Option<String>, PrepareError> {
+    let name = variables.interpolate(&network.hostname);
+    check_hostname(&name).map_err(PrepareError::Invalid)?;
+    Ok(Some(name).filter(|name| !name.is_empty()))
 }
 
 /// The port of a service with a sidecar, and where its task listens: behind a proxy, that is usually the loopback interface.

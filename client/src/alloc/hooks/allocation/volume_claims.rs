@@ -1,0 +1,54 @@
+//! Claims on host and CSI volumes, which make a second writer of a single-writer volume wait.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use orch_client_rules::writers::Rival;
+use orch_model::allocation::EventKind;
+use orch_model::{AllocId, Allocation};
+use tracing::warn;
+
+use super::{AllocHook, PreparedAlloc};
+use crate::alloc::hooks::{PrepareError, TaskSetup};
+use crate::context::Context;
+use crate::state::StoredTask;
+
+/// Claims all volumes of the allocation when the first task that mounts any is about to start.
+#[derive(Debug)]
+pub(super) struct VolumeClaimsHook;
+
+#[async_trait]
+impl AllocHook for VolumeClaimsHook {
+    fn name(&self) -> &'static str {
+        "volume_claims"
+    }
+
+    fn restore(&mut self, context: &Context, alloc: &Arc<Allocation>, tasks: &[Option<StoredTask>]) {
+        // A task with a handle may be writing already, so its claim cannot wait for a rival.
+        if tasks.iter().flatten().any(|task| task.handle.is_some()) {
+            context.volumes.hold_again(alloc);
+        }
+    }
+
+    async fn prerun(&self, setup: &TaskSetup, _prepared: &mut PreparedAlloc) -> Result<(), PrepareError> {
+        if !setup.volume_mounts()?.is_empty() {
+            setup.context.volumes.hold(&setup.alloc, &|rival| announce(setup, rival)).await;
+        }
+        Ok(())
+    }
+
+    async fn postrun(&self, context: &Context, alloc: AllocId) {
+        context.volumes.release(alloc);
+    }
+}
+
+fn announce(setup: &TaskSetup, rival: &Rival) {
+    let Rival { volume, alloc, is_tolerated } = rival;
+    let text = if *is_tolerated {
+        warn!(alloc_id = %setup.alloc.id, volume, other = %alloc, "two jobs write to a single-writer volume");
+        format!("Warning: volume {volume} is for a single writer, but allocation {} writes to it, too", alloc.short())
+    } else {
+        format!("Waiting for volume {volume}: allocation {} has not ended yet", alloc.short())
+    };
+    setup.reporter.event(EventKind::TaskSetup(text.into()));
+}
