@@ -31,12 +31,28 @@ impl TaskHook for ConsulHook {
             identity::write_token(setup, TOKEN_FILE, &token).await?;
         }
         start_replacement(setup)?;
-        add_env(setup, prepared)
+        self.env(setup, prepared).await
+    }
+
+    /// Adds the token of a task that has logged in, unless its job sets these variables.
+    async fn env(&self, setup: &TaskSetup, prepared: &mut PreparedTask) -> Result<(), PrepareError> {
+        if let Some(token) =
+            setup.context.consul.token(setup.alloc.id, TokenHolder::Task(&setup.task()?.name)).flatten()
+        {
+            for name in ["CONSUL_TOKEN", "CONSUL_HTTP_TOKEN"] {
+                prepared.variables.env.entry(name.to_owned()).or_insert_with(|| token.reveal().clone());
+            }
+        }
+        Ok(())
+    }
+
+    async fn resume(&self, setup: &TaskSetup) -> Result<(), PrepareError> {
+        start_replacement(setup)
     }
 }
 
 /// Keeps the token of a running task valid, if it has one.
-pub(super) fn start_replacement(setup: &TaskSetup) -> Result<(), PrepareError> {
+fn start_replacement(setup: &TaskSetup) -> Result<(), PrepareError> {
     let task = setup.task()?;
     if setup.context.consul.token(setup.alloc.id, TokenHolder::Task(&task.name)).flatten().is_none() {
         return Ok(());
@@ -63,14 +79,4 @@ async fn keep_token(setup: TaskSetup, task: String, effects: Effects) {
         }
         tokio::time::sleep(REPLACEMENT_PAUSE).await;
     }
-}
-
-/// Adds the token of a task that has logged in, unless its job sets these variables.
-pub(super) fn add_env(setup: &TaskSetup, prepared: &mut PreparedTask) -> Result<(), PrepareError> {
-    if let Some(token) = setup.context.consul.token(setup.alloc.id, TokenHolder::Task(&setup.task()?.name)).flatten() {
-        for name in ["CONSUL_TOKEN", "CONSUL_HTTP_TOKEN"] {
-            prepared.variables.env.entry(name.to_owned()).or_insert_with(|| token.reveal().clone());
-        }
-    }
-    Ok(())
 }

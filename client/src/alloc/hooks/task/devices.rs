@@ -4,6 +4,7 @@ use async_trait::async_trait;
 use orch_driver::FsIsolation;
 use orch_failure::ErrorChain;
 use tokio::task::spawn_blocking;
+use tracing::warn;
 
 use super::{PrepareError, PreparedTask, TaskHook, TaskSetup};
 
@@ -39,6 +40,14 @@ impl TaskHook for DevicesHook {
             prepared.variables.env.extend(unset);
         }
         prepared.devices = reservation.devices;
+        Ok(())
+    }
+
+    async fn env(&self, setup: &TaskSetup, prepared: &mut PreparedTask) -> Result<(), PrepareError> {
+        // The task may run on although a device has failed.
+        if let Err(error) = self.prestart(setup, prepared).await {
+            warn!(alloc_id = %setup.alloc.id, error = error.into_message(), "devices of a running task are not available");
+        }
         Ok(())
     }
 }

@@ -4,6 +4,7 @@ use async_trait::async_trait;
 use orch_driver::{FsIsolation, start_step};
 use orch_failure::ErrorChain;
 use orch_model::job::Task;
+use tracing::warn;
 
 use super::{PrepareError, PreparedTask, TaskHook, TaskSetup, driver};
 use crate::alloc::dir::SecretsReader;
@@ -49,12 +50,20 @@ impl TaskHook for DirectoriesHook {
         }
     }
 
+    async fn resume(&self, setup: &TaskSetup) -> Result<(), PrepareError> {
+        let task = setup.task()?;
+        if setup.dir.remount_secrets(&task.name, secrets_mib(task)) {
+            warn!(alloc_id = %setup.alloc.id, task = task.name, "agent has another mount namespace than a running task: the task gets no new secrets");
+        }
+        Ok(())
+    }
+
     async fn stop(&self, setup: &TaskSetup) -> Result<(), Error> {
         setup.task().map_or(Ok(()), |task| setup.dir.unmount_task(&task.name))
     }
 }
 
-pub(super) fn secrets_mib(task: &Task) -> u64 {
+fn secrets_mib(task: &Task) -> u64 {
     let configured = task.resources.as_ref().map_or(0, |resources| resources.secrets_mb);
     u64::try_from(configured).ok().filter(|mib| *mib > 0).unwrap_or(SECRETS_MIB)
 }

@@ -21,10 +21,14 @@ impl TaskHook for EnvironmentHook {
     async fn prestart(&self, setup: &TaskSetup, prepared: &mut PreparedTask) -> Result<(), PrepareError> {
         prepare_environment(setup, prepared, None).await
     }
+
+    async fn env(&self, setup: &TaskSetup, prepared: &mut PreparedTask) -> Result<(), PrepareError> {
+        prepare_environment(setup, prepared, setup.identity.secrets()).await
+    }
 }
 
 /// Builds the environment. Reads the task's secrets unless they are given.
-pub(super) async fn prepare_environment(
+async fn prepare_environment(
     setup: &TaskSetup,
     prepared: &mut PreparedTask,
     secrets: Option<Arc<BTreeMap<String, String>>>,

@@ -1,4 +1,6 @@
-//! Task hooks: the steps that prepare a task for its start, in order. All are idempotent.
+//! Hooks of tasks: the steps that prepare one task for its start.
+//!
+//! To add one, implement [`TaskHook`] in a new file here, and list it in [`HOOKS`].
 
 use std::collections::BTreeMap;
 
@@ -49,13 +51,26 @@ struct PreparedTask {
     devices: Vec<TaskDevice>,
 }
 
-/// A step of preparing a task.
+/// A step of preparing a task. Each method must be idempotent.
 #[async_trait]
 trait TaskHook: Send + Sync {
     /// The hook's name in logs and metrics.
     fn name(&self) -> &'static str;
 
+    /// Runs before each start of the task. It is dropped when the task is killed.
     async fn prestart(&self, setup: &TaskSetup, prepared: &mut PreparedTask) -> Result<(), PrepareError>;
+
+    /// Adds the variables that `prestart` has given a running task, for commands that run inside that task.
+    async fn env(&self, _setup: &TaskSetup, _prepared: &mut PreparedTask) -> Result<(), PrepareError> {
+        Ok(())
+    }
+
+    /// Restarts the background work of `prestart` for a task that was recovered after a restart of the agent.
+    ///
+    /// Later hooks wait for it, so it should not wait for a server.
+    async fn resume(&self, _setup: &TaskSetup) -> Result<(), PrepareError> {
+        Ok(())
+    }
 
     /// Releases resources once the task has ended for good, instead of with the removal of the allocation.
     async fn stop(&self, _setup: &TaskSetup) -> Result<(), Error> {
@@ -63,6 +78,7 @@ trait TaskHook: Send + Sync {
     }
 }
 
+/// All hooks, in order.
 const HOOKS: &[&dyn TaskHook] = &[
     &environment::EnvironmentHook,
     &devices::DevicesHook,
@@ -83,7 +99,7 @@ pub(super) fn names() -> impl Iterator<Item = &'static str> {
     HOOKS.iter().map(|hook| hook.name())
 }
 
-/// Runs all hooks.
+/// Runs the `prestart` functions of all hooks, up to the first that fails.
 pub(super) async fn prestart(setup: &TaskSetup, alloc: PreparedAlloc) -> Result<TaskSpec, PrepareError> {
     let mut prepared = PreparedTask { alloc, ..PreparedTask::default() };
     for hook in HOOKS {
@@ -95,46 +111,30 @@ pub(super) async fn prestart(setup: &TaskSetup, alloc: PreparedAlloc) -> Result<
     spec::build(setup, prepared)
 }
 
-/// Returns the environment of a running task, without running all hooks again.
+/// Returns the environment of a running task.
 pub(crate) async fn environment(setup: &TaskSetup) -> Result<BTreeMap<String, String>, PrepareError> {
-    let mut prepared = prepared_before(setup).await?;
-    prepared.variables.env.extend(setup.identity.env());
-    prepared.variables.env.extend(vault::env(setup)?);
-    if let Some(templates) = &setup.templates {
-        prepared.variables.env.extend(templates.env());
-    }
-    Ok(prepared.variables.env)
+    Ok(running_variables(setup).await?.env)
 }
 
-/// The variables of a running task, apart from those of its templates.
-async fn prepared_before(setup: &TaskSetup) -> Result<PreparedTask, PrepareError> {
+/// The variables of a running task. Reads its `secret` blocks, unless this agent has read them before.
+async fn running_variables(setup: &TaskSetup) -> Result<Variables, PrepareError> {
     let mut prepared = PreparedTask::default();
-    let secrets = setup.identity.secrets();
-    environment::prepare_environment(setup, &mut prepared, secrets).await?;
-    consul::add_env(setup, &mut prepared)?;
-    // The task may run on although a device has failed.
-    if let Err(error) = devices::DevicesHook.prestart(setup, &mut prepared).await {
-        warn!(alloc_id = %setup.alloc.id, error = error.into_message(), "devices of a running task are not available");
+    for hook in HOOKS {
+        hook.env(setup, &mut prepared).await?;
     }
-    Ok(prepared)
+    Ok(prepared.variables)
 }
 
 /// Resumes the background work for a task that was recovered after a restart of the agent.
 pub(crate) async fn resume(setup: &TaskSetup) -> Result<(), PrepareError> {
-    let task = setup.task()?;
-    if setup.dir.remount_secrets(&task.name, directories::secrets_mib(task)) {
-        warn!(alloc_id = %setup.alloc.id, task = task.name, "agent has another mount namespace than a running task: the task gets no new secrets");
+    for hook in HOOKS {
+        hook.resume(setup).await?;
     }
-    identity::resume_socket(setup).await?;
-    vault::resume(setup).await?;
-    consul::start_replacement(setup)?;
-    if setup.templates.is_none() && !identity::has_tokens(task) {
-        return Ok(());
+    // Last, because it may wait for a server: the `secret` blocks are read again, for a restart without a server.
+    if identity::has_tokens(setup.task()?) {
+        running_variables(setup).await?;
     }
-    let mut prepared = prepared_before(setup).await?;
-    identity::resume(setup, &mut prepared).await?;
-    prepared.variables.env.extend(vault::env(setup)?);
-    templates::resume(setup, &prepared)
+    Ok(())
 }
 
 /// Runs the `stop` functions of all hooks, in reverse order. Failures are logged.

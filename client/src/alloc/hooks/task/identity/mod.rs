@@ -23,6 +23,7 @@ mod tokens;
 use self::api_socket::ApiSocket;
 use self::tokens::{Token, TokenStore};
 use super::{Changed, Effects, PrepareError, PreparedTask, TaskHook, TaskReport, TaskSetup};
+use crate::alloc::hooks::interpolate::Variables;
 use crate::server_request::RequestError;
 
 /// Pause before the servers are asked again for a token without which the task cannot start.
@@ -57,7 +58,7 @@ impl fmt::Debug for TaskIdentity {
 
 impl TaskIdentity {
     /// Environment variables that identify the task.
-    pub(super) fn env(&self) -> BTreeMap<String, String> {
+    fn env(&self) -> BTreeMap<String, String> {
         self.env.lock().clone()
     }
 
@@ -190,27 +191,27 @@ impl TaskHook for IdentityHook {
         }
         let tokens = tokens_to_start(setup).await?;
         write_files(setup, &tokens).await?;
-        setup.identity.use_tokens(setup, tokens, secrets_dir(prepared))?;
+        setup.identity.use_tokens(setup, tokens, secrets_dir(&prepared.variables))?;
+        self.env(setup, prepared).await
+    }
+
+    async fn env(&self, setup: &TaskSetup, prepared: &mut PreparedTask) -> Result<(), PrepareError> {
         prepared.variables.env.extend(setup.identity.env());
         Ok(())
     }
+
+    async fn resume(&self, setup: &TaskSetup) -> Result<(), PrepareError> {
+        setup.identity.listen(setup).await?;
+        if !has_tokens(setup.task()?) {
+            return Ok(());
+        }
+        let tokens = TokenStore::from_setup(setup)?.read().await;
+        setup.identity.use_tokens(setup, tokens, secrets_dir(&setup.variables(&BTreeMap::new())?))
+    }
 }
 
-fn secrets_dir(prepared: &PreparedTask) -> &str {
-    prepared.variables.env.get("NOMAD_SECRETS_DIR").map_or("/secrets", String::as_str)
-}
-
-/// Continues for a task that has run on while the agent was away.
-pub(super) async fn resume(setup: &TaskSetup, prepared: &mut PreparedTask) -> Result<(), PrepareError> {
-    let tokens = TokenStore::from_setup(setup)?.read().await;
-    setup.identity.use_tokens(setup, tokens, secrets_dir(prepared))?;
-    prepared.variables.env.extend(setup.identity.env());
-    Ok(())
-}
-
-/// Lets a task that has run on reach the API again.
-pub(super) async fn resume_socket(setup: &TaskSetup) -> Result<(), PrepareError> {
-    setup.identity.listen(setup).await
+fn secrets_dir(variables: &Variables) -> &str {
+    variables.env.get("NOMAD_SECRETS_DIR").map_or("/secrets", String::as_str)
 }
 
 /// The tokens of a task that starts: those of its last run as long as they are valid, or no server is reachable.

@@ -16,7 +16,7 @@ pub(crate) use self::watch::TemplateWatch;
 use self::values::TaskValues;
 use self::watch::{ChangeAction, ChangeRule, TemplatePlan};
 use super::private_file::SealedRenderings;
-use super::{PrepareError, PreparedTask, TaskHook, TaskSetup};
+use super::{PrepareError, PreparedTask, TaskHook, TaskSetup, running_variables};
 use crate::alloc::hooks::interpolate::Variables;
 use crate::config::TemplateConfig;
 
@@ -35,22 +35,28 @@ impl TaskHook for TemplatesHook {
             watch.stop();
         }
         if !watch.is_running() {
-            watch.start(plan(setup, prepared, false)?);
+            watch.start(plan(setup, &prepared.variables, false)?);
         }
         watch.wait_ready().await?;
         // The task is about to read its files as they are now.
         markers(setup)?.clear((0..setup.task()?.templates.len()).collect()).await;
-        prepared.variables.env.extend(watch.env());
+        self.env(setup, prepared).await
+    }
+
+    async fn env(&self, setup: &TaskSetup, prepared: &mut PreparedTask) -> Result<(), PrepareError> {
+        prepared.variables.env.extend(setup.templates.iter().flat_map(|watch| watch.env()));
         Ok(())
     }
-}
 
-/// Starts rendering for a task that is running already.
-pub(super) fn resume(setup: &TaskSetup, prepared: &PreparedTask) -> Result<(), PrepareError> {
-    if let Some(watch) = setup.templates.as_ref().filter(|watch| !watch.is_running()) {
-        watch.start(plan(setup, prepared, true)?);
+    async fn resume(&self, setup: &TaskSetup) -> Result<(), PrepareError> {
+        let Some(watch) = &setup.templates else { return Ok(()) };
+        // This may wait for a server, so hooks that resume other work come before this one.
+        let variables = running_variables(setup).await?;
+        if !watch.is_running() {
+            watch.start(plan(setup, &variables, true)?);
+        }
+        Ok(())
     }
-    Ok(())
 }
 
 fn markers(setup: &TaskSetup) -> Result<ChangeMarkers, PrepareError> {
@@ -62,8 +68,8 @@ fn restart_policy(setup: &TaskSetup) -> Result<RestartPolicy, PrepareError> {
     Ok(task.restart_policy.clone().or_else(|| group.restart_policy.clone()).unwrap_or_default())
 }
 
-fn plan(setup: &TaskSetup, prepared: &PreparedTask, running: bool) -> Result<TemplatePlan, PrepareError> {
-    let (task, variables) = (setup.task()?, &prepared.variables);
+fn plan(setup: &TaskSetup, variables: &Variables, running: bool) -> Result<TemplatePlan, PrepareError> {
+    let task = setup.task()?;
     let config = &setup.context.config.templates;
     let dirs = setup.dir.task(&task.name);
     let templates = task.templates.iter().map(|template| convert(template, variables, config));

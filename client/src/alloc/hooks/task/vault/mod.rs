@@ -153,7 +153,7 @@ fn interpolated(setup: &TaskSetup, text: &str) -> Result<String, PrepareError> {
 }
 
 /// The variables for programs that use Vault: its address, and the token if the job wants it there.
-pub(super) fn env(setup: &TaskSetup) -> Result<BTreeMap<String, String>, PrepareError> {
+fn env(setup: &TaskSetup) -> Result<BTreeMap<String, String>, PrepareError> {
     let Some(token) = setup.vault.as_ref().and_then(|vault| vault.state.token()) else { return Ok(BTreeMap::new()) };
     if !block(setup)?.env {
         return Ok(BTreeMap::new());
@@ -198,16 +198,19 @@ impl TaskHook for VaultHook {
         vault.state.save(setup).await;
         write_file(setup, &token).await?;
         vault.start_renewal(setup)?;
+        self.env(setup, prepared).await
+    }
+
+    async fn env(&self, setup: &TaskSetup, prepared: &mut PreparedTask) -> Result<(), PrepareError> {
         prepared.variables.env.extend(env(setup)?);
         Ok(())
     }
-}
 
-/// Continues for a task that has run on while the agent was away.
-pub(super) async fn resume(setup: &TaskSetup) -> Result<(), PrepareError> {
-    let Some(vault) = &setup.vault else { return Ok(()) };
-    vault.state.load(setup).await?;
-    vault.start_renewal(setup)
+    async fn resume(&self, setup: &TaskSetup) -> Result<(), PrepareError> {
+        let Some(vault) = &setup.vault else { return Ok(()) };
+        vault.state.load(setup).await?;
+        vault.start_renewal(setup)
+    }
 }
 
 /// Revokes the token of a task that has ended for good. Its secrets with a lease end with it.
