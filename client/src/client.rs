@@ -12,44 +12,36 @@ use futures::future::BoxFuture;
 use nix::unistd::Uid;
 use orch_devices::Devices;
 use orch_driver::Driver;
-use orch_model::node::NodeDescription;
 use orch_tls::{InvalidJoinToken, JoinToken};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
 use crate::alloc::registry::Registry;
-use crate::alloc::usage::TaskMeter;
-use crate::alloc::{disk_watch, hooks, load, sampler, telemetry, writer_leases};
+use crate::alloc::{self, hooks};
 use crate::clock::Clock;
 use crate::config::Config;
-use crate::context::Context;
+use crate::context::{ClientNode, Context, Measurements, SecretSources, Storage};
 use crate::error::Error;
 use crate::event_loop::{EventLoop, LoopChannels};
 use crate::job_logs::retention;
 use crate::local_node::{Handle, HandleChannels};
 use crate::log_archive::LogArchive;
+use crate::loops::Loops;
 use crate::metrics;
 use crate::networks::Networks;
 use crate::node::consul::ConsulWorkloads;
 use crate::node::copies::{self, Instance};
 use crate::node::cores::Cores;
 use crate::node::foreign_ports::ForeignPorts;
-use crate::node::host_stats::HostMeter;
 use crate::node::identity::Identity;
 use crate::node::metadata::Metadata;
-use crate::node::vaults::VaultClusters;
 use crate::node::volumes::{HostVolumes, upkeep};
 use crate::node::{devices, fingerprint};
-use crate::probe::Probes;
-use crate::sealed::Sealer;
-use crate::services::{catalogue, consul};
-use crate::session::{AgentStatus, LocalAddressFilter, ServerContact, Session, Transport};
+use crate::services::NodeServices;
+use crate::session::{AgentStatus, LocalAddressFilter, ServerContact, ServerLink, Session, Transport};
 use crate::state::LocalState;
-use crate::usage_history::{self, UsageHistory};
-use crate::watchdog::Watchdog;
 
 /// Capacity of the queues between the event loop, the session and the handle.
 const QUEUE: usize = 16;
@@ -123,45 +115,41 @@ impl Client {
         let router = Arc::new(OnceLock::new());
         let leaving = Arc::<AtomicBool>::default();
         let registry = Registry::default();
-        let networks = Networks::open(&config, state.clone(), &stored, rebooted);
+        let networks = Arc::new(Networks::open(&config, drivers.clone(), state.clone(), &stored, rebooted));
+        let link = Arc::new(ServerLink::new(&config, &identity, &stored.meta, connected_receiver, load));
+        let consul = ConsulWorkloads::new(state.clone(), std::mem::take(&mut stored.consul_tokens));
         let context = Arc::new(Context {
-            metrics: Arc::default(),
-            consul: ConsulWorkloads::new(state.clone(), std::mem::take(&mut stored.consul_tokens)),
-            node_id: identity.node_id,
             clock,
             state,
-            drivers,
-            description: description_receiver.clone(),
-            cores: Cores::new(fingerprint::online_cores()),
-            devices,
-            volumes: volumes.into(),
-            csi: Arc::new(orch_csi::Csi::open(&config.state_dir.join("csi"))),
-            metadata,
-            log_archive: Arc::new(LogArchive::new(&config.state_dir, config.log_retention)),
-            vaults: Arc::new(VaultClusters::open(&config.vaults)?),
-            catalog: Arc::default(),
-            load,
-            usage_history: UsageHistory::open(&config.state_dir).into(),
+            node: ClientNode {
+                id: identity.node_id,
+                instance: Instance::new(&config.state_dir)?,
+                description: description.clone(),
+                metadata,
+                drivers,
+                cores: Cores::new(fingerprint::online_cores()),
+                devices,
+                foreign_ports: ForeignPorts::default(),
+            },
+            services: Arc::new(NodeServices::new(&config, consul, Arc::clone(&link), Arc::clone(&networks))),
+            servers: Arc::clone(&link),
             networks,
-            foreign_ports: ForeignPorts::default(),
-            probes: Probes::default(),
+            storage: Storage {
+                volumes: volumes.into(),
+                csi: orch_csi::Csi::open(&config.state_dir.join("csi")).into(),
+            },
+            secrets: SecretSources::open(&config)?,
+            measurements: Measurements::open(&config),
+            log_archive: Arc::new(LogArchive::new(&config.state_dir, config.log_retention)),
             fetcher: orch_artifact::Fetcher::new(config.artifacts.clone()),
-            sealer: sealer(&config),
-            session_probe: Arc::default(),
-            session_lost_at: Arc::new(parking_lot::Mutex::new(tokio::time::Instant::now())),
-            instance: Instance::new(&config.state_dir)?,
-            connected: connected_receiver,
-            requires_tokens: Arc::new(AtomicBool::new(stored.meta.requires_tokens)),
-            task_router: Arc::default(),
-            streams: TaskTracker::new(),
+            task_router: OnceLock::new(),
             config,
         });
 
         let session = Session {
-            node_id: identity.node_id,
+            link,
             boot: stored.meta.boots,
-            instance: context.instance.clone(),
-            probe: Arc::clone(&context.session_probe),
+            instance: context.node.instance.clone(),
             filter: local_address_filter(&context),
             epoch: 0,
             transport: Transport::open(&context.config, &identity)?,
@@ -172,15 +160,11 @@ impl Client {
             events,
             messages: messages_receiver,
             load: load_receiver,
-            heartbeat_interval: context.config.heartbeat_interval,
             offline_limit: offline_limit.subscribe(),
             contact: Arc::clone(&contact),
             connected,
-            lost_at: Arc::clone(&context.session_lost_at),
-            catalog: Arc::clone(&context.catalog),
+            catalog: Arc::clone(&context.services.catalog),
             router: Arc::clone(&router),
-            requires_tokens: Arc::clone(&context.requires_tokens),
-            streams: context.streams.clone(),
             leaving: Arc::clone(&leaving),
             refusal: String::new(),
         };
@@ -195,14 +179,9 @@ impl Client {
             leaving: Arc::clone(&leaving),
         };
         let event_loop = EventLoop::new(Arc::clone(&context), channels, registry.clone(), stored, rebooted);
-        let channels = HandleChannels {
-            requests,
-            servers: servers_receiver,
-            discovered_servers,
-            description: description.clone(),
-        };
+        let channels = HandleChannels { requests, servers: servers_receiver, discovered_servers, description };
         let handle = Handle::new(Arc::clone(&context), registry.clone(), channels, router, leaving);
-        Ok((handle, Service { context, event_loop, session, registry, description }))
+        Ok((handle, Service { context, event_loop, session, registry }))
     }
 }
 
@@ -213,7 +192,6 @@ pub struct Service {
     event_loop: EventLoop,
     session: Session,
     registry: Registry,
-    description: watch::Sender<Arc<NodeDescription>>,
 }
 
 impl Service {
@@ -227,112 +205,36 @@ impl Service {
     }
 
     async fn run_parts(self, shutdown: CancellationToken) {
-        let Self { context, event_loop, session, registry, description } = self;
-        let config = &context.config;
-        // Each part stops only after those that depend on it: the event loop, then the session and the others, then
-        // the local state.
-        let (stop_others, stop_sync) = (CancellationToken::new(), CancellationToken::new());
-        let mut others = JoinSet::new();
-        let (watchdog, contact) = (Watchdog::new(&config.state_dir), Arc::clone(&session.contact));
-        others.spawn(until(&stop_others, writer_leases::renew(watchdog, registry.clone(), contact)));
-        others.spawn(session.run(stop_others.clone()));
-        if config.telemetry.node {
-            let meter = HostMeter::new(context.clock, config.alloc_dir.clone(), context.description.clone());
-            others.spawn(meter.publish(config.telemetry.interval, Arc::clone(&context.metrics), stop_others.clone()));
-        }
-        if config.telemetry.allocations {
-            let meter = TaskMeter::new(Arc::clone(&context), registry.clone());
-            let (interval, output) = (config.telemetry.interval, Arc::clone(&context.metrics));
-            others.spawn(telemetry::publish(meter, registry.clone(), interval, output, stop_others.clone()));
-        }
-        let interval = config.devices.nvidia.fingerprint_period;
-        let (devices, publisher) = (context.devices.clone(), description.clone());
-        others.spawn(devices::watch(devices, interval, publisher, stop_others.clone()));
-        others.spawn(fingerprint::vault::watch(Arc::clone(&context.vaults), description.clone(), stop_others.clone()));
-        others.spawn(catalogue::serve_dns(Arc::clone(&context), stop_others.clone()));
-        others.spawn(until(&stop_others, catalogue::keep_on_disk(Arc::clone(&context))));
-        others.spawn(until(&stop_others, load::report_usage(Arc::clone(&context), registry.clone())));
-        others.spawn(until(&stop_others, sampler::run(Arc::clone(&context), registry.clone())));
-        let history = Arc::clone(&context.usage_history);
-        others.spawn(usage_history::keep_saved(history, context.clock, stop_others.clone()));
-        others.spawn(until(&stop_others, retention::enforce(Arc::clone(&context))));
-        others.spawn(until(&stop_others, context.foreign_ports.clone().publish(description.clone())));
-        others.spawn(until(&stop_others, consul::keep(Arc::clone(&context), description.clone())));
-        others.spawn(until(&stop_others, keep_volumes(Arc::clone(&context.csi), description.clone())));
-        others.spawn(until(&stop_others, upkeep::repeat(Arc::clone(&context.volumes), description.clone())));
-        let (keeper, stop) = (Arc::clone(&context), stop_others.clone());
-        others.spawn(async move { keeper.networks.keep(&keeper.drivers, stop).await });
-        others.spawn(until(&stop_others, tell_drivers_of_link(Arc::clone(&context))));
-        let (shared, publisher) = (Arc::clone(&context), description.clone());
-        others.spawn(until(&stop_others, async move { fingerprint::await_address(&shared.config, publisher).await }));
-        let drivers = context.drivers.clone();
-        others.spawn(fingerprint::watch_drivers(drivers, context.clock, description, stop_others.clone()));
-        others.spawn(disk_watch::watch(Arc::clone(&context), registry, stop_others.clone()));
+        let Self { context, event_loop, session, registry } = self;
+        // Each part stops only after the parts that depend on it: the event loop, then the session and the other loops,
+        // then the local state.
+        let mut loops = Loops::default();
+        alloc::spawn_loops(&mut loops, &context, &registry, Arc::clone(&session.contact));
+        loops.spawn_graceful(|stop| session.run(stop));
+        context.spawn_loops(&mut loops);
+        loops.spawn(retention::enforce(Arc::clone(&context)));
+        let stop_sync = CancellationToken::new();
         let sync = JoinSet::from_iter([context.state.clone().keep_synced(stop_sync.clone())]);
 
         let mut events = Box::pin(event_loop.run(shutdown)).await;
-        stop_others.cancel();
+        let mut stopped = std::pin::pin!(loops.stop());
         loop {
             tokio::select! {
-                ended = others.join_next() => match ended {
-                    Some(Ok(())) => {}
-                    Some(Err(error)) => warn!(%error, "client task panicked"),
-                    None => break,
-                },
+                () = &mut stopped => break,
                 // The session blocks while its queue is full.
                 Some(_event) = events.recv() => {}
             }
         }
-        if config.dev {
-            context.networks.close(&context.drivers).await;
+        if context.config.dev {
+            context.networks.close().await;
         }
-        context.streams.close();
-        if tokio::time::timeout(STREAMS_TIMEOUT, context.streams.wait()).await.is_err() {
+        context.servers.streams.close();
+        if tokio::time::timeout(STREAMS_TIMEOUT, context.servers.streams.wait()).await.is_err() {
             warn!("client stopped with open API streams");
         }
         stop_sync.cancel();
         sync.join_all().await;
     }
-}
-
-/// A key that cannot be read is no reason to leave a node without its agent.
-fn sealer(config: &Config) -> Option<Arc<Sealer>> {
-    let path = config.offline_secrets_key_file.as_ref()?;
-    let unusable = |error: &std::io::Error| {
-        error!(path = %path.display(), %error, "cannot use offline_secrets_key_file: tasks with secrets need a server to start");
-    };
-    Sealer::open(path).inspect_err(unusable).ok().map(Arc::new)
-}
-
-/// Describes the CSI plugins of the node, and unmounts the volumes that are no longer used.
-async fn keep_volumes(csi: Arc<orch_csi::Csi>, description: watch::Sender<Arc<NodeDescription>>) {
-    let publish = |reports: Vec<_>| {
-        description.send_if_modified(|node| {
-            let has_changed = node.csi_plugins != reports;
-            if has_changed {
-                Arc::make_mut(node).csi_plugins = reports;
-            }
-            has_changed
-        });
-    };
-    tokio::join!(csi.plugins.follow(publish), csi.mounts.tidy());
-}
-
-async fn tell_drivers_of_link(context: Arc<Context>) {
-    let mut connected = context.connected.clone();
-    loop {
-        let is_cut_off = connected.borrow_and_update().is_none();
-        context.drivers.values().for_each(|driver| driver.set_cut_off(is_cut_off));
-        if connected.changed().await.is_err() {
-            return;
-        }
-    }
-}
-
-/// Runs `work` until `stop` is cancelled.
-fn until<F: Future<Output = ()>>(stop: &CancellationToken, work: F) -> impl Future<Output = ()> + use<F> {
-    let stop = stop.clone();
-    async move { stop.run_until_cancelled(work).await.unwrap_or_default() }
 }
 
 /// Warns if users other than root cannot reach the directory: artifacts and tasks that run as such users would fail.
@@ -361,8 +263,8 @@ fn introduction_file(state_dir: &Path) -> Option<JoinToken> {
     text.trim().parse().inspect_err(unusable).ok()
 }
 
-fn local_address_filter(Context { config, node_id, .. }: &Context) -> LocalAddressFilter {
+fn local_address_filter(Context { config, node, .. }: &Context) -> LocalAddressFilter {
     let addresses = crate::interfaces().into_iter().flat_map(|interface| interface.addresses);
     let addresses: Vec<_> = addresses.map(|(ip, _)| ip).collect();
-    LocalAddressFilter::new(*node_id, &config.servers, &addresses, config.bridge.clone())
+    LocalAddressFilter::new(node.id, &config.servers, &addresses, config.bridge.clone())
 }

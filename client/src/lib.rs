@@ -6,7 +6,8 @@
 //! Decisions are made by code without I/O: `alloc::runner::machine`, `event_loop::desired`, `event_loop::outbox` and `node::gc`.
 //! The loops around them carry out what they decide. Drivers, HTTP routes and reading of settings don't belong here.
 //!
-//! Start reading at `client` and `event_loop`, then `alloc::runner`.
+//! Start reading at `client` and `event_loop`, then `alloc::runner` and `alloc::hooks`. What these parts share is in
+//! `context`, in one group for each subject.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
@@ -22,13 +23,13 @@ mod job_logs;
 mod local_node;
 mod log_archive;
 mod log_files;
+mod loops;
 mod metrics;
 mod networks;
 mod node;
 mod node_metrics;
 mod probe;
 mod sealed;
-mod server_request;
 mod services;
 mod session;
 mod state;

@@ -37,7 +37,7 @@ pub(crate) async fn report_usage(context: Arc<Context>, registry: Registry) {
         let usage: Vec<_> = allocs.iter().filter_map(|tasks| usage_of(tasks, &before)).collect();
         if !usage.is_empty() {
             // Without a server, nothing could act on it.
-            drop(context.load.try_send(Load::Usage(usage)));
+            drop(context.servers.load.try_send(Load::Usage(usage)));
         }
     }
 }

@@ -3,22 +3,45 @@
 //! A [`runner`] supervises the tasks of one allocation, [`hooks`] prepare it and its tasks, [`checks`] watch its services,
 //! and [`dir`] manages the directories. The [`registry`] shows all allocations to readers outside of the agent's loop.
 
+use std::sync::Arc;
+
 use orch_model::Allocation;
 use orch_model::job::{JobType, NetworkMode, NetworkResource, TaskGroup};
 
 pub(crate) mod checks;
 pub(crate) mod dir;
-pub(crate) mod disk_watch;
+mod disk_watch;
 pub(crate) mod hooks;
-pub(crate) mod load;
+mod load;
 mod pacing;
 pub(crate) mod ports;
 pub(crate) mod registry;
 pub(crate) mod runner;
-pub(crate) mod sampler;
-pub(crate) mod telemetry;
+mod sampler;
+mod telemetry;
 pub(crate) mod usage;
-pub(crate) mod writer_leases;
+mod writer_leases;
+
+use self::registry::Registry;
+use self::usage::TaskMeter;
+use crate::context::Context;
+use crate::loops::Loops;
+use crate::session::ServerContact;
+use crate::watchdog::Watchdog;
+
+/// Spawns the loops that watch all running allocations.
+pub(crate) fn spawn_loops(loops: &mut Loops, context: &Arc<Context>, registry: &Registry, contact: Arc<ServerContact>) {
+    let config = &context.config;
+    loops.spawn(writer_leases::renew(Watchdog::new(&config.state_dir), registry.clone(), contact));
+    loops.spawn(load::report_usage(Arc::clone(context), registry.clone()));
+    loops.spawn(sampler::run(Arc::clone(context), registry.clone()));
+    loops.spawn_graceful(|stop| disk_watch::watch(Arc::clone(context), registry.clone(), stop));
+    if config.telemetry.allocations {
+        let meter = TaskMeter::new(Arc::clone(context), registry.clone());
+        let output = Arc::clone(&context.measurements.metrics);
+        loops.spawn(telemetry::publish(meter, registry.clone(), config.telemetry.interval, output));
+    }
+}
 
 /// The type of an allocation's job. An unknown type counts as a service.
 pub(crate) fn job_type(alloc: &Allocation) -> JobType {

@@ -92,7 +92,7 @@ pub(crate) async fn record_end(
     status: &ExitStatus,
 ) {
     let Some(task) = alloc.task_group().and_then(|group| group.task(&id.task)) else { return };
-    let history = &context.usage_history;
+    let history = &context.measurements.usage_history;
     if status.oom_killed {
         history.record_kill(alloc, task, context.clock.now());
     } else if (task.is_sized() || history.has_measured(&alloc.job))
@@ -134,7 +134,7 @@ async fn sample_all(
     sampled: Sampled,
     mut previous: BTreeMap<TaskId, Baseline>,
 ) -> BTreeMap<TaskId, Baseline> {
-    let mhz_per_core = core_capacity(&context.description.borrow());
+    let mhz_per_core = core_capacity(&context.node.description.borrow());
     let (mut baselines, mut samples) = (BTreeMap::new(), Vec::new());
     for view in views {
         tokio::time::sleep(pacing::gap(sampled.interval(), views.len())).await;
@@ -148,7 +148,7 @@ async fn sample_all(
             {
                 // The task itself may survive the kill of one of its processes.
                 if stats.oom_kills > baseline.oom_kills {
-                    context.usage_history.record_kill(&view.alloc, task, context.clock.now());
+                    context.measurements.usage_history.record_kill(&view.alloc, task, context.clock.now());
                 }
                 let sample = baseline.advance(context.clock.now(), &stats, mhz_per_core);
                 // After a restart of the agent, the first sample covers time that the history has already.
@@ -158,7 +158,7 @@ async fn sample_all(
             baselines.insert(id, baseline);
         }
     }
-    context.usage_history.record(&samples, context.clock.now());
+    context.measurements.usage_history.record(&samples, context.clock.now());
     baselines
 }
 

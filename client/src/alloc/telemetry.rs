@@ -12,7 +12,6 @@ use orch_model::Allocation;
 use orch_model::job::Task;
 use orch_telemetry::{Labels, Readings};
 use tokio::time::{MissedTickBehavior, interval};
-use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use crate::alloc::registry::Registry;
@@ -56,21 +55,12 @@ const GAUGES: [(&str, Unit, &str); METRICS] = [
     ("nomad.client.allocs.processes", Unit::Count, "Running processes"),
 ];
 
-/// Measures all running tasks every `period` and writes the metrics to `output`, until `shutdown`.
-pub(crate) async fn publish(
-    meter: TaskMeter,
-    registry: Registry,
-    period: Duration,
-    output: Arc<NodeMetrics>,
-    shutdown: CancellationToken,
-) {
+/// Measures all running tasks every `period` and writes the metrics to `output`.
+pub(crate) async fn publish(meter: TaskMeter, registry: Registry, period: Duration, output: Arc<NodeMetrics>) {
     let mut ticks = interval(period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        tokio::select! {
-            _ = ticks.tick() => {}
-            () = shutdown.cancelled() => return,
-        }
+        ticks.tick().await;
         let mut readings = Readings::default();
         readings.describe(&GAUGES);
         for view in registry.running() {

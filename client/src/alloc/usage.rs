@@ -108,7 +108,7 @@ impl TaskMeter {
             if elapsed > 0.0 { 100.0 * float(now.saturating_sub(before)) / elapsed } else { 0.0 }
         };
         let used = percent(stats.cpu_nanos, before.cpu_nanos);
-        let mhz_per_core = core_capacity(&self.context.description.borrow());
+        let mhz_per_core = core_capacity(&self.context.node.description.borrow());
         ResourceUsage {
             memory_stats: MemoryStats {
                 rss: stats.memory_rss,

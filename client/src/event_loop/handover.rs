@@ -139,7 +139,7 @@ impl EventLoop {
     }
 
     fn has_link(&self) -> bool {
-        self.context.connected.borrow().is_some() && self.offline.contact().silence() < FRESH_CONTACT
+        self.context.servers.is_connected() && self.offline.contact().silence() < FRESH_CONTACT
     }
 
     /// Goes back to the last healthy version, if `failed` was on trial and this node still has that version.

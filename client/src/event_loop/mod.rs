@@ -219,7 +219,7 @@ impl EventLoop {
         loop {
             if !std::mem::replace(&mut awaits_link, self.settle_stand_ins()) && awaits_link {
                 // The next regular heartbeat may be minutes away.
-                self.context.session_probe.notify_one();
+                self.context.servers.probe.notify_one();
             }
             let next_batch = self.send_updates();
             self.reply_if_stopped();
@@ -267,8 +267,8 @@ impl EventLoop {
     fn handle_event(&mut self, event: SessionEvent) {
         match event {
             SessionEvent::Opened { cluster_id } => {
-                if self.meta.hardware != self.context.instance.hardware {
-                    self.meta.hardware.clone_from(&self.context.instance.hardware);
+                if self.meta.hardware != self.context.node.instance.hardware {
+                    self.meta.hardware.clone_from(&self.context.node.instance.hardware);
                     self.context.state.put_meta(&self.meta);
                 }
                 self.desired.opened();
@@ -453,7 +453,7 @@ impl EventLoop {
     fn save_meta(&mut self) {
         self.meta.seen_index = self.desired.seen();
         self.meta.last_contact = self.offline.contact().last();
-        self.meta.requires_tokens = self.context.requires_tokens.load(Ordering::Relaxed);
+        self.meta.requires_tokens = self.context.servers.requires_tokens.load(Ordering::Relaxed);
         self.context.state.put_meta(&self.meta);
         self.channels.status.send_modify(|status| {
             status.cluster_id.clone_from(&self.meta.cluster_id);

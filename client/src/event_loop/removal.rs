@@ -69,7 +69,7 @@ impl EventLoop {
                 if let Some(logs) = logs {
                     context.log_archive.keep(&logs, now);
                 }
-                trash_sticky_disk(&context.volumes, &dir, id, alloc.as_deref())?;
+                trash_sticky_disk(&context.storage.volumes, &dir, id, alloc.as_deref())?;
                 dir.remove()
             };
             match spawn_blocking(remove).await {

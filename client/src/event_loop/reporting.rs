@@ -76,7 +76,7 @@ impl EventLoop {
         self.publish(id);
         if fails {
             // If the link has died silently, the node goes back once the session ends.
-            self.context.session_probe.notify_one();
+            self.context.servers.probe.notify_one();
             self.fall_back(id, !self.desired.is_in_sync());
         }
         if begins_hold {
@@ -170,12 +170,12 @@ impl EventLoop {
             requests: requests.len(),
         };
         queues.publish();
-        let node = self.context.description.borrow();
+        let node = self.context.node.description.borrow();
         let (resources, reserved) = (&node.resources, &node.reserved);
         let total = Usage { cpu: resources.cpu, memory: resources.memory, disk: resources.disk };
         let reserved = Usage { cpu: reserved.cpu, memory: reserved.memory, disk: reserved.disk };
         counts.unallocated = total.saturating_sub(reserved).saturating_sub(counts.allocated);
-        *self.context.metrics.allocs.lock() = counts;
+        *self.context.measurements.metrics.allocs.lock() = counts;
         self.channels.status.send_if_modified(|status| {
             status.running = counts.running;
             // The session reads it with the next heartbeat.

@@ -143,7 +143,7 @@ impl EventLoop {
     pub(super) async fn restore(&mut self) {
         let ran_before = !self.allocs.is_empty() || self.meta.boots > 1;
         if ran_before || self.context.config.alloc_dir.exists() {
-            self.earlier_tasks.list(&self.context.drivers).await;
+            self.earlier_tasks.list(&self.context.node.drivers).await;
         }
         let ids: Vec<AllocId> = self.allocs.keys().copied().collect();
         if ids.is_empty() {
@@ -171,7 +171,7 @@ impl EventLoop {
     /// The time after a reboot at which an allocation starts without a server; `None` if it waits for one.
     pub(super) fn offline_delay(&self, id: AllocId) -> Option<Duration> {
         // On other hardware this may be a copy, beside which the original runs.
-        if !self.meta.hardware.is_empty() && self.meta.hardware != self.context.instance.hardware {
+        if !self.meta.hardware.is_empty() && self.meta.hardware != self.context.node.instance.hardware {
             return None;
         }
         let alloc = &self.allocs.get(&id)?.alloc;
@@ -208,7 +208,7 @@ impl EventLoop {
             }
         }
         // Their runners had ended before the agent did, or there will be none.
-        self.context.csi.mounts.end_use(|id| self.allocs.get(&id).is_none_or(|entry| entry.runner.is_none()));
+        self.context.storage.csi.mounts.end_use(|id| self.allocs.get(&id).is_none_or(|entry| entry.runner.is_none()));
         let alloc_dir = &self.context.config.alloc_dir;
         match dir::list(alloc_dir) {
             Ok(found) => {
@@ -219,7 +219,7 @@ impl EventLoop {
             }
             Err(error) => warn!(path = %alloc_dir.display(), %error, "cannot list the allocation directories"),
         }
-        for (name, driver) in self.context.drivers.clone() {
+        for (name, driver) in self.context.node.drivers.clone() {
             self.cleanups.spawn(async move {
                 match driver.sweep().await {
                     Ok(removed) => {

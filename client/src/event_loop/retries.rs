@@ -68,7 +68,7 @@ impl EventLoop {
             let contact = self.offline.contact();
             // A change of servers is no lost link.
             let is_long = self.has_failed_before_reboot(entry) || contact.silence() >= contact.timeout();
-            let is_cut_off = is_long && self.context.connected.borrow().is_none();
+            let is_cut_off = is_long && !self.context.servers.is_connected();
             let has_stand_in = self.stand_ins.values().any(|stand_in| stand_in.successor == id);
             if is_cut_off && !has_stand_in {
                 self.run_again(id);

@@ -132,6 +132,6 @@ impl EventLoop {
             return;
         }
         let running = self.allocs.values().filter(|entry| entry.runner.is_some());
-        self.context.cores.set_reserved(running.flat_map(|entry| entry.alloc.cores.iter().copied()).collect());
+        self.context.node.cores.set_reserved(running.flat_map(|entry| entry.alloc.cores.iter().copied()).collect());
     }
 }

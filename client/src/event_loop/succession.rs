@@ -77,7 +77,7 @@ impl LocalAllocs for EventLoop {
     }
 
     fn has_trashed_disk(&self, alloc: &Allocation) -> bool {
-        self.context.volumes.has_trashed_disk(alloc)
+        self.context.storage.volumes.has_trashed_disk(alloc)
     }
 }
 

@@ -11,7 +11,7 @@ use tokio::task::spawn_blocking;
 use tracing::debug;
 
 use crate::context::Context;
-use crate::server_request::{self, RequestError};
+use crate::session::{RequestError, ServerLink};
 
 /// Longest time between two checks.
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
@@ -28,7 +28,7 @@ struct CheckedJobs {
 
 /// Checks the archive periodically and with each new session, until the future is dropped.
 pub(crate) async fn enforce(context: Arc<Context>) {
-    let (mut connected, mut checked) = (context.connected.clone(), CheckedJobs::default());
+    let (mut connected, mut checked) = (context.servers.connected.clone(), CheckedJobs::default());
     loop {
         let is_connected = connected.borrow_and_update().is_some();
         let (archive, now) = (Arc::clone(&context.log_archive), context.clock.now());
@@ -40,7 +40,7 @@ pub(crate) async fn enforce(context: Arc<Context>) {
             && is_connected
             && !jobs.is_empty()
         {
-            let purged = match checked.find_purged(&context, &jobs).await {
+            let purged = match checked.find_purged(&context.servers, &jobs).await {
                 Ok(purged) => purged,
                 // These servers do not record purges, so any of the jobs may have been purged.
                 Err(RequestError::Unsupported) => jobs,
@@ -63,14 +63,14 @@ impl CheckedJobs {
     /// Asks about new jobs, and about all of them if any job was purged since the last time.
     async fn find_purged(
         &mut self,
-        context: &Context,
+        servers: &ServerLink,
         jobs: &BTreeSet<LoggedJob>,
     ) -> Result<BTreeSet<LoggedJob>, RequestError> {
-        let last_purge = ask(context, Vec::new()).await?.last_purge;
+        let last_purge = ask(servers, Vec::new()).await?.last_purge;
         let unchecked = jobs.iter().filter(|job| last_purge != self.last_purge || !self.jobs.contains(*job));
         let mut purged = BTreeSet::new();
         for batch in batches(unchecked.cloned().collect()) {
-            purged.extend(ask(context, batch).await?.jobs);
+            purged.extend(ask(servers, batch).await?.jobs);
         }
         *self = Self { jobs: jobs.difference(&purged).cloned().collect(), last_purge };
         Ok(purged)
@@ -93,10 +93,10 @@ fn batches(jobs: Vec<LoggedJob>) -> Vec<Vec<LoggedJob>> {
     batches
 }
 
-async fn ask(context: &Context, jobs: Vec<LoggedJob>) -> Result<PurgeCheck, RequestError> {
+async fn ask(servers: &ServerLink, jobs: Vec<LoggedJob>) -> Result<PurgeCheck, RequestError> {
     let failed = |error: serde_json::Error| RequestError::Failed(error.to_string());
     let body = serde_json::to_vec(&PurgeCheck { jobs, last_purge: 0 }).map_err(failed)?;
     // The answer repeats jobs, and may escape more of their characters.
-    let answer = server_request::put_own(context, "purges", body, 8 * REQUEST_BYTES, TIMEOUT).await?;
+    let answer = servers.put_own("purges", body, 8 * REQUEST_BYTES, TIMEOUT).await?;
     serde_json::from_slice(&answer).map_err(failed)
 }

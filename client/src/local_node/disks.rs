@@ -47,7 +47,7 @@ impl Handle {
         if view.runner.is_some() {
             return Err(RequestError::AllocNotEnded);
         }
-        Ok(snapshot::pack(dir, task_names(&view.alloc), &self.context.streams).boxed())
+        Ok(snapshot::pack(dir, task_names(&view.alloc), &self.context.servers.streams).boxed())
     }
 
     /// Passes on the data of a third node, which only this one may ask for.

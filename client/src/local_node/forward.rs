@@ -19,18 +19,18 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 impl Handle {
     /// The connection of the current session, or of one that opens soon after the last was lost.
     pub(super) async fn session(&self) -> Option<Channel> {
-        let deadline = *self.context.session_lost_at.lock() + SESSION_TIMEOUT;
-        timeout_at(deadline, next_session(&mut self.context.connected.clone())).await.ok()?
+        let deadline = *self.context.servers.lost_at.lock() + SESSION_TIMEOUT;
+        timeout_at(deadline, next_session(&mut self.context.servers.connected.clone())).await.ok()?
     }
 
     /// Forwards a request to the connected server. Reads are repeated on the next session if theirs is lost.
     pub(super) async fn forward(&self, mut request: Request) -> Result<Response, RequestError> {
-        let mut connected = self.context.connected.clone();
+        let mut connected = self.context.servers.connected.clone();
         self.session().await.ok_or(RequestError::NoSession)?;
         let mut channel = connected.borrow_and_update().clone().ok_or(RequestError::NoSession)?;
         loop {
             let (is_read, copy) = (request.method().is_safe(), repeatable(&request));
-            let mut response = std::pin::pin!(tunnel(channel.clone(), request, &self.context.streams));
+            let mut response = std::pin::pin!(tunnel(channel.clone(), request, &self.context.servers.streams));
             let (result, session_lost) = tokio::select! {
                 result = &mut response => (result, false),
                 _ = connected.changed() => {

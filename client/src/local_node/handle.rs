@@ -71,7 +71,7 @@ impl Handle {
             job_logs: NodeLogs::new(alloc_dir.clone(), registry.clone(), Arc::clone(&context.log_archive)),
             task_meter: Arc::new(meter()),
             usage: Arc::new(UsageReporter::new(meter(), registry.clone())),
-            host_meter: Arc::new(HostMeter::new(context.clock, alloc_dir, context.description.clone())),
+            host_meter: Arc::new(HostMeter::new(context.clock, alloc_dir, context.node.description.subscribe())),
             dir_watches: Arc::new(Semaphore::new(MAX_WATCHES)),
             context,
             registry,
@@ -83,17 +83,19 @@ impl Handle {
 
     /// This node's ID.
     pub fn id(&self) -> NodeId {
-        self.context.node_id
+        self.context.node.id
     }
 
     /// The services of the cluster that this node follows.
     pub fn catalog(&self) -> Arc<Catalog> {
-        Arc::clone(&self.context.catalog)
+        Arc::clone(&self.context.services.catalog)
     }
 
     /// Keeps `secrets` current for a proxy of this node, until the future is dropped.
     pub async fn follow_ingress_secrets(&self, secrets: &watch::Sender<IngressSecrets>) {
-        crate::services::ingress_secrets::follow(&self.context, secrets).await;
+        let Context { servers, config, .. } = &*self.context;
+        let sealer = self.context.secrets.sealer.as_ref();
+        crate::services::ingress_secrets::follow(servers, sealer, &config.state_dir, secrets).await;
     }
 
     /// Records requests that the ingress proxy of this node has carried.
@@ -103,14 +105,14 @@ impl Handle {
 
     /// Takes reports of load for the leader.
     pub fn load_reports(&self) -> mpsc::Sender<Load> {
-        self.context.load.clone()
+        self.context.servers.load.clone()
     }
 
     /// The keeper of the relay. Groups with networks of their own have neither DNS nor upstreams unless it runs.
     pub fn relay_keeper(&self) -> orch_relay::Keeper {
         orch_relay::Keeper {
             duties: self.context.networks.relay_duties(),
-            sources: crate::services::catalogue::dns_sources(&self.context),
+            sources: crate::services::catalogue::dns_sources(&self.context.services),
             addresses: self.context.config.upstream_addresses.clone(),
             load: self.load_reports(),
         }
@@ -118,7 +120,7 @@ impl Handle {
 
     /// The node's current description.
     pub fn description(&self) -> Arc<NodeDescription> {
-        Arc::clone(&self.context.description.borrow())
+        Arc::clone(&self.context.node.description.borrow())
     }
 
     /// Sets the HTTP API that servers can reach through the session. Only the first call has an effect.
@@ -133,13 +135,13 @@ impl Handle {
 
     /// Uses other Vault clusters from now on. On an error, the present ones stay.
     pub fn set_vaults(&self, vaults: &BTreeMap<String, VaultSettings>) -> Result<(), Error> {
-        self.context.vaults.replace(vaults)
+        self.context.secrets.vaults.replace(vaults)
     }
 
     /// The gauges of the node, and those of its machine and its tasks if `telemetry` has them measured.
     pub fn readings(&self) -> Readings {
         let status = if self.is_connected() { "ready" } else { "disconnected" };
-        self.context.metrics.read(self.id(), &self.description(), status)
+        self.context.measurements.metrics.read(self.id(), &self.description(), status)
     }
 
     /// Takes the RPC addresses of servers that a registry lists. They are tried beside the configured ones.
@@ -149,12 +151,12 @@ impl Handle {
 
     /// Whether the agent has a session with a server.
     pub fn is_connected(&self) -> bool {
-        self.context.connected.borrow().is_some()
+        self.context.servers.is_connected()
     }
 
     /// Waits until the agent has a session with a server. Returns `false` if the agent stops before that.
     pub async fn wait_connected(&self) -> bool {
-        self.context.connected.clone().wait_for(Option::is_some).await.is_ok()
+        self.context.servers.connected.clone().wait_for(Option::is_some).await.is_ok()
     }
 
     /// Stops all tasks and starts no more. Returns whether all had ended within `timeout`.
@@ -166,7 +168,7 @@ impl Handle {
     /// Returns when another machine is known to run with this node's identity. The agent must then stop its tasks,
     /// call [`crate::discard_identity`], and start again.
     pub async fn found_to_be_copy(&self) {
-        self.context.instance.is_copy.cancelled().await;
+        self.context.node.instance.is_copy.cancelled().await;
     }
 
     pub(super) fn view(&self, id: AllocId) -> Result<AllocView, RequestError> {

@@ -28,7 +28,7 @@ impl Handle {
 
     /// Waits until the allocations and the volumes have moved to other nodes, or the deadline has passed.
     async fn drain(&self, drain: ShutdownDrain) {
-        let volumes = &self.context.volumes;
+        let volumes = &self.context.storage.volumes;
         volumes.expect_departures();
         let begun = timeout(DRAIN_START_TIMEOUT, self.exchange(|reply| LoopRequest::Drain { drain, reply })).await;
         if !matches!(begun, Ok(Some(()))) {

@@ -141,7 +141,7 @@ impl LocalNode for Handle {
     }
 
     fn requires_tokens(&self) -> bool {
-        self.context.requires_tokens.load(Ordering::Relaxed)
+        self.context.servers.requires_tokens.load(Ordering::Relaxed)
     }
 
     fn alloc(&self, id: AllocId) -> Option<Arc<Allocation>> {
@@ -203,7 +203,7 @@ impl LocalNode for Handle {
     }
 
     async fn is_cut_off(&self) -> bool {
-        self.context.session_probe.notify_one();
+        self.context.servers.probe.notify_one();
         self.session().await.is_none()
     }
 
@@ -219,7 +219,7 @@ impl LocalNode for Handle {
     }
 
     fn keeps_identity(&self, other_instance: &str, other_has_moved: bool) -> bool {
-        self.context.instance.keeps_identity(other_instance, other_has_moved)
+        self.context.node.instance.keeps_identity(other_instance, other_has_moved)
     }
 
     async fn exec(&self, alloc: AllocId, request: ExecRequest) -> Result<ExecSession, Error> {
@@ -257,12 +257,12 @@ impl LocalNode for Handle {
     }
 
     async fn report_host_volume(&self, id: HostVolumeId) -> Result<HostVolumeReport, Error> {
-        let volumes = Arc::clone(&self.context.volumes);
+        let volumes = Arc::clone(&self.context.storage.volumes);
         Ok(blocking(move || Ok(volumes.report(id)?)).await?)
     }
 
     async fn list_trash(&self, query: NodeTrashQuery) -> Result<TrashListing, Error> {
-        Ok(self.context.volumes.list_trash(&query))
+        Ok(self.context.storage.volumes.list_trash(&query))
     }
 
     async fn empty_trash(&self, query: NodeTrashQuery) -> Result<TrashListing, Error> {
@@ -307,7 +307,7 @@ impl LocalNode for Handle {
     }
 
     async fn call_csi(&self, request: CsiRequest) -> Result<CsiReply, CsiFailure> {
-        self.context.csi.answer(request).await
+        self.context.storage.csi.answer(request).await
     }
 
     async fn host_stats(&self) -> Result<HostStats, Error> {
@@ -320,15 +320,15 @@ impl LocalNode for Handle {
     }
 
     fn usage_history(&self, job: &JobKey) -> Option<JobHistory> {
-        self.context.usage_history.of_job(job, self.context.clock.now())
+        self.context.measurements.usage_history.of_job(job, self.context.clock.now())
     }
 
     fn metadata(&self) -> NodeMetadata {
-        self.context.metadata.read()
+        self.context.node.metadata.read()
     }
 
     fn apply_metadata(&self, changes: BTreeMap<String, Option<String>>) -> Result<NodeMetadata, Error> {
-        Ok(self.context.metadata.apply(changes, &self.channels.description).map_err(RequestError::from)?)
+        Ok(self.context.node.metadata.apply(changes, &self.channels.description).map_err(RequestError::from)?)
     }
 
     fn servers(&self) -> Vec<String> {

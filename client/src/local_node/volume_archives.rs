@@ -51,13 +51,13 @@ impl Handle {
         id: HostVolumeId,
         input: ByteStream,
     ) -> Result<HostVolumeImportResponse, RequestError> {
-        let name = self.context.volumes.get(id)?.name;
+        let name = self.context.storage.volumes.get(id)?.name;
         let closed = self.close_volume(&name, VolumeWork::Import)?;
         self.require_unused(&name, "an import needs an empty volume that nothing uses")?;
         let (this, own) = (self.clone(), name.clone());
         let unpacked = pipes::read_by(input, move |input| {
             let _closed = closed;
-            Ok(this.context.volumes.import(id, input, &|| !this.users_of(&own).is_empty())?)
+            Ok(this.context.storage.volumes.import(id, input, &|| !this.users_of(&own).is_empty())?)
         });
         let archive::Unpacked { files, bytes, warnings } = unpacked.await?;
         info!(volume_id = %id, volume = name, files, bytes, "host volume imported");
@@ -67,7 +67,7 @@ impl Handle {
 
     /// A volume that has all its files.
     pub(super) fn complete_volume(&self, id: HostVolumeId) -> Result<StoredVolume, HostVolumeError> {
-        let volume = self.context.volumes.get(id)?;
+        let volume = self.context.storage.volumes.get(id)?;
         let partial = || HostVolumeError::Conflict(format!("an import into volume {} has not ended", volume.name));
         if volume.is_partial { Err(partial()) } else { Ok(volume) }
     }

@@ -27,15 +27,15 @@ impl Handle {
                 format!("volume {} is a registered directory, which cannot move: export and import it", volume.name);
             return Err(HostVolumeError::Conflict(message).into());
         }
-        self.context.volumes.note_departure(id);
+        self.context.storage.volumes.note_departure(id);
         if round.is_last {
             self.wait_unused(&volume.name).await?;
         } else {
             // The stop of the users would end an export that has paused them.
-            self.context.volumes.gate.opened(&volume.name).await;
+            self.context.storage.volumes.gate.opened(&volume.name).await;
         }
         // Another name or a mount would stay behind, with files that differ from then on.
-        let (volumes, checked) = (Arc::clone(&self.context.volumes), volume.clone());
+        let (volumes, checked) = (Arc::clone(&self.context.storage.volumes), volume.clone());
         blocking(move || Ok(volumes.require_sole_owner(id, &checked)?)).await?;
         let writers = if round.is_last { Writers::Stopped } else { Writers::Running };
         Ok(pipes::written_by(pipes::READER_STALL, move |out| {
@@ -59,14 +59,14 @@ impl Handle {
         round: CopyRound,
     ) -> Result<HostVolumeInfo, RequestError> {
         let (context, description) = (Arc::clone(&self.context), self.channels.description.clone());
-        let interrupt = context.volumes.copy_interrupt(id);
+        let interrupt = context.storage.volumes.copy_interrupt(id);
         let changes = changes.take_until(interrupt.clone().cancelled_owned());
         let taken_over =
             async move { interrupt.is_cancelled().then(|| Err(Error::internal("another round has begun"))) };
         let changes = changes.chain(stream::once(taken_over).filter_map(std::future::ready));
         pipes::read_by(Box::pin(changes), move |changes| {
-            let updated = context.volumes.update_copy(id, changes, round);
-            context.volumes.publish(&description);
+            let updated = context.storage.volumes.update_copy(id, changes, round);
+            context.storage.volumes.publish(&description);
             Ok(updated?)
         })
         .await

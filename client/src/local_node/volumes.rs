@@ -30,7 +30,7 @@ impl Handle {
         definition: Option<HostVolumeRequest>,
         disposal: Disposal,
     ) -> Result<DeletedVolumeData, RequestError> {
-        if let Some(name) = self.context.volumes.name_of(id) {
+        if let Some(name) = self.context.storage.volumes.name_of(id) {
             self.wait_unused(&name).await?;
         }
         self.give_up_volume(id, move |volumes| volumes.delete(id, definition, disposal)).await
@@ -46,7 +46,7 @@ impl Handle {
         id: HostVolumeId,
         change: impl FnOnce(&HostVolumes) -> Result<T, HostVolumeError> + Send + 'static,
     ) -> Result<T, RequestError> {
-        let name = self.context.volumes.name_of(id);
+        let name = self.context.storage.volumes.name_of(id);
         let closed = name.as_ref().map(|name| self.close_volume(name, VolumeWork::Deletion)).transpose()?;
         name.map(|name| self.require_unused(&name, "it has not stopped")).transpose()?;
         self.change_volumes(move |volumes| {
@@ -63,9 +63,9 @@ impl Handle {
     ) -> Result<T, RequestError> {
         let (context, description) = (Arc::clone(&self.context), self.channels.description.clone());
         blocking(move || {
-            let changed = change(&context.volumes);
+            let changed = change(&context.storage.volumes);
             // Also after an error: a failed change may have had effects.
-            context.volumes.publish(&description);
+            context.storage.volumes.publish(&description);
             Ok(changed?)
         })
         .await
@@ -75,7 +75,7 @@ impl Handle {
     pub(super) fn close_volume(&self, name: &str, work: VolumeWork) -> Result<ClosedVolume, HostVolumeError> {
         let busy =
             |other| HostVolumeError::Conflict(format!("{other} of volume {name} is under way: try again after it"));
-        self.context.volumes.gate.close(name, work).map_err(busy)
+        self.context.storage.volumes.gate.close(name, work).map_err(busy)
     }
 
     /// The allocations that ask for a volume, and have not ended.

@@ -20,12 +20,12 @@ use orch_relay::Duties;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
-use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use self::listeners::Listeners;
 pub(crate) use self::set_up::NetworkAsk;
 use crate::config::{CniConfig, Config};
+use crate::loops::Loops;
 use crate::state::{LocalState, StoredNetwork, StoredState};
 
 /// How often the rules of the bridge are checked. Other programs may flush them.
@@ -40,6 +40,8 @@ type Drivers = BTreeMap<String, Arc<dyn Driver>>;
 pub(crate) struct Networks {
     bridge: Arc<Bridge>,
     cni: CniConfig,
+    /// Some drivers create the namespace themselves, and have to remove it.
+    drivers: Drivers,
     /// Has a file for each namespace, named after its allocation.
     dir: PathBuf,
     state: LocalState,
@@ -54,8 +56,14 @@ pub(crate) struct Networks {
 }
 
 impl Networks {
-    /// Takes over the networks of an earlier agent. Those of allocations that are gone are removed by [`Self::keep`].
-    pub(crate) fn open(config: &Config, state: LocalState, stored: &StoredState, rebooted: bool) -> Self {
+    /// Takes over the networks of an earlier agent. [`Self::spawn_loops`] removes the networks of allocations that are gone.
+    pub(crate) fn open(
+        config: &Config,
+        drivers: Drivers,
+        state: LocalState,
+        stored: &StoredState,
+        rebooted: bool,
+    ) -> Self {
         let bridge = Bridge::new(config.bridge.name.clone(), config.bridge.subnet)
             .with_ipv6(config.bridge.subnet_ipv6)
             .with_further_addresses(config.bridge.further_addresses);
@@ -83,6 +91,7 @@ impl Networks {
             bridge: Arc::new(bridge),
             cni: config.cni.clone(),
             leftovers: Mutex::new(leftovers.collect()),
+            drivers,
             dir,
             state,
             records: watch::Sender::new(records),
@@ -176,8 +185,8 @@ impl Networks {
         Ok(())
     }
 
-    /// Removes the network of an allocation, if it has one. [`Self::keep`] repeats what fails.
-    pub(crate) async fn remove(&self, drivers: &Drivers, alloc: AllocId) {
+    /// Removes the network of an allocation, if it has one. A loop repeats what fails.
+    pub(crate) async fn remove(&self, alloc: AllocId) {
         let path = self.namespace(alloc);
         let is_repeated = self.leftovers.lock().remove(&alloc) && !path.exists();
         if !path.exists() && !self.records.borrow().contains_key(&alloc) {
@@ -190,7 +199,7 @@ impl Networks {
             failures.insert(error);
         }
         failures.extend(blocking(move || namespace::remove(&path)).await.err());
-        for driver in drivers.values() {
+        for driver in self.drivers.values() {
             failures.extend(driver.remove_network(alloc).await.err().map(|error| ErrorChain(&error).to_string()));
         }
         for error in failures.into_iter().filter(|_| !is_repeated) {
@@ -198,29 +207,27 @@ impl Networks {
         }
     }
 
-    async fn remove_leftovers(&self, drivers: &Drivers) {
-        let leftovers = self.leftovers.lock().clone();
-        for alloc in leftovers {
-            self.remove(drivers, alloc).await;
+    async fn remove_leftovers(self: Arc<Self>) {
+        loop {
+            let leftovers = self.leftovers.lock().clone();
+            for alloc in leftovers {
+                self.remove(alloc).await;
+            }
+            self.pause(REPAIR_INTERVAL * SLOW_ROUNDS).await;
         }
     }
 
     /// Removes all networks, for an agent whose tasks end with it.
-    pub(crate) async fn close(&self, drivers: &Drivers) {
+    pub(crate) async fn close(&self) {
         for alloc in allocs_in(&self.dir) {
-            self.remove(drivers, alloc).await;
+            self.remove(alloc).await;
         }
     }
 
-    /// Removes what is left of allocations that are gone, and keeps the rules of the bridge in place, until `shutdown`.
-    pub(crate) async fn keep(&self, drivers: &Drivers, shutdown: CancellationToken) {
-        let removals = async {
-            loop {
-                self.remove_leftovers(drivers).await;
-                self.pause(REPAIR_INTERVAL * SLOW_ROUNDS).await;
-            }
-        };
-        shutdown.run_until_cancelled(async { tokio::join!(removals, self.repair_bridge()) }).await;
+    /// Removes what is left of allocations that are gone, and keeps the rules of the bridge in place.
+    pub(crate) fn spawn_loops(self: &Arc<Self>, loops: &mut Loops) {
+        loops.spawn(Arc::clone(self).remove_leftovers());
+        loops.spawn(Arc::clone(self).repair_bridge());
     }
 
     /// Sleeps; a node without networks is not woken at all.
@@ -229,7 +236,7 @@ impl Networks {
         tokio::time::sleep(time).await;
     }
 
-    async fn repair_bridge(&self) {
+    async fn repair_bridge(self: Arc<Self>) {
         let (mut is_failing, mut reported) = (false, BTreeSet::new());
         for round in 1u32.. {
             self.pause(REPAIR_INTERVAL).await;

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use orch_devices::Devices;
 use orch_model::node::{DeviceGroup, NodeDescription};
-use tokio::sync::watch;
 use tokio::task::spawn_blocking;
-use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
+
+use crate::node::DescriptionSender;
 
 /// How long the agent's start waits for the devices. The driver of a GPU can take seconds.
 const START_TIMEOUT: Duration = Duration::from_secs(1);
@@ -19,27 +19,15 @@ pub(crate) async fn first(devices: &Devices) -> Vec<DeviceGroup> {
     found.ok().flatten().unwrap_or_default()
 }
 
-/// Looks for devices periodically and publishes changes, until `shutdown`.
-pub(crate) async fn watch(
-    devices: Devices,
-    interval: Duration,
-    description: watch::Sender<Arc<NodeDescription>>,
-    shutdown: CancellationToken,
-) {
+/// Looks for devices periodically and publishes changes.
+pub(crate) async fn watch(devices: Devices, interval: Duration, description: DescriptionSender) {
     loop {
-        let found = tokio::select! {
-            found = find(&devices) => found,
-            () = shutdown.cancelled() => return,
-        };
-        if let Some(groups) = found
+        if let Some(groups) = find(&devices).await
             && description.send_if_modified(|current| update(current, groups))
         {
             info!(devices = summary(&description.borrow()), "devices changed");
         }
-        tokio::select! {
-            () = tokio::time::sleep(interval) => {}
-            () = shutdown.cancelled() => return,
-        }
+        tokio::time::sleep(interval).await;
     }
 }
 

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orch_host::sockets;
-use orch_model::node::NodeDescription;
 use tokio::sync::watch;
 use tracing::info;
+
+use crate::node::DescriptionSender;
 
 /// How often they are checked for being free again.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -22,7 +23,7 @@ impl ForeignPorts {
     }
 
     /// Keeps them in the node's description while they are in use. Never returns.
-    pub(crate) async fn publish(self, description: watch::Sender<Arc<NodeDescription>>) {
+    pub(crate) async fn publish(self, description: DescriptionSender) {
         let configured = description.borrow().reserved.ports.clone();
         let mut changes = self.0.subscribe();
         loop {

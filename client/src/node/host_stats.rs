@@ -13,7 +13,6 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval};
-use tokio_util::sync::CancellationToken;
 use tracing::error;
 
 use crate::clock::Clock;
@@ -80,16 +79,13 @@ impl HostMeter {
         }
     }
 
-    /// Publishes measurements as metrics every `period`, until `shutdown`.
-    pub(crate) async fn publish(self, period: Duration, output: Arc<NodeMetrics>, shutdown: CancellationToken) {
+    /// Publishes measurements as metrics every `period`.
+    pub(crate) async fn publish(self, period: Duration, output: Arc<NodeMetrics>) {
         let meter = Arc::new(self);
         let mut ticks = interval(period);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            tokio::select! {
-                _ = ticks.tick() => {}
-                () = shutdown.cancelled() => return,
-            }
+            ticks.tick().await;
             let meter = Arc::clone(&meter);
             match spawn_blocking(move || meter.measure()).await {
                 Ok(stats) => *output.host.lock() = Some(stats),

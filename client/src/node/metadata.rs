@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use orch_api::NodeMetadata;
-use orch_model::node::NodeDescription;
 use parking_lot::Mutex;
-use tokio::sync::watch;
 use tracing::info;
 
+use crate::node::DescriptionSender;
 use crate::state::{DynamicMetadata, LocalState};
 
 /// Bytes of all dynamic keys and values together.
@@ -47,7 +46,7 @@ impl Metadata {
     pub(crate) fn apply(
         &self,
         changes: DynamicMetadata,
-        description: &watch::Sender<Arc<NodeDescription>>,
+        description: &DescriptionSender,
     ) -> Result<NodeMetadata, MetadataError> {
         let mut dynamic = self.dynamic.lock();
         let mut changed = dynamic.clone();
@@ -120,7 +119,7 @@ mod tests {
 
     #[test]
     fn dynamic_metadata_overlays_the_configuration_and_survives_a_restart() {
-        let (dir, description) = (tempfile::tempdir().unwrap(), watch::Sender::default());
+        let (dir, description) = (tempfile::tempdir().unwrap(), DescriptionSender::default());
         let metadata = open(dir.path());
         let first = changes(&[("rack", Some("r2")), ("gpu.kind", Some("t4")), ("old", Some("1"))]);
         metadata.apply(first, &description).unwrap();
@@ -134,7 +133,7 @@ mod tests {
 
     #[test]
     fn a_refused_request_changes_nothing() {
-        let (dir, description) = (tempfile::tempdir().unwrap(), watch::Sender::default());
+        let (dir, description) = (tempfile::tempdir().unwrap(), DescriptionSender::default());
         let (metadata, long) = (open(dir.path()), "x".repeat(MAX_BYTES));
         for (key, value) in [("", "1"), ("1a", "1"), ("a b", "1"), ("a..b", "1"), ("a", long.as_str())] {
             assert!(

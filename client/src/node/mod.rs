@@ -1,6 +1,11 @@
 //! The machine as a node of the cluster: identity, fingerprint, CPU cores, devices, host volumes and garbage
 //! collection.
 
+use std::sync::Arc;
+
+use orch_model::node::NodeDescription;
+use tokio::sync::watch;
+
 pub(crate) mod consul;
 pub(crate) mod copies;
 pub(crate) mod cores;
@@ -13,3 +18,6 @@ pub(crate) mod identity;
 pub(crate) mod metadata;
 pub(crate) mod vaults;
 pub(crate) mod volumes;
+
+/// Holds the node's description. The session sends each change to the servers.
+pub(crate) type DescriptionSender = watch::Sender<Arc<NodeDescription>>;

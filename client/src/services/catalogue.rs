@@ -1,6 +1,7 @@
 //! Keeps the catalogue of services on disk, and answers questions about it by DNS.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,8 +13,7 @@ use orch_host::files::{self, Durability, Mode};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use crate::context::Context;
-use crate::server_request;
+use super::NodeServices;
 
 /// How long a starting agent waits for a server before it uses the services on its disk. They may be old, and a template that
 /// is rendered with them would restart its task twice.
@@ -23,21 +23,20 @@ const OFFLINE_AFTER: Duration = Duration::from_secs(2);
 const SAVE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Saves the catalogue when it changes, for an agent that starts while no server answers. Never returns.
-pub(crate) async fn keep_on_disk(context: Arc<Context>) {
-    let file = context.config.state_dir.join("services.json");
-    let (mut changes, mut connected) = (context.catalog.changes(), context.connected.clone());
+pub(super) async fn keep_on_disk(services: Arc<NodeServices>, file: PathBuf) {
+    let (mut changes, mut connected) = (services.catalog.changes(), services.servers.connected.clone());
     let is_offline = tokio::time::timeout(OFFLINE_AFTER, connected.wait_for(Option::is_some)).await.is_err();
     if is_offline && let Some(saved) = tokio::fs::read(&file).await.ok().and_then(|it| serde_json::from_slice(&it).ok())
     {
         info!("no server answers: using the last known instances of services");
-        context.catalog.restore(saved);
+        services.catalog.restore(saved);
     }
     let mut is_failing = false;
     while changes.changed().await.is_ok() {
         // First, so that passing a change on does not compete with saving it.
         tokio::time::sleep(SAVE_INTERVAL).await;
         changes.mark_unchanged();
-        let (catalog, file) = (Arc::clone(&context.catalog), file.clone());
+        let (catalog, file) = (Arc::clone(&services.catalog), file.clone());
         let saved = tokio::task::spawn_blocking(move || {
             let content = serde_json::to_vec(&catalog.snapshot())?;
             if std::fs::read(&file).is_ok_and(|saved| saved == content) {
@@ -60,13 +59,13 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_ADDRESS_BYTES: usize = 1 << 10;
 
 /// The nodes of the cluster, as the servers know them.
-struct Nodes(Arc<Context>);
+struct Nodes(Arc<NodeServices>);
 
 #[async_trait]
 impl NodeDirectory for Nodes {
     async fn node_address(&self, name: &str) -> Result<Option<IpAddr>, Unavailable> {
         let query = form_urlencoded::Serializer::new(String::new()).append_pair("name", name).finish();
-        let answer = server_request::get_own(&self.0, "node-address", &query, MAX_ADDRESS_BYTES, NODE_TIMEOUT);
+        let answer = self.0.servers.get_own("node-address", &query, MAX_ADDRESS_BYTES, NODE_TIMEOUT);
         let answer = tokio::time::timeout(NODE_TIMEOUT, answer).await.map_err(|_elapsed| Unavailable)?;
         let answer: NodeAddress = serde_json::from_slice(&answer.map_err(|_| Unavailable)?).map_err(|_| Unavailable)?;
         Ok(answer.address)
@@ -77,13 +76,13 @@ impl NodeDirectory for Nodes {
     }
 }
 
-pub(crate) fn dns_sources(context: &Arc<Context>) -> Sources {
-    Sources { catalog: Arc::clone(&context.catalog), nodes: Arc::new(Nodes(Arc::clone(context))) }
+pub(crate) fn dns_sources(services: &Arc<NodeServices>) -> Sources {
+    Sources { catalog: Arc::clone(&services.catalog), nodes: Arc::new(Nodes(Arc::clone(services))) }
 }
 
 /// Answers questions by DNS, until `shutdown`. Addresses that are taken are logged and left out.
-pub(crate) async fn serve_dns(context: Arc<Context>, shutdown: CancellationToken) {
-    let (server, failed) = Server::bind(&context.config.dns_addresses, dns_sources(&context)).await;
+pub(super) async fn serve_dns(addresses: Vec<SocketAddr>, sources: Sources, shutdown: CancellationToken) {
+    let (server, failed) = Server::bind(&addresses, sources).await;
     for error in failed {
         warn!(
             error = ErrorChain(&error).to_string(),

@@ -9,17 +9,16 @@ use orch_consul::{AgentFacts, REPAIR_INTERVAL, Registrar, Registration, Token};
 use orch_failure::Backoff;
 use orch_model::AllocId;
 use orch_model::allocation::ServiceKey;
-use orch_model::node::NodeDescription;
-use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
+use super::NodeServices;
 use crate::clock::wall_clock;
 use crate::config::ConsulAgent;
-use crate::context::Context;
+use crate::node::DescriptionSender;
 use crate::node::consul::{ConsulStep, TokenHolder};
-use crate::server_request::{self, RequestError};
+use crate::session::RequestError;
 
 /// Time for a server to sign an identity, and the size limit of its answer.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,17 +30,21 @@ pub(crate) const REPLACEMENT_PAUSE: Duration = Duration::from_secs(20);
 
 /// The Consul token of a task or service; `None` if it has no identity for that. Logs in unless it has a token with half
 /// of its life left.
-pub(crate) async fn token(context: &Context, alloc: AllocId, holder: TokenHolder<'_>) -> Result<Option<Token>, String> {
-    let Some(consul) = &context.config.consul else { return Ok(None) };
-    let Some(known) = context.consul.token(alloc, holder) else {
-        let token = log_in(context, consul, alloc, holder).await?;
-        context.consul.keep_token(alloc, holder, token.clone());
+pub(crate) async fn token(
+    node: &NodeServices,
+    alloc: AllocId,
+    holder: TokenHolder<'_>,
+) -> Result<Option<Token>, String> {
+    let Some(consul) = &node.consul_agent else { return Ok(None) };
+    let Some(known) = node.consul.token(alloc, holder) else {
+        let token = log_in(node, consul, alloc, holder).await?;
+        node.consul.keep_token(alloc, holder, token.clone());
         return Ok(token);
     };
     let Some(known) = known else { return Ok(None) };
     // A task also restarts while Consul or the servers are away. `next_token` retries, and logs the error.
     if consul.client.half_life(&known, wall_clock()).await == Ok(Some(Duration::ZERO))
-        && let Ok(token) = replace(context, consul, alloc, holder).await
+        && let Ok(token) = replace(node, consul, alloc, holder).await
     {
         return Ok(Some(token));
     }
@@ -49,8 +52,8 @@ pub(crate) async fn token(context: &Context, alloc: AllocId, holder: TokenHolder
 }
 
 /// Waits until half of the life of the holder's token has passed, and replaces it. Never returns if it does not expire.
-pub(crate) async fn next_token(context: &Context, alloc: AllocId, holder: TokenHolder<'_>) -> Token {
-    let (Some(consul), Some(Some(current))) = (&context.config.consul, context.consul.token(alloc, holder)) else {
+pub(crate) async fn next_token(node: &NodeServices, alloc: AllocId, holder: TokenHolder<'_>) -> Token {
+    let (Some(consul), Some(Some(current))) = (&node.consul_agent, node.consul.token(alloc, holder)) else {
         return std::future::pending().await;
     };
     let mut has_failed = false;
@@ -60,7 +63,7 @@ pub(crate) async fn next_token(context: &Context, alloc: AllocId, holder: TokenH
                 Some(left) => sleep(left).await,
                 None => std::future::pending().await,
             }
-            replace(context, consul, alloc, holder).await
+            replace(node, consul, alloc, holder).await
         };
         match replaced.await {
             Ok(token) => return token,
@@ -74,26 +77,25 @@ pub(crate) async fn next_token(context: &Context, alloc: AllocId, holder: TokenH
 }
 
 async fn replace(
-    context: &Context,
+    node: &NodeServices,
     consul: &ConsulAgent,
     alloc: AllocId,
     holder: TokenHolder<'_>,
 ) -> Result<Token, String> {
-    let token =
-        log_in(context, consul, alloc, holder).await?.ok_or("the servers give no identity for Consul any more")?;
-    context.consul.keep_token(alloc, holder, Some(token.clone()));
+    let token = log_in(node, consul, alloc, holder).await?.ok_or("the servers give no identity for Consul any more")?;
+    node.consul.keep_token(alloc, holder, Some(token.clone()));
     info!(alloc_id = %alloc, holder = holder.query(), "replaced an expiring consul token");
     Ok(token)
 }
 
 async fn log_in(
-    context: &Context,
+    node: &NodeServices,
     consul: &ConsulAgent,
     alloc: AllocId,
     holder: TokenHolder<'_>,
 ) -> Result<Option<Token>, String> {
     let query = format!("consul=true&{}", holder.query());
-    let answer = server_request::get(context, alloc, "identities", &query, MAX_BYTES, TIMEOUT).await;
+    let answer = node.servers.get(alloc, "identities", &query, MAX_BYTES, TIMEOUT).await;
     if let (Err(RequestError::Unsupported), TokenHolder::Task(_)) = (&answer, holder) {
         // It has started without a token before the upgrade, too.
         return Ok(None);
@@ -111,64 +113,64 @@ async fn log_in(
 }
 
 /// Keeps Consul current, if the configuration names an agent.
-pub(crate) async fn keep(context: Arc<Context>, description: watch::Sender<Arc<NodeDescription>>) {
-    let Some(consul) = &context.config.consul else { return };
+pub(super) async fn keep(node: Arc<NodeServices>, description: DescriptionSender) {
+    let Some(consul) = &node.consul_agent else { return };
     // Side by side, so that a login that waits for the servers delays no removal.
     tokio::join!(
-        register(&context, consul),
-        log_services_in(&context),
-        replace_service_tokens(&context),
+        register(&node, consul),
+        log_services_in(&node),
+        replace_service_tokens(&node),
         fingerprint(consul, description)
     );
 }
 
-async fn register(context: &Context, consul: &ConsulAgent) {
-    let mut registrar = Registrar::new(consul.client.clone(), context.node_id.to_string());
-    let mut changes = context.consul.wanted.subscribe();
+async fn register(node: &NodeServices, consul: &ConsulAgent) {
+    let mut registrar = Registrar::new(consul.client.clone(), node.servers.node_id.to_string());
+    let mut changes = node.consul.wanted.subscribe();
     changes.mark_changed();
     // Not at once: until all runners are restored, their services and tokens would look like leftovers.
     let mut repairs = interval_at(Instant::now() + REPAIR_INTERVAL, REPAIR_INTERVAL);
     repairs.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            _ = changes.changed() => registrar.update(&logged_in(context)).await,
+            _ = changes.changed() => registrar.update(&logged_in(node)).await,
             _ = repairs.tick() => {
-                registrar.repair(&logged_in(context)).await;
-                log_out(context, consul, &registrar).await;
+                registrar.repair(&logged_in(node)).await;
+                log_out(node, consul, &registrar).await;
             }
         }
-        let wanted = context.consul.wanted.borrow();
+        let wanted = node.consul.wanted.borrow();
         let refused = wanted.iter().filter_map(|(alloc, services)| {
             Some((*alloc, services.iter().find_map(|(_, service)| registrar.refusal(&service.id))?.to_string()))
         });
-        context.consul.set_refusals(ConsulStep::Registration, refused);
+        node.consul.set_refusals(ConsulStep::Registration, refused);
     }
 }
 
 /// The wanted registrations with their tokens, except those that still have to log in.
-fn logged_in(context: &Context) -> Vec<Registration> {
-    let wanted = context.consul.wanted.borrow();
+fn logged_in(node: &NodeServices) -> Vec<Registration> {
+    let wanted = node.consul.wanted.borrow();
     let all = wanted.iter().flat_map(|(alloc, services)| services.iter().map(move |service| (*alloc, service)));
     all.filter_map(|(alloc, (key, service))| {
-        Some(Registration { token: context.consul.token(alloc, TokenHolder::Service(*key))?, ..service.clone() })
+        Some(Registration { token: node.consul.token(alloc, TokenHolder::Service(*key))?, ..service.clone() })
     })
     .collect()
 }
 
-async fn log_out(context: &Context, consul: &ConsulAgent, registrar: &Registrar) {
-    for (alloc, tokens) in context.consul.unused_tokens() {
+async fn log_out(node: &NodeServices, consul: &ConsulAgent, registrar: &Registrar) {
+    for (alloc, tokens) in node.consul.unused_tokens() {
         for token in &tokens {
             // The next repair tries again, and the registrar logs that Consul is away.
             if registrar.uses(token) || consul.client.log_out(token).await.is_err() {
                 return;
             }
         }
-        context.consul.forget_tokens(alloc);
+        node.consul.forget_tokens(alloc);
     }
 }
 
-async fn log_services_in(context: &Context) {
-    let mut changes = context.consul.wanted.subscribe();
+async fn log_services_in(node: &NodeServices) {
+    let mut changes = node.consul.wanted.subscribe();
     let mut backoff = Backoff::new(FIRST_RETRY_DELAY, REPAIR_INTERVAL);
     let mut logged = None;
     loop {
@@ -176,15 +178,15 @@ async fn log_services_in(context: &Context) {
         for (alloc, services) in changes.borrow_and_update().iter() {
             holders.extend(services.iter().map(|(key, _)| (*alloc, TokenHolder::Service(*key))));
         }
-        holders.retain(|(alloc, holder)| context.consul.token(*alloc, *holder).is_none());
+        holders.retain(|(alloc, holder)| node.consul.token(*alloc, *holder).is_none());
         let mut failures = Vec::new();
         for (alloc, holder) in holders {
-            match token(context, alloc, holder).await {
-                Ok(_) => context.consul.wanted.send_modify(|_| {}),
+            match token(node, alloc, holder).await {
+                Ok(_) => node.consul.wanted.send_modify(|_| {}),
                 Err(error) => failures.push((alloc, error)),
             }
         }
-        context.consul.set_refusals(ConsulStep::Login, failures.clone());
+        node.consul.set_refusals(ConsulStep::Login, failures.clone());
         let Some((alloc, error)) = failures.pop() else {
             backoff.reset();
             logged = None;
@@ -201,35 +203,35 @@ async fn log_services_in(context: &Context) {
 }
 
 /// Runs one replacement loop for each wanted service that has a token.
-async fn replace_service_tokens(context: &Arc<Context>) {
-    let mut changes = context.consul.wanted.subscribe();
+async fn replace_service_tokens(node: &Arc<NodeServices>) {
+    let mut changes = node.consul.wanted.subscribe();
     let mut loops = BTreeMap::new();
     loop {
         let mut services = BTreeSet::new();
         for (alloc, wanted) in changes.borrow_and_update().iter() {
             services.extend(wanted.iter().map(|(key, _)| (*alloc, *key)));
         }
-        services.retain(|(alloc, key)| context.consul.token(*alloc, TokenHolder::Service(*key)).flatten().is_some());
+        services.retain(|(alloc, key)| node.consul.token(*alloc, TokenHolder::Service(*key)).flatten().is_some());
         loops.retain(|service, _| services.contains(service));
         for (alloc, key) in services {
-            let start = || AbortOnDropHandle::new(tokio::spawn(keep_service_token(Arc::clone(context), alloc, key)));
+            let start = || AbortOnDropHandle::new(tokio::spawn(keep_service_token(Arc::clone(node), alloc, key)));
             loops.entry((alloc, key)).or_insert_with(start);
         }
         drop(changes.changed().await);
     }
 }
 
-async fn keep_service_token(context: Arc<Context>, alloc: AllocId, key: ServiceKey) {
+async fn keep_service_token(node: Arc<NodeServices>, alloc: AllocId, key: ServiceKey) {
     loop {
-        next_token(&context, alloc, TokenHolder::Service(key)).await;
+        next_token(&node, alloc, TokenHolder::Service(key)).await;
         // Registers the service again: the Consul agent syncs it with the token that it was registered with.
-        context.consul.wanted.send_modify(|_| {});
+        node.consul.wanted.send_modify(|_| {});
         sleep(REPLACEMENT_PAUSE).await;
     }
 }
 
 /// Adds the attributes that jobs use to refer to the Consul agent, once it answers.
-async fn fingerprint(consul: &ConsulAgent, description: watch::Sender<Arc<NodeDescription>>) {
+async fn fingerprint(consul: &ConsulAgent, description: DescriptionSender) {
     loop {
         if let Ok(AgentFacts { node_name, datacenter }) = consul.client.agent().await {
             let found = [("unique.consul.name".to_owned(), node_name), ("consul.datacenter".to_owned(), datacenter)];

@@ -1,13 +1,15 @@
 //! Follows the certificates that the servers have for nodes with ingress.
 
+use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use orch_api::ingress::IngressSecrets;
 use tokio::sync::watch;
 use tracing::warn;
 
-use crate::context::Context;
-use crate::server_request::{self, RequestError};
+use crate::sealed::Sealer;
+use crate::session::{RequestError, ServerLink};
 
 /// The servers answer after this time, even if nothing has changed.
 const WAIT: Duration = Duration::from_secs(300);
@@ -17,16 +19,21 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 const MAX_BYTES: usize = 64 << 20;
 
 /// Asks the servers for changes until the future is dropped.
-pub(crate) async fn follow(context: &Context, secrets: &watch::Sender<IngressSecrets>) {
+pub(crate) async fn follow(
+    servers: &ServerLink,
+    sealer: Option<&Arc<Sealer>>,
+    state_dir: &Path,
+    secrets: &watch::Sender<IngressSecrets>,
+) {
     let mut is_failing = false;
-    let file = context.config.state_dir.join("ingress.sealed");
-    if let Some(kept) = context.sealer.as_ref().and_then(|sealer| serde_json::from_slice(&sealer.read(&file)?).ok()) {
+    let file = state_dir.join("ingress.sealed");
+    if let Some(kept) = sealer.and_then(|sealer| serde_json::from_slice(&sealer.read(&file)?).ok()) {
         secrets.send_replace(kept);
     }
     loop {
-        let wait = server_request::wait(context, WAIT);
+        let wait = servers.wait(WAIT);
         let query = format!("version={}&wait={}s", secrets.borrow().version, wait.as_secs());
-        let answer = server_request::get_own(context, "ingress", &query, MAX_BYTES, wait + ANSWER_TIMEOUT).await;
+        let answer = servers.get_own("ingress", &query, MAX_BYTES, wait + ANSWER_TIMEOUT).await;
         let answer = answer.and_then(|body| {
             let parsed = serde_json::from_slice::<IngressSecrets>(&body);
             parsed.map(|parsed| (parsed, body)).map_err(|error| RequestError::Failed(error.to_string()))
@@ -39,7 +46,7 @@ pub(crate) async fn follow(context: &Context, secrets: &watch::Sender<IngressSec
                     is_changed
                 });
                 is_failing = false;
-                let (Some(sealer), file) = (context.sealer.clone(), file.clone()) else { continue };
+                let (Some(sealer), file) = (sealer.cloned(), file.clone()) else { continue };
                 let kept = tokio::task::spawn_blocking(move || sealer.write(&file, &body)).await;
                 if let Err(error) = kept.unwrap_or_else(|error| Err(error.into())) {
                     warn!(%error, "cannot keep the certificates for ingress for a start without a server");

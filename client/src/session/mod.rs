@@ -11,7 +11,6 @@ use std::time::Duration;
 use axum::Router;
 use orch_catalog::Catalog;
 use orch_failure::{Backoff, ErrorChain};
-use orch_model::NodeId;
 use orch_model::load::Load;
 use orch_model::node::NodeDescription;
 use orch_proto::heartbeat::Preamble;
@@ -20,11 +19,10 @@ use orch_proto::v1::client_frame::Frame as ClientFrame;
 use orch_proto::v1::clients_client::ClientsClient;
 use orch_proto::v1::server_frame::Frame as ServerFrame;
 use rand::seq::SliceRandom;
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 use tonic::transport::Channel;
 use tonic::{Code, Streaming};
 use tracing::{debug, error, info, warn};
@@ -34,6 +32,7 @@ mod contact;
 mod frames;
 mod grpc_io;
 mod heartbeat;
+mod link;
 mod local_addresses;
 mod services;
 mod streams;
@@ -42,6 +41,7 @@ mod transport;
 
 pub(crate) use self::contact::ServerContact;
 pub(crate) use self::frames::{AllocDelta, ClientMessage, SessionEvent, UpdateBatch};
+pub(crate) use self::link::{RequestError, ServerLink};
 pub(crate) use self::local_addresses::LocalAddressFilter;
 pub(crate) use self::streams::{TunnelError, tunnel};
 pub(crate) use self::transport::Transport;
@@ -108,11 +108,9 @@ pub(crate) struct AgentStatus {
 /// Keeps a session with one of the servers.
 #[derive(Debug)]
 pub(crate) struct Session {
-    pub(crate) node_id: NodeId,
+    pub(crate) link: Arc<ServerLink>,
     pub(crate) boot: u64,
     pub(crate) instance: Instance,
-    /// Asks for a heartbeat ahead of a long interval.
-    pub(crate) probe: Arc<Notify>,
     /// The epoch of the last session; 0 before the first.
     pub(crate) epoch: u64,
     pub(crate) transport: Transport,
@@ -127,8 +125,6 @@ pub(crate) struct Session {
     pub(crate) messages: mpsc::Receiver<ClientMessage>,
     /// Reports for the leader.
     pub(crate) load: mpsc::Receiver<Load>,
-    /// The configured `heartbeat_interval`.
-    pub(crate) heartbeat_interval: Option<Duration>,
     /// The shortest `stop_on_client_after` of the running allocations.
     pub(crate) offline_limit: watch::Receiver<Option<Duration>>,
     /// Records answered heartbeats.
@@ -136,16 +132,10 @@ pub(crate) struct Session {
     pub(crate) filter: LocalAddressFilter,
     /// Publishes the connection for other requests to the server.
     pub(crate) connected: watch::Sender<Option<Channel>>,
-    /// Publishes when the last session ended.
-    pub(crate) lost_at: Arc<parking_lot::Mutex<Instant>>,
     /// Gets the services that it follows.
     pub(crate) catalog: Arc<Catalog>,
-    /// Publishes whether the servers ask for tokens.
-    pub(crate) requires_tokens: Arc<AtomicBool>,
     /// The HTTP API of this agent, once it is set.
     pub(crate) router: Arc<OnceLock<Router>>,
-    /// Tracks the streams that serve requests from servers.
-    pub(crate) streams: TaskTracker,
     /// Whether the node leaves the cluster when the agent stops.
     pub(crate) leaving: Arc<AtomicBool>,
     /// Why the servers last refused this client.
@@ -183,7 +173,7 @@ impl ServerConnection {
 impl Session {
     /// Keeps a session open until `shutdown`, or until a server rejects the client permanently.
     pub(crate) async fn run(mut self, shutdown: CancellationToken) {
-        let longest = self.heartbeat_interval.unwrap_or_default() / 9;
+        let longest = self.link.heartbeat_interval.unwrap_or_default() / 9;
         let mut backoff =
             Backoff::new(FIRST_RECONNECT_DELAY, longest.clamp(LONGEST_RECONNECT_DELAY, FAR_RECONNECT_DELAY));
         let (mut disconnected_since, mut last_server) = (Instant::now(), None);
@@ -203,7 +193,7 @@ impl Session {
                 short_sessions += 1;
                 if short_sessions == SHORT_SESSIONS {
                     warn!(
-                        node_id = %self.node_id,
+                        node_id = %self.link.node_id,
                         "servers keep closing the sessions of this node: another agent may run with a copy of its data \
                          directory. Give one of them a new identity: stop it, and remove client-id, secret-id and their \
                          copies from the directory"
@@ -230,7 +220,7 @@ impl Session {
     /// The configured interval, or a third of the time after which an allocation would stop.
     fn needed_interval(&self) -> Duration {
         let needed = self.offline_limit.borrow().map_or(Duration::MAX, |limit| (limit / 3).max(BEAT_INTERVAL));
-        self.heartbeat_interval.map_or(needed, |configured| configured.min(needed))
+        self.link.heartbeat_interval.map_or(needed, |configured| configured.min(needed))
     }
 
     /// Connects to the first server that accepts the client, trying all in random order, and serves the session until
@@ -259,7 +249,7 @@ impl Session {
                     info!(server = address, "connected to server");
                     *last_server = Some(address.clone());
                     let end = self.serve(connection, &address, welcome, shutdown).await;
-                    *self.lost_at.lock() = Instant::now();
+                    *self.link.lost_at.lock() = Instant::now();
                     self.connected.send_replace(None);
                     // The agent's loop runs until the session has ended.
                     let _agent_stopped = self.events.send(SessionEvent::Closed).await;
@@ -289,7 +279,7 @@ impl Session {
         let status = self.status.borrow().clone();
         let hello = v1::Hello {
             cluster_id: status.cluster_id.clone(),
-            node_id: self.node_id.as_uuid().as_bytes().to_vec(),
+            node_id: self.link.node_id.as_uuid().as_bytes().to_vec(),
             description: frames::encode(&**self.description.borrow_and_update()).unwrap_or_default(),
             boot: self.boot,
             seen_index: status.seen_index,
@@ -301,7 +291,7 @@ impl Session {
         let sent = SentAt::now();
         frames.send(hello).await.map_err(|error| failed(error.to_string()))?;
         let mut client = ClientsClient::new(channel.clone()).max_decoding_message_size(FRAME_BYTES);
-        let open_timeout = if self.heartbeat_interval.is_some() { FAR_OPEN_TIMEOUT } else { OPEN_TIMEOUT };
+        let open_timeout = if self.link.heartbeat_interval.is_some() { FAR_OPEN_TIMEOUT } else { OPEN_TIMEOUT };
         let opened = timeout(open_timeout, client.session(ReceiverStream::new(receiver))).await;
         let opened = opened.map_err(|elapsed| failed(elapsed.to_string()))?;
         if let Err(status) = &opened
@@ -371,13 +361,13 @@ impl Session {
     ) -> SessionEnd {
         // Messages of the previous session are outdated.
         while self.messages.try_recv().is_ok() || self.load.try_recv().is_ok() {}
-        self.requires_tokens.store(welcome.requires_tokens, Ordering::Relaxed);
+        self.link.requires_tokens.store(welcome.requires_tokens, Ordering::Relaxed);
         self.connected.send_replace(Some(connection.channel.clone()));
         let every = match welcome.beat_interval_ms {
             0 => BEAT_INTERVAL,
             millis => Duration::from_millis(u64::from(millis)),
         };
-        let is_long = welcome.long_interval && self.heartbeat_interval.is_some();
+        let is_long = welcome.long_interval && self.link.heartbeat_interval.is_some();
         let heartbeat = if is_long { None } else { self.heartbeat(address, &welcome, every) };
         let mut events = VecDeque::from([
             SessionEvent::Opened { cluster_id: welcome.cluster_id },
@@ -442,7 +432,7 @@ impl Session {
                     None
                 }
                 Some(message) = self.messages.recv() => Some(message.into_frame()),
-                () = self.probe.notified(), if is_long => {
+                () = self.link.probe.notified(), if is_long => {
                     beats.probe();
                     None
                 }
@@ -491,7 +481,7 @@ impl Session {
     /// Starts heartbeats on their own connection, if the server supports them.
     fn heartbeat(&self, address: &str, welcome: &v1::Welcome, every: Duration) -> Option<Heartbeat> {
         let token = welcome.heartbeat_token.as_slice().try_into().ok()?;
-        let preamble = Preamble { node_id: *self.node_id.as_uuid().as_bytes(), token };
+        let preamble = Preamble { node_id: *self.link.node_id.as_uuid().as_bytes(), token };
         let (tls, servers) = (Arc::clone(self.transport.tls()), self.servers.clone());
         let (address, traffic) = (address.to_owned(), Arc::clone(&self.transport.traffic));
         let server = HeartbeatServer { address, preamble, tls, servers, near: heartbeat::NEAR, traffic };
@@ -520,12 +510,12 @@ impl Session {
                 None
             }
             ServerFrame::Open(id) => {
-                self.streams.spawn(streams::serve(channel.clone(), id, Arc::clone(&self.router)));
+                self.link.streams.spawn(streams::serve(channel.clone(), id, Arc::clone(&self.router)));
                 None
             }
             ServerFrame::Security(security) => {
                 self.transport.compare(&security);
-                self.requires_tokens.store(security.requires_tokens, Ordering::Relaxed);
+                self.link.requires_tokens.store(security.requires_tokens, Ordering::Relaxed);
                 Some(SessionEvent::Security)
             }
             ServerFrame::Close(close) => return Err(closed(&close)),

@@ -107,7 +107,7 @@ impl TaskSetup {
 
     /// Whether the node has no session with a server now.
     fn is_cut_off(&self) -> bool {
-        self.context.connected.borrow().is_none()
+        !self.context.servers.is_connected()
     }
 
     /// Runs a download within the hours that the node allows for it.
@@ -120,13 +120,13 @@ impl TaskSetup {
     fn variables(&self, secrets: &BTreeMap<String, String>) -> Result<Variables, PrepareError> {
         let context = &self.context;
         let task = self.task()?;
-        let description = Arc::clone(&context.description.borrow());
+        let description = Arc::clone(&context.node.description.borrow());
         Ok(env::build(&EnvInputs {
             alloc: &self.alloc,
             group: self.group()?,
             task,
             cores: &self.cores()?,
-            node_id: context.node_id,
+            node_id: context.node.id,
             node: &description,
             region: &context.config.region,
             dirs: &self.dir.task(&task.name),
@@ -148,5 +148,5 @@ impl TaskSetup {
 /// The driver of a task.
 pub(crate) fn driver<'a>(context: &'a Context, task: &Task) -> Result<&'a Arc<dyn Driver>, PrepareError> {
     let missing = || PrepareError::Invalid(format!("driver {:?} is not available on this node", task.driver));
-    context.drivers.get(&task.driver).ok_or_else(missing)
+    context.node.drivers.get(&task.driver).ok_or_else(missing)
 }

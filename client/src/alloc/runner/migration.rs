@@ -187,16 +187,16 @@ pub(crate) async fn request_snapshot(
     context: &Context,
     id: AllocId,
 ) -> Result<impl Stream<Item = io::Result<Bytes>> + Send + Unpin + use<>, DownloadError> {
-    let channel = context.connected.borrow().clone();
+    let channel = context.servers.connected.borrow().clone();
     let no_session = || DownloadError::Temporary("this client has no connection to a server".to_owned());
     let request = http::Request::get(format!("/v1/client/allocation/{id}/snapshot"))
         .header("host", "orch")
         // With ACLs, servers give a node the data of allocations that it replaces.
-        .header("x-orch-node", context.node_id.to_string())
-        .header("x-nomad-token", context.description.borrow().secret_id.reveal())
+        .header("x-orch-node", context.node.id.to_string())
+        .header("x-nomad-token", context.node.description.borrow().secret_id.reveal())
         .body(Body::empty())
         .map_err(|error| DownloadError::Permanent(error.to_string()))?;
-    let response = tunnel(channel.ok_or_else(no_session)?, request, &context.streams)
+    let response = tunnel(channel.ok_or_else(no_session)?, request, &context.servers.streams)
         .await
         .map_err(|error| DownloadError::Temporary(error.to_string()))?;
     let (status, mut body) = (response.status(), response.into_body().into_data_stream());

@@ -181,7 +181,7 @@ impl AllocRunner {
             queues: group.tasks.iter().map(TaskQueue::new).collect(),
             io: FuturesUnordered::new(),
             desired,
-            reserved_cores: context.cores.subscribe(),
+            reserved_cores: context.node.cores.subscribe(),
             commands,
             hook_reports,
             report_sender,
@@ -226,7 +226,7 @@ impl AllocRunner {
         if self.is_new {
             self.check_service_names();
         }
-        let mut refusals = self.context.consul.refusals.subscribe();
+        let mut refusals = self.context.services.consul.refusals.subscribe();
         loop {
             self.share_with_consul();
             self.report().await;
@@ -349,7 +349,7 @@ impl AllocRunner {
     fn check_health(&mut self, now: Timestamp) {
         let Some(health) = &mut self.health else { return };
         // Programs that ask Consul would lose one instance after the other.
-        let refusal = self.context.consul.refusal(self.alloc.id);
+        let refusal = self.context.services.consul.refusal(self.alloc.id);
         let checks = refusal
             .map_or_else(|| self.services.health(), |reason| ChecksState::Failing { names: vec![reason], task: 0 });
         if !health.check(now, self.machine.tasks().iter().filter_map(TaskHealth::from_task), &checks) {
@@ -412,7 +412,7 @@ impl AllocRunner {
             self.resume_hooks(index);
         }
         // Reservations may have changed while the agent was away.
-        if recovered || started && self.context.cores.has_reserved() {
+        if recovered || started && self.context.node.cores.has_reserved() {
             self.confine(index);
         }
         self.run_next(index);

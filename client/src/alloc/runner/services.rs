@@ -96,7 +96,7 @@ impl AllocRunner {
     }
 
     fn service_plan(&self, reported: Option<&AllocServices>) -> Option<ServicePlan> {
-        let node = Arc::clone(&self.context.description.borrow());
+        let node = Arc::clone(&self.context.node.description.borrow());
         let address = node.attributes.get("unique.network.ip-address").map(String::as_str).unwrap_or_default();
         plan_services(&PlanInputs {
             alloc: &self.alloc,
@@ -143,8 +143,8 @@ impl AllocRunner {
     /// Updates the catalogue of this node, which must not wait for the servers.
     pub(super) fn share_services(&mut self) {
         let reported = self.services.reporter.reported().filter(|_| !self.machine.is_done());
-        let catalog = &self.context.catalog;
-        let serves_offline = self.context.connected.borrow().is_none() && !self.machine.is_stopping();
+        let catalog = &self.context.services.catalog;
+        let serves_offline = !self.context.servers.is_connected() && !self.machine.is_stopping();
         let mut gone = std::mem::take(&mut self.services.shared);
         for instance in self.alloc.instances_in(reported) {
             let (name, id) = (instance.name(), instance.id());
@@ -152,7 +152,7 @@ impl AllocRunner {
             let status = if instance.report.is_restarting { ServiceStatus::Starting } else { instance.report.status };
             catalog.set_own(&name, &id, Some(status));
             if serves_offline {
-                let node = Arc::clone(&self.context.description.borrow());
+                let node = Arc::clone(&self.context.node.description.borrow());
                 let (node_name, datacenter) = (node.name.clone(), node.datacenter.clone());
                 catalog.put_unlisted(ServiceRegistration {
                     status,
@@ -177,7 +177,7 @@ impl AllocRunner {
         if self.context.config.consul.is_some() {
             let monitor = self.services.monitor.as_ref().filter(|_| !self.machine.is_stopping());
             let services = monitor.map(|monitor| consul::registrations(&self.alloc, monitor)).unwrap_or_default();
-            self.context.consul.set(self.alloc.id, (!self.machine.is_done()).then_some(services));
+            self.context.services.consul.set(self.alloc.id, (!self.machine.is_done()).then_some(services));
         }
     }
 
@@ -192,7 +192,7 @@ impl AllocRunner {
 
     /// Shows why Consul refuses a service as soon as it does: the deadline of a deployment may be minutes away.
     pub(super) fn apply_consul_refusal(&mut self) {
-        let refusal = self.context.consul.refusal(self.alloc.id);
+        let refusal = self.context.services.consul.refusal(self.alloc.id);
         if refusal != self.services.consul_refusal {
             self.services.consul_refusal.clone_from(&refusal);
             refusal.into_iter().for_each(|reason| self.note_problem(reason));
@@ -299,8 +299,8 @@ impl AllocRunner {
             return;
         }
         let context = Arc::clone(&self.context);
-        self.services
-            .probes
-            .push(Box::pin(async move { ServiceEvent::Checked(run, context.probes.run(&probe, timeout).await) }));
+        self.services.probes.push(Box::pin(async move {
+            ServiceEvent::Checked(run, context.services.probes.run(&probe, timeout).await)
+        }));
     }
 }

@@ -94,7 +94,7 @@ impl AllocRunner {
                 })
             }
             TaskAction::Confine { run } => {
-                let (id, cores) = (self.task_id(index, run), self.context.cores.shared());
+                let (id, cores) = (self.task_id(index, run), self.context.node.cores.shared());
                 Box::pin(async move {
                     let input = match driver.confine(&id, &cores).await {
                         Ok(()) | Err(orch_driver::Error::UnknownTask(_)) => None,

@@ -8,26 +8,26 @@ use orch_driver::Driver;
 use orch_driver_mock::MockDriver;
 use orch_model::allocation::{AllocUpdate, ClientStatus, EventKind};
 use orch_model::job::{Task, TaskLifecycleConfig, UpdateStrategy};
-use orch_model::node::NodeDescription;
 use orch_model::{Allocation, DeploymentId, Job, Nanos, NodeId, Timestamp};
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
 use crate::alloc::hooks::allocation::AllocHook;
 use crate::alloc::runner::{AllocRunner, InitialTasks, KillReason, RunnerHandle};
 use crate::clock::Clock;
 use crate::config::Config;
-use crate::context::Context;
+use crate::context::{ClientNode, Context, Measurements, SecretSources, Storage};
 use crate::networks::Networks;
 use crate::node::consul::ConsulWorkloads;
 use crate::node::cores::Cores;
 use crate::node::foreign_ports::ForeignPorts;
+use crate::node::identity::Identity;
 use crate::node::volumes::HostVolumes;
-use crate::probe::Probes;
+use crate::services::NodeServices;
+use crate::session::ServerLink;
 use crate::state::LocalState;
 
 mod alloc_hooks;
@@ -50,7 +50,6 @@ struct TestRunner {
     task: JoinHandle<()>,
     last: Option<AllocUpdate>,
     context: Arc<Context>,
-    _description: watch::Sender<Arc<NodeDescription>>,
 }
 
 impl Machine {
@@ -73,62 +72,58 @@ impl Machine {
 
     /// `hooks` follow the allocation's usual hooks.
     fn run_with_hooks(&self, config: Config, alloc: &Allocation, hooks: Vec<Box<dyn AllocHook>>) -> TestRunner {
-        let (mut runner, handle, updates, description) = self.runner(config, alloc);
+        let (mut runner, handle, updates) = self.runner(config, alloc);
         hooks.into_iter().for_each(|hook| Arc::get_mut(&mut runner.hooks).unwrap().push(hook));
         let context = Arc::clone(&runner.context);
         let task = tokio::spawn(runner.run(CancellationToken::new()));
-        TestRunner { handle, updates, task, last: None, context, _description: description }
+        TestRunner { handle, updates, task, last: None, context }
     }
 
     /// A runner that has not started, with the other ends of its channels.
-    fn runner(
-        &self,
-        config: Config,
-        alloc: &Allocation,
-    ) -> (AllocRunner, RunnerHandle, mpsc::Receiver<AllocUpdate>, watch::Sender<Arc<NodeDescription>>) {
+    fn runner(&self, config: Config, alloc: &Allocation) -> (AllocRunner, RunnerHandle, mpsc::Receiver<AllocUpdate>) {
         std::fs::create_dir_all(&config.state_dir).unwrap();
         std::fs::create_dir_all(&config.alloc_dir).unwrap();
         let (state, mut stored) = LocalState::open(&config).unwrap();
         let driver: Arc<dyn Driver> = Arc::new(self.driver.clone());
-        let (sender, description) = watch::channel(Arc::new(NodeDescription::default()));
+        let drivers = BTreeMap::from(["mock_driver", "exec"].map(|name| (name.to_owned(), Arc::clone(&driver))));
+        let identity = Identity { node_id: NodeId::default(), secret: Default::default() };
+        let servers =
+            Arc::new(ServerLink::new(&config, &identity, &stored.meta, watch::channel(None).1, mpsc::channel(1).0));
+        let networks = Arc::new(Networks::open(&config, drivers.clone(), state.clone(), &stored, false));
+        let consul = ConsulWorkloads::new(state.clone(), std::mem::take(&mut stored.consul_tokens));
         let context = Arc::new(Context {
-            metrics: Arc::default(),
-            usage_history: crate::usage_history::UsageHistory::open(&config.state_dir).into(),
-            consul: ConsulWorkloads::new(state.clone(), std::mem::take(&mut stored.consul_tokens)),
-            node_id: NodeId::default(),
             clock: self.clock,
-            cores: Cores::new(vec![0, 1]),
-            devices: orch_devices::Devices::new(config.devices.clone()),
-            volumes: HostVolumes::new(&config, NodeId::default(), state.clone(), BTreeMap::new()).into(),
-            csi: Arc::new(orch_csi::Csi::open(&config.state_dir.join("csi"))),
+            node: ClientNode {
+                id: identity.node_id,
+                instance: crate::node::copies::Instance::default(),
+                description: watch::Sender::default(),
+                metadata: crate::node::metadata::Metadata::new(BTreeMap::new(), state.clone(), BTreeMap::new()),
+                drivers,
+                cores: Cores::new(vec![0, 1]),
+                devices: orch_devices::Devices::new(config.devices.clone()),
+                foreign_ports: ForeignPorts::default(),
+            },
+            services: Arc::new(NodeServices::new(&config, consul, Arc::clone(&servers), Arc::clone(&networks))),
+            servers,
+            networks,
+            storage: Storage {
+                volumes: HostVolumes::new(&config, identity.node_id, state.clone(), BTreeMap::new()).into(),
+                csi: Arc::new(orch_csi::Csi::open(&config.state_dir.join("csi"))),
+            },
+            secrets: SecretSources::open(&config).unwrap(),
+            measurements: Measurements::open(&config),
             log_archive: Arc::new(crate::log_archive::LogArchive::new(&config.state_dir, config.log_retention)),
-            metadata: crate::node::metadata::Metadata::new(BTreeMap::new(), state.clone(), BTreeMap::new()),
-            vaults: Arc::default(),
-            catalog: Arc::default(),
-            load: tokio::sync::mpsc::channel(1).0,
-            networks: Networks::open(&config, state.clone(), &stored, false),
-            foreign_ports: ForeignPorts::default(),
-            probes: Probes::default(),
             fetcher: orch_artifact::Fetcher::new(config.artifacts.clone()),
-            connected: watch::channel(None).1,
-            requires_tokens: Arc::default(),
-            task_router: Arc::default(),
-            streams: TaskTracker::new(),
-            sealer: None,
-            session_probe: Arc::default(),
-            session_lost_at: Arc::new(parking_lot::Mutex::new(tokio::time::Instant::now())),
-            instance: crate::node::copies::Instance::default(),
+            task_router: std::sync::OnceLock::new(),
             state,
-            drivers: ["mock_driver", "exec"].map(|name| (name.to_owned(), Arc::clone(&driver))).into(),
-            description,
             config,
         });
         let names = alloc.task_group().unwrap().tasks.iter().map(|task| task.name.clone());
         let tasks = names.map(|name| stored.tasks.remove(&(alloc.id, name))).collect();
-        let (sender_of_updates, updates) = mpsc::channel(64);
+        let (sender, updates) = mpsc::channel(64);
         let initial = InitialTasks { tasks, rebooted: false, previous: None, is_staged: false };
-        let (runner, handle) = AllocRunner::new(context, Arc::new(alloc.clone()), initial, sender_of_updates);
-        (runner, handle, updates, sender)
+        let (runner, handle) = AllocRunner::new(context, Arc::new(alloc.clone()), initial, sender);
+        (runner, handle, updates)
     }
 }
 

@@ -13,9 +13,7 @@ use orch_driver::{Driver, Fingerprint, Health};
 use orch_model::Timestamp;
 use orch_model::node::{DriverInfo, NodeDescription, NodeNetwork};
 use orch_model::service::DEFAULT_RULE_ATTRIBUTE;
-use tokio::sync::watch;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 mod cpu;
@@ -32,6 +30,7 @@ pub use interfaces::{Interface, interfaces};
 
 use crate::clock::Clock;
 use crate::config::Config;
+use crate::node::DescriptionSender;
 use crate::node::identity::Identity;
 
 /// How long the agent's start waits for the drivers' fingerprints.
@@ -95,18 +94,18 @@ pub(crate) fn describe(config: &Config, identity: &Identity) -> NodeDescription 
 }
 
 /// Describes the network again when an address appears, if the agent started without one, as after a boot without a link.
-pub(crate) async fn await_address(config: &Config, description: watch::Sender<Arc<NodeDescription>>) {
+pub(crate) async fn await_address(config: Config, description: DescriptionSender) {
     const INTERVAL: Duration = Duration::from_secs(2);
-    if network::has_address(config) {
+    if network::has_address(&config) {
         return;
     }
-    while !network::has_address(config) {
+    while !network::has_address(&config) {
         tokio::time::sleep(INTERVAL).await;
     }
     description.send_modify(|node| {
         let node = Arc::make_mut(node);
         let others: Vec<_> = node.resources.networks.extract_if(.., |network| network.mode != "host").collect();
-        network::describe(config, node);
+        network::describe(&config, node);
         node.resources.networks.extend(others);
     });
 }
@@ -141,21 +140,13 @@ pub(crate) async fn add_fast_drivers(drivers: &Drivers, clock: Clock, node: &mut
     }
 }
 
-/// Fingerprints the drivers periodically and publishes changes, until `shutdown`.
-pub(crate) async fn watch_drivers(
-    drivers: Drivers,
-    clock: Clock,
-    description: watch::Sender<Arc<NodeDescription>>,
-    shutdown: CancellationToken,
-) {
+/// Fingerprints the drivers periodically and publishes changes.
+pub(crate) async fn watch_drivers(drivers: Drivers, clock: Clock, description: DescriptionSender) {
     let mut due = drivers.clone();
     let mut last_full_run = Instant::now();
     loop {
         let mut fingerprints = fingerprint_all(&due);
-        while let Some((name, fingerprint)) = tokio::select! {
-            fingerprint = fingerprints.next() => fingerprint,
-            () = shutdown.cancelled() => return,
-        } {
+        while let Some((name, fingerprint)) = fingerprints.next().await {
             description.send_if_modified(|current| {
                 let mut node = NodeDescription::clone(current);
                 let changed = update_driver(&mut node, &name, &fingerprint, clock.now());
@@ -165,10 +156,7 @@ pub(crate) async fn watch_drivers(
                 changed
             });
         }
-        tokio::select! {
-            () = tokio::time::sleep(UNHEALTHY_INTERVAL) => {}
-            () = shutdown.cancelled() => return,
-        }
+        tokio::time::sleep(UNHEALTHY_INTERVAL).await;
         due = if last_full_run.elapsed() < HEALTHY_INTERVAL {
             unhealthy(&drivers, &description.borrow())
         } else {

@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use orch_model::node::NodeDescription;
 use orch_vault::{Health, VaultClient, VaultError};
-use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
+use crate::node::DescriptionSender;
 use crate::node::vaults::VaultClusters;
 
 /// Interval of asking a cluster that was usable.
@@ -19,12 +18,8 @@ const UNUSABLE_INTERVAL: Duration = Duration::from_secs(2);
 
 const KEYS: [&str; 4] = ["accessible", "version", "cluster_id", "cluster_name"];
 
-/// Keeps the attributes current until `shutdown`. Without configured clusters it only waits.
-pub(crate) async fn watch(
-    vaults: Arc<VaultClusters>,
-    description: watch::Sender<Arc<NodeDescription>>,
-    shutdown: CancellationToken,
-) {
+/// Keeps the attributes current. Without configured clusters it only waits.
+pub(crate) async fn watch(vaults: Arc<VaultClusters>, description: DescriptionSender) {
     let mut states = BTreeMap::new();
     loop {
         let clusters = vaults.all();
@@ -37,7 +32,7 @@ pub(crate) async fn watch(
             is_configured
         });
         for (name, client) in &clusters {
-            let Some(answer) = shutdown.run_until_cancelled(client.health()).await else { return };
+            let answer = client.health().await;
             let attributes = attributes(name, &answer);
             let is_usable = matches!(&answer, Ok(health) if health.is_usable);
             all_usable &= is_usable;
@@ -47,9 +42,7 @@ pub(crate) async fn watch(
             publish(&description, &attributes);
         }
         let interval = if all_usable { USABLE_INTERVAL } else { UNUSABLE_INTERVAL };
-        if shutdown.run_until_cancelled(tokio::time::sleep(interval)).await.is_none() {
-            return;
-        }
+        tokio::time::sleep(interval).await;
     }
 }
 
@@ -65,7 +58,7 @@ fn report(name: &str, client: &VaultClient, answer: &Result<Health, VaultError>)
 }
 
 /// Attributes of a cluster that the configuration has lost.
-fn forget(name: &str, description: &watch::Sender<Arc<NodeDescription>>) {
+fn forget(name: &str, description: &DescriptionSender) {
     let prefix = prefix(name);
     description.send_modify(|current| {
         let mut node = NodeDescription::clone(current);
@@ -91,7 +84,7 @@ fn attributes(name: &str, answer: &Result<Health, VaultError>) -> Vec<(String, S
     found
 }
 
-fn publish(description: &watch::Sender<Arc<NodeDescription>>, attributes: &[(String, String)]) {
+fn publish(description: &DescriptionSender, attributes: &[(String, String)]) {
     description.send_if_modified(|current| {
         if attributes.iter().all(|(key, value)| current.attributes.get(key) == Some(value)) {
             return false;
@@ -109,7 +102,7 @@ mod tests {
 
     #[test]
     fn an_absent_cluster_keeps_its_version() {
-        let (sender, receiver) = watch::channel(Arc::new(NodeDescription::default()));
+        let (sender, receiver) = tokio::sync::watch::channel(Arc::new(NodeDescription::default()));
         let health =
             Health { version: "2.4.1".into(), cluster_id: "c1".into(), cluster_name: "main".into(), is_usable: true };
         publish(&sender, &attributes("default", &Ok(health.clone())));

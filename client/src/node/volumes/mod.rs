@@ -24,7 +24,6 @@ use orch_model::{HostVolumeId, MebiBytes, NodeId};
 use orch_volumes::archive::{self, Unpacked};
 use orch_volumes::plugins::{Created, LOOP, MKDIR, Plugins, Use, VolumeOrder};
 use parking_lot::Mutex;
-use tokio::sync::watch;
 use tracing::{info, warn};
 
 use self::copies::Copies;
@@ -32,6 +31,7 @@ pub(crate) use self::gate::{ClosedVolume, Gate, VolumeWork};
 use self::holders::Holders;
 use self::trash::{DiskSpace, Trash};
 use crate::config::{Config, HostVolume};
+use crate::node::DescriptionSender;
 use crate::state::{LocalState, StoredVolume};
 
 /// Node attributes of plugins begin with this, for constraints of jobs and volumes.
@@ -211,7 +211,7 @@ impl HostVolumes {
     }
 
     /// Updates the description, if it has changed.
-    pub(crate) fn publish(&self, description: &watch::Sender<Arc<NodeDescription>>) {
+    pub(crate) fn publish(&self, description: &DescriptionSender) {
         description.send_if_modified(|current| {
             let mut node = NodeDescription::clone(current);
             self.describe(&mut node);

@@ -5,13 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orch_failure::ErrorChain;
-use orch_model::node::NodeDescription;
 use orch_volumes::plugins::Created;
-use tokio::sync::watch;
 use tracing::{debug, info, warn};
 
 use super::trash::DiskSpace;
 use super::{HostVolumes, order_of};
+use crate::node::DescriptionSender;
 use crate::state::StoredVolume;
 
 const INTERVAL: Duration = Duration::from_secs(30);
@@ -24,7 +23,7 @@ pub(crate) enum Round {
 }
 
 /// Never returns.
-pub(crate) async fn repeat(volumes: Arc<HostVolumes>, description: watch::Sender<Arc<NodeDescription>>) {
+pub(crate) async fn repeat(volumes: Arc<HostVolumes>, description: DescriptionSender) {
     let rounds = async {
         loop {
             tokio::time::sleep(INTERVAL).await;

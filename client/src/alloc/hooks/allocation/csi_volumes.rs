@@ -14,7 +14,7 @@ use orch_model::csi::calls::MountAnswer;
 use super::{AllocHook, PreparedAlloc};
 use crate::alloc::hooks::{PrepareError, TaskReport, TaskSetup};
 use crate::context::Context;
-use crate::server_request::{self, RequestError};
+use crate::session::RequestError;
 
 const RETRIES: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
 
@@ -45,7 +45,7 @@ impl AllocHook for CsiVolumesHook {
 
     async fn postrun(&self, context: &Context, alloc: AllocId) {
         // The volumes are unmounted in the background, so a plugin that hangs does not keep the allocation from ending.
-        context.csi.mounts.end_use(|user| user == alloc);
+        context.storage.csi.mounts.end_use(|user| user == alloc);
     }
 }
 
@@ -59,7 +59,7 @@ fn task_volumes(setup: &TaskSetup) -> Vec<(String, CsiAsk)> {
 
 /// Mounts the volume that the group calls `name`, unless it is mounted, and returns its path on the host.
 async fn mount(setup: &TaskSetup, name: &str, ask: &CsiAsk) -> Result<PathBuf, PrepareError> {
-    let (csi, alloc, id) = (&setup.context.csi, setup.alloc.id, &ask.key.id);
+    let (csi, alloc, id) = (&setup.context.storage.csi, setup.alloc.id, &ask.key.id);
     if let Some(path) = csi.mounts.find(alloc, ask).await {
         return Ok(path);
     }
@@ -111,15 +111,14 @@ async fn mount(setup: &TaskSetup, name: &str, ask: &CsiAsk) -> Result<PathBuf, P
 pub(crate) async fn watch(setup: TaskSetup) -> Infallible {
     let TaskSetup { context, alloc, reporter, .. } = &setup;
     let asks: Vec<_> = task_volumes(&setup).into_iter().map(|(_, ask)| ask).collect();
-    context.csi.mounts.lost(alloc.id, &asks).await;
+    context.storage.csi.mounts.lost(alloc.id, &asks).await;
     reporter.send(TaskReport::MountLost).await;
     std::future::pending().await
 }
 
 async fn ask_servers(setup: &TaskSetup, name: &str, index: u64) -> Result<(MountAnswer, u64), RequestError> {
     let query = form_urlencoded::Serializer::new(String::new()).append_pair("volume", name).finish();
-    let answer =
-        server_request::get_newer(&setup.context, setup.alloc.id, "csi-volume", &query, index, MAX_ANSWER_BYTES);
+    let answer = setup.context.servers.get_newer(setup.alloc.id, "csi-volume", &query, index, MAX_ANSWER_BYTES);
     let (body, newest) = answer.await?;
     // The error of the parser would show a part of the secrets.
     let answer = serde_json::from_slice(&body).map_err(|_| RequestError::Failed("the answer is malformed".into()))?;

@@ -39,7 +39,8 @@ impl AllocHook for NetworkHook {
     }
 
     async fn prerun(&self, setup: &TaskSetup, _prepared: &mut PreparedAlloc) -> Result<(), PrepareError> {
-        let conflict = self.port_conflict.get_or_init(|| ports::conflict(&setup.alloc, &setup.context.foreign_ports));
+        let conflict =
+            self.port_conflict.get_or_init(|| ports::conflict(&setup.alloc, &setup.context.node.foreign_ports));
         if let Some(conflict) = conflict {
             return Err(PrepareError::Unplaceable(conflict.clone()));
         }
@@ -57,7 +58,7 @@ impl AllocHook for NetworkHook {
 
     async fn postrun(&self, context: &Context, alloc: AllocId) {
         let _turn = self.turn.lock().await;
-        context.networks.remove(&context.drivers, alloc).await;
+        context.networks.remove(alloc).await;
     }
 }
 

@@ -26,19 +26,19 @@ impl AllocHook for VolumeClaimsHook {
     fn restore(&mut self, context: &Context, alloc: &Arc<Allocation>, tasks: &[Option<StoredTask>]) {
         // A task with a handle may be writing already, so its claim cannot wait for a rival.
         if tasks.iter().flatten().any(|task| task.handle.is_some()) {
-            context.volumes.hold_again(alloc);
+            context.storage.volumes.hold_again(alloc);
         }
     }
 
     async fn prerun(&self, setup: &TaskSetup, _prepared: &mut PreparedAlloc) -> Result<(), PrepareError> {
         if !setup.volume_mounts()?.is_empty() {
-            setup.context.volumes.hold(&setup.alloc, &|rival| announce(setup, rival)).await;
+            setup.context.storage.volumes.hold(&setup.alloc, &|rival| announce(setup, rival)).await;
         }
         Ok(())
     }
 
     async fn postrun(&self, context: &Context, alloc: AllocId) {
-        context.volumes.release(alloc);
+        context.storage.volumes.release(alloc);
     }
 }
 

@@ -26,7 +26,9 @@ impl TaskHook for ConsulHook {
         }
         // The replacement of the last run must not race with this login.
         setup.identity.set_consul_replacement(None);
-        let token = crate::services::consul::token(&setup.context, setup.alloc.id, TokenHolder::Task(&task.name)).await;
+        let token =
+            crate::services::consul::token(&setup.context.services, setup.alloc.id, TokenHolder::Task(&task.name))
+                .await;
         if let Some(token) = token.map_err(|error| PrepareError::Setup(format!("cannot log in to Consul: {error}")))? {
             identity::write_token(setup, TOKEN_FILE, &token).await?;
         }
@@ -37,7 +39,7 @@ impl TaskHook for ConsulHook {
     /// Adds the token of a task that has logged in, unless its job sets these variables.
     async fn env(&self, setup: &TaskSetup, prepared: &mut PreparedTask) -> Result<(), PrepareError> {
         if let Some(token) =
-            setup.context.consul.token(setup.alloc.id, TokenHolder::Task(&setup.task()?.name)).flatten()
+            setup.context.services.consul.token(setup.alloc.id, TokenHolder::Task(&setup.task()?.name)).flatten()
         {
             for name in ["CONSUL_TOKEN", "CONSUL_HTTP_TOKEN"] {
                 prepared.variables.env.entry(name.to_owned()).or_insert_with(|| token.reveal().clone());
@@ -54,7 +56,7 @@ impl TaskHook for ConsulHook {
 /// Keeps the token of a running task valid, if it has one.
 fn start_replacement(setup: &TaskSetup) -> Result<(), PrepareError> {
     let task = setup.task()?;
-    if setup.context.consul.token(setup.alloc.id, TokenHolder::Task(&task.name)).flatten().is_none() {
+    if setup.context.services.consul.token(setup.alloc.id, TokenHolder::Task(&task.name)).flatten().is_none() {
         return Ok(());
     }
     let mut effects = Effects::default();
@@ -70,7 +72,7 @@ fn start_replacement(setup: &TaskSetup) -> Result<(), PrepareError> {
 
 async fn keep_token(setup: TaskSetup, task: String, effects: Effects) {
     loop {
-        let token = next_token(&setup.context, setup.alloc.id, TokenHolder::Task(&task)).await;
+        let token = next_token(&setup.context.services, setup.alloc.id, TokenHolder::Task(&task)).await;
         if let Err(error) = identity::write_token(&setup, TOKEN_FILE, &token).await {
             warn!(alloc_id = %setup.alloc.id, task, error = error.into_message(), "cannot give a task its new consul token");
         }

@@ -28,7 +28,7 @@ impl TaskHook for CsiPluginHook {
 
     async fn prestart(&self, setup: &TaskSetup, prepared: &mut PreparedTask) -> Result<(), PrepareError> {
         let Some((task, config)) = plugin_task(&setup.context, &setup.alloc, setup.index) else { return Ok(()) };
-        let (plugins, inside) = (Arc::clone(&setup.context.csi.plugins), task.volumes_inside.clone());
+        let (plugins, inside) = (Arc::clone(&setup.context.storage.csi.plugins), task.volumes_inside.clone());
         let dirs = start_step(move || plugins.prepare(&task)).await.map_err(std::io::Error::other).flatten();
         let failed = |error| PrepareError::Setup(format!("cannot prepare the directories of the CSI plugin: {error}"));
         let PluginDirs { mut socket, volumes } = dirs.map_err(failed)?;
@@ -54,7 +54,7 @@ impl TaskHook for CsiPluginHook {
 
     async fn stop(&self, setup: &TaskSetup) -> Result<(), Error> {
         if let Some((task, _)) = plugin_task(&setup.context, &setup.alloc, setup.index) {
-            setup.context.csi.plugins.clean_up(&task);
+            setup.context.storage.csi.plugins.clean_up(&task);
         }
         Ok(())
     }
@@ -83,7 +83,7 @@ pub(crate) async fn supervise(setup: TaskSetup) -> Infallible {
         let limit = Some(config.health_timeout)
             .filter(|limit| limit.0 > 0)
             .unwrap_or(TaskCsiPluginConfig::default().health_timeout);
-        let failure = context.csi.plugins.supervise(task, limit.to_std(), &|| context.clock.now()).await;
+        let failure = context.storage.csi.plugins.supervise(task, limit.to_std(), &|| context.clock.now()).await;
         reporter
             .send(TaskReport::Unhealthy(format!("healthcheck: the CSI plugin was not healthy for {limit}: {failure}")))
             .await;

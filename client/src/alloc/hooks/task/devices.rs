@@ -30,7 +30,7 @@ impl TaskHook for DevicesHook {
                 task.name, task.driver
             )));
         }
-        let devices = setup.context.devices.clone();
+        let devices = setup.context.node.devices.clone();
         let reserved = spawn_blocking(move || devices.reserve(&own.iter().collect::<Vec<_>>())).await;
         let reserved = reserved.map_err(|error| PrepareError::Setup(error.to_string()))?;
         let reservation = reserved.map_err(|error| PrepareError::Setup(ErrorChain(&error).to_string()))?;

@@ -36,7 +36,9 @@ pub(crate) struct Prefetched {
 /// Whether a task of the allocation has artifacts, or a driver that downloads.
 pub(crate) fn has_downloads(context: &Context, alloc: &Allocation) -> bool {
     let mut tasks = alloc.task_group().into_iter().flat_map(|group| &group.tasks);
-    tasks.any(|task| !task.artifacts.is_empty() || context.drivers.get(&task.driver).is_some_and(|it| it.downloads()))
+    tasks.any(|task| {
+        !task.artifacts.is_empty() || context.node.drivers.get(&task.driver).is_some_and(|it| it.downloads())
+    })
 }
 
 /// Whether a task of the allocation needs something at its start that is not fetched ahead, such as a variable.
@@ -64,7 +66,7 @@ pub(crate) async fn prefetch(setup: TaskSetup) -> Result<(), EventKind> {
         setup.reporter.event(event);
         tokio::time::sleep(RETRY_DELAY).await;
         // The source may be reachable although the servers are not.
-        let mut connected = setup.context.connected.clone();
+        let mut connected = setup.context.servers.connected.clone();
         drop(tokio::time::timeout(OFFLINE_RETRY_DELAY, connected.wait_for(Option::is_some)).await);
     }
 }

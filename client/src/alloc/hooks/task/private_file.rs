@@ -26,7 +26,8 @@ impl PrivateFile {
     pub(super) fn new(setup: &TaskSetup, name: &str) -> Result<Self, PrepareError> {
         let dir = private_dir(setup)?;
         // Directories below `private/` are in memory.
-        let sealed = setup.context.sealer.clone().map(|sealer| (sealer, dir.join(name.replace('/', "-") + ".sealed")));
+        let sealed =
+            setup.context.secrets.sealer.clone().map(|sealer| (sealer, dir.join(name.replace('/', "-") + ".sealed")));
         Ok(Self { plain: dir.join(name), sealed })
     }
 
@@ -76,7 +77,7 @@ impl SealedRenderings {
     /// `None` unless the node keeps secrets.
     pub(super) fn of(setup: &TaskSetup) -> Result<Option<Arc<dyn RenderingStore>>, PrepareError> {
         let dir = private_dir(setup)?;
-        Ok(setup.context.sealer.clone().map(|sealer| Arc::new(Self { sealer, dir }) as Arc<dyn RenderingStore>))
+        Ok(setup.context.secrets.sealer.clone().map(|sealer| Arc::new(Self { sealer, dir }) as Arc<dyn RenderingStore>))
     }
 
     fn path(&self, index: usize) -> PathBuf {

@@ -11,7 +11,7 @@ use super::private_file::PrivateFile;
 use super::variables::{VariableQuery, VariableReader};
 use super::{PrepareError, TaskSetup, vault};
 use crate::alloc::hooks::interpolate::Variables;
-use crate::server_request::RequestError;
+use crate::session::RequestError;
 
 /// Pause before the servers are asked again after a failure.
 const RETRY_DELAY: Duration = Duration::from_secs(2);

@@ -57,7 +57,7 @@ pub(super) fn build(setup: &TaskSetup, prepared: PreparedTask) -> Result<TaskSpe
 /// The resource limits. Tasks with reserved cores get their full capacity.
 fn limits(setup: &TaskSetup, task: &Task) -> Result<TaskLimits, PrepareError> {
     let ask = task.ask().map_err(|error| PrepareError::Invalid(error.to_string()))?;
-    let node = Arc::clone(&setup.context.description.borrow());
+    let node = Arc::clone(&setup.context.node.description.borrow());
     let cores = setup.cores()?;
     // The scheduler decides whether the allocation may exceed its reserved memory.
     let memory_max = setup.alloc.oversubscribed.then(|| ask.memory_max.unwrap_or(node.resources.memory));

@@ -10,8 +10,7 @@ use orch_model::variable::MAX_ITEMS_BYTES;
 use orch_template::{Variable, VariablePath, VariableRevision};
 
 use super::{PrepareError, TaskSetup};
-use crate::context::Context;
-use crate::server_request::{self, RequestError};
+use crate::session::{RequestError, ServerLink};
 
 /// Size limit of an answer, for JSON with many escapes and 64 variables.
 const MAX_ANSWER_BYTES: usize = 64 * 2 * MAX_ITEMS_BYTES;
@@ -19,7 +18,7 @@ const MAX_ANSWER_BYTES: usize = 64 * 2 * MAX_ITEMS_BYTES;
 /// Asks for variables on behalf of a task.
 #[derive(Debug, Clone)]
 pub(super) struct VariableReader {
-    context: Arc<Context>,
+    servers: Arc<ServerLink>,
     alloc: AllocId,
     task: String,
     pub(super) namespace: String,
@@ -52,7 +51,7 @@ pub(super) struct KnownVariables {
 impl VariableReader {
     pub(super) fn new(setup: &TaskSetup) -> Result<Self, PrepareError> {
         Ok(Self {
-            context: Arc::clone(&setup.context),
+            servers: Arc::clone(&setup.context.servers),
             alloc: setup.alloc.id,
             task: setup.task()?.name.clone(),
             namespace: setup.alloc.job.namespace.to_string(),
@@ -77,7 +76,7 @@ impl VariableReader {
             .append_pair("prefixes", &joined(&wanted.prefixes))
             .append_pair("keys", &keys)
             .finish();
-        let answer = server_request::get_newer(&self.context, self.alloc, "variables", &query, index, MAX_ANSWER_BYTES);
+        let answer = self.servers.get_newer(self.alloc, "variables", &query, index, MAX_ANSWER_BYTES);
         let (body, newest) = answer.await?;
         // The error of the parser would show a part of the secret.
         let answer: TaskVariables =

@@ -56,7 +56,7 @@ async fn resolve(setup: &TaskSetup, mount: &VolumeMount, prepared: &PreparedTask
 }
 
 async fn host_volume(setup: &TaskSetup, volume: &str, source: &str) -> Result<MountableVolume, PrepareError> {
-    let volumes = &setup.context.volumes;
+    let volumes = &setup.context.storage.volumes;
     if let Some(work) = volumes.gate.work_on(source) {
         setup.reporter.event(EventKind::TaskSetup(format!("Waiting for volume {source}: {work} is under way").into()));
         volumes.gate.opened(source).await;

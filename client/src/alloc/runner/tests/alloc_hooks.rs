@@ -187,7 +187,7 @@ async fn a_restarted_agent_restores_the_claim_on_a_volume_until_the_allocation_e
     let mut second = machine.run_with(config, &writer);
     let rival = Arc::new(crate::testing::alloc(2, &writer.job));
     let context = Arc::clone(&second.context);
-    let may_write = || context.volumes.hold(&rival, &|_| {}).now_or_never().is_some();
+    let may_write = || context.storage.volumes.hold(&rival, &|_| {}).now_or_never().is_some();
     assert!(!may_write(), "the claim is restored before the runner runs");
     second.stop();
     second.until_ended().await;

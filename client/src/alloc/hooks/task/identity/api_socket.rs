@@ -158,7 +158,7 @@ impl Door {
             return Some((StatusCode::UNAUTHORIZED, "this socket needs a token: send X-Nomad-Token"));
         }
         // With access control, the API itself checks the token.
-        if self.context.requires_tokens.load(Ordering::Relaxed) {
+        if self.context.servers.requires_tokens.load(Ordering::Relaxed) {
             return None;
         }
         // Comparing hashes takes the same time whatever the tokens have in common.

@@ -24,7 +24,7 @@ use self::api_socket::ApiSocket;
 use self::tokens::{Token, TokenStore};
 use super::{Changed, Effects, PrepareError, PreparedTask, TaskHook, TaskReport, TaskSetup};
 use crate::alloc::hooks::interpolate::Variables;
-use crate::server_request::RequestError;
+use crate::session::RequestError;
 
 /// Pause before the servers are asked again for a token without which the task cannot start.
 const RETRY_DELAY: Duration = Duration::from_secs(2);

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::super::private_file::PrivateFile;
 use super::super::{PrepareError, TaskSetup};
-use crate::server_request::{self, RequestError};
+use crate::session::RequestError;
 
 /// Time for a server to answer.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -47,12 +47,11 @@ pub(super) async fn request(setup: &TaskSetup, names: &[String]) -> Result<Vec<T
         .append_pair("task", &task.name)
         .append_pair("names", &names.join(","))
         .finish();
-    let (context, alloc) = (&setup.context, setup.alloc.id);
-    let (_, body) = server_request::get(context, alloc, "identities", &query, MAX_BYTES, TIMEOUT).await?;
+    let (_, body) = setup.context.servers.get(setup.alloc.id, "identities", &query, MAX_BYTES, TIMEOUT).await?;
     // The error of the parser would show a part of the token.
     let tokens: Vec<IdentityToken> =
         serde_json::from_slice(&body).map_err(|_| RequestError::Failed("the answer is malformed".into()))?;
-    let received = context.clock.now();
+    let received = setup.context.clock.now();
     let token = |token: IdentityToken| {
         let IdentityToken { name, token: text, issue_time, expiration_time } = token;
         let expires = Some(expiration_time.0).filter(|expires| !expires.is_none());

@@ -13,11 +13,11 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
 use super::{PrepareError, TaskSetup};
-use crate::context::Context;
 use crate::node::consul::TokenHolder;
+use crate::services::NodeServices;
 
 pub(super) struct ConsulKeys {
-    context: Arc<Context>,
+    services: Arc<NodeServices>,
     client: ConsulClient,
     alloc: AllocId,
     task: String,
@@ -31,7 +31,7 @@ impl ConsulKeys {
     pub(super) fn new(setup: &TaskSetup) -> Result<Option<Self>, PrepareError> {
         let Some(consul) = &setup.context.config.consul else { return Ok(None) };
         Ok(Some(Self {
-            context: Arc::clone(&setup.context),
+            services: Arc::clone(&setup.context.services),
             client: consul.client.clone(),
             alloc: setup.alloc.id,
             task: setup.task()?.name.clone(),
@@ -66,7 +66,7 @@ impl ConsulKeys {
     async fn follow_one(&self, query: KeyQuery, changes: &watch::Sender<u64>) {
         loop {
             let token = self.token();
-            let watch = self.context.consul.keys.follow(&self.client, &query, &token);
+            let watch = self.services.consul.keys.follow(&self.client, &query, &token);
             let mut values = watch.values.clone();
             while token == self.token() {
                 let current = values.borrow_and_update().clone();
@@ -82,6 +82,6 @@ impl ConsulKeys {
 
     /// Empty for a task without an identity. The agent's own token would open the keys of all jobs to it.
     fn token(&self) -> Token {
-        self.context.consul.token(self.alloc, TokenHolder::Task(&self.task)).flatten().unwrap_or_default()
+        self.services.consul.token(self.alloc, TokenHolder::Task(&self.task)).flatten().unwrap_or_default()
     }
 }

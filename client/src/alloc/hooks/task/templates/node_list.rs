@@ -11,8 +11,7 @@ use tokio::sync::{Notify, watch};
 use tracing::warn;
 
 use super::{PrepareError, TaskSetup};
-use crate::context::Context;
-use crate::server_request::{self, RequestError};
+use crate::session::{RequestError, ServerLink};
 
 /// Pause between two queries. Any change of a node ends a query, and in a large fleet nodes change all the time.
 const PAUSE: Duration = Duration::from_secs(2);
@@ -21,7 +20,7 @@ const PAUSE: Duration = Duration::from_secs(2);
 const MAX_ANSWER_BYTES: usize = 32 << 20;
 
 pub(super) struct NodeList {
-    context: Arc<Context>,
+    servers: Arc<ServerLink>,
     alloc: AllocId,
     task: String,
     known: Mutex<Lookup<Vec<ListedNode>>>,
@@ -31,7 +30,7 @@ pub(super) struct NodeList {
 impl NodeList {
     pub(super) fn new(setup: &TaskSetup) -> Result<Self, PrepareError> {
         Ok(Self {
-            context: Arc::clone(&setup.context),
+            servers: Arc::clone(&setup.context.servers),
             alloc: setup.alloc.id,
             task: setup.task()?.name.clone(),
             known: Mutex::new(Lookup::Missing),
@@ -72,7 +71,7 @@ impl NodeList {
 
     async fn read(&self, index: u64) -> Result<(Lookup<Vec<ListedNode>>, u64), RequestError> {
         let query = form_urlencoded::Serializer::new(String::new()).append_pair("task", &self.task).finish();
-        let answer = server_request::get_newer(&self.context, self.alloc, "nodes", &query, index, MAX_ANSWER_BYTES);
+        let answer = self.servers.get_newer(self.alloc, "nodes", &query, index, MAX_ANSWER_BYTES);
         let (body, newest) = answer.await?;
         let nodes: Option<_> =
             serde_json::from_slice(&body).map_err(|error| RequestError::Failed(error.to_string()))?;

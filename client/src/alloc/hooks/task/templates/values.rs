@@ -75,7 +75,7 @@ impl TaskValues {
             vault: VaultValues::new(setup, is_running),
             consul: ConsulKeys::new(setup)?,
             nodes: NodeList::new(setup)?,
-            catalog: Arc::clone(&setup.context.catalog),
+            catalog: Arc::clone(&setup.context.services.catalog),
             reads_list: AtomicBool::new(false),
             services: Mutex::default(),
         })

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::super::identity::request_token;
 use super::{PrepareError, TaskSetup, TaskVault, block, client, interpolated};
-use crate::server_request::RequestError;
+use crate::session::RequestError;
 
 /// How often a secret may be refused before the task fails: a standby of Vault may not know a new token yet.
 pub(super) const REFUSALS: u32 = 2;

@@ -141,7 +141,7 @@ fn block(setup: &TaskSetup) -> Result<&Vault, PrepareError> {
 fn client(setup: &TaskSetup) -> Result<VaultClient, PrepareError> {
     let vault = block(setup)?;
     let missing = || PrepareError::Setup(format!("Vault {:?} is not enabled on this node", vault.cluster));
-    let client = setup.context.vaults.get(&vault.cluster).ok_or_else(missing)?;
+    let client = setup.context.secrets.vaults.get(&vault.cluster).ok_or_else(missing)?;
     Ok(client.in_namespace(&interpolated(setup, &vault.namespace)?))
 }
 
