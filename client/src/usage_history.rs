@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use orch_failure::OutageLog;
 use orch_host::files::{self, Durability, Mode};
 use orch_model::job::Task;
 use orch_model::sizing::{JobHistory, OomKill, RETENTION, TaskHistory};
@@ -145,20 +146,19 @@ fn owner(job: &Job) -> JobKey {
 
 /// Saves the history now and then, and at `shutdown`.
 pub(crate) async fn keep_saved(history: Arc<UsageHistory>, clock: Clock, shutdown: CancellationToken) {
-    let (mut is_failing, mut interval) = (false, SAVE_INTERVAL);
+    let mut outage = OutageLog::default();
+    let mut interval = SAVE_INTERVAL;
     while !shutdown.is_cancelled() {
         shutdown.run_until_cancelled(tokio::time::sleep(interval)).await;
         interval = (interval * 2).min(LONGEST_SAVE_INTERVAL);
-        if !history.is_unsaved.swap(false, Ordering::Relaxed) && !is_failing {
+        if !history.is_unsaved.swap(false, Ordering::Relaxed) {
             continue;
         }
-        let history = Arc::clone(&history);
-        let saved = tokio::task::spawn_blocking(move || history.save(clock.now()));
-        let error = saved.await.unwrap_or_else(|error| Err(error.into())).err();
-        if let Some(error) = error.as_ref().filter(|_| !is_failing) {
-            warn!(%error, "cannot save the usage history");
-        }
-        is_failing = error.is_some();
+        let shared = Arc::clone(&history);
+        let saved = tokio::task::spawn_blocking(move || shared.save(clock.now()));
+        let saved = saved.await.unwrap_or_else(|error| Err(error.into()));
+        outage.record(&saved, |error| warn!(%error, "cannot save the usage history"));
+        history.is_unsaved.fetch_or(saved.is_err(), Ordering::Relaxed);
     }
 }
 

@@ -2,6 +2,8 @@
 
 mod backoff;
 mod chain;
+mod outage;
 
 pub use backoff::Backoff;
 pub use chain::ErrorChain;
+pub use outage::OutageLog;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orch_driver::{Driver, TaskNetwork};
-use orch_failure::ErrorChain;
+use orch_failure::{ErrorChain, OutageLog};
 use orch_model::AllocId;
 use orch_model::job::DnsConfig;
 use orch_network::{Bridge, cni, namespace};
@@ -237,7 +237,8 @@ impl Networks {
     }
 
     async fn repair_bridge(self: Arc<Self>) {
-        let (mut is_failing, mut reported) = (false, BTreeSet::new());
+        let mut outage = OutageLog::default();
+        let mut reported = BTreeSet::new();
         for round in 1u32.. {
             self.pause(REPAIR_INTERVAL).await;
             let bridge = Arc::clone(&self.bridge);
@@ -251,12 +252,10 @@ impl Networks {
                 report_firewalls(&mut reported, warnings);
                 is_restored
             });
-            match &repaired {
-                Ok(true) => info!("restored the network of allocations, which another program had changed"),
-                Err(error) if !is_failing => warn!(error, "cannot restore the rules of the bridge"),
-                Ok(false) | Err(_) => {}
+            outage.record(&repaired, |error| warn!(error, "cannot restore the rules of the bridge"));
+            if repaired == Ok(true) {
+                info!("restored the network of allocations, which another program had changed");
             }
-            is_failing = repaired.is_err();
         }
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use orch_api::service::NodeAddress;
 use orch_dns::{NodeDirectory, Server, Sources, Unavailable};
-use orch_failure::ErrorChain;
+use orch_failure::{ErrorChain, OutageLog};
 use orch_host::files::{self, Durability, Mode};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -31,7 +31,7 @@ pub(super) async fn keep_on_disk(services: Arc<NodeServices>, file: PathBuf) {
         info!("no server answers: using the last known instances of services");
         services.catalog.restore(saved);
     }
-    let mut is_failing = false;
+    let mut outage = OutageLog::default();
     while changes.changed().await.is_ok() {
         // First, so that passing a change on does not compete with saving it.
         tokio::time::sleep(SAVE_INTERVAL).await;
@@ -44,11 +44,8 @@ pub(super) async fn keep_on_disk(services: Arc<NodeServices>, file: PathBuf) {
             }
             files::replace(&file, &content, Mode::Ordinary, Durability::Synced)
         });
-        let error = saved.await.unwrap_or_else(|error| Err(error.into())).err();
-        if let Some(error) = error.as_ref().filter(|_| !is_failing) {
-            warn!(%error, "cannot save the catalogue of services");
-        }
-        is_failing = error.is_some();
+        let saved = saved.await.unwrap_or_else(|error| Err(error.into()));
+        outage.record(&saved, |error| warn!(%error, "cannot save the catalogue of services"));
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use orch_api::identity::IdentityToken;
 use orch_consul::{AgentFacts, REPAIR_INTERVAL, Registrar, Registration, Token};
-use orch_failure::Backoff;
+use orch_failure::{Backoff, OutageLog};
 use orch_model::AllocId;
 use orch_model::allocation::ServiceKey;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, timeout};
@@ -56,7 +56,7 @@ pub(crate) async fn next_token(node: &NodeServices, alloc: AllocId, holder: Toke
     let (Some(consul), Some(Some(current))) = (&node.consul_agent, node.consul.token(alloc, holder)) else {
         return std::future::pending().await;
     };
-    let mut has_failed = false;
+    let mut outage = OutageLog::default();
     loop {
         let replaced = async {
             match consul.client.half_life(&current, wall_clock()).await.map_err(|error| error.to_string())? {
@@ -67,10 +67,9 @@ pub(crate) async fn next_token(node: &NodeServices, alloc: AllocId, holder: Toke
         };
         match replaced.await {
             Ok(token) => return token,
-            Err(error) if !std::mem::replace(&mut has_failed, true) => {
+            Err(error) => outage.failed(|| {
                 warn!(alloc_id = %alloc, holder = holder.query(), error, "cannot check or replace a consul token: retrying");
-            }
-            Err(_) => {}
+            }),
         }
         sleep(REPAIR_INTERVAL).await;
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orch_api::ingress::IngressSecrets;
+use orch_failure::OutageLog;
 use tokio::sync::watch;
 use tracing::warn;
 
@@ -25,7 +26,7 @@ pub(crate) async fn follow(
     state_dir: &Path,
     secrets: &watch::Sender<IngressSecrets>,
 ) {
-    let mut is_failing = false;
+    let mut outage = OutageLog::default();
     let file = state_dir.join("ingress.sealed");
     if let Some(kept) = sealer.and_then(|sealer| serde_json::from_slice(&sealer.read(&file)?).ok()) {
         secrets.send_replace(kept);
@@ -38,6 +39,12 @@ pub(crate) async fn follow(
             let parsed = serde_json::from_slice::<IngressSecrets>(&body);
             parsed.map(|parsed| (parsed, body)).map_err(|error| RequestError::Failed(error.to_string()))
         });
+        outage.record(&answer, |error| {
+            // Older servers have no certificates.
+            if *error != RequestError::Unsupported {
+                warn!(%error, "cannot follow the certificates for ingress: the last known ones stay in use");
+            }
+        });
         match answer {
             Ok((changed, body)) => {
                 secrets.send_if_modified(|known| {
@@ -45,21 +52,13 @@ pub(crate) async fn follow(
                     *known = changed;
                     is_changed
                 });
-                is_failing = false;
                 let (Some(sealer), file) = (sealer.cloned(), file.clone()) else { continue };
                 let kept = tokio::task::spawn_blocking(move || sealer.write(&file, &body)).await;
                 if let Err(error) = kept.unwrap_or_else(|error| Err(error.into())) {
                     warn!(%error, "cannot keep the certificates for ingress for a start without a server");
                 }
             }
-            Err(error) => {
-                // Older servers have no certificates.
-                if !is_failing && error != RequestError::Unsupported {
-                    warn!(%error, "cannot follow the certificates for ingress: the last known ones stay in use");
-                }
-                is_failing = true;
-                tokio::time::sleep(RETRY_DELAY).await;
-            }
+            Err(_logged) => tokio::time::sleep(RETRY_DELAY).await,
         }
     }
 }

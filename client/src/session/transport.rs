@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use hyper_util::rt::TokioIo;
-use orch_failure::ErrorChain;
+use orch_failure::{ErrorChain, OutageLog};
 use orch_proto::v1;
 use orch_tls::{
     AgentConnector, AgentTls, ApiCertificate, EnrolmentReply, EnrolmentRequest, JoinToken, KnownAuthorities,
@@ -241,7 +241,7 @@ impl Transport {
         if !self.tls.uses_built_in_ca() {
             return std::future::pending().await;
         }
-        let mut has_failed = false;
+        let mut outage = OutageLog::default();
         loop {
             let interval = match self.tls.membership() {
                 Some(_) => RENEWAL_INTERVAL,
@@ -270,13 +270,12 @@ impl Transport {
                     }
                 }
                 Err(error) => {
-                    if !has_failed {
+                    outage.failed(|| {
                         warn!(
                             error = ErrorChain(&error).to_string(),
                             "cannot renew the certificate of this client: retrying"
                         );
-                        has_failed = true;
-                    }
+                    });
                     if is_outdated {
                         self.outdated.notify_one();
                     }

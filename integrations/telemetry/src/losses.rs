@@ -1,6 +1,7 @@
 //! Reports what a sink or a collector has not received.
 
 use metrics::{Unit, counter, describe_counter};
+use orch_failure::OutageLog;
 use tracing::{info, warn};
 
 const DROPPED: &str = "nomad.telemetry.dropped";
@@ -11,25 +12,23 @@ pub(crate) fn count_dropped(sink: &'static str, items: usize) {
 
 /// Logs the beginning and the end of a sink's outage.
 #[derive(Debug)]
-pub(crate) struct OutageLog {
+pub(crate) struct SinkLog {
     sink: &'static str,
-    is_failing: bool,
+    outage: OutageLog,
 }
 
-impl OutageLog {
+impl SinkLog {
     pub(crate) fn new(sink: &'static str) -> Self {
         describe_counter!(DROPPED, Unit::Count, "Values and spans that could not be sent, by sink");
-        Self { sink, is_failing: false }
+        Self { sink, outage: OutageLog::default() }
     }
 
     pub(crate) fn failed(&mut self, error: &dyn std::fmt::Display) {
-        if !std::mem::replace(&mut self.is_failing, true) {
-            warn!(sink = self.sink, %error, "cannot send telemetry: retrying");
-        }
+        self.outage.failed(|| warn!(sink = self.sink, %error, "cannot send telemetry: retrying"));
     }
 
     pub(crate) fn succeeded(&mut self) {
-        if std::mem::take(&mut self.is_failing) {
+        if self.outage.succeeded() {
             info!(sink = self.sink, "telemetry is sent again");
         }
     }

@@ -9,7 +9,7 @@ use tokio::net::{TcpStream, UdpSocket, UnixDatagram, lookup_host};
 use tokio::sync::mpsc;
 
 use super::{Protocol, Sink};
-use crate::losses::{OutageLog, count_dropped};
+use crate::losses::{SinkLog, count_dropped};
 
 /// Size of a datagram that is not fragmented on common networks. A longer line is sent alone.
 pub(super) const MAX_DATAGRAM: usize = 1400;
@@ -32,7 +32,7 @@ enum Socket {
 /// Sends each batch of lines once. After an error it connects again for the next batch.
 pub(super) async fn send_all(sink: Sink, mut batches: mpsc::Receiver<String>) {
     let name = sink.protocol.name();
-    let (mut outages, mut connection, mut failed_at) = (OutageLog::new(name), None, Instant::now());
+    let (mut outages, mut connection, mut failed_at) = (SinkLog::new(name), None, Instant::now());
     while let Some(lines) = batches.recv().await {
         let sent = tokio::time::timeout(TIMEOUT, send(&sink, connection.take(), &lines)).await;
         match sent.unwrap_or_else(|elapsed| Err(elapsed.into())) {

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::span::Span;
 use super::{SINK, TraceSettings, otlp};
-use crate::losses::{OutageLog, count_dropped};
+use crate::losses::{SinkLog, count_dropped};
 
 const PATH: &str = "/v1/traces";
 const MAX_BATCH: usize = 512;
@@ -46,7 +46,7 @@ pub struct Exporter {
     spans: mpsc::Receiver<Span>,
     /// The spans that are being sent.
     batch: Vec<Span>,
-    outages: OutageLog,
+    outages: SinkLog,
     /// Whether the collector has rejected a part of the last batch.
     is_rejecting: bool,
 }
@@ -70,7 +70,7 @@ impl Exporter {
             endpoint.headers.insert(header, value);
         }
         endpoint.headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        Ok(Self { endpoint, resource, spans, batch: Vec::new(), outages: OutageLog::new(SINK), is_rejecting: false })
+        Ok(Self { endpoint, resource, spans, batch: Vec::new(), outages: SinkLog::new(SINK), is_rejecting: false })
     }
 
     /// Exports until `shutdown`, and then flushes the remaining spans for a moment.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use orch_driver::start_step;
+use orch_failure::OutageLog;
 use orch_model::allocation::EventKind;
 use orch_model::ids::Secret;
 use orch_model::job::{Task, WorkloadIdentity};
@@ -226,7 +227,7 @@ async fn tokens_to_start(setup: &TaskSetup) -> Result<Vec<Token>, PrepareError> 
     if must_do || are_valid && kept.iter().all(|token| token.renewal().is_none_or(|due| now < due)) {
         return Ok(kept);
     }
-    let mut has_failed = false;
+    let mut outage = OutageLog::default();
     loop {
         let request = tokens::request(setup, &names);
         let answer = if are_valid {
@@ -246,12 +247,10 @@ async fn tokens_to_start(setup: &TaskSetup) -> Result<Vec<Token>, PrepareError> 
                 setup.reporter.event(EventKind::TaskSetup(message.into()));
                 return Ok(Vec::new());
             }
-            Err(RequestError::Failed(reason)) if !has_failed => {
-                has_failed = true;
+            Err(RequestError::Failed(reason)) => outage.failed(|| {
                 let message = format!("Waiting for an identity token: {reason}");
                 setup.reporter.event(EventKind::TaskSetup(message.into()));
-            }
-            Err(RequestError::Failed(_)) => {}
+            }),
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }
@@ -260,7 +259,7 @@ async fn tokens_to_start(setup: &TaskSetup) -> Result<Vec<Token>, PrepareError> 
 /// Replaces tokens at half of their life, and applies the `change_mode` of their identities.
 async fn renew(setup: TaskSetup, current: Arc<Mutex<Vec<Token>>>) {
     let clock = setup.context.clock;
-    let mut has_failed = false;
+    let mut outage = OutageLog::default();
     loop {
         let next = current.lock().iter().filter_map(|token| Some((token.renewal()?, token.lifetime))).min();
         let Some((due, lifetime)) = next else { return };
@@ -272,15 +271,15 @@ async fn renew(setup: TaskSetup, current: Arc<Mutex<Vec<Token>>>) {
         let names: Vec<_> = current.lock().iter().filter(is_due).map(|token| token.name.clone()).collect();
         match replace(&setup, &current, &names).await {
             Ok(effects) => {
-                has_failed = false;
+                outage.succeeded();
                 if !effects.is_empty() {
                     setup.reporter.send(TaskReport::Changed(Changed::Identities, effects)).await;
                 }
             }
             Err(error) => {
-                if !std::mem::replace(&mut has_failed, true) {
+                outage.failed(|| {
                     warn!(alloc_id = %setup.alloc.id, error, "cannot renew the identity tokens of a task: retrying");
-                }
+                });
                 tokio::time::sleep(RENEWAL_RETRY_DELAY).await;
             }
         }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use orch_failure::OutageLog;
 use orch_model::AllocId;
 use orch_model::node::ListedNode;
 use orch_template::Lookup;
@@ -46,12 +47,14 @@ impl NodeList {
     /// From the first lookup on, increments `changes` for each changed answer. Never returns.
     pub(super) async fn follow(&self, changes: &watch::Sender<u64>) {
         self.is_wanted.notified().await;
-        let (mut index, mut is_failing) = (0, false);
+        let mut outage = OutageLog::default();
+        let mut index = 0;
         loop {
             // Boxed, so that a task that reads no nodes does not pay for the state of the request.
             match Box::pin(self.read(index)).await {
                 Ok((nodes, newest)) => {
-                    (index, is_failing) = (newest, false);
+                    outage.succeeded();
+                    index = newest;
                     let mut known = self.known.lock();
                     if *known != nodes {
                         *known = nodes;
@@ -59,10 +62,9 @@ impl NodeList {
                     }
                 }
                 Err(error) => {
-                    if !is_failing {
-                        warn!(alloc_id = %self.alloc, %error, "cannot read nodes for templates: retrying");
-                    }
-                    (index, is_failing) = (0, true);
+                    outage
+                        .failed(|| warn!(alloc_id = %self.alloc, %error, "cannot read nodes for templates: retrying"));
+                    index = 0;
                 }
             }
             tokio::time::sleep(PAUSE).await;
