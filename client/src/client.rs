@@ -198,7 +198,7 @@ impl Service {
     /// Runs the agent until `shutdown`. Then it leaves the tasks running, tells the server whether it will return, and
     /// syncs its state.
     ///
-    /// The box has the client's tasks compiled here. Those of an `async fn` are compiled with each caller.
+    /// Returns a boxed future, so that it is compiled in this crate. An `async fn` is compiled with each caller.
     #[inline(never)]
     pub fn run(self, shutdown: CancellationToken) -> BoxFuture<'static, ()> {
         Box::pin(self.run_parts(shutdown))

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 pub(crate) struct Clock {
     wall: Timestamp,
     start: Instant,
-    /// Whether the machine's clock was behind a time that the agent had seen before, as that of a board without a battery.
+    /// Whether the machine's clock was behind a time that the agent had seen before, as on a board without a battery.
     is_provisional: bool,
 }
 

@@ -22,7 +22,7 @@ pub use orch_relay::AddressPolicy;
 
 pub use crate::download_window::DownloadWindow;
 
-/// What the agent waits beyond the longest kill timeout, for shutdown delays and the replies of drivers.
+/// Time that the agent waits beyond the longest kill timeout, for shutdown delays and the replies of drivers.
 const STOP_MARGIN: Duration = Duration::from_secs(30);
 
 /// Configuration of a client agent. It is complete: nothing in this crate reads settings from files or the environment.
@@ -64,11 +64,11 @@ pub struct Config {
     pub dynamic_ports: PortRange,
     /// Host networks by name.
     pub host_networks: BTreeMap<String, HostNetwork>,
-    /// Network interface of allocations. By default that of the default route, or else the loopback.
+    /// Network interface of allocations. By default the interface of the default route, or else the loopback.
     pub network_interface: Option<String>,
     /// Whether allocations get the IPv6 address of that interface, if it has both kinds.
     pub prefers_ipv6: bool,
-    /// IP address of allocations, overriding that of the interface.
+    /// IP address of allocations, overriding the interface's address.
     pub network_address: Option<IpAddr>,
     /// Overrides the detected speed of the interface, in Mbit/s.
     pub network_speed_mbits: Option<u32>,
@@ -129,7 +129,7 @@ pub struct Config {
     pub vaults: BTreeMap<String, VaultSettings>,
     /// The Consul agent at which services are registered, too.
     pub consul: Option<ConsulAgent>,
-    /// The network that connects allocations which do not use that of the host.
+    /// The network that connects allocations which do not use the host's network.
     pub bridge: BridgeConfig,
     /// Networks with the mode `cni/NAME`.
     pub cni: CniConfig,

@@ -79,7 +79,7 @@ pub(crate) struct AllocFigures {
 }
 
 impl NodeMetrics {
-    /// All gauges, those of tasks included. `status` is that of the node as the client sees it.
+    /// All gauges of the node and its tasks. `status` is the node's status as the client sees it.
     pub(crate) fn read(&self, id: NodeId, node: &NodeDescription, status: &str) -> Readings {
         let mut readings = self.tasks.lock().clone();
         readings.describe(&GAUGES);

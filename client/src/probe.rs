@@ -23,7 +23,7 @@ const PROXY_DELAY: Duration = Duration::from_millis(100);
 /// Redirects that a check follows on the same host.
 const MAX_REDIRECTS: usize = 10;
 
-/// What a check does.
+/// The request, connection or command that a check tries.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Probe {
     /// The port accepts a connection, or a process receives datagrams on it.
@@ -81,7 +81,7 @@ pub(crate) struct HttpProbe {
 
 /// Whether a service is healthy, according to one check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum CheckVerdict {
     Passing,
     Warning,
     Critical,
@@ -90,7 +90,7 @@ pub(crate) enum Verdict {
 /// Result of a check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Outcome {
-    pub(crate) verdict: Verdict,
+    pub(crate) verdict: CheckVerdict,
     /// Status of an HTTP response, or 0.
     pub(crate) status_code: u16,
     pub(crate) output: String,
@@ -98,17 +98,17 @@ pub(crate) struct Outcome {
 
 impl Outcome {
     pub(crate) fn passing(output: impl Into<String>) -> Self {
-        Self { verdict: Verdict::Passing, status_code: 0, output: output.into() }
+        Self { verdict: CheckVerdict::Passing, status_code: 0, output: output.into() }
     }
 
     pub(crate) fn critical(output: impl Into<String>) -> Self {
-        Self { verdict: Verdict::Critical, status_code: 0, output: output.into() }
+        Self { verdict: CheckVerdict::Critical, status_code: 0, output: output.into() }
     }
 
     /// The result of an `exec` check: only exit code 0 passes.
     pub(crate) fn from_exec(code: i32, output: &[u8]) -> Self {
         Self {
-            verdict: if code == 0 { Verdict::Passing } else { Verdict::Critical },
+            verdict: if code == 0 { CheckVerdict::Passing } else { CheckVerdict::Critical },
             ..Self::from_script(code, output)
         }
     }
@@ -116,9 +116,9 @@ impl Outcome {
     /// The result of a script: exit code 0 passes, 1 warns.
     pub(crate) fn from_script(code: i32, output: &[u8]) -> Self {
         let verdict = match code {
-            0 => Verdict::Passing,
-            1 => Verdict::Warning,
-            _ => Verdict::Critical,
+            0 => CheckVerdict::Passing,
+            1 => CheckVerdict::Warning,
+            _ => CheckVerdict::Critical,
         };
         let output = &output[..output.len().min(OUTPUT_BYTES)];
         Self { verdict, status_code: 0, output: String::from_utf8_lossy(output).into_owned() }
@@ -178,7 +178,7 @@ impl Probes {
         for (name, value) in headers {
             let name: HeaderName = name.parse().map_err(|_| format!("invalid header {name:?}"))?;
             let value = HeaderValue::from_str(value).map_err(|_| format!("invalid value of header {name}"))?;
-            // `Host` replaces that of the address.
+            // `Host` replaces the host of the address.
             if name == HOST {
                 given.insert(name, value);
             } else {
@@ -377,7 +377,7 @@ mod tests {
         let passed = http(port, "/ok?deep=1", |_| {}).await;
         assert_eq!(
             (passed.verdict, passed.status_code, passed.output.as_str()),
-            (Verdict::Passing, 200, "nomad: http ok")
+            (CheckVerdict::Passing, 200, "nomad: http ok")
         );
         assert_eq!(http(port, "/away", |_| {}).await.status_code, 200, "redirects on the same host are followed");
         let failed = http(port, "/echo", |probe| {
@@ -386,7 +386,7 @@ mod tests {
             probe.body = "hello".into();
         });
         let failed = failed.await;
-        assert_eq!((failed.verdict, failed.status_code), (Verdict::Critical, 418));
+        assert_eq!((failed.verdict, failed.status_code), (CheckVerdict::Critical, 418));
         assert!(failed.output.ends_with("PUT shop.example 1 hello"), "{}", failed.output);
         assert!(http(1, "/", |_| {}).await.output.contains("refused"));
     }
@@ -410,7 +410,7 @@ mod tests {
             move || async move { (StatusCode::FOUND, [(header::LOCATION, format!("http://127.0.0.1:{hidden}/"))]) };
         let port = serve(Router::new().route("/", get(away))).await;
         let failed = http(port, "/", |_| {}).await;
-        assert_eq!(failed.verdict, Verdict::Critical);
+        assert_eq!(failed.verdict, CheckVerdict::Critical);
         assert!(failed.output.contains("redirected to another host"), "{}", failed.output);
     }
 
@@ -424,11 +424,11 @@ mod tests {
         };
         let udp = UdpSocket::bind((HOST, 0)).await.unwrap();
         let port = udp.local_addr().unwrap().port();
-        assert_eq!(run(port).await, Verdict::Passing);
+        assert_eq!(run(port).await, CheckVerdict::Passing);
         drop(udp);
-        assert_eq!(run(port).await, Verdict::Critical);
+        assert_eq!(run(port).await, CheckVerdict::Critical);
         let tcp = TcpListener::bind((HOST, 0)).await.unwrap();
-        assert_eq!(run(tcp.local_addr().unwrap().port()).await, Verdict::Passing);
+        assert_eq!(run(tcp.local_addr().unwrap().port()).await, CheckVerdict::Passing);
     }
 
     #[tokio::test]
@@ -438,13 +438,16 @@ mod tests {
         let (closed, ()) = tokio::join!(stays_open("127.0.0.1", port), async { drop(proxy.accept().await) });
         assert_eq!(
             [closed.verdict, stays_open("127.0.0.1", port).await.verdict],
-            [Verdict::Critical, Verdict::Passing]
+            [CheckVerdict::Critical, CheckVerdict::Passing]
         );
     }
 
     #[test]
     fn scripts_pass_with_code_0_and_warn_with_1() {
         let verdicts = [0, 1, 2, -1].map(|code| Outcome::from_script(code, b"x").verdict);
-        assert_eq!(verdicts, [Verdict::Passing, Verdict::Warning, Verdict::Critical, Verdict::Critical]);
+        assert_eq!(
+            verdicts,
+            [CheckVerdict::Passing, CheckVerdict::Warning, CheckVerdict::Critical, CheckVerdict::Critical]
+        );
     }
 }

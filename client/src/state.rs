@@ -92,7 +92,7 @@ pub(crate) struct StoredTask {
     /// The driver's handle, by which it recovers a running task.
     pub(crate) handle: Option<TaskHandle>,
     pub(crate) state: TaskState,
-    /// Whether it was stopped because the client had lost its servers. Its allocation then counts as lost.
+    /// Whether the task was stopped because the client had lost its servers. Its allocation then counts as lost.
     pub(crate) stopped_offline: bool,
 }
 
@@ -116,9 +116,9 @@ pub(crate) struct StoredVolume {
     pub(crate) path: PathBuf,
     /// Whether the agent created the directory, and so removes it with the volume.
     pub(crate) made: bool,
-    /// Its size; 0 if that is not limited.
+    /// The volume's size; 0 if that is not limited.
     pub(crate) bytes: u64,
-    /// What its plugin was told. Older agents had only `mkdir`, and stored none.
+    /// The order that the volume's plugin got. Older agents had only `mkdir`, and stored none.
     pub(crate) order: Option<orch_volumes::plugins::VolumeOrder>,
     /// Whether an import has begun and not ended, so that it may have only a part of its files.
     pub(crate) is_partial: bool,
@@ -144,7 +144,7 @@ pub(crate) struct StoredNetwork {
 }
 
 impl StoredNetwork {
-    /// Those of IPv4 first.
+    /// The allocation's addresses, IPv4 first.
     pub(crate) fn addresses(&self) -> Vec<IpAddr> {
         let of_bridge = self.bridge.iter().flat_map(Attachment::addresses);
         let mut addresses: Vec<_> = of_bridge.chain(self.cni.iter().flat_map(cni::Membership::addresses)).collect();
@@ -153,7 +153,7 @@ impl StoredNetwork {
     }
 }
 
-/// The Consul tokens of an allocation, by task or service; `None` for those without an identity.
+/// The Consul tokens of an allocation, by task or service; `None` for a holder without an identity.
 pub(crate) type StoredConsulTokens = BTreeMap<String, Option<Token>>;
 
 /// Metadata of the node that was set through the API; `None` removes a key of the configuration.

@@ -34,7 +34,7 @@ pub(crate) async fn report_usage(context: Arc<Context>, registry: Registry) {
         let results: Vec<_> = stream::iter(each).buffer_unordered(CONCURRENT_ALLOCS).collect().await;
         let allocs: Vec<_> = results.into_iter().flatten().collect();
         let before = std::mem::replace(&mut measured, allocs.iter().flatten().map(|task| task.id.clone()).collect());
-        let usage: Vec<_> = allocs.iter().filter_map(|tasks| usage_of(tasks, &before)).collect();
+        let usage: Vec<_> = allocs.iter().filter_map(|tasks| alloc_usage(tasks, &before)).collect();
         if !usage.is_empty() {
             // Without a server, nothing could act on it.
             drop(context.servers.load.try_send(Load::Usage(usage)));
@@ -49,7 +49,7 @@ fn is_read(view: &AllocView) -> bool {
 
 /// `None` unless all tasks were measured `before`: a rate needs two measurements.
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a float cast saturates")]
-fn usage_of(tasks: &[TaskUsage], before: &BTreeSet<TaskId>) -> Option<AllocUsage> {
+fn alloc_usage(tasks: &[TaskUsage], before: &BTreeSet<TaskId>) -> Option<AllocUsage> {
     let id = tasks.first().filter(|_| tasks.iter().all(|task| before.contains(&task.id)))?.id.alloc_id;
     let cpu = tasks.iter().map(|task| &task.usage.cpu_stats);
     Some(AllocUsage {

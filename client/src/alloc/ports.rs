@@ -43,7 +43,7 @@ pub(crate) fn ports_of_task(alloc: &Allocation, name: &str) -> Vec<LabelledPort>
         if owner.name != name {
             return (declared.label == port.label).then_some(port);
         }
-        // Nothing would forward the host's port to that of `to`.
+        // Nothing would forward the host's port to the port in `to`.
         if !["docker", "podman", "qemu"].contains(&owner.driver.as_str()) && own_network(group).is_none() {
             port.task_port = port.host_port;
         }
@@ -65,7 +65,7 @@ pub(crate) fn open_elsewhere(alloc: &Allocation) -> Vec<(u16, u16)> {
 
 /// Why an allocation cannot start: another program has one of its ports. Its tasks must not run yet.
 ///
-/// Those in a network of their own would not notice, and take the port away from the program.
+/// Tasks in a network of their own would not notice, and take the port away from the program.
 pub(crate) fn conflict(alloc: &Allocation, foreign: &ForeignPorts) -> Option<String> {
     let is_shared =
         |port: &LabelledPort| alloc.ports.iter().any(|it| it.value == port.host_port && it.ignore_collision);

@@ -41,7 +41,7 @@ pub(crate) struct TaskUsage {
 }
 
 impl TaskUsage {
-    /// Its memory, without the page cache where the driver can tell it apart.
+    /// The task's memory, without the page cache where the driver can tell it apart.
     pub(crate) const fn resident_bytes(&self) -> u64 {
         match self.stats.memory_rss {
             0 => self.stats.memory_usage,

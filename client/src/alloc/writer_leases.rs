@@ -20,12 +20,12 @@ const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
 /// How much earlier than the servers expect it the tasks are killed. The agent's own stop is over by then.
 const MARGIN: Duration = Duration::from_secs(5);
 
-/// What an order was given for: the last contact, the time that it allows, and the running tasks.
-type Lease = (Timestamp, Duration, Vec<TaskId>);
+/// The terms of an order to the watchdog: the last contact, the time that it allows, and the running tasks.
+type WriterLease = (Timestamp, Duration, Vec<TaskId>);
 
 /// Never returns.
 pub(crate) async fn renew(watchdog: Watchdog, registry: Registry, contact: Arc<ServerContact>) {
-    let (mut changes, mut leases) = (registry.subscribe(), BTreeMap::<AllocId, Lease>::new());
+    let (mut changes, mut leases) = (registry.subscribe(), BTreeMap::<AllocId, WriterLease>::new());
     loop {
         let former = std::mem::take(&mut leases);
         let is_limited = |view: &AllocView| view.alloc.task_group().and_then(TaskGroup::offline_limit).is_some();
@@ -50,8 +50,8 @@ async fn renew_one(
     watchdog: &Watchdog,
     view: &AllocView,
     contact: &ServerContact,
-    former: Option<&Lease>,
-) -> Option<Lease> {
+    former: Option<&WriterLease>,
+) -> Option<WriterLease> {
     let name = view.alloc.id.to_string();
     let limit = view.alloc.task_group()?.stopped_after_loss()?.to_std().saturating_sub(MARGIN);
     let mut tasks = view.running_tasks().await.ok()?;

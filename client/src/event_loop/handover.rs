@@ -33,7 +33,7 @@ impl AllocEntry {
         self.status() == ClientStatus::Failed || self.health == Some(false)
     }
 
-    /// Whether it has yet to show in its deployment that it works.
+    /// Whether the allocation has yet to become healthy in its deployment.
     pub(super) fn is_on_trial(&self) -> bool {
         self.alloc.deployment_id.is_some() && self.health != Some(true) && !self.alloc.is_healthy()
     }

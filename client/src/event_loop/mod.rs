@@ -57,7 +57,7 @@ pub(crate) enum LoopRequest {
     AwaitEmpty { drain: ShutdownDrain, reply: oneshot::Sender<()> },
     /// A successor on another node has read the ephemeral disk of this allocation to its end.
     DiskSent(AllocId),
-    /// Removes the directory of a terminal allocation, or those of all.
+    /// Removes the directory of one terminal allocation, or the directories of all.
     Collect { alloc: Option<AllocId>, reply: oneshot::Sender<CollectOutcome> },
     /// Replaces the learned servers, until one of them announces its own list.
     SetServers { addresses: Vec<String>, reply: oneshot::Sender<()> },
@@ -147,7 +147,7 @@ pub(crate) struct EventLoop {
     /// Whether leftovers of unknown allocations were removed, which needs a complete inventory.
     swept: bool,
     collection: Collection,
-    /// Removals in progress; those of allocation directories return the allocation.
+    /// Removals in progress; the removal of an allocation's directory returns its ID.
     cleanups: JoinSet<Option<AllocId>>,
     gauges: GaugeTimer,
     /// Whether no more tasks are started.
@@ -389,7 +389,7 @@ impl EventLoop {
         self.publish(id);
     }
 
-    /// Once all desired allocations are known: starts those held after a reboot, and removes leftovers of unknown ones.
+    /// Once all desired allocations are known: ends the hold after a reboot, and removes leftovers of unknown ones.
     fn after_sync(&mut self) {
         if !self.desired.is_in_sync() {
             return;

@@ -21,7 +21,7 @@ use crate::state::StoredTask;
 /// How long a driver may take to list its tasks.
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Tasks of the agent's previous run: those in the local state, and those that drivers still have.
+/// Tasks of the agent's previous run: as the local state records them, and as the drivers list them.
 ///
 /// Usually both have the same tasks. After a crash or a damaged local state, the drivers' lists fill the gaps.
 #[derive(Debug, Default)]
@@ -119,7 +119,7 @@ impl EarlierTasks {
 #[derive(Debug, Default)]
 pub(super) struct RebootHold {
     pub(super) allocs: BTreeSet<AllocId>,
-    /// When those start that do not need a server.
+    /// Start times of the held allocations that need no server.
     deadlines: BTreeSet<(Instant, AllocId)>,
 }
 

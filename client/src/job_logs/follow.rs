@@ -9,7 +9,7 @@ use super::source::{CHUNK, LogPosition, LogSource, MAX_LINE_BYTES};
 use crate::log_files::LogFile;
 
 /// Ticks without new bytes after which a line is sent without its end.
-pub(super) const PATIENCE: u32 = 5;
+pub(super) const PARTIAL_LINE_TICKS: u32 = 5;
 
 #[derive(Debug)]
 pub(super) struct Follower {
@@ -72,7 +72,7 @@ impl Follower {
 
     /// Whether everything was sent. The last output may be written shortly after the allocation's end is known.
     pub(super) fn is_finished(&self) -> bool {
-        self.idle_ticks.min(self.ended_ticks) > PATIENCE
+        self.idle_ticks.min(self.ended_ticks) > PARTIAL_LINE_TICKS
     }
 
     /// Adds the lines of the next chunk to `lines`. Returns whether more can be read at once.
@@ -89,7 +89,7 @@ impl Follower {
             self.idle_ticks = 0;
         }
         if has_unread && let Some(file) = self.source.files.open(number)? {
-            let is_final = is_rotated || (self.idle_ticks >= PATIENCE && file.size == size);
+            let is_final = is_rotated || (self.idle_ticks >= PARTIAL_LINE_TICKS && file.size == size);
             if self.read(&file, is_final, filter, lines)? < file.size {
                 self.idle_ticks = 0;
                 return Ok(true);

@@ -11,7 +11,7 @@ use tokio::task::spawn_blocking;
 use tracing::debug;
 
 use crate::context::Context;
-use crate::session::{RequestError, ServerLink};
+use crate::session::{ServerError, ServerLink};
 
 /// Longest time between two checks.
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
@@ -43,7 +43,7 @@ pub(crate) async fn enforce(context: Arc<Context>) {
             let purged = match checked.find_purged(&context.servers, &jobs).await {
                 Ok(purged) => purged,
                 // These servers do not record purges, so any of the jobs may have been purged.
-                Err(RequestError::Unsupported) => jobs,
+                Err(ServerError::Unsupported) => jobs,
                 Err(error) => {
                     debug!(%error, "cannot ask the servers which jobs were purged");
                     BTreeSet::new()
@@ -65,7 +65,7 @@ impl CheckedJobs {
         &mut self,
         servers: &ServerLink,
         jobs: &BTreeSet<LoggedJob>,
-    ) -> Result<BTreeSet<LoggedJob>, RequestError> {
+    ) -> Result<BTreeSet<LoggedJob>, ServerError> {
         let last_purge = ask(servers, Vec::new()).await?.last_purge;
         let unchecked = jobs.iter().filter(|job| last_purge != self.last_purge || !self.jobs.contains(*job));
         let mut purged = BTreeSet::new();
@@ -93,8 +93,8 @@ fn batches(jobs: Vec<LoggedJob>) -> Vec<Vec<LoggedJob>> {
     batches
 }
 
-async fn ask(servers: &ServerLink, jobs: Vec<LoggedJob>) -> Result<PurgeCheck, RequestError> {
-    let failed = |error: serde_json::Error| RequestError::Failed(error.to_string());
+async fn ask(servers: &ServerLink, jobs: Vec<LoggedJob>) -> Result<PurgeCheck, ServerError> {
+    let failed = |error: serde_json::Error| ServerError::Failed(error.to_string());
     let body = serde_json::to_vec(&PurgeCheck { jobs, last_purge: 0 }).map_err(failed)?;
     // The answer repeats jobs, and may escape more of their characters.
     let answer = servers.put_own("purges", body, 8 * REQUEST_BYTES, TIMEOUT).await?;

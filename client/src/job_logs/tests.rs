@@ -7,7 +7,7 @@ use orch_driver::log_times::{LoggedStream, TimeWriter};
 use orch_model::allocation::ClientStatus;
 use orch_model::{Allocation, Job, StateIndex, Timestamp, testing};
 
-use super::follow::PATIENCE;
+use super::follow::PARTIAL_LINE_TICKS;
 use super::source::MAX_LINE_BYTES;
 use super::*;
 use crate::config::LogRetention;
@@ -157,10 +157,10 @@ fn a_followed_line_waits_for_its_end_but_not_forever() {
     node.write(&alloc, OUT, Some(2), "gun\n");
     node.write(&alloc, OUT, Some(3), "prompt");
     assert_eq!(shown(log.poll()), ["1 begun"]);
-    assert_eq!(shown((0..PATIENCE).flat_map(|_| log.poll()).collect()), ["3 prompt"]);
+    assert_eq!(shown((0..PARTIAL_LINE_TICKS).flat_map(|_| log.poll()).collect()), ["3 prompt"]);
     node.write(&alloc, OUT, Some(4), "\nlast\n");
     node.logs.registry.remove(alloc.id);
-    assert_eq!(shown((0..PATIENCE + 2).flat_map(|_| log.poll()).collect()), ["4 last"]);
+    assert_eq!(shown((0..PARTIAL_LINE_TICKS + 2).flat_map(|_| log.poll()).collect()), ["4 last"]);
     assert!(log.followed.is_empty());
 }
 

@@ -1,4 +1,4 @@
-//! Networks of allocations whose group does not use that of the host.
+//! Networks of allocations whose group does not use the host's network.
 
 mod listeners;
 mod set_up;
@@ -109,7 +109,7 @@ impl Networks {
         self.records.send_modify(|records| drop(records.insert(alloc, record.clone())));
     }
 
-    /// The addresses of an allocation in its own network, those of IPv4 first.
+    /// The addresses of an allocation in its own network, IPv4 first.
     pub(crate) fn addresses(&self, alloc: AllocId) -> Vec<IpAddr> {
         self.read(alloc, StoredNetwork::addresses).unwrap_or_default()
     }

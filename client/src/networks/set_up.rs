@@ -25,13 +25,13 @@ pub(crate) struct NetworkAsk {
     pub(crate) hostname: Option<String>,
     /// Pairs of a port of the host and one inside.
     pub(crate) ports: Vec<(SocketAddr, u16)>,
-    /// Those of them that a bridge also opens at its further addresses.
+    /// The ports that a bridge also opens at its further addresses.
     pub(crate) further_ports: Vec<(u16, u16)>,
     /// Ports inside that lead on to another address there, usually one of the loopback interface.
     pub(crate) local_services: BTreeMap<u16, SocketAddr>,
     pub(crate) upstreams: Vec<(SocketAddr, Destination)>,
     pub(crate) cni_args: BTreeMap<String, String>,
-    /// Those of the allocation's tasks.
+    /// The drivers of the allocation's tasks.
     pub(crate) drivers: Vec<Arc<dyn Driver>>,
 }
 

@@ -43,7 +43,7 @@ const OF_IDENTITY: [&str; 13] = [
     "client-id",
 ];
 
-/// This process among those that claim to be one node.
+/// Identifies this process among agents that claim to be the same node.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Instance {
     pub(crate) id: Uuid,

@@ -1,4 +1,4 @@
-//! Metadata of the node: that of the configuration, overlaid with dynamic metadata that is set through the API.
+//! Metadata of the node: the configured keys, overlaid with dynamic metadata that is set through the API.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,7 +42,7 @@ impl Metadata {
         self.with(self.dynamic.lock().clone())
     }
 
-    /// Sets keys, and removes those without a value: all of them, or none. The session sends the new description.
+    /// Sets keys, and removes the keys without a value, atomically. The session sends the new description.
     pub(crate) fn apply(
         &self,
         changes: DynamicMetadata,
@@ -62,7 +62,7 @@ impl Metadata {
         {
             return Err(MetadataError::TooLarge);
         }
-        // The configuration allows any key, and each of those can be overridden.
+        // The configuration allows any key, and each configured key can be overridden.
         changes.keys().filter(|key| !self.configured.contains_key(*key)).try_for_each(|key| check_key(key))?;
         let shown = self.with(changed);
         if shown.dynamic != *dynamic {

@@ -18,7 +18,7 @@ use crate::clock::wall_clock;
 use crate::config::ConsulAgent;
 use crate::node::DescriptionSender;
 use crate::node::consul::{ConsulStep, TokenHolder};
-use crate::session::RequestError;
+use crate::session::ServerError;
 
 /// Time for a server to sign an identity, and the size limit of its answer.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -95,7 +95,7 @@ async fn log_in(
 ) -> Result<Option<Token>, String> {
     let query = format!("consul=true&{}", holder.query());
     let answer = node.servers.get(alloc, "identities", &query, MAX_BYTES, TIMEOUT).await;
-    if let (Err(RequestError::Unsupported), TokenHolder::Task(_)) = (&answer, holder) {
+    if let (Err(ServerError::Unsupported), TokenHolder::Task(_)) = (&answer, holder) {
         // It has started without a token before the upgrade, too.
         return Ok(None);
     }

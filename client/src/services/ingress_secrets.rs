@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tracing::warn;
 
 use crate::sealed::Sealer;
-use crate::session::{RequestError, ServerLink};
+use crate::session::{ServerError, ServerLink};
 
 /// The servers answer after this time, even if nothing has changed.
 const WAIT: Duration = Duration::from_secs(300);
@@ -37,11 +37,11 @@ pub(crate) async fn follow(
         let answer = servers.get_own("ingress", &query, MAX_BYTES, wait + ANSWER_TIMEOUT).await;
         let answer = answer.and_then(|body| {
             let parsed = serde_json::from_slice::<IngressSecrets>(&body);
-            parsed.map(|parsed| (parsed, body)).map_err(|error| RequestError::Failed(error.to_string()))
+            parsed.map(|parsed| (parsed, body)).map_err(|error| ServerError::Failed(error.to_string()))
         });
         outage.record(&answer, |error| {
             // Older servers have no certificates.
-            if *error != RequestError::Unsupported {
+            if *error != ServerError::Unsupported {
                 warn!(%error, "cannot follow the certificates for ingress: the last known ones stay in use");
             }
         });

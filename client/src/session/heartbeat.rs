@@ -29,7 +29,7 @@ const STUCK: Duration = Duration::from_secs(60);
 pub(super) const NEAR: Duration = Duration::from_millis(10);
 
 /// Shortest wait for an answer before the server is suspected, whatever the interval.
-const MIN_PATIENCE: Duration = Duration::from_secs(2);
+const MIN_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Stack size of the thread; DNS resolution needs most of it.
 const STACK: usize = 256 << 10;
@@ -152,14 +152,18 @@ impl HeartbeatServer {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Pace {
     pause: Duration,
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl Pace {
     /// With `is_quick`, silence is noticed within one interval.
     fn new(interval: Duration, is_quick: bool) -> Self {
-        let quick = Self { pause: interval / 3, patience: interval - interval / 3 };
-        if is_quick && quick.patience >= MIN_PATIENCE { quick } else { Self { pause: interval, patience: interval } }
+        let quick = Self { pause: interval / 3, timeout: interval - interval / 3 };
+        if is_quick && quick.timeout >= MIN_ANSWER_TIMEOUT {
+            quick
+        } else {
+            Self { pause: interval, timeout: interval }
+        }
     }
 }
 
@@ -179,7 +183,7 @@ fn run(
             if let Some(unanswered) = &mut status.lock().unanswered {
                 *unanswered = unanswered.saturating_add(1);
             }
-            match server.beat(&mut connection, pace.patience) {
+            match server.beat(&mut connection, pace.timeout) {
                 Ok(round_trip) => {
                     is_near |= round_trip < server.near;
                     let is_quick = is_near && !server.alternatives().is_empty();
@@ -269,8 +273,8 @@ mod tests {
     #[test]
     fn a_short_interval_is_not_divided() {
         let ms = Duration::from_millis;
-        assert_eq!(Pace::new(ms(3000), true), Pace { pause: ms(1000), patience: ms(2000) });
-        assert_eq!(Pace::new(ms(600), true), Pace { pause: ms(600), patience: ms(600) });
+        assert_eq!(Pace::new(ms(3000), true), Pace { pause: ms(1000), timeout: ms(2000) });
+        assert_eq!(Pace::new(ms(600), true), Pace { pause: ms(600), timeout: ms(600) });
     }
 
     /// Heartbeats to a server that answers the first and then hangs. Returns also its listener and its connection.

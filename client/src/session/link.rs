@@ -28,7 +28,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why the servers did not answer a request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum RequestError {
+pub(crate) enum ServerError {
     /// They are too old for it.
     #[error("the servers are too old")]
     Unsupported,
@@ -36,8 +36,8 @@ pub(crate) enum RequestError {
     Failed(String),
 }
 
-fn failed(error: impl ToString) -> RequestError {
-    RequestError::Failed(error.to_string())
+fn failed(error: impl ToString) -> ServerError {
+    ServerError::Failed(error.to_string())
 }
 
 /// The session as the rest of the agent sees it.
@@ -94,7 +94,7 @@ impl ServerLink {
         query: &str,
         limit: usize,
         timeout: Duration,
-    ) -> Result<(HeaderMap, Bytes), RequestError> {
+    ) -> Result<(HeaderMap, Bytes), ServerError> {
         let path = format!("allocation/{alloc}/{what}?node_id={}&{query}", self.node_id);
         self.send(&path, None, limit, timeout).await
     }
@@ -107,7 +107,7 @@ impl ServerLink {
         query: &str,
         index: u64,
         limit: usize,
-    ) -> Result<(Bytes, u64), RequestError> {
+    ) -> Result<(Bytes, u64), ServerError> {
         let wait = self.wait(WAIT);
         let query = format!("{query}&index={index}&wait={}s", wait.as_secs());
         let (headers, body) = self.get(alloc, what, &query, limit, wait + wait / 16 + ANSWER_TIMEOUT).await?;
@@ -122,7 +122,7 @@ impl ServerLink {
         query: &str,
         limit: usize,
         timeout: Duration,
-    ) -> Result<Bytes, RequestError> {
+    ) -> Result<Bytes, ServerError> {
         let path = format!("{what}?node_id={}&{query}", self.node_id);
         self.send(&path, None, limit, timeout).await.map(|(_, body)| body)
     }
@@ -134,7 +134,7 @@ impl ServerLink {
         body: Vec<u8>,
         limit: usize,
         timeout: Duration,
-    ) -> Result<Bytes, RequestError> {
+    ) -> Result<Bytes, ServerError> {
         let path = format!("{what}?node_id={}", self.node_id);
         self.send(&path, Some(body), limit, timeout).await.map(|(_, body)| body)
     }
@@ -145,7 +145,7 @@ impl ServerLink {
         body: Option<Vec<u8>>,
         limit: usize,
         timeout: Duration,
-    ) -> Result<(HeaderMap, Bytes), RequestError> {
+    ) -> Result<(HeaderMap, Bytes), ServerError> {
         let mut connected = self.connected.clone();
         let channel = connected.wait_for(Option::is_some).await.map_err(failed)?.clone();
         let channel = channel.ok_or_else(|| failed("this client has no connection to a server"))?;
@@ -161,7 +161,7 @@ impl ServerLink {
             let body = to_bytes(body, limit).await.map_err(failed)?;
             match head.status {
                 status if status.is_success() => Ok((head.headers, body)),
-                StatusCode::NOT_FOUND => Err(RequestError::Unsupported),
+                StatusCode::NOT_FOUND => Err(ServerError::Unsupported),
                 status => Err(failed(format!("{status}: {}", String::from_utf8_lossy(&body).trim()))),
             }
         };

@@ -41,7 +41,7 @@ mod transport;
 
 pub(crate) use self::contact::ServerContact;
 pub(crate) use self::frames::{AllocDelta, ClientMessage, SessionEvent, UpdateBatch};
-pub(crate) use self::link::{RequestError, ServerLink};
+pub(crate) use self::link::{ServerError, ServerLink};
 pub(crate) use self::local_addresses::LocalAddressFilter;
 pub(crate) use self::streams::{TunnelError, tunnel};
 pub(crate) use self::transport::Transport;
@@ -200,7 +200,7 @@ impl Session {
                     );
                 }
             } else {
-                // Servers that restart close sessions, too, but those of a duplicate never fail in between.
+                // Servers that restart close sessions, too, but a duplicate's sessions never fail in between.
                 short_sessions = 0;
             }
             if end == SessionEnd::Failed && disconnected_since.elapsed() > OUTAGE && told != Some(disconnected_since) {

@@ -21,7 +21,7 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 pub(super) struct Subscription {
     catalog: Arc<Catalog>,
     filter: LocalAddressFilter,
-    /// What the server was asked for.
+    /// The services that the server was asked for.
     names: BTreeSet<String>,
     list: bool,
     metered: bool,

@@ -41,7 +41,7 @@ const NETWORK_ERRORS: [&str; 4] = ["Connection refused", "unreachable", "timed o
 #[derive(Debug, Clone)]
 pub(crate) struct Transport {
     tls: Arc<AgentTls>,
-    /// What the client says of itself when it asks for a certificate.
+    /// The client's description of itself in a request for a certificate.
     request: Arc<EnrolmentRequest>,
     join_token: Option<JoinToken>,
     /// When in its life the certificate is renewed; it differs between clients.

@@ -63,7 +63,7 @@ impl SharedJobs {
         Ok(job)
     }
 
-    /// Whether `key` is that of a job without allocations, as a crash can leave it.
+    /// Whether `key` belongs to a job without allocations, as a crash can leave it.
     pub(super) fn is_unused(&self, key: &[u8]) -> bool {
         let is_of_job = |key: &&str| key.split_once('/').is_some_and(|(prefix, _)| prefix == KEY_PREFIX);
         str::from_utf8(key).ok().filter(is_of_job).is_some_and(|key| !self.records.contains_key(key))

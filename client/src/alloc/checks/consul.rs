@@ -12,7 +12,7 @@ use orch_model::job::ServiceProvider;
 use super::ServiceMonitor;
 use super::plan::PlannedCheck;
 use crate::node::consul::Registrations;
-use crate::probe::{Probe, Verdict};
+use crate::probe::{CheckVerdict, Probe};
 
 /// The services that belong into Consul now.
 pub(crate) fn registrations(alloc: &Allocation, monitor: &ServiceMonitor) -> Registrations {
@@ -53,11 +53,11 @@ fn registration(instance: &ServiceInstance<'_>, monitor: &ServiceMonitor) -> Opt
     })
 }
 
-fn check(planned: &PlannedCheck, (verdict, output): (Verdict, &str)) -> Check {
+fn check(planned: &PlannedCheck, (verdict, output): (CheckVerdict, &str)) -> Check {
     let status = match verdict {
-        Verdict::Passing => CheckStatus::Passing,
-        Verdict::Warning => CheckStatus::Warning,
-        Verdict::Critical => CheckStatus::Critical,
+        CheckVerdict::Passing => CheckStatus::Passing,
+        CheckVerdict::Warning => CheckStatus::Warning,
+        CheckVerdict::Critical => CheckStatus::Critical,
     };
     let named = Check { name: planned.name.clone(), status, ..Check::default() };
     let mut check = Check {

@@ -13,7 +13,7 @@ use orch_model::{AllocId, Nanos, Timestamp};
 
 use super::plan::{OnUpdate, PlannedCheck, PlannedService, ServicePlan};
 use crate::alloc::runner::ChecksState;
-use crate::probe::{Outcome, Probe, Verdict};
+use crate::probe::{CheckVerdict, Outcome, Probe};
 
 /// Time between the first checks of a new instance.
 const FIRST_INTERVAL: Nanos = Nanos(250_000_000);
@@ -32,9 +32,9 @@ const MAX_FAILURE_TEXTS: u8 = 3;
 /// A task, as far as its services depend on it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TaskRun {
-    /// Whether it is running, or has yet to be recovered after a restart of the agent.
+    /// Whether the task is running, or has yet to be recovered after a restart of the agent.
     pub(crate) is_up: bool,
-    /// Whether it is about to get its signal. Any task of a group may be the one behind the port.
+    /// Whether the task is about to get its signal. Any task of a group may be the one behind the port.
     pub(crate) is_draining: bool,
     pub(crate) run: u32,
 }
@@ -69,12 +69,12 @@ struct MonitoredService {
     plan: PlannedService,
     /// The runs of its tasks; empty before the first observation.
     runs: Vec<TaskRun>,
-    /// When its tasks last started or ended.
+    /// When the service's tasks last started or ended.
     changed: Timestamp,
     generation: u32,
-    /// Whether it was ready since the start of the allocation.
+    /// Whether the service was ready since the start of the allocation.
     was_ready: bool,
-    /// Whether it was down since it was last ready.
+    /// Whether the service was down since it was last ready.
     was_down: bool,
     checks: Vec<MonitoredCheck>,
 }
@@ -83,9 +83,9 @@ struct MonitoredService {
 struct MonitoredCheck {
     plan: PlannedCheck,
     is_running: bool,
-    /// When it runs next, if it does.
+    /// When the check runs next, if it does.
     next: Option<Timestamp>,
-    verdict: Verdict,
+    verdict: CheckVerdict,
     successes: u32,
     failures: u32,
     /// Since when it satisfies a deployment.
@@ -93,7 +93,7 @@ struct MonitoredCheck {
     /// Since when it has been failing, for `check_restart`.
     unhealthy_since: Option<Timestamp>,
     last: Option<(Timestamp, Outcome)>,
-    /// How it fails, for the servers, and how many such texts it has had since it last passed.
+    /// The failure text for the servers, and the number of such texts since the check last passed.
     failure: Option<(String, u8)>,
 }
 
@@ -214,7 +214,7 @@ impl ServiceMonitor {
         times.min()
     }
 
-    /// What the servers should know.
+    /// The report for the servers.
     pub(crate) fn report(&self) -> AllocServices {
         let report = |service: &MonitoredService| ServiceReport {
             key: service.plan.key,
@@ -270,7 +270,7 @@ impl ServiceMonitor {
     }
 
     /// A service with verdict and output of each check; `None` unless one of its tasks runs.
-    pub(crate) fn running(&self, key: ServiceKey) -> Option<(&PlannedService, Vec<(Verdict, &str)>)> {
+    pub(crate) fn running(&self, key: ServiceKey) -> Option<(&PlannedService, Vec<(CheckVerdict, &str)>)> {
         let service = self.services.iter().find(|service| service.plan.key == key && service.is_up())?;
         Some((
             &service.plan,
@@ -300,14 +300,14 @@ impl MonitoredService {
     }
 
     fn is_ready(&self) -> bool {
-        self.is_up() && self.checks.iter().all(|check| check.verdict != Verdict::Critical)
+        self.is_up() && self.checks.iter().all(|check| check.verdict != CheckVerdict::Critical)
     }
 
     fn status(&self) -> ServiceStatus {
         if !self.is_ready() {
             return if self.was_ready { ServiceStatus::Critical } else { ServiceStatus::Starting };
         }
-        let warns = self.checks.iter().any(|check| check.verdict == Verdict::Warning);
+        let warns = self.checks.iter().any(|check| check.verdict == CheckVerdict::Warning);
         if warns { ServiceStatus::Warning } else { ServiceStatus::Passing }
     }
 
@@ -344,7 +344,7 @@ impl MonitoredCheck {
             plan: plan.clone(),
             is_running: false,
             next: Some(now),
-            verdict: Verdict::Critical,
+            verdict: CheckVerdict::Critical,
             successes: 0,
             failures: 0,
             accepted_since: None,
@@ -354,9 +354,9 @@ impl MonitoredCheck {
         };
         check.reset();
         if status.is_ready() {
-            check.verdict = Verdict::Passing;
+            check.verdict = CheckVerdict::Passing;
             check.accepted_since = Some(now);
-            // Those of all allocations must not run at the same time after a restart of the agent.
+            // The checks of all allocations must not run at the same time after a restart of the agent.
             let interval = u64::try_from(plan.interval.0).unwrap_or(0);
             check.next = Some(now.plus(Nanos(i64::try_from(seed.below(interval)).unwrap_or(0))));
         }
@@ -374,36 +374,40 @@ impl MonitoredCheck {
     }
 
     fn apply(&mut self, now: Timestamp, mut outcome: Outcome) {
-        let (plan, was_critical) = (&self.plan, self.verdict == Verdict::Critical);
+        let (plan, was_critical) = (&self.plan, self.verdict == CheckVerdict::Critical);
         if plan.warns_if_busy && outcome.status_code == 429 {
-            outcome.verdict = Verdict::Warning;
+            outcome.verdict = CheckVerdict::Warning;
         }
         match outcome.verdict {
-            Verdict::Passing => {
+            CheckVerdict::Passing => {
                 (self.successes, self.failures) = (self.successes.saturating_add(1), 0);
                 if self.successes >= plan.successes {
-                    self.verdict = Verdict::Passing;
+                    self.verdict = CheckVerdict::Passing;
                 }
             }
-            Verdict::Warning => {
+            CheckVerdict::Warning => {
                 (self.successes, self.failures) = (0, 0);
-                self.verdict = Verdict::Warning;
+                self.verdict = CheckVerdict::Warning;
             }
-            Verdict::Critical => {
+            CheckVerdict::Critical => {
                 (self.successes, self.failures) = (0, self.failures.saturating_add(1));
                 if self.failures >= plan.failures_before_critical {
-                    self.verdict = Verdict::Critical;
+                    self.verdict = CheckVerdict::Critical;
                 } else if plan.failures_before_warning.is_some_and(|count| self.failures >= count)
-                    && self.verdict == Verdict::Passing
+                    && self.verdict == CheckVerdict::Passing
                 {
-                    self.verdict = Verdict::Warning;
+                    self.verdict = CheckVerdict::Warning;
                 }
             }
         }
         self.last = Some((now, outcome));
         let is_accepted = match (plan.on_update, self.verdict) {
-            (OnUpdate::Ignore, _) | (_, Verdict::Passing) | (OnUpdate::IgnoreWarnings, Verdict::Warning) => true,
-            (OnUpdate::RequireHealthy | OnUpdate::IgnoreWarnings, Verdict::Warning | Verdict::Critical) => false,
+            (OnUpdate::Ignore, _) | (_, CheckVerdict::Passing) | (OnUpdate::IgnoreWarnings, CheckVerdict::Warning) => {
+                true
+            }
+            (OnUpdate::RequireHealthy | OnUpdate::IgnoreWarnings, CheckVerdict::Warning | CheckVerdict::Critical) => {
+                false
+            }
         };
         self.accepted_since = is_accepted.then(|| self.accepted_since.unwrap_or(now));
         if self.is_healthy() {
@@ -412,7 +416,7 @@ impl MonitoredCheck {
             self.unhealthy_since.get_or_insert(now);
         }
         let is_new = was_critical && self.unhealthy_since.is_some_and(|since| now.since(since) < FAILURE_DELAY);
-        if self.verdict != Verdict::Critical {
+        if self.verdict != CheckVerdict::Critical {
             self.failure = None;
         } else if !is_new {
             self.describe_failure();
@@ -420,7 +424,7 @@ impl MonitoredCheck {
     }
 
     fn describe_failure(&mut self) {
-        let Some((_, outcome)) = self.last.as_ref().filter(|(_, last)| last.verdict == Verdict::Critical) else {
+        let Some((_, outcome)) = self.last.as_ref().filter(|(_, last)| last.verdict == CheckVerdict::Critical) else {
             return;
         };
         let label = &self.plan.label;
@@ -442,7 +446,7 @@ impl MonitoredCheck {
 
     /// Time until the next run, if there is one.
     fn pause(&self, now: Timestamp, started: Timestamp) -> Option<Nanos> {
-        if self.verdict != Verdict::Critical {
+        if self.verdict != CheckVerdict::Critical {
             return (!self.plan.is_implied).then_some(self.plan.interval);
         }
         if self.successes > 0 {
@@ -460,9 +464,9 @@ impl MonitoredCheck {
 
     fn is_healthy(&self) -> bool {
         match self.verdict {
-            Verdict::Passing => true,
-            Verdict::Warning => self.plan.restart.as_ref().is_some_and(|restart| restart.ignore_warnings),
-            Verdict::Critical => false,
+            CheckVerdict::Passing => true,
+            CheckVerdict::Warning => self.plan.restart.as_ref().is_some_and(|restart| restart.ignore_warnings),
+            CheckVerdict::Critical => false,
         }
     }
 
@@ -481,8 +485,8 @@ impl MonitoredCheck {
             mode: if ignored { "readiness" } else { "healthiness" }.into(),
             status: match last.map(|(_, outcome)| outcome.verdict) {
                 None => "pending",
-                Some(Verdict::Passing) => "success",
-                Some(Verdict::Warning | Verdict::Critical) => "failure",
+                Some(CheckVerdict::Passing) => "success",
+                Some(CheckVerdict::Warning | CheckVerdict::Critical) => "failure",
             }
             .into(),
             status_code: last.map_or(0, |(_, outcome)| outcome.status_code.into()),

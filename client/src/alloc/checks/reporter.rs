@@ -10,7 +10,7 @@ const REPORT_INTERVAL: Nanos = Nanos::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(crate) struct StatusReporter {
-    /// What the servers were told last.
+    /// The last report to the servers.
     reported: Option<Arc<AllocServices>>,
     /// When that last was a turn for the better.
     improved_at: Option<Timestamp>,
@@ -19,7 +19,7 @@ pub(crate) struct StatusReporter {
 }
 
 impl StatusReporter {
-    /// What to report now: the `current` status, or the last report while a turn for the better is held back.
+    /// The report to send now: the `current` status, or the last report while a turn for the better is held back.
     pub(crate) fn report(&mut self, current: AllocServices, now: Timestamp) -> Arc<AllocServices> {
         let ready = |services: &AllocServices| services.services.iter().filter(|it| it.status.is_ready()).count();
         let is_better = self.reported.as_ref().is_some_and(|reported| ready(&current) > ready(reported));

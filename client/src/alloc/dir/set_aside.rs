@@ -58,7 +58,7 @@ impl AllocDir {
         Ok(true)
     }
 
-    /// The names of the directories in the root. Those of the tasks are among them.
+    /// The names of the directories in the root. The task directories are among them.
     fn subdirectories(&self) -> Result<Vec<String>, Error> {
         let entries = fs::read_dir(&self.root).map_err(Error::io("list", &self.root))?.flatten();
         let directories = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));

@@ -1,11 +1,11 @@
-//! What a change of a task's files requires of the task.
+//! The `change_mode` actions after a task's files have changed.
 
 use std::collections::BTreeSet;
 
 use orch_model::allocation::EventKind;
 use orch_model::job::ChangeScript;
 
-/// What has changed.
+/// The files of a task that have changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Changed {
     Templates,

@@ -228,7 +228,7 @@ fn meta(inputs: &EnvInputs<'_>) -> BTreeMap<String, String> {
     meta_variables(meta)
 }
 
-/// Undoes what a task's `meta` overrides of that of its group and job.
+/// Restores the `meta` values of the group and job that a task has overridden.
 pub(crate) fn restore_group_meta(variables: &mut Variables, job: &Job, group: &TaskGroup) {
     let meta = meta_variables(job.meta.clone().into_iter().chain(group.meta.clone()).collect());
     let meta: Vec<_> = meta.into_iter().map(|(name, value)| (name, variables.interpolate(&value))).collect();

@@ -141,12 +141,12 @@ impl RunnerHandle {
         });
     }
 
-    /// Whether it is being staged, and its downloads are incomplete or have failed. An update follows each change.
+    /// Whether the allocation is staged, with incomplete or failed downloads. An update follows each change.
     pub(crate) fn is_downloading(&self) -> bool {
         self.is_downloading.load(Ordering::Acquire)
     }
 
-    /// Whether it was told to stop.
+    /// Whether the runner was told to stop.
     pub(crate) fn is_stopping(&self) -> bool {
         self.desired.borrow().stop.is_some()
     }

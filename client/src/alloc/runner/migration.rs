@@ -27,7 +27,7 @@ use crate::error::Error;
 use crate::session::tunnel;
 
 /// How long to wait for data that still exists, before starting without it.
-const PATIENCE: Duration = Duration::from_secs(15 * 60);
+const MIGRATION_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// Time between two attempts. It grows after failures, because each attempt may copy much.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
@@ -136,7 +136,7 @@ impl Migration {
     }
 
     async fn download_with_retries(&self, id: AllocId) -> Result<(), String> {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + MIGRATION_TIMEOUT;
         let mut backoff = Backoff::new(RETRY_DELAY, MAX_RETRY_DELAY);
         loop {
             let (error, delay) = match self.download(id).await {

@@ -67,7 +67,7 @@ pub(crate) struct InitialTasks {
     pub(crate) rebooted: bool,
     /// The allocation whose data is taken over first.
     pub(crate) previous: Option<PreviousAlloc>,
-    /// Whether it first downloads what its tasks need, and waits for [`RunnerHandle::open_gate`].
+    /// Whether the runner first downloads what its tasks need, and waits for [`RunnerHandle::open_gate`].
     pub(crate) is_staged: bool,
 }
 
@@ -122,7 +122,7 @@ struct TaskQueue {
 #[derive(Debug, Default)]
 struct IoResult {
     index: usize,
-    /// Whether it was the current action of the queue.
+    /// Whether the work was the current action of the queue.
     queued: bool,
     /// Whether the background work of a recovered task has been resumed.
     resumed: bool,
@@ -482,7 +482,7 @@ impl AllocRunner {
         }
     }
 
-    /// Whether it may run on after an update has stopped it: while it holds that off, or its successor downloads.
+    /// Whether the allocation may run on after an update has stopped it: during a hold, or while its successor downloads.
     fn may_outlive_update(&self) -> bool {
         !self.machine.is_stopping()
             && (self.machine.is_held() || hooks::task::has_downloads(&self.context, &self.alloc))

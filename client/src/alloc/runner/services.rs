@@ -68,7 +68,7 @@ impl Services {
         self.monitor.as_ref().map_or(ChecksState::Passing(Timestamp::NONE), |monitor| monitor.health())
     }
 
-    /// What to tell the servers now.
+    /// The current report for the servers.
     pub(super) fn report(&mut self, now: Timestamp) -> Option<Arc<AllocServices>> {
         Some(self.reporter.report(self.monitor.as_ref()?.report(), now))
     }

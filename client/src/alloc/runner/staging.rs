@@ -16,7 +16,7 @@ use crate::alloc::hooks;
 /// How the staging of an allocation has ended.
 #[derive(Debug)]
 pub(super) enum Staged {
-    /// It begins, or stops if that was requested.
+    /// The allocation begins, or stops if that was requested.
     Done,
     /// A download has failed with this event.
     Failed(EventKind),

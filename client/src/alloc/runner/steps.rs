@@ -262,7 +262,7 @@ pub(super) async fn run_in_task(
     }
 }
 
-/// Runs the command of a check in a task; without one, that of its image.
+/// Runs the command of a check in a task; without a command, the image's `HEALTHCHECK`.
 pub(super) async fn run_check(
     setup: &TaskSetup,
     running: &RunningTask,

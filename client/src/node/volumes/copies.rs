@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::trash::Origin;
-use super::{HostVolumeError, HostVolumes, order_for, order_of, volume_info};
+use super::{HostVolumeError, HostVolumes, order_for, plugin_order, volume_info};
 use crate::state::StoredVolume;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -170,7 +170,7 @@ impl HostVolumes {
             self.check_name(id, &copy.volume.name)?;
             self.record(id, &copy.volume)?;
             self.copies.incoming.lock().remove(&id);
-            order_of(id, &copy.volume).map(|order| self.copies.replace(&order, None)).transpose()?;
+            plugin_order(id, &copy.volume).map(|order| self.copies.replace(&order, None)).transpose()?;
         }
         Ok(volume_info(&copy.volume))
     }
@@ -193,7 +193,7 @@ impl HostVolumes {
         let _round = copy.take_over();
         let _turn = self.changing.lock();
         self.copies.incoming.lock().retain(|_, other| !Arc::ptr_eq(other, &copy));
-        order_of(id, &copy.volume)
+        plugin_order(id, &copy.volume)
             .map_or(Ok(()), |order| self.remove_copy(&SpareCopy { order, remove_at: Timestamp::NONE }))
     }
 

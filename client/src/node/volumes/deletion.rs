@@ -14,7 +14,7 @@ use tracing::{info, warn};
 use uuid::Uuid;
 
 use super::trash::{Origin, Trashed};
-use super::{HostVolumeError, HostVolumes, order_of};
+use super::{HostVolumeError, HostVolumes, plugin_order};
 use crate::state::StoredVolume;
 
 // All of these block.
@@ -32,7 +32,7 @@ impl HostVolumes {
             let volume = StoredVolume { definition: definition.or(volume.definition), ..volume };
             let dispose = |disposal| self.dispose(id, &volume, Origin::Deleted, disposal);
             // Erasing a tree can take minutes, in which no other volume could change. So it is only renamed here.
-            let is_tree = order_of(id, &volume).is_some_and(|order| order.plugin == MKDIR);
+            let is_tree = plugin_order(id, &volume).is_some_and(|order| order.plugin == MKDIR);
             let stays = if disposal == Disposal::Erase && is_tree && !self.trash.is_taken(id) {
                 // A full disk has no room for the entry's record.
                 !dispose(Disposal::Trash).or_else(|_| dispose(Disposal::Erase))?
@@ -63,7 +63,7 @@ impl HostVolumes {
         origin: Origin,
         disposal: Disposal,
     ) -> Result<bool, HostVolumeError> {
-        let Some(order) = order_of(id, volume) else { return Ok(false) };
+        let Some(order) = plugin_order(id, volume) else { return Ok(false) };
         if order.is_built_in() && !self.plugins.is_at_home(&order, &volume.path) || self.has_twin(id, volume) {
             return Ok(false);
         }
@@ -77,7 +77,7 @@ impl HostVolumes {
 
     /// Fails if something else needs the volume's directory where it is: another volume, or a mount in it.
     pub(crate) fn require_sole_owner(&self, id: HostVolumeId, volume: &StoredVolume) -> Result<(), HostVolumeError> {
-        let order = order_of(id, volume).filter(VolumeOrder::is_built_in);
+        let order = plugin_order(id, volume).filter(VolumeOrder::is_built_in);
         let home = order.as_ref().map_or_else(|| volume.path.clone(), |order| self.plugins.home(order));
         let name = &volume.name;
         let dynamic = self.dynamic.lock().clone();

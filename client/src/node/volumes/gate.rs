@@ -5,7 +5,7 @@ use std::fmt;
 
 use tokio::sync::watch;
 
-/// What the agent does to the files of a volume.
+/// An operation of the agent on the files of a volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum VolumeWork {
     Update,

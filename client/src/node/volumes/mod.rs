@@ -60,7 +60,7 @@ pub(crate) enum HostVolumeError {
 pub(crate) struct MountableVolume {
     pub(crate) path: PathBuf,
     pub(crate) read_only: bool,
-    /// Whether it lacks the data of an import.
+    /// Whether an import into the volume is incomplete.
     pub(crate) is_partial: bool,
 }
 
@@ -91,7 +91,7 @@ pub(crate) struct HostVolumes {
 }
 
 impl HostVolumes {
-    /// The volumes of `config`, and the dynamic ones from the local state. Some of those need [`upkeep`] first.
+    /// The volumes of `config`, and the dynamic ones from the local state. Some dynamic volumes need [`upkeep`] first.
     pub(crate) fn new(
         config: &Config,
         node: NodeId,
@@ -239,7 +239,8 @@ impl HostVolumes {
                 StoredVolume { path: volume.path, ..known }
             }
             Some(known)
-                if let Some(before) = order_of(id, &known).filter(|it| it.plugin != MKDIR || known.path.is_dir()) =>
+                if let Some(before) =
+                    plugin_order(id, &known).filter(|it| it.plugin != MKDIR || known.path.is_dir()) =>
             {
                 let order = order_for(request, before.dir_name.clone());
                 let volume = self.updated(known, order.clone(), usage)?;
@@ -288,7 +289,7 @@ impl HostVolumes {
     }
 
     fn make_room(&self, bytes: u64) {
-        self.trash.make_room(bytes, &DiskSpace::of);
+        self.trash.make_room(bytes, &DiskSpace::measure);
     }
 
     fn check_name(&self, id: HostVolumeId, name: &str) -> Result<(), HostVolumeError> {
@@ -335,8 +336,8 @@ fn order_for(request: &HostVolumeRequest, dir_name: String) -> VolumeOrder {
     }
 }
 
-/// What the plugin of a volume was told; `None` for a registered one.
-fn order_of(id: HostVolumeId, volume: &StoredVolume) -> Option<VolumeOrder> {
+/// The order that the volume's plugin got; `None` for a registered volume.
+fn plugin_order(id: HostVolumeId, volume: &StoredVolume) -> Option<VolumeOrder> {
     let of_older_agent = || VolumeOrder { plugin: MKDIR.into(), dir_name: id.to_string(), ..VolumeOrder::default() };
     volume.made.then(|| volume.order.clone().unwrap_or_else(of_older_agent))
 }

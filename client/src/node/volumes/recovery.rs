@@ -15,7 +15,7 @@ use tracing::info;
 use uuid::Uuid;
 
 use super::trash::{Origin, Trashed, sync_directory};
-use super::{HostVolumeError, HostVolumes, order_for, order_of, volume_info};
+use super::{HostVolumeError, HostVolumes, order_for, plugin_order, volume_info};
 use crate::state::StoredVolume;
 
 impl HostVolumes {
@@ -139,7 +139,7 @@ impl HostVolumes {
 
     fn definition(&self, id: HostVolumeId, volume: &StoredVolume) -> HostVolume {
         let mut request = volume.definition.clone().unwrap_or_else(|| {
-            let order = order_of(id, volume).unwrap_or_default();
+            let order = plugin_order(id, volume).unwrap_or_default();
             HostVolumeRequest {
                 plugin_id: order.plugin,
                 capacity_min_bytes: order.min_bytes,

@@ -1,6 +1,6 @@
 //! The trash of a node. It keeps the data of deleted volumes and sticky disks until that expires or the disk is short of room.
 //!
-//! Data enters by a rename, so the directory of volumes and that of allocations each have a `.trash`. An entry is a
+//! Data enters by a rename, so the volume and allocation directories each have a `.trash`. An entry is a
 //! directory there with its record and its data. One that lacks either was interrupted on its way in or out, and is removed.
 
 use std::collections::BTreeMap;
@@ -74,7 +74,7 @@ pub(super) struct DiskSpace {
 }
 
 impl DiskSpace {
-    pub(super) fn of(path: &Path) -> Option<Self> {
+    pub(super) fn measure(path: &Path) -> Option<Self> {
         let disk = rustix::fs::statvfs(path).ok()?;
         let usable = disk.f_blocks.saturating_sub(disk.f_bfree).saturating_add(disk.f_bavail);
         Some(Self { free: disk.f_bavail.saturating_mul(disk.f_frsize), total: usable.saturating_mul(disk.f_frsize) })

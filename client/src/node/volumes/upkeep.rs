@@ -9,7 +9,7 @@ use orch_volumes::plugins::Created;
 use tracing::{debug, info, warn};
 
 use super::trash::DiskSpace;
-use super::{HostVolumes, order_of};
+use super::{HostVolumes, plugin_order};
 use crate::node::DescriptionSender;
 use crate::state::StoredVolume;
 
@@ -49,7 +49,7 @@ impl HostVolumes {
         // Not at the start, which the removal of many files would delay.
         if round == Round::Later {
             self.remove_spare_copies();
-            self.trash.tidy(crate::clock::wall_clock(), &DiskSpace::of);
+            self.trash.tidy(crate::clock::wall_clock(), &DiskSpace::measure);
         }
         self.find_programs() | self.restore(round) | (self.notices() != notices)
     }
@@ -81,7 +81,7 @@ impl HostVolumes {
         for &id in waiting.keys() {
             let _turn = self.changing.lock();
             let Some(volume) = self.dynamic.lock().get(&id).cloned() else { continue };
-            let Some(order) = order_of(id, &volume) else { continue };
+            let Some(order) = plugin_order(id, &volume) else { continue };
             match self.plugins.restore(&order, &volume.path).map_err(|error| ErrorChain(&error).to_string()) {
                 Ok(Created { path, bytes }) => {
                     info!(volume_id = %id, volume = volume.name, "host volume restored");

@@ -16,7 +16,7 @@ use sha2::{Digest as _, Sha256};
 use crate::alloc::hooks::interpolate::{Variables, public_texts};
 use crate::alloc::hooks::restore_group_meta;
 use crate::alloc::ports::{LabelledPort, ports_of};
-use crate::probe::{HttpProbe, Probe, Verdict};
+use crate::probe::{CheckVerdict, HttpProbe, Probe};
 
 /// All services of an allocation.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -57,7 +57,7 @@ pub(crate) struct PlannedCheck {
     /// The check in a sentence about its failure, such as `check GET /health`. It contains no secrets.
     pub(crate) label: String,
     pub(crate) probe: Arc<Probe>,
-    /// Whether it must not run yet, because it needs a value of a template or secret that is not known.
+    /// Whether the check must not run yet, because it needs a value of a template or secret that is not known.
     pub(crate) lacks_variables: bool,
     pub(crate) interval: Nanos,
     pub(crate) timeout: Nanos,
@@ -66,7 +66,7 @@ pub(crate) struct PlannedCheck {
     /// Whether requests may be waiting for its first success, because its group scales to zero.
     pub(crate) is_awaited: bool,
     /// Status before the first result.
-    pub(crate) initial: Verdict,
+    pub(crate) initial: CheckVerdict,
     /// Consecutive successes until it passes; at least 1.
     pub(crate) successes: u32,
     /// Consecutive failures until it warns; `None` if it does not.
@@ -92,7 +92,7 @@ pub(crate) enum OnUpdate {
 /// How long a service without checks may take to accept a connection.
 const CONNECT_TIMEOUT: Nanos = Nanos::from_secs(1);
 
-/// What the plan of an allocation's services depends on.
+/// Inputs of the plan of an allocation's services.
 pub(crate) struct PlanInputs<'a> {
     pub(crate) alloc: &'a Allocation,
     pub(crate) node_address: &'a str,
@@ -174,7 +174,7 @@ pub(crate) fn plan_services(inputs: &PlanInputs<'_>) -> Option<ServicePlan> {
             return plan_services(&PlanInputs { variables, own_addresses, namespace, reported: None, ..*inputs });
         }
     }
-    // A variable that its own task lacks stays as it is written. Servers would otherwise fill in that of another task.
+    // A variable that its own task lacks stays as it is written. Servers would otherwise fill in another task's value.
     for (service, unknown) in plan.services.iter_mut().zip(unknown_by_service) {
         let of_others = unknown.into_iter().filter(|name| plan.variables.contains_key(name));
         service.variables.extend(of_others.map(|name| (name.clone(), format!("${{{name}}}"))));
@@ -373,9 +373,9 @@ impl Planner<'_> {
             is_implied: false,
             is_awaited: false,
             initial: match check.initial_status.as_str() {
-                "passing" => Verdict::Passing,
-                "warning" => Verdict::Warning,
-                _ => Verdict::Critical,
+                "passing" => CheckVerdict::Passing,
+                "warning" => CheckVerdict::Warning,
+                _ => CheckVerdict::Critical,
             },
             successes: count(check.success_before_passing).max(1),
             failures_before_warning: Some(count(check.failures_before_warning)).filter(|count| *count > 0),
@@ -442,7 +442,7 @@ fn implied_check(probe: Probe) -> PlannedCheck {
         timeout: CONNECT_TIMEOUT,
         is_implied: true,
         is_awaited: false,
-        initial: Verdict::Critical,
+        initial: CheckVerdict::Critical,
         successes: 1,
         failures_before_warning: None,
         failures_before_critical: 1,

@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
 
 use super::*;
-use crate::probe::{Probes, Verdict};
+use crate::probe::{CheckVerdict, Probes};
 
 /// The response `SERVING` of the gRPC health protocol.
 const SERVING: &[u8] = &[0, 0, 0, 0, 2, 0x08, 1];
@@ -104,7 +104,7 @@ async fn the_keys_of_a_check_decide_which_request_the_instance_gets() {
         (merged(grpcs, &named), Some("tls(shop.test) POST /grpc.health.v1.Health/Check []")),
     ] {
         let outcome = run(&probes, address, &keys).await;
-        assert_eq!(outcome.verdict, Verdict::Passing, "{keys}: {}", outcome.output);
+        assert_eq!(outcome.verdict, CheckVerdict::Passing, "{keys}: {}", outcome.output);
         assert_eq!(requests.try_recv().ok().as_deref(), expected, "{keys}");
     }
     for keys in [
@@ -113,7 +113,10 @@ async fn the_keys_of_a_check_decide_which_request_the_instance_gets() {
         json!({"Type": "grpc", "GRPCUseTLS": true}),
     ] {
         let outcome = run(&probes, address, &keys).await;
-        assert!(outcome.verdict == Verdict::Critical && outcome.output.contains("certificate"), "{keys}: {outcome:?}");
+        assert!(
+            outcome.verdict == CheckVerdict::Critical && outcome.output.contains("certificate"),
+            "{keys}: {outcome:?}"
+        );
     }
 }
 

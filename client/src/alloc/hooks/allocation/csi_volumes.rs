@@ -14,7 +14,7 @@ use orch_model::csi::calls::MountAnswer;
 use super::{AllocHook, PreparedAlloc};
 use crate::alloc::hooks::{PrepareError, TaskReport, TaskSetup};
 use crate::context::Context;
-use crate::session::RequestError;
+use crate::session::ServerError;
 
 const RETRIES: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
 
@@ -22,7 +22,7 @@ const RETRIES: Backoff = Backoff::new(Duration::from_millis(100), Duration::from
 const MAX_ANSWER_BYTES: usize = 1 << 20;
 
 /// Time without an answer after which the task says that it waits for the servers.
-const SERVER_PATIENCE: Duration = Duration::from_secs(5);
+const WAIT_NOTICE_DELAY: Duration = Duration::from_secs(5);
 
 /// Mounts each volume when the first task that needs it is about to start. Other tasks do not wait for it.
 #[derive(Debug)]
@@ -75,7 +75,7 @@ async fn mount(setup: &TaskSetup, name: &str, ask: &CsiAsk) -> Result<PathBuf, P
     loop {
         let mut asking = std::pin::pin!(ask_servers(setup, name, index));
         let answer = loop {
-            match tokio::time::timeout(SERVER_PATIENCE, &mut asking).await {
+            match tokio::time::timeout(WAIT_NOTICE_DELAY, &mut asking).await {
                 Ok(answer) => break answer,
                 Err(_) if setup.is_cut_off() => announce("a server has to confirm that this node may mount it"),
                 Err(_) => {}
@@ -116,11 +116,11 @@ pub(crate) async fn watch(setup: TaskSetup) -> Infallible {
     std::future::pending().await
 }
 
-async fn ask_servers(setup: &TaskSetup, name: &str, index: u64) -> Result<(MountAnswer, u64), RequestError> {
+async fn ask_servers(setup: &TaskSetup, name: &str, index: u64) -> Result<(MountAnswer, u64), ServerError> {
     let query = form_urlencoded::Serializer::new(String::new()).append_pair("volume", name).finish();
     let answer = setup.context.servers.get_newer(setup.alloc.id, "csi-volume", &query, index, MAX_ANSWER_BYTES);
     let (body, newest) = answer.await?;
     // The error of the parser would show a part of the secrets.
-    let answer = serde_json::from_slice(&body).map_err(|_| RequestError::Failed("the answer is malformed".into()))?;
+    let answer = serde_json::from_slice(&body).map_err(|_| ServerError::Failed("the answer is malformed".into()))?;
     Ok((answer, newest))
 }

@@ -17,7 +17,7 @@ use crate::error::Error;
 /// The longest path of a Unix socket, in bytes.
 const MAX_SOCKET_PATH: usize = 107;
 
-/// Gives a plugin the place of its socket, that of its mounts, and the devices of the host.
+/// Gives a plugin the directories for its socket and its mounts, and the devices of the host.
 pub(super) struct CsiPluginHook;
 
 #[async_trait]

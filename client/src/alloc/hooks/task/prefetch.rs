@@ -25,7 +25,7 @@ const ATTEMPTS: u32 = 3;
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 const OFFLINE_RETRY_DELAY: Duration = Duration::from_secs(60);
 
-/// What was downloaded for one task before its start.
+/// The downloads of one task that were made before its start.
 #[derive(Debug, Default)]
 pub(crate) struct Prefetched {
     /// Artifacts by their position in the job, which cannot be placed before the data of the predecessor.

@@ -75,7 +75,7 @@ pub(super) struct SealedRenderings {
 
 impl SealedRenderings {
     /// `None` unless the node keeps secrets.
-    pub(super) fn of(setup: &TaskSetup) -> Result<Option<Arc<dyn RenderingStore>>, PrepareError> {
+    pub(super) fn for_task(setup: &TaskSetup) -> Result<Option<Arc<dyn RenderingStore>>, PrepareError> {
         let dir = private_dir(setup)?;
         Ok(setup.context.secrets.sealer.clone().map(|sealer| Arc::new(Self { sealer, dir }) as Arc<dyn RenderingStore>))
     }

@@ -11,7 +11,7 @@ use super::private_file::PrivateFile;
 use super::variables::{VariableQuery, VariableReader};
 use super::{PrepareError, TaskSetup, vault};
 use crate::alloc::hooks::interpolate::Variables;
-use crate::session::RequestError;
+use crate::session::ServerError;
 
 /// Pause before the servers are asked again after a failure.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -47,7 +47,7 @@ async fn read_variables(setup: &TaskSetup, variables: &Variables) -> Result<BTre
     let blocks = setup.task()?.secrets.iter().filter(|secret| secret.provider == "nomad");
     let reader = VariableReader::new(setup)?;
     let paths: BTreeMap<_, _> =
-        blocks.map(|secret| (&secret.name, reader.full_path(&path_of(secret, variables)))).collect();
+        blocks.map(|secret| (&secret.name, reader.full_path(&variable_path(secret, variables)))).collect();
     let wanted = VariableQuery { paths: paths.values().cloned().collect(), ..VariableQuery::default() };
     let (mut index, mut told) = (0, String::new());
     loop {
@@ -64,10 +64,10 @@ async fn read_variables(setup: &TaskSetup, variables: &Variables) -> Result<BTre
                 index = newest;
                 format!("the variable {missing} does not exist yet")
             }
-            Err(error @ RequestError::Unsupported) => {
+            Err(error @ ServerError::Unsupported) => {
                 return Err(PrepareError::Setup(format!("cannot read secrets: {error}")));
             }
-            Err(RequestError::Failed(reason)) => {
+            Err(ServerError::Failed(reason)) => {
                 tokio::time::sleep(RETRY_DELAY).await;
                 reason
             }
@@ -79,7 +79,7 @@ async fn read_variables(setup: &TaskSetup, variables: &Variables) -> Result<BTre
     }
 }
 
-fn path_of(secret: &Secret, variables: &Variables) -> VariablePath {
+fn variable_path(secret: &Secret, variables: &Variables) -> VariablePath {
     let namespace = secret.config.get("namespace").and_then(serde_json::Value::as_str).unwrap_or_default();
     VariablePath { namespace: variables.interpolate(namespace), path: variables.interpolate(&secret.path) }
 }

@@ -10,7 +10,7 @@ use orch_model::variable::MAX_ITEMS_BYTES;
 use orch_template::{Variable, VariablePath, VariableRevision};
 
 use super::{PrepareError, TaskSetup};
-use crate::session::{RequestError, ServerLink};
+use crate::session::{ServerError, ServerLink};
 
 /// Size limit of an answer, for JSON with many escapes and 64 variables.
 const MAX_ANSWER_BYTES: usize = 64 * 2 * MAX_ITEMS_BYTES;
@@ -65,7 +65,7 @@ impl VariableReader {
     }
 
     /// The wanted variables, once one of them is newer than `index`; with their index.
-    pub(super) async fn read(&self, wanted: &VariableQuery, index: u64) -> Result<(KnownVariables, u64), RequestError> {
+    pub(super) async fn read(&self, wanted: &VariableQuery, index: u64) -> Result<(KnownVariables, u64), ServerError> {
         let joined =
             |paths: &BTreeSet<VariablePath>| paths.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
         let keys = wanted.keys.iter().map(|query| kv::path_of(&query.name) + if query.is_folder { "*" } else { "" });
@@ -80,7 +80,7 @@ impl VariableReader {
         let (body, newest) = answer.await?;
         // The error of the parser would show a part of the secret.
         let answer: TaskVariables =
-            serde_json::from_slice(&body).map_err(|_| RequestError::Failed("the answer is malformed".into()))?;
+            serde_json::from_slice(&body).map_err(|_| ServerError::Failed("the answer is malformed".into()))?;
         Ok((KnownVariables::from_answer(wanted, answer), newest))
     }
 }

@@ -9,11 +9,11 @@ use super::{AllocMachine, GroupTask, TaskAction, TaskInput};
 /// Whether the dependencies of a task let it start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TaskGate {
-    /// Its lifecycle stage has not begun.
+    /// The task's lifecycle stage has not begun.
     Closed,
-    /// It ran before the agent restarted. Unless it still does, it waits again: its dependencies may be gone, too.
+    /// The task ran before the agent restarted. Unless it still runs, it waits again: its dependencies may be gone, too.
     Restored,
-    /// It has been waiting since then.
+    /// The task has been waiting since this time.
     Waiting(Timestamp),
     Open,
 }

@@ -53,7 +53,7 @@ impl TaskHealth {
 pub(crate) enum ChecksState {
     /// All have passed since this time.
     Passing(Timestamp),
-    /// Names of those that do not pass, and the position of a task that they concern.
+    /// Names of the failing checks, and the position of a task that they concern.
     Failing { names: Vec<String>, task: usize },
 }
 

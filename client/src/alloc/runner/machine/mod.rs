@@ -36,7 +36,7 @@ pub(crate) enum AllocInput {
     Timer,
     /// Restart all tasks from the first lifecycle stage, including those that ended.
     RestartAll { reason: String },
-    /// The checks of the tasks at these positions do not pass; those of all others do.
+    /// The checks of the tasks at these positions do not pass; all other checks do.
     Unready(Vec<usize>),
     /// Stop all tasks.
     Stop(KillReason),
@@ -59,7 +59,7 @@ pub(crate) struct AllocMachine {
     skips_poststop: bool,
     /// How long the allocation may run; `None` without limit.
     max_run: Option<Nanos>,
-    /// Whether it has run for longer than that.
+    /// Whether the allocation has run for longer than `max_run`.
     is_overdue: bool,
     /// Positions of the tasks whose checks do not pass; `None` until the first [`AllocInput::Unready`].
     unready: Option<Vec<usize>>,

@@ -123,7 +123,7 @@ impl TaskMachine {
         &self.state
     }
 
-    /// Whether it has ended with success, as it may.
+    /// Whether the task has succeeded, and is of a kind that is not restarted then.
     pub(crate) fn is_complete(&self) -> bool {
         self.state.succeeded() && !self.restarts.restarts_on_success()
     }
@@ -149,7 +149,7 @@ impl TaskMachine {
         self.restarts.set_policy(restart);
     }
 
-    /// Stores the time of the last start as that of the first one, unless there was an earlier one.
+    /// Stores the time of the last start as `first_started_at`, unless that is set.
     pub(super) fn keep_first_start(&mut self) {
         if self.state.first_started_at.is_none() {
             self.state.first_started_at = self.state.started_at;

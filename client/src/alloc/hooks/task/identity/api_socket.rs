@@ -46,7 +46,7 @@ pub(super) struct ApiSocket {
 }
 
 impl ApiSocket {
-    /// Listens in the directory `secrets`. `tokens` are those of the task.
+    /// Listens in the directory `secrets`. `tokens` are the task's tokens.
     pub(super) async fn open(
         secrets: &Path,
         context: Arc<Context>,
@@ -69,7 +69,7 @@ fn bind(secrets: &Path) -> io::Result<std::os::unix::net::UnixListener> {
         Ok(()) | Err(rustix::io::Errno::NOENT) => {}
         Err(errno) => return Err(errno.into()),
     }
-    // The path by way of the descriptor is short, which that of a socket must be.
+    // A socket's path must be short, and the path by way of the descriptor is.
     let listener = std::os::unix::net::UnixListener::bind(by_descriptor(&dir).join(NAME))?;
     listener.set_nonblocking(true)?;
     let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;

@@ -1,4 +1,4 @@
-//! What a task identifies itself with: signed tokens, and the socket on which it reaches the API with them.
+//! Workload identity: the signed tokens of a task, and the socket on which it reaches the API with them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -25,7 +25,7 @@ use self::api_socket::ApiSocket;
 use self::tokens::{Token, TokenStore};
 use super::{Changed, Effects, PrepareError, PreparedTask, TaskHook, TaskReport, TaskSetup};
 use crate::alloc::hooks::interpolate::Variables;
-use crate::session::RequestError;
+use crate::session::ServerError;
 
 /// Pause before the servers are asked again for a token without which the task cannot start.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -36,7 +36,7 @@ const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
 /// How long a task that has a valid token waits for a newer one before it starts.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What one task has been given to identify itself, and to know. It stays when the task restarts.
+/// The tokens, secrets and API socket of one task. They outlast its restarts.
 #[derive(Default)]
 pub(crate) struct TaskIdentity {
     /// The task's present tokens.
@@ -101,7 +101,7 @@ impl TaskIdentity {
 
     /// Takes over tokens, and renews them before they expire.
     fn use_tokens(&self, setup: &TaskSetup, tokens: Vec<Token>, secrets_dir: &str) -> Result<(), PrepareError> {
-        *self.env.lock() = env_of(setup.task()?, &tokens, secrets_dir);
+        *self.env.lock() = token_variables(setup.task()?, &tokens, secrets_dir);
         let must_renew = tokens.iter().any(|token| token.renewal().is_some());
         *self.tokens.lock() = tokens;
         *self.renewal.lock() = must_renew
@@ -111,9 +111,9 @@ impl TaskIdentity {
 }
 
 /// A new token for the identity `name`, which others accept in exchange for one of theirs.
-pub(super) async fn request_token(setup: &TaskSetup, name: &str) -> Result<Secret<String>, RequestError> {
+pub(super) async fn request_token(setup: &TaskSetup, name: &str) -> Result<Secret<String>, ServerError> {
     let found = tokens::request(setup, &[name.to_owned()]).await?.into_iter().next();
-    found.map(|token| token.text).ok_or_else(|| RequestError::Failed("the answer has no token".into()))
+    found.map(|token| token.text).ok_or_else(|| ServerError::Failed("the answer has no token".into()))
 }
 
 /// Writes a token into a file of the task.
@@ -135,7 +135,7 @@ fn is_default(identity: &WorkloadIdentity) -> bool {
     identity.name == "default"
 }
 
-fn env_of(task: &Task, tokens: &[Token], secrets_dir: &str) -> BTreeMap<String, String> {
+fn token_variables(task: &Task, tokens: &[Token], secrets_dir: &str) -> BTreeMap<String, String> {
     let mut env = BTreeMap::new();
     for identity in wanted(task).filter(|identity| identity.env) {
         let Some(token) = tokens.iter().find(|token| token.name == identity.name) else { continue };
@@ -215,7 +215,7 @@ fn secrets_dir(variables: &Variables) -> &str {
     variables.env.get("NOMAD_SECRETS_DIR").map_or("/secrets", String::as_str)
 }
 
-/// The tokens of a task that starts: those of its last run as long as they are valid, or no server is reachable.
+/// The tokens of a task that starts: the last run's tokens, as long as they are valid or no server is reachable.
 async fn tokens_to_start(setup: &TaskSetup) -> Result<Vec<Token>, PrepareError> {
     let store = TokenStore::from_setup(setup)?;
     let names: Vec<_> = wanted(setup.task()?).map(|identity| identity.name.clone()).collect();
@@ -231,7 +231,7 @@ async fn tokens_to_start(setup: &TaskSetup) -> Result<Vec<Token>, PrepareError> 
     loop {
         let request = tokens::request(setup, &names);
         let answer = if are_valid {
-            let late = |_| Err(RequestError::Failed("the servers are not reachable".into()));
+            let late = |_| Err(ServerError::Failed("the servers are not reachable".into()));
             tokio::time::timeout(RENEWAL_TIMEOUT, request).await.unwrap_or_else(late)
         } else {
             request.await
@@ -242,12 +242,12 @@ async fn tokens_to_start(setup: &TaskSetup) -> Result<Vec<Token>, PrepareError> 
                 return Ok(tokens);
             }
             Err(_) if are_valid => return Ok(kept),
-            Err(RequestError::Unsupported) => {
+            Err(ServerError::Unsupported) => {
                 let message = "The task gets no identity token: the servers are too old";
                 setup.reporter.event(EventKind::TaskSetup(message.into()));
                 return Ok(Vec::new());
             }
-            Err(RequestError::Failed(reason)) => outage.failed(|| {
+            Err(ServerError::Failed(reason)) => outage.failed(|| {
                 let message = format!("Waiting for an identity token: {reason}");
                 setup.reporter.event(EventKind::TaskSetup(message.into()));
             }),

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::super::private_file::PrivateFile;
 use super::super::{PrepareError, TaskSetup};
-use crate::session::RequestError;
+use crate::session::ServerError;
 
 /// Time for a server to answer.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -23,7 +23,7 @@ pub(super) struct Token {
     /// The name of the identity.
     pub(super) name: String,
     pub(super) text: Secret<String>,
-    /// When it arrived, by this node's clock, which may differ from that of the servers.
+    /// When the token arrived, by this node's clock, which may differ from the servers' clocks.
     pub(super) received: Timestamp,
     /// Zero for a token that is valid as long as its allocation.
     pub(super) lifetime: Nanos,
@@ -34,15 +34,15 @@ impl Token {
         self.lifetime == Nanos::ZERO || now < self.received.plus(self.lifetime)
     }
 
-    /// When it should be replaced, if ever.
+    /// When the token should be replaced, if ever.
     pub(super) fn renewal(&self) -> Option<Timestamp> {
         (self.lifetime > Nanos::ZERO).then(|| self.received.plus(Nanos(self.lifetime.0 / 2)))
     }
 }
 
 /// Asks the servers for new tokens.
-pub(super) async fn request(setup: &TaskSetup, names: &[String]) -> Result<Vec<Token>, RequestError> {
-    let task = setup.task().map_err(|error| RequestError::Failed(error.into_message()))?;
+pub(super) async fn request(setup: &TaskSetup, names: &[String]) -> Result<Vec<Token>, ServerError> {
+    let task = setup.task().map_err(|error| ServerError::Failed(error.into_message()))?;
     let query = form_urlencoded::Serializer::new(String::new())
         .append_pair("task", &task.name)
         .append_pair("names", &names.join(","))
@@ -50,7 +50,7 @@ pub(super) async fn request(setup: &TaskSetup, names: &[String]) -> Result<Vec<T
     let (_, body) = setup.context.servers.get(setup.alloc.id, "identities", &query, MAX_BYTES, TIMEOUT).await?;
     // The error of the parser would show a part of the token.
     let tokens: Vec<IdentityToken> =
-        serde_json::from_slice(&body).map_err(|_| RequestError::Failed("the answer is malformed".into()))?;
+        serde_json::from_slice(&body).map_err(|_| ServerError::Failed("the answer is malformed".into()))?;
     let received = setup.context.clock.now();
     let token = |token: IdentityToken| {
         let IdentityToken { name, token: text, issue_time, expiration_time } = token;

@@ -21,7 +21,7 @@ pub(super) struct ConsulKeys {
     client: ConsulClient,
     alloc: AllocId,
     task: String,
-    /// What templates have asked for; `None` until Consul has answered.
+    /// The queries of templates with their answers; `None` until Consul has answered.
     known: Mutex<BTreeMap<KeyQuery, Option<Arc<KeyValues>>>>,
     wants_more: Notify,
 }

@@ -73,7 +73,7 @@ fn plan(setup: &TaskSetup, variables: &Variables, running: bool) -> Result<Templ
     let config = &setup.context.config.templates;
     let dirs = setup.dir.task(&task.name);
     let templates = task.templates.iter().map(|template| convert(template, variables, config));
-    // The template function `env` also returns node variables. Those of the task take precedence.
+    // The template function `env` also returns node variables. The task's variables take precedence.
     let env = variables.node.iter().chain(&variables.env).map(|(name, value)| (name.clone(), value.clone()));
     Ok(TemplatePlan {
         templates: templates.collect::<Result<_, _>>()?,
@@ -83,7 +83,7 @@ fn plan(setup: &TaskSetup, variables: &Variables, running: bool) -> Result<Templ
         markers: markers(setup)?,
         settings: config.clone(),
         running,
-        renderings: SealedRenderings::of(setup)?,
+        renderings: SealedRenderings::for_task(setup)?,
         begins_with_last: setup.is_cut_off() && (running || setup.run > 0),
         reporter: setup.reporter.clone(),
     })

@@ -12,7 +12,7 @@ use tokio::sync::{Notify, watch};
 use tracing::warn;
 
 use super::{PrepareError, TaskSetup};
-use crate::session::{RequestError, ServerLink};
+use crate::session::{ServerError, ServerLink};
 
 /// Pause between two queries. Any change of a node ends a query, and in a large fleet nodes change all the time.
 const PAUSE: Duration = Duration::from_secs(2);
@@ -71,12 +71,11 @@ impl NodeList {
         }
     }
 
-    async fn read(&self, index: u64) -> Result<(Lookup<Vec<ListedNode>>, u64), RequestError> {
+    async fn read(&self, index: u64) -> Result<(Lookup<Vec<ListedNode>>, u64), ServerError> {
         let query = form_urlencoded::Serializer::new(String::new()).append_pair("task", &self.task).finish();
         let answer = self.servers.get_newer(self.alloc, "nodes", &query, index, MAX_ANSWER_BYTES);
         let (body, newest) = answer.await?;
-        let nodes: Option<_> =
-            serde_json::from_slice(&body).map_err(|error| RequestError::Failed(error.to_string()))?;
+        let nodes: Option<_> = serde_json::from_slice(&body).map_err(|error| ServerError::Failed(error.to_string()))?;
         let denied = "this task may not read nodes: attach a policy to its job with `orch acl policy apply -job`";
         Ok((nodes.map_or_else(|| Lookup::Unavailable(denied.into()), Lookup::Found), newest))
     }

@@ -84,7 +84,7 @@ struct Rendering {
 enum RenderState {
     #[default]
     Pending,
-    /// All templates are rendered. Holds the variables of those with `env = true`.
+    /// All templates are rendered. Holds the variables of the templates with `env = true`.
     Ready(Arc<BTreeMap<String, String>>),
     Failed(PrepareError),
 }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::super::identity::request_token;
 use super::{PrepareError, TaskSetup, TaskVault, block, client, interpolated};
-use crate::session::RequestError;
+use crate::session::ServerError;
 
 /// How often a secret may be refused before the task fails: a standby of Vault may not know a new token yet.
 pub(super) const REFUSALS: u32 = 2;
@@ -24,7 +24,7 @@ const MAX_DELAY: Duration = Duration::from_secs(30);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct HeldToken {
     pub(super) text: Secret<String>,
-    /// When it was issued or renewed, by this node's clock.
+    /// When the token was issued or renewed, by this node's clock.
     since: Timestamp,
     /// Time from then until it expires; zero if it never does.
     lease: Nanos,
@@ -51,7 +51,7 @@ impl HeldToken {
         self.lease == Nanos::ZERO || now < self.since.plus(self.lease)
     }
 
-    /// When it should be renewed or replaced, if ever.
+    /// When the token should be renewed or replaced, if ever.
     pub(super) fn renewal(&self) -> Option<Timestamp> {
         (self.lease > Nanos::ZERO).then(|| self.since.plus(Nanos(self.lease.0 / 2)))
     }
@@ -88,10 +88,10 @@ pub(super) async fn attempt(setup: &TaskSetup) -> Result<HeldToken, LoginError> 
     let role = if role.is_empty() { client.settings().role.clone() } else { role };
     let identity = vault.identity_name();
     let jwt = request_token(setup, &identity).await.map_err(|error| match error {
-        RequestError::Unsupported => {
+        ServerError::Unsupported => {
             LoginError::Refused(format!("the task has no identity {identity:?} to log in with"))
         }
-        RequestError::Failed(reason) => LoginError::Waiting(format!("no identity to log in with: {reason}")),
+        ServerError::Failed(reason) => LoginError::Waiting(format!("no identity to log in with: {reason}")),
     })?;
     let token = client.login(&role, &jwt).await.map_err(|error| match error {
         VaultError::Unavailable(reason) => LoginError::Waiting(reason),
@@ -105,7 +105,7 @@ pub(super) async fn attempt(setup: &TaskSetup) -> Result<HeldToken, LoginError> 
     Ok(HeldToken::new(token, setup.context.clock.now(), setup.run))
 }
 
-/// The token of a task that starts: that of its last run if it still works, or a new one.
+/// The token of a task that starts: the last run's token if it still works, or a new one.
 ///
 /// Waits while Vault is away. Fails if it refuses the login.
 pub(super) async fn token_to_start(setup: &TaskSetup, vault: &TaskVault) -> Result<Secret<String>, PrepareError> {

@@ -26,7 +26,7 @@ pub(super) struct CurrentResponse {
     pub(super) response: Secret<Value>,
     /// The token that has read it. Its lease ends with that.
     pub(super) token: Secret<String>,
-    /// When it was requested, or when its lease was renewed, by this node's clock.
+    /// When the secret was requested, or when its lease was renewed, by this node's clock.
     since: Timestamp,
     /// The lease that the last renewal gave. Near `max_ttl` it is shorter than the one in the response.
     #[serde(default)]
@@ -71,7 +71,7 @@ enum LeaseSubject<'a> {
 }
 
 impl<'a> Lease<'a> {
-    fn of(response: &'a Value) -> Option<Self> {
+    fn from_response(response: &'a Value) -> Option<Self> {
         let text = |value: &'a Value| value.as_str().filter(|text| !text.is_empty());
         let (subject, terms) = match text(&response["auth"]["client_token"]) {
             Some(token) => (LeaseSubject::Token(token), &response["auth"]),
@@ -83,14 +83,16 @@ impl<'a> Lease<'a> {
 }
 
 impl CurrentResponse {
-    /// Whether it ends with the token that has read it.
+    /// Whether the secret expires with the token that has read it.
     pub(super) fn has_lease(&self) -> bool {
-        Lease::of(self.response.reveal()).is_some()
+        Lease::from_response(self.response.reveal()).is_some()
     }
 
     /// The response with a renewed lease; `None` if it has to be replaced.
     pub(super) async fn renewed(&self, client: &VaultClient, now: Timestamp) -> Result<Option<Self>, VaultError> {
-        let Some(lease) = Lease::of(self.response.reveal()).filter(|lease| lease.is_renewable) else { return Ok(None) };
+        let Some(lease) = Lease::from_response(self.response.reveal()).filter(|lease| lease.is_renewable) else {
+            return Ok(None);
+        };
         let renewed = match lease.subject {
             LeaseSubject::Secret(id) => client.renew_lease(id, &self.token).await,
             LeaseSubject::Token(token) => client.renew_token(&Secret::new(token.to_owned())).await.map(|it| it.lease),
@@ -105,7 +107,7 @@ impl CurrentResponse {
         }
     }
 
-    /// When it is renewed or read again. `usual` is the interval for responses without an end.
+    /// When the secret is renewed or read again. `usual` is the interval for responses without an end.
     pub(super) fn due(&self, usual: Duration) -> Timestamp {
         self.since.plus(self.lifetime(usual).into())
     }
@@ -121,7 +123,7 @@ impl CurrentResponse {
         }
         let certificate = response.pointer("/data/certificate").and_then(|_| seconds("/data/expiration"));
         let certificate = certificate.map(|end| Timestamp(nanos(end)).since(self.since).to_std());
-        let lease = Lease::of(response);
+        let lease = Lease::from_response(response);
         let share = if lease.as_ref().is_some_and(|lease| lease.is_renewable) { 0.4..0.6 } else { 0.85..0.95 };
         let lease = lease.map(|lease| self.renewed_lease.map_or(lease.duration, Nanos::to_std));
         // Version 1 key-value engines pass on the `ttl` of a secret as a hint, and say 32 days without one.

@@ -6,7 +6,7 @@ use orch_model::allocation::{EventKind, TaskHold};
 use super::{AfterExit, TaskAction, TaskMachine, TaskPhase};
 
 impl TaskMachine {
-    /// Whether it runs, or is about to, and nothing has begun to stop it.
+    /// Whether the task runs, or is about to, and nothing has begun to stop it.
     pub(crate) fn may_hold(&self) -> bool {
         // A task may ask before its driver has reported its start.
         matches!(self.phase, TaskPhase::Starting | TaskPhase::Running | TaskPhase::Restoring { .. })
