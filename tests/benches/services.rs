@@ -149,7 +149,6 @@ fn updates(cluster: &mut Cluster, edge: SocketAddr, checked: &Firsts) -> Result<
         }
         for (end, times, target) in [("event", to_event, "–"), ("first request", to_request, "≤ 50 ms")] {
             let what = format!("{what} passes → its {end}");
-            report::samples(&what, &times);
             report::figure(&what, &Times::new(times).median_and_longest(), target);
         }
     }

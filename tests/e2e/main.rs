@@ -7,7 +7,6 @@
 mod access;
 mod autoscaling;
 mod backups;
-mod benchmark_verdicts;
 mod browser;
 mod causes;
 mod certificates;

@@ -60,12 +60,6 @@ pub fn figure(what: &str, measured: &str, target: &str) {
     line(format!("{what:<52} {measured:<34} target {target}"));
 }
 
-/// Prints each time behind a figure, so that the slow ones of many runs can be compared.
-pub fn samples(what: &str, times: &[Duration]) {
-    let times: Vec<_> = times.iter().map(|time| time.as_micros().to_string()).collect();
-    line(format!("samples: {what}, µs: {}", times.join(" ")));
-}
-
 /// Prints a figure in which orch has no part. It shows what the machine can do at that time.
 pub fn floor(what: &str, measured: &str) {
     line(format!("floor: {what}: {measured}"));
