@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
-use orch_tests::api::Node;
 use orch_tests::report::{self, Times};
+use orch_tests::writes::time_until_ready;
 use orch_tests::{Agent, Cluster, Role, address, jobs, processes, wait};
 
 const STARTS: usize = 10;
@@ -45,16 +45,9 @@ fn main() -> Result<()> {
 
 /// Time from the start of the process until its node is ready.
 fn start(agent: &mut Agent) -> Result<Duration> {
-    let api = agent.api();
     let start = Instant::now();
     agent.spawn();
-    loop {
-        if api.nodes().is_ok_and(|nodes| nodes.iter().any(Node::is_ready)) {
-            return Ok(start.elapsed());
-        }
-        anyhow::ensure!(start.elapsed() < Duration::from_secs(20), "the agent is not ready\n{}", agent.log());
-        std::thread::sleep(Duration::from_millis(1));
-    }
+    time_until_ready(agent.api(), start).with_context(|| agent.log())
 }
 
 /// Times `job status` as a whole process.

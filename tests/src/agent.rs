@@ -52,6 +52,7 @@ pub struct Agent {
     child: Option<Child>,
     memory_limit: Option<u64>,
     search_path: Option<String>,
+    log_level: Option<&'static str>,
 }
 
 impl Agent {
@@ -75,6 +76,7 @@ impl Agent {
             child: None,
             memory_limit: None,
             search_path: None,
+            log_level: None,
         }
     }
 
@@ -88,10 +90,17 @@ impl Agent {
         self.search_path = Some(path);
     }
 
+    /// Replaces the log level `DEBUG`, which costs time. Takes effect at the next start.
+    pub fn set_log_level(&mut self, level: &'static str) {
+        self.log_level = Some(level);
+    }
+
     /// Starts the binary through `wrapper`, a shell command that gets it as an argument. Takes effect at the next start.
     pub fn wrap(&mut self, wrapper: &str) {
-        self.binary = self.dir.join("orch");
-        let script = format!("#!/bin/sh\nexec {wrapper} '{}' \"$@\"\n", binary().display());
+        let script_path = self.dir.join("orch");
+        let wrapped = if self.binary == script_path { binary() } else { self.binary.clone() };
+        let script = format!("#!/bin/sh\nexec {wrapper} '{}' \"$@\"\n", wrapped.display());
+        self.binary = script_path;
         let written = fs::write(&self.binary, script)
             .and_then(|()| fs::set_permissions(&self.binary, fs::Permissions::from_mode(0o755)));
         written.unwrap_or_else(|error| panic!("writing {}: {error}", self.binary.display()));
@@ -141,6 +150,7 @@ impl Agent {
             command.arg("-dev");
         }
         command.arg(format!("-config={}", self.dir.join("agent.hcl").display()));
+        command.args(self.log_level.map(|level| format!("-log-level={level}")));
         // The data directory of a development agent is created here.
         command.env("TMPDIR", self.dir.join("tmp"));
         command.envs(self.search_path.as_ref().map(|path| ("PATH", path)));

@@ -43,6 +43,7 @@ pub mod stop;
 pub mod writer;
 pub mod writes;
 
+pub mod callgrind;
 pub mod report;
 
 pub use agent::{Agent, Role};

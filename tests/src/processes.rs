@@ -115,6 +115,11 @@ pub fn supervisor_of(directory: &Path) -> Option<Process> {
     found.into_iter().next()
 }
 
+/// The ingress proxy of the agent whose data is in `directory`.
+pub fn proxy_of(directory: &Path) -> Option<Process> {
+    of_directory(directory).into_iter().find(|process| process.command.contains("__ingress"))
+}
+
 /// Sends `signal` to `pid`, unless the process has exited.
 pub fn signal(pid: i32, signal: Signal) {
     match kill(Pid::from_raw(pid), signal) {
@@ -158,9 +163,18 @@ fn status_kib(pid: i32, field: &str) -> Option<u64> {
 
 /// Memory in KiB that `pid` does not share with other processes.
 pub fn private_kib(pid: i32) -> Option<u64> {
+    rollup_kib(pid, "Private_")
+}
+
+/// Resident memory in KiB, with each shared page divided among its processes. So the sum over processes is right.
+pub fn proportional_kib(pid: i32) -> Option<u64> {
+    rollup_kib(pid, "Pss:")
+}
+
+fn rollup_kib(pid: i32, prefix: &str) -> Option<u64> {
     let rollup = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).ok()?;
-    let private = rollup.lines().filter(|line| line.starts_with("Private_"));
-    Some(private.filter_map(|line| line.split_whitespace().nth(1)?.parse::<u64>().ok()).sum())
+    let fields = rollup.lines().filter(|line| line.starts_with(prefix));
+    Some(fields.filter_map(|line| line.split_whitespace().nth(1)?.parse::<u64>().ok()).sum())
 }
 
 /// The top-level cgroup `parent` and all below it, children first, in every hierarchy.

@@ -1,7 +1,7 @@
 //! Many jobs with a route each, from their submission until the proxy serves them.
 
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::{SocketAddr, TcpListener};
+use std::io::{self, BufRead as _, BufReader, Write as _};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::thread;
 use std::time::Duration;
 
@@ -34,10 +34,7 @@ pub fn serve(count: usize) -> Result<Cost> {
     // So that a failure prints its log.
     cluster.servers.push(agent);
     api.wait_nodes(1, SOON);
-    let proxy = try_wait_for(SOON, || {
-        let mut own = processes::of_directory(&dir).into_iter();
-        own.find(|process| process.command.contains("__ingress")).context("the proxy does not run")
-    })?;
+    let proxy = try_wait_for(SOON, || processes::proxy_of(&dir).context("the proxy does not run"))?;
     let cpu_time = |pid| processes::cpu_time(pid).context("a process has ended");
     let (port, before) = (instance()?, Cost { agent: cpu_time(pid)?, proxy: cpu_time(proxy.pid)? });
 
@@ -58,12 +55,13 @@ pub fn serve(count: usize) -> Result<Cost> {
     })
 }
 
-fn host(number: usize) -> String {
+/// The host name in the route of [`job`].
+pub fn host(number: usize) -> String {
     format!("shop{number}.example.com")
 }
 
 /// A task of the mock driver, whose service points to `port` of this machine.
-fn job(number: usize, port: u16) -> Value {
+pub fn job(number: usize, port: u16) -> Value {
     let name = format!("shop{number}");
     let tag = format!("traefik.http.routers.shop.rule=Host(`{}`)", host(number));
     let mut job = jobs::sleepers(&name, 1);
@@ -73,16 +71,23 @@ fn job(number: usize, port: u16) -> Value {
     job
 }
 
-/// Answers one request on each connection, until this process ends. Returns the port.
-fn instance() -> Result<u16> {
+/// Answers each request with an empty 200, until this process ends. Returns the port.
+pub fn instance() -> Result<u16> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let port = listener.local_addr()?.port();
     thread::spawn(move || {
-        for mut stream in listener.incoming().flatten() {
-            BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
-            // The caller asks again.
-            drop(stream.write_all(b"HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 0\r\n\r\n"));
+        for stream in listener.incoming().flatten() {
+            thread::spawn(move || answer_requests(&stream));
         }
     });
     Ok(port)
+}
+
+fn answer_requests(mut stream: &TcpStream) -> io::Result<()> {
+    for line in BufReader::new(stream).lines() {
+        if line?.is_empty() {
+            stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n")?;
+        }
+    }
+    Ok(())
 }

@@ -1,4 +1,4 @@
-//! Many writes to the API over parallel connections.
+//! Timed writes to the API: many over parallel connections, or one until it has its effect.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,8 +11,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-use crate::Api;
+use crate::api::Node;
 use crate::report::Times;
+use crate::{Api, jobs};
 
 /// Path and body of a request.
 pub type Write = (&'static str, Value);
@@ -102,4 +103,33 @@ pub fn wait_evaluated(api: &Api, token: &str) -> Result<()> {
         anyhow::ensure!(start.elapsed() < Duration::from_secs(120), "evaluations are still pending: {pending}");
         std::thread::sleep(Duration::from_millis(20));
     }
+}
+
+/// The time from the registration of a job with one task until that is reported as running. Purges the job.
+pub fn time_until_running(api: &Api, id: &str) -> Result<Duration> {
+    let start = Instant::now();
+    api.register(&jobs::sleeper(id))?;
+    let mut connection = api.connect()?;
+    let mut index = 0;
+    loop {
+        let path = format!("/v1/job/{id}/allocations?index={index}&wait=5s");
+        let response = connection.send("GET", &path, b"")?;
+        let allocs = response.json()?;
+        if allocs.as_array().is_some_and(|allocs| allocs.iter().any(|alloc| alloc["ClientStatus"] == "running")) {
+            let took = start.elapsed();
+            api.send("DELETE", &format!("/v1/job/{id}?purge=true"), &Value::Null)?.json()?;
+            return Ok(took);
+        }
+        index = response.index;
+        ensure!(start.elapsed() < Duration::from_secs(20), "{id} does not run: {allocs}");
+    }
+}
+
+/// The time from `start` until an agent has a ready node.
+pub fn time_until_ready(api: Api, start: Instant) -> Result<Duration> {
+    while !api.nodes().is_ok_and(|nodes| nodes.iter().any(Node::is_ready)) {
+        ensure!(start.elapsed() < Duration::from_secs(60), "the agent has no ready node");
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    Ok(start.elapsed())
 }
