@@ -5,6 +5,8 @@ mod examples;
 mod foreign;
 mod go_flags;
 #[cfg(test)]
+mod help_tests;
+#[cfg(test)]
 mod reference;
 
 use std::ffi::OsString;
