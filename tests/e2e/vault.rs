@@ -123,6 +123,18 @@ fn wait_event(agent: &Agent, job: &str, expected: &str) {
     });
 }
 
+/// Waits until the time that is left to the token has grown.
+fn wait_renewal(vault: &dyn TestVault, token: &str) {
+    let mut least = u64::MAX;
+    wait_for("the token is renewed", SOON, || {
+        let (status, response) = ask(vault, token, "GET", "auth/token/lookup-self", &Value::Null);
+        let left = response["data"]["ttl"].as_u64().with_context(|| format!("{status} {response}"))?;
+        least = least.min(left);
+        ensure!(left > least, "{left} s are left");
+        Ok(())
+    });
+}
+
 /// The file with the task's token.
 fn token_file(agent: &Agent, job: &str) -> Result<PathBuf> {
     let alloc = agent.api().allocs(job)?.first().context("no allocation")?.id.clone();
@@ -146,7 +158,7 @@ fn secrets_follow_vault(vault: &dyn TestVault) {
         "auth/jwt-nomad/role/short",
         &json!({
             "role_type": "jwt", "bound_audiences": ["vault.io"], "user_claim": "sub", "claim_mappings": claims,
-            "token_policies": ["nomad-workloads"], "token_period": 3,
+            "token_policies": ["nomad-workloads"], "token_period": 12,
         }),
     );
 
@@ -158,11 +170,13 @@ fn secrets_follow_vault(vault: &dyn TestVault) {
     put_secret(vault, "web/db", &json!({ "password": "two" }));
     wait_output(&agent, "web", "got one k\ngot two k\n");
 
-    // Another agent goes on with the same token, which would have expired long ago without renewal.
+    // Another agent goes on with the same token. Right after a renewal, the token has a whole period for the restart.
     let file = token_file(&agent, "web").unwrap();
     let token = std::fs::read_to_string(&file).unwrap();
+    wait_renewal(vault, &token);
     agent.kill();
     agent.start();
+    wait_renewal(vault, &token);
     put_secret(vault, "web/db", &json!({ "password": "three" }));
     wait_output(&agent, "web", "got one k\ngot two k\ngot three k\n");
     assert_eq!(std::fs::read_to_string(&file).unwrap(), token);

@@ -144,7 +144,10 @@ impl Contents {
             return refused(StatusCode::FORBIDDEN, "permission denied");
         }
         match (path, held) {
-            ("auth/token/lookup-self", _) => (StatusCode::OK, json!({ "data": {} })),
+            ("auth/token/lookup-self", _) => {
+                let left = held.map(|(end, _)| end.saturating_duration_since(Instant::now()));
+                (StatusCode::OK, json!({ "data": { "ttl": left.unwrap_or_default().as_secs() } }))
+            }
             ("auth/token/revoke-self", _) => {
                 self.tokens.remove(token);
                 (StatusCode::NO_CONTENT, Value::Null)
