@@ -4,8 +4,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
-/// Time between two checks of a condition.
-const INTERVAL: Duration = Duration::from_millis(20);
+/// Between these limits, the pause between two checks is a twentieth of the time waited so far. Checks of a long wait
+/// would otherwise take more CPU time than the agents that they wait for.
+const MIN_PAUSE: Duration = Duration::from_millis(10);
+const MAX_PAUSE: Duration = Duration::from_millis(100);
 
 /// Calls `check` until it returns `Ok`, and returns that value. `what` completes the sentence "timed out waiting until
 /// ..".
@@ -24,12 +26,12 @@ pub fn wait_for<T>(what: &str, timeout: Duration, check: impl FnMut() -> Result<
 
 /// [`wait_for`] that returns the last error after `timeout`.
 pub fn try_wait_for<T, E>(timeout: Duration, mut check: impl FnMut() -> Result<T, E>) -> Result<T, E> {
-    let deadline = Instant::now() + timeout;
+    let start = Instant::now();
     loop {
         match check() {
             Ok(value) => return Ok(value),
-            Err(error) if Instant::now() >= deadline => return Err(error),
-            Err(_) => std::thread::sleep(INTERVAL),
+            Err(error) if start.elapsed() >= timeout => return Err(error),
+            Err(_) => std::thread::sleep((start.elapsed() / 20).clamp(MIN_PAUSE, MAX_PAUSE)),
         }
     }
 }
