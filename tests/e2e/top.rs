@@ -63,8 +63,8 @@ fn log_shell_and_restart_are_a_key_away() {
     type_and_see("l", "hello from web");
     type_and_see("q", "[1 Jobs]");
     type_and_see("\r", &alloc.id[..8]);
-    // The prompt of root's shell.
-    type_and_see("e", "# ");
+    let prompt = if nix::unistd::Uid::effective().is_root() { "# " } else { "$ " };
+    type_and_see("e", prompt);
     type_and_see("echo in-$NOMAD_TASK_NAME\r", "in-app");
     type_and_see("exit\r", "[2 Allocations]");
     type_and_see("r", "Restart web.main[0]?");

@@ -93,6 +93,20 @@ parameters {
 "#;
 
 #[test]
+fn each_server_creates_and_deletes_a_volume() {
+    let cluster = Cluster::builder().servers(3).clients(1).start();
+    let spec = cluster.dir().join("volume.hcl");
+    fs::write(&spec, VOLUME).unwrap();
+    // Only one server has a session with the node. The others must forward the request.
+    for server in &cluster.servers {
+        server.cli().ok(["volume".as_ref(), "create".as_ref(), spec.as_os_str()]);
+        let volumes = server.api().get("/v1/volumes?type=host").unwrap();
+        server.cli().ok(["volume", "delete", volumes[0]["ID"].as_str().unwrap()]);
+        assert_eq!(server.api().get("/v1/volumes?type=host").unwrap(), serde_json::json!([]));
+    }
+}
+
+#[test]
 fn volumes_keep_their_data_and_every_agent_gives_access_to_tasks() {
     let shared = tempfile::tempdir().unwrap();
     fs::write(shared.path().join("word"), "shared\n").unwrap();
@@ -102,13 +116,6 @@ fn volumes_keep_their_data_and_every_agent_gives_access_to_tasks() {
     let cli = cluster.cli();
 
     let spec = cluster.dir().join("volume.hcl");
-    // Only one server has a session with the node. The others must forward the request.
-    for server in &cluster.servers {
-        fs::write(&spec, VOLUME.replace("ledger", "spare")).unwrap();
-        server.cli().ok(["volume".as_ref(), "create".as_ref(), spec.as_os_str()]);
-        let spare = server.api().get("/v1/volumes?type=host").unwrap();
-        server.cli().ok(["volume", "delete", spare[0]["ID"].as_str().unwrap()]);
-    }
     fs::write(&spec, VOLUME).unwrap();
     cli.ok(["volume".as_ref(), "create".as_ref(), spec.as_os_str()]);
     let volumes = wait_for("the volume is ready", SOON, || {
