@@ -5,32 +5,34 @@ export CARGO_TARGET_DIR ?= $(HOME)/.cache/orch-target
 export PATH := $(HOME)/.cargo/bin:$(PATH)
 # A build that cannot make the web UI fails, instead of leaving it out.
 export ORCH_UI := required
+# Incremental state makes a first build slower by a third. Export CARGO_INCREMENTAL=1 if you edit and build in a loop.
+export CARGO_INCREMENTAL ?= 0
 
 DEBUG_BIN := $(CARGO_TARGET_DIR)/debug/orch
 RELEASE_BIN := $(CARGO_TARGET_DIR)/release/orch
 PACKAGES ?= $(CARGO_TARGET_DIR)/packages
-# The profile of the test runner, as .config/nextest.toml describes it.
-PROFILE ?= $(if $(CI),ci,default)
 
-.PHONY: help setup setup-tests check test test-wasm-toolchains test-guest test-reboot test-kms test-upgrade test-limits compare fuzz dist test-dist weight bench bench-nomad bench-ui ui-long simulate test-mutants chaos churn density edge demo demo-stop clean
+.PHONY: help setup setup-tests setup-system check test test-system cost test-wasm-toolchains test-guest test-reboot test-kms test-upgrade test-limits compare fuzz dist test-dist weight bench bench-nomad bench-ui ui-long simulate test-mutants chaos churn density edge demo demo-stop clean
 
 help:
 	@echo 'make demo       build, start a development agent with some examples, and print the address of its web UI'
 	@echo 'make demo-stop  end that agent and its tasks'
-	@echo 'make test       every test, in a fresh clone too'
+	@echo 'make test       the tests that need neither root nor other programs'
+	@echo 'make test-system  all other tests; needs root, and installs container engines, a browser and more'
 	@echo 'make test-wasm-toolchains  components built by the toolchains of Python and JavaScript'
 	@echo 'make test-guest  control groups of version 2 alone, and mounts of NFS and SMB, in an emulated machine'
 	@echo 'make test-kms   keys of real key management services, and secrets of OpenBao'
 	@echo 'make test-upgrade  upgrades a cluster of each release agent by agent, under writes'
 	@echo 'make test-limits  each limit of docs/limits.md, on an agent with 1 GiB; LIMIT=HCL for the cases with that in their name'
-	@echo 'make compare    puts the same cases to orch, Traefik, Nomad and Vault; `make test` uses their recorded answers'
+	@echo 'make compare    puts the same cases to orch, Traefik, Nomad and Vault; `make test-system` uses their recorded answers'
 	@echo 'make fuzz       damaged input for each parser; FOR=10m for each, TARGET=templates for one'
 	@echo 'make check      format, dependencies, lints, types of the web UI, doctests, documentation: what CI runs before the tests'
 	@echo 'make dist       a tarball and a Debian package, for glibc 2.28 and later; tarballs of the client alone'
 	@echo 'make test-dist  installs, upgrades and removes those packages in a container with systemd'
 	@echo 'make weight     CPU time of a cold build and size of the code, by crate; PROFILE=release for that profile'
+	@echo 'make cost       instructions of the hot operations; BESIDE=path/to/orch for ratios, PROFILE=release for that profile'
 	@echo 'make bench      the benchmarks, with a release build'
-	@echo 'make bench-nomad  one of them: registrations and lists of jobs, beside Nomad'
+	@echo 'make bench-nomad  one of them: the table of the README, beside Nomad'
 	@echo 'make bench-ui   one of them: the web UI with 10,000 allocations, beside that of Nomad'
 	@echo 'make ui-long    the same, with 10 minutes of changes before the heap is measured'
 	@echo 'make simulate   200 seeds of the simulation; SEEDS=200..5000 for others'
@@ -41,16 +43,20 @@ help:
 	@echo 'make edge       one of them: 10,000 nodes, a slow link, reboots, idle traffic; PARTS=fleet for one; takes an hour'
 	@echo 'make test-reboot  cuts the power of a node in an emulated machine, whose clock is then in 1970'
 
-# npm fetches the libraries of the web UI. Python and Redis are what tests and examples run as tasks;
-# setup-tests adds the test runner and the programs that only tests need.
-setup setup-tests:
-	@.ci/setup $(if $(filter setup-tests,$@),tests)
+# npm fetches the libraries of the web UI, and examples run Python as tasks.
+setup:
+	@.ci/setup
 
-check: setup-tests
+# setup-tests adds the test runner, setup-system also the programs that tests work with.
+setup-tests setup-system:
+	@.ci/setup $(@:setup-%=%)
+
+check:
 	@.ci/setup check
 	cargo fmt --all --check
 	cat tests/simulation/mutants/*.patch | git apply --check
-	npm run --silent --prefix server/ui check
+	cargo build --locked
+	ORCH_BIN=$(DEBUG_BIN) npm run --silent --prefix server/ui check
 	cargo deny check --hide-inclusion-graph bans licenses sources
 	cargo clippy --workspace --all-targets --locked -- -D warnings
 	cargo test --workspace --doc --locked
@@ -60,22 +66,26 @@ check: setup-tests
 
 test: setup-tests
 	cargo build --locked
-	ORCH_BIN=$(DEBUG_BIN) cargo nextest run --workspace --locked --profile $(PROFILE) --test-threads $$((2 * $$(nproc)))
+	@ORCH_BIN=$(DEBUG_BIN) .ci/test basic
 
-test-wasm-toolchains: setup-tests
+test-system: setup-system
+	cargo build --locked
+	@ORCH_BIN=$(DEBUG_BIN) .ci/test system
+
+test-wasm-toolchains: setup-system
 	@.ci/setup toolchains
 	cargo build --locked
 	ORCH_BIN=$(DEBUG_BIN) cargo nextest run --locked -p orch-tests --test toolchains --ignore-default-filter
 
 # In a directory of their own, because OpenBao takes 75 MB.
-test-kms: setup-tests
+test-kms: setup-system
 	@.ci/setup kms $(CARGO_TARGET_DIR)/kms
 	PATH=$(CARGO_TARGET_DIR)/kms/bin:$$PATH cargo nextest run --locked -p orch-kms --test real --ignore-default-filter
 	cargo build --locked
 	PATH=$(CARGO_TARGET_DIR)/kms/bin:$$PATH ORCH_BIN=$(DEBUG_BIN) \
 	    cargo nextest run --locked -p orch-tests --test e2e --ignore-default-filter needs_openbao
 
-compare: setup-tests
+compare: setup-system
 	@.ci/setup peers $(CARGO_TARGET_DIR)/peers
 	cargo build --locked
 	ORCH_PEERS=$(CARGO_TARGET_DIR)/peers/bin ORCH_BIN=$(DEBUG_BIN) cargo nextest run --locked -p orch-tests --test e2e compare::
@@ -84,7 +94,7 @@ FOR ?= 1m
 fuzz: setup
 	FUZZ_FOR=$(FOR) cargo test --locked -p orch-tests --test fuzz -- --nocapture $(TARGET)
 
-test-guest: setup-tests
+test-guest: setup-system
 	@set -o pipefail; built=$$(cargo test --workspace --locked --test it --no-run --message-format=json-render-diagnostics \
 	    | sed -nE '/(base\/host|drivers\/(supervisor|raw_exec|exec))\/tests\/it\/main.rs/s/.*"executable":"([^"]*)".*/\1/p') \
 	    && tests/guest/run $$built
@@ -114,16 +124,22 @@ test-dist:
 	@.ci/setup test-dist
 	packaging/test $(PACKAGES)
 
-# PROFILE is cargo's here, so the test runner's defaults do not count.
 weight: setup
-	@.ci/weight build $(filter-out default ci,$(PROFILE))
+	@.ci/weight build $(PROFILE)
+
+# PARTS=server selects one of server, client and proxy.
+cost: setup
+	@.ci/setup cost $(CARGO_TARGET_DIR)/valgrind
+	cargo build --locked $(if $(filter release,$(PROFILE)),--release -p orch)
+	ORCH_BIN=$(if $(filter release,$(PROFILE)),$(RELEASE_BIN),$(DEBUG_BIN)) ORCH_BESIDE=$(abspath $(BESIDE)) \
+	    PATH=$(CARGO_TARGET_DIR)/valgrind/bin:$$PATH cargo bench --locked --profile dev -p orch-tests --bench cost -- $(PARTS)
 
 # The other benchmarks take minutes, this one half an hour and more.
-bench: setup-tests
+bench: setup-system
 	cargo build --release --locked -p orch
 	ORCH_BIN=$(RELEASE_BIN) FAULTS=10 cargo bench --locked -p orch-tests
 
-bench-nomad bench-ui: setup-tests
+bench-nomad bench-ui: setup-system
 	@.ci/setup peers $(CARGO_TARGET_DIR)/peers
 	cargo build --release --locked -p orch
 	ORCH_PEERS=$(CARGO_TARGET_DIR)/peers/bin ORCH_BIN=$(RELEASE_BIN) cargo bench --locked -p orch-tests --bench $(@:bench-%=%)
@@ -149,6 +165,7 @@ edge: setup
 	    && ORCH_BIN=$(RELEASE_BIN) ORCH_CLIENT_BIN=$$client cargo bench --locked -p orch-tests --bench edge -- $(PARTS)
 
 demo: setup
+	@[ -x $(DEBUG_BIN) ] || echo 'The first build takes 10 to 20 minutes on two cores, and less on more.'
 	cargo build --locked
 	@.ci/demo start
 

@@ -110,7 +110,7 @@ impl Browser {
             .stdout(Stdio::null())
             .stderr(std::fs::File::create(&log).unwrap())
             .spawn()
-            .unwrap_or_else(|error| panic!("starting {BROWSER}, which `.ci/setup tests` installs: {error}"));
+            .unwrap_or_else(|error| panic!("starting {BROWSER}, which `.ci/setup system` installs: {error}"));
         Self { process, log }
     }
 

@@ -20,7 +20,7 @@ fn dev(cluster: &Cluster, hcl: &str) -> Agent {
 
 /// Runs `NAME.test.js`. Each of its waits has a deadline.
 pub(crate) fn browse(name: &str, cluster: &Cluster, agent: &Agent, variables: &[(&str, String)]) {
-    assert!(Path::new(UI).join("node_modules/playwright-core").exists(), "run `make setup-tests` first");
+    assert!(Path::new(UI).join("node_modules/playwright-core").exists(), "run `make setup-system` first");
     let status = Command::new("node")
         .arg(format!("{UI}/tests/{name}.test.js"))
         .env("ORCH_ADDR", format!("http://{}", agent.api().address()))

@@ -1,6 +1,6 @@
 //! WebAssembly components from Python and JavaScript, run as tasks.
 //!
-//! `make test-wasm-toolchains` runs these tests. They are not part of `make test`, because `build` downloads the
+//! `make test-wasm-toolchains` runs these tests. They are not part of `make test-system`, because `build` downloads the
 //! toolchains.
 
 #![allow(clippy::unwrap_used, reason = "tests")]

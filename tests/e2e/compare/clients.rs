@@ -29,10 +29,10 @@ const DIFFERENT: [&str; 1] = [
     "test_event.py::test_get_event_stream_with_customized_topic",
 ];
 
-/// A directory that `.ci/setup tests` has filled.
+/// A directory that `.ci/setup system` has filled.
 pub(super) fn installed(name: &str) -> PathBuf {
     let directory = Path::new(&env::var_os("HOME").unwrap()).join(".cache/orch-tools").join(name);
-    assert!(directory.is_dir(), "{} is missing: run `make setup-tests`", directory.display());
+    assert!(directory.is_dir(), "{} is missing: run `make setup-system`", directory.display());
     directory
 }
 

@@ -12,7 +12,7 @@ use crate::PluginNode;
 async fn nomads_plugin_for_podman_passes_the_conformance_suite() {
     let program =
         Path::new(&std::env::var_os("HOME").unwrap()).join(".cache/orch-tools/podman-plugin/bin/nomad-driver-podman");
-    assert!(program.exists(), "{} is missing: run `make setup-tests`", program.display());
+    assert!(program.exists(), "{} is missing: run `make setup-system`", program.display());
     let engine = Engine::podman();
     let image = format!("localhost/{IMAGE}");
     engine.docker(&["tag", IMAGE, &image]);
