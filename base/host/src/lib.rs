@@ -3,7 +3,7 @@
 //! - [`process`] identifies processes so that a reused pid is noticed.
 //! - [`cgroup`] limits, measures and kills groups of processes.
 //! - [`limits`] has resource limits, [`oom`] the out-of-memory score.
-//! - [`signals`] and [`capabilities`] list names, [`users`] resolves users and groups.
+//! - [`signals`] and [`capabilities`] list names, [`users`] resolves users and groups, and [`confine`] changes to them.
 //! - [`mounts`] lists and unmounts file systems, [`files`] replaces files atomically, and [`checksum`] hashes them.
 //! - [`tree`] removes and measures directory trees without leaving them.
 //! - [`udp`] replies from the address that was asked.
@@ -19,6 +19,7 @@
 pub mod capabilities;
 pub mod cgroup;
 pub mod checksum;
+pub mod confine;
 pub mod files;
 pub mod limits;
 pub mod logs;

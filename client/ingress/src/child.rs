@@ -7,14 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use nix::unistd::{Gid, Uid, User, setgid, setgroups, setuid};
 use tokio::net::UnixStream;
-
-/// The user that the process becomes once it listens.
-const USER: &str = "nobody";
-
-/// Its user and group ID on all common distributions, for a system that lacks the user.
-const FALLBACK_ID: u32 = 65_534;
 
 /// Attempts to connect to a proxy that has just been started, with the pause between them.
 const START_ATTEMPTS: u32 = 200;
@@ -95,7 +88,7 @@ pub(crate) fn open_control(socket: &Path) -> Result<StdUnixListener, String> {
 
 /// The second half of [`settle`].
 pub(crate) fn become_unprivileged() -> Result<(), String> {
-    drop_privileges().map_err(|error| format!("cannot become the user {USER}: {error}"))
+    orch_host::confine::become_nobody().map_err(|error| format!("cannot become the user nobody: {}", error.errno))
 }
 
 /// Only the agent's user can connect.
@@ -108,22 +101,6 @@ fn listen(socket: &Path) -> std::io::Result<StdUnixListener> {
     std::fs::set_permissions(socket, std::fs::Permissions::from_mode(0o600))?;
     control.set_nonblocking(true)?;
     Ok(control)
-}
-
-fn drop_privileges() -> nix::Result<()> {
-    if !Uid::effective().is_root() {
-        return Ok(());
-    }
-    let (uid, gid) = unprivileged_ids(User::from_name(USER).ok().flatten().map(|user| (user.uid, user.gid)));
-    setgroups(&[])?;
-    setgid(gid)?;
-    setuid(uid)
-}
-
-/// The IDs to take, given those of [`USER`]. They are never root's.
-fn unprivileged_ids(of_user: Option<(Uid, Gid)>) -> (Uid, Gid) {
-    let usable = of_user.filter(|(uid, gid)| !uid.is_root() && gid.as_raw() != 0);
-    usable.unwrap_or((Uid::from_raw(FALLBACK_ID), Gid::from_raw(FALLBACK_ID)))
 }
 
 #[cfg(test)]
@@ -157,14 +134,5 @@ mod tests {
         let launcher = LateLauncher::default();
         assert!(connect(&launcher, "").await.is_err());
         assert_eq!(launcher.calls.into_inner(), 3);
-    }
-
-    #[test]
-    fn the_process_never_stays_root() {
-        let ids = |uid, gid| (Uid::from_raw(uid), Gid::from_raw(gid));
-        assert_eq!(unprivileged_ids(Some(ids(99, 98))), ids(99, 98));
-        for of_user in [None, Some(ids(0, 98)), Some(ids(99, 0))] {
-            assert_eq!(unprivileged_ids(of_user), ids(65_534, 65_534));
-        }
     }
 }

@@ -9,7 +9,9 @@ use landlock::{
 use nix::sys::prctl::set_no_new_privs;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::stat::{Mode, umask};
-use nix::unistd::{Gid, Uid, setgroups, setresgid, setresuid};
+use nix::unistd::Uid;
+use orch_host::confine::become_user;
+use orch_host::users::UserIds;
 
 use crate::config::ExtraPath;
 use crate::failure::{Failure, FailureKind};
@@ -82,8 +84,10 @@ pub(super) fn confine(spec: &FetchSpec, gaps: &mut Vec<ConfinementGap>) -> Resul
     }
     // Before the user changes: afterwards some of the paths cannot be opened.
     let ruleset = if spec.confinement.isolate { Some(ruleset_for(spec)?) } else { None };
-    if let Some((user, group)) = spec.confinement.user {
-        drop_privileges(Uid::from_raw(user), Gid::from_raw(group), gaps);
+    if let Some((uid, gid)) = spec.confinement.user
+        && let Err(error) = become_user(&UserIds { uid, gid, groups: Vec::new() })
+    {
+        gaps.push(ConfinementGap::User(error.to_string()));
     }
     match ruleset {
         None => {
@@ -166,17 +170,6 @@ fn add_extra_path(rules: RulesetCreated, extra: &ExtraPath) -> Result<RulesetCre
         access &= AccessFs::from_file(ABI_WANTED);
     }
     if access.is_empty() { Ok(rules) } else { rules.add_rule(PathBeneath::new(open, access)) }
-}
-
-fn drop_privileges(user: Uid, group: Gid, gaps: &mut Vec<ConfinementGap>) {
-    let mut note = |what: &str, result: nix::Result<()>| {
-        if let Err(error) = result {
-            gaps.push(ConfinementGap::User(format!("cannot change the {what}: {error}")));
-        }
-    };
-    note("supplementary groups", setgroups(&[]));
-    note("group", setresgid(group, group, group));
-    note("user", setresuid(user, user, user));
 }
 
 fn make_directories(scratch: &Path) -> Result<(), Failure> {

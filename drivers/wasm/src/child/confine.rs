@@ -8,8 +8,7 @@ use landlock::{
     ABI, Access, AccessFs, AccessNet, BitFlags, NetPort, PathBeneath, PathFd, Ruleset, RulesetAttr, RulesetCreatedAttr,
     RulesetError, RulesetStatus, Scope,
 };
-use nix::unistd::{Gid, Uid, setgroups, setresgid, setresuid};
-use orch_host::users::UserIds;
+use orch_host::confine::become_user;
 
 use super::grants::OpenDir;
 use crate::plan::RunPlan;
@@ -54,7 +53,7 @@ pub(super) fn confine(plan: &RunPlan, dirs: &[OpenDir]) -> Result<Vec<String>, S
         Err(error) => return Err(format!("cannot restrict the process with Landlock: {error}")),
     }
     if let Some(user) = &plan.user {
-        set_user(user).map_err(|error| format!("cannot change to user {}: {error}", user.uid))?;
+        become_user(user).map_err(|error| format!("cannot change to user {}: {}", user.uid, error.errno))?;
         // A process that changed its user is not dumpable, and cannot open /proc/self/fd, through which `Grants` opens
         // directories.
         nix::sys::prctl::set_dumpable(true).map_err(|error| format!("cannot make the process dumpable: {error}"))?;
@@ -93,14 +92,6 @@ fn restrict(plan: &RunPlan, dirs: &[OpenDir]) -> Result<RulesetStatus, RulesetEr
         }
     }
     Ok(rules.restrict_self()?.ruleset)
-}
-
-fn set_user(user: &UserIds) -> nix::Result<()> {
-    let groups: Vec<Gid> = user.groups.iter().copied().map(Gid::from_raw).collect();
-    let (uid, gid) = (Uid::from_raw(user.uid), Gid::from_raw(user.gid));
-    setgroups(&groups)?;
-    setresgid(gid, gid, gid)?;
-    setresuid(uid, uid, uid)
 }
 
 #[cfg(test)]
