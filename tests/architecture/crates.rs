@@ -121,6 +121,8 @@ pub(crate) const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-dns", &["orch-catalog", "orch-model", "orch-host"]),
     // Answers what others would ask Consul.
     ("orch-consul-api", &["orch-catalog", "orch-http-server", "orch-model"]),
+    // What the ingress and the relay share. A canary's share of requests is written like the tags of routes.
+    ("orch-proxy", &["orch-host", "orch-ingress-tags", "orch-model", "orch-tls"]),
     (
         "orch-ingress",
         &[
@@ -131,13 +133,12 @@ pub(crate) const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-dns",
             "orch-model",
             "orch-ingress-tags",
-            "orch-tls",
+            "orch-proxy",
             "orch-host",
             "orch-http-server",
         ],
     ),
-    // Chooses instances, and is started, like the proxy for ingress.
-    ("orch-relay", &["orch-catalog", "orch-dns", "orch-ingress", "orch-model"]),
+    ("orch-relay", &["orch-catalog", "orch-dns", "orch-model", "orch-proxy"]),
     // Knows namespaces, addresses and ports, not allocations.
     ("orch-network", &[]),
     // Decisions of a node without I/O, which the simulation shares with the client.
@@ -198,6 +199,8 @@ pub(crate) const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-server",
             "orch-client",
             "orch-ingress",
+            // The keys of `servers_transport` blocks, and the addresses that proxies may reach.
+            "orch-proxy",
             "orch-template",
             "orch-http",
             "orch-tls", // The names of TLS versions and cipher suites.
@@ -280,6 +283,7 @@ pub(crate) const WITHOUT_CYCLES: &[&str] = &[
     "client/devices",
     "client/ingress",
     "client/network",
+    "client/proxy",
     "client/relay",
     "client/template",
     "client/volumes",

@@ -84,7 +84,7 @@ pub(crate) fn template(text: &str) {
 
 /// The proxy must see the same response however the network cuts it.
 pub(crate) fn response(text: &str) {
-    let read = |piece: usize| orch_ingress::replay_response(text.as_bytes(), piece).ok();
+    let read = |piece: usize| orch_proxy::http1::replay::replay_response(text.as_bytes(), piece).ok();
     let whole = read(text.len() + 1);
     for piece in [1 + text.len() / 200, 7 + text.len() / 50] {
         assert_eq!(read(piece), whole, "in pieces of {piece} bytes");

@@ -142,7 +142,7 @@ pub fn load(sources: &Sources, host: &Host) -> Result<Agent, Error> {
         client.dev = scratch_dir.is_some();
         client.network_address.take_if(|it| it.is_loopback() && sources.dev_extras.contains(&crate::DevExtra::Connect));
         client.http_tls = http.https.is_some();
-        client.upstream_addresses = orch_ingress::AddressPolicy {
+        client.upstream_addresses = orch_proxy::AddressPolicy {
             serves_loopback: ingress::is_on_loopback(client, host),
             denied_ports: http.listen.iter().chain([&common.addresses.rpc]).map(SocketAddr::port).collect(),
         };

@@ -5,7 +5,8 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use ipnet::IpNet;
-use orch_ingress::{CertificateFiles, Config, EntryPoint, MAX_ENTRY_POINTS, Transport};
+use orch_ingress::{CertificateFiles, Config, EntryPoint, MAX_ENTRY_POINTS};
+use orch_proxy::transport::Transport;
 
 use crate::host::Host;
 use crate::merged::{MergedSettings, Setting};

@@ -8,9 +8,9 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ::http::{Request, header::HOST};
+use orch_proxy::backend::Backend;
 use serde::Serialize;
 
-use crate::backend::Backend;
 use crate::table::RouteName;
 
 /// Lines that can wait to be written. More are left out: the log must not hold requests up.

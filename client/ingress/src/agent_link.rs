@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use orch_api::ingress::IngressSecrets;
+use orch_proxy::meter::Meters;
 use tokio::net::unix::OwnedWriteHalf;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{mpsc, watch};
@@ -17,7 +18,6 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::auth_services::AuthServices;
 use crate::builder::TableBuilder;
 use crate::control::{self, Report, Update};
-use crate::meter::Meters;
 use crate::ports;
 use crate::steps::Steps;
 use crate::table::Table;

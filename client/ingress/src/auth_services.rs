@@ -12,8 +12,9 @@ use orch_catalog::{Catalog, Instances, Interest, in_namespace};
 use orch_dns::ServiceName;
 use orch_ingress_tags::forward_auth_address;
 use orch_model::service::ServiceRegistration;
+use orch_proxy::AddressPolicy;
 
-use crate::{AddressPolicy, Config};
+use crate::Config;
 
 /// The agent's side: keeps the services followed.
 #[derive(Debug, Default)]

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use orch_ingress_tags::Operator;
 use orch_model::load::ServiceName;
 use orch_model::service::ServiceRegistration;
+use orch_proxy::meter::MeteredServices;
 use tokio::time::Instant;
 
 use crate::Config;
-use crate::meter::MeteredServices;
 use crate::service::{KnownService, ServiceKey, canonical};
 use crate::table::{PATIENCE, Route, Table, remove_foreign_hosts, remove_foreign_streams};
 

@@ -8,14 +8,14 @@ use std::time::Duration;
 use ::http::StatusCode;
 use orch_host::udp::{Peer, ServerSocket};
 use orch_model::load::TRAFFIC_INTERVAL;
+use orch_proxy::backend::{Backend, choose};
+use orch_proxy::meter::MeteredRequest;
 use tokio::net::UdpSocket;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::access_log::LoggedRequest;
-use crate::backend::{Backend, choose};
-use crate::meter::MeteredRequest;
 use crate::table::Table;
 use crate::traffic::{Exchange, Traffic};
 
@@ -169,7 +169,7 @@ mod tests {
         let entry_point = EntryPoint { name: "dns".into(), address, is_udp: true, is_tls: false, certificate: None };
         let config = Config {
             entry_points: vec![entry_point],
-            addresses: crate::AddressPolicy { serves_loopback: true, denied_ports: Vec::new() },
+            addresses: orch_proxy::AddressPolicy { serves_loopback: true, denied_ports: Vec::new() },
             ..Config::default()
         };
         let mut builder = TableBuilder::new(Arc::new(config));
@@ -216,7 +216,8 @@ mod tests {
         let entry_point = EntryPoint { name: "dns".into(), address, is_udp: true, is_tls: false, certificate: None };
         let mut builder = TableBuilder::new(Arc::new(Config { entry_points: vec![entry_point], ..Config::default() }));
         let tags = vec!["traefik.enable=true".to_owned(), "traefik.udp.routers.d.entrypoints=dns".to_owned()];
-        let (mut meters, on_demand) = (crate::meter::Meters::default(), Some(OnDemand { tags, ..OnDemand::default() }));
+        let (mut meters, on_demand) =
+            (orch_proxy::meter::Meters::default(), Some(OnDemand { tags, ..OnDemand::default() }));
         meters.configure(vec![MeteredService { name: "dns".into(), on_demand, ..MeteredService::default() }]);
         builder.set_metered(meters.services());
         builder.update([].into(), false);

@@ -13,22 +13,23 @@ use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use orch_failure::Backoff;
 use orch_ingress_tags::{Scheme, Target};
+use orch_proxy::FastMap;
+use orch_proxy::backend::{Backend, choose};
+use orch_proxy::body::is_grpc;
+use orch_proxy::connect::{CONNECT_TIMEOUT, Failure, is_tls_failure};
+use orch_proxy::http1::InstanceRequest;
+use orch_proxy::transport::{Clients, Transport};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::Config;
 use crate::access_log::LoggedRequest;
-use crate::backend::{Backend, choose};
-use crate::body::is_grpc;
-use crate::connect::{CONNECT_TIMEOUT, Failure};
-use crate::http1::InstanceRequest;
 use crate::request::{Connection, HttpConnection, Outgoing, Pending, remove_hop_by_hop};
 use crate::response::{Content, Reply, ResponseBody, body_kind, is_server_error, refusal};
 use crate::steps::Steps;
 use crate::table::{Route, Service, Table};
 use crate::tls::CertificateStore;
 use crate::traffic::{Exchange, Traffic};
-use crate::transport::{Clients, is_tls_failure};
-use crate::{Config, FastMap, Transport};
 
 /// Requests that wait for an instance at the same time; others are answered at once.
 const MAX_WAITING: usize = 10_000;

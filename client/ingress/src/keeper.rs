@@ -11,6 +11,7 @@ use orch_catalog::{Catalog, Instances, Interest};
 use orch_ingress_tags::ask_for_ingress;
 use orch_model::load::{Load, MeteredService, ProxyKind};
 use orch_model::service::ServiceRegistration;
+use orch_proxy::child::{Launcher, reach};
 use tokio::net::UnixStream;
 use tokio::net::unix::OwnedWriteHalf;
 use tokio::sync::{mpsc, watch};
@@ -19,7 +20,6 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
 use crate::auth_services::FollowedAuthServices;
-use crate::child::{Launcher, reach};
 use crate::control::{self, Certificates, Report, Series, Update};
 use crate::table::PATIENCE;
 use crate::{CertificateFiles, Config, metrics, ports};

@@ -12,6 +12,7 @@ use futures::FutureExt as _;
 use hyper::service::service_fn;
 use orch_host::udp::ServerSocket;
 use orch_http_server::FIRST_REQUEST_TIMEOUT;
+use orch_proxy::child;
 use rustls::ServerConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
@@ -34,7 +35,7 @@ use crate::stream::{self, Hello, Kind};
 use crate::table::Table;
 use crate::tls::{ACME_PROTOCOL, CertificateStore};
 use crate::traffic::Traffic;
-use crate::{Config, EntryPoint, child, datagram, ports, proxy_protocol, tls};
+use crate::{Config, EntryPoint, datagram, ports, proxy_protocol, tls};
 
 /// The first argument of a process that has to run [`child_main`]. A file with its configuration follows, and the path of the
 /// socket where the agent connects.

@@ -10,9 +10,9 @@ use ::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Ur
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use orch_ingress_tags::{IpStrategy, Subject};
+use orch_proxy::backend::Backend;
+use orch_proxy::body::RequestBody;
 
-use crate::backend::Backend;
-use crate::body::RequestBody;
 use crate::table::{Route, Service, Table};
 use crate::{Config, path};
 

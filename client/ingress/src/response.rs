@@ -9,9 +9,9 @@ use ::http::{HeaderMap, Response, StatusCode};
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
+use orch_proxy::http1::InstanceBody;
+use orch_proxy::meter::BodyKind;
 
-use crate::http1::InstanceBody;
-use crate::meter::BodyKind;
 use crate::traffic::Exchange;
 
 /// The body of a response, with the record of its request, which is complete after the last byte.

@@ -11,12 +11,12 @@ use std::sync::Arc;
 use orch_ingress_tags::{Action, Declared, ForwardAuth, Middlewares, Operator, Router};
 use orch_model::load::ServiceOwner;
 use orch_model::service::ServiceRegistration;
+use orch_proxy::backend::Backend;
+use orch_proxy::meter::Metered;
 use tokio::time::Instant;
 
 use self::group::ServiceGroup;
 use crate::Config;
-use crate::backend::Backend;
-use crate::meter::Metered;
 use crate::table::{EntryPoints, Route, RouteName, Service};
 
 mod group;

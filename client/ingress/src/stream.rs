@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ::http::{HeaderMap, StatusCode};
 use orch_ingress_tags::{Action, RouterKind, Subject};
+use orch_proxy::backend::choose;
 use rustls::server::Acceptor;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, copy_bidirectional};
 use tokio::net::TcpStream;
@@ -13,7 +14,6 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::io::InspectReader;
 
 use crate::access_log::LoggedRequest;
-use crate::backend::choose;
 use crate::postgres;
 use crate::proxy_protocol::header;
 use crate::request::Connection;
@@ -205,14 +205,15 @@ mod tests {
 
     use orch_model::allocation::ServiceStatus;
     use orch_model::service::ServiceRegistration;
+    use orch_proxy::AddressPolicy;
     use rustls::crypto::aws_lc_rs;
     use rustls::{ClientConfig, ClientConnection, RootCertStore};
     use tokio::io::AsyncReadExt as _;
     use tokio::net::TcpListener;
 
     use super::*;
+    use crate::Config;
     use crate::builder::TableBuilder;
-    use crate::{AddressPolicy, Config};
 
     fn table_with(tags: &[&str], own: SocketAddr) -> Arc<Table> {
         let addresses = AddressPolicy { serves_loopback: true, denied_ports: Vec::new() };

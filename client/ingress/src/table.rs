@@ -6,11 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orch_ingress_tags::{Router, RouterKind, Subject, Target};
+use orch_proxy::FastMap;
+use orch_proxy::backend::Backend;
+use orch_proxy::meter::Metered;
 use tokio::time::Instant;
-
-use crate::FastMap;
-use crate::backend::Backend;
-use crate::meter::Metered;
 
 /// How long requests wait for a service without instances, such as one whose only instance is replaced.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use orch_proxy::FastMap;
+use orch_proxy::backend::OpenRequest;
+use orch_proxy::meter::MeteredRequest;
 use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use crate::FastMap;
 use crate::access_log::{AccessLog, LoggedRequest};
-use crate::backend::OpenRequest;
 use crate::control::Series;
-use crate::meter::MeteredRequest;
 use crate::table::RouteName;
 
 /// Status of requests whose client has gone before the response.

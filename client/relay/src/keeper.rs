@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use orch_catalog::{ChangedServices, Instances, Interest, ServiceChange};
 use orch_dns::Sources;
-use orch_ingress::AddressPolicy;
-use orch_ingress::child::{Launcher, connect};
 use orch_model::load::{Load, MeteredService, ProxyKind};
+use orch_proxy::AddressPolicy;
+use orch_proxy::child::{Launcher, connect};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tracing::{info, warn};

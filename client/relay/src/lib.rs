@@ -13,8 +13,7 @@ mod names;
 mod process;
 mod upstream;
 
-pub use orch_ingress::AddressPolicy;
-pub use orch_ingress::child::Launcher;
+pub use orch_proxy::AddressPolicy;
 
 pub use self::keeper::{Duties, Keeper};
 pub use self::listener::{Destination, Listener, Purpose};

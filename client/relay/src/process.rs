@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use orch_catalog::Catalog;
 use orch_dns::{Server, Sources};
-use orch_ingress::meter::{MeteredServices, Meters};
-use orch_ingress::{AddressPolicy, child};
+use orch_proxy::meter::{MeteredServices, Meters};
+use orch_proxy::{AddressPolicy, child};
 use tokio::net::{TcpListener, TcpStream, UdpSocket, UnixListener};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{broadcast, mpsc, watch};

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orch_catalog::{Catalog, Instances, Interest, in_nearest_namespace};
-use orch_ingress::AddressPolicy;
-use orch_ingress::backend::{Backend, OpenRequest, choose};
-use orch_ingress::meter::{Metered, MeteredRequest, MeteredServices};
 use orch_model::load::ServiceName;
 use orch_model::service::{ServiceRegistration, usable};
+use orch_proxy::AddressPolicy;
+use orch_proxy::backend::{Backend, OpenRequest, choose};
+use orch_proxy::meter::{Metered, MeteredRequest, MeteredServices};
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -124,9 +124,9 @@ fn candidates(destination: &Destination, instances: &[ServiceRegistration]) -> V
 #[cfg(test)]
 mod tests {
     use orch_catalog::ChangedServices;
-    use orch_ingress::meter::Meters;
     use orch_model::allocation::ServiceStatus;
     use orch_model::load::{MeteredService, OnDemand};
+    use orch_proxy::meter::Meters;
 
     use super::*;
 

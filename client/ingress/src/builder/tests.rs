@@ -269,7 +269,7 @@ async fn a_tcp_route_does_not_take_the_entry_point_of_another_namespace() {
 }
 
 fn set_metered(builder: &mut TableBuilder, services: Vec<MeteredService>) {
-    let mut meters = crate::meter::Meters::default();
+    let mut meters = orch_proxy::meter::Meters::default();
     meters.configure(services);
     builder.set_metered(meters.services());
 }
@@ -304,7 +304,7 @@ async fn canaries_get_the_share_of_the_present_step() {
         builder.update(BTreeMap::new(), false);
         let table = builder.build().0;
         let backends = &encrypted(&table, "x").service.backends;
-        assert!((0..50).all(|_| crate::backend::choose(backends, &[]).unwrap().id == expected));
+        assert!((0..50).all(|_| orch_proxy::backend::choose(backends, &[]).unwrap().id == expected));
     }
 }
 

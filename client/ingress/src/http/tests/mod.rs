@@ -35,7 +35,7 @@ impl TestProxy {
     async fn with_config(config: Config) -> Self {
         let (tables, table) = watch::channel(Arc::default());
         let config = Arc::new(Config {
-            addresses: crate::AddressPolicy { serves_loopback: true, denied_ports: Vec::new() },
+            addresses: orch_proxy::AddressPolicy { serves_loopback: true, denied_ports: Vec::new() },
             ..config
         });
         let steps = Arc::new(Steps::new(Arc::clone(&config)));

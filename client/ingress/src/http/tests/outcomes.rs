@@ -2,9 +2,9 @@
 
 use http_body_util::{BodyExt as _, Full};
 use orch_model::load::{MeteredService, Outcomes};
+use orch_proxy::meter::Meters;
 
 use super::*;
-use crate::meter::Meters;
 
 const GET: &str = "GET / HTTP/1.1\r\nhost: shop\r\nconnection: close\r\n\r\n";
 

@@ -2,8 +2,8 @@
 
 use std::io;
 
-use ::http::{HeaderMap, Method, StatusCode};
 use bytes::Bytes;
+use http::{HeaderMap, Method, StatusCode};
 
 use super::decode::{self, BodyDecoder, Head};
 

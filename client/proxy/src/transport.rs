@@ -1,16 +1,12 @@
 //! Encrypted connections to instances, with the operator's settings that Traefik calls a `serversTransport`.
 
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use rustls::ClientConfig;
 use rustls::pki_types::{CertificateDer, ServerName};
 use serde::{Deserialize, Serialize};
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
 
+use crate::connect::Encryption;
 use crate::{http1, http2};
 
 /// TLS settings for the instances of services that name them in their tags.
@@ -44,7 +40,7 @@ impl Transport {
     }
 
     /// New clients with these settings. Connections are never shared between transports.
-    pub(crate) fn clients(&self) -> Clients {
+    pub fn clients(&self) -> Clients {
         let mut config = if self.skips_verification {
             orch_tls::trust::unverified()
         } else {
@@ -58,35 +54,14 @@ impl Transport {
 }
 
 /// The connections of one thread to instances, without encryption or with one transport.
-pub(crate) struct Clients {
-    pub(crate) http1: http1::Client,
-    pub(crate) http2: Arc<http2::Pool>,
+#[derive(Debug)]
+pub struct Clients {
+    pub http1: http1::Client,
+    pub http2: Arc<http2::Pool>,
 }
 
 impl Clients {
-    pub(crate) fn plain() -> Self {
+    pub fn plain() -> Self {
         Self { http1: http1::Client::new(None), http2: Arc::new(http2::Pool::new(None)) }
     }
-}
-
-/// The client's side of TLS.
-#[derive(Clone)]
-pub(crate) struct Encryption {
-    config: Arc<ClientConfig>,
-    name: Option<ServerName<'static>>,
-}
-
-impl Encryption {
-    pub(crate) async fn connect(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
-        let name = match &self.name {
-            Some(name) => name.clone(),
-            None => stream.peer_addr()?.ip().into(),
-        };
-        TlsConnector::from(Arc::clone(&self.config)).connect(name, stream).await
-    }
-}
-
-/// Whether a connection has failed in its handshake: the certificate was rejected, or the instance does not speak TLS.
-pub(crate) fn is_tls_failure(error: &io::Error) -> bool {
-    error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>())
 }

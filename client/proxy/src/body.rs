@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use ::http::header::CONTENT_TYPE;
-use ::http::request::Parts;
-use ::http::{HeaderMap, Version};
 use bytes::Bytes;
+use http::header::CONTENT_TYPE;
+use http::request::Parts;
+use http::{HeaderMap, Version};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
@@ -23,12 +23,13 @@ const LINGER: Duration = Duration::from_secs(5);
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The body of a request. Copies share it, so that another attempt can send it as long as none of it was read.
-#[derive(Clone)]
-pub(crate) struct RequestBody {
+#[derive(Debug, Clone)]
+pub struct RequestBody {
     /// `None` if it is empty.
     shared: Option<Arc<Shared>>,
 }
 
+#[derive(Debug)]
 struct Shared {
     /// `None` after its end.
     incoming: Mutex<Option<Incoming>>,
@@ -83,7 +84,7 @@ impl Shared {
 
 /// The body of a request cannot be passed on.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum BodyError {
+pub enum BodyError {
     #[error(transparent)]
     Client(#[from] hyper::Error),
     #[error("the client has reset the stream before the end of the body")]
@@ -95,7 +96,7 @@ pub(crate) enum BodyError {
 }
 
 impl RequestBody {
-    pub(crate) fn new(body: Incoming, head: &Parts) -> Self {
+    pub fn new(body: Incoming, head: &Parts) -> Self {
         if body.is_end_stream() {
             return Self { shared: None };
         }
@@ -113,23 +114,23 @@ impl RequestBody {
         }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.shared.is_none()
     }
 
     /// Limits the body. Returns whether it can be within the limit.
-    pub(crate) fn limit(&self, bytes: u64) -> bool {
+    pub fn limit(&self, bytes: u64) -> bool {
         let Some(shared) = &self.shared else { return true };
         shared.left.store(bytes, Ordering::Relaxed);
         shared.hint.lower() <= bytes
     }
 
     /// Whether the client has broken it off, stalled, or sent it in an invalid form.
-    pub(crate) fn has_failed(&self) -> bool {
+    pub fn has_failed(&self) -> bool {
         self.shared.as_ref().is_some_and(|shared| shared.has_failed.load(Ordering::Relaxed))
     }
 
-    pub(crate) fn is_too_large(&self) -> bool {
+    pub fn is_too_large(&self) -> bool {
         self.shared.as_ref().is_some_and(|shared| shared.left.load(Ordering::Relaxed) == 0)
     }
 }
@@ -166,7 +167,7 @@ impl Body for RequestBody {
 }
 
 /// Whether the request needs HTTP/2. gRPC-Web does not.
-pub(crate) fn is_grpc(headers: &HeaderMap) -> bool {
+pub fn is_grpc(headers: &HeaderMap) -> bool {
     let rest = headers.get(CONTENT_TYPE).and_then(|kind| kind.as_bytes().strip_prefix(b"application/grpc"));
     rest.is_some_and(|rest| !rest.starts_with(b"-web"))
 }

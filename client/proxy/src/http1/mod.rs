@@ -8,28 +8,28 @@ mod body;
 mod decode;
 mod encode;
 mod pool;
-pub(crate) mod replay;
+pub mod replay;
 
 use std::io;
 use std::sync::Arc;
 
-use ::http::header::UPGRADE;
-use ::http::{Method, Response, StatusCode};
+use http::header::UPGRADE;
+use http::{Method, Response, StatusCode};
 use http_body::Body as _;
 use tokio::task::JoinHandle;
 
-pub(crate) use self::body::InstanceBody;
+pub use self::body::InstanceBody;
 use self::decode::Head;
-pub(crate) use self::encode::InstanceRequest;
+pub use self::encode::InstanceRequest;
 use self::pool::{Pool, Reader, Writer};
-use crate::connect::{Failure, LOST_AFTER, STREAM_LOST_AFTER};
-use crate::transport::Encryption;
+use crate::connect::{Encryption, Failure, LOST_AFTER, STREAM_LOST_AFTER};
 
 /// Bytes of a body that the kernel of any instance takes, even if the instance does not read.
 const SMALL_BODY: u64 = 32 << 10;
 
 /// The connections of one thread to instances.
-pub(crate) struct Client {
+#[derive(Debug)]
+pub struct Client {
     /// Notices soon that the machine of an instance is lost.
     small: Arc<Pool>,
     /// For requests that may have to wait until a busy instance reads them.
@@ -42,7 +42,7 @@ impl Client {
     }
 
     /// Sends a request, and returns the response when its head has arrived.
-    pub(crate) async fn send(&self, request: InstanceRequest<'_>) -> Result<Response<InstanceBody>, Failure> {
+    pub async fn send(&self, request: InstanceRequest<'_>) -> Result<Response<InstanceBody>, Failure> {
         let is_small = request.body.size_hint().upper().is_some_and(|bytes| bytes <= SMALL_BODY);
         let pool = if is_small && !request.headers.contains_key(UPGRADE) { &self.small } else { &self.streams };
         let mut idle = pool.take(request.address);

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-pub(crate) use self::request::BodyKind;
+pub use self::request::BodyKind;
 pub use self::request::{MeteredInstance, MeteredRequest};
 
 mod request;

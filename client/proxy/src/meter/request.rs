@@ -22,7 +22,7 @@ const ABANDONED_STALL_TIME: Duration = Duration::from_millis(250);
 
 /// Says whether the instance may pause within the body of a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum BodyKind {
+pub enum BodyKind {
     /// Its length is announced, so a stall is an error.
     Sized,
     /// A document or a stream. Only a comparison with other versions shows whether its stalls are normal.
@@ -115,14 +115,14 @@ impl MeteredRequest {
     }
 
     /// The response has a body that may stall. `kind` is only called if the request is metered.
-    pub(crate) fn watch_body(&mut self, kind: impl FnOnce() -> BodyKind) {
+    pub fn watch_body(&mut self, kind: impl FnOnce() -> BodyKind) {
         if let Some(request) = &mut self.0 {
             request.body = kind();
         }
     }
 
     /// The caller waits for more of the body, and the instance has sent none. Wakes the task when that becomes a stall.
-    pub(crate) fn body_pending(&mut self, context: &mut Context<'_>) {
+    pub fn body_pending(&mut self, context: &mut Context<'_>) {
         let Some(request) = self.0.as_mut().filter(|request| request.body != BodyKind::Stream) else { return };
         if request.silence.get_or_insert_with(|| Box::pin(sleep(STALL_TIME))).as_mut().poll(context).is_ready() {
             request.stall();
@@ -130,17 +130,17 @@ impl MeteredRequest {
     }
 
     /// The instance has sent more of the body, or its end.
-    pub(crate) fn body_advanced(&mut self) {
+    pub fn body_advanced(&mut self) {
         self.0.iter_mut().for_each(|request| request.silence = None);
     }
 
     /// The attempt has failed, before or after its response began.
-    pub(crate) fn failed(&mut self) {
+    pub fn failed(&mut self) {
         self.0.iter_mut().for_each(|request| request.fail());
     }
 
     /// The attempt says nothing about the instance.
-    pub(crate) fn excuse(&mut self) {
+    pub fn excuse(&mut self) {
         self.0.iter_mut().for_each(|request| request.settle());
     }
 

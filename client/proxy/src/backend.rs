@@ -28,12 +28,12 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 pub struct Backend {
     pub id: String,
     /// The value of sticky cookies. Visitors should not learn names of jobs and allocations from it.
-    pub(crate) cookie: String,
+    pub cookie: String,
     /// `host:port`.
-    pub(crate) address: String,
+    pub address: String,
     /// Version of its job.
-    pub(crate) version: u64,
-    pub(crate) is_canary: bool,
+    pub version: u64,
+    is_canary: bool,
     /// Set if the traffic of its group is counted.
     pub metered: Option<MeteredInstance>,
     /// Share of requests in percent that it gets together with others of this share.
@@ -46,7 +46,7 @@ pub struct Backend {
 
 /// A request that an instance is working on.
 #[derive(Debug)]
-pub struct OpenRequest(pub(crate) Arc<Backend>);
+pub struct OpenRequest(pub Arc<Backend>);
 
 impl Drop for OpenRequest {
     fn drop(&mut self) {
@@ -73,7 +73,7 @@ impl Backend {
     }
 
     /// Whether the state of this instance is worth to be kept for `other`.
-    pub(crate) fn is_like(&self, other: &Self) -> bool {
+    pub fn is_like(&self, other: &Self) -> bool {
         (self.version, self.is_canary, self.split) == (other.version, other.is_canary, other.split)
             && self.metered == other.metered
     }
@@ -90,14 +90,14 @@ impl Backend {
     }
 
     /// Leaves the instance out for a while: it has refused a connection.
-    pub(crate) fn pause(&self) {
+    pub fn pause(&self) {
         let before = self.refusals.fetch_add(1, Ordering::Relaxed);
         let pause = FIRST_PAUSE.saturating_mul(1 << before.min(5)).min(LONGEST_PAUSE);
         *self.paused_until.lock() = Some(Instant::now() + pause);
     }
 
     /// Logs why a request has failed, rate-limited by [`LOG_INTERVAL`].
-    pub(crate) fn log_failure(&self, service: &str, error: &Failure) {
+    pub fn log_failure(&self, service: &str, error: &Failure) {
         let mut logged = self.failure_logged.lock();
         if logged.is_none_or(|last| last.elapsed() >= LOG_INTERVAL) {
             *logged = Some(Instant::now());
@@ -106,7 +106,7 @@ impl Backend {
     }
 
     /// The instance has answered.
-    pub(crate) fn is_well(&self) {
+    pub fn is_well(&self) {
         if self.refusals.load(Ordering::Relaxed) > 0 {
             self.refusals.store(0, Ordering::Relaxed);
             *self.paused_until.lock() = None;

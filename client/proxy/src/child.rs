@@ -24,7 +24,7 @@ pub struct Launched {
 
 impl Launched {
     /// Describes a failure to reach the process.
-    pub(crate) fn unreachable(&self, error: &std::io::Error) -> String {
+    pub fn unreachable(&self, error: &std::io::Error) -> String {
         let dir = self.socket.parent().unwrap_or(&self.socket).display();
         format!("cannot connect to it: {error}; the reason may be in its log in {dir}")
     }
@@ -52,7 +52,7 @@ pub async fn connect(launcher: &dyn Launcher, config: &str) -> Result<UnixStream
 }
 
 /// The same, and returns the process too.
-pub(crate) async fn reach(launcher: &dyn Launcher, config: &str) -> Result<(UnixStream, Launched), String> {
+pub async fn reach(launcher: &dyn Launcher, config: &str) -> Result<(UnixStream, Launched), String> {
     let mut launched = launcher.ensure_running(config).await?;
     let mut attempts = 0;
     loop {
@@ -77,7 +77,7 @@ pub fn settle(socket: &Path) -> Result<StdUnixListener, String> {
 }
 
 /// The first half of [`settle`].
-pub(crate) fn open_control(socket: &Path) -> Result<StdUnixListener, String> {
+pub fn open_control(socket: &Path) -> Result<StdUnixListener, String> {
     // Each connection takes two descriptors, and the limit that processes begin with is low.
     let raised =
         getrlimit(Resource::RLIMIT_NOFILE).and_then(|(_, most)| setrlimit(Resource::RLIMIT_NOFILE, most, most));
@@ -87,7 +87,7 @@ pub(crate) fn open_control(socket: &Path) -> Result<StdUnixListener, String> {
 }
 
 /// The second half of [`settle`].
-pub(crate) fn become_unprivileged() -> Result<(), String> {
+pub fn become_unprivileged() -> Result<(), String> {
     orch_host::confine::become_nobody().map_err(|error| format!("cannot become the user nobody: {}", error.errno))
 }
 

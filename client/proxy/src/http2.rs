@@ -7,7 +7,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::http::{Request, Response};
+use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -19,8 +19,7 @@ use tokio_util::either::Either;
 
 use crate::FastMap;
 use crate::body::RequestBody;
-use crate::connect::{CONNECT_TIMEOUT, Failure, STREAM_LOST_AFTER, open};
-use crate::transport::Encryption;
+use crate::connect::{CONNECT_TIMEOUT, Encryption, Failure, STREAM_LOST_AFTER, open};
 
 /// A node that is gone ends no connection, so one with open requests is pinged.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
@@ -29,7 +28,8 @@ const PING_TIMEOUT: Duration = Duration::from_secs(7);
 /// Empty while the connection is being opened.
 type Slot = Arc<OnceCell<SendRequest<RequestBody>>>;
 
-pub(crate) struct Pool {
+#[derive(Debug)]
+pub struct Pool {
     /// By address of the instance.
     connections: Mutex<FastMap<String, Slot>>,
     tls: Option<Encryption>,
@@ -41,7 +41,7 @@ impl Pool {
     }
 
     /// Sends a request, and returns the response when its head has arrived.
-    pub(crate) async fn send(
+    pub async fn send(
         self: &Arc<Self>,
         address: &str,
         request: Request<RequestBody>,

@@ -2,10 +2,10 @@
 
 use std::io;
 
-use ::http::header::{CONTENT_LENGTH, HOST, TRANSFER_ENCODING};
-use ::http::{HeaderMap, Method};
 use bytes::{Buf as _, Bytes};
 use futures::FutureExt as _;
+use http::header::{CONTENT_LENGTH, HOST, TRANSFER_ENCODING};
+use http::{HeaderMap, Method};
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
 use tokio::io::AsyncWriteExt as _;
@@ -17,13 +17,14 @@ use crate::body::RequestBody;
 pub(super) const BAD_BODY: io::ErrorKind = io::ErrorKind::InvalidInput;
 
 /// A request for one instance. The types of its parts allow no line breaks.
-pub(crate) struct InstanceRequest<'a> {
+#[derive(Debug)]
+pub struct InstanceRequest<'a> {
     /// `host:port`.
-    pub(crate) address: &'a str,
-    pub(crate) method: &'a Method,
-    pub(crate) path: &'a ::http::uri::PathAndQuery,
-    pub(crate) headers: &'a HeaderMap,
-    pub(crate) body: &'a RequestBody,
+    pub address: &'a str,
+    pub method: &'a Method,
+    pub path: &'a http::uri::PathAndQuery,
+    pub headers: &'a HeaderMap,
+    pub body: &'a RequestBody,
 }
 
 impl InstanceRequest<'_> {

@@ -1,10 +1,10 @@
 //! Connections to instances, kept between requests. Each thread of the proxy has its own.
 
-use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
+use std::{fmt, io};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -13,8 +13,7 @@ use tokio::time::timeout;
 use tokio_util::io::poll_read_buf;
 
 use crate::FastMap;
-use crate::connect::{CONNECT_TIMEOUT, open};
-use crate::transport::Encryption;
+use crate::connect::{CONNECT_TIMEOUT, Encryption, open};
 
 /// How often idle connections are checked for having been closed.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -72,6 +71,12 @@ struct Idle {
     reader: Box<Reader>,
     writer: Writer,
     sweeps: u8,
+}
+
+impl fmt::Debug for Pool {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Pool").finish_non_exhaustive()
+    }
 }
 
 impl Pool {

@@ -1,14 +1,19 @@
-//! Opens TCP connections to instances.
+//! Opens connections to instances, with or without TLS.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 
 /// Time for an instance to accept a connection.
-pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time after which an instance is given up whose machine acknowledges no data.
 pub(crate) const LOST_AFTER: Duration = Duration::from_secs(12);
 /// The same for connections that carry much data. The kernel also gives up an instance that lives but does not read.
@@ -16,7 +21,7 @@ pub(crate) const STREAM_LOST_AFTER: Duration = Duration::from_secs(300);
 
 /// An instance has not answered.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Failure {
+pub enum Failure {
     /// Nothing was sent.
     #[error("cannot connect: {0}")]
     Refused(#[source] io::Error),
@@ -34,4 +39,26 @@ pub(crate) async fn open(address: &str, lost_after: Duration) -> io::Result<TcpS
     let keepalive = TcpKeepalive::new().with_time(lost_after / 3).with_interval(lost_after / 3).with_retries(2);
     socket.set_tcp_keepalive(&keepalive)?;
     Ok(stream)
+}
+
+/// The client's side of TLS.
+#[derive(Debug, Clone)]
+pub(crate) struct Encryption {
+    pub(crate) config: Arc<ClientConfig>,
+    pub(crate) name: Option<ServerName<'static>>,
+}
+
+impl Encryption {
+    pub(crate) async fn connect(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+        let name = match &self.name {
+            Some(name) => name.clone(),
+            None => stream.peer_addr()?.ip().into(),
+        };
+        TlsConnector::from(Arc::clone(&self.config)).connect(name, stream).await
+    }
+}
+
+/// Whether a connection has failed in its handshake: the certificate was rejected, or the instance does not speak TLS.
+pub fn is_tls_failure(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>())
 }

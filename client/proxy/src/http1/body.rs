@@ -1,9 +1,9 @@
 //! The body of an instance's response.
 
-use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::{fmt, io};
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
@@ -14,11 +14,17 @@ use super::decode::BodyDecoder;
 use super::pool::{Pool, Reader};
 
 /// Reads a body from its connection. The connection returns to the pool after the last byte; dropping the body earlier closes it.
-pub(crate) struct InstanceBody {
+pub struct InstanceBody {
     decoder: BodyDecoder,
     connection: Option<(Box<Reader>, Upload)>,
     /// `None` if no other request can follow on the connection.
     pool: Option<Arc<Pool>>,
+}
+
+impl fmt::Debug for InstanceBody {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("InstanceBody").finish_non_exhaustive()
+    }
 }
 
 impl InstanceBody {
@@ -40,7 +46,7 @@ impl InstanceBody {
     }
 
     /// The connection after the status 101, which carries another protocol from now on.
-    pub(crate) fn into_upgraded(self) -> Option<impl AsyncRead + AsyncWrite + Unpin + Send> {
+    pub fn into_upgraded(self) -> Option<impl AsyncRead + AsyncWrite + Unpin + Send> {
         let (reader, Upload::Complete(writer)) = self.connection? else { return None };
         Some(tokio::io::join(io::Cursor::new(reader.unread).chain(reader.stream), writer))
     }

@@ -1,0 +1,26 @@
+//! The code that the ingress and the relay share: passing traffic on to the instances of a service, in a child of the agent.
+//!
+//! - [`backend`] balances between instances, and [`meter`] counts their traffic for the autoscaler.
+//! - [`http1`] and [`http2`] are the clients for instances, with the TLS settings of a [`transport`]. They send a request's
+//!   [`body`], and open every connection through [`connect`].
+//! - [`child`] starts the process, and connects it with the agent.
+//!
+//! This crate knows no routes, middlewares or listeners. Its code runs for every proxied request, so count each allocation
+//! and lock that you add.
+
+#![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
+
+mod address;
+pub mod backend;
+pub mod body;
+pub mod child;
+pub mod connect;
+pub mod http1;
+pub mod http2;
+pub mod meter;
+pub mod transport;
+
+pub use self::address::AddressPolicy;
+
+/// A map that each request looks into. Clients cannot choose its keys, so a cheap hash is safe.
+pub type FastMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::RandomState>;
