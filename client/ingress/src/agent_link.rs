@@ -8,16 +8,15 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use orch_api::ingress::IngressSecrets;
+use orch_proxy::link::{Link, receive_if_linked};
 use orch_proxy::meter::Meters;
-use tokio::net::unix::OwnedWriteHalf;
 use tokio::net::{UnixListener, UnixStream};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
-use tokio_util::task::AbortOnDropHandle;
 
 use crate::auth_services::AuthServices;
 use crate::builder::TableBuilder;
-use crate::control::{self, Report, Update};
+use crate::messages::{READ_AHEAD, Report, Update};
 use crate::ports;
 use crate::steps::Steps;
 use crate::table::Table;
@@ -38,35 +37,6 @@ pub(crate) struct AgentPort {
     pub(crate) sockets: Vec<OwnedFd>,
 }
 
-/// The agent that has connected last.
-struct Agent {
-    updates: mpsc::Receiver<Update>,
-    writer: OwnedWriteHalf,
-    _reader: AbortOnDropHandle<()>,
-}
-
-impl Agent {
-    fn new(stream: UnixStream) -> Self {
-        let (mut reader, writer) = stream.into_split();
-        let (sender, updates) = mpsc::channel(1);
-        let read_all = async move {
-            while let Ok(update) = control::receive(&mut reader).await {
-                if sender.send(update).await.is_err() {
-                    return;
-                }
-            }
-        };
-        Self { updates, writer, _reader: AbortOnDropHandle::new(tokio::spawn(read_all)) }
-    }
-}
-
-async fn next_update(agent: &mut Option<Agent>) -> Option<Update> {
-    match agent {
-        Some(agent) => agent.updates.recv().await,
-        None => std::future::pending().await,
-    }
-}
-
 /// Serves what the agent says last. While there is no agent, goes on with that.
 pub(crate) async fn follow(
     AgentPort { listener, first, sockets }: AgentPort,
@@ -79,7 +49,8 @@ pub(crate) async fn follow(
     listener.set_nonblocking(true)?;
     first.set_nonblocking(true)?;
     let control = UnixListener::from_std(listener)?;
-    let mut agent = Some(Agent::new(UnixStream::from_std(first)?));
+    // The agent that has connected last.
+    let mut agent = Some(Link::<Update>::new(UnixStream::from_std(first)?, READ_AHEAD));
     let (mut secrets, mut certificate_problems) = (IngressSecrets::default(), Vec::new());
     let mut reported: Option<BTreeSet<String>> = None;
     let mut meters = Meters::default();
@@ -91,13 +62,13 @@ pub(crate) async fn follow(
                 Ok((stream, _)) => {
                     // The agent connects again after a failure.
                     if ports::exchange(&stream, &sockets).await.is_ok() {
-                        (agent, reported) = (Some(Agent::new(stream)), None);
+                        (agent, reported) = (Some(Link::new(stream, READ_AHEAD)), None);
                     }
                     continue;
                 }
                 Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
             },
-            update = next_update(&mut agent) => match update {
+            update = receive_if_linked(agent.as_mut()) => match update {
                 Some(update) => {
                     if let Some(mut given) = update.certificates {
                         // An agent that has restarted has none until a server answers.
@@ -153,7 +124,7 @@ pub(crate) async fn follow(
     }
 }
 
-async fn report(agent: &mut Option<Agent>, report: &Report) -> bool {
+async fn report(agent: &mut Option<Link<Update>>, report: &Report) -> bool {
     let Some(agent) = agent else { return false };
-    matches!(timeout(REPORT_TIMEOUT, control::send(&mut agent.writer, report)).await, Ok(Ok(())))
+    matches!(timeout(REPORT_TIMEOUT, agent.send(report, &[])).await, Ok(Ok(())))
 }

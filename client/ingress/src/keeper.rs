@@ -12,15 +12,14 @@ use orch_ingress_tags::ask_for_ingress;
 use orch_model::load::{Load, MeteredService, ProxyKind};
 use orch_model::service::ServiceRegistration;
 use orch_proxy::child::{Launcher, reach};
+use orch_proxy::link::{Link, receive_if_linked};
 use tokio::net::UnixStream;
-use tokio::net::unix::OwnedWriteHalf;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
-use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
 use crate::auth_services::FollowedAuthServices;
-use crate::control::{self, Certificates, Report, Series, Update};
+use crate::messages::{Certificates, READ_AHEAD, Report, Series, Update};
 use crate::table::PATIENCE;
 use crate::{CertificateFiles, Config, metrics, ports};
 
@@ -67,9 +66,7 @@ impl std::fmt::Debug for Keeper {
 
 /// A connection to the proxy, with what it knows.
 struct Proxy {
-    writer: OwnedWriteHalf,
-    reports: mpsc::Receiver<Report>,
-    _reader: AbortOnDropHandle<()>,
+    link: Link<Report>,
     /// The services as they were sent.
     services: BTreeMap<String, Instances>,
     auth_services: BTreeMap<String, Instances>,
@@ -83,29 +80,14 @@ struct Proxy {
 
 impl Proxy {
     fn new(stream: UnixStream) -> Self {
-        let (mut reader, writer) = stream.into_split();
-        let (sender, reports) = mpsc::channel(1);
-        let read_all = async move {
-            while let Ok(report) = control::receive(&mut reader).await {
-                if sender.send(report).await.is_err() {
-                    return;
-                }
-            }
-        };
-        let reader = AbortOnDropHandle::new(tokio::spawn(read_all));
-        let handover_ends = Some(Instant::now() + HANDOVER);
-        let (services, auth_services) = (BTreeMap::new(), BTreeMap::new());
-        let updated = Instant::now();
         Self {
-            writer,
-            reports,
-            _reader: reader,
-            services,
-            auth_services,
+            link: Link::new(stream, READ_AHEAD),
+            services: BTreeMap::new(),
+            auth_services: BTreeMap::new(),
             metered: None,
             certificates: None,
-            handover_ends,
-            updated,
+            handover_ends: Some(Instant::now() + HANDOVER),
+            updated: Instant::now(),
         }
     }
 
@@ -142,7 +124,7 @@ impl Proxy {
         let metered = new_metered.as_ref().map(|all| all.iter().filter(|it| may_be_exposed(it)).cloned().collect());
         let update =
             Update { services, is_complete, withdrawn, certificates: certificates.cloned(), auth_services, metered };
-        control::send(&mut self.writer, &update).await.map_err(|error| format!("cannot write to it: {error}"))?;
+        self.link.send(&update, &[]).await.map_err(|error| format!("cannot write to it: {error}"))?;
         self.services.clone_from(current);
         self.metered = new_metered.or(self.metered.take());
         self.updated = Instant::now();
@@ -214,7 +196,7 @@ impl Keeper {
                     next_reading = Instant::now() + CERTIFICATE_INTERVAL;
                     certificates = self.certificates().await;
                 }
-                report = next_report(proxy.as_mut()) => match report {
+                report = receive_if_linked(proxy.as_mut().map(|proxy| &mut proxy.link)) => match report {
                     Some(report) => self.take(report, &mut reported),
                     // It has ended.
                     None => proxy = None,
@@ -348,14 +330,6 @@ async fn next_change(
     drop(changes.changed().await);
     if let Some(end) = paused_until.filter(|end| *end > Instant::now()) {
         drop(tokio::time::timeout_at(end, losses.changed()).await);
-    }
-}
-
-/// The next report of the proxy; `None` when it has ended.
-async fn next_report(proxy: Option<&mut Proxy>) -> Option<Report> {
-    match proxy {
-        Some(proxy) => proxy.reports.recv().await,
-        None => std::future::pending().await,
     }
 }
 

@@ -1,7 +1,7 @@
 //! Ingress: a proxy that brings requests from outside to services, by the routes that their tags declare.
 //!
 //! It is a process of its own, so that connections survive a restart of the agent. `keeper` is the agent's side: it starts the
-//! process, sends it the services over `control`, and records its `traffic`. `process` is the proxy: `builder` makes a `table` of
+//! process, sends it the services in `messages`, and records its `traffic`. `process` is the proxy: `builder` makes a `table` of
 //! the routes, and `http`, `stream` and `datagram` carry the traffic. `steps` are what happens to a `request` on its way, and
 //! [`orch_proxy`] brings it to an instance.
 
@@ -11,10 +11,10 @@ mod access_log;
 mod agent_link;
 mod auth_services;
 mod builder;
-mod control;
 mod datagram;
 mod http;
 mod keeper;
+mod messages;
 mod metrics;
 mod passwords;
 mod path;
@@ -45,8 +45,9 @@ use serde::{Deserialize, Serialize};
 pub use self::keeper::Keeper;
 pub use self::process::{CHILD, REPLACE, child_main};
 
-/// How many entry points a proxy can have.
+/// How many entry points a proxy can have. Each has a bit in a `u64`, and all their sockets are passed in one message.
 pub const MAX_ENTRY_POINTS: usize = 64;
+const _: () = assert!(MAX_ENTRY_POINTS <= orch_proxy::link::descriptors::MAX_COUNT);
 
 /// Where the proxy listens, and what it serves.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,7 +2,7 @@
 
 use metrics::{Unit, counter, describe_counter, describe_histogram, histogram};
 
-use crate::control::Series;
+use crate::messages::Series;
 
 const REQUESTS: &str = "nomad.client.ingress.requests";
 const DURATION: &str = "nomad.client.ingress.request_duration";

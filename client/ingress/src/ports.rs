@@ -3,22 +3,14 @@
 //! Each connection of the agent begins with an exchange of descriptors: the agent sends the listening sockets of the last proxy,
 //! if it has any, and the proxy answers with those that it serves. Connections that arrive without a proxy wait in the backlog.
 
-use std::io::{self, IoSlice, IoSliceMut};
-use std::mem::MaybeUninit;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::io;
+use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
-use rustix::net::{
-    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
-    recvmsg, sendmsg,
-};
+use orch_proxy::link::descriptors;
 use tokio::io::Interest;
 use tokio::net::UnixStream;
 use tokio::time::timeout;
-
-use crate::MAX_ENTRY_POINTS;
-
-const ANCILLARY_BYTES: usize = rustix::cmsg_space!(ScmRights(MAX_ENTRY_POINTS));
 
 /// Time for the other side to send its sockets.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -30,29 +22,11 @@ pub(crate) async fn exchange(stream: &UnixStream, own: &[OwnedFd]) -> io::Result
 }
 
 pub(crate) fn send(stream: BorrowedFd<'_>, sockets: &[OwnedFd]) -> io::Result<()> {
-    let sockets: Vec<_> = sockets.iter().map(AsFd::as_fd).collect();
-    let mut space = [MaybeUninit::uninit(); ANCILLARY_BYTES];
-    let mut ancillary = SendAncillaryBuffer::new(&mut space);
-    ancillary.push(SendAncillaryMessage::ScmRights(&sockets));
-    // Descriptors need a byte to travel with.
-    sendmsg(stream, &[IoSlice::new(&[0])], &mut ancillary, SendFlags::NOSIGNAL)?;
-    Ok(())
+    descriptors::send(stream, &[0], sockets).map(drop)
 }
 
 pub(crate) fn receive(stream: BorrowedFd<'_>) -> io::Result<Vec<OwnedFd>> {
-    let mut space = [MaybeUninit::uninit(); ANCILLARY_BYTES];
-    let mut ancillary = RecvAncillaryBuffer::new(&mut space);
-    // Tasks must not inherit the ports.
-    if recvmsg(stream, &mut [IoSliceMut::new(&mut [0])], &mut ancillary, RecvFlags::CMSG_CLOEXEC)?.bytes == 0 {
-        return Err(io::ErrorKind::UnexpectedEof.into());
-    }
-    let mut sockets = Vec::new();
-    for message in ancillary.drain() {
-        if let RecvAncillaryMessage::ScmRights(rights) = message {
-            sockets.extend(rights);
-        }
-    }
-    Ok(sockets)
+    Ok(descriptors::receive(stream, &mut [0])?.1)
 }
 
 #[cfg(test)]

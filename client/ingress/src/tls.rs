@@ -14,7 +14,7 @@ use rustls::sign::CertifiedKey;
 use rustls::{InconsistentKeys, ServerConfig};
 use x509_parser::prelude::{FromDer as _, GeneralName, X509Certificate};
 
-use crate::control::Certificates;
+use crate::messages::Certificates;
 
 /// The protocol by which a certificate authority checks a host name.
 pub(crate) const ACME_PROTOCOL: &[u8] = b"acme-tls/1";

@@ -11,7 +11,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use crate::access_log::{AccessLog, LoggedRequest};
-use crate::control::Series;
+use crate::messages::Series;
 use crate::table::RouteName;
 
 /// Status of requests whose client has gone before the response.

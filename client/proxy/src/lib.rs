@@ -3,7 +3,7 @@
 //! - [`backend`] balances between instances, and [`meter`] counts their traffic for the autoscaler.
 //! - [`http1`] and [`http2`] are the clients for instances, with the TLS settings of a [`transport`]. They send a request's
 //!   [`body`], and open every connection through [`connect`].
-//! - [`child`] starts the process, and connects it with the agent.
+//! - [`child`] starts the process, and a [`link`] carries the messages between it and the agent.
 //!
 //! This crate knows no routes, middlewares or listeners. Its code runs for every proxied request, so count each allocation
 //! and lock that you add.
@@ -17,6 +17,7 @@ pub mod child;
 pub mod connect;
 pub mod http1;
 pub mod http2;
+pub mod link;
 pub mod meter;
 pub mod transport;
 

@@ -11,12 +11,13 @@ use orch_dns::Sources;
 use orch_model::load::{Load, MeteredService, ProxyKind};
 use orch_proxy::AddressPolicy;
 use orch_proxy::child::{Launcher, connect};
+use orch_proxy::link::Link;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
-use crate::link::{Instruction, Link, Question};
 use crate::listener::{Listener, Purpose};
+use crate::messages::{Instruction, Question, READ_AHEAD};
 
 /// Pause before a relay that has failed is started again.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -83,7 +84,7 @@ impl Keeper {
 
     async fn start(&mut self, launcher: &dyn Launcher) -> Result<Session, String> {
         let config = serde_json::to_string(&self.addresses).map_err(|error| error.to_string())?;
-        let link = Link::new(connect(launcher, &config).await?);
+        let link = Link::new(connect(launcher, &config).await?, READ_AHEAD);
         let mut session = Session { link, listeners: BTreeMap::new(), followed: BTreeMap::new(), metered: None };
         let duties = self.duties.borrow_and_update().clone();
         session.send_duties(duties).await.map_err(|error| error.to_string())?;

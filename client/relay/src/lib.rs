@@ -1,14 +1,14 @@
 //! The relay: answers the DNS questions of groups with networks of their own, and connects them with their upstreams.
 //!
 //! It is a process of its own, so that tasks keep names and connections while the agent is away, and it runs only while a
-//! group needs it. The agent binds each [`Listener`], in whatever network namespace, and its `keeper` passes the sockets over
-//! a `link` to the unprivileged `process`. That follows services through the agent as the agent does through the servers.
+//! group needs it. The agent binds each [`Listener`], in whatever network namespace, and its `keeper` passes the sockets with
+//! `messages` to the unprivileged `process`. The relay follows services through the agent as the agent does through the servers.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
 mod keeper;
-mod link;
 mod listener;
+mod messages;
 mod names;
 mod process;
 mod upstream;

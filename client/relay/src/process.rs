@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use orch_catalog::Catalog;
 use orch_dns::{Server, Sources};
+use orch_proxy::link::Link;
 use orch_proxy::meter::{MeteredServices, Meters};
 use orch_proxy::{AddressPolicy, child};
 use tokio::net::{TcpListener, TcpStream, UdpSocket, UnixListener};
@@ -18,8 +19,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 use tracing::{error, warn};
 
-use crate::link::{Instruction, Link, Question};
 use crate::listener::Purpose;
+use crate::messages::{Instruction, Question, READ_AHEAD};
 use crate::names::AgentDirectory;
 use crate::upstream::Upstream;
 
@@ -93,7 +94,7 @@ impl Relay {
     async fn follow_agents(&mut self, control: UnixListener, mut wanted_nodes: mpsc::Receiver<String>) {
         loop {
             match control.accept().await {
-                Ok((stream, _)) => self.follow(Link::new(stream), &mut wanted_nodes).await,
+                Ok((stream, _)) => self.follow(Link::new(stream, READ_AHEAD), &mut wanted_nodes).await,
                 Err(_) => tokio::time::sleep(ACCEPT_DELAY).await,
             }
         }

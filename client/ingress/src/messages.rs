@@ -1,21 +1,18 @@
-//! Messages between the agent and the proxy, over a Unix socket: a length of four bytes, then JSON.
+//! The messages between the agent and the proxy.
 //!
 //! They follow the exchange of [`crate::ports`].
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::time::Duration;
 
 use orch_api::ingress::IngressSecrets;
 use orch_api::usage::RouteRequests;
 use orch_model::load::{MeteredService, ServiceTraffic};
 use orch_model::service::ServiceRegistration;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
-/// Limit of a message, against garbage.
-const MAX_BYTES: u32 = 512 << 20;
+/// Messages that each side reads before it handles them. An update can hold all services of the cluster.
+pub(crate) const READ_AHEAD: usize = 1;
 
 /// What the agent tells the proxy.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -79,23 +76,6 @@ impl Series {
         let errors = if status >= 500 { durations.iter().map(|(_, count)| count).sum() } else { 0 };
         (!service.is_empty()).then_some(RouteRequests { namespace, service, route, errors, durations })
     }
-}
-
-pub(crate) async fn send(stream: &mut (impl AsyncWrite + Unpin), message: &impl Serialize) -> io::Result<()> {
-    let body = serde_json::to_vec(message)?;
-    let length = u32::try_from(body.len()).map_err(io::Error::other)?;
-    stream.write_all(&length.to_be_bytes()).await?;
-    stream.write_all(&body).await
-}
-
-pub(crate) async fn receive<T: DeserializeOwned>(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<T> {
-    let length = stream.read_u32().await?;
-    if length > MAX_BYTES {
-        return Err(io::Error::other("the message is too long"));
-    }
-    let mut body = vec![0; usize::try_from(length).map_err(io::Error::other)?];
-    stream.read_exact(&mut body).await?;
-    Ok(serde_json::from_slice(&body)?)
 }
 
 #[cfg(test)]
