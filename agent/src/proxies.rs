@@ -50,6 +50,7 @@ pub(super) async fn keep_relay(client: orch_client::Handle, supervisor: Handle, 
     client.relay_keeper().run(&SupervisedProxy::new(orch_relay::CHILD, supervisor, &state_dir)).await;
 }
 
+#[derive(Debug)]
 struct SupervisedProxy {
     /// The first argument of the process.
     mode: &'static str,

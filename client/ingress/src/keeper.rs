@@ -11,12 +11,12 @@ use orch_catalog::{Catalog, Instances, Interest};
 use orch_ingress_tags::ask_for_ingress;
 use orch_model::load::{Load, MeteredService, ProxyKind};
 use orch_model::service::ServiceRegistration;
-use orch_proxy::child::{Launcher, reach};
+use orch_proxy::child::{ChildKeeper, Launcher};
 use orch_proxy::link::{Link, receive_if_linked};
 use tokio::net::UnixStream;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
-use tracing::{info, warn};
+use tracing::warn;
 
 use crate::auth_services::FollowedAuthServices;
 use crate::messages::{Certificates, READ_AHEAD, Report, Series, Update};
@@ -25,10 +25,6 @@ use crate::{CertificateFiles, Config, metrics, ports};
 
 /// How often certificate files are read again.
 const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(60);
-/// Pause between attempts to reach the proxy.
-const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// The same after the second failure in a row.
-const FAILURE_DELAY: Duration = Duration::from_secs(2);
 /// Time for which a replaced proxy runs on without new connections, so that its last ones can send their requests.
 const HANDOVER: Duration = Duration::from_secs(1);
 
@@ -155,7 +151,7 @@ impl Keeper {
         // Copies of the proxy's sockets, which keep its ports open if it crashes.
         let mut sockets = Vec::new();
         let mut auth_services = FollowedAuthServices::default();
-        let mut is_failing = false;
+        let mut child = ChildKeeper::new(self.launcher.as_ref(), "the proxy for ingress", &self.config);
         loop {
             changes.mark_unchanged();
             losses.mark_unchanged();
@@ -164,32 +160,30 @@ impl Keeper {
             let services = self.services(&mut followed, proxy.is_none());
             let pause = pause(began.elapsed(), followed.len());
             if let Some(services) = services {
-                match self.send(&mut proxy, &mut sockets, &services, &auth, &certificates).await {
-                    Ok(()) if is_failing => {
-                        info!("the proxy works again");
-                        is_failing = false;
+                let sent = async {
+                    let proxy = match &mut proxy {
+                        Some(proxy) => proxy,
+                        none @ None => none.insert(Proxy::new(connect(&child, &mut sockets).await?)),
+                    };
+                    proxy.update(&self.catalog, &services, &auth, &certificates).await
+                };
+                if let Err(error) = sent.await {
+                    proxy = None;
+                    if child.is_failing() {
+                        // A balancer in front must learn that this node serves nothing.
+                        sockets.clear();
                     }
-                    Ok(()) => {}
-                    Err(error) => {
-                        proxy = None;
-                        if std::mem::replace(&mut is_failing, true) {
-                            // A balancer in front must learn that this node serves nothing.
-                            sockets.clear();
-                            tokio::time::sleep(FAILURE_DELAY).await;
-                        } else {
-                            warn!(error, "the proxy for ingress does not work");
-                            tokio::time::sleep(RETRY_DELAY).await;
-                        }
-                        continue;
-                    }
+                    child.pause_after(&error).await;
+                    continue;
                 }
+                child.mark_working();
             }
             let handover_ends = proxy.as_ref().and_then(|proxy| proxy.handover_ends);
             let paused_until = proxy.as_ref().map(|proxy| proxy.updated + pause);
             tokio::select! {
                 () = next_change(&mut changes, &mut losses, paused_until) => {}
                 () = tokio::time::sleep_until(handover_ends.unwrap_or(next_reading)), if handover_ends.is_some() => {
-                    proxy = self.end_handover(proxy).await;
+                    proxy = end_handover(&child, proxy).await;
                 }
                 Ok(()) = self.secrets.changed() => certificates.secrets = self.secrets.borrow_and_update().clone(),
                 () = tokio::time::sleep_until(next_reading) => {
@@ -270,49 +264,30 @@ impl Keeper {
         }
         Certificates { entry_points, secrets: self.secrets.borrow().clone() }
     }
+}
 
-    async fn send(
-        &self,
-        proxy: &mut Option<Proxy>,
-        sockets: &mut Vec<OwnedFd>,
-        services: &BTreeMap<String, Instances>,
-        auth: &BTreeMap<String, Instances>,
-        certificates: &Certificates,
-    ) -> Result<(), String> {
-        if let Some(proxy) = proxy {
-            return proxy.update(&self.catalog, services, auth, certificates).await;
-        }
-        let stream = self.connect(sockets).await?;
-        proxy.insert(Proxy::new(stream)).update(&self.catalog, services, auth, certificates).await
-    }
-
-    /// Connects to the proxy, which is started if need be, and exchanges the sockets with it.
-    async fn connect(&self, sockets: &mut Vec<OwnedFd>) -> Result<UnixStream, String> {
-        let mut is_first = true;
-        loop {
-            let (stream, launched) = reach(self.launcher.as_ref(), &self.config_text()?).await?;
-            match ports::exchange(&stream, sockets).await {
-                Ok(served) => {
-                    *sockets = served;
-                    return Ok(stream);
-                }
-                // A killed proxy can take a connection while the kernel closes its descriptors.
-                Err(_) if is_first && !launched.is_new => is_first = false,
-                Err(error) => return Err(launched.unreachable(&error)),
+/// Connects to the proxy, which is started if need be, and exchanges the sockets with it.
+async fn connect(child: &ChildKeeper<'_>, sockets: &mut Vec<OwnedFd>) -> Result<UnixStream, String> {
+    let mut is_first = true;
+    loop {
+        let (stream, launched) = child.connect().await?;
+        match ports::exchange(&stream, sockets).await {
+            Ok(served) => {
+                *sockets = served;
+                return Ok(stream);
             }
+            // A killed proxy can take a connection while the kernel closes its descriptors.
+            Err(_) if is_first && !launched.is_new => is_first = false,
+            Err(error) => return Err(launched.unreachable(&error)),
         }
     }
+}
 
-    /// Stops the proxies that this one replaces. After a failure it is given up, and the next connection tries again.
-    async fn end_handover(&self, proxy: Option<Proxy>) -> Option<Proxy> {
-        let stopped = async { self.launcher.stop_others(Some(&self.config_text()?)).await }.await;
-        stopped.inspect_err(|error| warn!(error, "cannot stop the proxy of an earlier configuration")).ok()?;
-        Some(Proxy { handover_ends: None, ..proxy? })
-    }
-
-    fn config_text(&self) -> Result<String, String> {
-        serde_json::to_string(&self.config).map_err(|error| error.to_string())
-    }
+/// Stops the proxies that `proxy` replaces. After a failure its link is dropped, so that the next connection tries again.
+async fn end_handover(child: &ChildKeeper<'_>, proxy: Option<Proxy>) -> Option<Proxy> {
+    let stopped = child.stop_predecessors().await;
+    stopped.inspect_err(|error| warn!(error, "cannot stop the proxy of an earlier configuration")).ok()?;
+    Some(Proxy { handover_ends: None, ..proxy? })
 }
 
 fn pause(work: Duration, services: usize) -> Duration {

@@ -1,8 +1,9 @@
 //! The process of the proxy.
 
+use std::error::Error;
 use std::net::{SocketAddr, TcpListener as StdListener};
 use std::os::fd::{AsFd as _, OwnedFd};
-use std::path::PathBuf;
+use std::os::unix::net::UnixListener;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,8 +38,7 @@ use crate::tls::{ACME_PROTOCOL, CertificateStore};
 use crate::traffic::Traffic;
 use crate::{Config, EntryPoint, datagram, ports, proxy_protocol, tls};
 
-/// The first argument of a process that has to run [`child_main`]. A file with its configuration follows, and the path of the
-/// socket where the agent connects.
+/// The first argument of a process that has to run [`child_main`]. [`child`] describes the next two.
 pub const CHILD: &str = "__ingress";
 
 /// The last argument of one that takes the ports of another over.
@@ -49,34 +49,21 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs the proxy until it is stopped. Must be called before any thread exists.
 pub fn child_main() -> ExitCode {
-    tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(false).init();
-    match run() {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            error!(error, "the proxy cannot run");
-            ExitCode::FAILURE
-        }
-    }
+    child::main("the proxy", run)
 }
 
-fn run() -> Result<(), String> {
-    let file = std::env::args().nth(2).ok_or("its configuration is missing")?;
-    let socket = PathBuf::from(std::env::args().nth(3).ok_or("the path of its socket is missing")?);
-    let replaces = std::env::args().nth(4).is_some_and(|argument| argument == REPLACE);
-    let text = std::fs::read_to_string(&file).map_err(|error| format!("cannot read {file}: {error}"))?;
-    let ingress: Config = serde_json::from_str(&text).map_err(|error| error.to_string())?;
-    let listener = child::open_control(&socket)?;
+fn run(ingress: Config, listener: UnixListener) -> Result<(), Box<dyn Error>> {
+    let replaces = std::env::args_os().nth(4).is_some_and(|argument| argument == REPLACE);
     let lost = |error: std::io::Error| format!("cannot exchange sockets with the agent: {error}");
     listener.set_nonblocking(false).map_err(lost)?;
     let (first, _) = listener.accept().map_err(lost)?;
     let sockets = open_ports(&ingress, ports::receive(first.as_fd()).map_err(lost)?, replaces)?;
-    child::become_unprivileged()?;
+    child::drop_privileges()?;
     let copies = sockets.iter().map(Socket::duplicate).collect::<Result<Vec<_>, _>>().map_err(lost)?;
     ports::send(first.as_fd(), &copies).map_err(lost)?;
     let control = AgentPort { listener, first, sockets: copies };
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())?;
-    runtime.block_on(serve(ingress, sockets, control)).map_err(|error| error.to_string())
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    Ok(runtime.block_on(serve(ingress, sockets, control))?)
 }
 
 /// Takes the sockets of a crashed proxy with the same configuration, or else binds the entry points.

@@ -3,7 +3,7 @@
 //! - [`backend`] balances between instances, and [`meter`] counts their traffic for the autoscaler.
 //! - [`http1`] and [`http2`] are the clients for instances, with the TLS settings of a [`transport`]. They send a request's
 //!   [`body`], and open every connection through [`connect`].
-//! - [`child`] starts the process, and a [`link`] carries the messages between it and the agent.
+//! - [`child`] starts the process and keeps it running, and a [`link`] carries the messages between it and the agent.
 //!
 //! This crate knows no routes, middlewares or listeners. Its code runs for every proxied request, so count each allocation
 //! and lock that you add.

@@ -10,19 +10,17 @@ use orch_catalog::{ChangedServices, Instances, Interest, ServiceChange};
 use orch_dns::Sources;
 use orch_model::load::{Load, MeteredService, ProxyKind};
 use orch_proxy::AddressPolicy;
-use orch_proxy::child::{Launcher, connect};
+use orch_proxy::child::{ChildKeeper, Launcher};
 use orch_proxy::link::Link;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-use tracing::{info, warn};
+use tracing::warn;
 
 use crate::listener::{Listener, Purpose};
 use crate::messages::{Instruction, Question, READ_AHEAD};
 
-/// Pause before a relay that has failed is started again.
-const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// The same if it cannot be started.
-const FAILURE_DELAY: Duration = Duration::from_secs(2);
+/// Pause before a relay that has ended is started again.
+const RESTART_DELAY: Duration = Duration::from_millis(100);
 /// How long a relay without listeners stays, for the allocation that replaces the last one.
 const LINGER: Duration = Duration::from_secs(3);
 
@@ -48,7 +46,7 @@ pub struct Keeper {
 impl Keeper {
     /// Runs until the future is dropped. The relay runs on then.
     pub async fn run(mut self, launcher: &dyn Launcher) {
-        let mut is_failing = false;
+        let mut child = ChildKeeper::new(launcher, "the relay for group networks", &self.addresses);
         loop {
             if self.is_idle() {
                 if let Err(error) = launcher.stop_others(None).await {
@@ -58,22 +56,15 @@ impl Keeper {
                     return;
                 }
             }
-            match self.start(launcher).await {
+            match self.start(&child).await {
                 Ok(session) => {
-                    if std::mem::take(&mut is_failing) {
-                        info!("the relay for group networks works again");
-                    }
+                    child.mark_working();
                     if let Err(error) = self.serve(session).await {
                         warn!(%error, "lost the relay for group networks: restarting it");
-                        tokio::time::sleep(RETRY_DELAY).await;
+                        tokio::time::sleep(RESTART_DELAY).await;
                     }
                 }
-                Err(error) => {
-                    if !std::mem::replace(&mut is_failing, true) {
-                        warn!(error, "cannot start the relay: groups with their own network lack DNS and upstreams");
-                    }
-                    tokio::time::sleep(FAILURE_DELAY).await;
-                }
+                Err(error) => child.pause_after(&error).await,
             }
         }
     }
@@ -82,13 +73,13 @@ impl Keeper {
         self.duties.borrow().listeners.is_empty()
     }
 
-    async fn start(&mut self, launcher: &dyn Launcher) -> Result<Session, String> {
-        let config = serde_json::to_string(&self.addresses).map_err(|error| error.to_string())?;
-        let link = Link::new(connect(launcher, &config).await?, READ_AHEAD);
+    async fn start(&mut self, child: &ChildKeeper<'_>) -> Result<Session, String> {
+        let (stream, _) = child.connect().await?;
+        let link = Link::new(stream, READ_AHEAD);
         let mut session = Session { link, listeners: BTreeMap::new(), followed: BTreeMap::new(), metered: None };
         let duties = self.duties.borrow_and_update().clone();
         session.send_duties(duties).await.map_err(|error| error.to_string())?;
-        launcher.stop_others(Some(&config)).await?;
+        child.stop_predecessors().await?;
         Ok(session)
     }
 

@@ -1,6 +1,7 @@
 //! The process of the relay.
 
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::process::ExitCode;
@@ -17,15 +18,14 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{broadcast, mpsc, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
-use tracing::{error, warn};
+use tracing::warn;
 
 use crate::listener::Purpose;
 use crate::messages::{Instruction, Question, READ_AHEAD};
 use crate::names::AgentDirectory;
 use crate::upstream::Upstream;
 
-/// The first argument of a process that has to run [`child_main`]. A file with its configuration follows, and the path of the
-/// socket where the agent connects.
+/// The first argument of a process that has to run [`child_main`]. [`child`] describes the next two.
 pub const CHILD: &str = "__relay";
 
 /// Lookups of nodes that wait for the agent.
@@ -37,15 +37,11 @@ const ACCEPT_DELAY: Duration = Duration::from_millis(50);
 
 /// Runs the relay until it is stopped. Must be called before any thread exists.
 pub fn child_main() -> ExitCode {
-    tracing_subscriber::fmt().with_writer(io::stderr).with_ansi(false).init();
-    run().inspect_err(|error| error!(%error, "the relay cannot run")).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+    child::main("the relay", run)
 }
 
-fn run() -> io::Result<()> {
-    let argument =
-        |position| std::env::args_os().nth(position).ok_or_else(|| io::Error::other("an argument is missing"));
-    let addresses = serde_json::from_slice(&std::fs::read(argument(2)?)?)?;
-    let control = child::settle(argument(3)?.as_ref()).map_err(io::Error::other)?;
+fn run(addresses: AddressPolicy, control: std::os::unix::net::UnixListener) -> Result<(), Box<dyn Error>> {
+    child::drop_privileges()?;
     tokio::runtime::Runtime::new()?.block_on(async {
         let (lookups, wanted_nodes) = mpsc::channel(LOOKUPS);
         let (owners, answers) = (watch::Sender::default(), broadcast::Sender::new(LOOKUPS));
