@@ -122,7 +122,7 @@ pub(crate) const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     // Answers what others would ask Consul.
     ("orch-consul-api", &["orch-catalog", "orch-http-server", "orch-model"]),
     // What the ingress and the relay share. A canary's share of requests is written like the tags of routes.
-    ("orch-proxy", &["orch-host", "orch-ingress-tags", "orch-model", "orch-tls"]),
+    ("orch-proxy", &["orch-failure", "orch-host", "orch-ingress-tags", "orch-model", "orch-tls"]),
     (
         "orch-ingress",
         &[

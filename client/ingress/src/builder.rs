@@ -6,12 +6,13 @@ use std::sync::Arc;
 use orch_ingress_tags::Operator;
 use orch_model::load::ServiceName;
 use orch_model::service::ServiceRegistration;
+use orch_proxy::dispatch::HOLD_TIMEOUT;
 use orch_proxy::meter::MeteredServices;
 use tokio::time::Instant;
 
 use crate::Config;
 use crate::service::{KnownService, ServiceKey, canonical};
-use crate::table::{PATIENCE, Route, Table, remove_foreign_hosts, remove_foreign_streams};
+use crate::table::{Route, Table, remove_foreign_hosts, remove_foreign_streams};
 
 /// Tags that make canaries a service of their own.
 const SEPARATE_CANARY: [&str; 2] = ["traefik.nomad.canary=true", "traefik.consulcatalog.canary=true"];
@@ -139,7 +140,8 @@ impl TableBuilder {
     /// Makes a table. Returns it with warnings about tags and addresses.
     pub(crate) fn build(&mut self) -> (Table, BTreeSet<String>) {
         let now = Instant::now();
-        self.services.retain(|_, it| !it.is_abandoned() || it.idle_since.is_some_and(|since| now < since + PATIENCE));
+        self.services
+            .retain(|_, it| !it.is_abandoned() || it.idle_since.is_some_and(|since| now < since + HOLD_TIMEOUT));
         let expired = self.services.iter().filter(|(_, service)| service.next_expiry().is_some_and(|at| at <= now));
         let expired: BTreeSet<_> = expired.map(|(key, _)| key.clone()).collect();
         if !expired.is_empty() {
@@ -160,7 +162,7 @@ impl TableBuilder {
     /// When a service or one of its groups is given up, which needs a new table.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         let gone = self.services.values().filter(|service| service.is_abandoned());
-        let ends = gone.filter_map(|service| service.idle_since).map(|since| since + PATIENCE);
+        let ends = gone.filter_map(|service| service.idle_since).map(|since| since + HOLD_TIMEOUT);
         ends.chain(self.services.values().filter_map(KnownService::next_expiry)).min()
     }
 }

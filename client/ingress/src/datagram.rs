@@ -54,10 +54,15 @@ pub(crate) async fn serve(
         }
         let current = Arc::clone(&table.borrow());
         let Some(route) = current.find_datagrams(entry_point) else { continue };
-        let Some(backend) = choose(&route.service.backends, &[]).filter(|_| clients.len() < MAX_CLIENTS) else {
+        let Some(backend) = choose(&route.service.candidates.backends, &[]).filter(|_| clients.len() < MAX_CLIENTS)
+        else {
             // The datagram is lost, but wakes the service for the next one.
-            if let Some(metered) =
-                route.service.awaited.as_ref().filter(|_| waking.as_ref().is_none_or(AbortOnDropHandle::is_finished))
+            if let Some(metered) = route
+                .service
+                .candidates
+                .awaited
+                .as_ref()
+                .filter(|_| waking.as_ref().is_none_or(AbortOnDropHandle::is_finished))
             {
                 let mut request = MeteredRequest::default();
                 request.hold(Some(metered));
@@ -72,11 +77,11 @@ pub(crate) async fn serve(
         drop(sender.try_send(datagram));
         clients.insert(client, sender);
         let mut exchange = traffic.begin(|| LoggedRequest::of_stream(client.address.ip().to_canonical(), "UDP", ""));
-        (exchange.name, exchange.open) = (Some(Arc::clone(&route.name)), Some(backend.begin()));
+        (exchange.name, exchange.in_flight.open) = (Some(Arc::clone(&route.name)), Some(backend.begin()));
         exchange.status = StatusCode::OK.as_u16();
-        exchange.metered.attempt(backend.metered.as_ref());
+        exchange.in_flight.metered.attempt(backend.metered.as_ref());
         // A datagram needs no answer.
-        exchange.metered.excuse();
+        exchange.in_flight.metered.excuse();
         let session = Session { client, socket: Arc::clone(&socket), backend, table: table.clone(), entry_point };
         tokio::spawn(session.run(datagrams, exchange));
     }
@@ -135,7 +140,7 @@ impl Session {
     fn is_current(&self) -> bool {
         let table = Arc::clone(&self.table.borrow());
         let route = table.find_datagrams(self.entry_point);
-        route.is_some_and(|route| route.service.backends.iter().any(|backend| backend.id == self.backend.id))
+        route.is_some_and(|route| route.service.candidates.backends.iter().any(|backend| backend.id == self.backend.id))
     }
 }
 

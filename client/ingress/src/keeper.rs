@@ -12,6 +12,7 @@ use orch_ingress_tags::ask_for_ingress;
 use orch_model::load::{Load, MeteredService, ProxyKind};
 use orch_model::service::ServiceRegistration;
 use orch_proxy::child::{ChildKeeper, Launcher};
+use orch_proxy::dispatch::HOLD_TIMEOUT;
 use orch_proxy::link::{Link, receive_if_linked};
 use tokio::net::UnixStream;
 use tokio::sync::{mpsc, watch};
@@ -20,7 +21,6 @@ use tracing::warn;
 
 use crate::auth_services::FollowedAuthServices;
 use crate::messages::{Certificates, READ_AHEAD, Report, Series, Update};
-use crate::table::PATIENCE;
 use crate::{CertificateFiles, Config, metrics, ports};
 
 /// How often certificate files are read again.
@@ -233,7 +233,7 @@ impl Keeper {
             followed.entry((*name).clone()).or_insert_with(interest).listed = Instant::now();
         }
         // One without instances may get the next one soon, or be withdrawn.
-        followed.retain(|_, service| service.listed.elapsed() < PATIENCE);
+        followed.retain(|_, service| service.listed.elapsed() < HOLD_TIMEOUT);
         let mut found = BTreeMap::new();
         for name in followed.keys() {
             match self.catalog.look_up(name) {

@@ -201,7 +201,7 @@ impl Pending {
         let cookies = self.headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
         let pairs = cookies.flat_map(|cookies| cookies.split(';')).filter_map(|pair| pair.trim().split_once('='));
         let (_, value) = pairs.into_iter().find(|(key, _)| key == name)?;
-        service.backends.iter().find(|backend| backend.cookie == value).cloned()
+        service.candidates.backends.iter().find(|backend| backend.cookie == value).cloned()
     }
 
     /// Whether sending the request twice does no harm.

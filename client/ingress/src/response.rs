@@ -95,18 +95,18 @@ impl Body for ResponseBody {
             Content::Passed(incoming) => Pin::new(incoming).poll_frame(context).map_err(io::Error::other),
         };
         match &mut self.exchange {
-            Some(exchange) if polled.is_pending() => exchange.metered.body_pending(context),
-            Some(exchange) => exchange.metered.body_advanced(),
+            Some(exchange) if polled.is_pending() => exchange.in_flight.metered.body_pending(context),
+            Some(exchange) => exchange.in_flight.metered.body_advanced(),
             None => {}
         }
         let frame = ready!(polled);
         if let (Some(exchange), Some(frame)) = (&mut self.exchange, &frame) {
             match frame {
-                Ok(frame) if frame.trailers_ref().is_some_and(has_grpc_error) => exchange.metered.failed(),
+                Ok(frame) if frame.trailers_ref().is_some_and(has_grpc_error) => exchange.in_flight.metered.failed(),
                 Ok(frame) => {
                     exchange.bytes += frame.data_ref().map_or(0, |data| u64::try_from(data.len()).unwrap_or(0))
                 }
-                Err(_) => exchange.metered.failed(),
+                Err(_) => exchange.in_flight.metered.failed(),
             }
         }
         Poll::Ready(frame)

@@ -12,6 +12,7 @@ use orch_ingress_tags::{Action, Declared, ForwardAuth, Middlewares, Operator, Ro
 use orch_model::load::ServiceOwner;
 use orch_model::service::ServiceRegistration;
 use orch_proxy::backend::Backend;
+use orch_proxy::dispatch::Candidates;
 use orch_proxy::meter::Metered;
 use tokio::time::Instant;
 
@@ -147,7 +148,7 @@ impl KnownService {
         }
         let former_backends = std::mem::take(&mut self.backends);
         let mut idle_routes = std::mem::take(&mut self.routes);
-        idle_routes.retain(|route| route.service.backends.is_empty());
+        idle_routes.retain(|route| route.service.candidates.backends.is_empty());
         let has_working_group = self.groups.values().any(|group| !group.used.is_empty());
         for shared in self.shared_routes() {
             let backends = self.backends_of(&shared, &former_backends, config);
@@ -155,16 +156,14 @@ impl KnownService {
             let DeclaredRoute { router, name, entry_points } = shared.route;
             let idle_since = backends.is_empty().then(|| {
                 let former = idle_routes.iter().find(|former| former.router.has_rule_of(&router));
-                former.and_then(|former| former.service.idle_since).unwrap_or(now)
+                former.and_then(|former| former.service.candidates.idle_since).unwrap_or(now)
             });
             let is_down = shared.groups.iter().all(|(owner, _)| self.groups[owner].used.is_empty());
             let service = Arc::new(Service {
                 target: router.target.clone(),
-                backends,
-                idle_since,
                 create_index: self.create_index.unwrap_or(0),
                 is_last_resort: is_down && has_working_group && !awaited.as_ref().is_some_and(Metered::is_on_demand),
-                awaited,
+                candidates: Candidates { backends, idle_since, awaited },
             });
             self.routes.push(Route { router, name, service, entry_points });
         }

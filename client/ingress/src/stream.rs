@@ -5,26 +5,25 @@ use std::time::Duration;
 
 use ::http::{HeaderMap, StatusCode};
 use orch_ingress_tags::{Action, RouterKind, Subject};
-use orch_proxy::backend::choose;
+use orch_proxy::backend::Backend;
+use orch_proxy::dispatch::{Dispatch, FailedAttempt, InFlight, dispatch};
 use rustls::server::Acceptor;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, copy_bidirectional};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::timeout;
 use tokio_util::io::InspectReader;
 
 use crate::access_log::LoggedRequest;
 use crate::postgres;
 use crate::proxy_protocol::header;
 use crate::request::Connection;
-use crate::table::{Route, Table};
+use crate::table::{Route, Table, TableWatch};
 use crate::tls::ACME_PROTOCOL;
 use crate::traffic::{Exchange, Traffic};
 
 /// Time for the first message of an encrypted connection.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Pause before instances are tried again that have all refused.
-const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The largest first message.
 const MAX_HELLO: usize = 16 << 10;
 
@@ -129,73 +128,79 @@ pub(crate) async fn pass_on<S>(
     traffic: &Arc<Traffic>,
     from: &Connection,
     hello: &Hello,
-    client: S,
+    mut client: S,
 ) where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let mut exchange = traffic.begin(|| LoggedRequest::of_stream(from.client.ip().to_canonical(), "TCP", &hello.host));
-    exchange.status = connect(table, &mut exchange, from, hello, client).await.as_u16();
+    let connected =
+        StreamDispatch { tables: TableWatch::new(&table), exchange: &mut exchange, from, hello }.connect().await;
+    let Ok(mut instance) = connected.inspect_err(|status| exchange.status = status.as_u16()) else { return };
+    let (reader, writer) = instance.split();
+    let counted = InspectReader::new(reader, |bytes| exchange.bytes += u64::try_from(bytes.len()).unwrap_or(0));
+    // Either side may end the connection in any way.
+    drop(copy_bidirectional(&mut client, &mut tokio::io::join(counted, writer)).await);
+    exchange.status = StatusCode::OK.as_u16();
 }
 
-/// Returns the status that a request with this outcome would have.
-async fn connect(
-    mut table: watch::Receiver<Arc<Table>>,
-    exchange: &mut Exchange,
-    from: &Connection,
-    hello: &Hello,
-    mut client: impl AsyncRead + AsyncWrite + Unpin,
-) -> StatusCode {
-    let began = Instant::now();
-    let mut tried = Vec::new();
-    loop {
-        let current = Arc::clone(&table.borrow_and_update());
-        let Some(route) = find(&current, from, &hello.host) else { return StatusCode::NOT_FOUND };
-        exchange.name = Some(Arc::clone(&route.name));
-        if route.router.unsupported.is_some() {
-            return StatusCode::SERVICE_UNAVAILABLE;
+/// A client's connection on its way to an instance. Its errors are the statuses that a request would get.
+struct StreamDispatch<'a> {
+    tables: TableWatch<'a>,
+    exchange: &'a mut Exchange,
+    from: &'a Connection,
+    hello: &'a Hello,
+}
+
+impl StreamDispatch<'_> {
+    /// Connects to an instance, and sends what precedes the client's bytes. Takes `self`, because a connection can last for
+    /// days and must not keep old routes in memory.
+    async fn connect(mut self) -> Result<TcpStream, StatusCode> {
+        let (mut instance, route) = dispatch(&mut self).await?;
+        if let Some(version) = route.service.target.proxy_protocol {
+            let header = header(version, self.from.client, self.from.own).map_err(|_| StatusCode::BAD_GATEWAY)?;
+            instance.write_all(&header).await.map_err(|_| StatusCode::BAD_GATEWAY)?;
         }
-        if !allows(route, from) {
-            return StatusCode::FORBIDDEN;
-        }
-        let service = &route.service;
-        let Some(backend) = choose(&service.backends, &tried) else {
-            exchange.metered.hold(service.awaited.as_ref());
-            let deadline = service.patient_until(began);
-            if Instant::now() >= deadline {
-                return StatusCode::SERVICE_UNAVAILABLE;
-            }
-            let next = if tried.is_empty() { deadline } else { deadline.min(Instant::now() + RETRY_DELAY) };
-            drop(timeout_at(next, table.changed()).await);
-            tried.clear();
-            continue;
-        };
-        exchange.open = Some(backend.begin());
-        exchange.metered.attempt(backend.metered.as_ref());
-        let Some(mut instance) = backend.connect().await else {
-            exchange.open = None;
-            tried.push(backend.id.clone());
-            continue;
-        };
-        exchange.metered.answered();
-        let announced = match service.target.proxy_protocol.map(|version| header(version, from.client, from.own)) {
-            Some(Ok(header)) => instance.write_all(&header).await,
-            Some(Err(error)) => Err(error),
-            None => Ok(()),
-        };
-        if announced.is_err() {
-            return StatusCode::BAD_GATEWAY;
-        }
-        let repeats_request = hello.is_postgres && route.router.kind == (RouterKind::Tcp { passthrough: true });
+        let repeats_request = self.hello.is_postgres && route.router.kind == (RouterKind::Tcp { passthrough: true });
         if repeats_request && !matches!(timeout(TIMEOUT, postgres::request_tls(&mut instance)).await, Ok(Ok(()))) {
-            return StatusCode::BAD_GATEWAY;
+            return Err(StatusCode::BAD_GATEWAY);
         }
-        // A connection can last for days, and must not keep old routes in memory.
-        drop(current);
-        let (reader, writer) = instance.split();
-        let counted = InspectReader::new(reader, |bytes| exchange.bytes += u64::try_from(bytes.len()).unwrap_or(0));
-        // Either side may end the connection in any way.
-        drop(copy_bidirectional(&mut client, &mut tokio::io::join(counted, writer)).await);
-        return StatusCode::OK;
+        Ok(instance)
+    }
+}
+
+impl Dispatch for StreamDispatch<'_> {
+    type Route = Route;
+    type Answer = (TcpStream, Route);
+    type Error = StatusCode;
+
+    fn in_flight(&mut self) -> &mut InFlight {
+        &mut self.exchange.in_flight
+    }
+
+    async fn route(&mut self, _: Option<Route>) -> Result<Route, StatusCode> {
+        let route = find(self.tables.current(), self.from, &self.hello.host).ok_or(StatusCode::NOT_FOUND)?;
+        self.exchange.name = Some(Arc::clone(&route.name));
+        if route.router.unsupported.is_some() {
+            return Err(StatusCode::SERVICE_UNAVAILABLE);
+        }
+        if allows(route, self.from) { Ok(route.clone()) } else { Err(StatusCode::FORBIDDEN) }
+    }
+
+    async fn route_changed(&mut self) {
+        self.tables.changed().await;
+    }
+
+    async fn attempt(
+        &mut self,
+        route: &mut Route,
+        backend: &Backend,
+    ) -> Result<Self::Answer, FailedAttempt<StatusCode>> {
+        let instance = backend.connect(&mut self.exchange.in_flight.metered).await;
+        Ok((instance.map_err(|_| FailedAttempt::Refused)?, route.clone()))
+    }
+
+    fn unavailable(&self, _: &Route) -> StatusCode {
+        StatusCode::SERVICE_UNAVAILABLE
     }
 }
 

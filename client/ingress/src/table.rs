@@ -3,16 +3,11 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use orch_ingress_tags::{Router, RouterKind, Subject, Target};
 use orch_proxy::FastMap;
-use orch_proxy::backend::Backend;
-use orch_proxy::meter::Metered;
-use tokio::time::Instant;
-
-/// How long requests wait for a service without instances, such as one whose only instance is replaced.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+use orch_proxy::dispatch::Candidates;
+use tokio::sync::watch;
 
 /// The routes, ready to be asked.
 #[derive(Debug, Default)]
@@ -71,30 +66,39 @@ pub(crate) struct RouteName {
 #[derive(Debug)]
 pub(crate) struct Service {
     pub(crate) target: Target,
-    pub(crate) backends: Vec<Arc<Backend>>,
-    /// Since when there is none.
-    pub(crate) idle_since: Option<Instant>,
+    pub(crate) candidates: Candidates,
     pub(crate) create_index: u64,
     /// Whether its route only gets requests that no other takes, because only other groups of the service work. The
     /// catalogue does not say whether its own group is being replaced or was stopped.
     pub(crate) is_last_resort: bool,
-    /// The metered group that requests wait for while there is no instance.
-    pub(crate) awaited: Option<Metered>,
 }
 
-impl Service {
-    /// Until when a request of this time waits for an instance.
-    pub(crate) fn patient_until(&self, began: Instant) -> Instant {
-        match &self.awaited {
-            Some(_) if self.start_failure().is_some() => began,
-            Some(metered) if metered.is_on_demand() => began + PATIENCE,
-            Some(_) | None => self.idle_since.unwrap_or(began).min(began) + PATIENCE,
-        }
+impl AsRef<Candidates> for Route {
+    fn as_ref(&self) -> &Candidates {
+        &self.service.candidates
+    }
+}
+
+/// Follows the tables for one request.
+pub(crate) struct TableWatch<'a> {
+    tables: &'a watch::Receiver<Arc<Table>>,
+    seen: Option<Arc<Table>>,
+}
+
+impl<'a> TableWatch<'a> {
+    pub(crate) const fn new(tables: &'a watch::Receiver<Arc<Table>>) -> Self {
+        Self { tables, seen: None }
     }
 
-    /// Why it has no instance, and none is coming.
-    pub(crate) fn start_failure(&self) -> Option<&str> {
-        self.awaited.as_ref().filter(|_| self.backends.is_empty())?.start_failure()
+    pub(crate) fn current(&mut self) -> &Table {
+        self.seen.insert(Arc::clone(&self.tables.borrow()))
+    }
+
+    /// Waits for a newer table than the last [`Self::current`].
+    pub(crate) async fn changed(&self) {
+        // Only now does the request get a receiver of its own: all threads would contend for the count of receivers.
+        let mut tables = self.tables.clone();
+        drop(tables.wait_for(|table| self.seen.as_ref().is_none_or(|seen| !Arc::ptr_eq(table, seen))).await);
     }
 }
 

@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orch_proxy::FastMap;
-use orch_proxy::backend::OpenRequest;
-use orch_proxy::meter::MeteredRequest;
+use orch_proxy::dispatch::InFlight;
 use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
@@ -40,9 +39,7 @@ pub(crate) struct Exchange {
     began: Instant,
     request: Option<Box<LoggedRequest>>,
     pub(crate) name: Option<Arc<RouteName>>,
-    /// The instance that works on it until the last byte of its response.
-    pub(crate) open: Option<OpenRequest>,
-    pub(crate) metered: MeteredRequest,
+    pub(crate) in_flight: InFlight,
     /// Places in the limits of its route.
     pub(crate) places: Vec<OwnedSemaphorePermit>,
     pub(crate) status: u16,
@@ -60,8 +57,7 @@ impl Traffic {
             began: Instant::now(),
             request: self.log.as_ref().map(|_| Box::new(describe())),
             name: None,
-            open: None,
-            metered: MeteredRequest::default(),
+            in_flight: InFlight::default(),
             places: Vec::new(),
             status: CLIENT_GONE,
             bytes: 0,
@@ -84,7 +80,7 @@ impl Traffic {
 
     fn record(&self, exchange: &Exchange, name: Option<Arc<RouteName>>, request: Option<Box<LoggedRequest>>) {
         let took = exchange.began.elapsed();
-        let backend = exchange.open.as_ref().map(|open| &open.0);
+        let backend = exchange.in_flight.open.as_ref().map(|open| &open.0);
         if let (Some(log), Some(request)) = (&self.log, request) {
             log.write(*request, exchange.status, exchange.bytes, took, name.as_deref(), backend);
         }

@@ -1,5 +1,6 @@
 //! The instances behind a service: which of them gets the next request.
 
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -14,7 +15,7 @@ use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use crate::connect::{self, Failure};
-use crate::meter::{Metered, MeteredInstance};
+use crate::meter::{Metered, MeteredInstance, MeteredRequest};
 
 /// How long an instance that refuses connections is left out at first. The time doubles with each refusal.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
@@ -83,14 +84,13 @@ impl Backend {
         OpenRequest(Arc::clone(self))
     }
 
-    /// Opens a connection. An instance that refuses it is left out for a while.
-    pub async fn connect(&self) -> Option<TcpStream> {
-        let connected = connect::open(&self.address, connect::STREAM_LOST_AFTER).await;
-        connected.inspect(|_| self.is_well()).inspect_err(|_| self.pause()).ok()
+    /// Opens a TCP connection, as the attempt of a `request` that needs nothing more for an answer.
+    pub async fn connect(&self, request: &mut MeteredRequest) -> io::Result<TcpStream> {
+        connect::open(&self.address, connect::STREAM_LOST_AFTER).await.inspect(|_| request.answered())
     }
 
     /// Leaves the instance out for a while: it has refused a connection.
-    pub fn pause(&self) {
+    pub(crate) fn pause(&self) {
         let before = self.refusals.fetch_add(1, Ordering::Relaxed);
         let pause = FIRST_PAUSE.saturating_mul(1 << before.min(5)).min(LONGEST_PAUSE);
         *self.paused_until.lock() = Some(Instant::now() + pause);
@@ -106,7 +106,7 @@ impl Backend {
     }
 
     /// The instance has answered.
-    pub fn is_well(&self) {
+    pub(crate) fn is_well(&self) {
         if self.refusals.load(Ordering::Relaxed) > 0 {
             self.refusals.store(0, Ordering::Relaxed);
             *self.paused_until.lock() = None;

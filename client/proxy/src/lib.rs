@@ -1,5 +1,6 @@
 //! The code that the ingress and the relay share: passing traffic on to the instances of a service, in a child of the agent.
 //!
+//! - [`dispatch`] is the place to begin: one loop chooses an instance, retries, and holds requests for a sleeping service.
 //! - [`backend`] balances between instances, and [`meter`] counts their traffic for the autoscaler.
 //! - [`http1`] and [`http2`] are the clients for instances, with the TLS settings of a [`transport`]. They send a request's
 //!   [`body`], and open every connection through [`connect`].
@@ -15,6 +16,7 @@ pub mod backend;
 pub mod body;
 pub mod child;
 pub mod connect;
+pub mod dispatch;
 pub mod http1;
 pub mod http2;
 pub mod link;

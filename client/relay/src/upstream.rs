@@ -1,14 +1,14 @@
 //! Passes the connections of tasks on to the instances of a service.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use orch_catalog::{Catalog, Instances, Interest, in_nearest_namespace};
 use orch_model::load::ServiceName;
 use orch_model::service::{ServiceRegistration, usable};
 use orch_proxy::AddressPolicy;
-use orch_proxy::backend::{Backend, OpenRequest, choose};
-use orch_proxy::meter::{Metered, MeteredRequest, MeteredServices};
+use orch_proxy::backend::Backend;
+use orch_proxy::dispatch::{Candidates, Dispatch, FailedAttempt, HOLD_TIMEOUT, InFlight, dispatch};
+use orch_proxy::meter::{Metered, MeteredServices};
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -16,26 +16,21 @@ use tokio::time::timeout;
 
 use crate::listener::Destination;
 
-/// How long a connection waits for an instance, such as while the only one is replaced.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// Pause before instances are tried again that have all refused.
-const RETRY_DELAY: Duration = Duration::from_millis(200);
-
 pub(crate) struct Upstream {
     destination: Destination,
     catalog: Arc<Catalog>,
     addresses: AddressPolicy,
     metered: watch::Receiver<MeteredServices>,
-    known: Mutex<KnownBackends>,
+    known: Mutex<KnownCandidates>,
     _interest: Interest,
 }
 
 /// The usable instances, with what they were made of.
 #[derive(Default)]
-struct KnownBackends {
+struct KnownCandidates {
     instances: Instances,
     metered: Vec<Metered>,
-    backends: Arc<[Arc<Backend>]>,
+    candidates: Arc<Candidates>,
 }
 
 impl Upstream {
@@ -51,37 +46,22 @@ impl Upstream {
 
     /// Connects a task with an instance until one of them ends.
     pub(crate) async fn pass_on(self: Arc<Self>, mut client: TcpStream) {
-        let mut request = MeteredRequest::default();
-        let Ok(Some((mut instance, _open))) = timeout(PATIENCE, self.connect(&mut request)).await else { return };
+        let Some((mut instance, _in_flight)) = self.connect().await else { return };
         // Either side may end the connection in any way.
         drop(client.set_nodelay(true));
         drop(tokio::io::copy_bidirectional(&mut client, &mut instance).await);
     }
 
-    async fn connect(&self, request: &mut MeteredRequest) -> Option<(TcpStream, OpenRequest)> {
-        let mut changes = self.catalog.changes();
-        loop {
-            let (metered, mut tried) = (self.metered(), Vec::new());
-            while let Some(backend) = choose(&self.backends(&metered), &tried) {
-                let open = backend.begin();
-                request.attempt(backend.metered.as_ref());
-                if let Some(instance) = backend.connect().await {
-                    request.answered();
-                    return Some((instance, open));
-                }
-                tried.push(backend.id.clone());
-            }
-            let awaited = Metered::awaited(&metered);
-            request.hold(awaited);
-            let is_coming = match awaited.filter(|group| group.is_on_demand()) {
-                Some(sleeper) => sleeper.start_failure().is_none(),
-                None => !self.catalog.is_withdrawn(&self.destination.service),
-            };
-            if !is_coming {
-                return None;
-            }
-            drop(timeout(RETRY_DELAY, changes.changed()).await);
-        }
+    async fn connect(&self) -> Option<(TcpStream, InFlight)> {
+        let mut connection = UpstreamDispatch {
+            upstream: self,
+            catalog_changes: self.catalog.changes(),
+            meter_changes: self.metered.clone(),
+            in_flight: InFlight::default(),
+        };
+        // The limit includes the attempts, of which each can take seconds.
+        let instance = timeout(HOLD_TIMEOUT, dispatch(&mut connection)).await.ok()?.ok()?;
+        Some((instance, connection.in_flight))
     }
 
     /// The metered groups that offer the upstream's service. A service without instances counts if it sleeps.
@@ -96,23 +76,70 @@ impl Upstream {
         of(namespace).or_else(|| of("default").filter(|_| !is_own)).unwrap_or_default()
     }
 
-    fn backends(&self, metered: &[Metered]) -> Arc<[Arc<Backend>]> {
+    fn candidates(&self) -> Arc<Candidates> {
+        let metered = self.metered();
         let mut known = self.known.lock();
-        if let Some(instances) = self.catalog.look_up(&self.destination.service)
-            && (!Arc::ptr_eq(&known.instances, &instances) || known.metered != metered)
-        {
+        let instances = self.catalog.look_up(&self.destination.service).unwrap_or_else(|| Arc::clone(&known.instances));
+        if !Arc::ptr_eq(&known.instances, &instances) || known.metered != metered {
             let backend = |instance: &ServiceRegistration| {
                 let address = self.addresses.address_of(&instance.address, instance.port).ok()?;
-                Some(Arc::new(Backend::new(instance, address.to_string(), metered)))
+                Some(Arc::new(Backend::new(instance, address.to_string(), &metered)))
             };
-            let backends = usable(&candidates(&self.destination, &instances)).filter_map(backend).collect();
-            *known = KnownBackends { instances, metered: metered.to_vec(), backends };
+            let backends = usable(&in_scope(&self.destination, &instances)).filter_map(backend).collect();
+            let candidates =
+                Arc::new(Candidates { backends, idle_since: None, awaited: Metered::awaited(&metered).cloned() });
+            *known = KnownCandidates { instances, metered, candidates };
         }
-        Arc::clone(&known.backends)
+        Arc::clone(&known.candidates)
     }
 }
 
-fn candidates(destination: &Destination, instances: &[ServiceRegistration]) -> Vec<ServiceRegistration> {
+/// A task's connection on its way to an instance. It has no use for errors: the task only sees that it is closed.
+struct UpstreamDispatch<'a> {
+    upstream: &'a Upstream,
+    catalog_changes: watch::Receiver<u64>,
+    meter_changes: watch::Receiver<MeteredServices>,
+    in_flight: InFlight,
+}
+
+impl Dispatch for UpstreamDispatch<'_> {
+    type Route = Arc<Candidates>;
+    type Answer = TcpStream;
+    type Error = ();
+
+    fn in_flight(&mut self) -> &mut InFlight {
+        &mut self.in_flight
+    }
+
+    async fn route(&mut self, _: Option<Self::Route>) -> Result<Self::Route, ()> {
+        self.catalog_changes.mark_unchanged();
+        self.meter_changes.mark_unchanged();
+        Ok(self.upstream.candidates())
+    }
+
+    async fn route_changed(&mut self) {
+        // The catalogue's sender lives as long as the upstream, so one branch always remains.
+        tokio::select! {
+            _ = self.catalog_changes.changed() => {}
+            Ok(()) = self.meter_changes.changed() => {}
+        }
+    }
+
+    async fn attempt(&mut self, _: &mut Self::Route, backend: &Backend) -> Result<TcpStream, FailedAttempt<()>> {
+        backend.connect(&mut self.in_flight.metered).await.map_err(|_| FailedAttempt::Refused)
+    }
+
+    /// A service that was withdrawn gets no instance again, unless it only sleeps.
+    fn may_hold(&mut self, route: &Self::Route) -> bool {
+        let Upstream { catalog, destination, .. } = self.upstream;
+        route.awaited.as_ref().is_some_and(Metered::is_on_demand) || !catalog.is_withdrawn(&destination.service)
+    }
+
+    fn unavailable(&self, _: &Self::Route) {}
+}
+
+/// The instances in the namespace and datacenter of the destination.
+fn in_scope(destination: &Destination, instances: &[ServiceRegistration]) -> Vec<ServiceRegistration> {
     let Destination { service: _, namespace, is_exact, datacenter } = destination;
     let mut found = in_nearest_namespace(instances, namespace).to_vec();
     found.retain(|it| {
@@ -137,7 +164,7 @@ mod tests {
         for (is_exact, datacenter, expected) in [(false, "", 1), (false, "dc1", 1), (false, "dc2", 0), (true, "", 0)] {
             let destination =
                 Destination { service: "db".into(), namespace: "prod".into(), is_exact, datacenter: datacenter.into() };
-            assert_eq!(candidates(&destination, &instances).len(), expected, "{destination:?}");
+            assert_eq!(in_scope(&destination, &instances).len(), expected, "{destination:?}");
         }
     }
 
@@ -158,7 +185,7 @@ mod tests {
         let destination = Destination { service: "db".into(), namespace: "default".into(), ..Destination::default() };
         let addresses = AddressPolicy { serves_loopback: true, denied_ports: Vec::new() };
         let upstream = Upstream::new(destination, Arc::clone(&catalog), addresses, metered.subscribe());
-        assert!(timeout(PATIENCE, upstream.connect(&mut MeteredRequest::default())).await.unwrap().is_none());
+        assert!(timeout(HOLD_TIMEOUT / 2, upstream.connect()).await.unwrap().is_none());
 
         metered.send_replace(configure(&mut meters, None));
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -173,8 +200,7 @@ mod tests {
             while meters.next_report().await.iter().all(|traffic| traffic.held == 0) {}
             catalog.apply(ChangedServices::of("db", 1, vec![instance]));
         };
-        let mut request = MeteredRequest::default();
-        let both = async { tokio::join!(upstream.connect(&mut request), start) };
-        assert!(timeout(PATIENCE, both).await.unwrap().0.is_some());
+        let both = async { tokio::join!(upstream.connect(), start) };
+        assert!(timeout(HOLD_TIMEOUT, both).await.unwrap().0.is_some());
     }
 }

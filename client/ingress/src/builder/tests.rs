@@ -48,7 +48,7 @@ fn found_at(table: &Table, entry_point: usize, host: &str, path: &str) -> Option
     let headers = HeaderMap::new();
     let subject = Subject { host, path, query: "", method: "GET", headers: &headers, client: [10, 0, 0, 9].into() };
     let route = table.find(entry_point, false, &subject)?;
-    Some(route.service.backends.iter().map(|backend| backend.id.clone()).collect())
+    Some(route.service.candidates.backends.iter().map(|backend| backend.id.clone()).collect())
 }
 
 fn tagged(id: &str, tags: &[&str]) -> ServiceRegistration {
@@ -74,8 +74,9 @@ async fn instances_can_have_routes_and_ports_of_their_own() {
         &["routers.all.rule=Host(`all`)", "routers.b.rule=Host(`b`)", "services.s.loadbalancer.server.port=82"],
     );
     let (table, _) = build(&mut builder(&["web"]), &[first, second]);
-    let addresses =
-        |host| encrypted(&table, host).service.backends.iter().map(|it| it.address.as_str()).collect::<Vec<_>>();
+    let addresses = |host| {
+        encrypted(&table, host).service.candidates.backends.iter().map(|it| it.address.as_str()).collect::<Vec<_>>()
+    };
     assert_eq!(
         ["a", "b", "all"].map(|host| addresses(host).join(" ")),
         ["10.0.0.1:81", "10.0.0.1:82", "10.0.0.1:81 10.0.0.1:82"]
@@ -122,11 +123,11 @@ async fn requests_wait_for_a_service_that_is_being_replaced() {
     assert_eq!(found(&table, "b", "/"), None, "a version that does not work yet changes no route");
     let (table, _) = build(&mut builder, &[]);
     assert_eq!(found(&table, "a", "/"), Some(vec![]));
-    assert_eq!(builder.deadline(), Some(Instant::now() + PATIENCE));
+    assert_eq!(builder.deadline(), Some(Instant::now() + HOLD_TIMEOUT));
     let (table, _) = build(&mut builder, &[new(Passing)]);
     assert_eq!(found(&table, "b", "/"), Some(vec!["2".to_owned()]));
     build(&mut builder, &[]);
-    tokio::time::advance(PATIENCE).await;
+    tokio::time::advance(HOLD_TIMEOUT).await;
     assert_eq!(found(&builder.build().0, "b", "/"), None);
 }
 
@@ -287,7 +288,7 @@ async fn a_sleeping_service_has_its_route_until_its_job_stops() {
         vec![MeteredService { on_demand: Some(OnDemand { tags, ..OnDemand::default() }), ..metered() }],
     );
     assert_eq!(build(&mut builder, &[]).1, BTreeSet::new());
-    tokio::time::advance(2 * PATIENCE).await;
+    tokio::time::advance(2 * HOLD_TIMEOUT).await;
     builder.remove(&["shop".to_owned()].into());
     assert_eq!(found(&builder.build().0, "x", "/"), Some(Vec::new()));
     set_metered(&mut builder, Vec::new());
@@ -303,7 +304,7 @@ async fn canaries_get_the_share_of_the_present_step() {
         set_metered(&mut builder, vec![MeteredService { canary_share: Some(share), ..metered() }]);
         builder.update(BTreeMap::new(), false);
         let table = builder.build().0;
-        let backends = &encrypted(&table, "x").service.backends;
+        let backends = &encrypted(&table, "x").service.candidates.backends;
         assert!((0..50).all(|_| orch_proxy::backend::choose(backends, &[]).unwrap().id == expected));
     }
 }
@@ -327,7 +328,7 @@ async fn each_sleeping_job_with_one_service_name_has_its_own_route() {
         assert_eq!(found(&table, "one", "/").unwrap().len(), awake.len());
         assert_eq!(found(&table, "two", "/"), Some(Vec::new()));
         for job in ["one", "two"] {
-            assert_eq!(*encrypted(&table, job).service.awaited.as_ref().unwrap().service, sleeper(job));
+            assert_eq!(*encrypted(&table, job).service.candidates.awaited.as_ref().unwrap().service, sleeper(job));
         }
     }
     set_metered(&mut builder, vec![sleeper("two")]);
@@ -368,8 +369,8 @@ async fn requests_wait_for_a_job_that_is_replaced_beside_another_with_its_servic
         assert_eq!(found(&table, "a", "/"), Some(Vec::new()));
         assert_eq!(found(&table, "b", "/own").unwrap(), ["other"], "the job may have been stopped");
     }
-    assert_eq!(builder.deadline(), Some(Instant::now() + PATIENCE));
-    tokio::time::advance(PATIENCE).await;
+    assert_eq!(builder.deadline(), Some(Instant::now() + HOLD_TIMEOUT));
+    tokio::time::advance(HOLD_TIMEOUT).await;
     assert_eq!(found(&builder.build().0, "a", "/"), None);
     assert_eq!(builder.deadline(), None);
 }

@@ -4,9 +4,8 @@ use std::cmp::Reverse;
 
 use orch_model::load::OnDemand;
 use orch_model::service::{ServiceRegistration, usable};
+use orch_proxy::dispatch::HOLD_TIMEOUT;
 use tokio::time::Instant;
-
-use crate::table::PATIENCE;
 
 #[derive(Debug, Default)]
 pub(super) struct ServiceGroup {
@@ -37,7 +36,7 @@ impl ServiceGroup {
             self.defining = defining.iter().map(|instance| instance.tags.clone()).collect();
         }
         let is_gone = instances.is_empty() && !self.defining.is_empty();
-        self.expires = is_gone.then(|| self.expires.unwrap_or(now + PATIENCE));
+        self.expires = is_gone.then(|| self.expires.unwrap_or(now + HOLD_TIMEOUT));
     }
 
     /// `services` are those of its job, if requests start it.

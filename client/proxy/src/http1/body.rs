@@ -45,6 +45,11 @@ impl InstanceBody {
         }
     }
 
+    /// Whether [`Self::into_upgraded`] gives a connection: the whole request has been sent on it.
+    pub fn can_upgrade(&self) -> bool {
+        matches!(self.connection, Some((_, Upload::Complete(_))))
+    }
+
     /// The connection after the status 101, which carries another protocol from now on.
     pub fn into_upgraded(self) -> Option<impl AsyncRead + AsyncWrite + Unpin + Send> {
         let (reader, Upload::Complete(writer)) = self.connection? else { return None };

@@ -4,6 +4,7 @@ mod outcomes;
 mod transports;
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;

@@ -92,7 +92,7 @@ async fn grpc_instance(place: &'static str, status: u16) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let answer = move |_| async move {
-        let fields = ::http::HeaderMap::from_iter([(HeaderName::from_static("grpc-status"), status.into())]);
+        let fields = HeaderMap::from_iter([(HeaderName::from_static("grpc-status"), status.into())]);
         let trailers = (place == "trailers").then(|| Ok(fields.clone()));
         let mut response = Response::new(Full::<Bytes>::default().with_trailers(std::future::ready(trailers)));
         if place == "head" {
