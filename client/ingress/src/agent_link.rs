@@ -17,8 +17,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 use crate::auth_services::AuthServices;
 use crate::builder::TableBuilder;
 use crate::messages::{READ_AHEAD, Report, Update};
+use crate::middleware::MiddlewareRunner;
 use crate::ports;
-use crate::steps::Steps;
 use crate::table::Table;
 use crate::tls::CertificateStore;
 use crate::traffic::Traffic;
@@ -43,7 +43,7 @@ pub(crate) async fn follow(
     mut builder: TableBuilder,
     tables: &watch::Sender<Arc<Table>>,
     certificates: &ArcSwap<CertificateStore>,
-    steps: &Steps,
+    middlewares: &MiddlewareRunner,
     traffic: &Traffic,
 ) -> std::io::Result<()> {
     listener.set_nonblocking(true)?;
@@ -80,7 +80,7 @@ pub(crate) async fn follow(
                         certificates.store(Arc::new(store));
                     }
                     if let Some(services) = update.auth_services {
-                        steps.auth_services.store(Arc::new(AuthServices(services)));
+                        middlewares.forward_auth.services.store(Arc::new(AuthServices(services)));
                     }
                     if let Some(services) = update.metered {
                         meters.configure(services);

@@ -23,9 +23,9 @@ use tokio::time::timeout;
 
 use crate::Config;
 use crate::access_log::LoggedRequest;
+use crate::middleware::MiddlewareRunner;
 use crate::request::{Connection, HttpConnection, Outgoing, Pending, remove_hop_by_hop};
 use crate::response::{Content, Reply, ResponseBody, body_kind, is_server_error, refusal};
-use crate::steps::Steps;
 use crate::table::{Service, Table, TableWatch};
 use crate::tls::CertificateStore;
 use crate::traffic::{Exchange, Traffic};
@@ -42,7 +42,7 @@ pub(crate) struct Proxy {
     table: watch::Receiver<Arc<Table>>,
     certificates: Arc<ArcSwap<CertificateStore>>,
     pub(crate) traffic: Arc<Traffic>,
-    steps: Arc<Steps>,
+    middlewares: Arc<MiddlewareRunner>,
     plain: Clients,
     /// For instances that speak HTTPS and name no transport.
     unverified: Clients,
@@ -57,11 +57,11 @@ impl Proxy {
         table: watch::Receiver<Arc<Table>>,
         certificates: Arc<ArcSwap<CertificateStore>>,
         traffic: Arc<Traffic>,
-        steps: Arc<Steps>,
+        middlewares: Arc<MiddlewareRunner>,
     ) -> Self {
         Self {
             transports: config.transports.iter().map(|(name, it)| (name.clone(), it.clients())).collect(),
-            steps,
+            middlewares,
             config,
             table,
             certificates,
@@ -167,7 +167,7 @@ struct HttpDispatch<'a> {
     permit: Option<SemaphorePermit<'a>>,
 }
 
-/// A route, with the request as the route's steps have left it.
+/// A route, with the request as the route's middlewares have left it.
 struct PreparedRoute<'a> {
     router: Arc<Router>,
     service: Arc<Service>,
@@ -199,12 +199,12 @@ impl<'a> Dispatch for HttpDispatch<'a> {
             return Err(reply);
         }
         let service = Arc::clone(&route.service);
-        // Steps count requests, and may ask others about them: once is enough.
+        // Middlewares count requests, and may ask other servers about them: once is enough.
         if let Some(previous) = previous.filter(|previous| Arc::ptr_eq(&previous.router, &route.router)) {
             return Ok(PreparedRoute { service, ..previous });
         }
         self.exchange.places.clear();
-        let outgoing = self.proxy.steps.apply(self.request, route, self.exchange).await?;
+        let outgoing = self.proxy.middlewares.apply(self.request, route, self.exchange).await?;
         Ok(PreparedRoute { router: Arc::clone(&route.router), service, outgoing })
     }
 
@@ -280,7 +280,7 @@ impl<'a> Dispatch for HttpDispatch<'a> {
 }
 
 impl PreparedRoute<'_> {
-    /// A response of the proxy itself. A page of another origin can only read it with the headers that steps add.
+    /// A response of the proxy itself. A page of another origin can only read it with the headers that middlewares add.
     fn refusal(&self, status: StatusCode) -> Box<Reply> {
         let mut reply = refusal(status);
         self.outgoing.change_response(reply.headers_mut());

@@ -1,9 +1,11 @@
 //! Ingress: a proxy that brings requests from outside to services, by the routes that their tags declare.
 //!
-//! It is a process of its own, so that connections survive a restart of the agent. `keeper` is the agent's side: it starts the
-//! process, sends it the services in `messages`, and records its `traffic`. `process` is the proxy: `builder` makes a `table` of
-//! the routes, and `http`, `stream` and `datagram` carry the traffic. `steps` are what happens to a `request` on its way, and
-//! [`orch_proxy`] brings it to an instance.
+//! The proxy is a process of its own, so that connections survive a restart of the agent.
+//!
+//! - `keeper` is the agent's side: it starts the process, sends it the services in `messages`, and records `metrics`.
+//! - `process` is the proxy. Its `agent_link` has `builder` make a new `table` of routes from each update.
+//! - `http`, `stream` and `datagram` carry the traffic. Begin with `http`: a `request` finds its route, passes each `middleware`,
+//!   and goes to an instance through [`orch_proxy::dispatch`].
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
@@ -16,18 +18,16 @@ mod http;
 mod keeper;
 mod messages;
 mod metrics;
-mod passwords;
+mod middleware;
 mod path;
 mod ports;
 mod postgres;
 mod process;
 mod proxy_protocol;
-mod redirect;
 mod request;
 mod response;
 mod service;
 mod socket;
-mod steps;
 mod stream;
 mod table;
 mod tls;

@@ -29,9 +29,9 @@ use crate::access_log::AccessLog;
 use crate::agent_link::{AgentPort, follow};
 use crate::builder::TableBuilder;
 use crate::http::Proxy;
+use crate::middleware::MiddlewareRunner;
 use crate::request::{Connection, HttpConnection};
 use crate::socket::Socket;
-use crate::steps::Steps;
 use crate::stream::{self, Hello, Kind};
 use crate::table::Table;
 use crate::tls::{ACME_PROTOCOL, CertificateStore};
@@ -89,7 +89,7 @@ struct Shared {
     table: watch::Receiver<Arc<Table>>,
     certificates: Arc<ArcSwap<CertificateStore>>,
     traffic: Arc<Traffic>,
-    steps: Arc<Steps>,
+    middlewares: Arc<MiddlewareRunner>,
     /// By position of the entry point.
     tls: Vec<Option<Arc<ServerConfig>>>,
     stop: CancellationToken,
@@ -116,7 +116,7 @@ async fn serve(config: Config, sockets: Vec<Socket>, control: AgentPort) -> std:
         tls.push(settings.transpose().map_err(std::io::Error::other)?);
     }
     let shared = Arc::new(Shared {
-        steps: Arc::new(Steps::new(Arc::clone(&config))),
+        middlewares: Arc::new(MiddlewareRunner::new(Arc::clone(&config))),
         config: Arc::clone(&config),
         table,
         certificates: Arc::clone(&certificates),
@@ -139,7 +139,7 @@ async fn serve(config: Config, sockets: Vec<Socket>, control: AgentPort) -> std:
     // A port is closed with the last copy of its socket, which must be that of a thread that accepts connections. The
     // copies for the agent end with `follow`.
     drop(listeners);
-    let updates = follow(control, TableBuilder::new(config), &tables, &certificates, &shared.steps, &traffic);
+    let updates = follow(control, TableBuilder::new(config), &tables, &certificates, &shared.middlewares, &traffic);
     tokio::select! {
         ended = updates => ended?,
         _ = terminate.recv() => {}
@@ -165,9 +165,14 @@ fn serve_thread(shared: &Shared, listeners: Vec<(usize, StdListener)>) {
 
 /// Listeners are those of all entry points but the ones for datagrams, with their positions.
 async fn serve_listeners(shared: &Shared, listeners: Vec<(usize, StdListener)>) -> std::io::Result<()> {
-    let Shared { config, table, certificates, traffic, steps, tls, stop } = shared;
-    let proxy =
-        Proxy::new(Arc::clone(config), table.clone(), Arc::clone(certificates), Arc::clone(traffic), Arc::clone(steps));
+    let Shared { config, table, certificates, traffic, middlewares, tls, stop } = shared;
+    let proxy = Proxy::new(
+        Arc::clone(config),
+        table.clone(),
+        Arc::clone(certificates),
+        Arc::clone(traffic),
+        Arc::clone(middlewares),
+    );
     let proxy = Arc::new(proxy);
     let connections = TaskTracker::new();
     let mut accepting = JoinSet::new();

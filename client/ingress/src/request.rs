@@ -243,12 +243,12 @@ fn host_name(authority: &str) -> String {
 pub(crate) struct Outgoing<'a> {
     pub(crate) path: Cow<'a, PathAndQuery>,
     pub(crate) headers: Cow<'a, HeaderMap>,
-    /// In the order of the steps.
+    /// In the order of the middlewares.
     pub(crate) response: Vec<ResponseChange>,
     is_path_replaced: bool,
 }
 
-/// What a step does to the response.
+/// A middleware's change of the response.
 #[derive(Debug)]
 pub(crate) enum ResponseChange {
     /// An empty value removes the header.
@@ -257,7 +257,7 @@ pub(crate) enum ResponseChange {
 }
 
 impl<'a> Outgoing<'a> {
-    /// What arrives if no step changes it.
+    /// The request as an instance gets it if no middleware changes it.
     pub(crate) fn new(request: &'a Pending) -> Self {
         let mut headers = Cow::Borrowed(&request.headers);
         if headers.keys().any(|name| name == TE || is_hop_by_hop(name)) {
@@ -276,7 +276,7 @@ impl<'a> Outgoing<'a> {
         Self { path: Cow::Borrowed(&request.path), headers, response: Vec::new(), is_path_replaced: false }
     }
 
-    /// The scheme in `X-Forwarded-Proto`, which an earlier step may have set.
+    /// The scheme in `X-Forwarded-Proto`, which an earlier middleware may have set.
     pub(crate) fn forwarded_scheme(&self) -> Option<&str> {
         self.headers.get(X_FORWARDED_PROTO)?.to_str().ok().filter(|scheme| ["http", "https"].contains(scheme))
     }
@@ -325,7 +325,7 @@ impl<'a> Outgoing<'a> {
         claimed.into_iter().for_each(|name| drop(self.headers.to_mut().remove(name)));
     }
 
-    /// Changes a response on its way back through the steps, the last one first.
+    /// Changes a response on its way back through the middlewares, the last one first.
     pub(crate) fn change_response(&self, headers: &mut HeaderMap) {
         for change in self.response.iter().rev() {
             match change {

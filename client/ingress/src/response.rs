@@ -50,7 +50,7 @@ pub(crate) fn refusal(status: StatusCode) -> Box<Reply> {
     Box::new(reply)
 }
 
-/// The response to a request that is too long for the pattern of a step.
+/// The response to a request that is too long for the pattern of a middleware.
 pub(crate) fn too_long(_: orch_ingress_tags::TooLong) -> Box<Reply> {
     refusal(StatusCode::URI_TOO_LONG)
 }

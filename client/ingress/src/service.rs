@@ -249,7 +249,7 @@ fn declare(key: &ServiceKey, tags: &[String], config: &Config, operator: &Operat
             router.actions.iter().find_map(|action| {
                 let Action::ForwardAuth(ForwardAuth { address, .. }) = action else { return None };
                 config
-                    .check_authority(&address.parse().ok()?)
+                    .check_auth_server(&address.parse().ok()?)
                     .err()
                     .map(|problem| format!("of `forwardauth`: {problem}"))
             })
@@ -260,8 +260,8 @@ fn declare(key: &ServiceKey, tags: &[String], config: &Config, operator: &Operat
                 .unsupported
                 .get_or_insert(format!("`ingress` has no block `servers_transport {name:?}` on this node"));
         }
-        if let Some(step) = &router.unsupported {
-            warnings.push(format!("the route {:?} answers 503, because {step}", router.name));
+        if let Some(reason) = &router.unsupported {
+            warnings.push(format!("the route {:?} answers 503, because {reason}", router.name));
         }
         let entry_points = config.entry_points_of(&router);
         if entry_points == EntryPoints(0) {

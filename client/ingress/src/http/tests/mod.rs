@@ -25,7 +25,7 @@ struct TestProxy {
     address: SocketAddr,
     builder: TableBuilder,
     tables: watch::Sender<Arc<Table>>,
-    steps: Arc<Steps>,
+    middlewares: Arc<MiddlewareRunner>,
 }
 
 impl TestProxy {
@@ -39,9 +39,14 @@ impl TestProxy {
             addresses: orch_proxy::AddressPolicy { serves_loopback: true, denied_ports: Vec::new() },
             ..config
         });
-        let steps = Arc::new(Steps::new(Arc::clone(&config)));
-        let proxy =
-            Proxy::new(Arc::clone(&config), table, Arc::default(), Arc::new(Traffic::new(None)), Arc::clone(&steps));
+        let middlewares = Arc::new(MiddlewareRunner::new(Arc::clone(&config)));
+        let proxy = Proxy::new(
+            Arc::clone(&config),
+            table,
+            Arc::default(),
+            Arc::new(Traffic::new(None)),
+            Arc::clone(&middlewares),
+        );
         let proxy = Arc::new(proxy);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -58,7 +63,7 @@ impl TestProxy {
                 });
             }
         });
-        Self { address, builder: TableBuilder::new(config), tables, steps }
+        Self { address, builder: TableBuilder::new(config), tables, middlewares }
     }
 
     /// Serves these instances, by number and address.
@@ -276,7 +281,11 @@ async fn a_service_that_decides_about_requests_is_found_by_its_name() {
         status: ServiceStatus::Passing,
         ..ServiceRegistration::default()
     });
-    proxy.steps.auth_services.store(Arc::new(AuthServices([("login".to_owned(), instances.into())].into())));
+    proxy
+        .middlewares
+        .forward_auth
+        .services
+        .store(Arc::new(AuthServices([("login".to_owned(), instances.into())].into())));
     let tag = format!("traefik.http.middlewares.m.forwardauth.address=http://login.service.consul:{port}/verify?a");
     proxy.serve(&[(1, instance(ECHO).await)], &[RULE, "traefik.http.routers.a.middlewares=m", &tag]);
     for _ in 0..10 {

@@ -1,4 +1,6 @@
-//! Steps that answer with a redirect, as their error. None redirects to the URL that was asked for, which would be a loop.
+//! `redirectscheme`, `redirectregex` and fabio's `redirect`. Each returns its redirect as the error.
+//!
+//! None redirects to the URL that was asked for, which would be a loop.
 
 use ::http::header::LOCATION;
 use ::http::{HeaderValue, Method, StatusCode};
@@ -7,7 +9,7 @@ use orch_ingress_tags::Pattern;
 use crate::request::{Outgoing, Pending};
 use crate::response::{Reply, refusal, too_long};
 
-pub(crate) fn to_scheme(
+pub(super) fn to_scheme(
     request: &Pending,
     outgoing: &Outgoing<'_>,
     scheme: &str,
@@ -23,7 +25,7 @@ pub(crate) fn to_scheme(
     unless_same(&url_of(request, outgoing), &location, status(&request.method, permanent))
 }
 
-pub(crate) fn by_pattern(
+pub(super) fn by_pattern(
     request: &Pending,
     outgoing: &Outgoing<'_>,
     pattern: &Pattern,
@@ -35,7 +37,7 @@ pub(crate) fn by_pattern(
 }
 
 /// `$host` in `template` is the host of the request, and `$path` its path after `strip` and `prepend`.
-pub(crate) fn as_fabio(
+pub(super) fn as_fabio(
     request: &Pending,
     outgoing: &Outgoing<'_>,
     template: &str,
@@ -73,7 +75,7 @@ fn unless_same(asked: &str, location: &str, status: StatusCode) -> Result<(), Bo
     if asked == location {
         return Ok(());
     }
-    // The request must not pass a step that should have sent it elsewhere.
+    // The request must not pass a middleware that should have sent it elsewhere.
     let location = HeaderValue::from_str(location).map_err(|_| refusal(StatusCode::INTERNAL_SERVER_ERROR))?;
     let mut reply = refusal(status);
     reply.headers_mut().insert(LOCATION, location);

@@ -17,10 +17,10 @@ const MAX_KNOWN: usize = 10_000;
 
 /// Checks passwords, and remembers those that are right: some hashes are meant to take long.
 #[derive(Debug, Default)]
-pub(crate) struct Passwords(Mutex<HashSet<[u8; 32]>>);
+pub(super) struct Passwords(Mutex<HashSet<[u8; 32]>>);
 
 impl Passwords {
-    pub(crate) async fn is_right(&self, password: String, hash: &str) -> bool {
+    pub(super) async fn is_right(&self, password: String, hash: &str) -> bool {
         let mut digest = Sha256::new_with_prefix(hash);
         digest.update([0]);
         digest.update(&password);
