@@ -14,7 +14,7 @@ use serde::Serialize;
 use crate::table::RouteName;
 
 /// Lines that can wait to be written. More are left out: the log must not hold requests up.
-const MAX_WAITING: usize = 10_000;
+const MAX_QUEUED_LINES: usize = 10_000;
 
 /// Writes to standard output in a thread of its own.
 #[derive(Debug)]
@@ -52,8 +52,8 @@ struct Line {
 impl LoggedRequest {
     pub(crate) fn new(client: IpAddr, request: &Request<impl Sized>) -> Self {
         let uri = request.uri();
-        let of_header = || request.headers().get(HOST).and_then(|host| host.to_str().ok()).map(str::to_owned);
-        let host = uri.authority().map(|authority| authority.to_string()).or_else(of_header);
+        let host_header = || request.headers().get(HOST).and_then(|host| host.to_str().ok()).map(str::to_owned);
+        let host = uri.authority().map(|authority| authority.to_string()).or_else(host_header);
         Self {
             client,
             method: request.method().to_string(),
@@ -64,7 +64,7 @@ impl LoggedRequest {
     }
 
     /// A TCP connection with the name that it has asked for, or the datagrams of one client.
-    pub(crate) fn of_stream(client: IpAddr, protocol: &str, host: &str) -> Self {
+    pub(crate) fn for_stream(client: IpAddr, protocol: &str, host: &str) -> Self {
         Self {
             client,
             method: String::new(),
@@ -77,7 +77,7 @@ impl LoggedRequest {
 
 impl AccessLog {
     pub(crate) fn start() -> std::io::Result<Self> {
-        let (lines, waiting) = sync_channel(MAX_WAITING);
+        let (lines, waiting) = sync_channel(MAX_QUEUED_LINES);
         let lost = Arc::<AtomicU64>::default();
         let reported = Arc::clone(&lost);
         std::thread::Builder::new().name("access-log".to_owned()).spawn(move || write_all(&waiting, &reported))?;

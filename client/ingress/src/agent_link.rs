@@ -37,7 +37,7 @@ pub(crate) struct AgentPort {
     pub(crate) sockets: Vec<OwnedFd>,
 }
 
-/// Serves what the agent says last. While there is no agent, goes on with that.
+/// Applies the agent's updates and sends it reports. While the agent is away, the proxy serves the last table.
 pub(crate) async fn follow(
     AgentPort { listener, first, sockets }: AgentPort,
     mut builder: TableBuilder,

@@ -1,4 +1,4 @@
-//! Passing datagrams on: all of one client to the same instance, as long as it is there.
+//! UDP routes: all datagrams of a client go to the same instance, as long as that instance exists.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -24,7 +24,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Clients at the same time. Datagrams of others are dropped.
 const MAX_CLIENTS: usize = 50_000;
 /// Datagrams that wait to be sent to an instance.
-const MAX_WAITING: usize = 128;
+const MAX_QUEUED: usize = 128;
 const MAX_BYTES: usize = 65_535;
 
 /// Serves an entry point until the future is dropped.
@@ -73,22 +73,22 @@ pub(crate) async fn serve(
             }
             continue;
         };
-        let (sender, datagrams) = mpsc::channel(MAX_WAITING);
+        let (sender, datagrams) = mpsc::channel(MAX_QUEUED);
         drop(sender.try_send(datagram));
         clients.insert(client, sender);
-        let mut exchange = traffic.begin(|| LoggedRequest::of_stream(client.address.ip().to_canonical(), "UDP", ""));
+        let mut exchange = traffic.begin(|| LoggedRequest::for_stream(client.address.ip().to_canonical(), "UDP", ""));
         (exchange.name, exchange.in_flight.open) = (Some(Arc::clone(&route.name)), Some(backend.begin()));
         exchange.status = StatusCode::OK.as_u16();
         exchange.in_flight.metered.attempt(backend.metered.as_ref());
         // A datagram needs no answer.
         exchange.in_flight.metered.excuse();
-        let session = Session { client, socket: Arc::clone(&socket), backend, table: table.clone(), entry_point };
+        let session = UdpSession { client, socket: Arc::clone(&socket), backend, table: table.clone(), entry_point };
         tokio::spawn(session.run(datagrams, exchange));
     }
 }
 
 /// A client with its instance.
-struct Session {
+struct UdpSession {
     client: Peer,
     /// The socket that the client knows.
     socket: Arc<ServerSocket>,
@@ -97,7 +97,7 @@ struct Session {
     entry_point: usize,
 }
 
-impl Session {
+impl UdpSession {
     /// Runs until nothing has come for a while, or the instance should get no more.
     async fn run(mut self, mut datagrams: mpsc::Receiver<Vec<u8>>, mut exchange: Exchange) {
         let unspecified: SocketAddr =
@@ -111,7 +111,7 @@ impl Session {
             let step = async {
                 tokio::select! {
                     datagram = datagrams.recv() => match datagram {
-                        // Lost datagrams are repeated by those who need them.
+                        // A client that needs a lost datagram sends it again.
                         Some(datagram) => drop(instance.send(&datagram).await),
                         None => return false,
                     },

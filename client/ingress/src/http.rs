@@ -14,7 +14,7 @@ use orch_ingress_tags::{Router, Scheme, Target};
 use orch_proxy::FastMap;
 use orch_proxy::backend::Backend;
 use orch_proxy::body::is_grpc;
-use orch_proxy::connect::{CONNECT_TIMEOUT, Failure, is_tls_failure};
+use orch_proxy::connect::{CONNECT_TIMEOUT, SendError, is_tls_failure};
 use orch_proxy::dispatch::{Candidates, Dispatch, FailedAttempt, InFlight, dispatch};
 use orch_proxy::http1::InstanceRequest;
 use orch_proxy::transport::{Clients, Transport};
@@ -24,19 +24,19 @@ use tokio::time::timeout;
 use crate::Config;
 use crate::access_log::LoggedRequest;
 use crate::middleware::MiddlewareRunner;
-use crate::request::{Connection, HttpConnection, Outgoing, Pending, remove_hop_by_hop};
+use crate::request::{ClientRequest, Connection, HttpConnection, Outgoing, remove_hop_by_hop};
 use crate::response::{Content, Reply, ResponseBody, body_kind, is_server_error, refusal};
 use crate::table::{Service, Table, TableWatch};
 use crate::tls::CertificateStore;
 use crate::traffic::{Exchange, Traffic};
 
-/// Requests that wait for an instance at the same time; others are answered at once.
-const MAX_WAITING: usize = 10_000;
+/// Requests that one thread holds at the same time; further ones are refused at once.
+const MAX_HELD: usize = 10_000;
 
-/// Where a certificate authority looks for the answer to its challenge.
+/// The path of ACME's HTTP-01 challenges.
 const CHALLENGES: &str = "/.well-known/acme-challenge/";
 
-/// Passes requests on.
+/// The HTTP proxy of one thread, with its own connections to instances.
 pub(crate) struct Proxy {
     config: Arc<Config>,
     table: watch::Receiver<Arc<Table>>,
@@ -48,7 +48,7 @@ pub(crate) struct Proxy {
     unverified: Clients,
     /// By name of the transport.
     transports: FastMap<String, Clients>,
-    waiting: Semaphore,
+    held: Semaphore,
 }
 
 impl Proxy {
@@ -68,7 +68,7 @@ impl Proxy {
             traffic,
             plain: Clients::plain(),
             unverified: Transport::unverified().clients(),
-            waiting: Semaphore::new(MAX_WAITING),
+            held: Semaphore::new(MAX_HELD),
         }
     }
 
@@ -86,7 +86,7 @@ impl Proxy {
         let is_grpc = is_grpc(request.headers());
         let mut exchange = self.traffic.begin(|| LoggedRequest::new(from.client.ip().to_canonical(), &request));
         let is_http1_upload = request.version() < Version::HTTP_2 && !request.body().is_end_stream();
-        let mut reply = match Pending::new(request, &connection, &self.config) {
+        let mut reply = match ClientRequest::new(request, &connection, &self.config) {
             Ok(ref request) => {
                 let tables = TableWatch::new(&self.table);
                 let answered = dispatch(&mut HttpDispatch {
@@ -118,7 +118,7 @@ impl Proxy {
         Ok(reply.map(|content| ResponseBody { content, exchange: Some(exchange) }))
     }
 
-    /// The answer to a certificate authority that checks a host name.
+    /// The answer to a CA's HTTP-01 challenge, if the request is one.
     fn challenge_answer(&self, request: &Request<Incoming>) -> Option<String> {
         let token = request.uri().path().strip_prefix(CHALLENGES)?;
         self.certificates.load().http_challenges.get(token).cloned()
@@ -136,10 +136,10 @@ impl Proxy {
     /// Sends a request to one instance, and returns the head of its response. `None` stands for a request that cannot be sent.
     async fn send(
         &self,
-        request: &Pending,
+        request: &ClientRequest,
         PreparedRoute { service, outgoing, .. }: &mut PreparedRoute<'_>,
         backend: &Backend,
-    ) -> Option<Result<Reply, Failure>> {
+    ) -> Option<Result<Reply, SendError>> {
         if service.target.replaces_host {
             outgoing.headers.to_mut().insert(HOST, HeaderValue::from_str(&backend.address).ok()?);
         }
@@ -148,7 +148,7 @@ impl Proxy {
             let request = outgoing.to_http2(request, service, &backend.address)?;
             Box::pin(clients.http2.send(&backend.address, request)).await.map(|response| response.map(Content::Passed))
         } else {
-            let Pending { method, body, .. } = request;
+            let ClientRequest { method, body, .. } = request;
             let Outgoing { path, headers, .. } = &*outgoing;
             let request = InstanceRequest { address: &backend.address, method, path, headers, body };
             clients.http1.send(request).await.map(|response| response.map(Content::Http1))
@@ -161,7 +161,7 @@ struct HttpDispatch<'a> {
     proxy: &'a Proxy,
     tables: TableWatch<'a>,
     from: &'a Connection,
-    request: &'a Pending,
+    request: &'a ClientRequest,
     exchange: &'a mut Exchange,
     /// The request's place among the held ones.
     permit: Option<SemaphorePermit<'a>>,
@@ -203,7 +203,7 @@ impl<'a> Dispatch for HttpDispatch<'a> {
         if let Some(previous) = previous.filter(|previous| Arc::ptr_eq(&previous.router, &route.router)) {
             return Ok(PreparedRoute { service, ..previous });
         }
-        self.exchange.places.clear();
+        self.exchange.permits.clear();
         let outgoing = self.proxy.middlewares.apply(self.request, route, self.exchange).await?;
         Ok(PreparedRoute { router: Arc::clone(&route.router), service, outgoing })
     }
@@ -246,11 +246,11 @@ impl<'a> Dispatch for HttpDispatch<'a> {
                 }
                 Ok(reply)
             }
-            Some(Err(Failure::Refused(error))) if is_tls_failure(&error) => {
+            Some(Err(SendError::Refused(error))) if is_tls_failure(&error) => {
                 Err(FailedAttempt::Rejected(refuse(StatusCode::BAD_GATEWAY)))
             }
-            Some(Err(Failure::Refused(_))) => Err(FailedAttempt::Refused),
-            Some(Err(Failure::Broken(_))) | None => Err(if request.body.is_too_large() {
+            Some(Err(SendError::Refused(_))) => Err(FailedAttempt::Refused),
+            Some(Err(SendError::Broken(_))) | None => Err(if request.body.is_too_large() {
                 FailedAttempt::Final(refuse(StatusCode::PAYLOAD_TOO_LARGE))
             } else if request.body.has_failed() {
                 FailedAttempt::Final(refuse(StatusCode::BAD_REQUEST))
@@ -264,7 +264,7 @@ impl<'a> Dispatch for HttpDispatch<'a> {
 
     /// Held requests are limited, because one connection of HTTP/2 can open many.
     fn may_hold(&mut self, _: &Self::Route) -> bool {
-        self.permit = self.permit.take().or_else(|| self.proxy.waiting.try_acquire().ok());
+        self.permit = self.permit.take().or_else(|| self.proxy.held.try_acquire().ok());
         self.permit.is_some()
     }
 
@@ -288,7 +288,7 @@ impl PreparedRoute<'_> {
     }
 
     /// Prepares the headers of an instance's response for the client.
-    fn change_response(&self, request: &Pending, backend: &Backend, headers: &mut HeaderMap) {
+    fn change_response(&self, request: &ClientRequest, backend: &Backend, headers: &mut HeaderMap) {
         remove_hop_by_hop(headers);
         self.outgoing.change_response(headers);
         // Only if the client lacks it: caches do not keep a response with a cookie.
@@ -302,13 +302,13 @@ impl PreparedRoute<'_> {
 }
 
 /// Whether the instance changes the protocol although the client has not asked for that, or the connection cannot.
-fn is_invalid_switch(request: &Pending, reply: &Reply) -> bool {
+fn is_invalid_switch(request: &ClientRequest, reply: &Reply) -> bool {
     reply.status() == StatusCode::SWITCHING_PROTOCOLS
         && !(request.upgrade.is_some() && matches!(reply.body(), Content::Http1(body) if body.can_upgrade()))
 }
 
 /// Copies bytes in both directions after a change of protocol, such as to WebSocket.
-fn switch_protocols(request: &Pending, reply: Reply, mut exchange: Exchange) -> Response<ResponseBody> {
+fn switch_protocols(request: &ClientRequest, reply: Reply, mut exchange: Exchange) -> Response<ResponseBody> {
     let (head, content) = reply.into_parts();
     exchange.status = head.status.as_u16();
     if let Content::Http1(body) = content

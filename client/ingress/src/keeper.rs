@@ -35,7 +35,7 @@ const PAUSE_FACTOR: u32 = 40;
 const PAUSE_PER_SERVICE: (Duration, Duration) = (Duration::from_micros(50), Duration::from_micros(500));
 
 /// A service that asks for ingress.
-struct Followed {
+struct FollowedService {
     _interest: Interest,
     /// When it was last known to have instances.
     listed: Instant,
@@ -45,7 +45,7 @@ struct Followed {
 pub struct Keeper {
     pub config: Config,
     pub catalog: Arc<Catalog>,
-    /// What the servers have for nodes with ingress.
+    /// Certificates and ACME challenges from the servers.
     pub secrets: watch::Receiver<IngressSecrets>,
     pub launcher: Box<dyn Launcher>,
     /// Gets the requests that the proxy has carried, every few seconds.
@@ -60,8 +60,8 @@ impl std::fmt::Debug for Keeper {
     }
 }
 
-/// A connection to the proxy, with what it knows.
-struct Proxy {
+/// A link to the proxy, with the state that was last sent over it.
+struct ProxySession {
     link: Link<Report>,
     /// The services as they were sent.
     services: BTreeMap<String, Instances>,
@@ -74,7 +74,7 @@ struct Proxy {
     updated: Instant,
 }
 
-impl Proxy {
+impl ProxySession {
     fn new(stream: UnixStream) -> Self {
         Self {
             link: Link::new(stream, READ_AHEAD),
@@ -147,7 +147,7 @@ impl Keeper {
         let (mut changes, mut losses) = (self.catalog.changes(), self.catalog.losses());
         let mut certificates = self.certificates().await;
         let mut next_reading = Instant::now() + CERTIFICATE_INTERVAL;
-        let mut proxy: Option<Proxy> = None;
+        let mut proxy: Option<ProxySession> = None;
         // Copies of the proxy's sockets, which keep its ports open if it crashes.
         let mut sockets = Vec::new();
         let mut auth_services = FollowedAuthServices::default();
@@ -163,7 +163,7 @@ impl Keeper {
                 let sent = async {
                     let proxy = match &mut proxy {
                         Some(proxy) => proxy,
-                        none @ None => none.insert(Proxy::new(connect(&child, &mut sockets).await?)),
+                        none @ None => none.insert(ProxySession::new(connect(&child, &mut sockets).await?)),
                     };
                     proxy.update(&self.catalog, &services, &auth, &certificates).await
                 };
@@ -191,7 +191,7 @@ impl Keeper {
                     certificates = self.certificates().await;
                 }
                 report = receive_if_linked(proxy.as_mut().map(|proxy| &mut proxy.link)) => match report {
-                    Some(report) => self.take(report, &mut reported),
+                    Some(report) => self.record(report, &mut reported),
                     // It has ended.
                     None => proxy = None,
                 }
@@ -200,7 +200,7 @@ impl Keeper {
     }
 
     /// Records requests, and logs once what is wrong with the tags of services.
-    fn take(&self, report: Report, reported: &mut BTreeSet<String>) {
+    fn record(&self, report: Report, reported: &mut BTreeSet<String>) {
         report.traffic.iter().for_each(metrics::record);
         if !report.traffic.is_empty() {
             (self.on_traffic)(report.traffic.into_iter().filter_map(Series::into_route_requests).collect());
@@ -215,24 +215,25 @@ impl Keeper {
         }
     }
 
-    /// The instances of services that ask for ingress; `None` while they are not known. Only the first time has to wait for all.
+    /// The instances of services that ask for ingress; `None` while they are not known.
+    /// With `needs_all`, one unknown service is enough for that: the first update of a proxy removes the services that it omits.
     fn services(
         &self,
-        followed: &mut BTreeMap<String, Followed>,
+        followed: &mut BTreeMap<String, FollowedService>,
         needs_all: bool,
     ) -> Option<BTreeMap<String, Instances>> {
         let list = self.catalog.list()?;
         let services = list.iter().flat_map(|namespace| &namespace.services);
         let exposed = services.filter(|service| ask_for_ingress(&service.tags));
         let mut names: BTreeSet<&String> = exposed.map(|service| &service.service_name).collect();
-        // Ahead of their first instance, for which a request waits.
+        // Sleeping services are followed before their first instance exists, because a request will wait for it.
         let metered = self.catalog.metered().unwrap_or_default();
         names.extend(metered.iter().filter(|it| it.on_demand.is_some() && may_be_exposed(it)).map(|it| &it.name));
         for name in &names {
-            let interest = || Followed { _interest: self.catalog.follow(name), listed: Instant::now() };
+            let interest = || FollowedService { _interest: self.catalog.follow(name), listed: Instant::now() };
             followed.entry((*name).clone()).or_insert_with(interest).listed = Instant::now();
         }
-        // One without instances may get the next one soon, or be withdrawn.
+        // A service without instances may get the next one soon, or be withdrawn.
         followed.retain(|_, service| service.listed.elapsed() < HOLD_TIMEOUT);
         let mut found = BTreeMap::new();
         for name in followed.keys() {
@@ -284,10 +285,10 @@ async fn connect(child: &ChildKeeper<'_>, sockets: &mut Vec<OwnedFd>) -> Result<
 }
 
 /// Stops the proxies that `proxy` replaces. After a failure its link is dropped, so that the next connection tries again.
-async fn end_handover(child: &ChildKeeper<'_>, proxy: Option<Proxy>) -> Option<Proxy> {
+async fn end_handover(child: &ChildKeeper<'_>, proxy: Option<ProxySession>) -> Option<ProxySession> {
     let stopped = child.stop_predecessors().await;
     stopped.inspect_err(|error| warn!(error, "cannot stop the proxy of an earlier configuration")).ok()?;
-    Some(Proxy { handover_ends: None, ..proxy? })
+    Some(ProxySession { handover_ends: None, ..proxy? })
 }
 
 fn pause(work: Duration, services: usize) -> Duration {

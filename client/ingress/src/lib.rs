@@ -59,7 +59,7 @@ pub struct Config {
     pub middlewares: BTreeMap<String, Vec<String>>,
     /// TLS settings that tags can name, by name in lower case.
     pub transports: BTreeMap<String, Transport>,
-    /// Proxies in front of this one, which are believed what they say about clients.
+    /// Proxies in front of this one, whose forwarding headers and PROXY headers are believed.
     pub trusted_proxies: Vec<IpNet>,
     /// Whether each request is logged.
     pub access_log: bool,
@@ -71,7 +71,7 @@ pub struct Config {
 /// An address that takes requests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EntryPoint {
-    /// By which tags refer to it.
+    /// The name by which tags refer to the entry point.
     pub name: String,
     pub address: SocketAddr,
     pub is_udp: bool,

@@ -14,11 +14,11 @@ use serde::{Deserialize, Serialize};
 /// Messages that each side reads before it handles them. An update can hold all services of the cluster.
 pub(crate) const READ_AHEAD: usize = 1;
 
-/// What the agent tells the proxy.
+/// A message of the agent to the proxy.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Update {
-    /// The instances of services that ask for ingress, by name: those that have changed, or all.
+    /// The instances of services that ask for ingress, by name: the changed services, or all.
     pub(crate) services: BTreeMap<String, Vec<ServiceRegistration>>,
     /// Whether services that are not named are gone.
     pub(crate) is_complete: bool,
@@ -35,17 +35,17 @@ pub(crate) struct Update {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Certificates {
-    /// Those of the configuration, by entry point.
+    /// The certificates in the configuration, by entry point.
     pub(crate) entry_points: BTreeMap<String, orch_api::ingress::Certificate>,
-    /// Those that the servers have.
+    /// The certificates and ACME challenges from the servers.
     pub(crate) secrets: IngressSecrets,
 }
 
-/// What the proxy tells the agent.
+/// A message of the proxy to the agent.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Report {
-    /// What is wrong with tags and addresses; `None` if it has not changed.
+    /// Problems with tags and addresses; `None` if they have not changed.
     pub(crate) warnings: Option<BTreeSet<String>>,
     /// The requests since the last report.
     pub(crate) traffic: Vec<Series>,
@@ -53,7 +53,7 @@ pub(crate) struct Report {
     pub(crate) metered: Option<Vec<ServiceTraffic>>,
 }
 
-/// Requests of one kind.
+/// The requests with one route, version and status.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Series {
     pub(crate) namespace: String,

@@ -21,14 +21,14 @@ pub(crate) fn describe() {
 pub(crate) fn record(series: &Series) {
     let Series { namespace, service, route, version, status, durations } = series;
     let labels = [("namespace", namespace.clone()), ("service", service.clone()), ("route", route.clone())];
-    let mut of_version = labels.to_vec();
-    of_version.push(("version", version.map(|version| version.to_string()).unwrap_or_default()));
-    let duration = histogram!(DURATION, &of_version);
-    of_version.push(("status", status.to_string()));
+    let mut version_labels = labels.to_vec();
+    version_labels.push(("version", version.map(|version| version.to_string()).unwrap_or_default()));
+    let duration = histogram!(DURATION, &version_labels);
+    version_labels.push(("status", status.to_string()));
     let mut total = 0;
     for (seconds, count) in durations {
         duration.record_many(*seconds, *count);
         total += u64::try_from(*count).unwrap_or(0);
     }
-    counter!(REQUESTS, &of_version).increment(total);
+    counter!(REQUESTS, &version_labels).increment(total);
 }

@@ -32,7 +32,7 @@ use crate::http::Proxy;
 use crate::middleware::MiddlewareRunner;
 use crate::request::{Connection, HttpConnection};
 use crate::socket::Socket;
-use crate::stream::{self, Hello, Kind};
+use crate::stream::{self, ConnectionKind, Hello};
 use crate::table::Table;
 use crate::tls::{ACME_PROTOCOL, CertificateStore};
 use crate::traffic::Traffic;
@@ -41,7 +41,7 @@ use crate::{Config, EntryPoint, datagram, ports, proxy_protocol, tls};
 /// The first argument of a process that has to run [`child_main`]. [`child`] describes the next two.
 pub const CHILD: &str = "__ingress";
 
-/// The last argument of one that takes the ports of another over.
+/// The last argument of a proxy that takes the ports of a running one over.
 pub const REPLACE: &str = "replace";
 
 /// Time for open requests when the process is stopped.
@@ -83,8 +83,8 @@ fn open_ports(config: &Config, inherited: Vec<OwnedFd>, replaces: bool) -> Resul
     Ok(sockets)
 }
 
-/// What the threads of the proxy share.
-struct Shared {
+/// The state that the threads of the proxy share.
+struct SharedState {
     config: Arc<Config>,
     table: watch::Receiver<Arc<Table>>,
     certificates: Arc<ArcSwap<CertificateStore>>,
@@ -115,7 +115,7 @@ async fn serve(config: Config, sockets: Vec<Socket>, control: AgentPort) -> std:
         let settings = entry_point.is_tls.then(|| tls::config(&entry_point.name, Arc::clone(&certificates)));
         tls.push(settings.transpose().map_err(std::io::Error::other)?);
     }
-    let shared = Arc::new(Shared {
+    let shared = Arc::new(SharedState {
         middlewares: Arc::new(MiddlewareRunner::new(Arc::clone(&config))),
         config: Arc::clone(&config),
         table,
@@ -136,7 +136,7 @@ async fn serve(config: Config, sockets: Vec<Socket>, control: AgentPort) -> std:
         let thread = std::thread::Builder::new().name(format!("proxy-{number}"));
         threads.push(thread.spawn(move || serve_thread(&shared, own))?);
     }
-    // A port is closed with the last copy of its socket, which must be that of a thread that accepts connections. The
+    // A port closes with the last copy of its socket, and that copy must belong to a thread that accepts connections. The
     // copies for the agent end with `follow`.
     drop(listeners);
     let updates = follow(control, TableBuilder::new(config), &tables, &certificates, &shared.middlewares, &traffic);
@@ -153,7 +153,7 @@ async fn serve(config: Config, sockets: Vec<Socket>, control: AgentPort) -> std:
 }
 
 /// Serves connections in a thread of its own: a request and its instance's answer never wake another one.
-fn serve_thread(shared: &Shared, listeners: Vec<(usize, StdListener)>) {
+fn serve_thread(shared: &SharedState, listeners: Vec<(usize, StdListener)>) {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => return error!(%error, "cannot start a thread of the proxy"),
@@ -163,9 +163,9 @@ fn serve_thread(shared: &Shared, listeners: Vec<(usize, StdListener)>) {
     }
 }
 
-/// Listeners are those of all entry points but the ones for datagrams, with their positions.
-async fn serve_listeners(shared: &Shared, listeners: Vec<(usize, StdListener)>) -> std::io::Result<()> {
-    let Shared { config, table, certificates, traffic, middlewares, tls, stop } = shared;
+/// `listeners` are the sockets of the TCP entry points, with their positions in the configuration.
+async fn serve_listeners(shared: &SharedState, listeners: Vec<(usize, StdListener)>) -> std::io::Result<()> {
+    let SharedState { config, table, certificates, traffic, middlewares, tls, stop } = shared;
     let proxy = Proxy::new(
         Arc::clone(config),
         table.clone(),
@@ -198,7 +198,7 @@ async fn serve_listeners(shared: &Shared, listeners: Vec<(usize, StdListener)>) 
 struct Listener {
     socket: TcpListener,
     own: SocketAddr,
-    /// Of the entry point in the configuration.
+    /// Position of the entry point in the configuration.
     position: usize,
     config: Arc<Config>,
     /// `None` for connections without encryption.
@@ -233,7 +233,7 @@ impl Listener {
     fn serve(&self, stream: TcpStream, client: SocketAddr, connections: &TaskTracker, stop: &CancellationToken) {
         orch_http_server::configure(&stream);
         let tls = self.tls.clone();
-        // The listener's own may stand for all addresses.
+        // The listener's address may be a wildcard.
         let own = stream.local_addr().unwrap_or(self.own);
         let from = Connection { entry_point: self.position, is_tls: tls.is_some(), client, own };
         let (table, proxy, stop) = (self.table.clone(), Arc::clone(&self.proxy), stop.clone());
@@ -263,20 +263,20 @@ async fn serve_connection(
     stop: CancellationToken,
 ) {
     let current = Arc::clone(&table.borrow());
-    let Some((kind, hello)) = stream::kind_of(&current, &from, &mut stream).await else { return };
+    let Some((kind, hello)) = stream::classify(&current, &from, &mut stream).await else { return };
     drop(current);
-    if kind == (Kind::Stream { passthrough: true }) {
+    if kind == (ConnectionKind::Stream { passthrough: true }) {
         return stream::pass_on(table, &proxy.traffic, &from, &hello, stream).await;
     }
     match tls {
         Some(mut tls) => {
-            if kind != Kind::Http {
+            if kind != ConnectionKind::Http {
                 Arc::make_mut(&mut tls).alpn_protocols = hello.stream_protocols();
             }
             let accepted = TlsAcceptor::from(tls).accept(stream);
-            // Clients that do not agree on encryption are none.
+            // Failed handshakes are not logged: scanners cause many.
             let Ok(Ok(stream)) = tokio::time::timeout(FIRST_REQUEST_TIMEOUT, accepted).await else { return };
-            // A certificate authority has seen what it wanted to see.
+            // A TLS-ALPN-01 challenge of ACME ends with the handshake.
             if stream.get_ref().1.alpn_protocol() != Some(ACME_PROTOCOL) {
                 serve_stream(stream, kind, from, &hello, table, proxy, stop).await;
             }
@@ -287,7 +287,7 @@ async fn serve_connection(
 
 async fn serve_stream<S>(
     stream: S,
-    kind: Kind,
+    kind: ConnectionKind,
     from: Connection,
     hello: &Hello,
     table: watch::Receiver<Arc<Table>>,
@@ -296,7 +296,7 @@ async fn serve_stream<S>(
 ) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    if kind != Kind::Http {
+    if kind != ConnectionKind::Http {
         return stream::pass_on(table, &proxy.traffic, &from, hello, stream).await;
     }
     let from = Arc::new(HttpConnection::new(from));

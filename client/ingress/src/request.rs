@@ -1,4 +1,4 @@
-//! A request on its way: what routes ask about it, and what an instance gets of it.
+//! An HTTP request as the client has sent it, and as an instance gets it.
 
 use std::borrow::Cow;
 use std::net::{IpAddr, SocketAddr};
@@ -44,7 +44,7 @@ pub(crate) struct Connection {
     pub(crate) entry_point: usize,
     pub(crate) is_tls: bool,
     pub(crate) client: SocketAddr,
-    /// Where it has arrived.
+    /// The proxy's address that the client has connected to.
     pub(crate) own: SocketAddr,
 }
 
@@ -66,8 +66,8 @@ fn address_value(text: String) -> HeaderValue {
     HeaderValue::try_from(text).unwrap_or(HeaderValue::from_static(""))
 }
 
-/// A request, as far as each attempt to pass it on needs it.
-pub(crate) struct Pending {
+/// A validated and normalised request. All attempts share it.
+pub(crate) struct ClientRequest {
     pub(crate) method: Method,
     pub(crate) path: PathAndQuery,
     pub(crate) headers: HeaderMap,
@@ -80,7 +80,7 @@ pub(crate) struct Pending {
     pub(crate) scheme: &'static str,
 }
 
-impl Pending {
+impl ClientRequest {
     pub(crate) fn new(
         mut request: Request<Incoming>,
         connection: &HttpConnection,
@@ -118,12 +118,12 @@ impl Pending {
         }
         let client = from.client.ip().to_canonical();
         let scheme = if from.is_tls { "https" } else { "http" };
-        let mut pending = Self { method: parts.method, path, headers, host, body, upgrade, client, scheme };
-        pending.set_forwarded(connection, config);
-        Ok(pending)
+        let mut request = Self { method: parts.method, path, headers, host, body, upgrade, client, scheme };
+        request.set_forwarded(connection, config);
+        Ok(request)
     }
 
-    /// Tells the instance about the client. What the client itself claims is dropped, unless it is a trusted proxy.
+    /// Tells the instance about the client. The client's own forwarding headers are dropped, unless it is a trusted proxy.
     fn set_forwarded(&mut self, connection: &HttpConnection, config: &Config) {
         let (mut path, mut client) = (connection.sender.clone(), connection.sender.clone());
         let host = self.headers.get(HOST).cloned().unwrap_or_else(|| HeaderValue::from_static(""));
@@ -132,7 +132,7 @@ impl Pending {
                 (path, client) = (claimed, address_value(self.client.to_string()));
             }
         } else {
-            let claims: Vec<_> = self.headers.keys().filter(|name| is_of_proxies(name)).cloned().collect();
+            let claims: Vec<_> = self.headers.keys().filter(|name| is_forwarding_header(name)).cloned().collect();
             claims.into_iter().for_each(|name| drop(self.headers.remove(name)));
         }
         let port = self.port();
@@ -168,7 +168,7 @@ impl Pending {
         let sender = self.client;
         let claimed = self.headers.get_all(X_FORWARDED_FOR).iter().filter_map(|value| value.to_str().ok());
         let claimed: Vec<_> = claimed.flat_map(|value| value.split(',')).map(str::trim).collect();
-        // The last one that no trusted proxy has. Those before it are claims of the client.
+        // The client is the last address that is not a trusted proxy's. It may have forged the addresses before its own.
         let addresses = claimed.iter().rev().map_while(|part| part.parse::<IpAddr>().ok());
         let client = addresses.clone().find(|address| !config.trusts(*address)).or_else(|| addresses.last());
         self.client = client.map_or(sender, |client| client.to_canonical());
@@ -211,7 +211,7 @@ impl Pending {
 }
 
 /// Whether instances believe a header because a proxy has set it. CGI and its successors read `_` as `-`.
-pub(crate) fn is_of_proxies(name: &HeaderName) -> bool {
+pub(crate) fn is_forwarding_header(name: &HeaderName) -> bool {
     let begins = |start: &str| {
         let name = name.as_str().bytes().map(|byte| if byte == b'_' { b'-' } else { byte });
         name.take(start.len()).eq(start.bytes())
@@ -238,7 +238,7 @@ fn host_name(authority: &str) -> String {
     host.trim_end_matches('.').to_ascii_lowercase()
 }
 
-/// What an instance gets, apart from the body.
+/// The request as an instance gets it, without the body. It borrows from the client's request until something changes.
 #[derive(Debug)]
 pub(crate) struct Outgoing<'a> {
     pub(crate) path: Cow<'a, PathAndQuery>,
@@ -258,7 +258,7 @@ pub(crate) enum ResponseChange {
 
 impl<'a> Outgoing<'a> {
     /// The request as an instance gets it if no middleware changes it.
-    pub(crate) fn new(request: &'a Pending) -> Self {
+    pub(crate) fn new(request: &'a ClientRequest) -> Self {
         let mut headers = Cow::Borrowed(&request.headers);
         if headers.keys().any(|name| name == TE || is_hop_by_hop(name)) {
             let headers = headers.to_mut();
@@ -342,14 +342,19 @@ impl<'a> Outgoing<'a> {
     }
 
     /// The request for an instance that speaks HTTP/2.
-    pub(crate) fn to_http2(&self, pending: &Pending, service: &Service, address: &str) -> Option<Request<RequestBody>> {
+    pub(crate) fn to_http2(
+        &self,
+        original: &ClientRequest,
+        service: &Service,
+        address: &str,
+    ) -> Option<Request<RequestBody>> {
         let is_https = service.target.scheme == orch_ingress_tags::Scheme::Https;
         let mut headers = self.headers.as_ref().clone();
         let host = headers.remove(HOST).filter(|host| !host.is_empty());
         let uri = Uri::builder().scheme(if is_https { Scheme::HTTPS } else { Scheme::HTTP });
         let uri = uri.authority(host.as_ref().map_or(address.as_bytes(), HeaderValue::as_bytes));
-        let mut request = Request::new(pending.body.clone());
-        *request.method_mut() = pending.method.clone();
+        let mut request = Request::new(original.body.clone());
+        *request.method_mut() = original.method.clone();
         *request.uri_mut() = uri.path_and_query(self.path.as_ref().clone()).build().ok()?;
         *request.headers_mut() = headers;
         Some(request)
@@ -370,7 +375,7 @@ pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap) {
         let values = headers.get_all(CONNECTION).iter().filter_map(|value| value.to_str().ok());
         let names = values.flat_map(|names| names.split(',')).filter_map(|name| name.trim().parse().ok());
         // A client must not remove what the proxy says about it (CVE-2024-45410).
-        let is_own = |name: &HeaderName| name == HOST || is_of_proxies(name);
+        let is_own = |name: &HeaderName| name == HOST || is_forwarding_header(name);
         let names: Vec<HeaderName> = names.filter(|name| !is_own(name)).collect();
         names.into_iter().for_each(|name| drop(headers.remove(name)));
     }

@@ -1,4 +1,4 @@
-//! Bodies of responses on their way.
+//! Responses: the proxy's own, and the bodies that it streams from instances.
 
 use std::io;
 use std::pin::Pin;
@@ -25,14 +25,14 @@ pub(crate) enum Content {
     Own(Bytes),
     /// From an instance that speaks HTTP/1.
     Http1(InstanceBody),
-    /// From one that speaks HTTP/2, or from a server that decides about requests.
+    /// From an instance that speaks HTTP/2, or from the server of a `forwardauth`.
     Passed(Incoming),
 }
 
-/// A response of the proxy itself, or of a server that it has asked.
+/// A response before its request is recorded.
 pub(crate) type Reply = Response<Content>;
 
-/// A response without a body of its own.
+/// A response of the proxy itself, with the standard text of its status.
 pub(crate) fn refusal(status: StatusCode) -> Box<Reply> {
     let body = match status {
         StatusCode::NOT_FOUND => "no service is served at this address\n",

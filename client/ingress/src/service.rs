@@ -151,7 +151,7 @@ impl KnownService {
         idle_routes.retain(|route| route.service.candidates.backends.is_empty());
         let has_working_group = self.groups.values().any(|group| !group.used.is_empty());
         for shared in self.shared_routes() {
-            let backends = self.backends_of(&shared, &former_backends, config);
+            let backends = self.route_backends(&shared, &former_backends, config);
             let awaited = self.awaited_at(&shared).cloned();
             let DeclaredRoute { router, name, entry_points } = shared.route;
             let idle_since = backends.is_empty().then(|| {
@@ -170,7 +170,7 @@ impl KnownService {
         self.idle_since = self.backends.is_empty().then(|| self.idle_since.unwrap_or(now));
     }
 
-    /// The newest version of each route of each group. Those with one rule are merged.
+    /// The newest version of each route of each group. Routes with the same rule are merged.
     fn shared_routes(&self) -> Vec<SharedRoute> {
         let mut shared: Vec<SharedRoute> = Vec::new();
         for (owner, group) in self.ranked_groups() {
@@ -181,11 +181,13 @@ impl KnownService {
                 own.extend(self.declarations[tags].routes.iter().filter(is_new).collect::<Vec<_>>());
             }
             // Two routers of one group stay apart: they may differ in their priority.
-            let of_others = shared.len();
+            let earlier_groups_routes = shared.len();
             for route in own {
                 let member = (owner.clone(), Arc::clone(&route.router));
                 let mut is_new = true;
-                for same in shared[..of_others].iter_mut().filter(|it| it.route.router.has_rule_of(&route.router)) {
+                for same in
+                    shared[..earlier_groups_routes].iter_mut().filter(|it| it.route.router.has_rule_of(&route.router))
+                {
                     is_new = false;
                     if same.groups.last().is_none_or(|(last, _)| last != owner) {
                         same.groups.push(member.clone());
@@ -206,8 +208,8 @@ impl KnownService {
         Metered::awaited(shared.groups.iter().filter_map(|(owner, _)| meter_of(owner)))
     }
 
-    /// The instances that declare a route. Those that are `known` keep their state.
-    fn backends_of(
+    /// The instances that declare a route. Backends that are `known` keep their state.
+    fn route_backends(
         &mut self,
         shared: &SharedRoute,
         known: &BTreeMap<(String, String), Arc<Backend>>,
@@ -233,7 +235,7 @@ impl KnownService {
             // Canaries change their share when they are promoted.
             let new = Backend::new(instance, address, &self.metered);
             let backend =
-                known.get(&key).filter(|backend| backend.is_like(&new)).cloned().unwrap_or_else(|| Arc::new(new));
+                known.get(&key).filter(|backend| backend.is_equivalent(&new)).cloned().unwrap_or_else(|| Arc::new(new));
             backends.push(Arc::clone(self.backends.entry(key).or_insert(backend)));
         }
         backends
@@ -263,7 +265,7 @@ fn declare(key: &ServiceKey, tags: &[String], config: &Config, operator: &Operat
         if let Some(reason) = &router.unsupported {
             warnings.push(format!("the route {:?} answers 503, because {reason}", router.name));
         }
-        let entry_points = config.entry_points_of(&router);
+        let entry_points = config.named_entry_points(&router);
         if entry_points == EntryPoints(0) {
             let (route, names) = (&router.name, router.entry_points.join(", "));
             warnings.push(format!("the route {route:?} is not served here: no entry point is named {names}"));
@@ -282,7 +284,7 @@ fn declare(key: &ServiceKey, tags: &[String], config: &Config, operator: &Operat
 
 impl Config {
     /// The entry points that a route names; all if it names none.
-    fn entry_points_of(&self, router: &Router) -> EntryPoints {
+    fn named_entry_points(&self, router: &Router) -> EntryPoints {
         if router.entry_points.is_empty() {
             return EntryPoints::ALL;
         }
@@ -301,7 +303,7 @@ impl Config {
     }
 }
 
-/// Two pairs of names are used for the same.
+/// The entry points `http` and `https` are aliases of `web` and `websecure`.
 pub(crate) fn canonical(entry_point: &str) -> &str {
     match entry_point {
         "http" => "web",

@@ -1,4 +1,4 @@
-//! Passing whole connections on: those that are not HTTP, or that the instance itself decrypts.
+//! TCP routes: connections that are not HTTP, or that the instance itself decrypts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,13 +23,13 @@ use crate::tls::ACME_PROTOCOL;
 use crate::traffic::{Exchange, Traffic};
 
 /// Time for the first message of an encrypted connection.
-const TIMEOUT: Duration = Duration::from_secs(5);
+const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
 /// The largest first message.
 const MAX_HELLO: usize = 16 << 10;
 
-/// What becomes of a new connection.
+/// Whether a new connection is served as HTTP or passed on whole.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum ConnectionKind {
     Http,
     Stream {
         /// Whether the instance decrypts it.
@@ -37,7 +37,7 @@ pub(crate) enum Kind {
     },
 }
 
-/// What a client says before its connection is encrypted.
+/// The parts of a TLS ClientHello that decide about the route.
 #[derive(Debug, Default)]
 pub(crate) struct Hello {
     /// In lower case; empty if the client names none.
@@ -58,9 +58,13 @@ impl Hello {
 }
 
 /// Decides by the name that the client asks for. `None` if the connection is to be closed.
-pub(crate) async fn kind_of(table: &Table, from: &Connection, stream: &mut TcpStream) -> Option<(Kind, Hello)> {
+pub(crate) async fn classify(
+    table: &Table,
+    from: &Connection,
+    stream: &mut TcpStream,
+) -> Option<(ConnectionKind, Hello)> {
     if !table.has_streams(from.entry_point) {
-        return Some((Kind::Http, Hello::default()));
+        return Some((ConnectionKind::Http, Hello::default()));
     }
     let mut hello = Hello::default();
     if from.is_tls {
@@ -69,13 +73,13 @@ pub(crate) async fn kind_of(table: &Table, from: &Connection, stream: &mut TcpSt
             Some(Hello { is_postgres, ..peek_hello(stream).await.unwrap_or_default() })
         };
         // A slow client can still use the routes for all names.
-        if let Ok(greeted) = timeout(TIMEOUT, greeting).await {
+        if let Ok(greeted) = timeout(GREETING_TIMEOUT, greeting).await {
             hello = greeted?;
         }
     }
     match find(table, from, &hello.host).map(|route| route.router.kind) {
-        Some(RouterKind::Tcp { passthrough }) => Some((Kind::Stream { passthrough }, hello)),
-        _ => (!hello.is_postgres).then_some((Kind::Http, hello)),
+        Some(RouterKind::Tcp { passthrough }) => Some((ConnectionKind::Stream { passthrough }, hello)),
+        _ => (!hello.is_postgres).then_some((ConnectionKind::Http, hello)),
     }
 }
 
@@ -132,7 +136,7 @@ pub(crate) async fn pass_on<S>(
 ) where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let mut exchange = traffic.begin(|| LoggedRequest::of_stream(from.client.ip().to_canonical(), "TCP", &hello.host));
+    let mut exchange = traffic.begin(|| LoggedRequest::for_stream(from.client.ip().to_canonical(), "TCP", &hello.host));
     let connected =
         StreamDispatch { tables: TableWatch::new(&table), exchange: &mut exchange, from, hello }.connect().await;
     let Ok(mut instance) = connected.inspect_err(|status| exchange.status = status.as_u16()) else { return };
@@ -161,7 +165,9 @@ impl StreamDispatch<'_> {
             instance.write_all(&header).await.map_err(|_| StatusCode::BAD_GATEWAY)?;
         }
         let repeats_request = self.hello.is_postgres && route.router.kind == (RouterKind::Tcp { passthrough: true });
-        if repeats_request && !matches!(timeout(TIMEOUT, postgres::request_tls(&mut instance)).await, Ok(Ok(()))) {
+        if repeats_request
+            && !matches!(timeout(GREETING_TIMEOUT, postgres::request_tls(&mut instance)).await, Ok(Ok(())))
+        {
             return Err(StatusCode::BAD_GATEWAY);
         }
         Ok(instance)
@@ -263,8 +269,8 @@ mod tests {
         let (tls, handshake) = (postgres::TLS_REQUEST.to_be_bytes(), client_hello("db.test", &[]));
         let sent = [&postgres::KERBEROS_REQUEST.to_be_bytes()[..], &tls, &handshake].concat();
         let (mut client, mut accepted, from) = connection(&sent).await;
-        let (kind, hello) = kind_of(&table, &from, &mut accepted).await.unwrap();
-        assert_eq!(kind, Kind::Stream { passthrough: true });
+        let (kind, hello) = classify(&table, &from, &mut accepted).await.unwrap();
+        assert_eq!(kind, ConnectionKind::Stream { passthrough: true });
         let instance = tokio::spawn(async move {
             let (mut stream, mut received) = (listener.accept().await.unwrap().0, Vec::new());
             stream.write_all(b"S, encrypted").await.unwrap();
@@ -284,7 +290,7 @@ mod tests {
         let table = table_with(&["rule=HostSNI(`db.test`)", "tls=true"], "127.0.0.1:1".parse().unwrap());
         let other_host = [&postgres::TLS_REQUEST.to_be_bytes()[..], &client_hello("other.test", &[])].concat();
         let (_client, mut accepted, from) = connection(&other_host).await;
-        assert!(kind_of(&table, &from, &mut accepted).await.is_none());
+        assert!(classify(&table, &from, &mut accepted).await.is_none());
     }
 
     #[tokio::test]
@@ -294,7 +300,7 @@ mod tests {
             [(&["h2", "http/1.1"][..], "http/1.1"), (&["postgresql"], "postgresql"), (&["mqtt"], "")]
         {
             let (_client, mut accepted, from) = connection(&client_hello("db.test", offered)).await;
-            let (_, hello) = kind_of(&table, &from, &mut accepted).await.unwrap();
+            let (_, hello) = classify(&table, &from, &mut accepted).await.unwrap();
             assert_eq!(hello.stream_protocols().concat(), agreed.as_bytes());
         }
     }

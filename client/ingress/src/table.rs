@@ -1,4 +1,4 @@
-//! All routes: which service gets a request.
+//! The routing table, which finds the service for a request.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -9,16 +9,16 @@ use orch_proxy::FastMap;
 use orch_proxy::dispatch::Candidates;
 use tokio::sync::watch;
 
-/// The routes, ready to be asked.
+/// An immutable set of routes, indexed by host.
 #[derive(Debug, Default)]
 pub(crate) struct Table {
     /// The first that matches gets the request.
     routes: Vec<Route>,
-    of_host: FastMap<String, OwnedHost>,
+    by_host: FastMap<String, OwnedHost>,
     /// Positions of routes that need no particular host.
-    of_any_host: Vec<usize>,
-    /// The same by namespace.
-    of_any_host_in: FastMap<String, Vec<usize>>,
+    any_host: Vec<usize>,
+    /// `any_host` by namespace.
+    any_host_by_namespace: FastMap<String, Vec<usize>>,
 }
 
 /// A host name that a rule spells out.
@@ -113,7 +113,7 @@ impl Table {
         let mut table = Self::default();
         for (position, Route { router, name, .. }) in routes.iter().enumerate() {
             for host in router.rule.hosts().into_iter().filter(|host| *host != "*") {
-                table.of_host.entry(host.to_owned()).or_default().namespace.clone_from(&name.namespace);
+                table.by_host.entry(host.to_owned()).or_default().namespace.clone_from(&name.namespace);
             }
             match router.rule.required_hosts() {
                 Some(mut hosts) => {
@@ -121,11 +121,11 @@ impl Table {
                     hosts.dedup();
                     hosts
                         .into_iter()
-                        .for_each(|host| table.of_host.entry(host.to_owned()).or_default().routes.push(position));
+                        .for_each(|host| table.by_host.entry(host.to_owned()).or_default().routes.push(position));
                 }
                 None => {
-                    table.of_any_host.push(position);
-                    table.of_any_host_in.entry(name.namespace.clone()).or_default().push(position);
+                    table.any_host.push(position);
+                    table.any_host_by_namespace.entry(name.namespace.clone()).or_default().push(position);
                 }
             }
         }
@@ -146,8 +146,8 @@ impl Table {
     ) -> Option<&'t Route> {
         let is_stream = |route: &&Route| matches!(route.router.kind, RouterKind::Tcp { .. });
         // A route for this very name comes before one for all names, also if it is one for HTTP.
-        let of_host = self.of_host.get(subject.host).into_iter().flat_map(|host| &host.routes);
-        let is_site = of_host
+        let by_host = self.by_host.get(subject.host).into_iter().flat_map(|host| &host.routes);
+        let is_site = by_host
             .filter_map(|position| self.routes.get(*position))
             .any(|route| route.router.kind == RouterKind::Http && route.entry_points.contains(entry_point));
         let mut streams = self.matching(entry_point, is_tls, subject).filter(is_stream);
@@ -156,8 +156,8 @@ impl Table {
 
     /// The route for datagrams.
     pub(crate) fn find_datagrams(&self, entry_point: usize) -> Option<&Route> {
-        let of_entry_point = |route: &&Route| route.entry_points.contains(entry_point);
-        self.routes.iter().filter(of_entry_point).find(|route| route.router.kind == RouterKind::Udp)
+        let is_served = |route: &&Route| route.entry_points.contains(entry_point);
+        self.routes.iter().filter(is_served).find(|route| route.router.kind == RouterKind::Udp)
     }
 
     /// Whether connections to this entry point may have to be passed on as they are.
@@ -166,23 +166,25 @@ impl Table {
         self.routes.iter().any(|route| is_stream(route) && route.entry_points.contains(entry_point))
     }
 
-    /// The routes that match, in their order. Encrypted connections can use every route, others only those that do not ask for
-    /// encryption.
+    /// The routes that match, in their order. Encrypted connections can use every route, plain ones only the routes
+    /// without TLS.
     fn matching<'t, 's>(
         &'t self,
         entry_point: usize,
         is_tls: bool,
         subject: &'s Subject<'s>,
     ) -> impl Iterator<Item = &'t Route> + use<'t, 's> {
-        let (of_host, of_any) = match self.of_host.get(subject.host) {
-            Some(host) => (&host.routes[..], self.of_any_host_in.get(&host.namespace).map_or(&[][..], Vec::as_slice)),
-            None => (&[][..], &self.of_any_host[..]),
+        let (by_host, any_host) = match self.by_host.get(subject.host) {
+            Some(host) => {
+                (&host.routes[..], self.any_host_by_namespace.get(&host.namespace).map_or(&[][..], Vec::as_slice))
+            }
+            None => (&[][..], &self.any_host[..]),
         };
-        let (mut of_host, mut of_any) = (of_host.iter().copied().peekable(), of_any.iter().copied().peekable());
-        let in_order = std::iter::from_fn(move || match (of_host.peek(), of_any.peek()) {
-            (Some(first), Some(second)) if first < second => of_host.next(),
-            (Some(_), None) => of_host.next(),
-            (_, _) => of_any.next(),
+        let (mut by_host, mut any_host) = (by_host.iter().copied().peekable(), any_host.iter().copied().peekable());
+        let in_order = std::iter::from_fn(move || match (by_host.peek(), any_host.peek()) {
+            (Some(first), Some(second)) if first < second => by_host.next(),
+            (Some(_), None) => by_host.next(),
+            (_, _) => any_host.next(),
         });
         in_order.filter_map(|position| self.routes.get(position)).filter(move |route| {
             (is_tls || !route.router.is_tls)
@@ -194,7 +196,7 @@ impl Table {
 
 /// A host name belongs to the namespace that has used it for longest: others could take its requests away.
 ///
-/// `owners` has the namespace of each host. One keeps it as long as it uses it; a free one goes to that of the oldest job.
+/// `owners` has the namespace of each host. A namespace keeps a host while it uses it; a free host goes to the oldest job's.
 pub(crate) fn remove_foreign_hosts(routes: &mut Vec<Route>, owners: &mut BTreeMap<String, String>) -> Vec<String> {
     let mut claims = Vec::new();
     for Route { router, service, name, .. } in &*routes {

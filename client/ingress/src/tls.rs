@@ -16,19 +16,19 @@ use x509_parser::prelude::{FromDer as _, GeneralName, X509Certificate};
 
 use crate::messages::Certificates;
 
-/// The protocol by which a certificate authority checks a host name.
+/// The ALPN name of ACME's TLS-ALPN-01 challenge.
 pub(crate) const ACME_PROTOCOL: &[u8] = b"acme-tls/1";
 
-/// All certificates, by what clients ask for.
+/// All certificates, by the name in SNI.
 #[derive(Debug, Default)]
 pub(crate) struct CertificateStore {
     /// By host name, also `*.example.com`, with the end of their validity. Of several for a name, the last to expire is used.
-    of_host: HashMap<String, (i64, Arc<CertifiedKey>)>,
-    /// Of the configuration, for names without a certificate.
-    of_entry_point: BTreeMap<String, Arc<CertifiedKey>>,
-    /// Answers to certificate authorities, by token.
+    by_host: HashMap<String, (i64, Arc<CertifiedKey>)>,
+    /// The certificates in the configuration, for names without a certificate.
+    by_entry_point: BTreeMap<String, Arc<CertifiedKey>>,
+    /// Answers to HTTP-01 challenges, by token.
     pub(crate) http_challenges: BTreeMap<String, String>,
-    /// By host name.
+    /// Certificates for TLS-ALPN-01 challenges, by host name.
     tls_challenges: HashMap<String, Arc<CertifiedKey>>,
 }
 
@@ -38,7 +38,7 @@ impl CertificateStore {
         let mut store = Self { http_challenges: certificates.secrets.http_challenges.clone(), ..Self::default() };
         let mut problems = Vec::new();
         for (host, certificate) in &certificates.secrets.tls_challenges {
-            // They are meant to be unusable for anything else, which checks would find.
+            // A challenge certificate has a critical extension on purpose, which the usual check would reject.
             match load_unchecked(certificate) {
                 Ok(key) => drop(store.tls_challenges.insert(host.to_ascii_lowercase(), Arc::new(key))),
                 Err(problem) => problems.push(format!("the answer to a certificate authority is damaged: {problem}")),
@@ -56,7 +56,7 @@ impl CertificateStore {
         for (entry_point, certificate) in &certificates.entry_points {
             if let Some(key) = read(&format!("the certificate of {entry_point:?} cannot be used"), certificate) {
                 store.add(&key);
-                store.of_entry_point.insert(entry_point.clone(), key);
+                store.by_entry_point.insert(entry_point.clone(), key);
             }
         }
         (store, problems)
@@ -68,15 +68,15 @@ impl CertificateStore {
         };
         let expires = certificate.validity().not_after.timestamp();
         for name in names(&certificate) {
-            if self.of_host.get(&name).is_none_or(|(other, _)| *other <= expires) {
-                self.of_host.insert(name, (expires, Arc::clone(key)));
+            if self.by_host.get(&name).is_none_or(|(other, _)| *other <= expires) {
+                self.by_host.insert(name, (expires, Arc::clone(key)));
             }
         }
     }
 
-    fn of_name(&self, name: &str) -> Option<&Arc<CertifiedKey>> {
-        let wildcard = name.split_once('.').and_then(|(_, domain)| self.of_host.get(&format!("*.{domain}")));
-        wildcard.into_iter().chain(self.of_host.get(name)).max_by_key(|(expires, _)| expires).map(|(_, key)| key)
+    fn find(&self, name: &str) -> Option<&Arc<CertifiedKey>> {
+        let wildcard = name.split_once('.').and_then(|(_, domain)| self.by_host.get(&format!("*.{domain}")));
+        wildcard.into_iter().chain(self.by_host.get(name)).max_by_key(|(expires, _)| expires).map(|(_, key)| key)
     }
 }
 
@@ -107,8 +107,8 @@ impl ResolvesServerCert for CertificateChooser {
         if hello.alpn().is_some_and(|mut protocols| protocols.any(|protocol| protocol == ACME_PROTOCOL)) {
             return store.tls_challenges.get(&name?).cloned();
         }
-        let found = name.and_then(|name| store.of_name(&name).cloned());
-        found.or_else(|| store.of_entry_point.get(&self.entry_point).cloned()).or_else(|| Some(Arc::clone(&self.own)))
+        let found = name.and_then(|name| store.find(&name).cloned());
+        found.or_else(|| store.by_entry_point.get(&self.entry_point).cloned()).or_else(|| Some(Arc::clone(&self.own)))
     }
 }
 
@@ -175,7 +175,7 @@ mod tests {
             let mut certificates = Certificates::default();
             certificates.secrets.certificates = vec![expired.clone(), valid.clone(), expired.clone()];
             assert_eq!(
-                CertificateStore::load(&certificates).0.of_name("a.example").unwrap().cert,
+                CertificateStore::load(&certificates).0.find("a.example").unwrap().cert,
                 load(&valid).unwrap().cert
             );
         }
@@ -191,9 +191,9 @@ mod tests {
         for (name, found) in
             [("a.example", true), ("x.b.example", true), ("b.example", false), ("x.y.b.example", false)]
         {
-            assert_eq!(store.of_name(name).is_some(), found, "{name}");
+            assert_eq!(store.find(name).is_some(), found, "{name}");
         }
-        assert!(store.of_name("c.example").is_some());
+        assert!(store.find("c.example").is_some());
         let mut parameters = CertificateParams::new(["d.example".to_owned()]).unwrap();
         parameters.custom_extensions = vec![rcgen::CustomExtension::new_acme_identifier(&[0; 32])];
         let key = KeyPair::generate().unwrap();

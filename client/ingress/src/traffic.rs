@@ -16,8 +16,8 @@ use crate::table::RouteName;
 /// Status of requests whose client has gone before the response.
 const CLIENT_GONE: u16 = 499;
 
-/// Steps per doubling of a duration.
-const STEPS: f64 = 4.0;
+/// Resolution of the histogram of durations.
+const BUCKETS_PER_DOUBLING: f64 = 4.0;
 
 /// Counts requests since the last report.
 #[derive(Debug)]
@@ -40,8 +40,8 @@ pub(crate) struct Exchange {
     request: Option<Box<LoggedRequest>>,
     pub(crate) name: Option<Arc<RouteName>>,
     pub(crate) in_flight: InFlight,
-    /// Places in the limits of its route.
-    pub(crate) places: Vec<OwnedSemaphorePermit>,
+    /// Permits of the route's limits on open requests.
+    pub(crate) permits: Vec<OwnedSemaphorePermit>,
     pub(crate) status: u16,
     pub(crate) bytes: u64,
 }
@@ -58,7 +58,7 @@ impl Traffic {
             request: self.log.as_ref().map(|_| Box::new(describe())),
             name: None,
             in_flight: InFlight::default(),
-            places: Vec::new(),
+            permits: Vec::new(),
             status: CLIENT_GONE,
             bytes: 0,
         }
@@ -67,13 +67,13 @@ impl Traffic {
     /// The requests since the last call.
     pub(crate) fn take(&self) -> Vec<Series> {
         let series = std::mem::take(&mut *self.series.lock());
-        let report = |(SeriesKey { name, version, status }, steps): (SeriesKey, FastMap<i32, usize>)| Series {
+        let report = |(SeriesKey { name, version, status }, buckets): (SeriesKey, FastMap<i32, usize>)| Series {
             namespace: name.namespace.clone(),
             service: name.service.clone(),
             route: name.route.clone(),
             version,
             status,
-            durations: steps.into_iter().map(|(step, count)| (duration_of(step), count)).collect(),
+            durations: buckets.into_iter().map(|(bucket, count)| (upper_bound(bucket), count)).collect(),
         };
         series.into_iter().map(report).collect()
     }
@@ -86,7 +86,7 @@ impl Traffic {
         }
         let name = name.unwrap_or_default();
         let key = SeriesKey { name, version: backend.map(|backend| backend.version), status: exchange.status };
-        *self.series.lock().entry(key).or_default().entry(step_of(took)).or_default() += 1;
+        *self.series.lock().entry(key).or_default().entry(bucket_of(took)).or_default() += 1;
     }
 }
 
@@ -98,15 +98,15 @@ impl Drop for Exchange {
     }
 }
 
-/// The step of a logarithmic scale that a duration belongs to, rounded up.
-fn step_of(duration: Duration) -> i32 {
+/// The bucket of a logarithmic scale that a duration belongs to, rounded up.
+fn bucket_of(duration: Duration) -> i32 {
     #[expect(clippy::cast_possible_truncation, reason = "the logarithm of a duration is small")]
-    let step = (duration.as_secs_f64().max(1e-6).log2() * STEPS).ceil() as i32;
-    step
+    let bucket = (duration.as_secs_f64().max(1e-6).log2() * BUCKETS_PER_DOUBLING).ceil() as i32;
+    bucket
 }
 
-fn duration_of(step: i32) -> f64 {
-    (f64::from(step) / STEPS).exp2()
+fn upper_bound(bucket: i32) -> f64 {
+    (f64::from(bucket) / BUCKETS_PER_DOUBLING).exp2()
 }
 
 #[cfg(test)]
@@ -117,7 +117,7 @@ mod tests {
     fn durations_are_rounded_up_by_a_fifth_at_most() {
         for milliseconds in [0.01, 1.0, 1.3, 250.0, 30_000.0] {
             let seconds = milliseconds / 1000.0;
-            let rounded = duration_of(step_of(Duration::from_secs_f64(seconds)));
+            let rounded = upper_bound(bucket_of(Duration::from_secs_f64(seconds)));
             assert!((seconds..=seconds * 1.2).contains(&rounded), "{seconds} {rounded}");
         }
     }

@@ -1,4 +1,4 @@
-//! The instances behind a service: which of them gets the next request.
+//! Load balancing between the instances of a service.
 
 use std::io;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use sha2::{Digest as _, Sha256};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-use crate::connect::{self, Failure};
+use crate::connect::{self, SendError};
 use crate::meter::{Metered, MeteredInstance, MeteredRequest};
 
 /// How long an instance that refuses connections is left out at first. The time doubles with each refusal.
@@ -32,12 +32,12 @@ pub struct Backend {
     pub cookie: String,
     /// `host:port`.
     pub address: String,
-    /// Version of its job.
+    /// Version of the instance's job.
     pub version: u64,
     is_canary: bool,
     /// Set if the traffic of its group is counted.
     pub metered: Option<MeteredInstance>,
-    /// Share of requests in percent that it gets together with others of this share.
+    /// Percentage of requests that all canaries get together, if one is set.
     split: Option<u8>,
     open: AtomicUsize,
     refusals: AtomicU32,
@@ -58,7 +58,7 @@ impl Drop for OpenRequest {
 impl Backend {
     /// `groups` are the metered groups that offer its service.
     pub fn new(instance: &ServiceRegistration, address: String, groups: &[Metered]) -> Self {
-        let metered = MeteredInstance::of(instance, groups);
+        let metered = MeteredInstance::find(instance, groups);
         let analysed_share = metered.as_ref().and_then(|metered| metered.group.service.canary_share);
         let own_share = || orch_ingress_tags::canary_share(&instance.meta).ok().flatten();
         Self {
@@ -73,18 +73,19 @@ impl Backend {
         }
     }
 
-    /// Whether the state of this instance is worth to be kept for `other`.
-    pub fn is_like(&self, other: &Self) -> bool {
+    /// Whether this backend can stand for `other`, so that its open requests and its pause carry over to a new table.
+    pub fn is_equivalent(&self, other: &Self) -> bool {
         (self.version, self.is_canary, self.split) == (other.version, other.is_canary, other.split)
             && self.metered == other.metered
     }
 
+    /// Counts a request as open until the result is dropped.
     pub fn begin(self: &Arc<Self>) -> OpenRequest {
         self.open.fetch_add(1, Ordering::Relaxed);
         OpenRequest(Arc::clone(self))
     }
 
-    /// Opens a TCP connection, as the attempt of a `request` that needs nothing more for an answer.
+    /// Opens a TCP connection for a client's connection. Success counts as the answer to `request`.
     pub async fn connect(&self, request: &mut MeteredRequest) -> io::Result<TcpStream> {
         connect::open(&self.address, connect::STREAM_LOST_AFTER).await.inspect(|_| request.answered())
     }
@@ -96,8 +97,8 @@ impl Backend {
         *self.paused_until.lock() = Some(Instant::now() + pause);
     }
 
-    /// Logs why a request has failed, rate-limited by [`LOG_INTERVAL`].
-    pub fn log_failure(&self, service: &str, error: &Failure) {
+    /// Logs why a request has failed, rate-limited by `LOG_INTERVAL`.
+    pub fn log_failure(&self, service: &str, error: &SendError) {
         let mut logged = self.failure_logged.lock();
         if logged.is_none_or(|last| last.elapsed() >= LOG_INTERVAL) {
             *logged = Some(Instant::now());
@@ -105,8 +106,9 @@ impl Backend {
         }
     }
 
-    /// The instance has answered.
-    pub(crate) fn is_well(&self) {
+    /// Ends the pause of an instance that has answered.
+    pub(crate) fn mark_healthy(&self) {
+        // Checked first, so that requests to a healthy instance take no lock.
         if self.refusals.load(Ordering::Relaxed) > 0 {
             self.refusals.store(0, Ordering::Relaxed);
             *self.paused_until.lock() = None;
@@ -119,7 +121,8 @@ impl Backend {
     }
 }
 
-/// Chooses an instance that is not in `tried`: of two random ones that with fewer open requests.
+/// Chooses an instance that is not in `tried`, by the power of two choices: of two random instances, the one with fewer open
+/// requests.
 pub fn choose(backends: &[Arc<Backend>], tried: &[String]) -> Option<Arc<Backend>> {
     if let [only] = backends {
         return (!tried.contains(&only.id)).then(|| Arc::clone(only));
@@ -128,7 +131,7 @@ pub fn choose(backends: &[Arc<Backend>], tried: &[String]) -> Option<Arc<Backend
     let usable: Vec<_> = left.clone().filter(|backend| !backend.is_paused()).collect();
     // If all are paused, one of them may be back.
     let usable = if usable.is_empty() { left.collect() } else { usable };
-    let usable = of_one_share(usable);
+    let usable = pick_canaries_or_others(usable);
     let (first, second) = match usable.len() {
         0 => return None,
         1 => (0, 0),
@@ -143,7 +146,7 @@ pub fn choose(backends: &[Arc<Backend>], tried: &[String]) -> Option<Arc<Backend
 }
 
 /// Decides whether canaries with a share of their own get the request.
-fn of_one_share(usable: Vec<&Arc<Backend>>) -> Vec<&Arc<Backend>> {
+fn pick_canaries_or_others(usable: Vec<&Arc<Backend>>) -> Vec<&Arc<Backend>> {
     let Some(share) = usable.iter().find_map(|backend| backend.split) else { return usable };
     let (canaries, others): (Vec<_>, Vec<_>) = usable.into_iter().partition(|backend| backend.split.is_some());
     if others.is_empty() || rand::rng().random_range(0..100) < share { canaries } else { others }

@@ -1,4 +1,4 @@
-//! Bodies of requests on their way.
+//! The body of a request, streamed from the client to an instance.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -26,11 +26,11 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone)]
 pub struct RequestBody {
     /// `None` if it is empty.
-    shared: Option<Arc<Shared>>,
+    shared: Option<Arc<SharedBody>>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct SharedBody {
     /// `None` after its end.
     incoming: Mutex<Option<Incoming>>,
     hint: SizeHint,
@@ -44,7 +44,7 @@ struct Shared {
     pause: Mutex<Option<Pin<Box<Sleep>>>>,
 }
 
-impl Drop for Shared {
+impl Drop for SharedBody {
     /// Discards the rest. Clients that are cut off while they send often miss the response, such as a 401 or 413.
     fn drop(&mut self) {
         let Some(mut rest) = self.incoming.get_mut().take().filter(|rest| !rest.is_end_stream()) else { return };
@@ -53,7 +53,7 @@ impl Drop for Shared {
     }
 }
 
-impl Shared {
+impl SharedBody {
     fn poll_incoming(&self, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let mut slot = self.incoming.lock();
         let Some(incoming) = &mut *slot else { return Poll::Ready(None) };
@@ -102,7 +102,7 @@ impl RequestBody {
         }
         let (hint, left) = (body.size_hint(), AtomicU64::new(u64::MAX));
         Self {
-            shared: Some(Arc::new(Shared {
+            shared: Some(Arc::new(SharedBody {
                 incoming: Mutex::new(Some(body)),
                 hint,
                 version: head.version,

@@ -14,14 +14,14 @@ use tokio_rustls::client::TlsStream;
 
 /// Time for an instance to accept a connection.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time after which an instance is given up whose machine acknowledges no data.
+/// Time without an acknowledgement from an instance's machine after which a connection is lost.
 pub(crate) const LOST_AFTER: Duration = Duration::from_secs(12);
-/// The same for connections that carry much data. The kernel also gives up an instance that lives but does not read.
+/// [`LOST_AFTER`] for connections that carry much data. The kernel also gives up an instance that lives but does not read.
 pub(crate) const STREAM_LOST_AFTER: Duration = Duration::from_secs(300);
 
 /// An instance has not answered.
 #[derive(Debug, thiserror::Error)]
-pub enum Failure {
+pub enum SendError {
     /// Nothing was sent.
     #[error("cannot connect: {0}")]
     Refused(#[source] io::Error),

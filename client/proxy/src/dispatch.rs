@@ -119,7 +119,7 @@ pub async fn dispatch<D: Dispatch>(request: &mut D) -> Result<D::Answer, D::Erro
             in_flight.metered.attempt(backend.metered.as_ref());
             match request.attempt(&mut route, &backend).await {
                 Ok(answer) => {
-                    backend.is_well();
+                    backend.mark_healthy();
                     return Ok(answer);
                 }
                 Err(FailedAttempt::Rejected(error)) if is_last => return Err(error),

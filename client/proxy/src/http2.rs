@@ -1,6 +1,6 @@
 //! The HTTP/2 client for instances: one connection to each, which all requests of a thread share.
 //!
-//! hyper's pooling client connects to the authority of a request. Here that is the host that the client has asked for, not
+//! hyper's pooling client connects to the authority of a request. Here the authority is the host that the client has asked for, not
 //! the address of the instance (RFC 9113, 8.3.1).
 
 use std::io;
@@ -19,7 +19,7 @@ use tokio_util::either::Either;
 
 use crate::FastMap;
 use crate::body::RequestBody;
-use crate::connect::{CONNECT_TIMEOUT, Encryption, Failure, STREAM_LOST_AFTER, open};
+use crate::connect::{CONNECT_TIMEOUT, Encryption, STREAM_LOST_AFTER, SendError, open};
 
 /// A node that is gone ends no connection, so one with open requests is pinged.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
@@ -45,7 +45,7 @@ impl Pool {
         self: &Arc<Self>,
         address: &str,
         request: Request<RequestBody>,
-    ) -> Result<Response<Incoming>, Failure> {
+    ) -> Result<Response<Incoming>, SendError> {
         let slot = Arc::clone(self.connections.lock().entry(address.to_owned()).or_default());
         // The timeout includes the wait for another request's attempt.
         let connected = timeout(2 * CONNECT_TIMEOUT, slot.get_or_try_init(|| self.connect(address, &slot))).await;
@@ -53,7 +53,7 @@ impl Pool {
             Ok(sender) => sender.clone(),
             Err(error) => {
                 self.remove(address, &slot);
-                return Err(Failure::Refused(error));
+                return Err(SendError::Refused(error));
             }
         };
         let response = sender.try_send_request(request).await;
@@ -63,7 +63,7 @@ impl Pool {
             if sender.is_closed() {
                 self.remove(address, &slot);
             }
-            if was_sent { Failure::Broken(error) } else { Failure::Refused(error) }
+            if was_sent { SendError::Broken(error) } else { SendError::Refused(error) }
         })
     }
 
@@ -100,7 +100,7 @@ impl Pool {
         Ok(sender)
     }
 
-    /// Has the next request open a connection, unless another has already.
+    /// Forgets a connection, unless a newer one has replaced it. The next request then opens one.
     fn remove(&self, address: &str, slot: &Slot) {
         let mut connections = self.connections.lock();
         if connections.get(address).is_some_and(|current| Arc::ptr_eq(current, slot)) {

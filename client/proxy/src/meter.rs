@@ -72,7 +72,7 @@ impl Counts {
 }
 
 impl Metered {
-    /// The one of `groups` that a request waits for while none has an instance: if possible, one that it can wake.
+    /// The group that a request waits for while none of `groups` has an instance: if possible, a group that it can wake.
     pub fn awaited<'g>(groups: impl IntoIterator<Item = &'g Self>) -> Option<&'g Self> {
         groups.into_iter().min_by_key(|group| (group.start_failure().is_some(), !group.is_on_demand()))
     }
@@ -148,6 +148,7 @@ impl Meters {
             let mut meters: Vec<_> = self.services.values().flatten().map(|metered| &metered.meter).collect();
             meters.dedup_by(|one, other| Arc::ptr_eq(one, other));
             let all = meters.into_iter().map(|meter| meter.counts.lock());
+            // An early report only wakes a sleeping group. It does not end the period, so that rates stay comparable.
             let report: Vec<_> = if is_early && now < self.next_period {
                 all.filter(|counts| counts.traffic.held > 0).map(|counts| counts.held_only()).collect()
             } else {
@@ -177,7 +178,7 @@ mod tests {
         let mut held = MeteredRequest::default();
         held.hold(Some(&metered));
         let mut other = MeteredRequest::default();
-        other.attempt(MeteredInstance::of(&Default::default(), &[metered]).as_ref());
+        other.attempt(MeteredInstance::find(&Default::default(), &[metered]).as_ref());
         let counts = |report: Vec<ServiceTraffic>| (report[0].held, report[0].requests, report[0].busy.0 / 1_000_000);
         assert_eq!((counts(meters.next_report().await), began.elapsed()), ((1, 0, 0), Duration::ZERO));
         assert_eq!(counts(meters.next_report().await), (1, 2, 2000));

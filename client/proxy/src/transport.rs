@@ -1,4 +1,4 @@
-//! Encrypted connections to instances, with the operator's settings that Traefik calls a `serversTransport`.
+//! The HTTP clients for instances, with the operator's TLS settings that Traefik calls a `serversTransport`.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::{http1, http2};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transport {
     skips_verification: bool,
-    /// Certificates of the trusted CAs in DER; none for those of the system. The proxy cannot read the operator's files.
+    /// Certificates of the trusted CAs in DER; empty for the system's CAs. The proxy cannot read the operator's files.
     authorities: Vec<Vec<u8>>,
     /// The name that instances are asked for and must prove; their address without one.
     server_name: Option<String>,

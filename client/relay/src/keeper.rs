@@ -17,14 +17,14 @@ use tokio::task::JoinSet;
 use tracing::warn;
 
 use crate::listener::{Listener, Purpose};
-use crate::messages::{Instruction, Question, READ_AHEAD};
+use crate::messages::{AgentMessage, READ_AHEAD, RelayMessage};
 
 /// Pause before a relay that has ended is started again.
 const RESTART_DELAY: Duration = Duration::from_millis(100);
 /// How long a relay without listeners stays, for the allocation that replaces the last one.
 const LINGER: Duration = Duration::from_secs(3);
 
-/// All that the relay should serve.
+/// The listeners that the relay should serve.
 #[derive(Debug, Clone, Default)]
 pub struct Duties {
     /// By an ID that stays the same when the agent restarts.
@@ -73,10 +73,10 @@ impl Keeper {
         self.duties.borrow().listeners.is_empty()
     }
 
-    async fn start(&mut self, child: &ChildKeeper<'_>) -> Result<Session, String> {
+    async fn start(&mut self, child: &ChildKeeper<'_>) -> Result<RelaySession, String> {
         let (stream, _) = child.connect().await?;
         let link = Link::new(stream, READ_AHEAD);
-        let mut session = Session { link, listeners: BTreeMap::new(), followed: BTreeMap::new(), metered: None };
+        let mut session = RelaySession { link, listeners: BTreeMap::new(), followed: BTreeMap::new(), metered: None };
         let duties = self.duties.borrow_and_update().clone();
         session.send_duties(duties).await.map_err(|error| error.to_string())?;
         child.stop_predecessors().await?;
@@ -84,7 +84,7 @@ impl Keeper {
     }
 
     /// Returns when the relay is not needed any more.
-    async fn serve(&mut self, mut session: Session) -> io::Result<()> {
+    async fn serve(&mut self, mut session: RelaySession) -> io::Result<()> {
         let mut changes = self.sources.catalog.changes();
         let mut lookups = JoinSet::new();
         loop {
@@ -97,19 +97,19 @@ impl Keeper {
                 }
                 Ok(()) = changes.changed(), if !is_idle => session.send_services(&self.sources).await?,
                 Some(found) = lookups.join_next() => {
-                    // Without an answer, the relay's question times out.
+                    // Without an answer, the relay's lookup times out.
                     if let Ok((name, Ok(address))) = found {
-                        session.link.send(&Instruction::NodeAddress { name, address }, &[]).await?;
+                        session.link.send(&AgentMessage::NodeAddress { name, address }, &[]).await?;
                     }
                 }
-                question = session.link.receive() => match question.ok_or(io::ErrorKind::UnexpectedEof)?.0 {
-                    Question::Follow(names) => {
+                message = session.link.receive() => match message.ok_or(io::ErrorKind::UnexpectedEof)?.0 {
+                    RelayMessage::Follow(names) => {
                         session.follow(names, &self.sources);
                         session.send_services(&self.sources).await?;
                     }
                     // Without a server, nothing could act on it.
-                    Question::Traffic(traffic) => drop(self.load.try_send(Load::Traffic(ProxyKind::Relay, traffic))),
-                    Question::NodeAddress(name) => {
+                    RelayMessage::Traffic(traffic) => drop(self.load.try_send(Load::Traffic(ProxyKind::Relay, traffic))),
+                    RelayMessage::NodeAddress(name) => {
                         let nodes = Arc::clone(&self.sources.nodes);
                         lookups.spawn(async move { (name.clone(), nodes.node_address(&name).await) });
                     }
@@ -120,25 +120,25 @@ impl Keeper {
     }
 }
 
-/// A connection to the relay, with what was sent over it.
-struct Session {
-    link: Link<Question>,
+/// A link to the relay, with the state that was last sent over it.
+struct RelaySession {
+    link: Link<RelayMessage>,
     listeners: BTreeMap<String, Arc<Listener>>,
     followed: BTreeMap<String, (Interest, Option<Instances>)>,
     metered: Option<Vec<MeteredService>>,
 }
 
-impl Session {
+impl RelaySession {
     async fn send_duties(&mut self, Duties { listeners, owners }: Duties) -> io::Result<()> {
-        self.link.send(&Instruction::Owners(owners), &[]).await?;
+        self.link.send(&AgentMessage::Owners(owners), &[]).await?;
         for (id, listener) in &listeners {
             if !self.listeners.get(id).is_some_and(|sent| Arc::ptr_eq(sent, listener)) {
-                let listen = Instruction::Listen { id: id.clone(), purpose: listener.purpose.clone() };
+                let listen = AgentMessage::Listen { id: id.clone(), purpose: listener.purpose.clone() };
                 self.link.send(&listen, &listener.sockets).await?;
             }
         }
         self.listeners = listeners;
-        self.link.send(&Instruction::Retain(self.listeners.keys().cloned().collect()), &[]).await
+        self.link.send(&AgentMessage::Retain(self.listeners.keys().cloned().collect()), &[]).await
     }
 
     async fn send_metered(&mut self, Sources { catalog, .. }: &Sources) -> io::Result<()> {
@@ -155,7 +155,7 @@ impl Session {
         if self.metered.replace(metered.clone()).as_ref() == Some(&metered) {
             return Ok(());
         }
-        self.link.send(&Instruction::Metered(metered), &[]).await
+        self.link.send(&AgentMessage::Metered(metered), &[]).await
     }
 
     fn follow(&mut self, names: BTreeMap<String, u64>, sources: &Sources) {
@@ -178,6 +178,6 @@ impl Session {
                 *sent = Some(instances);
             }
         }
-        if changed.services.is_empty() { Ok(()) } else { self.link.send(&Instruction::Services(changed), &[]).await }
+        if changed.services.is_empty() { Ok(()) } else { self.link.send(&AgentMessage::Services(changed), &[]).await }
     }
 }

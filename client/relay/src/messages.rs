@@ -16,7 +16,7 @@ pub(crate) const READ_AHEAD: usize = 64;
 
 /// A message of the agent.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Instruction {
+pub(crate) enum AgentMessage {
     /// Serve the sockets that come with this message, in place of earlier ones with this ID.
     Listen {
         id: String,
@@ -37,8 +37,8 @@ pub(crate) enum Instruction {
 
 /// A message of the relay.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Question {
-    /// Send these services, and each change. Replaces the earlier list. Those with version 0 are unknown to the relay.
+pub(crate) enum RelayMessage {
+    /// Send these services, and each change. Replaces the earlier list. Services with version 0 are unknown to the relay.
     Follow(BTreeMap<String, u64>),
     NodeAddress(String),
     /// Pass this report on to the leader.

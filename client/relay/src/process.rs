@@ -21,7 +21,7 @@ use tokio_util::task::TaskTracker;
 use tracing::warn;
 
 use crate::listener::Purpose;
-use crate::messages::{Instruction, Question, READ_AHEAD};
+use crate::messages::{AgentMessage, READ_AHEAD, RelayMessage};
 use crate::names::AgentDirectory;
 use crate::upstream::Upstream;
 
@@ -81,12 +81,12 @@ struct Relay {
 struct ServedListener {
     /// Closes the port.
     _accepting: DropGuard,
-    /// Ends its connections.
+    /// Ends the listener's connections.
     connections: CancellationToken,
 }
 
 impl Relay {
-    /// Serves what the agent says last. While there is no agent, goes on with that.
+    /// Applies the agent's messages. While the agent is away, the relay serves the last listeners and services.
     async fn follow_agents(&mut self, control: UnixListener, mut wanted_nodes: mpsc::Receiver<String>) {
         loop {
             match control.accept().await {
@@ -97,49 +97,49 @@ impl Relay {
     }
 
     /// Returns when the agent is gone.
-    async fn follow(&mut self, mut agent: Link<Instruction>, wanted_nodes: &mut mpsc::Receiver<String>) {
+    async fn follow(&mut self, mut agent: Link<AgentMessage>, wanted_nodes: &mut mpsc::Receiver<String>) {
         let catalog = Arc::clone(&self.catalog);
-        let followed = || Question::Follow(catalog.followed().names);
+        let followed = || RelayMessage::Follow(catalog.followed().names);
         let mut ticks = tokio::time::interval(FOLLOW_INTERVAL);
         loop {
-            let question = tokio::select! {
-                // Instructions first, so that both sides never wait for the other to read.
+            let message = tokio::select! {
+                // Reading comes first, so that the two sides never both wait for the other to read.
                 biased;
                 received = agent.receive() => {
-                    let Some((instruction, sockets)) = received else { return };
-                    self.apply(instruction, sockets);
+                    let Some((message, sockets)) = received else { return };
+                    self.apply(message, sockets);
                     continue;
                 }
                 () = catalog.wants_more() => followed(),
-                traffic = self.meters.next_report() => Question::Traffic(traffic),
+                traffic = self.meters.next_report() => RelayMessage::Traffic(traffic),
                 _ = ticks.tick() => followed(),
-                Some(name) = wanted_nodes.recv() => Question::NodeAddress(name),
+                Some(name) = wanted_nodes.recv() => RelayMessage::NodeAddress(name),
             };
-            if agent.send(&question, &[]).await.is_err() {
+            if agent.send(&message, &[]).await.is_err() {
                 return;
             }
         }
     }
 
-    fn apply(&mut self, instruction: Instruction, sockets: Vec<OwnedFd>) {
-        match instruction {
-            Instruction::Listen { id, purpose } => {
+    fn apply(&mut self, message: AgentMessage, sockets: Vec<OwnedFd>) {
+        match message {
+            AgentMessage::Listen { id, purpose } => {
                 if let Err(error) = self.listen(&id, purpose, sockets) {
                     warn!(%error, id, "cannot serve a listener");
                 }
             }
-            Instruction::Retain(ids) => {
+            AgentMessage::Retain(ids) => {
                 let gone = self.listeners.extract_if(.., |id, _| !ids.contains(id));
                 gone.for_each(|(_, listener)| listener.connections.cancel());
             }
-            Instruction::Owners(owners) => drop(self.directory.owners.send_replace(owners)),
-            Instruction::Services(changed) => self.catalog.apply(changed),
-            Instruction::Metered(services) => {
+            AgentMessage::Owners(owners) => drop(self.directory.owners.send_replace(owners)),
+            AgentMessage::Services(changed) => self.catalog.apply(changed),
+            AgentMessage::Metered(services) => {
                 self.meters.configure(services);
                 self.metered.send_replace(self.meters.services().clone());
             }
-            // An error means that the question has timed out.
-            Instruction::NodeAddress { name, address } => drop(self.directory.answers.send((name, address))),
+            // An error means that the lookup has timed out.
+            AgentMessage::NodeAddress { name, address } => drop(self.directory.answers.send((name, address))),
         }
     }
 

@@ -25,7 +25,7 @@ pub(crate) struct Upstream {
     _interest: Interest,
 }
 
-/// The usable instances, with what they were made of.
+/// Caches the backends, with the inputs that they were made of.
 #[derive(Default)]
 struct KnownCandidates {
     instances: Instances,
@@ -67,13 +67,13 @@ impl Upstream {
     /// The metered groups that offer the upstream's service. A service without instances counts if it sleeps.
     fn metered(&self) -> Vec<Metered> {
         let (all, Destination { service, namespace, is_exact, .. }) = (self.metered.borrow(), &self.destination);
-        let of = |namespace: &str| all.get(&ServiceName::new(namespace, service)).cloned();
+        let groups_in = |namespace: &str| all.get(&ServiceName::new(namespace, service)).cloned();
         if all.is_empty() {
             return Vec::new();
         }
         let instances = self.catalog.look_up(service).unwrap_or_default();
         let is_own = *is_exact || instances.iter().any(|instance| instance.namespace == *namespace);
-        of(namespace).or_else(|| of("default").filter(|_| !is_own)).unwrap_or_default()
+        groups_in(namespace).or_else(|| groups_in("default").filter(|_| !is_own)).unwrap_or_default()
     }
 
     fn candidates(&self) -> Arc<Candidates> {

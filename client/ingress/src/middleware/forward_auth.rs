@@ -26,7 +26,7 @@ use tokio::time::timeout;
 
 use crate::Config;
 use crate::auth_services::AuthServices;
-use crate::request::{Outgoing, is_of_proxies, remove_hop_by_hop};
+use crate::request::{Outgoing, is_forwarding_header, remove_hop_by_hop};
 use crate::response::{Content, Reply, refusal};
 use crate::table::RouteName;
 
@@ -105,7 +105,7 @@ impl AuthClient {
         *question.uri_mut() = uri;
         let is_sent = |name: &HeaderName| {
             let is_named = settings.request_headers.is_empty() || settings.request_headers.contains(name);
-            (is_named || is_of_proxies(name)) && name != HOST && name != CONTENT_LENGTH
+            (is_named || is_forwarding_header(name)) && name != HOST && name != CONTENT_LENGTH
         };
         let headers = question.headers_mut();
         for (name, value) in outgoing.headers.iter().filter(|(name, _)| is_sent(name)) {

@@ -21,7 +21,7 @@ use percent_encoding::percent_decode_str;
 use self::forward_auth::AuthClient;
 use self::limits::Limits;
 use self::passwords::Passwords;
-use crate::request::{Outgoing, Pending, ResponseChange, set};
+use crate::request::{ClientRequest, Outgoing, ResponseChange, set};
 use crate::response::{Reply, refusal, too_long};
 use crate::table::Route;
 use crate::traffic::Exchange;
@@ -42,7 +42,7 @@ impl MiddlewareRunner {
     /// Returns the request as an instance gets it. An error is the response of a middleware that ends the request.
     pub(crate) async fn apply<'a>(
         &self,
-        request: &'a Pending,
+        request: &'a ClientRequest,
         route: &Route,
         exchange: &mut Exchange,
     ) -> Result<Outgoing<'a>, Box<Reply>> {
@@ -64,7 +64,7 @@ impl MiddlewareRunner {
     async fn run(
         &self,
         action: &Action,
-        request: &Pending,
+        request: &ClientRequest,
         route: &Route,
         exchange: &mut Exchange,
         outgoing: &mut Outgoing<'_>,
@@ -100,7 +100,7 @@ impl MiddlewareRunner {
             Action::RateLimit(limit, strategy) => {
                 self.limits.check_rate(request.client_by(strategy), &route.name, *limit)?
             }
-            Action::MaxOpenRequests(most) => exchange.places.push(self.limits.admit(&route.name, *most)?),
+            Action::MaxOpenRequests(most) => exchange.permits.push(self.limits.admit(&route.name, *most)?),
             Action::MaxBodyBytes(limit) => {
                 if !request.body.limit(*limit) {
                     return Err(refusal(StatusCode::PAYLOAD_TOO_LARGE));

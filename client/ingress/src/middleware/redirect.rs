@@ -6,11 +6,11 @@ use ::http::header::LOCATION;
 use ::http::{HeaderValue, Method, StatusCode};
 use orch_ingress_tags::Pattern;
 
-use crate::request::{Outgoing, Pending};
+use crate::request::{ClientRequest, Outgoing};
 use crate::response::{Reply, refusal, too_long};
 
 pub(super) fn to_scheme(
-    request: &Pending,
+    request: &ClientRequest,
     outgoing: &Outgoing<'_>,
     scheme: &str,
     port: Option<u16>,
@@ -22,23 +22,23 @@ pub(super) fn to_scheme(
     }
     let port = port.filter(|port| ![80, 443].contains(port)).map(|port| format!(":{port}")).unwrap_or_default();
     let location = format!("{scheme}://{}{port}{}", request.host, outgoing.path);
-    unless_same(&url_of(request, outgoing), &location, status(&request.method, permanent))
+    unless_same(&requested_url(request, outgoing), &location, status(&request.method, permanent))
 }
 
 pub(super) fn by_pattern(
-    request: &Pending,
+    request: &ClientRequest,
     outgoing: &Outgoing<'_>,
     pattern: &Pattern,
     replacement: &str,
     permanent: bool,
 ) -> Result<(), Box<Reply>> {
-    let url = url_of(request, outgoing);
+    let url = requested_url(request, outgoing);
     unless_same(&url, &pattern.replace_all(&url, replacement).map_err(too_long)?, status(&request.method, permanent))
 }
 
 /// `$host` in `template` is the host of the request, and `$path` its path after `strip` and `prepend`.
 pub(super) fn as_fabio(
-    request: &Pending,
+    request: &ClientRequest,
     outgoing: &Outgoing<'_>,
     template: &str,
     code: u16,
@@ -57,7 +57,7 @@ pub(super) fn as_fabio(
     unless_same(&asked, &location, StatusCode::from_u16(code).unwrap_or(StatusCode::FOUND))
 }
 
-fn url_of(request: &Pending, outgoing: &Outgoing<'_>) -> String {
+fn requested_url(request: &ClientRequest, outgoing: &Outgoing<'_>) -> String {
     format!("{}://{}{}", request.scheme, request.authority(), outgoing.path)
 }
 

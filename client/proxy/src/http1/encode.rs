@@ -13,7 +13,7 @@ use tokio::io::AsyncWriteExt as _;
 use super::pool::Writer;
 use crate::body::RequestBody;
 
-/// Kind of the errors that the client's body causes; the others are those of the connection to the instance.
+/// Kind of the errors that the client's body causes; all other errors come from the connection to the instance.
 pub(super) const BAD_BODY: io::ErrorKind = io::ErrorKind::InvalidInput;
 
 /// A request for one instance. The types of its parts allow no line breaks.

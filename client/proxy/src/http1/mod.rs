@@ -22,7 +22,7 @@ pub use self::body::InstanceBody;
 use self::decode::Head;
 pub use self::encode::InstanceRequest;
 use self::pool::{Pool, Reader, Writer};
-use crate::connect::{Encryption, Failure, LOST_AFTER, STREAM_LOST_AFTER};
+use crate::connect::{Encryption, LOST_AFTER, STREAM_LOST_AFTER, SendError};
 
 /// Bytes of a body that the kernel of any instance takes, even if the instance does not read.
 const SMALL_BODY: u64 = 32 << 10;
@@ -42,7 +42,7 @@ impl Client {
     }
 
     /// Sends a request, and returns the response when its head has arrived.
-    pub async fn send(&self, request: InstanceRequest<'_>) -> Result<Response<InstanceBody>, Failure> {
+    pub async fn send(&self, request: InstanceRequest<'_>) -> Result<Response<InstanceBody>, SendError> {
         let is_small = request.body.size_hint().upper().is_some_and(|bytes| bytes <= SMALL_BODY);
         let pool = if is_small && !request.headers.contains_key(UPGRADE) { &self.small } else { &self.streams };
         let mut idle = pool.take(request.address);
@@ -50,13 +50,13 @@ impl Client {
             let is_reused = idle.is_some();
             let (reader, writer) = match idle.take() {
                 Some(idle) => idle,
-                None => Box::pin(pool.connect(request.address)).await.map_err(Failure::Refused)?,
+                None => Box::pin(pool.connect(request.address)).await.map_err(SendError::Refused)?,
             };
             match exchange(pool, reader, writer, &request).await {
                 // The instance may have closed the connection while the request was on its way, and its other idle ones too.
                 Err(error)
                     if is_reused && is_closed(&error) && request.method.is_idempotent() && request.body.is_empty() => {}
-                answered => return answered.map_err(Failure::Broken),
+                answered => return answered.map_err(SendError::Broken),
             }
         }
     }

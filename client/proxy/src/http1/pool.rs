@@ -63,11 +63,11 @@ pub(super) struct Pool {
 #[derive(Default)]
 struct Connections {
     /// By address of the instance; the one that was used last is at the end.
-    idle: FastMap<String, Vec<Idle>>,
+    idle: FastMap<String, Vec<IdleConnection>>,
     is_swept: bool,
 }
 
-struct Idle {
+struct IdleConnection {
     reader: Box<Reader>,
     writer: Writer,
     sweeps: u8,
@@ -109,7 +109,7 @@ impl Pool {
         // Even an empty `Bytes` can keep its buffer.
         (reader.unread, reader.last_read) = (Bytes::new(), 0);
         let mut connections = self.connections.lock();
-        let idle = Idle { reader, writer, sweeps: 0 };
+        let idle = IdleConnection { reader, writer, sweeps: 0 };
         match connections.idle.get_mut(&idle.reader.address) {
             Some(others) => others.push(idle),
             None => drop(connections.idle.insert(idle.reader.address.clone(), vec![idle])),

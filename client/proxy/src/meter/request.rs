@@ -17,7 +17,7 @@ use super::{Meter, Metered};
 
 /// Silence of an instance within a body after which the response has stalled.
 const STALL_TIME: Duration = Duration::from_secs(10);
-/// The same if the caller gives up. A download that is cancelled while it flows has shorter pauses.
+/// The stall time if the caller gives up. A download that is cancelled while it flows has shorter pauses.
 const ABANDONED_STALL_TIME: Duration = Duration::from_millis(250);
 
 /// Says whether the instance may pause within the body of a response.
@@ -42,7 +42,7 @@ pub struct MeteredInstance {
 
 impl MeteredInstance {
     /// `None` unless the instance belongs to one of `groups`.
-    pub(crate) fn of(instance: &ServiceRegistration, groups: &[Metered]) -> Option<Self> {
+    pub(crate) fn find(instance: &ServiceRegistration, groups: &[Metered]) -> Option<Self> {
         let group = groups.iter().find(|group| group.service.covers(&instance.job_id, &instance.task_group))?.clone();
         Some(Self {
             group,
@@ -70,9 +70,9 @@ struct CountedRequest {
 
 #[derive(Debug, Clone, Copy)]
 enum Phase {
-    /// It has waited for an instance since then.
+    /// The request has waited for an instance since then.
     Held(Instant),
-    /// It has waited for a response since then.
+    /// The request has waited for a response since then.
     Sent(Instant),
     /// A good response has begun, and may still break off or stall.
     Answered,
@@ -259,7 +259,7 @@ mod tests {
         for group in ["blue", "unmetered", "green"] {
             let instance =
                 ServiceRegistration { job_id: "shop".into(), task_group: group.into(), ..Default::default() };
-            request.attempt(MeteredInstance::of(&instance, &meters.services()[&ServiceName::default()]).as_ref());
+            request.attempt(MeteredInstance::find(&instance, &meters.services()[&ServiceName::default()]).as_ref());
         }
         request.answered();
         drop(request);
@@ -276,7 +276,7 @@ mod tests {
         meters.configure(vec![MeteredService::default()]);
         let instance = ServiceRegistration { alloc_id: AllocId::default().to_string(), ..Default::default() };
         let mut request = MeteredRequest::default();
-        request.attempt(MeteredInstance::of(&instance, &meters.services()[&ServiceName::default()]).as_ref());
+        request.attempt(MeteredInstance::find(&instance, &meters.services()[&ServiceName::default()]).as_ref());
         request.answered();
         assert_eq!(meters.next_report().await[0].busy_allocs, [(AllocId::default(), 1)].into());
         tokio::time::advance(Duration::from_millis(1)).await;
@@ -297,7 +297,7 @@ mod tests {
             meters.configure(vec![MeteredService::default()]);
             let mut request = MeteredRequest::default();
             request.attempt(
-                MeteredInstance::of(&Default::default(), &meters.services()[&ServiceName::default()]).as_ref(),
+                MeteredInstance::find(&Default::default(), &meters.services()[&ServiceName::default()]).as_ref(),
             );
             request.answered();
             request.watch_body(|| kind);
