@@ -63,7 +63,7 @@ pub struct Router {
     pub tls_domains: Vec<Vec<String>>,
     pub kind: RouterKind,
     pub actions: Vec<Action>,
-    /// A step that is not supported. The route must not be served without it.
+    /// A middleware or setting that is not supported. The route must not be served without it.
     pub unsupported: Option<String>,
     pub target: Target,
 }
@@ -288,7 +288,7 @@ pub fn check(service: &str, tags: &[String]) -> Mistakes {
                 entry_points.join(" or ")
             ));
         }
-        warnings.extend(unsupported.map(|step| format!("the route {name:?} answers 503: {step}")));
+        warnings.extend(unsupported.map(|reason| format!("the route {name:?} answers 503: {reason}")));
     }
     let invalid = tags.iter().filter_map(|tag| fallback_value(tag)).filter(|value| traefik::boolean(value).is_none());
     warnings.extend(invalid.map(|value| format!("the tag {FALLBACK} must be true or false, not {value:?}")));

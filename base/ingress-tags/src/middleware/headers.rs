@@ -46,7 +46,7 @@ impl Options<'_> {
         for (key, value) in &self.values {
             actions.extend(single(key, value)?);
         }
-        // After those with a value of their own: of two steps for one header, the earlier wins.
+        // After those with a value of their own: of two actions for one header, the earlier wins.
         for (_, name, value) in SWITCHES.into_iter().filter(|(option, ..)| self.is_true(option)) {
             actions.push(Action::ResponseHeader(HeaderName::from_static(name), HeaderValue::from_static(value)));
         }
@@ -86,7 +86,7 @@ impl Options<'_> {
     }
 }
 
-/// The step of an option that is one by itself. Fails for an option that is not supported.
+/// The action of an option that needs no other option. Fails for an option that is not supported.
 fn single(key: &str, value: &str) -> Result<Option<Action>, String> {
     let unsupported = || format!("sets {key}={value}, which is not supported");
     let parsed = || HeaderValue::from_str(value).map_err(|_| unsupported());

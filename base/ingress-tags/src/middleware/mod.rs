@@ -1,4 +1,4 @@
-//! What happens to requests and responses on their way.
+//! Reads middlewares from tags. `client/ingress/src/middleware` applies them.
 
 mod headers;
 mod ip_strategy;
@@ -19,7 +19,7 @@ use crate::traefik::{Settings, boolean, list, own_name};
 /// How deeply `chain` can name others.
 const MAX_DEPTH: usize = 5;
 
-/// A step on the way of a request.
+/// One effect of a middleware on a request or its response. Most middlewares have one action; `headers` and `chain` have several.
 #[derive(Debug, Clone)]
 pub enum Action {
     RedirectScheme {
@@ -145,7 +145,7 @@ impl<'a> Reader<'a> {
         Self { operator, budget, count: 0 }
     }
 
-    /// The steps of a middleware.
+    /// The actions of a middleware.
     pub(crate) fn read(&mut self, settings: &Settings, protocol: &str, reference: &str) -> Result<Vec<Action>, Error> {
         self.named(settings, protocol, reference, 0)
     }
@@ -191,8 +191,8 @@ impl<'a> Reader<'a> {
             return Err(unsupported("names itself"));
         }
         let names = list(options.get("middlewares").unwrap_or_default());
-        let steps = names.map(|name| self.named(settings, protocol, &name, depth + 1));
-        Ok(steps.collect::<Result<Vec<_>, _>>()?.concat())
+        let actions = names.map(|name| self.named(settings, protocol, &name, depth + 1));
+        Ok(actions.collect::<Result<Vec<_>, _>>()?.concat())
     }
 }
 
