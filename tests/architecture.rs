@@ -246,7 +246,7 @@ fn only_crates_that_call_linux_contain_unsafe_code() {
 /// `remove_dir_all` enters mounts. These places remove only files of the agent, where no task can mount.
 #[test]
 fn trees_of_users_are_removed_by_one_function() {
-    let own = ["client/artifact/", "client/src/node/copies.rs", "drivers/upgrade/", "drivers/wasm/src/run_dir.rs"];
+    let own = ["integrations/fetch/", "client/src/node/copies.rs", "drivers/upgrade/", "drivers/wasm/src/run_dir.rs"];
     let is_checked = |path: &str| !path.contains("tests") && !own.iter().any(|place| path.starts_with(place));
     let calls = |text: &str| text.split("#[cfg(test)]\nmod tests {").take(1).any(|it| it.contains("remove_dir_all("));
     let wrong: Vec<_> =

@@ -28,7 +28,7 @@ pub fn run_helper(args: &mut Vec<OsString>, edition: Edition) -> anyhow::Result<
         Some(SUPERVISOR) => run_supervisor(SupervisorArgs::parse(args.drain(1..))?)?,
         Some(orch_supervisor::enter::MODE) => orch_supervisor::enter::main(),
         Some(orch_driver_wasm::CHILD) => (edition.wasm.context("this binary was built without Wasm")?.task_main)(),
-        Some(orch_artifact::CHILD) => orch_artifact::child_main(),
+        Some(orch_fetch::CHILD) => orch_fetch::child_main(),
         Some(orch_client::watchdog::CHILD) => orch_client::watchdog::child_main(),
         Some(orch_csi::CHILD) => orch_csi::child_main(),
         Some(orch_ingress::CHILD) => orch_ingress::child_main(),

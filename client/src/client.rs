@@ -141,7 +141,7 @@ impl Client {
             secrets: SecretSources::open(&config)?,
             measurements: Measurements::open(&config),
             log_archive: Arc::new(LogArchive::new(&config.state_dir, config.log_retention)),
-            fetcher: orch_artifact::Fetcher::new(config.artifacts.clone()),
+            fetcher: orch_fetch::Fetcher::new(config.artifacts.clone()),
             task_router: OnceLock::new(),
             config,
         });

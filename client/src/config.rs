@@ -118,7 +118,7 @@ pub struct Config {
     /// Directory of the programs that are plugins for host volumes.
     pub host_volume_plugin_dir: PathBuf,
     /// Artifact downloads.
-    pub artifacts: orch_artifact::Config,
+    pub artifacts: orch_fetch::Config,
     /// The hours in which artifacts and images are downloaded; `None` for all.
     pub download_window: Option<DownloadWindow>,
     /// The key that seals secrets on disk for starts without a server; `None` keeps them in memory only.
@@ -366,7 +366,7 @@ impl Config {
 
     /// The default configuration with these directories.
     pub fn new(state_dir: PathBuf, alloc_dir: PathBuf) -> Self {
-        let artifacts = orch_artifact::Config::new("/proc/self/exe", alloc_dir.join(".artifacts"));
+        let artifacts = orch_fetch::Config::new("/proc/self/exe", alloc_dir.join(".artifacts"));
         let host_volumes_dir = alloc_dir.with_file_name("host_volumes");
         Self {
             state_dir,

@@ -25,6 +25,8 @@ pub(crate) const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     // A client of somebody else's service, which knows nothing of tasks.
     ("orch-vault", &["orch-http-client", "orch-model"]),
     ("orch-consul", &["orch-failure", "orch-http-client", "orch-model"]),
+    // Downloads from other people's servers in a confined child. It knows nothing of jobs, so servers may use it too.
+    ("orch-fetch", &["orch-failure", "orch-host"]),
     ("base2histogram", &[]),
     ("orch-jobspec", &["orch-model", "orch-hcl"]),
     ("orch-proto", &[]),
@@ -113,8 +115,7 @@ pub(crate) const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-volumes", &["orch-failure", "orch-host"]),
     // Devices need the library of their vendor, and no knowledge of jobs.
     ("orch-devices", &["orch-driver", "orch-model"]),
-    // Downloads and templates need large libraries, and no knowledge of jobs.
-    ("orch-artifact", &["orch-failure", "orch-host"]),
+    // Templates need large libraries, and no knowledge of jobs.
     ("orch-template", &["orch-documents", "orch-model", "orch-go-syntax"]),
     // The services that a node follows, for its templates and its DNS server.
     ("orch-catalog", &["orch-model"]),
@@ -154,7 +155,7 @@ pub(crate) const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-host",
             "orch-node-api",
             "orch-api",
-            "orch-artifact",
+            "orch-fetch",
             "orch-client-rules",
             "orch-csi",
             "orch-volumes",
@@ -278,7 +279,7 @@ pub(crate) const WITHOUT_CYCLES: &[&str] = &[
     "client",
     "api/node",
     "client/consul-api",
-    "client/artifact",
+    "integrations/fetch",
     "client/csi",
     "client/devices",
     "client/ingress",

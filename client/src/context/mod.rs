@@ -38,7 +38,7 @@ pub(crate) struct Context {
     pub(crate) measurements: Measurements,
     pub(crate) log_archive: Arc<LogArchive>,
     /// Downloads artifacts.
-    pub(crate) fetcher: orch_artifact::Fetcher,
+    pub(crate) fetcher: orch_fetch::Fetcher,
     /// The HTTP API for tasks, once it is set.
     pub(crate) task_router: OnceLock<Router>,
 }

@@ -113,7 +113,7 @@ impl Machine {
             secrets: SecretSources::open(&config).unwrap(),
             measurements: Measurements::open(&config),
             log_archive: Arc::new(crate::log_archive::LogArchive::new(&config.state_dir, config.log_retention)),
-            fetcher: orch_artifact::Fetcher::new(config.artifacts.clone()),
+            fetcher: orch_fetch::Fetcher::new(config.artifacts.clone()),
             task_router: std::sync::OnceLock::new(),
             state,
             config,

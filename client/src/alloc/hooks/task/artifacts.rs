@@ -5,8 +5,8 @@ use std::path::Path;
 
 use async_trait::async_trait;
 use futures::{FutureExt as _, StreamExt};
-use orch_artifact::{Mode, Request};
 use orch_failure::ErrorChain;
+use orch_fetch::{Mode, Request};
 use orch_model::allocation::EventKind;
 use orch_model::job::TaskArtifact;
 
@@ -63,7 +63,7 @@ pub(super) async fn fetch(
             Some(aside) => drop(aside.artifacts.lock().insert(number, download)),
             None => download.place().await?,
         }
-        Ok::<_, orch_artifact::Error>(())
+        Ok::<_, orch_fetch::Error>(())
     };
     let fetches = requests.into_iter().map(|(number, request)| fetch(number, request).map(move |it| (number, it)));
     let mut outcomes = futures::stream::iter(fetches).buffer_unordered(PARALLEL);
@@ -134,7 +134,7 @@ fn request(
     }
     let dirs = setup.dir.task(task);
     let relative = if relative.is_empty() { "local/".to_owned() } else { host_path(relative, setup) };
-    let destination = orch_artifact::destination(&dirs.task, setup.dir.root(), &relative);
+    let destination = orch_fetch::destination(&dirs.task, setup.dir.root(), &relative);
     Ok(Request {
         source,
         options: interpolate(getter_options),

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use orch_artifact::Download;
 use orch_driver::{DownloadGuard, FetchFrom, TaskSpec};
 use orch_failure::ErrorChain;
+use orch_fetch::Download;
 use orch_model::Allocation;
 use orch_model::admission::reads_remote_data;
 use orch_model::allocation::EventKind;

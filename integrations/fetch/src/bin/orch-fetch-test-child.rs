@@ -3,5 +3,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    orch_artifact::child_main()
+    orch_fetch::child_main()
 }

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use orch_artifact::{Config, Error, Fetcher, Mode, Request, destination};
+use orch_fetch::{Config, Error, Fetcher, Mode, Request, destination};
 use tempfile::TempDir;
 
 pub(crate) struct TestAlloc {
@@ -19,7 +19,7 @@ impl TestAlloc {
         // The child runs as `nobody` if the tests run as root.
         fs::set_permissions(dir.path(), Permissions::from_mode(0o755)).unwrap();
         fs::create_dir_all(dir.path().join("alloc/web/local")).unwrap();
-        let mut config = Config::new(env!("CARGO_BIN_EXE_orch-artifact-test-child"), dir.path().join("scratch"));
+        let mut config = Config::new(env!("CARGO_BIN_EXE_orch-fetch-test-child"), dir.path().join("scratch"));
         config.backoff = Duration::from_millis(1);
         Self { dir, config }
     }

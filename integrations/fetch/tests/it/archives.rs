@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use bzip2::write::BzEncoder;
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use orch_artifact::{Error, Mode, Request};
+use orch_fetch::{Error, Mode, Request};
 
 use crate::mock_server::{MockResponse, MockServer};
 use crate::test_alloc::{TestAlloc, as_file, files, options};

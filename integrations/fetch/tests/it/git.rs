@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use orch_artifact::{Error, Mode, Request};
+use orch_fetch::{Error, Mode, Request};
 
 use crate::mock_server::{MockResponse, MockServer, RecordedRequest};
 use crate::test_alloc::{TestAlloc, as_file, files, options};

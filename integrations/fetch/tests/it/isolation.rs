@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use orch_artifact::Error;
+use orch_fetch::Error;
 
 use crate::test_alloc::{TestAlloc, files};
 
@@ -57,6 +57,6 @@ async fn files_of_the_node_are_fetched_only_if_allowed() {
 
     alloc.config.allow_file = true;
     alloc.fetch(alloc.request(&file)).await.unwrap();
-    alloc.fetch(orch_artifact::Request { destination: alloc.at("local/d"), ..alloc.request(&dir) }).await.unwrap();
+    alloc.fetch(orch_fetch::Request { destination: alloc.at("local/d"), ..alloc.request(&dir) }).await.unwrap();
     assert_eq!(files(&alloc.local("")), ["d/f", "d/l", "f"]);
 }

@@ -4,7 +4,7 @@ use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use orch_artifact::{Error, Mode, Request};
+use orch_fetch::{Error, Mode, Request};
 
 use crate::mock_server::{BodyEnd, MockResponse, MockServer};
 use crate::test_alloc::{TestAlloc, as_file, files, options};

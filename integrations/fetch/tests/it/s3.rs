@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use orch_artifact::{Error, Mode, Request};
+use orch_fetch::{Error, Mode, Request};
 
 use crate::mock_server::{MockResponse, MockServer};
 use crate::test_alloc::{TestAlloc, as_file, files, options};

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::fs::PermissionsExt;
 
-use orch_artifact::{Error, Request};
+use orch_fetch::{Error, Request};
 
 use crate::mock_server::MockServer;
 use crate::test_alloc::TestAlloc;

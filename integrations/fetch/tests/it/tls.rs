@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 
-use orch_artifact::{Error, Request};
+use orch_fetch::{Error, Request};
 
 use crate::test_alloc::TestAlloc;
 

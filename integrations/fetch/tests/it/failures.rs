@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::time::Duration;
 
-use orch_artifact::{Error, Fetcher, Request};
+use orch_fetch::{Error, Fetcher, Request};
 
 use crate::mock_server::{BodyEnd, MockResponse, MockServer};
 use crate::test_alloc::{TestAlloc, as_file, files, options};
