@@ -10,6 +10,8 @@ pub(crate) const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     // One limit on the memory of parsed JSON and YAML, for requests, job files and templates.
     ("orch-documents", &[]),
     ("orch-hcl", &["orch-documents", "orch-go-syntax"]),
+    // One template language for tasks and for the output of commands.
+    ("orch-go-template", &["orch-documents", "orch-go-syntax"]),
     // Error chains and delays between retries, for every crate that does I/O.
     ("orch-failure", &[]),
     ("orch-go-json", &["orch-go-json-derive"]),
@@ -115,8 +117,8 @@ pub(crate) const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-volumes", &["orch-failure", "orch-host"]),
     // Devices need the library of their vendor, and no knowledge of jobs.
     ("orch-devices", &["orch-driver", "orch-model"]),
-    // Templates need large libraries, and no knowledge of jobs.
-    ("orch-template", &["orch-documents", "orch-model", "orch-go-syntax"]),
+    // Templates of tasks read services, variables and keys, and need no knowledge of jobs.
+    ("orch-template", &["orch-go-template", "orch-model"]),
     // The services that a node follows, for its templates and its DNS server.
     ("orch-catalog", &["orch-model"]),
     ("orch-dns", &["orch-catalog", "orch-model", "orch-host"]),
@@ -247,6 +249,7 @@ pub(crate) const UNRESTRICTED: [&str; 4] = ["orch-agent", "orch", "orch-tests", 
 /// External dependencies that a crate must not have: it is deterministic, or works without an async runtime or web framework.
 pub(crate) const BANNED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-model", &["tokio", "rand"]),
+    ("orch-go-template", &["tokio", "rand"]),
     ("orch-wal", &["tokio", "openraft"]),
     ("orch-state", &["tokio", "openraft", "rand"]),
     ("orch-acl", &["tokio", "openraft", "rand"]),
@@ -270,6 +273,7 @@ pub(crate) const WITHOUT_CYCLES: &[&str] = &[
     "patches/base2histogram",
     "base/model",
     "base/ingress-tags",
+    "base/template",
     "base/tls",
     "integrations/vault",
     "base/wal",

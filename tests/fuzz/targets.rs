@@ -2,12 +2,13 @@
 
 use std::net::Ipv4Addr;
 
+use orch_go_template::Limits;
 use orch_ingress_tags::{Operator, Subject};
 use orch_jobspec::{ParseOptions, Source};
 use orch_model::Timestamp;
 use orch_model::admission::{self, AdmissionContext};
 use orch_model::job::{PeriodicConfig, Schedule};
-use orch_template::{Limits, Local, Sandbox, Template};
+use orch_template::{Local, Sandbox, Template};
 
 const CONTEXT: AdmissionContext<'static> =
     AdmissionContext::new(&["docker", "exec", "mock_driver", "raw_exec", "wasm"]);

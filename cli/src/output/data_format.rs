@@ -36,11 +36,11 @@ pub(crate) fn apply_template(template: Option<&str>, json: String) -> anyhow::Re
     let Some(template) = template else { return Ok(json) };
     crate::terminal::yield_to_template();
     let document = serde_json::from_str(&json).context("cannot pass the result to the template")?;
-    let text = orch_template::format_document(template, document)?;
+    let text = orch_go_template::format_document(template, document)?;
     Ok(format!("{}\n", String::from_utf8_lossy(&text)))
 }
 
 /// Checks the value of a flag, so that a mistake does not cost the secret that a command has just created.
 pub(crate) fn parse_template(text: &str) -> Result<String, String> {
-    orch_template::check_document_template(text).map(|()| text.to_owned()).map_err(|error| error.cause)
+    orch_go_template::check_document_template(text).map(|()| text.to_owned()).map_err(|error| error.cause)
 }

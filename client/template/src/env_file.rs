@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::iter::Peekable;
 use std::str::Chars;
 
-use crate::error::LineError;
+use orch_go_template::LineError;
 
 /// Parses an environment file. If a key is repeated, the last line wins.
 ///

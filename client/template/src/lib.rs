@@ -25,39 +25,29 @@
 //! # }
 //! ```
 //!
-//! Begin with `render` and `manager`. `parse` and `execute` implement the language, `functions` has one file for each
-//! group of functions.
+//! Begin with `render` and `manager`. [`orch_go_template`] implements the language and the functions that only
+//! compute; `functions` adds those that read the environment, files, services, variables, keys and Vault.
 //!
-//! Templates are parsed by the `gotmpl` crate but executed here: errors must name the line of the template, and no
-//! template may run forever or exhaust the agent's memory. The crate knows nothing of jobs, allocations or agents.
-//! Values come from a [`DataSource`], files from a [`Sandbox`], and the caller applies the change modes.
+//! The crate knows nothing of jobs, allocations or agents. Values come from a [`DataSource`], files from a
+//! [`Sandbox`], and the caller applies the change modes.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
 mod context;
 mod data;
-mod display;
-mod document;
 mod env_file;
-mod error;
-mod execute;
 mod functions;
 mod manager;
 mod markers;
-mod parse;
 mod render;
 mod sandbox;
 mod template;
-mod time_layout;
-mod value;
 
 pub use data::{
     DataSource, Dependency, Local, Lookup, ServiceScope, Variable, VariablePath, VariableRevision, VaultRequest,
 };
-pub use document::{check_document_template, format_document};
-pub use error::Error;
 pub use manager::{Change, Config, Manager, RenderingStore, Update};
 pub use markers::ChangeMarkers;
 pub use render::{Rendered, render};
 pub use sandbox::Sandbox;
-pub use template::{Limits, Source, Template, Wait};
+pub use template::{Source, Template, Wait};

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use orch_go_template::{Error, Limits, LineError, ParsedTemplate};
 use tokio::sync::{mpsc, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until};
@@ -13,12 +14,10 @@ use tracing::debug;
 
 use crate::data::{DataSource, Dependency, Fingerprint};
 use crate::env_file;
-use crate::error::{Error, LineError};
 use crate::markers::ChangeMarkers;
-use crate::parse::ParsedTemplate;
 use crate::render::{parse_source, render_parsed};
 use crate::sandbox::{FileStamp, Sandbox, WriteError};
-use crate::template::{Limits, Template, Wait};
+use crate::template::{Template, Wait};
 
 /// Configuration of a [`Manager`].
 #[derive(Debug, Clone)]

@@ -1,4 +1,4 @@
-//! Description of a template and the limits for rendering it.
+//! Description of a task's template.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -71,24 +71,4 @@ pub struct Wait {
     pub min: Duration,
     /// Render at the latest this long after the first change. At least `min`.
     pub max: Duration,
-}
-
-/// Limits of one rendering. Exceeding one is an error.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Limits {
-    /// Maximum size of the output, of each string and of each file that is read, in bytes.
-    pub output: usize,
-    /// Maximum size of all values that functions create, in bytes. Freed values still count.
-    pub values: usize,
-    /// Maximum number of steps: actions, function calls and loop iterations.
-    pub steps: u64,
-    /// Maximum duration.
-    pub time: Duration,
-}
-
-impl Default for Limits {
-    /// 16 MiB of output, 256 MiB of values, five million steps, ten seconds.
-    fn default() -> Self {
-        Self { output: 16 << 20, values: 256 << 20, steps: 5_000_000, time: Duration::from_secs(10) }
-    }
 }

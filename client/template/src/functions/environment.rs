@@ -1,9 +1,11 @@
-//! Access to the task's environment and files, and `scratch`.
+//! Access to the task's environment and files.
 
-use super::{FunctionTable, exactly, text};
-use crate::value::{EvalError, Value};
+use orch_go_template::functions::{exactly, text};
+use orch_go_template::{EvalError, Value};
 
-pub(super) const TABLE: FunctionTable = &[
+use super::TaskFunctions;
+
+pub(super) const TABLE: TaskFunctions = &[
     ("env", |ctx, args| {
         let [name] = exactly(args)?;
         Ok(Value::text(ctx.data.env(text(name)?).unwrap_or_default()))
@@ -27,5 +29,4 @@ pub(super) const TABLE: FunctionTable = &[
             path => ctx.read_file(path),
         }
     }),
-    ("scratch", |_, args| exactly(args).map(|[]| Value::Scratch)),
 ];

@@ -1,19 +1,20 @@
 //! Functions for the keys of Consul, or those of `orch kv`.
 
+use orch_go_template::functions::{exactly, text};
+use orch_go_template::{EvalError, Record, Value};
 use orch_model::kv::{KeyQuery, KeyValues};
 
-use super::{FunctionTable, exactly, text};
-use crate::context::RenderContext;
+use super::TaskFunctions;
+use crate::context::TaskContext;
 use crate::data::Dependency;
-use crate::value::{EvalError, Record, Value};
 
-pub(super) const TABLE: FunctionTable = &[
+pub(super) const TABLE: TaskFunctions = &[
     ("key", |ctx, args| {
         let [name] = exactly(args)?;
         let query = KeyQuery::key(text(name)?);
         let found = value(ctx, &query)?;
         if found.is_none() && !query.name.is_empty() {
-            ctx.missing.insert(Dependency::Keys(query));
+            ctx.reads.missing.insert(Dependency::Keys(query));
         }
         Ok(Value::bytes(found.unwrap_or_default()))
     }),
@@ -38,12 +39,12 @@ enum IfEmpty {
     Wait,
 }
 
-fn read(ctx: &mut RenderContext<'_>, query: &KeyQuery) -> Result<KeyValues, EvalError> {
+fn read(ctx: &mut TaskContext<'_>, query: &KeyQuery) -> Result<KeyValues, EvalError> {
     let answer = ctx.data.keys(query);
     Ok(ctx.resolve(Dependency::Keys(query.clone()), answer)?.unwrap_or_default())
 }
 
-fn value(ctx: &mut RenderContext<'_>, query: &KeyQuery) -> Result<Option<Vec<u8>>, EvalError> {
+fn value(ctx: &mut TaskContext<'_>, query: &KeyQuery) -> Result<Option<Vec<u8>>, EvalError> {
     // A name is often the value of another key, which is empty until that has arrived.
     if query.name.is_empty() { Ok(None) } else { Ok(read(ctx, query)?.into_values().next()) }
 }
@@ -58,7 +59,7 @@ fn is_descendant(key: &str) -> bool {
 
 /// The keys of a folder whose names within it `is_listed` accepts.
 fn pairs(
-    ctx: &mut RenderContext<'_>,
+    ctx: &mut TaskContext<'_>,
     args: &[Value],
     is_listed: fn(&str) -> bool,
     if_empty: IfEmpty,
@@ -75,9 +76,9 @@ fn pairs(
         listed.push(Value::record(Record::of(&["Path", "Key", "Value"]), fields)?);
     }
     if listed.is_empty() && if_empty == IfEmpty::Wait {
-        ctx.missing.insert(Dependency::Keys(query));
+        ctx.reads.missing.insert(Dependency::Keys(query));
     }
     let list = Value::list(listed)?;
-    ctx.allocate(list.weight())?;
+    ctx.render.allocate(list.weight())?;
     Ok(list)
 }

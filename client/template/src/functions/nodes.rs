@@ -2,17 +2,18 @@
 
 use std::net::IpAddr;
 
+use orch_go_template::functions::text;
+use orch_go_template::{EvalError, Record, Value};
 use orch_model::node::ListedNode;
 
-use super::{FunctionTable, text};
-use crate::context::RenderContext;
+use super::TaskFunctions;
+use crate::context::TaskContext;
 use crate::data::Dependency;
-use crate::value::{EvalError, Record, Value};
 
-pub(super) const TABLE: FunctionTable = &[("nodes", nodes)];
+pub(super) const TABLE: TaskFunctions = &[("nodes", nodes)];
 
 /// All nodes, or the nodes of the datacenter after `@`.
-fn nodes(ctx: &mut RenderContext<'_>, args: &[Value]) -> Result<Value, EvalError> {
+fn nodes(ctx: &mut TaskContext<'_>, args: &[Value]) -> Result<Value, EvalError> {
     let given = match args {
         [] => "",
         [given] => text(given)?,
@@ -24,7 +25,7 @@ fn nodes(ctx: &mut RenderContext<'_>, args: &[Value]) -> Result<Value, EvalError
     let found = ctx.resolve(Dependency::Nodes, answer)?.unwrap_or_default();
     let found = found.iter().filter(|node| datacenter.is_empty() || node.datacenter == datacenter);
     let list = Value::list(found.map(record).collect::<Result<_, _>>()?)?;
-    ctx.allocate(list.weight())?;
+    ctx.render.allocate(list.weight())?;
     Ok(list)
 }
 

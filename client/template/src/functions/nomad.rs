@@ -4,21 +4,21 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use orch_go_template::functions::{exactly, text};
+use orch_go_template::{EvalError, ObjectFields, Record, Value, to_text};
 
-use super::{FunctionTable, exactly, text};
-use crate::context::RenderContext;
+use super::TaskFunctions;
+use crate::context::TaskContext;
 use crate::data::{Dependency, Lookup, Variable, VariablePath, VariableRevision};
-use crate::time_layout;
-use crate::value::{EvalError, Record, Value};
 
-pub(super) const TABLE: FunctionTable = &[
+pub(super) const TABLE: TaskFunctions = &[
     ("nomadVar", |ctx, args| {
         let Some(path) = variable_path(ctx, args)? else { return Ok(Value::Nil) };
         let answer = ctx.data.variable(&path);
         let Some(variable) = ctx.resolve(Dependency::Variable(path), answer)? else { return Ok(Value::Nil) };
         // Unlike other maps, it is made of new strings.
-        let value = Value::variable(&Arc::new(variable))?;
-        ctx.allocate(value.weight())?;
+        let value = object(&Arc::new(variable))?;
+        ctx.render.allocate(value.weight())?;
         Ok(value)
     }),
     ("nomadVarExists", |ctx, args| {
@@ -35,7 +35,7 @@ const PARENT_FIELDS: &[&str] =
     &["Namespace", "Path", "CreateIndex", "ModifyIndex", "CreateTime", "ModifyTime", "Items"];
 
 /// Fails unless `region` is empty or that of the node.
-pub(super) fn check_region(ctx: &RenderContext<'_>, region: &str) -> Result<(), EvalError> {
+pub(super) fn check_region(ctx: &TaskContext<'_>, region: &str) -> Result<(), EvalError> {
     if region.is_empty() || ctx.data.env("node.region").is_some_and(|own| own == region) {
         return Ok(());
     }
@@ -43,7 +43,7 @@ pub(super) fn check_region(ctx: &RenderContext<'_>, region: &str) -> Result<(), 
 }
 
 /// Parses `path`, `path@namespace` or `path@namespace.region`.
-fn parse(ctx: &RenderContext<'_>, given: &Value) -> Result<VariablePath, EvalError> {
+fn parse(ctx: &TaskContext<'_>, given: &Value) -> Result<VariablePath, EvalError> {
     let VariablePath { namespace, path } = VariablePath::parse(text(given)?.trim());
     let (namespace, region) = namespace.split_once('.').unwrap_or((&namespace, ""));
     check_region(ctx, region)?;
@@ -51,7 +51,7 @@ fn parse(ctx: &RenderContext<'_>, given: &Value) -> Result<VariablePath, EvalErr
 }
 
 /// The variable that the only argument names; `None` if its path is empty.
-fn variable_path(ctx: &mut RenderContext<'_>, args: &[Value]) -> Result<Option<VariablePath>, EvalError> {
+fn variable_path(ctx: &mut TaskContext<'_>, args: &[Value]) -> Result<Option<VariablePath>, EvalError> {
     let [given] = exactly(args)?;
     let given = parse(ctx, given)?;
     let trimmed = VariablePath { path: given.path.trim_matches('/').to_owned(), ..given.clone() };
@@ -68,7 +68,7 @@ fn variable_path(ctx: &mut RenderContext<'_>, args: &[Value]) -> Result<Option<V
 }
 
 /// The variables below a prefix. `safe` makes an empty list a missing dependency.
-fn variables(ctx: &mut RenderContext<'_>, args: &[Value], safe: bool) -> Result<Value, EvalError> {
+fn variables(ctx: &mut TaskContext<'_>, args: &[Value], safe: bool) -> Result<Value, EvalError> {
     let mut prefix = match args {
         [] => VariablePath::default(),
         args => exactly(args).and_then(|[prefix]| parse(ctx, prefix))?,
@@ -78,20 +78,29 @@ fn variables(ctx: &mut RenderContext<'_>, args: &[Value], safe: bool) -> Result<
     let dependency = Dependency::Variables(prefix);
     let found = ctx.resolve(dependency.clone(), answer)?.unwrap_or_default();
     if safe && found.is_empty() {
-        ctx.missing.insert(dependency);
+        ctx.reads.missing.insert(dependency);
     }
     let list = Value::list(found.iter().map(metadata).collect::<Result<_, _>>()?)?;
-    ctx.allocate(list.weight())?;
+    ctx.render.allocate(list.weight())?;
     Ok(list)
 }
 
-/// What a key reads as that the variable does not have: an empty text that is false.
-pub(super) fn missing_item() -> Value {
-    Value::Item(Arc::default())
+fn object(variable: &Arc<Variable>) -> Result<Value, EvalError> {
+    Value::object(&variable.items, variable.clone())
+}
+
+impl ObjectFields for Variable {
+    fn field(self: Arc<Self>, name: &str) -> Option<Result<Value, EvalError>> {
+        field(&self, name)
+    }
+
+    fn item_field(self: Arc<Self>, name: &str) -> Option<Result<Value, EvalError>> {
+        if matches!(name, "Metadata" | "Parent") { field(&self, name) } else { None }
+    }
 }
 
 /// A field that a variable has besides its items.
-pub(super) fn field(variable: &Arc<Variable>, name: &str) -> Option<Result<Value, EvalError>> {
+fn field(variable: &Arc<Variable>, name: &str) -> Option<Result<Value, EvalError>> {
     let items = variable.items.iter().map(|(key, value)| (Arc::<str>::from(key.as_str()), Value::text(value.as_str())));
     let tuple = |(key, value): (Arc<str>, Value)| {
         let key = Value::Text(key);
@@ -116,7 +125,7 @@ fn metadata(variable: &Variable) -> Result<Value, EvalError> {
 }
 
 fn parent(variable: &Arc<Variable>) -> Result<Value, EvalError> {
-    let more = [("Items", Value::variable(variable)?), ("Metadata", metadata(variable)?)];
+    let more = [("Items", object(variable)?), ("Metadata", metadata(variable)?)];
     Value::record(Record::of(PARENT_FIELDS), metadata_fields(variable)?.into_iter().chain(more))
 }
 
@@ -135,7 +144,7 @@ fn metadata_fields(variable: &Variable) -> Result<[(&'static str, Value); 6], Ev
 
 /// A number of nanoseconds since 1970 that is printed as a time, and has that time in its field `Time`.
 fn nanoseconds(number: i64) -> Result<Value, EvalError> {
-    let at = Timestamp::from_nanosecond(number.into()).unwrap_or_default().to_zoned(TimeZone::UTC);
-    let record = Record { number: Some(number), ..Record::of(&[]).printed_as(time_layout::default_text(&at)) };
-    Value::record(record, [("Time", Value::Time(at.into()))])
+    let at = Value::Time(Timestamp::from_nanosecond(number.into()).unwrap_or_default().to_zoned(TimeZone::UTC).into());
+    let record = Record { number: Some(number), ..Record::of(&[]).printed_as(to_text(&at)) };
+    Value::record(record, [("Time", at)])
 }

@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use super::FUNCTIONS;
-use crate::{Limits, Local, Sandbox, Source, Template, render};
+use orch_go_template::Limits;
+
+use super::all;
+use crate::{Local, Sandbox, Source, Template, render};
 
 const PAGE: &str = include_str!("../../../../docs/templates.md");
 
@@ -17,7 +19,7 @@ fn rows() -> impl Iterator<Item = Vec<&'static str>> {
 #[test]
 fn every_function_is_documented() {
     let documented: BTreeSet<&str> = rows().flat_map(|row| row[0].split('`').skip(1).step_by(2)).collect();
-    let missing: Vec<_> = FUNCTIONS.keys().filter(|name| !documented.contains(**name)).collect();
+    let missing: Vec<_> = all().map(|(name, _)| name).filter(|name| !documented.contains(**name)).collect();
     assert!(missing.is_empty(), "docs/templates.md does not name {missing:?}");
 }
 
@@ -29,7 +31,7 @@ fn every_function_is_compared_with_nomad() {
         include_str!("../../../../tests/compare/consul/cases.toml"),
     );
     let used: BTreeSet<&str> = CASES.split(|c: char| !c.is_alphanumeric() && c != '_').collect();
-    let missing: Vec<_> = FUNCTIONS.keys().filter(|name| !used.contains(**name)).collect();
+    let missing: Vec<_> = all().map(|(name, _)| name).filter(|name| !used.contains(**name)).collect();
     assert!(missing.is_empty(), "no case in tests/compare calls {missing:?}");
 }
 

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 
+use orch_go_template::functions::{exactly, expected, int, text};
+use orch_go_template::{EvalError, Record, Value, to_text};
 use orch_model::service::{ServiceRegistration, ServiceStub, choose, usable};
 
+use super::TaskFunctions;
 use super::nodes::family_tags;
 use super::nomad::check_region;
-use super::{FunctionTable, exactly, expected, int, text};
-use crate::context::RenderContext;
+use crate::context::TaskContext;
 use crate::data::{Dependency, ServiceScope};
-use crate::display;
-use crate::value::{EvalError, Record, Value};
 
-pub(super) const TABLE: FunctionTable = &[
+pub(super) const TABLE: TaskFunctions = &[
     ("nomadService", |ctx, args| nomad_service(ctx, args)),
     ("nomadServices", |ctx, args| {
         if !args.is_empty() {
@@ -40,7 +40,7 @@ impl<'a> ServiceQuery<'a> {
     }
 
     /// The instances with the tag, from the datacenter or region that the query names.
-    fn find(&self, ctx: &mut RenderContext<'_>, scope: ServiceScope) -> Result<Vec<ServiceRegistration>, EvalError> {
+    fn find(&self, ctx: &mut TaskContext<'_>, scope: ServiceScope) -> Result<Vec<ServiceRegistration>, EvalError> {
         let answer = ctx.data.service(self.name, scope);
         let mut found = ctx.resolve(Dependency::Service(self.name.to_owned(), scope), answer)?.unwrap_or_default();
         if let Some(tag) = self.tag {
@@ -51,10 +51,10 @@ impl<'a> ServiceQuery<'a> {
 }
 
 /// All instances of a service, or `count` of them that are chosen by a key.
-fn nomad_service(ctx: &mut RenderContext<'_>, args: &[Value]) -> Result<Value, EvalError> {
+fn nomad_service(ctx: &mut TaskContext<'_>, args: &[Value]) -> Result<Value, EvalError> {
     let (name, chosen) = match args {
         [name] => (name, None),
-        [count, key, name] => (name, Some((int(count)?, display::to_text(key)))),
+        [count, key, name] => (name, Some((int(count)?, to_text(key)))),
         _ => return Err("takes a name, or a count, a key and a name".into()),
     };
     let query = ServiceQuery::parse(text(name)?);
@@ -69,7 +69,7 @@ fn nomad_service(ctx: &mut RenderContext<'_>, args: &[Value]) -> Result<Value, E
 }
 
 /// The instances of a service that should get requests, or those with the statuses after `|`.
-fn consul_service(ctx: &mut RenderContext<'_>, args: &[Value]) -> Result<Value, EvalError> {
+fn consul_service(ctx: &mut TaskContext<'_>, args: &[Value]) -> Result<Value, EvalError> {
     let (given, statuses) = match args {
         [given] => (text(given)?, None),
         [given, statuses] => (text(given)?, Some(text(statuses)?)),
@@ -119,7 +119,7 @@ fn consul_instance(service: &ServiceRegistration) -> Result<Value, EvalError> {
 }
 
 /// All services, or those with instances in the datacenter after `@`.
-fn consul_services(ctx: &mut RenderContext<'_>, args: &[Value]) -> Result<Value, EvalError> {
+fn consul_services(ctx: &mut TaskContext<'_>, args: &[Value]) -> Result<Value, EvalError> {
     let datacenter = match args {
         [] => "",
         [given] => text(given)?.trim_start_matches('@'),
@@ -142,7 +142,7 @@ fn consul_services(ctx: &mut RenderContext<'_>, args: &[Value]) -> Result<Value,
     service_list(&local)
 }
 
-fn service_stubs(ctx: &mut RenderContext<'_>, scope: ServiceScope) -> Result<Vec<ServiceStub>, EvalError> {
+fn service_stubs(ctx: &mut TaskContext<'_>, scope: ServiceScope) -> Result<Vec<ServiceStub>, EvalError> {
     let answer = ctx.data.services(scope);
     Ok(ctx.resolve(Dependency::Services(scope), answer)?.unwrap_or_default())
 }

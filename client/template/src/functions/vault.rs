@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use orch_go_template::functions::{exactly, text};
+use orch_go_template::{Entries, EvalError, Record, Value};
 use serde_json::Value as Json;
 
-use super::{FunctionTable, exactly, text};
-use crate::context::RenderContext;
+use super::TaskFunctions;
+use crate::context::TaskContext;
 use crate::data::{Dependency, VaultRequest};
-use crate::value::{Entries, EvalError, Record, Value};
 
 /// A field's name in templates, its name in Vault's response, and its value if the response has `null`.
 type Field = (&'static str, &'static str, fn() -> Result<Value, EvalError>);
@@ -36,7 +37,7 @@ const SECRET_ORDER: &[&str] =
     &["RequestID", "LeaseID", "LeaseDuration", "Renewable", "Data", "Warnings", "Auth", "WrapInfo"];
 const AUTH_ORDER: &[&str] = &["ClientToken", "Accessor", "Policies", "Metadata", "LeaseDuration", "Renewable"];
 
-pub(super) const TABLE: FunctionTable = &[
+pub(super) const TABLE: TaskFunctions = &[
     ("secret", |ctx, args| {
         let (path, values) = path_and_values(args)?;
         let request = if args.len() == 1 { VaultRequest::Read(path) } else { VaultRequest::Write(path, values) };
@@ -126,10 +127,10 @@ fn path_and_values(args: &[Value]) -> Result<(String, BTreeMap<String, String>),
     Ok((path, pairs))
 }
 
-fn ask(ctx: &mut RenderContext<'_>, request: VaultRequest) -> Result<Option<Json>, EvalError> {
+fn ask(ctx: &mut TaskContext<'_>, request: VaultRequest) -> Result<Option<Json>, EvalError> {
     let answer = ctx.data.vault(&request);
     let found = ctx.resolve(Dependency::Vault(request), answer)?;
-    ctx.allocate(found.as_ref().map_or(0, |response| response.to_string().len()))?;
+    ctx.render.allocate(found.as_ref().map_or(0, |response| response.to_string().len()))?;
     Ok(found)
 }
 

@@ -1,16 +1,13 @@
-//! Templates with the output of Go, consul-template and Sprig.
+//! Templates of tasks, with the output of consul-template.
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::time::Duration;
 
 use super::*;
 use crate::data::{Local, Lookup, ServiceScope, Variable, VariablePath};
 
-mod functions;
-mod language;
-mod limits;
 mod nomad;
+mod task;
 
 /// A task with some files and environment variables.
 struct TestTask {
@@ -25,7 +22,7 @@ impl TestTask {
         fs::create_dir_all(dir.path().join("alloc")).unwrap();
         fs::write(dir.path().join("web/local/app.json"), r#"{"name": "app", "port": 8080, "tags": ["a", "b"]}"#)
             .unwrap();
-        let env = [("NOMAD_PORT_http", "8080"), ("EMPTY", ""), ("LIST", " a,b,c ")];
+        let env = [("NOMAD_PORT_http", "8080"), ("EMPTY", "")];
         let env = env.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
         Self { dir, data: Local { env } }
     }

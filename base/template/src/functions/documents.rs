@@ -2,13 +2,13 @@
 
 use std::fmt::Write;
 
-use super::{FunctionTable, exactly, expected, text, yaml};
+use super::{FunctionList, exactly, expected, text, yaml};
 use crate::context::RenderContext;
 use crate::display;
 use crate::time_layout;
 use crate::value::{Entries, EvalError, Value};
 
-pub(super) const TABLE: FunctionTable = &[
+pub(super) const CONSUL_TEMPLATE: FunctionList = &[
     ("parseJSON", |ctx, args| parse_json(ctx, args)),
     ("parseYAML", |ctx, args| {
         let [document] = exactly(args)?;
@@ -24,10 +24,6 @@ pub(super) const TABLE: FunctionTable = &[
     ("toJSONPretty", |ctx, args| json(ctx, args, JsonStyle { escaped: true, pretty: true })),
     ("toUnescapedJSON", |ctx, args| json(ctx, args, JsonStyle { escaped: false, pretty: false })),
     ("toUnescapedJSONPretty", |ctx, args| json(ctx, args, JsonStyle { escaped: false, pretty: true })),
-    ("sprig_fromJson", |ctx, args| parse_json(ctx, args)),
-    ("sprig_toJson", |ctx, args| json(ctx, args, JsonStyle { escaped: true, pretty: false })),
-    ("sprig_toPrettyJson", |ctx, args| json(ctx, args, JsonStyle { escaped: true, pretty: true })),
-    ("sprig_toRawJson", |ctx, args| json(ctx, args, JsonStyle { escaped: false, pretty: false })),
     ("toYAML", |ctx, args| {
         let [value] = exactly(args)?;
         ctx.check_text_size(value.weight())?;
@@ -43,7 +39,14 @@ pub(super) const TABLE: FunctionTable = &[
     }),
 ];
 
-fn parse_json(ctx: &mut RenderContext<'_>, args: &[Value]) -> Result<Value, EvalError> {
+pub(super) const SPRIG: FunctionList = &[
+    ("fromJson", |ctx, args| parse_json(ctx, args)),
+    ("toJson", |ctx, args| json(ctx, args, JsonStyle { escaped: true, pretty: false })),
+    ("toPrettyJson", |ctx, args| json(ctx, args, JsonStyle { escaped: true, pretty: true })),
+    ("toRawJson", |ctx, args| json(ctx, args, JsonStyle { escaped: false, pretty: false })),
+];
+
+fn parse_json(ctx: &mut RenderContext, args: &[Value]) -> Result<Value, EvalError> {
     let [document] = exactly(args)?;
     let document = text(document)?;
     if document.is_empty() {
@@ -62,7 +65,7 @@ fn refused(error: orch_documents::Error) -> EvalError {
 }
 
 /// Counts the whole document against the limits. The executor counts only the outermost list or map.
-fn count_against_limits(ctx: &mut RenderContext<'_>, value: Value) -> Result<Value, EvalError> {
+fn count_against_limits(ctx: &mut RenderContext, value: Value) -> Result<Value, EvalError> {
     ctx.allocate(value.weight())?;
     Ok(value)
 }
@@ -108,7 +111,7 @@ fn to_toml(value: &Value) -> Option<toml::Value> {
             value.as_int().map_or_else(|| toml::Value::String(text.to_string()), toml::Value::Integer)
         }
         Value::List(list) => toml::Value::Array(list.items.iter().map(to_toml).collect::<Option<_>>()?),
-        Value::Map(map) | Value::Variable(map, _) => toml::Value::Table(to_table(&map.entries)?),
+        Value::Map(map) | Value::Object(map, _) => toml::Value::Table(to_table(&map.entries)?),
         Value::Text(_) | Value::Item(_) | Value::Bytes(_) | Value::Time(_) | Value::Scratch => {
             toml::Value::String(display::to_text(value))
         }
@@ -124,7 +127,7 @@ struct JsonStyle {
     pretty: bool,
 }
 
-fn json(ctx: &mut RenderContext<'_>, args: &[Value], style: JsonStyle) -> Result<Value, EvalError> {
+fn json(ctx: &mut RenderContext, args: &[Value], style: JsonStyle) -> Result<Value, EvalError> {
     let [value] = exactly(args)?;
     ctx.check_text_size(value.weight())?;
     let mut out = String::new();
@@ -156,8 +159,8 @@ fn write_json(out: &mut String, value: &Value, style: JsonStyle, depth: usize) -
             new_line(out, style, depth);
             out.push(']');
         }
-        Value::Map(map) | Value::Variable(map, _) if map.entries.is_empty() => out.push_str("{}"),
-        Value::Map(map) | Value::Variable(map, _) => {
+        Value::Map(map) | Value::Object(map, _) if map.entries.is_empty() => out.push_str("{}"),
+        Value::Map(map) | Value::Object(map, _) => {
             for (index, (key, item)) in map.visible().into_iter().enumerate() {
                 out.push(if index == 0 { '{' } else { ',' });
                 new_line(out, style, depth + 1);

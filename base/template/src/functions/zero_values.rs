@@ -1,10 +1,10 @@
 //! Functions of Go for a JSON document. There, nil stands for an empty field, which in Go has the zero of its type.
 
-use super::{FunctionTable, basics};
+use super::{FunctionList, basics, find};
 use crate::context::RenderContext;
 use crate::value::{EvalError, Value};
 
-pub(super) const TABLE: FunctionTable = &[
+pub(super) const TABLE: FunctionList = &[
     ("len", |ctx, args| if let [Value::Nil] = args { Ok(Value::Int(0)) } else { of_go("len", ctx, args) }),
     ("index", |ctx, args| match args {
         [Value::Nil, Value::Text(_), ..] => Ok(Value::Nil),
@@ -14,9 +14,8 @@ pub(super) const TABLE: FunctionTable = &[
     ("ne", |ctx, args| of_go("ne", ctx, &with_zeros(args))),
 ];
 
-fn of_go(name: &str, ctx: &mut RenderContext<'_>, args: &[Value]) -> Result<Value, EvalError> {
-    let (_, function) = basics::TABLE.iter().find(|(known, _)| *known == name).ok_or("is no function of Go")?;
-    function(ctx, args)
+fn of_go(name: &str, ctx: &mut RenderContext, args: &[Value]) -> Result<Value, EvalError> {
+    find(basics::TABLE, name).ok_or("is no function of Go")?(ctx, args)
 }
 
 /// Replaces nil by the zero of what it is compared with.

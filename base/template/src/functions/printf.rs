@@ -15,7 +15,7 @@ use crate::value::{EvalError, Value};
 /// Maximum width of a padded value in gotmpl.
 const MAX_WIDTH: usize = 65_535;
 
-pub(super) fn printf(ctx: &mut RenderContext<'_>, args: &[Value]) -> Result<Value, EvalError> {
+pub(super) fn printf(ctx: &mut RenderContext, args: &[Value]) -> Result<Value, EvalError> {
     let [format, values @ ..] = at_least(args, 1)? else { return Ok(Value::Nil) };
     let format = text(format)?;
     // Upper bound of the result's size, so that a format such as `%9999999d` fails before it allocates.
@@ -36,7 +36,7 @@ pub(super) fn printf(ctx: &mut RenderContext<'_>, args: &[Value]) -> Result<Valu
 ///
 /// Stops at `%[1]v` and `%*v`, which choose their arguments themselves.
 fn format_in_advance(
-    ctx: &mut RenderContext<'_>,
+    ctx: &mut RenderContext,
     format: &str,
     values: &[Value],
 ) -> Result<(String, Vec<Value>), EvalError> {
@@ -51,7 +51,7 @@ fn format_in_advance(
             match (verb, &*slot) {
                 ('T', value) => (directive, *slot) = (format!("%{flags}s"), Value::text(type_of(value))),
                 ('v', Value::Text(_) | Value::Item(_)) if flags == "#" => directive = "%q".to_owned(),
-                ('v', Value::Float(_) | Value::List(_) | Value::Map(_) | Value::Variable(..))
+                ('v', Value::Float(_) | Value::List(_) | Value::Map(_) | Value::Object(..))
                 | ('s' | 'q', Value::Map(_)) => *slot = Value::text(display::to_text(slot)),
                 ('d', value @ Value::Map(_)) => *slot = value.as_int().map_or_else(|| value.clone(), Value::Int),
                 ('s' | 'q', Value::Numeral(text)) => *slot = Value::Text(Arc::clone(text)),
@@ -71,7 +71,7 @@ fn format_in_advance(
 }
 
 /// Applies a directive to each item of a list.
-fn format_items(ctx: &mut RenderContext<'_>, directive: &str, items: &[Value]) -> Result<Value, EvalError> {
+fn format_items(ctx: &mut RenderContext, directive: &str, items: &[Value]) -> Result<Value, EvalError> {
     let mut out = String::from("[");
     for (position, item) in items.iter().enumerate() {
         ctx.count_step()?;
@@ -111,7 +111,7 @@ fn to_go(value: &Value) -> Go {
         Value::Numeral(text) => value.as_int().map_or_else(|| Go::String(text.clone()), Go::Int),
         Value::Item(item) => Go::String(item.value.clone()),
         Value::List(list) => Go::List(list.items.iter().map(to_go).collect()),
-        Value::Map(map) | Value::Variable(map, _) => {
+        Value::Map(map) | Value::Object(map, _) => {
             Go::Map(Arc::new(map.entries.iter().map(|(key, value)| (key.clone(), to_go(value))).collect()))
         }
         Value::Bytes(_) | Value::Time(_) | Value::Scratch => Go::String(display::to_text(value).into()),

@@ -9,9 +9,9 @@ use crate::value::{Map, Value};
 const EXPONENT_FROM: i32 = 6;
 
 /// Appends the output of an action such as `{{ .name }}`.
-pub(crate) fn write_action(value: &Value, out: &mut Vec<u8>) {
+pub(crate) fn write_action(value: &Value, nil_text: &str, out: &mut Vec<u8>) {
     match value {
-        Value::Nil => out.extend_from_slice(b"<no value>"),
+        Value::Nil => out.extend_from_slice(nil_text.as_bytes()),
         Value::Bytes(bytes) => out.extend_from_slice(bytes),
         Value::Bool(_)
         | Value::Int(_)
@@ -22,13 +22,13 @@ pub(crate) fn write_action(value: &Value, out: &mut Vec<u8>) {
         | Value::Map(_)
         | Value::Time(_)
         | Value::Item(_)
-        | Value::Variable(..)
+        | Value::Object(..)
         | Value::Scratch => out.extend_from_slice(to_text(value).as_bytes()),
     }
 }
 
 /// Formats a value like `%v`.
-pub(crate) fn to_text(value: &Value) -> String {
+pub fn to_text(value: &Value) -> String {
     let mut out = String::new();
     write_value(value, &mut out);
     out
@@ -55,7 +55,7 @@ fn write_value(value: &Value, out: &mut String) {
             }
             out.push(']');
         }
-        Value::Map(map) | Value::Variable(map, _) => write_map(map, out),
+        Value::Map(map) | Value::Object(map, _) => write_map(map, out),
     }
 }
 

@@ -1,3 +1,5 @@
+use std::time::Duration;
+
 use super::*;
 
 /// The default limits without that of time, which a busy machine could reach before the one under test.
@@ -6,8 +8,7 @@ fn untimed() -> Limits {
 }
 
 fn failure(text: &str, limits: Limits) -> String {
-    let task = TestTask::new();
-    render(&template(text), &task.data, &task.sandbox(), limits).unwrap_err().to_string()
+    render(text, &Value::Nil, limits).unwrap_err().to_string()
 }
 
 #[test]
@@ -26,12 +27,12 @@ fn endless_templates_are_stopped() {
         "{{ range 100000 }}{{ range 100000 }}{{ range 100000 }}x{{ end }}{{ end }}{{ end }}".to_owned(),
         format!("{doubling}{{{{ define \"t0\" }}}}{{{{ end }}}}{{{{ template \"t39\" }}}}"),
     ] {
-        assert_eq!(failure(&text, limits), "template local/out line 1: the template exceeds its limit of 100000 steps");
+        assert_eq!(failure(&text, limits), "template test line 1: the template exceeds its limit of 100000 steps");
     }
     let soon = Limits { steps: u64::MAX, time: Duration::from_millis(50), ..untimed() };
     assert_eq!(
         failure("\n{{ range 9000000000000000000 }}{{ end }}", soon),
-        "template local/out line 2: the template exceeds its time limit of 50ms"
+        "template test line 2: the template exceeds its time limit of 50ms"
     );
     assert!(
         failure("{{ define \"a\" }}{{ template \"a\" }}{{ end }}{{ template \"a\" }}", limits)
@@ -106,9 +107,8 @@ fn aliases_of_a_long_text_count_before_they_are_expanded() {
 #[test]
 fn a_template_with_thousands_of_variables_is_rendered() {
     let text: String = (0..4_000).map(|n| format!("{{{{ $v{n} := {n} }}}}{{{{ $v0 }}}}\n")).collect();
-    let task = TestTask::new();
-    let rendered = render(&template(&text), &task.data, &task.sandbox(), untimed()).unwrap();
-    assert_eq!(rendered.content.len(), 8_000);
+    let rendered = render(&text, &Value::Nil, untimed()).unwrap();
+    assert_eq!(rendered.len(), 8_000);
 }
 
 /// A pseudo-random sequence that is the same in each run.
@@ -209,7 +209,6 @@ fn random_templates_never_panic() {
         "*/",
         "\\",
     ];
-    let task = TestTask::new();
     let limits = Limits { steps: 2000, output: 1 << 16, values: 1 << 20, ..untimed() };
     let mut random = Random(7);
     let (mut fine, mut failed) = (0, 0);
@@ -223,7 +222,7 @@ fn random_templates_never_panic() {
             }
         }
         text.push_str(if balanced { " }}" } else { "" });
-        match render(&template(&text), &task.data, &task.sandbox(), limits) {
+        match render(&text, &Value::Nil, limits) {
             Ok(_) => fine += 1,
             Err(error) => {
                 assert!(!error.cause.contains("panicked"), "{text:?}");

@@ -6,15 +6,16 @@ use gotmpl::TemplateError;
 use gotmpl::parse::{BranchNode, CommandNode, Expr, ListNode, Node, Parser, PipeNode, Pos};
 
 use crate::error::LineError;
-use crate::functions::{FunctionLookup, FunctionSet};
+use crate::functions::{Callee, FunctionTable};
+use crate::stack::on_large_stack;
 
 /// A parsed and checked template.
 #[derive(Debug)]
-pub(crate) struct ParsedTemplate {
+pub struct ParsedTemplate {
     pub(crate) body: ListNode,
     /// Named templates, from `define` and `block`.
     pub(crate) defined: BTreeMap<String, ListNode>,
-    pub(crate) functions: FunctionSet,
+    pub(crate) functions: FunctionTable,
 }
 
 /// Text of a string action that is appended to each template.
@@ -24,8 +25,12 @@ const END_MARKER: &str = "the end of the template";
 /// The parser recurses for each `else if`, which could overflow the stack.
 const MAX_ELSE: usize = 2000;
 
-/// Parses a template. Empty delimiters mean `{{` and `}}`.
-pub(crate) fn parse(text: &str, left: &str, right: &str, functions: FunctionSet) -> Result<ParsedTemplate, LineError> {
+/// Parses a template that may call the `functions`. Empty delimiters mean `{{` and `}}`.
+pub fn parse(text: &str, left: &str, right: &str, functions: FunctionTable) -> Result<ParsedTemplate, LineError> {
+    on_large_stack(|| parse_and_check(text, left, right, functions))
+}
+
+fn parse_and_check(text: &str, left: &str, right: &str, functions: FunctionTable) -> Result<ParsedTemplate, LineError> {
     let left = if left.is_empty() { "{{" } else { left };
     let right = if right.is_empty() { "}}" } else { right };
     if text.match_indices("else").count() > MAX_ELSE {
@@ -118,7 +123,7 @@ pub(crate) fn position(node: &Node) -> Pos {
 }
 
 /// Checks that functions and variables are defined and that `break` and `continue` are in a loop.
-fn check(list: &ListNode, functions: FunctionSet) -> Result<(), LineError> {
+fn check(list: &ListNode, functions: FunctionTable) -> Result<(), LineError> {
     let mut checker = Checker { variables: Vec::new(), known: HashMap::from([("$", 1)]), loops: 0, functions };
     checker.list(list)
 }
@@ -130,7 +135,7 @@ struct Checker<'a> {
     known: HashMap<&'a str, usize>,
     /// Nesting depth of loops.
     loops: usize,
-    functions: FunctionSet,
+    functions: FunctionTable,
 }
 
 impl<'a> Checker<'a> {
@@ -200,12 +205,12 @@ impl<'a> Checker<'a> {
                 Ok(())
             }
             Expr::Variable(pos, name, _) => self.variable(*pos, name),
-            Expr::Identifier(pos, name) => match self.functions.find(name) {
-                FunctionLookup::Found(_) | FunctionLookup::ShortCircuit => Ok(()),
-                FunctionLookup::Unsupported(reason) => {
+            Expr::Identifier(pos, name) => match (self.functions)(name) {
+                Some(Callee::Plain(_) | Callee::Mutating(_) | Callee::ShortCircuit | Callee::External) => Ok(()),
+                Some(Callee::Unsupported(reason)) => {
                     Err(LineError::at(pos.line, format!("function {name:?} {reason}")))
                 }
-                FunctionLookup::Unknown => Err(LineError::at(pos.line, format!("function {name:?} is not defined"))),
+                None => Err(LineError::at(pos.line, format!("function {name:?} is not defined"))),
             },
             Expr::Pipe(_, pipe) => self.pipe(pipe),
             Expr::Chain(_, inner, _) => self.expr(inner),
@@ -223,9 +228,10 @@ impl<'a> Checker<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::functions::consul_template;
 
     fn parse_error(text: &str) -> (Option<usize>, String) {
-        let error = parse(text, "", "", FunctionSet::Task).unwrap_err();
+        let error = parse(text, "", "", consul_template).unwrap_err();
         (error.line, error.cause)
     }
 
@@ -250,7 +256,7 @@ mod tests {
             ("x\n{{ \"a }}", Some(2), "unterminated"),
             ("x\n{{/* a", Some(2), "comment"),
             ("{{ }}", Some(1), "empty command"),
-            ("\n{{ connect \"a\" }}", Some(2), "function \"connect\" needs Consul"),
+            ("\n{{ sockaddr \"a\" }}", Some(2), "function \"sockaddr\" is not supported"),
             ("{{ executeTemplate \"a\" }}", Some(1), "function \"executeTemplate\" is denied"),
             ("{{ \"x\" | writeToFile \"/etc/x\" \"\" \"\" \"\" }}", Some(1), "function \"writeToFile\" is denied"),
         ] {
@@ -285,8 +291,8 @@ mod tests {
             "{{ $x := 1 }}{{ if true }}{{ $x = 2 }}{{ end }}{{ $x }}",
             "{{ true | and true }}",
         ] {
-            parse(text, "", "", FunctionSet::Task).unwrap_or_else(|error| panic!("{text:?}: {error:?}"));
+            parse(text, "", "", consul_template).unwrap_or_else(|error| panic!("{text:?}: {error:?}"));
         }
-        parse("<% 1 %> {{ not an action }}", "<%", "%>", FunctionSet::Task).unwrap();
+        parse("<% 1 %> {{ not an action }}", "<%", "%>", consul_template).unwrap();
     }
 }

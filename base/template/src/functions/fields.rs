@@ -1,13 +1,13 @@
 //! Fields and methods of values, such as `.Name` and `.Tags.Contains "x"`.
 
-use super::{at_least, exactly, key, map, nomad, sprig_versions, text, time};
+use super::{at_least, exactly, key, map, sprig_versions, text, time};
 use crate::context::RenderContext;
 use crate::time_layout;
 use crate::value::{Entries, EvalError, Value};
 
 /// A field of a value: the entry of a map, or a method without arguments.
 ///
-/// A missing map key is nil, and a missing item of a variable is empty. Both are errors if `strict` is set.
+/// A missing map key is nil, and a missing item of an object is empty. Both are errors if `strict` is set.
 pub(crate) fn get(value: &Value, name: &str, strict: bool) -> Result<Value, EvalError> {
     let none = || if strict { Err(EvalError(format!("the map has no key {name:?}"))) } else { Ok(Value::Nil) };
     match value {
@@ -18,15 +18,17 @@ pub(crate) fn get(value: &Value, name: &str, strict: bool) -> Result<Value, Eval
             (None, _) if map.is_of_texts => none().map(|_| Value::text("")),
             (None, _) => none(),
         },
-        Value::Variable(map, variable) => match map.entries.get(name) {
+        Value::Object(map, fields) => match map.entries.get(name) {
             Some(value) => Ok(value.clone()),
-            None => nomad::field(variable, name).unwrap_or_else(|| none().map(|_| nomad::missing_item())),
+            None => fields.clone().field(name).unwrap_or_else(|| none().map(|_| Value::missing_item())),
         },
-        Value::Item(item) => match (name, &item.variable) {
-            ("Key", _) => Ok(Value::Text(item.key.clone())),
-            ("Value" | "String", _) => Ok(Value::Text(item.value.clone())),
-            ("Metadata" | "Parent", Some(variable)) => nomad::field(variable, name).unwrap_or_else(none),
-            _ => Err(no_field(name, value)),
+        Value::Item(item) => match name {
+            "Key" => Ok(Value::Text(item.key.clone())),
+            "Value" | "String" => Ok(Value::Text(item.value.clone())),
+            _ => {
+                let field = item.object.clone().and_then(|fields| fields.item_field(name));
+                field.unwrap_or_else(|| Err(no_field(name, value)))
+            }
         },
         Value::Numeral(text) if name == "String" => Ok(Value::Text(text.clone())),
         Value::Numeral(_) if name == "Int64" => value.as_int().map(Value::Int).ok_or_else(|| no_field(name, value)),
@@ -47,12 +49,7 @@ fn no_field(name: &str, value: &Value) -> EvalError {
 }
 
 /// Calls a method with arguments.
-pub(crate) fn call(
-    ctx: &mut RenderContext<'_>,
-    value: &Value,
-    method: &str,
-    args: &[Value],
-) -> Result<Value, EvalError> {
+pub(crate) fn call(ctx: &mut RenderContext, value: &Value, method: &str, args: &[Value]) -> Result<Value, EvalError> {
     match (value, method) {
         (Value::Scratch, _) => scratch(ctx, method, args),
         (Value::List(list), "Contains") => {
@@ -69,7 +66,7 @@ pub(crate) fn call(
 }
 
 /// The methods of `scratch`, which stores values while a template is rendered.
-fn scratch(ctx: &mut RenderContext<'_>, method: &str, args: &[Value]) -> Result<Value, EvalError> {
+fn scratch(ctx: &mut RenderContext, method: &str, args: &[Value]) -> Result<Value, EvalError> {
     let nothing = || Value::text("");
     match method {
         "Key" => {

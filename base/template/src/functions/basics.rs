@@ -3,12 +3,12 @@
 use std::cmp::Ordering;
 
 use super::printf::printf;
-use super::{FunctionTable, at_least, exactly, expected, int, nomad, text};
+use super::{FunctionList, at_least, exactly, expected, int, text};
 use crate::context::RenderContext;
 use crate::display;
 use crate::value::{EvalError, Value};
 
-pub(super) const TABLE: FunctionTable = &[
+pub(super) const TABLE: FunctionList = &[
     ("not", |_, args| {
         let [value] = exactly(args)?;
         Ok(Value::Bool(!value.is_true()))
@@ -64,7 +64,7 @@ pub(super) fn length(value: &Value) -> Option<usize> {
         Value::Item(item) => Some(item.value.len()),
         Value::Bytes(bytes) => Some(bytes.len()),
         Value::List(list) => Some(list.items.len()),
-        Value::Map(map) | Value::Variable(map, _) => Some(map.entries.len()),
+        Value::Map(map) | Value::Object(map, _) => Some(map.entries.len()),
         Value::Nil | Value::Bool(_) | Value::Int(_) | Value::Float(_) | Value::Time(_) | Value::Scratch => None,
     }
 }
@@ -104,7 +104,7 @@ pub(super) fn index(value: &Value, key: &Value) -> Result<Value, EvalError> {
     }
     if let Some(entries) = value.as_map() {
         let missing = || match value {
-            Value::Variable(..) => nomad::missing_item(),
+            Value::Object(..) => Value::missing_item(),
             Value::Map(map) if map.is_of_texts => Value::text(""),
             _ => Value::Nil,
         };
@@ -150,13 +150,13 @@ fn slice(args: &[Value]) -> Result<Value, EvalError> {
     }
 }
 
-fn escaped(ctx: &mut RenderContext<'_>, args: &[Value], escape: fn(&str) -> String) -> Result<Value, EvalError> {
+fn escaped(ctx: &mut RenderContext, args: &[Value], escape: fn(&str) -> String) -> Result<Value, EvalError> {
     let plain = if let [Value::Nil] = args { "<no value>".to_owned() } else { print(ctx, args)? };
     Ok(Value::text(escape(&plain)))
 }
 
 /// Joins values, with a space between two of which neither is a string.
-fn print(ctx: &RenderContext<'_>, args: &[Value]) -> Result<String, EvalError> {
+fn print(ctx: &RenderContext, args: &[Value]) -> Result<String, EvalError> {
     ctx.check_text_size(weight(args))?;
     let mut out = String::new();
     for (position, value) in args.iter().enumerate() {

@@ -1,26 +1,6 @@
-use super::*;
+use std::collections::BTreeMap;
 
-#[test]
-fn environment_and_files() {
-    expect(&[
-        ("{{ env \"NOMAD_PORT_http\" }}{{ env \"NONE\" }}{{ mustEnv \"NOMAD_PORT_http\" }}", "80808080"),
-        (
-            "{{ envOrDefault \"NONE\" \"a\" }}{{ envOrDefault \"EMPTY\" \"b\" }}{{ envOrDefault \"NOMAD_PORT_http\" \"c\" }}",
-            "a8080",
-        ),
-        (
-            "{{ with file \"local/app.json\" | parseJSON }}{{ .name }}:{{ .port }} {{ range .tags }}{{ . }}{{ end }}{{ end }}",
-            "app:8080 ab",
-        ),
-        ("{{ file \"local/none\" }}", "missing: [File(\"local/none\")]"),
-        ("{{ file \"local/none\" | parseJSON | toJSON | parseInt }}", "missing: [File(\"local/none\")]"),
-    ]);
-    expect_errors(&[
-        ("{{ file \"/etc/passwd\" }}", "file: /etc/passwd is outside the task and allocation directories"),
-        ("{{ file \"../../etc/passwd\" }}", "outside the task"),
-        ("{{ file \"local\" }}", "local is not a regular file"),
-    ]);
-}
+use super::*;
 
 #[test]
 fn strings() {
@@ -36,7 +16,7 @@ fn strings() {
             "true bar-foox",
         ),
         ("{{ \"a ${b} é\" | regexReplaceAll `\\${(\\w+)}` \"<$1>\" }}", "a <b> é"),
-        ("{{ env \"LIST\" | split \",\" }} {{ \"a1b\" | split \"\" }}", "[a b c] [a 1 b]"),
+        ("{{ \" a,b,c \" | split \",\" }} {{ \"a1b\" | split \"\" }}", "[a b c] [a 1 b]"),
         ("{{ \"a:1,b:2,c\" | splitToMap \",\" \":\" }}", "map[a:1 b:2]"),
         ("{{ split \",\" \"a,b\" | join \"+\" }}", "a+b"),
         ("{{ \"a\\n\\nb\\n\" | indent 2 }}", "  a\n\n  b\n"),
@@ -138,10 +118,9 @@ fn written_yaml_is_read_back_unchanged() {
     let nested: BTreeMap<_, _> = texts.iter().map(|text| (text, [BTreeMap::from([(text, text)])])).collect();
     // The end of a document is trimmed, so its last value must not end in a line break.
     let original = serde_json::json!([texts, nested, "end"]);
-    let task = TestTask::new();
-    fs::write(task.dir.path().join("web/local/texts"), original.to_string()).unwrap();
-    let written = rendered(&task, "{{ file \"local/texts\" | parseJSON | toYAML }}");
-    assert!(serde_yaml_ng::from_str::<serde_json::Value>(&written).unwrap() == original);
+    let dot = Value::text(original.to_string());
+    let written = render("{{ parseJSON . | toYAML }}", &dot, Limits::default()).unwrap();
+    assert!(serde_yaml_ng::from_slice::<serde_json::Value>(&written).unwrap() == original);
 }
 
 #[test]
@@ -162,8 +141,8 @@ fn encodings_and_hashes() {
         ),
     ]);
     expect_errors(&[("{{ base64Decode \"?\" }}", "base64Decode: invalid Base64: invalid symbol")]);
-    let binary = TestTask::new().render(&template("{{ base64Decode \"AP+A\" }}")).unwrap();
-    assert_eq!(binary.content, [0, 0xff, 0x80]);
+    let binary = render("{{ base64Decode \"AP+A\" }}", &Value::Nil, Limits::default()).unwrap();
+    assert_eq!(binary, [0, 0xff, 0x80]);
     expect_errors(&[("{{ base64Decode \"AP+A\" | toUpper }}", "got bytes that are not UTF-8 text")]);
 }
 
@@ -319,7 +298,7 @@ fn sprig_versions_floats_paths_and_dates() {
 fn sprig_values() {
     expect(&[
         (
-            "{{ env \"NONE\" | sprig_default \"d\" }}{{ sprig_default 1 2 }}{{ sprig_empty \"\" }}{{ sprig_coalesce 0 \"\" 3 }}{{ sprig_ternary \"a\" \"b\" false }}",
+            "{{ \"\" | sprig_default \"d\" }}{{ sprig_default 1 2 }}{{ sprig_empty \"\" }}{{ sprig_coalesce 0 \"\" 3 }}{{ sprig_ternary \"a\" \"b\" false }}",
             "d2true3b",
         ),
         (

@@ -1,16 +1,15 @@
 //! Values of the template language.
 
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::sync::Arc;
 
 use jiff::Zoned;
 use serde_json::{Number, Value as Json};
 
-use crate::data::Variable;
-
 /// Error of a function or operator, without a full stop. The caller adds the line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct EvalError(pub(crate) String);
+pub struct EvalError(pub String);
 
 impl From<String> for EvalError {
     fn from(text: String) -> Self {
@@ -32,7 +31,7 @@ const MAX_WEIGHT: u64 = 64 << 20;
 
 /// A value of a template. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) enum Value {
+pub enum Value {
     Nil,
     Bool(bool),
     Int(i64),
@@ -45,24 +44,24 @@ pub(crate) enum Value {
     List(Arc<List>),
     Map(Arc<Map>),
     Time(Arc<Zoned>),
-    /// An item of a variable. Behaves like a string with the fields `Key` and `Value`.
-    Item(Arc<VariableItem>),
-    /// A variable. Behaves like a map with extra fields, such as `Keys` and `Metadata`.
-    Variable(Arc<Map>, Arc<Variable>),
+    /// An item of an object. Behaves like a string with the fields `Key` and `Value`.
+    Item(Arc<Item>),
+    /// A map of items with further fields, such as a variable of the cluster with its `Keys` and `Metadata`.
+    Object(Arc<Map>, Arc<dyn ObjectFields>),
     /// The object `scratch`, which only has methods.
     Scratch,
 }
 
 /// A list and its size.
 #[derive(Debug)]
-pub(crate) struct List {
+pub struct List {
     pub(crate) items: Vec<Value>,
     size: ValueSize,
 }
 
 /// A map and its size.
 #[derive(Debug)]
-pub(crate) struct Map {
+pub struct Map {
     pub(crate) entries: Entries,
     /// Set if the map stands for a struct of Go.
     pub(crate) record: Option<Record>,
@@ -73,21 +72,21 @@ pub(crate) struct Map {
 
 /// How a map that stands for a struct of Go is written.
 #[derive(Debug)]
-pub(crate) struct Record {
+pub struct Record {
     /// The fields that are printed and encoded, in their order. Further entries can only be read by name.
-    pub(crate) fields: &'static [&'static str],
+    pub fields: &'static [&'static str],
     /// The result of its method `String`, which is printed instead of the fields.
-    pub(crate) text: Option<Arc<str>>,
+    pub text: Option<Arc<str>>,
     /// The number that it is compared and encoded as, if it is an integer with methods.
-    pub(crate) number: Option<i64>,
+    pub number: Option<i64>,
 }
 
 impl Record {
-    pub(crate) const fn of(fields: &'static [&'static str]) -> Self {
+    pub const fn of(fields: &'static [&'static str]) -> Self {
         Self { fields, text: None, number: None }
     }
 
-    pub(crate) fn printed_as(self, text: impl Into<Arc<str>>) -> Self {
+    pub fn printed_as(self, text: impl Into<Arc<str>>) -> Self {
         Self { text: Some(text.into()), ..self }
     }
 }
@@ -103,15 +102,24 @@ impl Map {
 }
 
 /// Entries of a map.
-pub(crate) type Entries = BTreeMap<Arc<str>, Value>;
+pub type Entries = BTreeMap<Arc<str>, Value>;
 
-/// An item of a variable.
+/// The fields that an object has besides its items. They are built on each access; `None` means no such field.
+pub trait ObjectFields: Debug + Send + Sync {
+    /// A field of the object.
+    fn field(self: Arc<Self>, name: &str) -> Option<Result<Value, EvalError>>;
+
+    /// A field of each of its items.
+    fn item_field(self: Arc<Self>, name: &str) -> Option<Result<Value, EvalError>>;
+}
+
+/// An item of an object.
 #[derive(Debug, Default)]
-pub(crate) struct VariableItem {
+pub struct Item {
     pub(crate) key: Arc<str>,
     pub(crate) value: Arc<str>,
     /// `None` for the empty item that stands for a missing key.
-    pub(crate) variable: Option<Arc<Variable>>,
+    pub(crate) object: Option<Arc<dyn ObjectFields>>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -141,12 +149,12 @@ fn byte_count(len: usize) -> u64 {
 }
 
 impl Value {
-    pub(crate) fn text(text: impl Into<Arc<str>>) -> Self {
+    pub fn text(text: impl Into<Arc<str>>) -> Self {
         Self::Text(text.into())
     }
 
     /// A string, or [`Value::Bytes`] if the data is not UTF-8.
-    pub(crate) fn bytes(bytes: Vec<u8>) -> Self {
+    pub fn bytes(bytes: Vec<u8>) -> Self {
         match String::from_utf8(bytes) {
             Ok(text) => Self::text(text),
             Err(error) => Self::Bytes(error.into_bytes().into()),
@@ -157,39 +165,42 @@ impl Value {
         Self::Int(i64::try_from(number).unwrap_or(i64::MAX))
     }
 
-    pub(crate) fn list(items: Vec<Value>) -> Result<Self, EvalError> {
+    pub fn list(items: Vec<Value>) -> Result<Self, EvalError> {
         let size = ValueSize::of(items.iter().map(Value::size))?;
         Ok(Self::List(Arc::new(List { items, size })))
     }
 
-    pub(crate) fn texts<S: Into<Arc<str>>>(texts: impl IntoIterator<Item = S>) -> Result<Self, EvalError> {
+    pub fn texts<S: Into<Arc<str>>>(texts: impl IntoIterator<Item = S>) -> Result<Self, EvalError> {
         Self::list(texts.into_iter().map(Value::text).collect())
     }
 
-    pub(crate) fn map(entries: Entries) -> Result<Self, EvalError> {
+    pub fn map(entries: Entries) -> Result<Self, EvalError> {
         Ok(Self::Map(Arc::new(Self::measure_map(entries)?)))
     }
 
-    pub(crate) fn text_map<'a>(entries: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Self, EvalError> {
+    pub fn text_map<'a>(entries: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Self, EvalError> {
         let map = Self::measure_map(entries.into_iter().map(|(key, text)| (key.into(), Self::text(text))).collect())?;
         Ok(Self::Map(Arc::new(Map { is_of_texts: true, ..map })))
     }
 
-    pub(crate) fn record(
-        record: Record,
-        entries: impl IntoIterator<Item = (&'static str, Value)>,
-    ) -> Result<Self, EvalError> {
+    pub fn record(record: Record, entries: impl IntoIterator<Item = (&'static str, Value)>) -> Result<Self, EvalError> {
         let map = Self::measure_map(entries.into_iter().map(|(name, value)| (name.into(), value)).collect())?;
         Ok(Self::Map(Arc::new(Map { record: Some(record), ..map })))
     }
 
-    pub(crate) fn variable(variable: &Arc<Variable>) -> Result<Self, EvalError> {
-        let items = variable.items.iter().map(|(key, value)| {
-            let variable = Some(Arc::clone(variable));
-            let item = VariableItem { key: key.as_str().into(), value: value.as_str().into(), variable };
+    pub fn object(items: &BTreeMap<String, String>, fields: Arc<dyn ObjectFields>) -> Result<Self, EvalError> {
+        let items = items.iter().map(|(key, value)| {
+            let object = Some(Arc::clone(&fields));
+            let item = Item { key: key.as_str().into(), value: value.as_str().into(), object };
             (item.key.clone(), Self::Item(item.into()))
         });
-        Ok(Self::Variable(Arc::new(Self::measure_map(items.collect())?), Arc::clone(variable)))
+        let map = Self::measure_map(items.collect())?;
+        Ok(Self::Object(Arc::new(map), fields))
+    }
+
+    /// The value of a key that an object does not have: an empty text that is false.
+    pub(crate) fn missing_item() -> Self {
+        Self::Item(Arc::default())
     }
 
     /// Converts a document. Numbers for which `exact` has no value become floats.
@@ -227,12 +238,12 @@ impl Value {
             Self::Item(item) => ValueSize { weight: byte_count(item.value.len()).saturating_add(32), depth: 0 },
             Self::Bytes(bytes) => ValueSize { weight: byte_count(bytes.len()).saturating_add(32), depth: 0 },
             Self::List(list) => list.size,
-            Self::Map(map) | Self::Variable(map, _) => map.size,
+            Self::Map(map) | Self::Object(map, _) => map.size,
         }
     }
 
     /// The printed size in bytes, at most.
-    pub(crate) fn weight(&self) -> usize {
+    pub fn weight(&self) -> usize {
         usize::try_from(self.size().weight).unwrap_or(usize::MAX)
     }
 
@@ -240,7 +251,7 @@ impl Value {
     pub(crate) fn own_size(&self) -> usize {
         match self {
             Self::List(list) => list.items.len().saturating_mul(size_of::<Value>()),
-            Self::Map(map) | Self::Variable(map, _) => map.entries.len().saturating_mul(64),
+            Self::Map(map) | Self::Object(map, _) => map.entries.len().saturating_mul(64),
             Self::Nil
             | Self::Bool(_)
             | Self::Int(_)
@@ -265,8 +276,8 @@ impl Value {
             Self::Numeral(_) => self.as_int() != Some(0),
             Self::Bytes(bytes) => !bytes.is_empty(),
             Self::List(list) => !list.items.is_empty(),
-            Self::Map(map) | Self::Variable(map, _) => !map.entries.is_empty(),
-            Self::Item(item) => item.variable.is_some(),
+            Self::Map(map) | Self::Object(map, _) => !map.entries.is_empty(),
+            Self::Item(item) => item.object.is_some(),
             Self::Time(_) | Self::Scratch => true,
         }
     }
@@ -282,13 +293,13 @@ impl Value {
             Self::Text(_) | Self::Item(_) => "string",
             Self::Bytes(_) => "bytes that are not UTF-8 text",
             Self::List(_) => "list",
-            Self::Map(_) | Self::Variable(..) => "map",
+            Self::Map(_) | Self::Object(..) => "map",
             Self::Time(_) => "time",
             Self::Scratch => "scratch",
         }
     }
 
-    /// The string, for strings, numerals and items of variables.
+    /// The string, for strings, numerals and items of objects.
     pub(crate) fn as_text(&self) -> Option<&Arc<str>> {
         match self {
             Self::Text(text) | Self::Numeral(text) => Some(text),
@@ -301,15 +312,15 @@ impl Value {
             | Self::List(_)
             | Self::Map(_)
             | Self::Time(_)
-            | Self::Variable(..)
+            | Self::Object(..)
             | Self::Scratch => None,
         }
     }
 
-    /// The entries, for maps and variables.
+    /// The entries, for maps and objects.
     pub(crate) fn as_map(&self) -> Option<&Entries> {
         match self {
-            Self::Map(map) | Self::Variable(map, _) => Some(&map.entries),
+            Self::Map(map) | Self::Object(map, _) => Some(&map.entries),
             Self::Nil
             | Self::Bool(_)
             | Self::Int(_)
@@ -338,7 +349,7 @@ impl Value {
             | Self::Bytes(_)
             | Self::List(_)
             | Self::Time(_)
-            | Self::Variable(..)
+            | Self::Object(..)
             | Self::Scratch => None,
         }
     }

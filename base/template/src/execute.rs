@@ -2,34 +2,58 @@
 
 use gotmpl::parse::{BranchNode, CommandNode, Expr, ListNode, Node, Number, PipeNode, Pos, SmolStr, TemplateNode};
 
-use crate::context::RenderContext;
+use crate::context::{Limits, RenderContext};
 use crate::display;
 use crate::error::LineError;
-use crate::functions::{FunctionLookup, FunctionSet, fields};
+use crate::functions::{Callee, fields};
 use crate::parse::{ParsedTemplate, position};
+use crate::stack::on_large_stack;
 use crate::value::{EvalError, Value};
 
 /// Maximum nesting of blocks and named templates during execution.
 const MAX_DEPTH: usize = 400;
 
-/// Executes a template with `dot` as its data. `ctx` collects its dependencies.
-pub(crate) fn execute(
-    parsed: &ParsedTemplate,
-    ctx: &mut RenderContext<'_>,
-    strict: bool,
-    dot: &Value,
-) -> Result<Vec<u8>, LineError> {
-    let variables = vec![(SmolStr::new_static("$"), dot.clone())];
-    let mut executor = Executor { parsed, ctx, strict, variables, depth: 0, out: Vec::new() };
-    executor.list(&parsed.body, dot)?;
-    Ok(executor.out)
+/// Settings of one execution.
+#[derive(Debug, Clone, Copy)]
+pub struct Options {
+    pub limits: Limits,
+    /// Whether access to a missing map key is an error.
+    pub error_on_missing_key: bool,
+    /// The output of an action whose value is nil.
+    pub nil_text: &'static str,
 }
 
-struct Executor<'a, 'r, 'd> {
+impl Default for Options {
+    /// Go's behaviour, within the default limits.
+    fn default() -> Self {
+        Self { limits: Limits::default(), error_on_missing_key: false, nil_text: "<no value>" }
+    }
+}
+
+/// Runs a function that the table has marked as [`Callee::External`], given its name and its arguments.
+pub type ExternalCall<'a> = dyn FnMut(&mut RenderContext, &str, &[Value]) -> Result<Value, EvalError> + Send + 'a;
+
+/// Executes a template with `dot` as its data. Blocks, so it must not run on an async thread.
+pub fn execute(
+    parsed: &ParsedTemplate,
+    dot: &Value,
+    options: Options,
+    external: Option<&mut ExternalCall<'_>>,
+) -> Result<Vec<u8>, LineError> {
+    on_large_stack(|| {
+        let ctx = &mut RenderContext::new(options.limits);
+        let variables = vec![(SmolStr::new_static("$"), dot.clone())];
+        let mut executor = Executor { parsed, ctx, options, external, variables, depth: 0, out: Vec::new() };
+        executor.list(&parsed.body, dot)?;
+        Ok(executor.out)
+    })
+}
+
+struct Executor<'a, 'r, 'e> {
     parsed: &'a ParsedTemplate,
-    ctx: &'r mut RenderContext<'d>,
-    /// Whether access to a missing map key is an error.
-    strict: bool,
+    ctx: &'r mut RenderContext,
+    options: Options,
+    external: Option<&'r mut ExternalCall<'e>>,
     variables: Vec<(SmolStr, Value)>,
     depth: usize,
     out: Vec<u8>,
@@ -63,10 +87,10 @@ impl<'a> Executor<'a, '_, '_> {
             Node::Define(_) => {}
             Node::Action(action) => {
                 let value = self.pipe(&action.pipe, dot)?;
-                let is_empty_field = self.parsed.functions == FunctionSet::Document && value == Value::Nil;
-                if action.pipe.decl.is_empty() && !is_empty_field {
+                if action.pipe.decl.is_empty() {
+                    let nil_text = self.options.nil_text;
                     self.ctx.check_text_size(value.weight()).map_err(at_line(at))?;
-                    self.print(at, |out| display::write_action(&value, out))?;
+                    self.print(at, |out| display::write_action(&value, nil_text, out))?;
                 }
             }
             Node::If(branch) => return self.nested(at, |own| own.conditional(branch, dot, false)),
@@ -121,7 +145,7 @@ impl<'a> Executor<'a, '_, '_> {
                     }
                 }
             }
-            Value::Map(map) | Value::Variable(map, _) => {
+            Value::Map(map) | Value::Object(map, _) => {
                 for (key, item) in &map.entries {
                     iterations += 1;
                     if self.iteration(branch, Value::Text(key.clone()), item)? == Flow::Break {
@@ -277,24 +301,31 @@ impl<'a> Executor<'a, '_, '_> {
         piped: Option<Value>,
     ) -> Result<Value, LineError> {
         self.ctx.count_step().map_err(at_line(at))?;
-        match self.parsed.functions.find(name) {
-            FunctionLookup::Found(function) => {
-                let args = self.arguments(exprs, dot, piped)?;
-                let failed = |EvalError(cause)| LineError::at(at.line, format!("{name}: {cause}"));
-                let value = function(self.ctx, &args).map_err(failed)?;
-                self.ctx.allocate(value.own_size()).map_err(failed)?;
-                if let (true, Some(Expr::Variable(_, variable, chain))) =
-                    (self.parsed.functions.mutates(name), exprs.first())
-                    && chain.is_empty()
-                {
-                    self.bind(variable, value.clone(), true);
-                }
-                Ok(value)
+        let callee = (self.parsed.functions)(name);
+        let function = match callee {
+            Some(Callee::Plain(function) | Callee::Mutating(function)) => Some(function),
+            Some(Callee::External) => None,
+            Some(Callee::ShortCircuit) => return self.short_circuit(at, name, exprs, dot, piped),
+            Some(Callee::Unsupported(reason)) => {
+                return Err(LineError::at(at.line, format!("function {name:?} {reason}")));
             }
-            FunctionLookup::ShortCircuit => self.short_circuit(at, name, exprs, dot, piped),
-            FunctionLookup::Unsupported(reason) => Err(LineError::at(at.line, format!("function {name:?} {reason}"))),
-            FunctionLookup::Unknown => Err(LineError::at(at.line, format!("function {name:?} is not defined"))),
+            None => return Err(LineError::at(at.line, format!("function {name:?} is not defined"))),
+        };
+        let args = self.arguments(exprs, dot, piped)?;
+        let result = match (function, &mut self.external) {
+            (Some(function), _) => function(self.ctx, &args),
+            (None, Some(external)) => external(self.ctx, name, &args),
+            (None, None) => Err("is not available here".into()),
+        };
+        let failed = |EvalError(cause)| LineError::at(at.line, format!("{name}: {cause}"));
+        let value = result.map_err(failed)?;
+        self.ctx.allocate(value.own_size()).map_err(failed)?;
+        if let (Some(Callee::Mutating(_)), Some(Expr::Variable(_, variable, chain))) = (callee, exprs.first())
+            && chain.is_empty()
+        {
+            self.bind(variable, value.clone(), true);
         }
+        Ok(value)
     }
 
     /// Evaluates `and` and `or`, which stop at the argument that decides the result.
@@ -327,8 +358,8 @@ impl<'a> Executor<'a, '_, '_> {
 
     fn walk(&mut self, at: Pos, mut value: Value, chain: &[SmolStr]) -> Result<Value, LineError> {
         for name in chain {
-            let is_computed = matches!(value, Value::Variable(..) | Value::Item(_));
-            value = fields::get(&value, name, self.strict).map_err(at_line(at))?;
+            let is_computed = matches!(value, Value::Object(..) | Value::Item(_));
+            value = fields::get(&value, name, self.options.error_on_missing_key).map_err(at_line(at))?;
             // Fields such as `.Tuples` are built on each access.
             if is_computed && value.as_text().is_none() {
                 self.ctx.allocate(value.weight()).map_err(at_line(at))?;

@@ -27,18 +27,18 @@ static AMBIGUOUS: LazyLock<RegexSet> = LazyLock::new(|| {
 /// Longest key that YAML allows before a colon.
 const MAX_SIMPLE_KEY: usize = 1024;
 
-pub(super) fn document(ctx: &RenderContext<'_>, value: &Value) -> Result<String, EvalError> {
+pub(super) fn document(ctx: &RenderContext, value: &Value) -> Result<String, EvalError> {
     let mut writer = YamlWriter { ctx, out: String::new() };
     writer.node(value, 0)?;
     Ok(writer.out)
 }
 
-struct YamlWriter<'a, 'd> {
-    ctx: &'a RenderContext<'d>,
+struct YamlWriter<'a> {
+    ctx: &'a RenderContext,
     out: String,
 }
 
-impl YamlWriter<'_, '_> {
+impl YamlWriter<'_> {
     /// Writes a value from the current position. Its further lines begin at `indent`.
     fn node(&mut self, value: &Value, indent: usize) -> Result<(), EvalError> {
         match value {
@@ -60,8 +60,8 @@ impl YamlWriter<'_, '_> {
                 }
             }
             Value::Map(_) if value.as_int().is_some() => self.text(&display::to_text(value), indent)?,
-            Value::Map(map) | Value::Variable(map, _) if map.entries.is_empty() => self.out.push_str("{}"),
-            Value::Map(map) | Value::Variable(map, _) => {
+            Value::Map(map) | Value::Object(map, _) if map.entries.is_empty() => self.out.push_str("{}"),
+            Value::Map(map) | Value::Object(map, _) => {
                 for (position, (key, item)) in map.visible().into_iter().enumerate() {
                     if position > 0 {
                         self.new_line(indent)?;

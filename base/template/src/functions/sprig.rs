@@ -2,80 +2,80 @@
 
 use super::numbers::float;
 use super::sprig_text::split_first;
-use super::{FunctionTable, exactly, expected, text};
+use super::{FunctionList, exactly, expected, text};
 use crate::display;
 use crate::value::{EvalError, Value};
 
-pub(super) const TABLE: FunctionTable = &[
-    ("sprig_default", |_, args| match args {
+pub(super) const TABLE: FunctionList = &[
+    ("default", |_, args| match args {
         [default] => Ok(default.clone()),
         [default, value] => Ok(if value.is_true() { value.clone() } else { default.clone() }),
         _ => Err("takes a default and a value".into()),
     }),
-    ("sprig_empty", |_, args| exactly(args).map(|[value]| Value::Bool(!value.is_true()))),
-    ("sprig_coalesce", |_, args| Ok(args.iter().find(|value| value.is_true()).cloned().unwrap_or(Value::Nil))),
-    ("sprig_ternary", |_, args| {
+    ("empty", |_, args| exactly(args).map(|[value]| Value::Bool(!value.is_true()))),
+    ("coalesce", |_, args| Ok(args.iter().find(|value| value.is_true()).cloned().unwrap_or(Value::Nil))),
+    ("ternary", |_, args| {
         let [yes, no, condition] = exactly(args)?;
         match condition {
             Value::Bool(condition) => Ok(if *condition { yes.clone() } else { no.clone() }),
             other => Err(expected("a bool", other)),
         }
     }),
-    ("sprig_all", |_, args| Ok(Value::Bool(args.iter().all(Value::is_true)))),
-    ("sprig_any", |_, args| Ok(Value::Bool(args.iter().any(Value::is_true)))),
-    ("sprig_fail", |_, args| {
+    ("all", |_, args| Ok(Value::Bool(args.iter().all(Value::is_true)))),
+    ("any", |_, args| Ok(Value::Bool(args.iter().any(Value::is_true)))),
+    ("fail", |_, args| {
         let [message] = exactly(args)?;
         Err(EvalError(text(message)?.to_owned()))
     }),
-    ("sprig_kindOf", |_, args| exactly(args).map(|[value]| Value::text(kind(value)))),
-    ("sprig_kindIs", |_, args| {
+    ("kindOf", |_, args| exactly(args).map(|[value]| Value::text(kind(value)))),
+    ("kindIs", |_, args| {
         let [name, value] = exactly(args)?;
         Ok(Value::Bool(text(name)? == kind(value)))
     }),
-    ("sprig_add", |_, args| if args.is_empty() { Ok(Value::Int(0)) } else { fold_ints(args, i64::checked_add) }),
-    ("sprig_mul", |_, args| fold_ints(args, i64::checked_mul)),
-    ("sprig_max", |_, args| fold_ints(args, |a, b| Some(a.max(b)))),
-    ("sprig_min", |_, args| fold_ints(args, |a, b| Some(a.min(b)))),
-    ("sprig_add1", |_, args| {
+    ("add", |_, args| if args.is_empty() { Ok(Value::Int(0)) } else { fold_ints(args, i64::checked_add) }),
+    ("mul", |_, args| fold_ints(args, i64::checked_mul)),
+    ("max", |_, args| fold_ints(args, |a, b| Some(a.max(b)))),
+    ("min", |_, args| fold_ints(args, |a, b| Some(a.min(b)))),
+    ("add1", |_, args| {
         let [value] = exactly(args)?;
         as_int(value)?.checked_add(1).map(Value::Int).ok_or_else(too_large)
     }),
-    ("sprig_sub", |_, args| int_operation(args, i64::checked_sub)),
-    ("sprig_div", |_, args| int_operation(args, i64::checked_div)),
-    ("sprig_mod", |_, args| int_operation(args, i64::checked_rem)),
-    ("sprig_int", |_, args| {
+    ("sub", |_, args| int_operation(args, i64::checked_sub)),
+    ("div", |_, args| int_operation(args, i64::checked_div)),
+    ("mod", |_, args| int_operation(args, i64::checked_rem)),
+    ("int", |_, args| {
         let [value] = exactly(args)?;
         Ok(Value::Int(as_int(value).unwrap_or(0)))
     }),
-    ("sprig_int64", |_, args| {
+    ("int64", |_, args| {
         let [value] = exactly(args)?;
         Ok(Value::Int(as_int(value).unwrap_or(0)))
     }),
-    ("sprig_atoi", |_, args| {
+    ("atoi", |_, args| {
         let [value] = exactly(args)?;
         Ok(Value::Int(text(value)?.parse().unwrap_or(0)))
     }),
-    ("sprig_float64", |_, args| {
+    ("float64", |_, args| {
         let [value] = exactly(args)?;
         Ok(Value::Float(as_float(value).unwrap_or(0.0)))
     }),
-    ("sprig_typeOf", |_, args| exactly(args).map(|[value]| Value::text(type_of(value)))),
-    ("sprig_typeIs", |_, args| is_type(args)),
-    ("sprig_typeIsLike", |_, args| is_type(args)),
-    ("sprig_deepEqual", |_, args| exactly(args).map(|[a, b]| Value::Bool(a == b))),
-    ("sprig_addf", |_, args| fold_floats(args, add_decimals)),
-    ("sprig_subf", |_, args| fold_floats(args, |a, b| add_decimals(a, -b))),
-    ("sprig_mulf", |_, args| fold_floats(args, |a, b| with_places(a * b, places(a) + places(b)))),
-    ("sprig_divf", |_, args| fold_floats(args, divide_decimals)),
-    ("sprig_maxf", |_, args| fold_floats(args, f64::max)),
-    ("sprig_minf", |_, args| fold_floats(args, f64::min)),
-    ("sprig_add1f", |_, args| {
+    ("typeOf", |_, args| exactly(args).map(|[value]| Value::text(type_of(value)))),
+    ("typeIs", |_, args| is_type(args)),
+    ("typeIsLike", |_, args| is_type(args)),
+    ("deepEqual", |_, args| exactly(args).map(|[a, b]| Value::Bool(a == b))),
+    ("addf", |_, args| fold_floats(args, add_decimals)),
+    ("subf", |_, args| fold_floats(args, |a, b| add_decimals(a, -b))),
+    ("mulf", |_, args| fold_floats(args, |a, b| with_places(a * b, places(a) + places(b)))),
+    ("divf", |_, args| fold_floats(args, divide_decimals)),
+    ("maxf", |_, args| fold_floats(args, f64::max)),
+    ("minf", |_, args| fold_floats(args, f64::min)),
+    ("add1f", |_, args| {
         let [value] = exactly(args)?;
         Ok(Value::Float(add_decimals(as_float(value)?, 1.0)))
     }),
-    ("sprig_floor", |_, args| rounded(args, f64::floor)),
-    ("sprig_ceil", |_, args| rounded(args, f64::ceil)),
-    ("sprig_round", |_, args| {
+    ("floor", |_, args| rounded(args, f64::floor)),
+    ("ceil", |_, args| rounded(args, f64::ceil)),
+    ("round", |_, args| {
         let (value, places, up_from) = match args {
             [value, places] => (value, places, None),
             [value, places, up_from] => (value, places, Some(as_float(up_from)?)),
@@ -105,7 +105,7 @@ fn kind(value: &Value) -> &'static str {
         Value::Float(_) => "float64",
         Value::Text(_) | Value::Numeral(_) | Value::Item(_) | Value::Bytes(_) => "string",
         Value::List(_) => "slice",
-        Value::Map(_) | Value::Variable(..) => "map",
+        Value::Map(_) | Value::Object(..) => "map",
         Value::Time(_) | Value::Scratch => "struct",
     }
 }
@@ -115,7 +115,7 @@ pub(super) fn type_of(value: &Value) -> &'static str {
     match value {
         Value::Nil => "<nil>",
         Value::List(_) => "[]interface {}",
-        Value::Map(_) | Value::Variable(..) => "map[string]interface {}",
+        Value::Map(_) | Value::Object(..) => "map[string]interface {}",
         Value::Time(_) => "time.Time",
         Value::Numeral(_) => "json.Number",
         Value::Bool(_) | Value::Int(_) | Value::Float(_) => kind(value),

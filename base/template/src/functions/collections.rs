@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{FunctionTable, at_least, exactly, expected, list, map, text};
+use super::{FunctionList, at_least, exactly, expected, list, map, text};
 use crate::context::RenderContext;
 use crate::value::{Entries, EvalError, Value};
 
-pub(super) const TABLE: FunctionTable = &[
+pub(super) const TABLE: FunctionList = &[
     ("in", |_, args| {
         let [all, wanted] = exactly(args)?;
         contains(all, wanted).map(Value::Bool)
@@ -64,6 +64,7 @@ pub(super) const TABLE: FunctionTable = &[
     ("merge", |ctx, args| merged(ctx, args, false)),
     ("mergeMap", |ctx, args| merged(ctx, args, false)),
     ("mergeMapWithOverride", |ctx, args| merged(ctx, args, true)),
+    ("scratch", |_, args| exactly(args).map(|[]| Value::Scratch)),
 ];
 
 fn field<'a>(value: &'a Value, name: &str) -> Result<&'a Value, EvalError> {
@@ -81,7 +82,7 @@ fn number(value: &Value) -> Result<i64, EvalError> {
 }
 
 /// The integers from `from` up or down to `to`, without `to`.
-pub(super) fn number_range(ctx: &mut RenderContext<'_>, from: i64, to: i64, step: i64) -> Result<Value, EvalError> {
+pub(super) fn number_range(ctx: &mut RenderContext, from: i64, to: i64, step: i64) -> Result<Value, EvalError> {
     let count = match step {
         0 => 0,
         step if step > 0 && to > from => to.abs_diff(from).div_ceil(step.unsigned_abs()),
@@ -105,7 +106,7 @@ pub(super) fn contains(all: &Value, wanted: &Value) -> Result<bool, EvalError> {
 }
 
 fn compare_contained(
-    ctx: &mut RenderContext<'_>,
+    ctx: &mut RenderContext,
     args: &[Value],
     holds: fn(usize, usize) -> bool,
 ) -> Result<Value, EvalError> {
@@ -131,7 +132,7 @@ enum KeyNode {
 /// Maximum number of components of a key. Building the tree is recursive.
 const MAX_PARTS: usize = 100;
 
-fn explode(ctx: &mut RenderContext<'_>, pairs: Vec<(&str, &Value)>) -> Result<Value, EvalError> {
+fn explode(ctx: &mut RenderContext, pairs: Vec<(&str, &Value)>) -> Result<Value, EvalError> {
     let mut root = KeyTree::default();
     for (key, value) in pairs {
         let parts: Vec<&str> = key.trim_matches('/').split('/').collect();
@@ -163,7 +164,7 @@ impl KeyTree {
     }
 }
 
-fn merged(ctx: &mut RenderContext<'_>, args: &[Value], over: bool) -> Result<Value, EvalError> {
+fn merged(ctx: &mut RenderContext, args: &[Value], over: bool) -> Result<Value, EvalError> {
     let [first, others @ ..] = at_least(args, 1)? else { return Ok(Value::Nil) };
     others.iter().try_fold(first.clone(), |into, from| merge(ctx, &into, from, over))
 }
@@ -171,7 +172,7 @@ fn merged(ctx: &mut RenderContext<'_>, args: &[Value], over: bool) -> Result<Val
 /// Merges the map `from` into `into`.
 ///
 /// Of a key in both, nested maps are merged. Other values stay unless they are empty or `over` is set.
-pub(super) fn merge(ctx: &mut RenderContext<'_>, into: &Value, from: &Value, over: bool) -> Result<Value, EvalError> {
+pub(super) fn merge(ctx: &mut RenderContext, into: &Value, from: &Value, over: bool) -> Result<Value, EvalError> {
     let (mut entries, from) = (map(into)?.clone(), map(from)?);
     ctx.allocate(entries.len().saturating_add(from.len()).saturating_mul(64))?;
     for (key, theirs) in from {

@@ -4,11 +4,11 @@ use std::collections::HashSet;
 
 use regex::Regex;
 
-use super::{FunctionTable, case, exactly, int, text};
+use super::{FunctionList, case, exactly, int, text};
 use crate::context::RenderContext;
 use crate::value::{Entries, EvalError, Value};
 
-pub(super) const TABLE: FunctionTable = &[
+pub(super) const TABLE: FunctionList = &[
     ("toLower", |_, args| map_text(args, case::lower)),
     ("toUpper", |_, args| map_text(args, case::upper)),
     ("toTitle", |_, args| map_text(args, case::title)),
@@ -83,20 +83,20 @@ pub(super) fn split<'a>(s: &'a str, separator: &str) -> Vec<&'a str> {
     s.split(separator).collect()
 }
 
-pub(super) fn replace(ctx: &mut RenderContext<'_>, from: &str, to: &str, s: &str) -> Result<Value, EvalError> {
+pub(super) fn replace(ctx: &mut RenderContext, from: &str, to: &str, s: &str) -> Result<Value, EvalError> {
     let places = s.matches(from).count();
     ctx.check_text_size(s.len().saturating_add(places.saturating_mul(to.len())))?;
     Ok(Value::text(s.replace(from, to)))
 }
 
-pub(super) fn join(ctx: &mut RenderContext<'_>, items: &[&str], separator: &str) -> Result<Value, EvalError> {
+pub(super) fn join(ctx: &mut RenderContext, items: &[&str], separator: &str) -> Result<Value, EvalError> {
     let separators = separator.len().saturating_mul(items.len());
     ctx.check_text_size(items.iter().map(|item| item.len()).fold(separators, usize::saturating_add))?;
     Ok(Value::text(items.join(separator)))
 }
 
 /// Compiles a regular expression. Checks the time limit, because compiling a large one is slow.
-pub(super) fn regex(ctx: &RenderContext<'_>, pattern: &str) -> Result<Regex, EvalError> {
+pub(super) fn regex(ctx: &RenderContext, pattern: &str) -> Result<Regex, EvalError> {
     ctx.check_time()?;
     Regex::new(&orch_go_syntax::regexp::translate(pattern)).map_err(|error| {
         let reason = error.to_string();
@@ -106,7 +106,7 @@ pub(super) fn regex(ctx: &RenderContext<'_>, pattern: &str) -> Result<Regex, Eva
 }
 
 pub(super) fn replace_matches(
-    ctx: &RenderContext<'_>,
+    ctx: &RenderContext,
     pattern: &Regex,
     replacement: &str,
     s: &str,

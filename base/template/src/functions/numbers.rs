@@ -1,9 +1,9 @@
 //! Functions of consul-template for arithmetic and parsing numbers.
 
-use super::{FunctionTable, exactly, expected, text};
+use super::{FunctionList, exactly, expected, text};
 use crate::value::{EvalError, Value};
 
-pub(super) const TABLE: FunctionTable = &[
+pub(super) const TABLE: FunctionList = &[
     ("add", |_, args| calculate(args, i64::checked_add, |a, b| a + b)),
     ("subtract", |_, args| calculate(args, i64::checked_sub, |a, b| a - b)),
     ("multiply", |_, args| calculate(args, i64::checked_mul, |a, b| a * b)),

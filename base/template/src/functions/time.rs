@@ -2,61 +2,66 @@
 
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, Zoned};
-use orch_model::Nanos;
+use orch_go_syntax::duration;
 
-use super::{FunctionTable, exactly, expected, text};
+use super::{FunctionList, exactly, expected, text};
 use crate::time_layout;
 use crate::value::{EvalError, Value};
 
-pub(super) const TABLE: FunctionTable = &[
-    ("timestamp", |_, args| match args {
-        [] => Ok(Value::text(time_layout::format(&now(), "2006-01-02T15:04:05Z07:00"))),
-        [layout] if text(layout)? == "unix" => Ok(Value::text(now().timestamp().as_second().to_string())),
-        [layout] => Ok(Value::text(time_layout::format(&now(), text(layout)?))),
-        _ => Err("takes at most one layout".into()),
-    }),
-    ("sprig_now", |_, args| exactly(args).map(|[]| Value::Time(now().into()))),
-    ("sprig_date", |_, args| {
+pub(super) const CONSUL_TEMPLATE: FunctionList = &[("timestamp", |_, args| match args {
+    [] => Ok(Value::text(time_layout::format(&now(), "2006-01-02T15:04:05Z07:00"))),
+    [layout] if text(layout)? == "unix" => Ok(Value::text(now().timestamp().as_second().to_string())),
+    [layout] => Ok(Value::text(time_layout::format(&now(), text(layout)?))),
+    _ => Err("takes at most one layout".into()),
+})];
+
+pub(super) const SPRIG: FunctionList = &[
+    ("now", |_, args| exactly(args).map(|[]| Value::Time(now().into()))),
+    ("date", |_, args| {
         let [layout, at] = exactly(args)?;
         Ok(Value::text(time_layout::format(&time(at)?, text(layout)?)))
     }),
-    ("sprig_dateInZone", |_, args| {
+    ("dateInZone", |_, args| {
         let [layout, at, zone] = exactly(args)?;
         let zone = text(zone)?;
         let zone = TimeZone::get(zone).map_err(|_| EvalError(format!("unknown time zone {zone:?}")))?;
         Ok(Value::text(time_layout::format(&time(at)?.with_time_zone(zone), text(layout)?)))
     }),
-    ("sprig_htmlDate", |_, args| {
+    ("htmlDate", |_, args| {
         let [at] = exactly(args)?;
         Ok(Value::text(time_layout::format(&time(at)?, "2006-01-02")))
     }),
-    ("sprig_unixEpoch", |_, args| {
+    ("unixEpoch", |_, args| {
         let [at] = exactly(args)?;
         Ok(Value::text(time(at)?.timestamp().as_second().to_string()))
     }),
-    ("sprig_toDate", |_, args| {
+    ("toDate", |_, args| {
         let [layout, s] = exactly(args)?;
         time_layout::parse(text(layout)?, text(s)?).map(|at| Value::Time(at.into()))
     }),
-    ("sprig_ago", |_, args| {
+    ("ago", |_, args| {
         let [at] = exactly(args)?;
         let seconds = now().timestamp().as_second().saturating_sub(time(at)?.timestamp().as_second());
-        Ok(Value::text(Nanos::from_secs(seconds).to_string()))
+        Ok(duration_text(seconds))
     }),
-    ("sprig_duration", |_, args| {
+    ("duration", |_, args| {
         let [seconds] = exactly(args)?;
         let seconds = match seconds {
             Value::Int(seconds) => *seconds,
             value => text(value)?.parse().map_err(|_| expected("a number of seconds", value))?,
         };
-        Ok(Value::text(Nanos::from_secs(seconds).to_string()))
+        Ok(duration_text(seconds))
     }),
-    ("sprig_dateModify", |_, args| add_duration(args)),
-    ("sprig_date_modify", |_, args| add_duration(args)),
+    ("dateModify", |_, args| add_duration(args)),
+    ("date_modify", |_, args| add_duration(args)),
 ];
 
 fn now() -> Zoned {
     Timestamp::now().to_zoned(TimeZone::UTC)
+}
+
+fn duration_text(seconds: i64) -> Value {
+    Value::text(duration::format(seconds.saturating_mul(1_000_000_000)))
 }
 
 /// A time argument: a time or Unix seconds.
@@ -74,7 +79,7 @@ fn time(value: &Value) -> Result<Zoned, EvalError> {
 fn add_duration(args: &[Value]) -> Result<Value, EvalError> {
     let [by, at] = exactly(args)?;
     let (by, at) = (text(by)?, time(at)?);
-    let result = by.parse::<Nanos>().ok().and_then(|by| at.checked_add(SignedDuration::from_nanos(by.0)).ok());
+    let result = duration::parse(by).ok().and_then(|by| at.checked_add(SignedDuration::from_nanos(by)).ok());
     result
         .map(|at| Value::Time(at.into()))
         .ok_or_else(|| EvalError(format!("cannot add {by:?} to the time: use a duration such as \"-1h30m\"")))

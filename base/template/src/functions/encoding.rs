@@ -8,7 +8,7 @@ use sha1::Sha1;
 use sha2::digest::Output;
 use sha2::{Digest, Sha256, Sha512};
 
-use super::{FunctionTable, exactly, text};
+use super::{FunctionList, exactly, text};
 use crate::context::RenderContext;
 use crate::value::{EvalError, Value};
 
@@ -18,22 +18,25 @@ const LENIENT: GeneralPurposeConfig =
 const ANY_STANDARD: GeneralPurpose = GeneralPurpose::new(&base64::alphabet::STANDARD, LENIENT);
 const ANY_URL: GeneralPurpose = GeneralPurpose::new(&base64::alphabet::URL_SAFE, LENIENT);
 
-pub(super) const TABLE: FunctionTable = &[
+pub(super) const CONSUL_TEMPLATE: FunctionList = &[
     ("base64Encode", |ctx, args| encode(ctx, args, &STANDARD)),
     ("base64URLEncode", |ctx, args| encode(ctx, args, &URL_SAFE)),
     ("base64Decode", |_, args| decode(args, &ANY_STANDARD)),
     ("base64URLDecode", |_, args| decode(args, &ANY_URL)),
-    ("sprig_b64enc", |ctx, args| encode(ctx, args, &STANDARD)),
-    ("sprig_b64dec", |_, args| decode(args, &ANY_STANDARD)),
     ("md5sum", |_, args| digest::<Md5>(args)),
     ("sha256Hex", |_, args| digest::<Sha256>(args)),
-    ("sprig_sha1sum", |_, args| digest::<Sha1>(args)),
-    ("sprig_sha256sum", |_, args| digest::<Sha256>(args)),
-    ("sprig_sha512sum", |_, args| digest::<Sha512>(args)),
     ("hmacSHA256Hex", |_, args| {
         let [message, secret] = exactly(args)?;
         Ok(Value::text(hex::encode(hmac(bytes(secret)?, bytes(message)?))))
     }),
+];
+
+pub(super) const SPRIG: FunctionList = &[
+    ("b64enc", |ctx, args| encode(ctx, args, &STANDARD)),
+    ("b64dec", |_, args| decode(args, &ANY_STANDARD)),
+    ("sha1sum", |_, args| digest::<Sha1>(args)),
+    ("sha256sum", |_, args| digest::<Sha256>(args)),
+    ("sha512sum", |_, args| digest::<Sha512>(args)),
 ];
 
 /// The data of a string or bytes argument.
@@ -41,7 +44,7 @@ fn bytes(value: &Value) -> Result<&[u8], EvalError> {
     if let Value::Bytes(bytes) = value { Ok(bytes) } else { text(value).map(str::as_bytes) }
 }
 
-fn encode(ctx: &mut RenderContext<'_>, args: &[Value], engine: &GeneralPurpose) -> Result<Value, EvalError> {
+fn encode(ctx: &mut RenderContext, args: &[Value], engine: &GeneralPurpose) -> Result<Value, EvalError> {
     let [value] = exactly(args)?;
     let plain = bytes(value)?;
     ctx.check_text_size(plain.len())?;

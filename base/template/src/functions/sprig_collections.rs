@@ -7,22 +7,22 @@ use std::sync::Arc;
 
 use super::collections::{contains, merge, number_range};
 use super::sprig_text::split_first;
-use super::{FunctionTable, exactly, int, key, list, map, text};
+use super::{FunctionList, exactly, int, key, list, map, text};
 use crate::context::RenderContext;
 use crate::value::{Entries, EvalError, Value};
 
-pub(super) const TABLE: FunctionTable = &[
-    ("sprig_list", |_, args| Value::list(args.to_vec())),
-    ("sprig_tuple", |_, args| Value::list(args.to_vec())),
-    ("sprig_first", |_, args| map_list(args, |items| Ok(items.first().cloned().unwrap_or(Value::Nil)))),
-    ("sprig_last", |_, args| map_list(args, |items| Ok(items.last().cloned().unwrap_or(Value::Nil)))),
-    ("sprig_rest", |_, args| map_list(args, |items| Value::list(items.iter().skip(1).cloned().collect()))),
-    ("sprig_initial", |_, args| map_list(args, |items| Value::list(items[..items.len().saturating_sub(1)].to_vec()))),
-    ("sprig_reverse", |_, args| map_list(args, |items| Value::list(items.iter().rev().cloned().collect()))),
-    ("sprig_compact", |_, args| {
+pub(super) const TABLE: FunctionList = &[
+    ("list", |_, args| Value::list(args.to_vec())),
+    ("tuple", |_, args| Value::list(args.to_vec())),
+    ("first", |_, args| map_list(args, |items| Ok(items.first().cloned().unwrap_or(Value::Nil)))),
+    ("last", |_, args| map_list(args, |items| Ok(items.last().cloned().unwrap_or(Value::Nil)))),
+    ("rest", |_, args| map_list(args, |items| Value::list(items.iter().skip(1).cloned().collect()))),
+    ("initial", |_, args| map_list(args, |items| Value::list(items[..items.len().saturating_sub(1)].to_vec()))),
+    ("reverse", |_, args| map_list(args, |items| Value::list(items.iter().rev().cloned().collect()))),
+    ("compact", |_, args| {
         map_list(args, |items| Value::list(items.iter().filter(|item| item.is_true()).cloned().collect()))
     }),
-    ("sprig_uniq", |ctx, args| {
+    ("uniq", |ctx, args| {
         let [items] = exactly(args)?;
         let mut kept: Vec<Value> = Vec::new();
         for item in list(items)? {
@@ -33,17 +33,17 @@ pub(super) const TABLE: FunctionTable = &[
         }
         Value::list(kept)
     }),
-    ("sprig_append", |_, args| appended(args)),
-    ("sprig_push", |_, args| appended(args)),
-    ("sprig_prepend", |_, args| {
+    ("append", |_, args| appended(args)),
+    ("push", |_, args| appended(args)),
+    ("prepend", |_, args| {
         let [items, item] = exactly(args)?;
         Value::list(std::iter::once(item).chain(list(items)?).cloned().collect())
     }),
-    ("sprig_concat", |_, args| {
+    ("concat", |_, args| {
         let lists = args.iter().map(list).collect::<Result<Vec<_>, _>>()?;
         Value::list(lists.concat())
     }),
-    ("sprig_without", |ctx, args| {
+    ("without", |ctx, args| {
         let (items, unwanted) = split_first(args)?;
         let mut kept = Vec::new();
         for item in list(items)? {
@@ -54,11 +54,11 @@ pub(super) const TABLE: FunctionTable = &[
         }
         Value::list(kept)
     }),
-    ("sprig_has", |_, args| {
+    ("has", |_, args| {
         let [item, items] = exactly(args)?;
         contains(items, item).map(Value::Bool)
     }),
-    ("sprig_slice", |_, args| {
+    ("slice", |_, args| {
         let (items, bounds) = split_first(args)?;
         let items = list(items)?;
         let bound = |index: usize, default| match bounds.get(index) {
@@ -69,23 +69,23 @@ pub(super) const TABLE: FunctionTable = &[
         let part = items.get(from..to).ok_or_else(|| EvalError(format!("invalid slice from {from} to {to}")))?;
         Value::list(part.to_vec())
     }),
-    ("sprig_chunk", |_, args| {
+    ("chunk", |_, args| {
         let [size, items] = exactly(args)?;
         let size = usize::try_from(int(size)?).ok().filter(|size| *size > 0);
         let size = size.ok_or_else(|| EvalError::from("the chunk size must be at least 1"))?;
         let pieces = list(items)?.chunks(size).map(|piece| Value::list(piece.to_vec()));
         Value::list(pieces.collect::<Result<_, _>>()?)
     }),
-    ("sprig_until", |ctx, args| {
+    ("until", |ctx, args| {
         let [to] = exactly(args)?;
         let to = int(to)?;
         number_range(ctx, 0, to, to.signum())
     }),
-    ("sprig_untilStep", |ctx, args| {
+    ("untilStep", |ctx, args| {
         let [from, to, step] = exactly(args)?;
         number_range(ctx, int(from)?, int(to)?, int(step)?)
     }),
-    ("sprig_seq", |ctx, args| {
+    ("seq", |ctx, args| {
         let (from, to, step) = match args {
             [] => return Ok(Value::text("")),
             [to] => (1, int(to)?, None),
@@ -98,7 +98,7 @@ pub(super) const TABLE: FunctionTable = &[
         let shown: Vec<String> = list(&numbers)?.iter().map(crate::display::to_text).collect();
         Ok(Value::text(shown.join(" ")))
     }),
-    ("sprig_dict", |ctx, args| {
+    ("dict", |ctx, args| {
         let key = |name: &Value| match name.as_text() {
             Some(name) => Ok(name.clone()),
             None => ctx.check_text_size(name.weight()).map(|()| crate::display::to_text(name).into()),
@@ -110,47 +110,47 @@ pub(super) const TABLE: FunctionTable = &[
         });
         Value::map(entries.collect::<Result<_, EvalError>>()?)
     }),
-    ("sprig_get", |_, args| {
+    ("get", |_, args| {
         let [entries, name] = exactly(args)?;
         Ok(map(entries)?.get(text(name)?).cloned().unwrap_or_else(|| Value::text("")))
     }),
-    ("sprig_hasKey", |_, args| {
+    ("hasKey", |_, args| {
         let [entries, name] = exactly(args)?;
         Ok(Value::Bool(map(entries)?.contains_key(text(name)?)))
     }),
-    ("sprig_set", |_, args| {
+    ("set", |_, args| {
         let [entries, name, value] = exactly(args)?;
         let mut entries = map(entries)?.clone();
         entries.insert(key(name)?, value.clone());
         Value::map(entries)
     }),
-    ("sprig_unset", |_, args| {
+    ("unset", |_, args| {
         let [entries, name] = exactly(args)?;
         let mut entries = map(entries)?.clone();
         entries.remove(text(name)?);
         Value::map(entries)
     }),
-    ("sprig_keys", |_, args| {
+    ("keys", |_, args| {
         let maps = args.iter().map(map).collect::<Result<Vec<_>, _>>()?;
         Value::texts(maps.into_iter().flat_map(|entries| entries.keys().cloned()))
     }),
-    ("sprig_values", |_, args| {
+    ("values", |_, args| {
         let [entries] = exactly(args)?;
         Value::list(map(entries)?.values().cloned().collect())
     }),
-    ("sprig_pluck", |_, args| {
+    ("pluck", |_, args| {
         let (name, maps) = split_first(args)?;
         let name = text(name)?;
         let found =
             maps.iter().filter_map(|entries| map(entries).map(|entries| entries.get(name).cloned()).transpose());
         Value::list(found.collect::<Result<_, _>>()?)
     }),
-    ("sprig_pick", |_, args| filtered(args, true)),
-    ("sprig_omit", |_, args| filtered(args, false)),
-    ("sprig_merge", |ctx, args| merged(ctx, args, false)),
-    ("sprig_mergeOverwrite", |ctx, args| merged(ctx, args, true)),
-    ("sprig_deepCopy", |_, args| exactly(args).map(|[value]| value.clone())),
-    ("sprig_dig", |_, args| {
+    ("pick", |_, args| filtered(args, true)),
+    ("omit", |_, args| filtered(args, false)),
+    ("merge", |ctx, args| merged(ctx, args, false)),
+    ("mergeOverwrite", |ctx, args| merged(ctx, args, true)),
+    ("deepCopy", |_, args| exactly(args).map(|[value]| value.clone())),
+    ("dig", |_, args| {
         let [path @ .., default, entries] = args else { return Err("takes keys, a default and a map".into()) };
         let mut at = entries.clone();
         for name in path {
@@ -180,7 +180,7 @@ fn filtered(args: &[Value], wanted: bool) -> Result<Value, EvalError> {
     Value::map(kept.map(|(name, value)| (name.clone(), value.clone())).collect::<Entries>())
 }
 
-fn merged(ctx: &mut RenderContext<'_>, args: &[Value], over: bool) -> Result<Value, EvalError> {
+fn merged(ctx: &mut RenderContext, args: &[Value], over: bool) -> Result<Value, EvalError> {
     let (into, others) = split_first(args)?;
     others.iter().try_fold(into.clone(), |into, from| merge(ctx, &into, from, over))
 }

@@ -2,12 +2,12 @@
 
 use semver::{Comparator, Op, Version, VersionReq};
 
-use super::{FunctionTable, exactly, text};
+use super::{FunctionList, exactly, text};
 use crate::display;
 use crate::value::{EvalError, Record, Value};
 
-pub(super) const TABLE: FunctionTable = &[
-    ("sprig_semver", |_, args| {
+pub(super) const TABLE: FunctionList = &[
+    ("semver", |_, args| {
         let [given] = exactly(args)?;
         let given = text(given)?;
         let version = version(given)?;
@@ -24,7 +24,7 @@ pub(super) const TABLE: FunctionTable = &[
         ];
         Value::record(record, parts)
     }),
-    ("sprig_semverCompare", |_, args| {
+    ("semverCompare", |_, args| {
         let [wanted, given] = exactly(args)?;
         let (wanted, given) = (text(wanted)?, version(text(given)?)?);
         let met = wanted.split("||").map(|one| meets(&given, one, wanted)).collect::<Result<Vec<bool>, _>>()?;

@@ -5,22 +5,20 @@ use std::fmt::Write;
 use regex::Regex;
 
 use super::strings::{join, map_text, map_text_with, regex as compiled, replace, replace_matches, split, trim};
-use super::{FunctionTable, at_least, case, exactly, int, text};
+use super::{FunctionList, at_least, case, exactly, int, text};
 use crate::context::RenderContext;
 use crate::display;
 use crate::value::{Entries, EvalError, Value};
 
-pub(super) const TABLE: FunctionTable = &[
-    ("sprig_trim", |_, args| map_text(args, |s| s.trim().to_owned())),
-    ("sprig_upper", |_, args| map_text(args, case::upper)),
-    ("sprig_lower", |_, args| map_text(args, case::lower)),
-    ("sprig_title", |_, args| map_text(args, case::initials_upper)),
-    ("sprig_untitle", |_, args| map_text(args, case::initials_lower)),
-    ("sprig_swapcase", |_, args| map_text(args, case::swapped)),
-    ("sprig_initials", |_, args| {
-        map_text(args, |s| s.split_whitespace().filter_map(|word| word.chars().next()).collect())
-    }),
-    ("sprig_abbrev", |_, args| {
+pub(super) const TABLE: FunctionList = &[
+    ("trim", |_, args| map_text(args, |s| s.trim().to_owned())),
+    ("upper", |_, args| map_text(args, case::upper)),
+    ("lower", |_, args| map_text(args, case::lower)),
+    ("title", |_, args| map_text(args, case::initials_upper)),
+    ("untitle", |_, args| map_text(args, case::initials_lower)),
+    ("swapcase", |_, args| map_text(args, case::swapped)),
+    ("initials", |_, args| map_text(args, |s| s.split_whitespace().filter_map(|word| word.chars().next()).collect())),
+    ("abbrev", |_, args| {
         let [width, s] = exactly(args)?;
         let (width, s) = (usize::try_from(int(width)?).unwrap_or(0), text(s)?);
         if width < 4 || s.chars().count() <= width {
@@ -28,50 +26,50 @@ pub(super) const TABLE: FunctionTable = &[
         }
         Ok(Value::text(s.chars().take(width - 3).chain("...".chars()).collect::<String>()))
     }),
-    ("sprig_wrap", |ctx, args| {
+    ("wrap", |ctx, args| {
         let [width, s] = exactly(args)?;
         wrapped(ctx, int(width)?, "\n", text(s)?, LongWords::Keep)
     }),
-    ("sprig_wrapWith", |ctx, args| {
+    ("wrapWith", |ctx, args| {
         let [width, between, s] = exactly(args)?;
         wrapped(ctx, int(width)?, text(between)?, text(s)?, LongWords::Split)
     }),
-    ("sprig_regexQuoteMeta", |_, args| {
+    ("regexQuoteMeta", |_, args| {
         let quoted = |c: char| r"\.+*?()|[]{}^$".contains(c).then_some('\\').into_iter().chain([c]);
         map_text(args, |s| s.chars().flat_map(quoted).collect())
     }),
-    ("sprig_isAbs", |_, args| {
+    ("isAbs", |_, args| {
         let [s] = exactly(args)?;
         Ok(Value::Bool(text(s)?.starts_with('/')))
     }),
-    ("sprig_clean", |_, args| map_text(args, clean)),
-    ("sprig_nospace", |_, args| map_text(args, |s| s.chars().filter(|c| !c.is_whitespace()).collect())),
-    ("sprig_trimAll", |_, args| map_text_with(args, trim)),
-    ("sprig_trimPrefix", |_, args| map_text_with(args, |prefix, s| s.strip_prefix(prefix).unwrap_or(s).to_owned())),
-    ("sprig_trimSuffix", |_, args| map_text_with(args, |suffix, s| s.strip_suffix(suffix).unwrap_or(s).to_owned())),
-    ("sprig_contains", |_, args| test_text(args, |part, s| s.contains(part))),
-    ("sprig_hasPrefix", |_, args| test_text(args, |part, s| s.starts_with(part))),
-    ("sprig_hasSuffix", |_, args| test_text(args, |part, s| s.ends_with(part))),
-    ("sprig_repeat", |ctx, args| {
+    ("clean", |_, args| map_text(args, clean)),
+    ("nospace", |_, args| map_text(args, |s| s.chars().filter(|c| !c.is_whitespace()).collect())),
+    ("trimAll", |_, args| map_text_with(args, trim)),
+    ("trimPrefix", |_, args| map_text_with(args, |prefix, s| s.strip_prefix(prefix).unwrap_or(s).to_owned())),
+    ("trimSuffix", |_, args| map_text_with(args, |suffix, s| s.strip_suffix(suffix).unwrap_or(s).to_owned())),
+    ("contains", |_, args| test_text(args, |part, s| s.contains(part))),
+    ("hasPrefix", |_, args| test_text(args, |part, s| s.starts_with(part))),
+    ("hasSuffix", |_, args| test_text(args, |part, s| s.ends_with(part))),
+    ("repeat", |ctx, args| {
         let [count, s] = exactly(args)?;
         let (count, s) = (usize::try_from(int(count)?).unwrap_or(0), text(s)?);
         ctx.check_text_size(s.len().saturating_mul(count))?;
         Ok(Value::text(s.repeat(count)))
     }),
-    ("sprig_substr", |_, args| {
+    ("substr", |_, args| {
         let [from, to, s] = exactly(args)?;
         let (from, to, s) = (usize::try_from(int(from)?).unwrap_or(0), int(to)?, text(s)?);
         let to = usize::try_from(to).unwrap_or(s.len()).min(s.len());
         s.get(from..to).map(Value::text).ok_or_else(|| EvalError(format!("invalid substring from {from} to {to}")))
     }),
-    ("sprig_trunc", |_, args| {
+    ("trunc", |_, args| {
         let [count, s] = exactly(args)?;
         let (count, s) = (int(count)?, text(s)?);
         let length = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX).min(s.len());
         let part = if count < 0 { s.get(s.len() - length..) } else { s.get(..length) };
         part.map(Value::text).ok_or_else(|| EvalError(format!("truncating to {count} splits a character")))
     }),
-    ("sprig_quote", |ctx, args| {
+    ("quote", |ctx, args| {
         join_printed(ctx, args, |s| {
             let mut out = String::new();
             out.push('"');
@@ -89,56 +87,56 @@ pub(super) const TABLE: FunctionTable = &[
             out + "\""
         })
     }),
-    ("sprig_squote", |ctx, args| join_printed(ctx, args, |s| format!("'{s}'"))),
-    ("sprig_cat", |ctx, args| join_printed(ctx, args, |s| s.to_owned())),
-    ("sprig_indent", |ctx, args| indent(ctx, args, "")),
-    ("sprig_nindent", |ctx, args| indent(ctx, args, "\n")),
-    ("sprig_replace", |ctx, args| {
+    ("squote", |ctx, args| join_printed(ctx, args, |s| format!("'{s}'"))),
+    ("cat", |ctx, args| join_printed(ctx, args, |s| s.to_owned())),
+    ("indent", |ctx, args| indent(ctx, args, "")),
+    ("nindent", |ctx, args| indent(ctx, args, "\n")),
+    ("replace", |ctx, args| {
         let [from, to, s] = exactly(args)?;
         replace(ctx, text(from)?, text(to)?, text(s)?)
     }),
-    ("sprig_plural", |_, args| {
+    ("plural", |_, args| {
         let [one, many, count] = exactly(args)?;
         Ok(if int(count)? == 1 { one.clone() } else { many.clone() })
     }),
-    ("sprig_toString", |ctx, args| {
+    ("toString", |ctx, args| {
         let [value] = exactly(args)?;
         ctx.check_text_size(value.weight())?;
         Ok(Value::text(display::to_text(value)))
     }),
-    ("sprig_toStrings", |_, args| {
+    ("toStrings", |_, args| {
         let [items] = exactly(args)?;
         Value::texts(strings(items))
     }),
-    ("sprig_sortAlpha", |_, args| {
+    ("sortAlpha", |_, args| {
         let [items] = exactly(args)?;
         let mut sorted = strings(items);
         sorted.sort();
         Value::texts(sorted)
     }),
-    ("sprig_join", |ctx, args| {
+    ("join", |ctx, args| {
         let [separator, items] = exactly(args)?;
         let items = strings(items);
         let items: Vec<&str> = items.iter().map(String::as_str).collect();
         join(ctx, &items, text(separator)?)
     }),
-    ("sprig_splitList", |_, args| {
+    ("splitList", |_, args| {
         let [separator, s] = exactly(args)?;
         Value::texts(split(text(s)?, text(separator)?))
     }),
-    ("sprig_split", |_, args| {
+    ("split", |_, args| {
         let [separator, s] = exactly(args)?;
         numbered_map(split(text(s)?, text(separator)?))
     }),
-    ("sprig_splitn", |_, args| {
+    ("splitn", |_, args| {
         let [separator, count, s] = exactly(args)?;
         let count = usize::try_from(int(count)?).unwrap_or(usize::MAX);
         numbered_map(text(s)?.splitn(count, text(separator)?).collect())
     }),
-    ("sprig_snakecase", |_, args| map_text(args, |s| case::separated(s, '_'))),
-    ("sprig_kebabcase", |_, args| map_text(args, |s| case::separated(s, '-'))),
-    ("sprig_camelcase", |_, args| map_text(args, case::camel)),
-    ("sprig_base", |_, args| {
+    ("snakecase", |_, args| map_text(args, |s| case::separated(s, '_'))),
+    ("kebabcase", |_, args| map_text(args, |s| case::separated(s, '-'))),
+    ("camelcase", |_, args| map_text(args, case::camel)),
+    ("base", |_, args| {
         map_text(args, |s| {
             let last = s.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
             match (last, s.is_empty()) {
@@ -148,39 +146,39 @@ pub(super) const TABLE: FunctionTable = &[
             }
         })
     }),
-    ("sprig_dir", |_, args| map_text(args, |s| clean(&s[..s.rfind('/').map_or(0, |slash| slash + 1)]))),
-    ("sprig_ext", |_, args| {
+    ("dir", |_, args| map_text(args, |s| clean(&s[..s.rfind('/').map_or(0, |slash| slash + 1)]))),
+    ("ext", |_, args| {
         map_text(args, |s| {
             let last = s.rsplit('/').next().unwrap_or_default();
             last.rfind('.').map(|dot| last[dot..].to_owned()).unwrap_or_default()
         })
     }),
-    ("sprig_regexMatch", |ctx, args| {
+    ("regexMatch", |ctx, args| {
         let [pattern, s] = exactly(args)?;
         Ok(Value::Bool(compiled(ctx, text(pattern)?)?.is_match(text(s)?)))
     }),
-    ("sprig_regexFind", |ctx, args| {
+    ("regexFind", |ctx, args| {
         let [pattern, s] = exactly(args)?;
         let pattern = compiled(ctx, text(pattern)?)?;
         Ok(Value::text(pattern.find(text(s)?).map(|found| found.as_str()).unwrap_or_default()))
     }),
-    ("sprig_regexFindAll", |ctx, args| {
+    ("regexFindAll", |ctx, args| {
         let [pattern, s, count] = exactly(args)?;
         let pattern = compiled(ctx, text(pattern)?)?;
         let count = usize::try_from(int(count)?).unwrap_or(usize::MAX);
         collect_texts(ctx, pattern.find_iter(text(s)?).take(count).map(|found| found.as_str()))
     }),
-    ("sprig_regexReplaceAll", |ctx, args| {
+    ("regexReplaceAll", |ctx, args| {
         let [pattern, s, replacement] = exactly(args)?;
         let pattern = compiled(ctx, text(pattern)?)?;
         replace_matches(ctx, &pattern, text(replacement)?, text(s)?)
     }),
-    ("sprig_regexReplaceAllLiteral", |ctx, args| {
+    ("regexReplaceAllLiteral", |ctx, args| {
         let [pattern, s, replacement] = exactly(args)?;
         let pattern = compiled(ctx, text(pattern)?)?;
         replace_matches(ctx, &pattern, &text(replacement)?.replace('$', "$$"), text(s)?)
     }),
-    ("sprig_regexSplit", |ctx, args| {
+    ("regexSplit", |ctx, args| {
         let [pattern, s, count] = exactly(args)?;
         let pattern = compiled(ctx, text(pattern)?)?;
         let count = usize::try_from(int(count)?).unwrap_or(usize::MAX);
@@ -196,7 +194,7 @@ enum LongWords {
 }
 
 /// Wraps lines between words at `width` characters.
-fn wrapped(ctx: &RenderContext<'_>, width: i64, between: &str, s: &str, long: LongWords) -> Result<Value, EvalError> {
+fn wrapped(ctx: &RenderContext, width: i64, between: &str, s: &str, long: LongWords) -> Result<Value, EvalError> {
     ctx.check_text_size(s.len().saturating_mul(between.len().max(1) + 1))?;
     let width = usize::try_from(width).unwrap_or(0).max(1);
     let (mut out, mut rest) = (String::new(), s);
@@ -255,24 +253,20 @@ fn test_text(args: &[Value], holds: impl Fn(&str, &str) -> bool) -> Result<Value
     Ok(Value::Bool(holds(text(part)?, text(s)?)))
 }
 
-fn join_printed(
-    ctx: &mut RenderContext<'_>,
-    args: &[Value],
-    quote: impl Fn(&str) -> String,
-) -> Result<Value, EvalError> {
+fn join_printed(ctx: &mut RenderContext, args: &[Value], quote: impl Fn(&str) -> String) -> Result<Value, EvalError> {
     ctx.check_text_size(super::basics::weight(args))?;
     let shown = args.iter().filter(|value| !matches!(value, Value::Nil)).map(|value| quote(&display::to_text(value)));
     Ok(Value::text(shown.collect::<Vec<_>>().join(" ")))
 }
 
 /// Collects matches. Each may take long to find, so the time limit is checked in between.
-fn collect_texts<'s>(ctx: &RenderContext<'_>, texts: impl Iterator<Item = &'s str>) -> Result<Value, EvalError> {
+fn collect_texts<'s>(ctx: &RenderContext, texts: impl Iterator<Item = &'s str>) -> Result<Value, EvalError> {
     let texts = texts.map(|text| ctx.check_time().map(|()| Value::text(text)));
     Value::list(texts.collect::<Result<_, _>>()?)
 }
 
 /// Indents all lines, also empty ones, unlike consul-template's `indent`.
-fn indent(ctx: &mut RenderContext<'_>, args: &[Value], before: &str) -> Result<Value, EvalError> {
+fn indent(ctx: &mut RenderContext, args: &[Value], before: &str) -> Result<Value, EvalError> {
     let [spaces, s] = exactly(args)?;
     let s = text(s)?;
     let spaces = usize::try_from(int(spaces)?).map_err(|_| EvalError::from("the indentation is negative"))?;

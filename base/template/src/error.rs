@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("template {}{}: {cause}", .template.display(), line_text(*.line))]
 pub struct Error {
-    /// Destination of the template.
+    /// Name of the template: for a template of a task, its destination.
     pub template: PathBuf,
     /// Line in the template, or in the environment file rendered from it, from 1.
     pub line: Option<usize>,
@@ -22,27 +22,21 @@ fn line_text(line: Option<usize>) -> String {
 
 /// An error in a line of a template, before the name of the template is added.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct LineError {
-    pub(crate) line: Option<usize>,
-    pub(crate) cause: String,
-    pub(crate) permanent: bool,
+pub struct LineError {
+    pub line: Option<usize>,
+    pub cause: String,
 }
 
 impl LineError {
-    pub(crate) fn at(line: usize, cause: impl Into<String>) -> Self {
-        Self { line: Some(line), cause: cause.into(), permanent: false }
+    pub fn at(line: usize, cause: impl Into<String>) -> Self {
+        Self { line: Some(line), cause: cause.into() }
     }
 
-    pub(crate) fn without_line(cause: impl Into<String>) -> Self {
-        Self { line: None, cause: cause.into(), permanent: false }
+    pub fn without_line(cause: impl Into<String>) -> Self {
+        Self { line: None, cause: cause.into() }
     }
 
-    /// Marks the error as one that no retry can fix.
-    pub(crate) fn permanent(self) -> Self {
-        Self { permanent: true, ..self }
-    }
-
-    pub(crate) fn in_template(self, template: &Path) -> Error {
-        Error { template: template.to_owned(), line: self.line, cause: self.cause, permanent: self.permanent }
+    pub fn in_template(self, template: &Path) -> Error {
+        Error { template: template.to_owned(), line: self.line, cause: self.cause, permanent: false }
     }
 }

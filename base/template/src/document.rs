@@ -1,24 +1,18 @@
 //! Templates that format a JSON document, as the flag `-t` of commands does.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
-use crate::context::RenderContext;
-use crate::data::Local;
 use crate::error::{Error, LineError};
-use crate::execute::execute;
-use crate::functions::FunctionSet;
+use crate::execute::{Options, execute};
+use crate::functions;
 use crate::parse::parse;
-use crate::render::on_large_stack;
-use crate::sandbox::Sandbox;
-use crate::template::Limits;
 use crate::value::{EvalError, Value};
 
 const NAME: &str = "of the output";
 
 /// Checks the syntax and the names of functions in a template for [`format_document`].
 pub fn check_document_template(template: &str) -> Result<(), Error> {
-    let parsed = on_large_stack(|| parse(template, "", "", FunctionSet::Document).map(drop));
+    let parsed = parse(template, "", "", functions::document).map(drop);
     parsed.map_err(|error| error.in_template(Path::new(NAME)))
 }
 
@@ -26,14 +20,12 @@ pub fn check_document_template(template: &str) -> Result<(), Error> {
 ///
 /// It has the functions of Go, and those of Sprig with or without their prefix.
 pub fn format_document(template: &str, document: serde_json::Value) -> Result<Vec<u8>, Error> {
-    on_large_stack(|| {
-        let parsed = parse(template, "", "", FunctionSet::Document)?;
+    let formatted = parse(template, "", "", functions::document).and_then(|parsed| {
         let dot = to_value(document).map_err(|EvalError(cause)| LineError::without_line(cause))?;
-        // None of its functions reads either.
-        let (data, sandbox) = (Local { env: BTreeMap::new() }, Sandbox::new("", ""));
-        execute(&parsed, &mut RenderContext::new(&data, &sandbox, Limits::default()), false, &dot)
-    })
-    .map_err(|error| error.in_template(Path::new(NAME)))
+        // The JSON omits empty fields, which Go would print as their zero value.
+        execute(&parsed, &dot, Options { nil_text: "", ..Options::default() }, None)
+    });
+    formatted.map_err(|error| error.in_template(Path::new(NAME)))
 }
 
 /// Unlike `parseJSON`, it keeps integers: they stand for typed fields, such as indexes and times.
