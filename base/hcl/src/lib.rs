@@ -2,6 +2,7 @@
 //!
 //! It reads HCL 2, its JSON form and HCL 1. Callers decode a body by asking for typed attributes and blocks; errors are
 //! collected as diagnostics with file, line, column and the source line. The meaning of documents is up to the callers.
+//! [`write()`] makes documents from values, and [`format()`] lays out those that people wrote.
 //!
 //! ```
 //! use orch_hcl::{Diagnostics, FileAccess, Labels, Scope, Source, UnknownRoots, Value, parse};
@@ -69,6 +70,7 @@ mod syntax;
 mod variables;
 
 mod format;
+mod write;
 
 pub use decode::{Attribute, Block, BodyReader, Labels};
 pub use diagnostics::{Diagnostic, Diagnostics, Severity};
@@ -84,3 +86,4 @@ pub use tree::Label;
 pub use types::{Field, Type};
 pub use value::Value;
 pub use variables::{VariableInputs, resolve_variables};
+pub use write::{BodyWriter, write};

@@ -21,14 +21,19 @@ pub fn format(source: &Source) -> Result<String, Diagnostics> {
     if source.text().trim_start().starts_with('{') {
         return Ok(source.text().to_owned());
     }
-    let tokens = tokens::split(source.text());
+    Ok(lay_out(source.text()))
+}
+
+/// Formats a text that is valid HCL 2.
+pub(crate) fn lay_out(text: &str) -> String {
+    let tokens = tokens::split(text);
     let mut nesting = Nesting::default();
     let rows = tokens.split_inclusive(|token| token.kind == TokenKind::Newline);
     let mut lines: Vec<Line<'_>> = rows.map(|tokens| Line::new(tokens, &mut nesting)).collect();
     for column in [ASSIGNMENT, COMMENT] {
         align(&mut lines, column);
     }
-    Ok(lines.iter().flat_map(|line| [line.text.as_str(), line.end]).collect())
+    lines.iter().flat_map(|line| [line.text.as_str(), line.end]).collect()
 }
 
 const ASSIGNMENT: usize = 0;

@@ -9,6 +9,7 @@ mod hcl1;
 mod hostile;
 mod messages;
 mod variables;
+mod writing;
 
 use orch_hcl::{Diagnostics, FileAccess, Scope, Source, UnknownRoots, Value, VariableInputs, parse, resolve_variables};
 
