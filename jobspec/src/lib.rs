@@ -2,6 +2,7 @@
 //!
 //! It reads HCL, its JSON syntax, and the JSON of the API. This crate alone maps the blocks and attributes of the job
 //! specification to fields of the model. It works offline, and leaves most defaults to admission.
+//! [`write()`] goes the other way, by the same tables in `blocks`.
 //!
 //! ```
 //! use orch_jobspec::{ParseOptions, Source, check, parse};
@@ -29,6 +30,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
 mod parse;
+mod write;
 
 mod admission;
 mod api_json;
@@ -43,3 +45,4 @@ pub use keys::{KeyKind, SupportedKey};
 pub use orch_hcl::{Diagnostic, Diagnostics, FileAccess, Severity, Source, Span};
 pub use parse::{ParseOptions, Parsed, Partial, Variables, parse, parse_lenient, supported_keys};
 pub use places::Places;
+pub use write::{NotWritable, write};

@@ -121,7 +121,7 @@ fn read(
     top.finish();
     let (scope, block) = (scope?, block?);
     let places = RefCell::new(new_places(Arc::clone(document.source())));
-    let job = blocks::job(&block, scope, &places);
+    let job = blocks::read_job(&block, scope, &places);
     Some((job, places.into_inner()))
 }
 

@@ -1,10 +1,11 @@
 //! Access of a task to secrets and services: identities, Vault, secrets, Consul.
 
+use orch_hcl::BodyWriter;
 use orch_model::admission::{FieldPath, Step};
 use orch_model::identity::API_AUDIENCE;
 use orch_model::job::{Consul, Secret, Task, Vault, WorkloadIdentity};
 
-use super::Body;
+use super::{Block, Body, Field, Label, Or, block};
 
 /// Cost of an inherited block apart from its values, with the locations of its fields.
 const BLOCK_COST: usize = 1024;
@@ -18,7 +19,7 @@ pub(super) struct InheritedAccess {
 }
 
 pub(super) fn inherited_access(body: &mut Body<'_, '_>) -> InheritedAccess {
-    let (vault, vault_cost) = body.with_cost(|body| body.block("vault").map(vault));
+    let (vault, vault_cost) = body.with_cost(|body| Vault::read(body, "vault"));
     let (secrets, values_cost) = body.with_cost(secrets);
     let secrets_cost = values_cost + secrets.iter().map(|secret| BLOCK_COST + secret.name.len()).sum::<usize>();
     let secrets = secrets.into_iter().map(|secret| {
@@ -59,53 +60,41 @@ fn in_task(group: &FieldPath, task: &Task, step: Step) -> FieldPath {
     path
 }
 
-pub(super) fn vault(mut body: Body<'_, '_>) -> Vault {
+block!(
+    Vault {
+        role: "role",
+        namespace: "namespace",
+        cluster: "cluster",
+        env: Or("env", true),
+        disable_file: "disable_file",
+        change_mode: Or("change_mode", "restart"),
+        change_signal: "change_signal",
+        allow_token_expiration: "allow_token_expiration"
+    },
+    then = warn_of_policies
+);
+
+fn warn_of_policies(_: &mut Vault, body: &mut Body<'_, '_>) {
     body.texts("policies");
     if body.has("policies") {
         body.warn("policies", "`policies` has no effect: write `role`");
     }
-    let vault = Vault {
-        role: body.text("role"),
-        namespace: body.text("namespace"),
-        cluster: body.text("cluster"),
-        env: body.opt_flag("env").unwrap_or(true),
-        disable_file: body.flag("disable_file"),
-        change_mode: body.text_or("change_mode", "restart"),
-        change_signal: body.text("change_signal"),
-        allow_token_expiration: body.flag("allow_token_expiration"),
-    };
-    body.finish();
-    vault
 }
 
-pub(super) fn secrets(body: &mut Body<'_, '_>) -> Vec<Secret> {
-    let secrets = body.labelled("secret", "name").into_iter().map(|(name, mut body)| {
-        let secret = Secret {
-            name,
-            provider: body.text("provider"),
-            path: body.text("path"),
-            config: body.values("config"),
-            env: body.text_map("env"),
-        };
-        body.finish();
-        secret
-    });
-    secrets.collect()
+fn secrets(body: &mut Body<'_, '_>) -> Vec<Secret> {
+    body.labelled("secret", "name").into_iter().map(Secret::read_block).collect()
 }
 
-pub(super) fn consul(mut body: Body<'_, '_>) -> Consul {
-    let consul =
-        Consul { namespace: body.text("namespace"), cluster: body.text("cluster"), partition: body.text("partition") };
-    body.finish();
-    consul
-}
+block!(Secret { name: Label, provider: "provider", path: "path", config: "config", env: "env" });
+
+block!(Consul { namespace: "namespace", cluster: "cluster", partition: "partition" });
 
 /// Returns the default identity, the first that has no name or is named `default`, and the others.
 pub(super) fn identities(body: &mut Body<'_, '_>) -> (Option<WorkloadIdentity>, Vec<WorkloadIdentity>) {
     let mut default = None;
     let mut others = Vec::new();
     for (i, mut block) in body.blocks("identity").into_iter().enumerate() {
-        let identity = identity_keys(&mut block);
+        let identity = WorkloadIdentity::read_keys(&mut block);
         let name = if identity.name.is_empty() { "default" } else { &identity.name };
         // Admission replaces that audience before it validates, so it cannot warn of it.
         if name == "default" && identity.audience.iter().any(|audience| audience != API_AUDIENCE) {
@@ -123,23 +112,20 @@ pub(super) fn identities(body: &mut Body<'_, '_>) -> (Option<WorkloadIdentity>, 
     (default, others)
 }
 
-pub(super) fn identity(mut body: Body<'_, '_>) -> WorkloadIdentity {
-    let identity = identity_keys(&mut body);
-    body.finish();
-    identity
+pub(super) fn write_identities(task: &Task, out: &mut BodyWriter) {
+    task.identity.write("identity", out);
+    task.identities.write("identity", out);
 }
 
-fn identity_keys(body: &mut Body<'_, '_>) -> WorkloadIdentity {
-    WorkloadIdentity {
-        name: body.text("name"),
-        audience: body.texts("aud"),
-        change_mode: body.text("change_mode"),
-        change_signal: body.text("change_signal"),
-        env: body.flag("env"),
-        file: body.flag("file"),
-        filepath: body.text("filepath"),
-        service_name: body.text("service_name"),
-        ttl: body.nanos("ttl"),
-        extra_claims: body.texts("extra_claims"),
-    }
-}
+block!(WorkloadIdentity {
+    name: "name",
+    audience: "aud",
+    service_name: "service_name",
+    extra_claims: "extra_claims",
+    ttl: "ttl",
+    env: "env",
+    file: "file",
+    filepath: "filepath",
+    change_mode: "change_mode",
+    change_signal: "change_signal"
+});

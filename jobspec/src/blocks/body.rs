@@ -17,6 +17,8 @@ use crate::places::Places;
 #[derive(Debug)]
 pub(super) struct Body<'d, 'p> {
     reader: BodyReader<'d>,
+    /// Empty if the block has none.
+    label: String,
     path: FieldPath,
     places: &'p RefCell<Places>,
 }
@@ -25,13 +27,14 @@ impl<'d, 'p> Body<'d, 'p> {
     /// The body of the `job` block.
     pub(super) fn of_job(block: &Block<'d>, scope: Scope, places: &'p RefCell<Places>) -> Self {
         places.borrow_mut().note(&FieldPath::default(), block.span());
-        Self { reader: block.reader_in(scope).with_dynamic_blocks(), path: FieldPath::default(), places }
+        let reader = block.reader_in(scope).with_dynamic_blocks();
+        Self { reader, label: block.label(0).to_owned(), path: FieldPath::default(), places }
     }
 
     fn child(&self, block: &Block<'d>, step: Step) -> Self {
         let path = self.path_of(step);
         self.places.borrow_mut().note(&path, block.span());
-        Self { reader: block.reader(), path, places: self.places }
+        Self { reader: block.reader(), label: block.label(0).to_owned(), path, places: self.places }
     }
 
     /// Moves the body into an additional enclosing block.
@@ -43,6 +46,11 @@ impl<'d, 'p> Body<'d, 'p> {
         }
         drop(places);
         self
+    }
+
+    /// The label of the block.
+    pub(super) fn label(&self) -> &str {
+        &self.label
     }
 
     /// Path of a field of this body.
@@ -122,16 +130,6 @@ impl<'d, 'p> Body<'d, 'p> {
         self.read(key, KeyKind::Text, |reader| reader.opt_string(key))
     }
 
-    /// A string, empty if absent.
-    pub(super) fn text(&mut self, key: &'static str) -> String {
-        self.opt_text(key).unwrap_or_default()
-    }
-
-    /// A string with a default.
-    pub(super) fn text_or(&mut self, key: &'static str, default: &str) -> String {
-        self.opt_text(key).unwrap_or_else(|| default.to_owned())
-    }
-
     /// A whole number.
     pub(super) fn opt_int(&mut self, key: &'static str) -> Option<i64> {
         self.read(key, KeyKind::Int, |reader| reader.opt_i64(key))
@@ -142,29 +140,14 @@ impl<'d, 'p> Body<'d, 'p> {
         self.read(key, KeyKind::Int, |reader| reader.opt_i64_or_percent(key)).unwrap_or_default()
     }
 
-    /// A whole number, 0 if absent.
-    pub(super) fn int(&mut self, key: &'static str) -> i64 {
-        self.opt_int(key).unwrap_or_default()
-    }
-
     /// A bool.
     pub(super) fn opt_flag(&mut self, key: &'static str) -> Option<bool> {
         self.read(key, KeyKind::Flag, |reader| reader.opt_bool(key))
     }
 
-    /// A bool, false if absent.
-    pub(super) fn flag(&mut self, key: &'static str) -> bool {
-        self.opt_flag(key).unwrap_or_default()
-    }
-
     /// A duration.
     pub(super) fn opt_nanos(&mut self, key: &'static str) -> Option<Nanos> {
         self.read(key, KeyKind::Duration, |reader| reader.opt_duration_ns(key)).map(Nanos)
-    }
-
-    /// A duration, zero if absent.
-    pub(super) fn nanos(&mut self, key: &'static str) -> Nanos {
-        self.opt_nanos(key).unwrap_or_default()
     }
 
     /// A list of strings, empty if absent.
@@ -227,14 +210,10 @@ impl<'d, 'p> Body<'d, 'p> {
     }
 
     /// All blocks of a type with one label each. `label` is the meaning of the label, for messages.
-    pub(super) fn labelled(&mut self, kind: &'static str, label: &'static str) -> Vec<(String, Self)> {
+    pub(super) fn labelled(&mut self, kind: &'static str, label: &'static str) -> Vec<Self> {
         let blocks =
             self.found(kind, KeyKind::Labelled(label), |reader| reader.blocks_with(kind, Labels::Exactly(&[label])));
-        let labelled = blocks.iter().map(|block| {
-            let label = block.label(0);
-            (label.to_owned(), self.child(block, Step::block(kind, label)))
-        });
-        labelled.collect()
+        blocks.iter().map(|block| self.child(block, Step::block(kind, block.label(0)))).collect()
     }
 
     fn found<T>(&mut self, kind: &'static str, form: KeyKind, find: impl FnOnce(&mut BodyReader<'d>) -> T) -> T {

@@ -1,121 +1,81 @@
 //! The `gateway` block: gateways of Consul's service mesh.
 
+use std::collections::BTreeMap;
+
+use orch_hcl::BodyWriter;
 use orch_model::job::{
     ConsulGateway, ConsulGatewayBindAddress, ConsulGatewayProxy, ConsulGatewayTlsConfig, ConsulGatewayTlsSdsConfig,
     ConsulHttpHeaderModifiers, ConsulIngressConfigEntry, ConsulIngressListener, ConsulIngressService,
     ConsulLinkedService, ConsulMeshConfigEntry, ConsulTerminatingConfigEntry,
 };
 
-use super::Body;
+use super::{Block, Body, Field, Label, Or, block};
 
-pub(super) fn gateway(mut body: Body<'_, '_>) -> ConsulGateway {
-    let gateway = ConsulGateway {
-        proxy: body.block("proxy").map(proxy),
-        ingress: body.block("ingress").map(ingress),
-        terminating: body.block("terminating").map(terminating),
-        mesh: body.block("mesh").map(mesh),
-    };
-    body.finish();
-    gateway
+block!(ConsulGateway { proxy: "proxy", ingress: "ingress", terminating: "terminating", mesh: "mesh" });
+
+impl Block for ConsulMeshConfigEntry {
+    fn read_keys(_: &mut Body<'_, '_>) -> Self {
+        Self {}
+    }
+
+    fn write_keys(&self, _: &mut BodyWriter) {}
 }
 
-fn mesh(body: Body<'_, '_>) -> ConsulMeshConfigEntry {
-    body.finish();
-    ConsulMeshConfigEntry {}
+block!(ConsulGatewayProxy {
+    connect_timeout: "connect_timeout",
+    envoy_gateway_bind_tagged_addresses: "envoy_gateway_bind_tagged_addresses",
+    envoy_gateway_no_default_bind: "envoy_gateway_no_default_bind",
+    envoy_dns_discovery_type: "envoy_dns_discovery_type",
+    envoy_gateway_bind_addresses: "envoy_gateway_bind_addresses",
+    config: "config"
+});
+
+impl Field for BTreeMap<String, ConsulGatewayBindAddress> {
+    fn read(body: &mut Body<'_, '_>, key: &'static str) -> Option<Self> {
+        let addresses = body.labelled(key, "name").into_iter().map(ConsulGatewayBindAddress::read_block);
+        Some(addresses.map(|address| (address.name.clone(), address)).collect())
+    }
+
+    fn write(&self, key: &str, out: &mut BodyWriter) {
+        self.values().for_each(|address| address.write(key, out));
+    }
 }
 
-fn proxy(mut body: Body<'_, '_>) -> ConsulGatewayProxy {
-    let addresses = body.labelled("envoy_gateway_bind_addresses", "name").into_iter().map(|(name, mut body)| {
-        let address =
-            ConsulGatewayBindAddress { name: name.clone(), address: body.text("address"), port: body.int("port") };
-        body.finish();
-        (name, address)
-    });
-    let proxy = ConsulGatewayProxy {
-        envoy_gateway_bind_addresses: addresses.collect(),
-        connect_timeout: body.opt_nanos("connect_timeout"),
-        envoy_gateway_bind_tagged_addresses: body.flag("envoy_gateway_bind_tagged_addresses"),
-        envoy_gateway_no_default_bind: body.flag("envoy_gateway_no_default_bind"),
-        envoy_dns_discovery_type: body.text("envoy_dns_discovery_type"),
-        config: body.values("config"),
-    };
-    body.finish();
-    proxy
-}
+block!(ConsulGatewayBindAddress { name: Label, address: "address", port: "port" });
 
-fn ingress(mut body: Body<'_, '_>) -> ConsulIngressConfigEntry {
-    let listeners = body.blocks("listener").into_iter().map(|mut body| {
-        let listener = ConsulIngressListener {
-            port: body.int("port"),
-            protocol: body.text_or("protocol", "tcp"),
-            services: body.blocks("service").into_iter().map(ingress_service).collect(),
-        };
-        body.finish();
-        listener
-    });
-    let ingress = ConsulIngressConfigEntry { listeners: listeners.collect(), tls: body.block("tls").map(tls) };
-    body.finish();
-    ingress
-}
+block!(ConsulIngressConfigEntry { tls: "tls", listeners: "listener" });
 
-fn ingress_service(mut body: Body<'_, '_>) -> ConsulIngressService {
-    let service = ConsulIngressService {
-        name: body.text("name"),
-        hosts: body.texts("hosts"),
-        tls: body.block("tls").map(tls),
-        request_headers: body.block("request_headers").map(headers),
-        response_headers: body.block("response_headers").map(headers),
-        max_connections: body.opt_int("max_connections"),
-        max_pending_requests: body.opt_int("max_pending_requests"),
-        max_concurrent_requests: body.opt_int("max_concurrent_requests"),
-    };
-    body.finish();
-    service
-}
+block!(ConsulIngressListener { port: "port", protocol: Or("protocol", "tcp"), services: "service" });
 
-fn headers(mut body: Body<'_, '_>) -> ConsulHttpHeaderModifiers {
-    let headers = ConsulHttpHeaderModifiers {
-        add: body.text_map("add"),
-        set: body.text_map("set"),
-        remove: body.texts("remove"),
-    };
-    body.finish();
-    headers
-}
+block!(ConsulIngressService {
+    name: "name",
+    hosts: "hosts",
+    max_connections: "max_connections",
+    max_pending_requests: "max_pending_requests",
+    max_concurrent_requests: "max_concurrent_requests",
+    tls: "tls",
+    request_headers: "request_headers",
+    response_headers: "response_headers"
+});
 
-fn tls(mut body: Body<'_, '_>) -> ConsulGatewayTlsConfig {
-    let sds = body.block("sds").map(|mut body| {
-        let sds = ConsulGatewayTlsSdsConfig {
-            cluster_name: body.text("cluster_name"),
-            cert_resource: body.text("cert_resource"),
-        };
-        body.finish();
-        sds
-    });
-    let tls = ConsulGatewayTlsConfig {
-        sds,
-        enabled: body.flag("enabled"),
-        tls_min_version: body.text("tls_min_version"),
-        tls_max_version: body.text("tls_max_version"),
-        cipher_suites: body.texts("cipher_suites"),
-    };
-    body.finish();
-    tls
-}
+block!(ConsulHttpHeaderModifiers { remove: "remove", add: "add", set: "set" });
 
-fn terminating(mut body: Body<'_, '_>) -> ConsulTerminatingConfigEntry {
-    let services = body.blocks("service").into_iter().map(|mut body| {
-        let service = ConsulLinkedService {
-            name: body.text("name"),
-            ca_file: body.text("ca_file"),
-            cert_file: body.text("cert_file"),
-            key_file: body.text("key_file"),
-            sni: body.text("sni"),
-        };
-        body.finish();
-        service
-    });
-    let terminating = ConsulTerminatingConfigEntry { services: services.collect() };
-    body.finish();
-    terminating
-}
+block!(ConsulGatewayTlsConfig {
+    enabled: "enabled",
+    tls_min_version: "tls_min_version",
+    tls_max_version: "tls_max_version",
+    cipher_suites: "cipher_suites",
+    sds: "sds"
+});
+
+block!(ConsulGatewayTlsSdsConfig { cluster_name: "cluster_name", cert_resource: "cert_resource" });
+
+block!(ConsulTerminatingConfigEntry { services: "service" });
+
+block!(ConsulLinkedService {
+    name: "name",
+    ca_file: "ca_file",
+    cert_file: "cert_file",
+    key_file: "key_file",
+    sni: "sni"
+});

@@ -1,60 +1,74 @@
 //! The `group` block.
 
+use orch_hcl::BodyWriter;
 use orch_model::admission::Step;
-use orch_model::job::{DisconnectStrategy, EphemeralDisk, ScalingPolicy, TaskGroup};
+use orch_model::job::{DisconnectStrategy, EphemeralDisk, ScalingPolicy, Task, TaskGroup};
 
-use super::access::{consul, inherited_access};
-use super::dependency::dependencies;
-use super::task::task;
-use super::{Body, network, placement, policies, service, volume};
+use super::access::inherited_access;
+use super::{Block, Body, ByHand, Field, Label, Labelled, Or, block};
 
 /// A task directly in the job becomes a group of the same name.
-pub(super) fn of_task(name: String, body: Body<'_, '_>) -> TaskGroup {
-    let body = body.within(Step::block("group", &name));
-    TaskGroup { name: name.clone(), count: 1, tasks: vec![task(name, body)], ..TaskGroup::default() }
+pub(super) fn lone_task(body: Body<'_, '_>) -> TaskGroup {
+    let name = body.label().to_owned();
+    let task = Task::read_block(body.within(Step::block("group", &name)));
+    TaskGroup { name, count: 1, tasks: vec![task], ..TaskGroup::default() }
 }
 
-pub(super) fn group(name: String, mut body: Body<'_, '_>) -> TaskGroup {
-    let mut scaling = body.block("scaling").map(horizontal_scaling);
+block!(
+    TaskGroup {
+        name: Label,
+        count: ByHand(write_count),
+        shutdown_delay: "shutdown_delay",
+        max_run_duration: "max_run_duration",
+        stop_after_client_disconnect: "stop_after_client_disconnect",
+        max_client_disconnect: "max_client_disconnect",
+        prevent_reschedule_on_lost: "prevent_reschedule_on_lost",
+        meta: "meta",
+        depends_on: "depends_on",
+        constraints: "constraint",
+        affinities: "affinity",
+        spreads: "spread",
+        scaling: ByHand(write_scaling),
+        networks: "network",
+        volumes: "volume",
+        ephemeral_disk: "ephemeral_disk",
+        consul: "consul",
+        services: "service",
+        update: "update",
+        restart_policy: "restart",
+        reschedule_policy: "reschedule",
+        migrate: "migrate",
+        disconnect: "disconnect",
+        tasks: Labelled("task", "name")
+    },
+    then = complete_group
+);
+
+fn complete_group(group: &mut TaskGroup, body: &mut Body<'_, '_>) {
+    group.scaling = body.block("scaling").map(horizontal_scaling);
     let count = body.opt_int("count");
-    if let Some(scaling) = &mut scaling {
+    if let Some(scaling) = &mut group.scaling {
         scaling.keep_count = count.is_none() && scaling.has_checks();
     }
-    let count = count.or(scaling.as_ref().and_then(|scaling| scaling.min)).unwrap_or(1);
-    let mut group = TaskGroup {
-        name,
-        count,
-        update: body.block("update").map(policies::update),
-        migrate: body.block("migrate").map(policies::migrate),
-        constraints: placement::constraints(&mut body),
-        scaling,
-        restart_policy: body.block("restart").map(policies::restart),
-        disconnect: body.block("disconnect").map(disconnect),
-        tasks: body.labelled("task", "name").into_iter().map(|(name, body)| task(name, body)).collect(),
-        ephemeral_disk: body.block("ephemeral_disk").map(ephemeral_disk),
-        meta: body.text_map("meta"),
-        reschedule_policy: body.block("reschedule").map(policies::reschedule),
-        affinities: placement::affinities(&mut body),
-        spreads: placement::spreads(&mut body),
-        networks: network::networks(&mut body),
-        consul: body.block("consul").map(consul),
-        services: service::services(&mut body),
-        volumes: volume::volumes(&mut body),
-        shutdown_delay: body.opt_nanos("shutdown_delay"),
-        max_run_duration: body.opt_nanos("max_run_duration"),
-        stop_after_client_disconnect: body.opt_nanos("stop_after_client_disconnect"),
-        max_client_disconnect: body.opt_nanos("max_client_disconnect"),
-        prevent_reschedule_on_lost: body.flag("prevent_reschedule_on_lost"),
-        depends_on: dependencies(&mut body),
-    };
+    group.count = count.unwrap_or(default_count(group));
     for key in ["stop_after_client_disconnect", "max_client_disconnect", "prevent_reschedule_on_lost"] {
         if body.has(key) {
             body.warn(key, &format!("`{key}` has no effect: write a `disconnect` block"));
         }
     }
-    inherit_from_group(&mut body, &mut group);
-    body.finish();
-    group
+    inherit_from_group(body, group);
+}
+
+fn default_count(group: &TaskGroup) -> i64 {
+    group.scaling.as_ref().and_then(|scaling| scaling.min).unwrap_or(1)
+}
+
+fn write_count(group: &TaskGroup, out: &mut BodyWriter) {
+    // Beside checks, even the default says something: each submission resets the count that the autoscaler chose.
+    let resets_count = group.scaling.as_ref().is_some_and(|scaling| scaling.has_checks() && !scaling.keep_count);
+    if resets_count || group.count != default_count(group) {
+        group.count.write("count", out);
+    }
 }
 
 /// Applies the group's `vault` and `secret` blocks to its tasks, and records where the inherited `restart` block is
@@ -73,15 +87,29 @@ fn inherit_from_group(body: &mut Body<'_, '_>, group: &mut TaskGroup) {
     }
 }
 
+block!(
+    ScalingPolicy { min: "min", max: "max", enabled: Or("enabled", true), policy: "policy" },
+    // The first two depend on the enclosing block. Servers set the others.
+    no_key = [r#type, keep_count, id, target, create_index, modify_index]
+);
+
 fn horizontal_scaling(mut body: Body<'_, '_>) -> ScalingPolicy {
     body.require("max");
-    let kind = body.text_or("type", "horizontal");
-    scaling(body, kind)
+    let kind = body.opt_text("type").unwrap_or_else(|| "horizontal".to_owned());
+    ScalingPolicy { r#type: kind, ..ScalingPolicy::read_block(body) }
+}
+
+fn write_scaling(group: &TaskGroup, out: &mut BodyWriter) {
+    let Some(scaling) = &group.scaling else { return };
+    out.block("scaling", |out| {
+        scaling.r#type.write_unless(&"horizontal".to_owned(), "type", out);
+        scaling.write_keys(out);
+    });
 }
 
 /// The scaling policy of a task. Its label is the resource to scale.
-pub(super) fn vertical_scaling(label: &str, body: Body<'_, '_>) -> Option<ScalingPolicy> {
-    let kind = match label {
+pub(super) fn vertical_scaling(body: Body<'_, '_>) -> Option<ScalingPolicy> {
+    let kind = match body.label() {
         "cpu" => "vertical_cpu",
         "mem" => "vertical_mem",
         other => {
@@ -89,40 +117,23 @@ pub(super) fn vertical_scaling(label: &str, body: Body<'_, '_>) -> Option<Scalin
             return None;
         }
     };
-    Some(scaling(body, kind.to_owned()))
+    Some(ScalingPolicy { r#type: kind.to_owned(), ..ScalingPolicy::read_block(body) })
 }
 
-fn scaling(mut body: Body<'_, '_>, kind: String) -> ScalingPolicy {
-    let scaling = ScalingPolicy {
-        r#type: kind,
-        policy: body.values("policy"),
-        min: body.opt_int("min"),
-        max: body.opt_int("max"),
-        enabled: body.opt_flag("enabled").unwrap_or(true),
-        // Servers set the other fields.
-        ..ScalingPolicy::default()
-    };
-    body.finish();
-    scaling
+pub(super) fn write_vertical_scaling(task: &Task, out: &mut BodyWriter) {
+    for scaling in &task.scaling_policies {
+        out.block("scaling", |out| {
+            out.label(scaling.r#type.trim_start_matches("vertical_"));
+            scaling.write_keys(out);
+        });
+    }
 }
 
-fn disconnect(mut body: Body<'_, '_>) -> DisconnectStrategy {
-    let disconnect = DisconnectStrategy {
-        lost_after: body.nanos("lost_after"),
-        stop_on_client_after: body.opt_nanos("stop_on_client_after"),
-        replace: body.opt_flag("replace"),
-        reconcile: body.text("reconcile"),
-    };
-    body.finish();
-    disconnect
-}
+block!(DisconnectStrategy {
+    lost_after: "lost_after",
+    stop_on_client_after: "stop_on_client_after",
+    replace: "replace",
+    reconcile: "reconcile"
+});
 
-fn ephemeral_disk(mut body: Body<'_, '_>) -> EphemeralDisk {
-    let disk = EphemeralDisk {
-        sticky: body.flag("sticky"),
-        size_mb: body.opt_int("size").unwrap_or(300),
-        migrate: body.flag("migrate"),
-    };
-    body.finish();
-    disk
-}
+block!(EphemeralDisk { size_mb: Or("size", 300), sticky: "sticky", migrate: "migrate" });

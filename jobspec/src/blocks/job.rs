@@ -2,58 +2,99 @@
 
 use std::cell::RefCell;
 
-use orch_hcl::{Block, Scope};
+use orch_hcl::{BodyWriter, Scope};
 use orch_model::Job;
 use orch_model::admission::{FieldPath, Step};
-use orch_model::ids::{JobId, Namespace};
+use orch_model::ids::JobId;
 use orch_model::job::{
     JobUiConfig, JobUiLink, Multiregion, MultiregionRegion, MultiregionStrategy, ParameterizedJobConfig,
     PeriodicConfig, TaskGroup,
 };
 
 use super::access::{InheritedAccess, inherited_access};
-use super::dependency::dependencies;
-use super::{Body, group, placement, policies};
+use super::{Block, Body, ByHand, Field, Label, Labelled, Or, block, group};
 use crate::places::Places;
 
 /// Reads the `job` block. Expressions are evaluated in `scope`.
-pub(crate) fn job(block: &Block<'_>, scope: Scope, places: &RefCell<Places>) -> Job {
-    let mut body = Body::of_job(block, scope, places);
-    let label = block.label(0);
-    let mut job = Job {
-        id: JobId::new(&body.text_or("id", label)),
-        name: body.text_or("name", label),
-        region: body.text("region"),
-        namespace: Namespace::new(&body.text("namespace")),
-        r#type: body.text("type"),
-        priority: body.int("priority"),
-        all_at_once: body.flag("all_at_once"),
-        datacenters: body.texts("datacenters"),
-        node_pool: body.text("node_pool"),
-        constraints: placement::constraints(&mut body),
-        affinities: placement::affinities(&mut body),
-        spreads: placement::spreads(&mut body),
-        update: body.block("update").map(policies::update).unwrap_or_default(),
-        reschedule: body.block("reschedule").map(policies::reschedule),
-        migrate: body.block("migrate").map(policies::migrate),
-        multiregion: body.block("multiregion").map(multiregion),
-        periodic: body.block("periodic").map(periodic),
-        parameterized_job: body.block("parameterized").map(parameterized),
-        meta: body.text_map("meta"),
-        ui: body.block("ui").map(ui),
-        depends_on: dependencies(&mut body),
-        // Servers set the other fields.
-        ..Job::default()
-    };
-    job.task_groups =
-        body.labelled("task", "name").into_iter().map(|(name, task)| group::of_task(name, task)).collect();
-    job.task_groups.extend(body.labelled("group", "name").into_iter().map(|(name, body)| group::group(name, body)));
-    let access = inherited_access(&mut body);
+pub(crate) fn read_job(block: &orch_hcl::Block<'_>, scope: Scope, places: &RefCell<Places>) -> Job {
+    Job::read_block(Body::of_job(block, scope, places))
+}
+
+/// Writes the `job` block.
+pub(crate) fn write_job(job: &Job, top: &mut BodyWriter) {
+    job.write("job", top);
+}
+
+block!(
+    Job {
+        id: ByHand(write_id),
+        name: ByHand(write_name),
+        region: "region",
+        namespace: "namespace",
+        r#type: "type",
+        priority: "priority",
+        all_at_once: "all_at_once",
+        datacenters: "datacenters",
+        node_pool: "node_pool",
+        meta: "meta",
+        ui: "ui",
+        multiregion: "multiregion",
+        periodic: "periodic",
+        parameterized_job: "parameterized",
+        depends_on: "depends_on",
+        constraints: "constraint",
+        affinities: "affinity",
+        spreads: "spread",
+        update: "update",
+        reschedule: "reschedule",
+        migrate: "migrate",
+        task_groups: ByHand(write_groups)
+    },
+    // Servers set these.
+    no_key = [
+        stop,
+        parent_id,
+        dispatched,
+        dispatch_idempotency_token,
+        payload,
+        consul_namespace,
+        vault_namespace,
+        nomad_token_id,
+        status,
+        status_description,
+        stable,
+        version,
+        submit_time,
+        create_index,
+        modify_index,
+        job_modify_index,
+        version_tag
+    ],
+    then = read_names_and_groups
+);
+
+fn read_names_and_groups(job: &mut Job, body: &mut Body<'_, '_>) {
+    let label = body.label().to_owned();
+    job.id = JobId::new(body.opt_text("id").as_ref().unwrap_or(&label));
+    job.name = body.opt_text("name").unwrap_or(label);
+    job.task_groups = body.labelled("task", "name").into_iter().map(group::lone_task).collect();
+    job.task_groups.extend(body.labelled("group", "name").into_iter().map(TaskGroup::read_block));
+    let access = inherited_access(body);
     for group in &mut job.task_groups {
-        inherit_from_job(&body, group, &access);
+        inherit_from_job(body, group, &access);
     }
-    body.finish();
-    job
+}
+
+fn write_id(job: &Job, out: &mut BodyWriter) {
+    out.label(job.id.as_str());
+}
+
+fn write_name(job: &Job, out: &mut BodyWriter) {
+    job.name.write_unless(&job.id.to_string(), "name", out);
+}
+
+fn write_groups(job: &Job, out: &mut BodyWriter) {
+    job.task_groups.write("group", out);
 }
 
 /// Applies the job's `vault` and `secret` blocks to the tasks of a group, and records where inherited policies are
@@ -73,60 +114,38 @@ fn inherit_from_job(body: &Body<'_, '_>, group: &mut TaskGroup, access: &Inherit
     }
 }
 
-fn multiregion(mut body: Body<'_, '_>) -> Multiregion {
-    let strategy = body.block("strategy").map(|mut body| {
-        let strategy =
-            MultiregionStrategy { max_parallel: body.int("max_parallel"), on_failure: body.text("on_failure") };
-        body.finish();
-        strategy
-    });
-    let regions = body.labelled("region", "name").into_iter().map(|(name, mut body)| {
-        let region = MultiregionRegion {
-            name,
-            count: body.opt_int("count").unwrap_or(1),
-            datacenters: body.texts("datacenters"),
-            node_pool: body.text("node_pool"),
-            meta: body.text_map("meta"),
-        };
-        body.finish();
-        region
-    });
-    let multiregion = Multiregion { strategy, regions: regions.collect() };
-    body.finish();
-    multiregion
+block!(Multiregion { strategy: "strategy", regions: Labelled("region", "name") });
+
+block!(MultiregionStrategy { max_parallel: "max_parallel", on_failure: "on_failure" });
+
+block!(MultiregionRegion {
+    name: Label,
+    count: Or("count", 1),
+    datacenters: "datacenters",
+    node_pool: "node_pool",
+    meta: "meta"
+});
+
+block!(
+    PeriodicConfig {
+        spec: "cron",
+        specs: "crons",
+        time_zone: "time_zone",
+        prohibit_overlap: "prohibit_overlap",
+        enabled: Or("enabled", true)
+    },
+    no_key = [spec_type],
+    then = set_spec_type
+);
+
+fn set_spec_type(periodic: &mut PeriodicConfig, body: &mut Body<'_, '_>) {
+    if body.has("cron") || body.has("crons") {
+        "cron".clone_into(&mut periodic.spec_type);
+    }
 }
 
-fn periodic(mut body: Body<'_, '_>) -> PeriodicConfig {
-    let has_expression = body.has("cron") || body.has("crons");
-    let periodic = PeriodicConfig {
-        enabled: body.opt_flag("enabled").unwrap_or(true),
-        spec: body.text("cron"),
-        specs: body.texts("crons"),
-        spec_type: if has_expression { "cron".to_owned() } else { String::new() },
-        prohibit_overlap: body.flag("prohibit_overlap"),
-        time_zone: body.text("time_zone"),
-    };
-    body.finish();
-    periodic
-}
+block!(ParameterizedJobConfig { payload: "payload", meta_required: "meta_required", meta_optional: "meta_optional" });
 
-fn parameterized(mut body: Body<'_, '_>) -> ParameterizedJobConfig {
-    let parameterized = ParameterizedJobConfig {
-        payload: body.text("payload"),
-        meta_required: body.texts("meta_required"),
-        meta_optional: body.texts("meta_optional"),
-    };
-    body.finish();
-    parameterized
-}
+block!(JobUiConfig { description: "description", links: "link" });
 
-fn ui(mut body: Body<'_, '_>) -> JobUiConfig {
-    let links = body.blocks("link").into_iter().map(|mut body| {
-        let link = JobUiLink { label: body.text("label"), url: body.text("url") };
-        body.finish();
-        link
-    });
-    let ui = JobUiConfig { links: links.collect(), description: body.text("description") };
-    body.finish();
-    ui
-}
+block!(JobUiLink { label: "label", url: "url" });

@@ -1,9 +1,12 @@
-//! Maps blocks to the model, with one function per block.
+//! Maps blocks to the model and back, with one table for each block.
 //!
-//! Each function takes a [`Body`], reads every attribute and block that it supports, and calls [`Body::finish`], which
-//! reports the others. Only the defaults of Nomad's own parser are set here; admission fills in the rest.
+//! A [`block!`] has a row for each field of a struct, in the order in which the keys are written. Both directions come
+//! from that row, and the compiler refuses a table that lacks a field. `table` has the kinds of rows, `field` the
+//! types of values. Only the defaults of Nomad's own parser are set here; admission fills in the rest.
 
 mod body;
+mod field;
+mod table;
 
 mod group;
 mod job;
@@ -23,4 +26,6 @@ mod gateway;
 mod service;
 
 use body::Body;
-pub(crate) use job::job;
+use field::{Block, Field};
+pub(crate) use job::{read_job, write_job};
+use table::{ByHand, Label, Labelled, Or, Required, block};

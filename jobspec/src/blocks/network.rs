@@ -1,57 +1,48 @@
 //! Networks and ports.
 
+use orch_hcl::BodyWriter;
 use orch_model::job::{CniConfig, DnsConfig, NetworkResource, Port};
 
-use super::Body;
+use super::{Block, Body, ByHand, Field, Label, block};
 
-pub(super) fn networks(body: &mut Body<'_, '_>) -> Vec<NetworkResource> {
-    body.blocks("network").into_iter().map(network).collect()
+block!(
+    NetworkResource {
+        mode: "mode",
+        hostname: "hostname",
+        device: "device",
+        cidr: "cidr",
+        ip: "ip",
+        mbits: "mbits",
+        reserved_ports: ByHand(write_ports),
+        dns: "dns",
+        cni: "cni"
+    },
+    // Read and written with `reserved_ports`.
+    no_key = [dynamic_ports],
+    then = read_ports
+);
+
+fn read_ports(network: &mut NetworkResource, body: &mut Body<'_, '_>) {
+    let mut ports = Vec::new();
+    for kind in ["port", "reserved_ports"] {
+        ports.extend(body.labelled(kind, "label").into_iter().map(Port::read_block));
+    }
+    (network.reserved_ports, network.dynamic_ports) = ports.into_iter().partition(|port| port.value > 0);
 }
 
-fn network(mut body: Body<'_, '_>) -> NetworkResource {
-    let mut ports = ports(&mut body, "port");
-    ports.extend(self::ports(&mut body, "reserved_ports"));
-    let (reserved_ports, dynamic_ports) = ports.into_iter().partition(|port| port.value > 0);
-    let network = NetworkResource {
-        mode: body.text("mode"),
-        device: body.text("device"),
-        cidr: body.text("cidr"),
-        ip: body.text("ip"),
-        hostname: body.text("hostname"),
-        mbits: body.int("mbits"),
-        dns: body.block("dns").map(dns),
-        reserved_ports,
-        dynamic_ports,
-        cni: body.block("cni").map(cni),
-    };
-    body.finish();
-    network
+fn write_ports(network: &NetworkResource, out: &mut BodyWriter) {
+    network.reserved_ports.write("port", out);
+    network.dynamic_ports.write("port", out);
 }
 
-fn ports(body: &mut Body<'_, '_>, kind: &'static str) -> Vec<Port> {
-    let ports = body.labelled(kind, "label").into_iter().map(|(label, mut body)| {
-        let port = Port {
-            label,
-            value: body.int("static"),
-            to: body.int("to"),
-            host_network: body.text("host_network"),
-            ignore_collision: body.flag("ignore_collision"),
-        };
-        body.finish();
-        port
-    });
-    ports.collect()
-}
+block!(Port {
+    label: Label,
+    value: "static",
+    to: "to",
+    host_network: "host_network",
+    ignore_collision: "ignore_collision"
+});
 
-fn dns(mut body: Body<'_, '_>) -> DnsConfig {
-    let dns =
-        DnsConfig { servers: body.texts("servers"), searches: body.texts("searches"), options: body.texts("options") };
-    body.finish();
-    dns
-}
+block!(DnsConfig { servers: "servers", searches: "searches", options: "options" });
 
-fn cni(mut body: Body<'_, '_>) -> CniConfig {
-    let cni = CniConfig { args: body.text_map("args") };
-    body.finish();
-    cni
-}
+block!(CniConfig { args: "args" });

@@ -2,7 +2,7 @@
 
 use orch_model::job::{Affinity, Constraint, Spread, SpreadTarget};
 
-use super::Body;
+use super::{Body, Label, Labelled, Or, block};
 
 /// Attributes that set both operator and value, such as `version = ">= 2"`.
 const SHORTHANDS: [&str; 4] = ["version", "semver", "regexp", "set_contains"];
@@ -10,18 +10,13 @@ const SHORTHANDS: [&str; 4] = ["version", "semver", "regexp", "set_contains"];
 /// Further ones, which are only supported in affinities.
 const AFFINITY_SHORTHANDS: [&str; 2] = ["set_contains_all", "set_contains_any"];
 
-pub(super) fn constraints(body: &mut Body<'_, '_>) -> Vec<Constraint> {
-    body.blocks("constraint").into_iter().map(constraint).collect()
-}
+block!(
+    Constraint { l_target: "attribute", operand: Or("operator", "="), r_target: "value" },
+    then = read_constraint_shorthands
+);
 
-fn constraint(mut body: Body<'_, '_>) -> Constraint {
-    let mut constraint = Constraint {
-        l_target: body.text("attribute"),
-        r_target: body.text("value"),
-        operand: body.text_or("operator", "="),
-    };
-    let shorthand = shorthand(&mut body, &SHORTHANDS);
-    if let Some((operator, right)) = shorthand {
+fn read_constraint_shorthands(constraint: &mut Constraint, body: &mut Body<'_, '_>) {
+    if let Some((operator, right)) = shorthand(body, &SHORTHANDS) {
         operator.clone_into(&mut constraint.operand);
         constraint.r_target = right;
     }
@@ -38,8 +33,6 @@ fn constraint(mut body: Body<'_, '_>) -> Constraint {
             body.warn(key, &format!("`{key}` has no effect here: write operator = \"{key}\""));
         }
     }
-    body.finish();
-    constraint
 }
 
 /// The operator and value of the shorthand attribute, of which there may be one.
@@ -57,41 +50,19 @@ fn shorthand(body: &mut Body<'_, '_>, keys: &[&'static str]) -> Option<(&'static
     found
 }
 
-pub(super) fn affinities(body: &mut Body<'_, '_>) -> Vec<Affinity> {
-    body.blocks("affinity").into_iter().map(affinity).collect()
-}
+block!(
+    Affinity { l_target: "attribute", operand: Or("operator", "="), r_target: "value", weight: Or("weight", 50) },
+    then = read_affinity_shorthands
+);
 
-fn affinity(mut body: Body<'_, '_>) -> Affinity {
-    let mut affinity = Affinity {
-        l_target: body.text("attribute"),
-        r_target: body.text("value"),
-        operand: body.text_or("operator", "="),
-        weight: body.opt_int("weight").unwrap_or(50),
-    };
+fn read_affinity_shorthands(affinity: &mut Affinity, body: &mut Body<'_, '_>) {
     let keys = [SHORTHANDS.as_slice(), &AFFINITY_SHORTHANDS].concat();
-    if let Some((operator, right)) = shorthand(&mut body, &keys) {
+    if let Some((operator, right)) = shorthand(body, &keys) {
         operator.clone_into(&mut affinity.operand);
         affinity.r_target = right;
     }
-    body.finish();
-    affinity
 }
 
-pub(super) fn spreads(body: &mut Body<'_, '_>) -> Vec<Spread> {
-    body.blocks("spread").into_iter().map(spread).collect()
-}
+block!(Spread { attribute: "attribute", weight: Or("weight", 50), spread_target: Labelled("target", "value") });
 
-fn spread(mut body: Body<'_, '_>) -> Spread {
-    let targets = body.labelled("target", "value").into_iter().map(|(value, mut body)| {
-        let target = SpreadTarget { value, percent: body.int("percent") };
-        body.finish();
-        target
-    });
-    let spread = Spread {
-        spread_target: targets.collect(),
-        attribute: body.text("attribute"),
-        weight: body.opt_int("weight").unwrap_or(50),
-    };
-    body.finish();
-    spread
-}
+block!(SpreadTarget { value: Label, percent: "percent" });

@@ -2,38 +2,21 @@
 
 use orch_model::job::{Numa, RequestedDevice, Resources};
 
-use super::{Body, network, placement};
+use super::{Label, Labelled, Or, block};
 
-pub(super) fn resources(mut body: Body<'_, '_>) -> Resources {
-    let resources = Resources {
-        cpu: body.int("cpu"),
-        cores: body.int("cores"),
-        memory_mb: body.opt_int("memory").unwrap_or(300),
-        memory_max_mb: body.int("memory_max"),
-        disk_mb: body.int("disk"),
-        iops: body.int("iops"),
-        networks: network::networks(&mut body),
-        devices: body.labelled("device", "name").into_iter().map(|(name, body)| device(name, body)).collect(),
-        numa: body.block("numa").map(numa),
-        secrets_mb: body.int("secrets"),
-    };
-    body.finish();
-    resources
-}
+block!(Resources {
+    cpu: "cpu",
+    cores: "cores",
+    memory_mb: Or("memory", 300),
+    memory_max_mb: "memory_max",
+    secrets_mb: "secrets",
+    disk_mb: "disk",
+    iops: "iops",
+    numa: "numa",
+    devices: Labelled("device", "name"),
+    networks: "network"
+});
 
-fn device(name: String, mut body: Body<'_, '_>) -> RequestedDevice {
-    let device = RequestedDevice {
-        name,
-        count: body.opt_int("count").unwrap_or(1),
-        constraints: placement::constraints(&mut body),
-        affinities: placement::affinities(&mut body),
-    };
-    body.finish();
-    device
-}
+block!(RequestedDevice { name: Label, count: Or("count", 1), constraints: "constraint", affinities: "affinity" });
 
-fn numa(mut body: Body<'_, '_>) -> Numa {
-    let numa = Numa { affinity: body.text("affinity"), devices: body.texts("devices") };
-    body.finish();
-    numa
-}
+block!(Numa { affinity: "affinity", devices: "devices" });

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use orch_hcl::BodyWriter;
 use orch_model::admission::Step;
 use orch_model::job::{
     Action, DispatchPayloadConfig, LogConfig, ScalingPolicy, Task, TaskCsiPluginConfig, TaskLifecycleConfig,
@@ -9,58 +10,62 @@ use orch_model::job::{
 };
 use orch_model::time::Nanos;
 
-use super::access::{consul, identities, secrets, vault};
-use super::dependency::dependencies;
-use super::group::vertical_scaling;
-use super::{Body, placement, policies, resources, service, task_files, volume};
+use super::access::{identities, write_identities};
+use super::group::{vertical_scaling, write_vertical_scaling};
+use super::{Body, ByHand, Field, Label, Labelled, Or, block};
 
-pub(super) fn task(name: String, mut body: Body<'_, '_>) -> Task {
-    let (identity, identities) = identities(&mut body);
-    let task = Task {
-        name,
-        driver: body.text("driver"),
-        user: body.text("user"),
-        config: body.values("config"),
-        env: body.text_map("env"),
-        services: service::services(&mut body),
-        vault: body.block("vault").map(vault),
-        secrets: secrets(&mut body),
-        consul: body.block("consul").map(consul),
-        templates: body.blocks("template").into_iter().map(task_files::template).collect(),
-        constraints: placement::constraints(&mut body),
-        affinities: placement::affinities(&mut body),
-        resources: body.block("resources").map(resources::resources),
-        restart_policy: body.block("restart").map(policies::restart),
-        dispatch_payload: body.block("dispatch_payload").map(dispatch_payload),
-        lifecycle: body.block("lifecycle").map(lifecycle),
-        meta: body.text_map("meta"),
-        kill_timeout: body.opt_nanos("kill_timeout").unwrap_or(Nanos::from_secs(5)),
-        log_config: body.block("logs").map(logs),
-        artifacts: body.blocks("artifact").into_iter().map(task_files::artifact).collect(),
-        leader: body.flag("leader"),
-        shutdown_delay: body.nanos("shutdown_delay"),
-        volume_mounts: volume::mounts(&mut body),
-        scaling_policies: scaling(&mut body),
-        kill_signal: body.text("kill_signal"),
-        kind: body.text("kind"),
-        csi_plugin_config: body.block("csi_plugin").map(csi_plugin),
-        identity,
-        identities,
-        actions: actions(&mut body),
-        schedule: body.block("schedule").map(schedule),
-        depends_on: dependencies(&mut body),
-    };
-    body.finish();
-    task
+block!(
+    Task {
+        name: Label,
+        driver: "driver",
+        user: "user",
+        kind: "kind",
+        leader: "leader",
+        kill_signal: "kill_signal",
+        kill_timeout: Or("kill_timeout", Nanos::from_secs(5)),
+        shutdown_delay: "shutdown_delay",
+        lifecycle: "lifecycle",
+        depends_on: "depends_on",
+        schedule: "schedule",
+        constraints: "constraint",
+        affinities: "affinity",
+        config: "config",
+        env: "env",
+        meta: "meta",
+        identity: ByHand(write_identities),
+        vault: "vault",
+        consul: "consul",
+        secrets: Labelled("secret", "name"),
+        artifacts: "artifact",
+        templates: "template",
+        dispatch_payload: "dispatch_payload",
+        volume_mounts: "volume_mount",
+        csi_plugin_config: "csi_plugin",
+        services: "service",
+        resources: "resources",
+        scaling_policies: ByHand(write_vertical_scaling),
+        restart_policy: "restart",
+        log_config: "logs",
+        actions: Labelled("action", "name")
+    },
+    // Read and written with `identity`.
+    no_key = [identities],
+    then = read_identities_and_scaling
+);
+
+fn read_identities_and_scaling(task: &mut Task, body: &mut Body<'_, '_>) {
+    (task.identity, task.identities) = identities(body);
+    task.scaling_policies = scaling(body);
 }
 
 fn scaling(body: &mut Body<'_, '_>) -> Vec<ScalingPolicy> {
     let mut policies = Vec::new();
     let mut seen = BTreeSet::new();
-    for (label, policy) in body.labelled("scaling", "resource") {
+    for policy in body.labelled("scaling", "resource") {
+        let label = policy.label().to_owned();
         let (from, to) = (Step::block("scaling", &label), Step::Nth("scaling", policies.len()));
         if seen.insert(label.clone()) {
-            policies.extend(vertical_scaling(&label, policy));
+            policies.extend(vertical_scaling(policy));
             body.inherit(&body.path_of(from), &body.path_of(to));
         } else {
             policy.refuse_block(&format!("scaling {label:?} is defined twice"));
@@ -69,62 +74,42 @@ fn scaling(body: &mut Body<'_, '_>) -> Vec<ScalingPolicy> {
     policies
 }
 
-pub(super) fn logs(mut body: Body<'_, '_>) -> LogConfig {
+block!(
+    LogConfig {
+        max_files: Or("max_files", 10),
+        max_file_size_mb: Or("max_file_size", 10),
+        disabled: ByHand(write_disabled)
+    },
+    then = read_disabled
+);
+
+fn read_disabled(logs: &mut LogConfig, body: &mut Body<'_, '_>) {
     if body.has("enabled") {
         body.warn("enabled", "`enabled` is deprecated: write `disabled`, which means the opposite");
     }
     let enabled = body.opt_flag("enabled");
-    let logs = LogConfig {
-        max_files: body.opt_int("max_files").unwrap_or(10),
-        max_file_size_mb: body.opt_int("max_file_size").unwrap_or(10),
-        disabled: body.opt_flag("disabled").unwrap_or(enabled == Some(false)),
-    };
-    body.finish();
-    logs
+    logs.disabled = body.opt_flag("disabled").unwrap_or(enabled == Some(false));
 }
 
-fn dispatch_payload(mut body: Body<'_, '_>) -> DispatchPayloadConfig {
-    let payload = DispatchPayloadConfig { file: body.text("file") };
-    body.finish();
-    payload
+fn write_disabled(logs: &LogConfig, out: &mut BodyWriter) {
+    logs.disabled.write_unless(&false, "disabled", out);
 }
 
-fn lifecycle(mut body: Body<'_, '_>) -> TaskLifecycleConfig {
-    let lifecycle = TaskLifecycleConfig { hook: body.text("hook"), sidecar: body.flag("sidecar") };
-    body.finish();
-    lifecycle
-}
+block!(DispatchPayloadConfig { file: "file" });
 
-fn csi_plugin(mut body: Body<'_, '_>) -> TaskCsiPluginConfig {
-    let plugin = TaskCsiPluginConfig {
-        id: body.text("id"),
-        r#type: body.text("type"),
-        mount_dir: body.text("mount_dir"),
-        stage_publish_base_dir: body.text("stage_publish_base_dir"),
-        health_timeout: body.opt_nanos("health_timeout").unwrap_or(Nanos::from_secs(30)),
-        fences: body.opt_flag("fences"),
-    };
-    body.finish();
-    plugin
-}
+block!(TaskLifecycleConfig { hook: "hook", sidecar: "sidecar" });
 
-fn actions(body: &mut Body<'_, '_>) -> Vec<Action> {
-    let actions = body.labelled("action", "name").into_iter().map(|(name, mut body)| {
-        let action = Action { name, command: body.text("command"), args: body.texts("args") };
-        body.finish();
-        action
-    });
-    actions.collect()
-}
+block!(TaskCsiPluginConfig {
+    id: "id",
+    r#type: "type",
+    mount_dir: "mount_dir",
+    stage_publish_base_dir: "stage_publish_base_dir",
+    health_timeout: Or("health_timeout", Nanos::from_secs(30)),
+    fences: "fences"
+});
 
-fn schedule(mut body: Body<'_, '_>) -> TaskSchedule {
-    let cron = body.block("cron").map(|mut body| {
-        let cron =
-            TaskScheduleCron { start: body.text("start"), end: body.text("end"), timezone: body.text("timezone") };
-        body.finish();
-        cron
-    });
-    let schedule = TaskSchedule { cron };
-    body.finish();
-    schedule
-}
+block!(Action { name: Label, command: "command", args: "args" });
+
+block!(TaskSchedule { cron: "cron" });
+
+block!(TaskScheduleCron { start: "start", end: "end", timezone: "timezone" });

@@ -2,55 +2,47 @@
 
 use std::collections::BTreeMap;
 
+use orch_hcl::BodyWriter;
 use orch_model::job::{CsiMountOptions, VolumeMount, VolumeRequest};
 
-use super::Body;
+use super::{Block, Body, Field, Label, block};
 
-pub(super) fn volumes(body: &mut Body<'_, '_>) -> BTreeMap<String, VolumeRequest> {
-    let mut volumes = BTreeMap::new();
-    for (name, block) in body.labelled("volume", "name") {
-        if volumes.contains_key(&name) {
-            block.refuse_block(&format!("volume {name:?} is defined twice"));
-        } else {
-            volumes.insert(name.clone(), volume(name, block));
+impl Field for BTreeMap<String, VolumeRequest> {
+    fn read(body: &mut Body<'_, '_>, key: &'static str) -> Option<Self> {
+        let mut volumes = Self::new();
+        for block in body.labelled(key, "name") {
+            if volumes.contains_key(block.label()) {
+                block.refuse_block(&format!("volume {:?} is defined twice", block.label()));
+            } else {
+                volumes.insert(block.label().to_owned(), VolumeRequest::read_block(block));
+            }
         }
+        Some(volumes)
     }
-    volumes
+
+    fn write(&self, key: &str, out: &mut BodyWriter) {
+        self.values().for_each(|volume| volume.write(key, out));
+    }
 }
 
-fn volume(name: String, mut body: Body<'_, '_>) -> VolumeRequest {
-    let volume = VolumeRequest {
-        name,
-        r#type: body.text("type"),
-        source: body.text("source"),
-        read_only: body.flag("read_only"),
-        sticky: body.flag("sticky"),
-        access_mode: body.text("access_mode"),
-        attachment_mode: body.text("attachment_mode"),
-        mount_options: body.block("mount_options").map(mount_options),
-        per_alloc: body.flag("per_alloc"),
-    };
-    body.finish();
-    volume
-}
+block!(VolumeRequest {
+    name: Label,
+    r#type: "type",
+    source: "source",
+    read_only: "read_only",
+    access_mode: "access_mode",
+    attachment_mode: "attachment_mode",
+    per_alloc: "per_alloc",
+    sticky: "sticky",
+    mount_options: "mount_options"
+});
 
-fn mount_options(mut body: Body<'_, '_>) -> CsiMountOptions {
-    let options = CsiMountOptions { fs_type: body.text("fs_type"), mount_flags: body.texts("mount_flags") };
-    body.finish();
-    options
-}
+block!(CsiMountOptions { fs_type: "fs_type", mount_flags: "mount_flags" });
 
-pub(super) fn mounts(body: &mut Body<'_, '_>) -> Vec<VolumeMount> {
-    let mounts = body.blocks("volume_mount").into_iter().map(|mut body| {
-        let mount = VolumeMount {
-            volume: body.text("volume"),
-            destination: body.text("destination"),
-            read_only: body.flag("read_only"),
-            propagation_mode: body.text("propagation_mode"),
-            selinux_label: body.text("selinux_label"),
-        };
-        body.finish();
-        mount
-    });
-    mounts.collect()
-}
+block!(VolumeMount {
+    volume: "volume",
+    destination: "destination",
+    read_only: "read_only",
+    propagation_mode: "propagation_mode",
+    selinux_label: "selinux_label"
+});

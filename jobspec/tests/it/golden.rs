@@ -28,7 +28,7 @@ fn compare(path: &Path, found: &str) -> Option<String> {
     (expected != found).then(|| format!("{} differs from the result:\n{found}", path.display()))
 }
 
-fn run(folder: &str, extension: &str, render: impl Fn(&Path, &str) -> String) {
+pub(super) fn run(folder: &str, extension: &str, render: impl Fn(&Path, &str) -> String) {
     let differences: Vec<_> = inputs(folder)
         .iter()
         .filter_map(|input| {

@@ -8,6 +8,7 @@ mod mapping;
 mod reference;
 mod vectors;
 mod worked_example;
+mod writing;
 
 use orch_jobspec::{ParseOptions, Source, parse};
 use orch_model::Job;
