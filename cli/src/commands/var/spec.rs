@@ -1,12 +1,11 @@
 //! Specifications of variables, in HCL and JSON.
 
-use std::fmt::Write as _;
 use std::path::Path;
 
 use anyhow::bail;
 use clap::ValueEnum;
 use orch_api::Variable;
-use orch_hcl::BodyReader;
+use orch_hcl::{BodyReader, Number, Value};
 
 use crate::commands::spec_file;
 
@@ -48,36 +47,18 @@ fn decode(body: &mut BodyReader<'_>) -> anyhow::Result<Variable> {
 }
 
 pub(super) fn to_hcl(variable: &Variable) -> String {
-    let mut text = format!(
-        "namespace    = {}\npath         = {}\ncreate_index = {}\nmodify_index = {}\ncreate_time  = {}\nmodify_time  = {}\n\nitems = {{\n",
-        quoted(&variable.namespace),
-        quoted(&variable.path),
-        variable.create_index,
-        variable.modify_index,
-        variable.create_time,
-        variable.modify_time
-    );
-    for (key, value) in &variable.items {
-        writeln!(text, "  {} = {}", quoted(key), quoted(value)).expect("writing to a string does not fail");
-    }
-    text.push_str("}\n");
-    text
-}
-
-fn quoted(value: &str) -> String {
-    let mut text = String::from("\"");
-    for char in value.chars() {
-        match char {
-            '"' | '\\' => text.extend(['\\', char]),
-            '\n' => text.push_str("\\n"),
-            '\r' => text.push_str("\\r"),
-            '\t' => text.push_str("\\t"),
-            char => text.push(char),
-        }
-    }
-    text.push('"');
-    // These sequences would begin an interpolation or a directive.
-    text.replace("${", "$${").replace("%{", "%%{")
+    let index = |index: u64| Value::Number(Number::Int(index.into()));
+    let items = variable.items.iter().map(|(key, value)| (key.clone(), value.as_str().into()));
+    let attributes = [
+        ("namespace", variable.namespace.as_str().into()),
+        ("path", variable.path.as_str().into()),
+        ("create_index", index(variable.create_index)),
+        ("modify_index", index(variable.modify_index)),
+        ("create_time", variable.create_time.into()),
+        ("modify_time", variable.modify_time.into()),
+        ("items", Value::Map(items.collect())),
+    ];
+    orch_hcl::write(|top| attributes.iter().for_each(|(name, value)| top.attribute(name, value)))
 }
 
 /// Splits `namespace.path`. A path cannot contain a dot.
@@ -102,7 +83,8 @@ mod tests {
     #[test]
     fn a_variable_can_be_read_from_its_own_hcl() {
         let value = "a \"quoted\" \\ line\nwith ${braces}, $${two}, %{ and ${ and\ttab";
-        let items = BTreeMap::from([("k-1".to_owned(), value.to_owned()), ("user".to_owned(), "app".to_owned())]);
+        let items = [("k-1", value), ("a.b", "${f(\"x\")}"), ("key", "two\nlines\n"), ("user", "app")];
+        let items = BTreeMap::from(items.map(|(key, value)| (key.to_owned(), value.to_owned())));
         let variable = Variable {
             namespace: "default".into(),
             path: "app/db".into(),
