@@ -44,7 +44,7 @@ impl<'d> Expr<'d> {
     /// Location of the expression in its source.
     pub fn span(&self) -> Span {
         match self.kind {
-            ExprKind::Native(expression) => Evaluator::of_source(self.source.text()).span_of(expression),
+            ExprKind::Native(expression) => Evaluator::for_source(self.source.text()).span_of(expression),
             ExprKind::Json(node) => node.span,
         }
     }
@@ -65,7 +65,7 @@ impl<'d> Expr<'d> {
 
     pub(crate) fn eval(&self, scope: &Scope) -> EvalResult<Value> {
         match self.kind {
-            ExprKind::Native(expression) => Evaluator::of_source(self.source.text()).evaluate(expression, scope),
+            ExprKind::Native(expression) => Evaluator::for_source(self.source.text()).evaluate(expression, scope),
             ExprKind::Json(node) => json_value(node, scope),
         }
     }
@@ -73,10 +73,10 @@ impl<'d> Expr<'d> {
     /// Reads the expression as a type. In JSON, types are strings such as `"list(string)"`.
     pub(crate) fn as_type(&self) -> EvalResult<Type> {
         match self.kind {
-            ExprKind::Native(expression) => Evaluator::of_source(self.source.text()).type_expr(expression),
+            ExprKind::Native(expression) => Evaluator::for_source(self.source.text()).type_expr(expression),
             ExprKind::Json(Node { kind: NodeKind::String(text), span }) => {
                 let parsed = parser::parse_expr(text).map_err(|_| Fault::new(*span, "this is not a type"))?;
-                Evaluator::of_fragment(text, *span).type_expr(&parsed)
+                Evaluator::for_fragment(text, *span).type_expr(&parsed)
             }
             ExprKind::Json(node) => Err(Fault::new(node.span, "a type is a string such as \"list(string)\"")),
         }
@@ -85,8 +85,8 @@ impl<'d> Expr<'d> {
     /// Names that the expression refers to, including those bound by its own `for` expressions.
     pub(crate) fn references(&self) -> References {
         match self.kind {
-            ExprKind::Native(expression) => References::of_expression(expression),
-            ExprKind::Json(node) => References::of_node(node),
+            ExprKind::Native(expression) => References::in_expression(expression),
+            ExprKind::Json(node) => References::in_json(node),
         }
     }
 
@@ -185,5 +185,5 @@ fn json_string(text: &str, span: Span, scope: &Scope) -> EvalResult<Value> {
     }
     let template = parser::parse_template(text)
         .map_err(|error| Fault::new(span, format!("this string is not a valid template: {}", error.message())))?;
-    Evaluator::of_fragment(text, span).evaluate_template(&template, scope)
+    Evaluator::for_fragment(text, span).evaluate_template(&template, scope)
 }

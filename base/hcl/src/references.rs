@@ -15,13 +15,13 @@ pub(crate) struct References {
 }
 
 impl References {
-    pub(crate) fn of_expression(expression: &Expression) -> Self {
+    pub(crate) fn in_expression(expression: &Expression) -> Self {
         let mut references = Self::default();
         visit_expr(&mut references, expression);
         references
     }
 
-    pub(crate) fn of_node(node: &Node) -> Self {
+    pub(crate) fn in_json(node: &Node) -> Self {
         let mut references = Self::default();
         references.add_node(node);
         references

@@ -1,6 +1,6 @@
 //! Suggestions for misspelt names.
 
-/// A comparison costs the product of both lengths, and nobody types longer names.
+/// A comparison costs the product of both lengths, and longer names are not typed by hand.
 const MAX_NAME: usize = 64;
 /// Each error in a document compares its name with the candidates.
 const MAX_CANDIDATES: usize = 500;

@@ -70,7 +70,7 @@ pub fn parse(source: Source) -> Result<Document, Diagnostics> {
     }
     match repeated_keys::parse_body(source.text()) {
         Ok(body) => Ok(Document { source, root: DocumentBody::Native(Box::new(body)) }),
-        Err(error) => Err(syntax_errors::of_document(&source, &error)),
+        Err(error) => Err(syntax_errors::explain_document(&source, &error)),
     }
 }
 
@@ -109,7 +109,7 @@ pub struct ParsedExpression {
 pub fn parse_expression(source: Source) -> Result<ParsedExpression, Diagnostics> {
     match parser::parse_expr(source.text().trim_end()) {
         Ok(expression) => Ok(ParsedExpression { source, expression }),
-        Err(error) => Err(syntax_errors::of_expression(&source, &error).into()),
+        Err(error) => Err(syntax_errors::explain_expression(&source, &error).into()),
     }
 }
 

@@ -14,7 +14,7 @@ const MAX_SYNTAX_ERRORS: usize = 5;
 ///
 /// The parser stops at the first error. To find the next one, the line of the error is blanked, provided that other
 /// lines do not depend on it, and the document is parsed again.
-pub(crate) fn of_document(source: &Source, first: &parser::Error) -> Diagnostics {
+pub(crate) fn explain_document(source: &Source, first: &parser::Error) -> Diagnostics {
     if let Some(diagnostic) = yaml(source).or_else(|| explaining_defect(source, first)) {
         return diagnostic.into();
     }
@@ -61,11 +61,11 @@ fn yaml(source: &Source) -> Option<Diagnostic> {
 }
 
 /// The syntax error of a single expression.
-pub(crate) fn of_expression(source: &Source, error: &parser::Error) -> Diagnostic {
+pub(crate) fn explain_expression(source: &Source, error: &parser::Error) -> Diagnostic {
     explaining_defect(source, error).unwrap_or_else(|| explain(source, error))
 }
 
-/// Returns `found`, or the unclosed bracket, string or comment that caused it. Parsers notice those only much later.
+/// Returns `found`, or the unclosed bracket, string or comment that caused it. Parsers fail far behind it.
 pub(crate) fn earliest(source: &Source, found: Diagnostic) -> Diagnostic {
     let place = |diagnostic: &Diagnostic| (diagnostic.line, diagnostic.column);
     let defect = scan::first_defect(source.text()).map(|defect| defect_diagnostic(source, defect));

@@ -315,7 +315,7 @@ fn read_locals<'d>(top: &mut BodyReader<'d>, diagnostics: &Diagnostics) -> Local
 /// Cost of asking whether one local that another needs is evaluated.
 const PENDING_COST: usize = 32;
 
-/// Evaluates locals in rounds: each round those whose dependencies are all evaluated.
+/// Evaluates locals in rounds: in each round the locals whose dependencies are all evaluated.
 fn evaluate_locals(locals: &Locals<'_>, scope: &Scope, diagnostics: &Diagnostics) -> Option<Scope> {
     let mut pending: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
     for (name, (_, expr)) in locals {

@@ -25,7 +25,7 @@ pub(super) struct Body<'d, 'p> {
 
 impl<'d, 'p> Body<'d, 'p> {
     /// The body of the `job` block.
-    pub(super) fn of_job(block: &Block<'d>, scope: Scope, places: &'p RefCell<Places>) -> Self {
+    pub(super) fn for_job(block: &Block<'d>, scope: Scope, places: &'p RefCell<Places>) -> Self {
         places.borrow_mut().note(&FieldPath::default(), block.span());
         let reader = block.reader_in(scope).with_dynamic_blocks();
         Self { reader, label: block.label(0).to_owned(), path: FieldPath::default(), places }

@@ -17,7 +17,7 @@ use crate::places::Places;
 
 /// Reads the `job` block. Expressions are evaluated in `scope`.
 pub(crate) fn read_job(block: &orch_hcl::Block<'_>, scope: Scope, places: &RefCell<Places>) -> Job {
-    Job::read_block(Body::of_job(block, scope, places))
+    Job::read_block(Body::for_job(block, scope, places))
 }
 
 /// Writes the `job` block.

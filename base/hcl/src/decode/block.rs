@@ -149,7 +149,7 @@ fn wrap(value: Value) -> Value {
 }
 
 fn free_form_body(context: &Context<'_>, body: &Body) -> EvalResult<BTreeMap<String, Value>> {
-    let evaluator = Evaluator::of_source(context.source.text());
+    let evaluator = Evaluator::for_source(context.source.text());
     let mut entries: BTreeMap<String, Value> = BTreeMap::new();
     for structure in body.iter() {
         match structure {

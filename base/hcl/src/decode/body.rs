@@ -28,7 +28,7 @@ pub(crate) fn span_of<T: hcl_edit::Span>(spanned: &T) -> Span {
     spanned.span().map(Span::from).unwrap_or_default()
 }
 
-/// The properties of all objects of a JSON body. Those named `//` are comments and left out.
+/// The properties of all objects of a JSON body. Properties named `//` are comments and left out.
 pub(crate) fn json_properties<'d>(nodes: &[&'d Node]) -> Vec<&'d Property> {
     let objects = nodes.iter().filter_map(|node| match &node.kind {
         NodeKind::Object(properties) => Some(properties),

@@ -7,7 +7,7 @@ use crate::source::Span;
 use crate::tree::{Label, Node, NodeKind, Property};
 use crate::value::Value;
 
-/// The type of the wanted blocks and those found so far.
+/// The type of the wanted blocks and the blocks found so far.
 struct BlockCollector<'d> {
     kind: String,
     found: Vec<Block<'d>>,

@@ -395,7 +395,7 @@ impl<'d> BodyReader<'d> {
         self.blocks_with(kind, Labels::None)
     }
 
-    /// All blocks of a type, in order. Those with a wrong number of labels are reported and left out.
+    /// All blocks of a type, in order. Blocks with a wrong number of labels are reported and left out.
     pub fn blocks_with(&mut self, kind: &str, labels: Labels<'_>) -> Vec<Block<'d>> {
         self.expect(kind, EntryForm::Block);
         let found = match &self.body {

@@ -62,12 +62,12 @@ pub(crate) struct Evaluator<'a> {
 
 impl<'a> Evaluator<'a> {
     /// An evaluator for trees parsed from a whole source.
-    pub(crate) fn of_source(text: &'a str) -> Self {
+    pub(crate) fn for_source(text: &'a str) -> Self {
         Self { text, fragment: None, is_probing: false }
     }
 
     /// An evaluator for trees parsed from a string in a JSON document, which is located at `location`.
-    pub(crate) fn of_fragment(text: &'a str, location: Span) -> Self {
+    pub(crate) fn for_fragment(text: &'a str, location: Span) -> Self {
         Self { text, fragment: Some(location), is_probing: false }
     }
 

@@ -101,7 +101,7 @@ impl Evaluator<'_> {
 
     /// The least indentation of the lines that are not blank, also in branches that are not rendered.
     fn shared_indent(&self, part: TemplatePart<'_>) -> Option<usize> {
-        let of_element = |(index, element): (usize, &Element)| match element {
+        let element_indent = |(index, element): (usize, &Element)| match element {
             Element::Literal(text) => {
                 let lines = self.heredoc_lines(part.literal(index, text));
                 let is_last = part.is_whole && index + 1 == part.template.len();
@@ -121,7 +121,7 @@ impl Evaluator<'_> {
                 bodies.into_iter().flatten().filter_map(|body| self.shared_indent(body)).min()
             }
         };
-        part.template.iter().enumerate().filter_map(of_element).min()
+        part.template.iter().enumerate().filter_map(element_indent).min()
     }
 
     /// The trimmed lines of a literal in a heredoc, each with whether its indentation counts.
@@ -152,7 +152,7 @@ impl Evaluator<'_> {
         if indent > 0 { text.replace("\r\n", "\n") } else { text }
     }
 
-    /// The unchanged source text of an interpolation that refers to an undefined name, if the scope keeps those.
+    /// The unchanged source text of an interpolation that refers to an undefined name, if the scope keeps such names.
     fn kept_literal(&self, interpolation: &Interpolation, scope: &Scope) -> Option<&str> {
         let keeps =
             scope.unknown_roots() == UnknownRoots::KeepLiteral && self.is_unknown_reference(&interpolation.expr, scope);

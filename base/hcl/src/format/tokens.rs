@@ -110,7 +110,7 @@ impl<'t> Lexer<'t> {
             }
             '}' | ']' | ')' => match self.open.pop().flatten() {
                 Some((first, end)) => {
-                    // The template's token takes the place of those of its sequence.
+                    // The template's token replaces the tokens of its sequence.
                     let start = self.tokens[first].start;
                     self.tokens.truncate(first);
                     self.rest = &self.source[start..];

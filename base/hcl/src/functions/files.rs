@@ -1,4 +1,4 @@
-//! Functions for files and paths. Those that access the file system need the scope's permission.
+//! Functions for files and paths. Access to the file system needs the scope's permission.
 
 use std::fs;
 use std::path::{Path, PathBuf};
