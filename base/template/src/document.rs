@@ -30,7 +30,7 @@ pub fn format_document(template: &str, document: serde_json::Value) -> Result<Ve
 
 /// Unlike `parseJSON`, it keeps integers: they stand for typed fields, such as indexes and times.
 fn to_value(document: serde_json::Value) -> Result<Value, EvalError> {
-    Value::of_json(document, |number| number.as_i64().map(Value::Int))
+    Value::from_json(document, |number| number.as_i64().map(Value::Int))
 }
 
 #[cfg(test)]

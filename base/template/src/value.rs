@@ -66,7 +66,7 @@ pub struct Map {
     /// Set if the map stands for a struct of Go.
     pub(crate) record: Option<Record>,
     /// Whether it stands for a `map[string]string` of Go, in which a missing key is an empty string.
-    pub(crate) is_of_texts: bool,
+    pub(crate) has_text_values: bool,
     size: ValueSize,
 }
 
@@ -82,7 +82,7 @@ pub struct Record {
 }
 
 impl Record {
-    pub const fn of(fields: &'static [&'static str]) -> Self {
+    pub const fn with_fields(fields: &'static [&'static str]) -> Self {
         Self { fields, text: None, number: None }
     }
 
@@ -129,7 +129,7 @@ struct ValueSize {
 }
 
 impl ValueSize {
-    fn of(parts: impl Iterator<Item = ValueSize>) -> Result<Self, EvalError> {
+    fn sum(parts: impl Iterator<Item = ValueSize>) -> Result<Self, EvalError> {
         let size = parts.fold(ValueSize { weight: 32, depth: 0 }, |sum, part| ValueSize {
             weight: sum.weight.saturating_add(part.weight),
             depth: sum.depth.max(part.depth),
@@ -166,7 +166,7 @@ impl Value {
     }
 
     pub fn list(items: Vec<Value>) -> Result<Self, EvalError> {
-        let size = ValueSize::of(items.iter().map(Value::size))?;
+        let size = ValueSize::sum(items.iter().map(Value::size))?;
         Ok(Self::List(Arc::new(List { items, size })))
     }
 
@@ -180,7 +180,7 @@ impl Value {
 
     pub fn text_map<'a>(entries: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Self, EvalError> {
         let map = Self::measure_map(entries.into_iter().map(|(key, text)| (key.into(), Self::text(text))).collect())?;
-        Ok(Self::Map(Arc::new(Map { is_of_texts: true, ..map })))
+        Ok(Self::Map(Arc::new(Map { has_text_values: true, ..map })))
     }
 
     pub fn record(record: Record, entries: impl IntoIterator<Item = (&'static str, Value)>) -> Result<Self, EvalError> {
@@ -204,8 +204,8 @@ impl Value {
     }
 
     /// Converts a document. Numbers for which `exact` has no value become floats.
-    pub(crate) fn of_json(json: Json, exact: fn(&Number) -> Option<Self>) -> Result<Self, EvalError> {
-        let convert = |inner| Self::of_json(inner, exact);
+    pub(crate) fn from_json(json: Json, exact: fn(&Number) -> Option<Self>) -> Result<Self, EvalError> {
+        let convert = |inner| Self::from_json(inner, exact);
         match json {
             Json::Null => Ok(Self::Nil),
             Json::Bool(value) => Ok(Self::Bool(value)),
@@ -220,11 +220,11 @@ impl Value {
     }
 
     fn measure_map(entries: Entries) -> Result<Map, EvalError> {
-        let size = ValueSize::of(entries.iter().map(|(key, value)| {
+        let size = ValueSize::sum(entries.iter().map(|(key, value)| {
             let ValueSize { weight, depth } = value.size();
             ValueSize { weight: weight.saturating_add(byte_count(key.len())), depth }
         }))?;
-        Ok(Map { entries, record: None, is_of_texts: false, size })
+        Ok(Map { entries, record: None, has_text_values: false, size })
     }
 
     fn size(&self) -> ValueSize {
@@ -247,7 +247,7 @@ impl Value {
         usize::try_from(self.size().weight).unwrap_or(usize::MAX)
     }
 
-    /// The size in memory, without that of the items, which were counted when they were created.
+    /// The size in memory, without the items, which were counted when they were created.
     pub(crate) fn own_size(&self) -> usize {
         match self {
             Self::List(list) => list.items.len().saturating_mul(size_of::<Value>()),

@@ -123,9 +123,9 @@ impl DataSource for Local {
 /// Namespaces in which a service is looked up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ServiceScope {
-    /// That of the task.
+    /// The task's namespace.
     OwnNamespace,
-    /// That of the task, or else the nearest that has the service: in Consul, services have no namespace.
+    /// The task's namespace, or else the nearest that has the service: in Consul, services have no namespace.
     NearestNamespace,
 }
 
@@ -145,7 +145,7 @@ impl VariablePath {
         Self { namespace: namespace.to_owned(), path: path.to_owned() }
     }
 
-    /// Whether the path begins with that of `prefix`, in its namespace. The namespace `*` stands for all.
+    /// Whether the path begins with `prefix` and is in the same namespace. The namespace `*` stands for all.
     pub fn is_below(&self, prefix: &Self) -> bool {
         (prefix.namespace == "*" || prefix.namespace == self.namespace) && self.path.starts_with(&prefix.path)
     }

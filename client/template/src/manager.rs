@@ -31,8 +31,8 @@ pub struct Config {
     /// Whether the task is already running. Files that the first rendering changes are then reported as
     /// [`Update::Changed`].
     pub restored: bool,
-    /// Where changes are recorded until the caller has applied them. If the task is `restored`, those that are still
-    /// there are reported again.
+    /// Where changes are recorded until the caller has applied them. If the task is `restored`, the changes that
+    /// are still recorded are reported again.
     pub markers: Option<ChangeMarkers>,
     /// Interval for polling the files that templates read.
     pub poll: Duration,
@@ -270,9 +270,10 @@ impl Manager {
         let is_change = managed.written || config.restored;
         let markers = config.markers.clone().filter(|_| is_change);
         let mark = move || markers.iter().for_each(|markers| markers.set(index));
-        let outcome =
-            spawn_blocking(move || RenderResult::of(index, &template, parsed, &*data, &config, &cancelled, &mark))
-                .await;
+        let outcome = spawn_blocking(move || {
+            RenderResult::render_and_write(index, &template, parsed, &*data, &config, &cancelled, &mark)
+        })
+        .await;
         let outcome = outcome.map_err(|_| LineError::without_line("rendering was aborted").in_template(&name))??;
         let RenderResult { parsed, lookups, missing, files, written } = outcome;
         let managed = &mut self.templates[index];
@@ -440,7 +441,7 @@ struct WrittenFile {
 }
 
 impl RenderResult {
-    fn of(
+    fn render_and_write(
         index: usize,
         template: &Template,
         parsed: Option<Arc<ParsedTemplate>>,

@@ -72,7 +72,7 @@ impl Sandbox {
         if !metadata.is_file() {
             return Err(format!("{} is not a regular file", path.display()));
         }
-        let stamp = FileStamp::of(&metadata);
+        let stamp = FileStamp::from_metadata(&metadata);
         let bound = u64::try_from(limit).unwrap_or(u64::MAX);
         let mut content = Vec::new();
         (&mut file)
@@ -88,7 +88,7 @@ impl Sandbox {
     /// The current stamp of a file; `None` if it is missing or not accessible.
     pub(crate) fn stamp(&self, path: &Path) -> Option<FileStamp> {
         let file = self.open(path).ok()??;
-        file.metadata().ok().map(|metadata| FileStamp::of(&metadata))
+        file.metadata().ok().map(|metadata| FileStamp::from_metadata(&metadata))
     }
 
     /// Atomically writes a file that is no template, such as the payload of a dispatched job.
@@ -295,7 +295,7 @@ fn write_file(file: &mut File, template: &Template, content: &[u8]) -> Result<()
 }
 
 impl FileStamp {
-    fn of(metadata: &fs::Metadata) -> Self {
+    fn from_metadata(metadata: &fs::Metadata) -> Self {
         Self {
             device: metadata.dev(),
             inode: metadata.ino(),

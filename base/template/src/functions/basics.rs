@@ -105,7 +105,7 @@ pub(super) fn index(value: &Value, key: &Value) -> Result<Value, EvalError> {
     if let Some(entries) = value.as_map() {
         let missing = || match value {
             Value::Object(..) => Value::missing_item(),
-            Value::Map(map) if map.is_of_texts => Value::text(""),
+            Value::Map(map) if map.has_text_values => Value::text(""),
             _ => Value::Nil,
         };
         return Ok(entries.get(text(key)?).cloned().unwrap_or_else(missing));

@@ -72,7 +72,7 @@ fn count_against_limits(ctx: &mut RenderContext, value: Value) -> Result<Value, 
 
 /// All JSON numbers become floats, as in Go.
 fn from_json(value: serde_json::Value) -> Result<Value, EvalError> {
-    Value::of_json(value, |_| None)
+    Value::from_json(value, |_| None)
 }
 
 fn from_yaml(value: serde_yaml_ng::Value) -> Result<Value, EvalError> {

@@ -15,7 +15,7 @@ pub(crate) fn get(value: &Value, name: &str, strict: bool) -> Result<Value, Eval
         Value::Map(map) => match (map.entries.get(name), map.record.as_ref().and_then(|record| record.text.as_ref())) {
             (Some(value), _) => Ok(value.clone()),
             (None, Some(text)) if name == "String" => Ok(Value::Text(text.clone())),
-            (None, _) if map.is_of_texts => none().map(|_| Value::text("")),
+            (None, _) if map.has_text_values => none().map(|_| Value::text("")),
             (None, _) => none(),
         },
         Value::Object(map, fields) => match map.entries.get(name) {

@@ -186,7 +186,7 @@ pub(super) const TABLE: FunctionList = &[
     }),
 ];
 
-/// What becomes of a word that is longer than a line.
+/// Treatment of a word that is longer than a line.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum LongWords {
     Keep,

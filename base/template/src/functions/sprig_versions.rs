@@ -11,7 +11,8 @@ pub(super) const TABLE: FunctionList = &[
         let [given] = exactly(args)?;
         let given = text(given)?;
         let version = version(given)?;
-        let record = Record::of(&["Major", "Minor", "Patch", "Prerelease", "Metadata"]).printed_as(version.to_string());
+        let record =
+            Record::with_fields(&["Major", "Minor", "Patch", "Prerelease", "Metadata"]).printed_as(version.to_string());
         let Version { major, minor, patch, pre, build } = version;
         let number = |number| Value::Int(i64::try_from(number).unwrap_or(i64::MAX));
         let parts = [

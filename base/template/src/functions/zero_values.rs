@@ -5,16 +5,16 @@ use crate::context::RenderContext;
 use crate::value::{EvalError, Value};
 
 pub(super) const TABLE: FunctionList = &[
-    ("len", |ctx, args| if let [Value::Nil] = args { Ok(Value::Int(0)) } else { of_go("len", ctx, args) }),
+    ("len", |ctx, args| if let [Value::Nil] = args { Ok(Value::Int(0)) } else { call_go("len", ctx, args) }),
     ("index", |ctx, args| match args {
         [Value::Nil, Value::Text(_), ..] => Ok(Value::Nil),
-        _ => of_go("index", ctx, args),
+        _ => call_go("index", ctx, args),
     }),
-    ("eq", |ctx, args| of_go("eq", ctx, &with_zeros(args))),
-    ("ne", |ctx, args| of_go("ne", ctx, &with_zeros(args))),
+    ("eq", |ctx, args| call_go("eq", ctx, &with_zeros(args))),
+    ("ne", |ctx, args| call_go("ne", ctx, &with_zeros(args))),
 ];
 
-fn of_go(name: &str, ctx: &mut RenderContext, args: &[Value]) -> Result<Value, EvalError> {
+fn call_go(name: &str, ctx: &mut RenderContext, args: &[Value]) -> Result<Value, EvalError> {
     find(basics::TABLE, name).ok_or("is no function of Go")?(ctx, args)
 }
 

@@ -73,7 +73,7 @@ fn pairs(
     for (path, value) in read(ctx, &query)? {
         let Some(key) = path.strip_prefix(&query.name).filter(|key| is_listed(key)) else { continue };
         let fields = [("Path", Value::text(path.as_str())), ("Key", Value::text(key)), ("Value", Value::bytes(value))];
-        listed.push(Value::record(Record::of(&["Path", "Key", "Value"]), fields)?);
+        listed.push(Value::record(Record::with_fields(&["Path", "Key", "Value"]), fields)?);
     }
     if listed.is_empty() && if_empty == IfEmpty::Wait {
         ctx.reads.missing.insert(Dependency::Keys(query));

@@ -37,10 +37,10 @@ fn record(node: &ListedNode) -> Result<Value, EvalError> {
         ("Address", Value::text(node.address.as_str())),
         ("Datacenter", Value::text(node.datacenter.as_str())),
         ("TaggedAddresses", Value::text_map(tags.map(|tag| (*tag, node.address.as_str())))?),
-        // That of Consul's agent, not that of the client.
+        // In Consul this is the metadata of its own agent, so the client's does not belong here.
         ("Meta", Value::text_map([])?),
     ];
-    Value::record(Record::of(&["ID", "Node", "Address", "Datacenter", "TaggedAddresses", "Meta"]), fields)
+    Value::record(Record::with_fields(&["ID", "Node", "Address", "Datacenter", "TaggedAddresses", "Meta"]), fields)
 }
 
 /// The tags that Consul gives an address by itself.

@@ -34,7 +34,7 @@ pub(super) const TABLE: TaskFunctions = &[
 const PARENT_FIELDS: &[&str] =
     &["Namespace", "Path", "CreateIndex", "ModifyIndex", "CreateTime", "ModifyTime", "Items"];
 
-/// Fails unless `region` is empty or that of the node.
+/// Fails unless `region` is empty or the node's region.
 pub(super) fn check_region(ctx: &TaskContext<'_>, region: &str) -> Result<(), EvalError> {
     if region.is_empty() || ctx.data.env("node.region").is_some_and(|own| own == region) {
         return Ok(());
@@ -105,7 +105,7 @@ fn field(variable: &Arc<Variable>, name: &str) -> Option<Result<Value, EvalError
     let tuple = |(key, value): (Arc<str>, Value)| {
         let key = Value::Text(key);
         Value::record(
-            Record::of(&["K", "V"]),
+            Record::with_fields(&["K", "V"]),
             [("K", key.clone()), ("V", value.clone()), ("Key", key), ("Value", value)],
         )
     };
@@ -121,12 +121,15 @@ fn field(variable: &Arc<Variable>, name: &str) -> Option<Result<Value, EvalError
 }
 
 fn metadata(variable: &Variable) -> Result<Value, EvalError> {
-    Value::record(Record::of(PARENT_FIELDS).printed_as(variable.path.path.as_str()), metadata_fields(variable)?)
+    Value::record(
+        Record::with_fields(PARENT_FIELDS).printed_as(variable.path.path.as_str()),
+        metadata_fields(variable)?,
+    )
 }
 
 fn parent(variable: &Arc<Variable>) -> Result<Value, EvalError> {
     let more = [("Items", object(variable)?), ("Metadata", metadata(variable)?)];
-    Value::record(Record::of(PARENT_FIELDS), metadata_fields(variable)?.into_iter().chain(more))
+    Value::record(Record::with_fields(PARENT_FIELDS), metadata_fields(variable)?.into_iter().chain(more))
 }
 
 fn metadata_fields(variable: &Variable) -> Result<[(&'static str, Value); 6], EvalError> {
@@ -145,6 +148,6 @@ fn metadata_fields(variable: &Variable) -> Result<[(&'static str, Value); 6], Ev
 /// A number of nanoseconds since 1970 that is printed as a time, and has that time in its field `Time`.
 fn nanoseconds(number: i64) -> Result<Value, EvalError> {
     let at = Value::Time(Timestamp::from_nanosecond(number.into()).unwrap_or_default().to_zoned(TimeZone::UTC).into());
-    let record = Record { number: Some(number), ..Record::of(&[]).printed_as(to_text(&at)) };
+    let record = Record { number: Some(number), ..Record::with_fields(&[]).printed_as(to_text(&at)) };
     Value::record(record, [("Time", at)])
 }

@@ -25,7 +25,7 @@ pub(super) const TABLE: TaskFunctions = &[
     ("services", |ctx, args| consul_services(ctx, args)),
 ];
 
-/// What a template asks for: `tag.name@place`, each part but the name optional.
+/// A query for a service: `tag.name@place`, each part but the name optional.
 struct ServiceQuery<'a> {
     tag: Option<&'a str>,
     name: &'a str,
@@ -99,21 +99,21 @@ fn consul_instance(service: &ServiceRegistration) -> Result<Value, EvalError> {
     let weights = ["Passing", "Warning"].map(|status| (status, Value::Int(i64::from(service.weight))));
     let tags = family_tags(&service.address);
     let address = [("Address", Value::text(service.address.as_str())), ("Port", Value::Int(i64::from(service.port)))];
-    let address = Value::record(Record::of(&["Address", "Port"]), address)?;
-    let of_node = ["lan", "wan"].iter().chain(tags).map(|tag| (*tag, service.address.as_str()));
+    let address = Value::record(Record::with_fields(&["Address", "Port"]), address)?;
+    let node_addresses = ["lan", "wan"].iter().chain(tags).map(|tag| (*tag, service.address.as_str()));
     let more = [
         ("Node", Value::text(service.node_name.as_str())),
         ("NodeID", Value::text(service.node_id.as_str())),
         ("NodeAddress", Value::text(service.address.as_str())),
         ("NodeDatacenter", Value::text(service.datacenter.as_str())),
-        ("NodeTaggedAddresses", Value::text_map(of_node)?),
-        // That of Consul's agent, not that of the client.
+        ("NodeTaggedAddresses", Value::text_map(node_addresses)?),
+        // In Consul this is the metadata of its own agent, so the client's does not belong here.
         ("NodeMeta", Value::text_map([])?),
         ("ServiceMeta", Value::text_map(service.meta.iter().map(|(key, value)| (key.as_str(), value.as_str())))?),
         ("ServiceTaggedAddresses", Value::map(tags.iter().map(|tag| ((*tag).into(), address.clone())).collect())?),
         ("Status", Value::text(service.status.as_str())),
         ("Tags", sorted(&service.tags)?),
-        ("Weights", Value::record(Record::of(&["Passing", "Warning"]), weights)?),
+        ("Weights", Value::record(Record::with_fields(&["Passing", "Warning"]), weights)?),
     ];
     Value::map(fields(service).into_iter().chain(more).map(|(name, value)| (name.into(), value)).collect())
 }
@@ -150,7 +150,7 @@ fn service_stubs(ctx: &mut TaskContext<'_>, scope: ServiceScope) -> Result<Vec<S
 fn service_list(found: &[ServiceStub]) -> Result<Value, EvalError> {
     let value = |ServiceStub { service_name, tags }: &ServiceStub| {
         let fields = [("Name", Value::text(service_name.as_str())), ("Tags", sorted(tags)?)];
-        Value::record(Record::of(&["Name", "Tags"]), fields)
+        Value::record(Record::with_fields(&["Name", "Tags"]), fields)
     };
     Value::list(found.iter().map(value).collect::<Result<_, _>>()?)
 }
@@ -181,5 +181,5 @@ fn instance(service: &ServiceRegistration) -> Result<Value, EvalError> {
         ("AllocID", Value::text(service.alloc_id.as_str())),
         ("Tags", sorted(&service.tags)?),
     ];
-    Value::record(Record::of(WRITTEN), fields(service).into_iter().chain(more))
+    Value::record(Record::with_fields(WRITTEN), fields(service).into_iter().chain(more))
 }

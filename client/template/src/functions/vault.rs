@@ -47,9 +47,12 @@ pub(super) const TABLE: TaskFunctions = &[
         };
         let auth = match &response["auth"] {
             Json::Null => Value::Nil,
-            auth => Value::record(Record::of(AUTH_ORDER), fields(auth, AUTH_FIELDS)?)?,
+            auth => Value::record(Record::with_fields(AUTH_ORDER), fields(auth, AUTH_FIELDS)?)?,
         };
-        Value::record(Record::of(SECRET_ORDER), fields(&response, SECRET_FIELDS)?.into_iter().chain([("Auth", auth)]))
+        Value::record(
+            Record::with_fields(SECRET_ORDER),
+            fields(&response, SECRET_FIELDS)?.into_iter().chain([("Auth", auth)]),
+        )
     }),
     ("secrets", |ctx, args| {
         let [path] = exactly(args)?;
@@ -90,7 +93,7 @@ fn certificate(data: &Json) -> Result<Value, EvalError> {
         ("CA", pem_block(&data["issuing_ca"], "CERTIFICATE")),
         ("CAChain", Value::list(chain.collect())?),
     ];
-    let record = || Record::of(&["Cert", "Key", "CA", "CAChain"]);
+    let record = || Record::with_fields(&["Cert", "Key", "CA", "CAChain"]);
     // Both `.Cert` and `.Data.Cert` are in use.
     let data = Value::record(record(), fields.clone())?;
     Value::record(record(), fields.into_iter().chain([("Data", data)]))
@@ -107,7 +110,7 @@ fn pem_block(field: &Json, label: &str) -> Value {
     Value::text(block.map_or_else(|| text.to_owned(), |block| format!("-----BEGIN {block}\n")))
 }
 
-/// The path, and the `key=value` arguments after it. `""` is allowed among those, for a write without values.
+/// The path, and the `key=value` arguments after it. `""` is allowed as an argument, for a write without values.
 fn path_and_values(args: &[Value]) -> Result<(String, BTreeMap<String, String>), EvalError> {
     let [path, values @ ..] = args else { return Err("takes a path, and `key=value` to write".into()) };
     let path = text(path)?.trim().to_owned();
