@@ -42,7 +42,7 @@ struct Inner {
     config: Config,
     /// Confinement gaps that were logged already. They are the same for every child, so each is logged once.
     logged_gaps: Mutex<Vec<ConfinementGap>>,
-    /// Held by a download if the rate is limited. One at a time has the whole rate, and is complete sooner.
+    /// Makes downloads run one at a time if the rate is limited, so that the first ends sooner.
     turn: tokio::sync::Mutex<()>,
 }
 
@@ -137,7 +137,7 @@ impl Fetcher {
                     work.abandon();
                     break error;
                 }
-                // On a slow or broken link, neither attempts nor timeouts count while they bring the end nearer.
+                // On a slow or broken link, an attempt that has made progress does not count as a failure.
                 Err(_) if work.progress() > progress => progress = work.progress(),
                 Err(error) => break error,
             }
@@ -262,7 +262,7 @@ impl Fetcher {
     }
 }
 
-/// Names what is downloaded, and with which rights: a job must not get bytes that were sent to another.
+/// Identifies the source and the credentials: a job must not get bytes that were sent to another.
 fn resume_key(spec: &FetchSpec) -> String {
     let named = serde_json::to_vec(&(&spec.source, &spec.headers, spec.insecure)).unwrap_or_default();
     hex::encode(&Sha256::digest(named)[..16])

@@ -24,7 +24,7 @@ pub(crate) struct Checkpoint {
 }
 
 impl Checkpoint {
-    /// `None` if there is none, or it is torn.
+    /// `None` if there is no checkpoint, or if it was only partly written.
     pub(crate) fn read(dir: &Path) -> Option<Self> {
         // The agent reads it too, and does not trust the child that has written it.
         let flags = OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK;

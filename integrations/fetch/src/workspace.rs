@@ -1,4 +1,4 @@
-//! The scratch directory of a download. That of an incomplete download stays, also over a reboot.
+//! The scratch directory of a download. While the download is incomplete, it survives even a reboot.
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, Permissions};
@@ -34,7 +34,7 @@ pub(crate) struct Workspace {
 }
 
 impl Workspace {
-    /// The directory of the source with this `key`, or a new one if another download uses that.
+    /// The directory of the source with this `key`, or a new directory if another download is using it.
     pub(crate) fn new(scratch: &Path, key: &str) -> io::Result<Self> {
         static NUMBER: AtomicU64 = AtomicU64::new(0);
         DirBuilder::new().recursive(true).mode(0o711).create(scratch)?;
@@ -80,7 +80,7 @@ impl Workspace {
         }
     }
 
-    /// Makes the drop remove the directory whatever it has.
+    /// Makes the drop remove the directory even if it has a checkpoint.
     pub(crate) fn abandon(&self) {
         // If the file is not there, the directory goes anyway.
         drop(fs::remove_file(self.path.join(CHECKPOINT)));

@@ -11,7 +11,7 @@ use crate::failure::Failure;
 use crate::protocol::FetchSpec;
 use crate::resume::{CHECKPOINT, Checkpoint, DOWNLOAD};
 
-/// Time between two checkpoints: what a power cut can cost. Each waits for the disk.
+/// Time between two checkpoints, which bounds the progress that a power cut loses. Each syncs the file.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The checkpoint of an earlier attempt, if its file is still there.
@@ -67,7 +67,7 @@ impl DownloadFile {
         Ok(())
     }
 
-    /// Ends the attempt. After a failure, the next one goes on from here.
+    /// Ends the attempt. After a failure, the next attempt resumes from here.
     pub(super) fn finish(mut self, result: Result<(), Failure>) -> Result<(), Failure> {
         match result {
             // Whatever fails from here on would fail again with the same bytes.
