@@ -13,6 +13,7 @@ mod keys;
 mod membership;
 mod operations;
 mod planning;
+mod prerequisites;
 mod regions;
 mod requests;
 mod security;
@@ -26,6 +27,7 @@ pub use membership::ServerMembership;
 pub use operations::{Operations, Schedulers};
 pub use orch_state::{Scope, Table};
 pub use planning::JobPlanning;
+pub use prerequisites::Prerequisite;
 pub use regions::RegionAccess;
 pub use requests::{
     AclBootstrapFiles, Backup, DeleteHostVolume, DryRun, HostVolumeWritten, Joined, LeadershipTarget, PutHostVolume,

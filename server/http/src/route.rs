@@ -14,8 +14,11 @@ pub(crate) use orch_acl::{Level, NamespaceCapability as Capability, NodePoolCapa
 use crate::Response;
 pub(crate) use crate::access::{Access, Object};
 use crate::call::Call;
+use crate::control::Consistency;
+pub(crate) use crate::control::Prerequisite;
 use crate::error::Error;
 pub(crate) use crate::other_region::Home;
+use crate::params::{self, Params};
 
 /// An HTTP method of a route. Methods with the same effect are one verb.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -152,6 +155,7 @@ pub(crate) struct Route {
     /// Whether it changes something although it is a GET.
     pub(crate) changes_on_get: bool,
     pub(crate) home: Home,
+    needs: Option<Prerequisite>,
     handler: Box<dyn Fn(Call, String) -> ResponseFuture + Send + Sync>,
 }
 
@@ -184,6 +188,7 @@ impl Route {
             is_of_leader: false,
             changes_on_get: false,
             home: Home::Requested,
+            needs: None,
             handler: Box::new(move |call, name| handler.answer(call, name)),
         }
     }
@@ -265,6 +270,24 @@ impl Route {
     pub(crate) fn changes_on_get(mut self) -> Self {
         self.changes_on_get = true;
         self
+    }
+
+    /// Declares that the route needs something that a new cluster lacks at first. Requests wait for it.
+    pub(crate) fn needs(mut self, prerequisite: Prerequisite) -> Self {
+        self.needs = Some(prerequisite);
+        self
+    }
+
+    /// What a request waits for in a new cluster. Writes and linearizable reads need the cluster to be formed.
+    ///
+    /// Stale reads and the routes about an agent wait for nothing: operators use them on servers that have no leader.
+    pub(crate) fn prerequisite(&self, params: &Params) -> Option<Prerequisite> {
+        let reads_state = self.params.contains(&STALE);
+        if reads_state && params::consistency(params) != Ok(Consistency::Linearizable) {
+            return None;
+        }
+        let writes_state = self.verb != Verb::Get && !self.is_of_every_agent;
+        self.needs.or((reads_state || writes_state).then_some(Prerequisite::Cluster))
     }
 
     /// Answers a request; `name` is the value of the path's parameter.

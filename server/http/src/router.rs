@@ -240,6 +240,9 @@ async fn answer(state: &RouterState, mut request: Request) -> Result<Response, E
     }
     match authorise(shared, door, route, params, request, found.name).await? {
         Verdict::Answer(call) => {
+            if let (Some(control), Some(prerequisite)) = (&shared.agent.control, route.prerequisite(&call.params)) {
+                prerequisite.wait_with_election(&**control).await?;
+            }
             let call = match route.home {
                 Home::Requested => call,
                 home => match Box::pin(other_region::to_home(call, home, found.name)).await? {

@@ -1,7 +1,6 @@
 //! Rotating the built-in CA, and securing the cluster.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use async_trait::async_trait;
 use orch_http::Kind;
@@ -10,10 +9,10 @@ use orch_model::StateIndex;
 use orch_model::acl::AclToken;
 use orch_model::enrolment::CertificateAuthority;
 use orch_model::keyring::RootKeyState;
+use orch_state::Command;
 use orch_state::commands::{ChangeAuthority, CloseCluster};
-use orch_state::{Command, Scope, Table};
 
-use super::keyring::{CREATION_TIMEOUT, to_http_error};
+use super::keyring::to_http_error;
 use super::{HttpResult, ServerControlPlane, acl};
 use crate::consensus::Consensus as _;
 use crate::enrolment::authorities::{self, UnusableAuthority};
@@ -28,7 +27,6 @@ impl ClusterSecurity for ServerControlPlane {
     }
 
     async fn close_cluster(&self, token: AclToken) -> HttpResult<StateIndex> {
-        self.wait_for_authority().await;
         let (authority, next) = self.next_authority()?;
         let key = self.node.store().snapshot().active_root_key().map(|key| key.id);
         let key = key.ok_or_else(|| to_http_error(KeyringError::NoKeyring))?;
@@ -54,21 +52,6 @@ impl ClusterSecurity for ServerControlPlane {
 }
 
 impl ServerControlPlane {
-    /// Waits briefly for the built-in CA, which the leader of a new cluster creates last.
-    async fn wait_for_authority(&self) {
-        let (store, scopes) = (self.node.store(), [Scope::Table(Table::Enrolment)]);
-        let deadline = Instant::now() + CREATION_TIMEOUT;
-        while Instant::now() < deadline {
-            let state = store.snapshot();
-            if state.certificate_authority().is_some() {
-                return;
-            }
-            let known = state.scope_index(&scopes[0]);
-            drop(state);
-            store.wait(&scopes, known, deadline).await;
-        }
-    }
-
     /// The index of the current CA, and a newly generated successor.
     fn next_authority(&self) -> HttpResult<(StateIndex, CertificateAuthority)> {
         let state = self.node.store().snapshot();

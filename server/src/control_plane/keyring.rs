@@ -5,14 +5,14 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use orch_http::Kind;
-use orch_http::control::{Forwarding as _, KeyManagement, StateAccess as _};
+use orch_http::control::{Forwarding as _, KeyManagement, Prerequisite, StateAccess as _};
 use orch_model::ids::Secret;
 use orch_model::keyring::{RootKey, RootKeyState, Sealed};
 use orch_model::{RootKeyId, StateIndex, Timestamp};
 use orch_proto::v1::KeyEncryptionKeysMessage;
 use orch_proto::v1::peers_client::PeersClient;
+use orch_state::Command;
 use orch_state::commands::{ChangeRootKeys, FormerKey};
-use orch_state::{Command, RULES_WITH_KEYRING, Scope, Table};
 use tokio::task::spawn_blocking;
 
 use super::{HttpResult, ServerControlPlane};
@@ -20,9 +20,8 @@ use crate::consensus::Consensus;
 use crate::keyring::{KeyEncryptionKey, KeyringError};
 use crate::transport::channels::Purpose;
 
-/// How long a request waits for the keyring and the built-in CA of a new cluster.
-pub(super) const CREATION_TIMEOUT: Duration = Duration::from_secs(5);
-
+/// How long a request tries to give a new key to a majority of the servers.
+const MAJORITY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time that another server has to store a key.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause between two attempts to give others a key.
@@ -58,7 +57,7 @@ fn internal(error: impl std::fmt::Display) -> orch_http::Error {
 #[async_trait]
 impl KeyManagement for ServerControlPlane {
     async fn needs_keys_of_leader(&self) -> bool {
-        self.wait_for_keyring().await;
+        Prerequisite::RootKey.wait(self).await;
         if self.leads() {
             // There is no one else to ask.
             self.keyring.wait_for_services(tokio::time::Instant::now() + DECRYPTION_TIMEOUT).await;
@@ -68,7 +67,7 @@ impl KeyManagement for ServerControlPlane {
     }
 
     async fn wait_for_keys(&self) {
-        self.wait_for_keyring().await;
+        Prerequisite::RootKey.wait(self).await;
         self.keyring.wait_until_usable(tokio::time::Instant::now() + DECRYPTION_TIMEOUT).await;
     }
 
@@ -116,18 +115,6 @@ impl KeyManagement for ServerControlPlane {
 }
 
 impl ServerControlPlane {
-    /// Waits until the leader of a new cluster has created the keyring, unless some servers are too old for one.
-    async fn wait_for_keyring(&self) {
-        let state = self.node.store().snapshot();
-        if state.active_root_key().is_some() || state.rules() < RULES_WITH_KEYRING {
-            return;
-        }
-        let keys = [Scope::Table(Table::RootKeys)];
-        let known = state.scope_index(&keys[0]);
-        drop(state);
-        self.node.store().wait(&keys, known, Instant::now() + CREATION_TIMEOUT).await;
-    }
-
     /// Makes a key-encryption key, and gives it to a majority of the servers before any secret depends on it.
     ///
     /// Servers that were removed or revoked have the former one. `None` if only key management services are used.
@@ -139,7 +126,7 @@ impl ServerControlPlane {
         let (keyring, own) = (Arc::clone(&self.keyring), key.clone());
         let stored = spawn_blocking(move || keyring.add_key_encryption_key(own)).await;
         stored.map_err(internal)?.map_err(to_http_error)?;
-        let deadline = Instant::now() + CREATION_TIMEOUT;
+        let deadline = Instant::now() + MAJORITY_TIMEOUT;
         while !self.hand_over(&key).await {
             if Instant::now() >= deadline {
                 let message =

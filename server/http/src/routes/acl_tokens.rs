@@ -24,7 +24,7 @@ use crate::lenient::field_names;
 use crate::list::{Key, Rows, page, to_value};
 use crate::other_region::authority;
 use crate::query;
-use crate::route::{Access, Home, Route, flag};
+use crate::route::{Access, Home, Prerequisite, Route, flag};
 use crate::write::now;
 
 const SCOPES: [Scope; 2] = [Scope::Table(Table::AclTokens), Scope::Table(Table::AclRoles)];
@@ -48,6 +48,7 @@ pub(crate) fn routes() -> Vec<Route> {
             "Require tokens for requests and new agents from now on; only from a server's own machine, as `/v1/acl/bootstrap`",
             close,
         )
+        .needs(Prerequisite::CertificateAuthority)
         .answers::<ClosedCluster>(),
         Route::get("/v1/acl/tokens", Access::Management, "List tokens", all)
             .lists::<AclTokenListStub>()

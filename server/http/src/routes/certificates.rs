@@ -15,7 +15,7 @@ use crate::call::Call;
 use crate::control::{Consistency, Scope, Table};
 use crate::error::{Error, Kind};
 use crate::query;
-use crate::route::{Access, Level, Route};
+use crate::route::{Access, Level, Prerequisite, Route};
 use crate::routes::forward::{Answerer, to_keyring};
 use crate::write::now;
 
@@ -36,14 +36,14 @@ pub(crate) fn routes() -> Vec<Route> {
             "List the certificate authorities, and the agents that have certificates",
             all,
         )
-        .reads::<ClusterCertificates>(),
+        .needs(Prerequisite::CertificateAuthority).reads::<ClusterCertificates>(),
         Route::put(
             "/v1/orch/certificate-authority/rotate",
             Access::Management,
             "Replace the certificate authority; the agents get new certificates by themselves",
             rotate,
         )
-        .answers::<AuthorityCertificate>(),
+        .needs(Prerequisite::CertificateAuthority).answers::<AuthorityCertificate>(),
         Route::put(
             "/v1/orch/certificates/require",
             Access::Management,
@@ -51,7 +51,7 @@ pub(crate) fn routes() -> Vec<Route> {
             require,
         ),
         Route::put("/v1/orch/join-token", Access::Management, "Create a token with which agents join", create_token)
-            .takes::<JoinTokenRequest>()
+            .needs(Prerequisite::CertificateAuthority).takes::<JoinTokenRequest>()
             .answers::<JoinTokenCreated>(),
         Route::put("/v1/orch/approval/{code}", Access::Management, "Admit one client without a join token", approve),
         Route::put(
@@ -60,7 +60,7 @@ pub(crate) fn routes() -> Vec<Route> {
             "Create a token with which clients join, until it expires",
             introduce,
         )
-        .takes::<ClientIntroductionRequest>()
+        .needs(Prerequisite::CertificateAuthority).takes::<ClientIntroductionRequest>()
         .answers::<ClientIntroduction>(),
         Route::put(
             "/v1/orch/certificate/{agent_id}/revoke",

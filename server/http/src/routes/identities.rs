@@ -19,13 +19,14 @@ use crate::call::Call;
 use crate::control::Consistency;
 use crate::error::Error;
 use crate::ids;
-use crate::route::{Access, Route, text};
+use crate::route::{Access, Prerequisite, Route, text};
 use crate::routes::forward::{Answerer, to_keyring};
 use crate::write::now;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::get("/.well-known/jwks.json", Access::Anyone, "The public keys of workload identities (JWKS)", keys)
+            .needs(Prerequisite::Cluster)
             .answers::<Value>(),
         Route::get(
             "/.well-known/openid-configuration",

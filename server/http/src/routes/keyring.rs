@@ -13,7 +13,7 @@ use crate::control::{Consistency, Scope, Table};
 use crate::error::Error;
 use crate::ids;
 use crate::query;
-use crate::route::{Access, Route, flag, number, text};
+use crate::route::{Access, Prerequisite, Route, flag, number, text};
 use crate::routes::forward::{Answerer, to_keyring};
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -24,6 +24,7 @@ pub(crate) fn routes() -> Vec<Route> {
             "List the root keys, which encrypt variables",
             keys,
         )
+        .needs(Prerequisite::RootKey)
         .reads::<Vec<RootKeyMeta>>(),
         Route::put(
             "/v1/operator/keyring/rotate",

@@ -16,7 +16,7 @@ use crate::call::Call;
 use crate::control::{Consistency, Scope, Table};
 use crate::error::{Error, Kind};
 use crate::query;
-use crate::route::{Access, Level, Route};
+use crate::route::{Access, Level, Prerequisite, Route};
 use crate::write::now;
 
 /// Maximum number of addresses in a request to join.
@@ -33,9 +33,11 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::get("/v1/orch/regions", Access::Node(Level::Read), "List the joined regions with their status", joined)
             .reads::<Vec<RegionStatus>>(),
         Route::put("/v1/orch/regions/join-token", ALL, "Create a token with which one region joins", create_token)
+            .needs(Prerequisite::ServerCertificate)
             .takes::<RegionTokenRequest>()
             .answers::<JoinTokenCreated>(),
         Route::put("/v1/orch/regions/join", ALL, "Join the region that has made a token", join)
+            .needs(Prerequisite::ServerCertificate)
             .takes::<RegionJoinRequest>()
             .answers::<RegionJoined>(),
         Route::delete("/v1/orch/region/{region_name}", ALL, "Remove a joined region, and refuse its servers", remove),

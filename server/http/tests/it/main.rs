@@ -26,6 +26,7 @@ mod logins;
 mod malformed;
 mod monitor;
 mod namespaces_and_pools;
+mod new_cluster;
 mod operator;
 mod overview;
 mod reads;

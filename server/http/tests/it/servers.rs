@@ -15,9 +15,10 @@ use orch_http::control::{
     JobPlanning, Joined, KeyManagement, LeadershipTarget, Operations, PutHostVolume, ServerMembership, StateAccess,
     VolumeManagement, rejected,
 };
-use orch_http::{Body, Consistency, ControlPlane, Error, Request, Response, Scope, View};
+use orch_http::{Body, Consistency, ControlPlane, Error, Request, Response, Scope, Table, View};
 use orch_model::acl::AclToken;
 use orch_model::allocation::{AllocUpdate, ClientStatus, TaskRunState, TaskState};
+use orch_model::enrolment::CertificateAuthority;
 use orch_model::evaluation::{DesiredUpdates, Explanation, NearMiss, Unplaced};
 use orch_model::ids::{PlanId, Secret};
 use orch_model::keyring::{RootKeyState, Sealed};
@@ -32,8 +33,8 @@ use orch_model::{
 use orch_scheduler::SimulatedDrain;
 use orch_scheduler::simulation::{Scenario, Simulation};
 use orch_state::commands::{
-    ApplyPlans, ChangeRootKeys, DeleteHostVolume as DeleteCommand, DeleteStep, DrainRequest, FormCluster, FormerKey,
-    PutHostVolume as PutCommand, RegisterJob, RegisterNode, UpdateAllocs,
+    ApplyPlans, ChangeRootKeys, CreateAuthority, DeleteHostVolume as DeleteCommand, DeleteStep, DrainRequest,
+    FormCluster, FormerKey, PutHostVolume as PutCommand, RegisterJob, RegisterNode, UpdateAllocs,
 };
 use orch_state::{Command, Committed, Entry, RULES, Rejection, Reply, State, apply};
 use parking_lot::Mutex;
@@ -57,6 +58,8 @@ pub struct Servers {
     /// Where the leader is, if this is a follower. It lacks the keys, as one does that has just joined.
     leader: Option<SocketAddr>,
     pub knows_leader: Mutex<bool>,
+    /// Whether the root key and the CA appear as soon as a request waits for them.
+    creates_on_demand: bool,
     /// Number of waits that have ended.
     pub woken: Mutex<usize>,
     /// Requests to the servers beside their state.
@@ -78,14 +81,36 @@ impl Servers {
     /// The same, while the oldest server knows only these rules.
     pub fn with_rules(version: u16) -> Arc<Self> {
         let servers = Self::serving(Arc::new(watch::Sender::new(Arc::default())), None);
-        let cluster_id = ClusterId::from_uuid(Uuid::from_u128(99));
-        servers.write(Command::FormCluster(FormCluster { cluster_id, version }));
+        servers.form(version);
         let node = testing::node(1);
         let node_id = node.clone().build().id;
         let secret_id = Secret::new(NODE_SECRET.to_owned());
         let description = Arc::new(NodeDescription { secret_id, ..node.description() });
         servers.write(Command::RegisterNode(RegisterNode { node_id, description, server: RaftId(1), seed: 1 }));
         Arc::new(servers)
+    }
+
+    /// Servers that have just elected their first leader, which creates nothing by itself.
+    pub fn just_elected() -> Arc<Self> {
+        Arc::new(Self { creates_on_demand: false, ..Self::serving(Arc::new(watch::Sender::new(Arc::default())), None) })
+    }
+
+    pub fn form(&self, version: u16) {
+        let cluster_id = ClusterId::from_uuid(Uuid::from_u128(99));
+        self.write(Command::FormCluster(FormCluster { cluster_id, version }));
+    }
+
+    /// Creates the root key and the CA. Returns the CA.
+    pub fn create_authority(&self) -> CertificateAuthority {
+        let authority = CertificateAuthority {
+            certificate: "root".into(),
+            key: self.seal(b"", b"").unwrap(),
+            predecessors: Vec::new(),
+            created_at: Timestamp(0),
+            create_index: StateIndex(0),
+        };
+        self.write(Command::CreateAuthority(CreateAuthority { authority: authority.clone() }));
+        authority
     }
 
     /// Another server with the same state. `leader` is where the agents' API of this one listens.
@@ -103,6 +128,7 @@ impl Servers {
             state,
             leader,
             knows_leader: Mutex::new(true),
+            creates_on_demand: true,
             woken: Mutex::new(0),
             asked: Mutex::default(),
             agents: Mutex::default(),
@@ -241,6 +267,9 @@ impl StateAccess for Servers {
         Ok(View { state: self.state(), known_leader: *self.knows_leader.lock(), last_contact: Duration::ZERO })
     }
     async fn wait(&self, scopes: &[Scope], after: StateIndex, deadline: Instant) {
+        if self.creates_on_demand && scopes == [Scope::Table(Table::RootKeys), Scope::Table(Table::Enrolment)] {
+            self.create_authority();
+        }
         let mut changes = self.state.subscribe();
         let newer = |state: &Arc<State>| scopes.iter().any(|scope| state.scope_index(scope) > after);
         let came = tokio::time::timeout_at(deadline, changes.wait_for(newer)).await;

@@ -3,14 +3,12 @@
 use std::sync::Arc;
 
 use http::{Method, StatusCode};
-use orch_http::control::KeyManagement as _;
 use orch_http::{Body, Request};
 use orch_model::allocation::ClientStatus;
-use orch_model::enrolment::CertificateAuthority;
 use orch_model::keyring::RootKeyState;
-use orch_model::{Job, RootKeyId, StateIndex, Timestamp, testing};
+use orch_model::{Job, RootKeyId, testing};
 use orch_state::Command;
-use orch_state::commands::{CloseCluster, CreateAuthority};
+use orch_state::commands::CloseCluster;
 use serde_json::json;
 
 use super::servers::{NODE_SECRET, Servers};
@@ -232,14 +230,7 @@ async fn a_launch_of_a_dispatched_job_reads_the_variables_of_the_submitted_job()
 
 /// Secures a cluster whose agents have access control off in their configuration.
 fn close(servers: &Servers) {
-    let authority = CertificateAuthority {
-        certificate: "root".into(),
-        key: servers.seal(b"", b"").unwrap(),
-        predecessors: Vec::new(),
-        created_at: Timestamp(0),
-        create_index: StateIndex(0),
-    };
-    servers.write(Command::CreateAuthority(CreateAuthority { authority: authority.clone() }));
+    let authority = servers.create_authority();
     let state = servers.state();
     let former = (state.certificate_authority().unwrap().create_index, state.active_root_key().unwrap().id);
     servers.write(Command::CloseCluster(Box::new(CloseCluster {

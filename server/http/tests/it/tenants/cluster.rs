@@ -72,6 +72,8 @@ impl Cluster {
         let router = router(&servers);
         // Creates the signing keys, which is too slow to repeat after each reset.
         assert_eq!(get(&router, "/.well-known/jwks.json").await.status, 200);
+        // Otherwise the first read of certificates would count as a write.
+        servers.create_authority();
         let initial = servers.state();
         let mut records = snapshot_records(&initial);
         // A record with both, such as a node with its volumes, belongs to neither.
