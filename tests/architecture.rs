@@ -137,7 +137,7 @@ fn deterministic_crates_have_no_runtime_clock_or_randomness() {
         let used = normal.filter(|dependency| banned.contains(&dependency.name.as_str()));
         wrong.extend(used.map(|dependency| format!("{name} must not depend on {}", dependency.name)));
     }
-    for name in ["orch-model", "orch-state", "orch-scheduler", "orch-admission"] {
+    for name in ["orch-model", "orch-state", "orch-scheduler", "orch-admission", "orch-explain"] {
         let package = metadata.packages.iter().find(|package| package.name.as_str() == name).unwrap();
         let config = fs::read_to_string(package.manifest_path.with_file_name("clippy.toml")).unwrap_or_default();
         for call in ["SystemTime::now", "Instant::now", "Uuid::new_v4", "HashMap", "std::env::var"] {

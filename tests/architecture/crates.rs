@@ -37,6 +37,8 @@ pub(crate) const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-scheduler", &["orch-go-syntax", "orch-model", "orch-state"]),
     // Decides on counts from the state and from reports, as the scheduler decides on nodes.
     ("orch-autoscaler", &["orch-model", "orch-state"]),
+    // Turns the state and the scheduler's findings into the sentences that the API returns.
+    ("orch-explain", &["orch-api", "orch-model", "orch-scheduler", "orch-state"]),
     // An HTTP client of Prometheus. It does not depend on scaling policies.
     ("orch-prometheus", &["orch-http-client", "orch-model"]),
     // The formats of metrics and traces. It names evaluations and jobs, and knows neither the state nor a node.
@@ -69,6 +71,7 @@ pub(crate) const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-autoscaler",
             // When a failed allocation is replaced.
             "orch-scheduler",
+            "orch-explain",
             "orch-node-api",
             "orch-tls",
             "orch-http-server",
@@ -257,6 +260,7 @@ pub(crate) const BANNED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-identity", &["tokio", "openraft"]),
     ("orch-scheduler", &["tokio", "openraft", "rand"]),
     ("orch-autoscaler", &["tokio", "openraft", "rand"]),
+    ("orch-explain", &["tokio", "axum", "rand"]),
     ("orch-client-rules", &["tokio", "rand"]),
     ("orch-api", &["axum"]),
 ];
@@ -309,6 +313,7 @@ pub(crate) const WITHOUT_CYCLES: &[&str] = &[
     "server/admission",
     "server/autoscaler",
     "integrations/acme",
+    "server/explain",
     "server/identity",
     "integrations/kms",
     "integrations/oidc",

@@ -39,15 +39,8 @@ pub fn about(volume: &CsiVolume, secrets: VolumeSecrets, action: VolumeAction) -
 }
 
 pub fn no_controller(plugin: &str) -> CsiFailure {
-    let hint = built_in_hint(plugin);
+    let hint = Protocol::requirements_hint(plugin);
     CsiFailure::undecided(format!("the CSI plugin {plugin:?} has no healthy controller{hint}"))
-}
-
-/// What a node needs for a plugin, if it is built in, as an addition to a sentence.
-pub(crate) fn built_in_hint(plugin: &str) -> String {
-    let hint =
-        |protocol: Protocol| format!(" (it needs an agent as root, and {} in the kernel)", protocol.file_system());
-    Protocol::of_plugin(plugin).map(hint).unwrap_or_default()
 }
 
 /// Sends a request to a node, and waits for the answer of its plugin.

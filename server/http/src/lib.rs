@@ -15,7 +15,6 @@
 pub mod agent;
 pub mod control;
 pub mod csi_calls;
-pub mod reasons;
 pub mod usage_history;
 pub mod volume_calls;
 

@@ -1,7 +1,7 @@
 //! Whatever waits has a reason in `job why`: a group that lacks instances is not called healthy, and says more than its count.
 
 use orch_api::why::JobHealth;
-use orch_http::reasons::{drains, explain_job};
+use orch_explain::{drains, explain_job};
 use orch_model::Timestamp;
 use orch_model::evaluation::EvalStatus;
 use orch_model::job::JobType;

@@ -51,6 +51,13 @@ impl Protocol {
         Self::ALL.into_iter().find(|protocol| protocol.plugin_id() == id)
     }
 
+    /// What a node needs for a plugin that is built in, as an addition to a sentence. Empty for other plugins.
+    pub fn requirements_hint(plugin: &str) -> String {
+        let hint =
+            |protocol: Self| format!(" (it needs an agent as root, and {} in the kernel)", protocol.file_system());
+        Self::of_plugin(plugin).map(hint).unwrap_or_default()
+    }
+
     pub const fn plugin_id(self) -> &'static str {
         match self {
             Self::Nfs => "builtin-nfs",

@@ -13,7 +13,7 @@ use crate::call::Call;
 use crate::control::Consistency;
 use crate::error::Error;
 use crate::route::{Access, Capability, Level, Route};
-use crate::{Response, ids, reasons};
+use crate::{Response, ids};
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
@@ -42,7 +42,7 @@ async fn preview(mut call: Call, path_id: String) -> Result<Response, Error> {
     }
     let simulated = control.simulate_drain(view.state, node_id, drain).await?;
     let acl = call.acl();
-    let moves = reasons::explain_drain(&simulated, drain.deadline, &|namespace| {
+    let moves = orch_explain::explain_drain(&simulated, drain.deadline, &|namespace| {
         acl.allows(namespace.as_str(), &[Capability::ReadJob])
     });
     call.answer(&DrainPreview { moves })

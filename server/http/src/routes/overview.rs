@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use orch_api::overview::{AllocTile, NodeOverview, Overview};
+use orch_explain::NodeLoad;
 use orch_model::allocation::ClientStatus;
 use orch_model::job::JobStatus;
 use orch_model::node::Eligibility;
@@ -15,7 +16,6 @@ use crate::control::{Scope, Table, View};
 use crate::error::Error;
 use crate::natural_order::Natural;
 use crate::params::Read;
-use crate::reasons::{self, NodeLoad};
 use crate::route::{Access, Level, Route, flag, text};
 use crate::{Response, query};
 
@@ -48,19 +48,19 @@ async fn overview(call: Call) -> Result<Response, Error> {
     // After the wait, because permissions may have changed during it.
     let (read, may_read_nodes) = (call.read()?, call.acl().allows_node(Level::Read));
     let mut problems: Vec<_> =
-        (lists_problems && !view.known_leader).then(reasons::leader_problem).into_iter().collect();
+        (lists_problems && !view.known_leader).then(orch_explain::leader_problem).into_iter().collect();
     let rows = if lists_problems { examined_jobs(&view, &read) } else { Vec::new() };
     let mut jobs = BTreeMap::new();
     for (row, explained) in rows.iter().zip(why::explain_jobs(&call, &view, &rows).await?) {
-        problems.extend(reasons::job_problem(&view, &row.job, &explained));
+        problems.extend(orch_explain::job_problem(&view, &row.job, &explained));
         if let Some(health) = explained.health.filter(|_| row.job.parent_id.is_empty()) {
             *jobs.entry(health).or_default() += 1;
         }
     }
     let (mut nodes, allocations) = occupied_nodes(&view, &read);
     if lists_problems && may_read_nodes {
-        problems.extend(nodes.iter().filter_map(|it| reasons::node_problem(it.node, it.load)));
-        problems.extend(view.regions().filter_map(|region| reasons::replication_problem(region)));
+        problems.extend(nodes.iter().filter_map(|it| orch_explain::node_problem(it.node, it.load)));
+        problems.extend(view.regions().filter_map(|region| orch_explain::replication_problem(region)));
     }
     problems.sort_by_key(|(severity, _)| *severity);
     let (only_node, job_part) = (call.params.get("node"), call.params.get("job").to_lowercase());

@@ -10,12 +10,12 @@ use orch_scheduler::simulation::{GroupEffect, Scenario, typical};
 use orch_state::{RULES_WITH_DRAINS, State};
 
 use super::admission;
+use crate::Response;
 use crate::access::denied;
 use crate::call::Call;
 use crate::control::Consistency;
 use crate::error::Error;
 use crate::route::{Access, Capability, Level, Route};
-use crate::{Response, reasons};
 
 /// The most selectors and jobs of one request, together.
 const MAX_CHANGES: usize = 100;
@@ -158,7 +158,7 @@ fn group(state: &State, key: &JobKey, name: &str, effect: &GroupEffect) -> Simul
         stranded: effect.stranded.into(),
         no_room: effect.no_room.into(),
         no_room_before: effect.no_room_before.into(),
-        excluded: failure.map(|(job, why)| reasons::excluded_nodes(state, job, why)).unwrap_or_default(),
+        excluded: failure.map(|(job, why)| orch_explain::excluded_nodes(state, job, why)).unwrap_or_default(),
         node_count: effect.nodes.len() as u64,
         nodes: names.into_iter().take(MAX_NAMES).map(str::to_owned).collect(),
     }

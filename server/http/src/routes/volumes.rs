@@ -211,7 +211,7 @@ fn is_in(wanted: &Namespace, namespace: &Namespace) -> bool {
 pub(super) fn full(view: &View, volume: &HostVolume) -> HostVolumeShape {
     let parts = AllocListParts { resources: false, task_states: false };
     let stub = |alloc: &Arc<orch_model::Allocation>| AllocListStub::of(alloc, &node_name(view, alloc.node_id), parts);
-    let notices = crate::reasons::volume_notices(view, volume);
+    let notices = orch_explain::volume_notices(view, volume);
     HostVolumeShape { notices, ..HostVolumeShape::new(volume, view.users_of_volume(volume).map(stub).collect()) }
 }
 

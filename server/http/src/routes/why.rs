@@ -14,7 +14,7 @@ use crate::control::{Scope, Table, View};
 use crate::error::Error;
 use crate::route::{Access, Level, Route};
 use crate::write::now;
-use crate::{ids, query, reasons};
+use crate::{ids, query};
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
@@ -56,10 +56,10 @@ pub(super) async fn explain_jobs(call: &Call, view: &View, rows: &[&JobRow]) -> 
         let groups = call.agent.control()?.unplaced(view.state.clone(), blocked.clone()).await?;
         unplaced.extend(blocked.into_iter().zip(groups));
     }
-    let (drains, now) = (reasons::drains(view), now());
+    let (drains, now) = (orch_explain::drains(view), now());
     let explain = |row: &&JobRow| {
         let unplaced = unplaced.get(&row.job.key()).map(Vec::as_slice).unwrap_or_default();
-        reasons::explain_job(view, &drains, row, unplaced, now)
+        orch_explain::explain_job(view, &drains, row, unplaced, now)
     };
     Ok(rows.iter().map(explain).collect())
 }
@@ -68,7 +68,7 @@ async fn alloc(call: Call, id: String) -> Result<Response, Error> {
     let id: AllocId = ids::parse(&id, allocations::MISSING)?;
     query::object(&call, &[Scope::Alloc(id)], |view| {
         let alloc = view.alloc(&id).ok_or_else(|| Error::not_found(allocations::MISSING))?;
-        Ok(reasons::explain_alloc(view, alloc, now()))
+        Ok(orch_explain::explain_alloc(view, alloc, now()))
     })
     .await
 }

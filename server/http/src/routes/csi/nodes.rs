@@ -15,7 +15,7 @@ use crate::list::to_value;
 use crate::route::{Access, Route, text};
 use crate::routes::forward::{Answerer, Routed, for_node, to_keyring};
 use crate::routes::workload::permitted_alloc;
-use crate::{Response, csi_calls, ids, query, reasons};
+use crate::{Response, csi_calls, ids, query};
 
 // The messages are those of `orch_model::csi::calls`, which have no schema.
 pub(crate) fn routes_between_agents() -> Vec<Route> {
@@ -86,6 +86,6 @@ fn mount_answer(
         None if alloc.is_terminal() => {
             Ok(MountAnswer::Refused("the allocation has stopped before it got the volume".into()))
         }
-        None => Ok(MountAnswer::Wait(reasons::volume_wait(view, alloc, ask).text)),
+        None => Ok(MountAnswer::Wait(orch_explain::volume_wait(view, alloc, ask).text)),
     }
 }

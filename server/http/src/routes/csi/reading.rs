@@ -20,7 +20,7 @@ use crate::lenient::field_names;
 use crate::list::{Key, Rows, page, to_value};
 use crate::routes::allocations::node_name;
 use crate::routes::volumes::scope_of;
-use crate::{Response, ids, query, reasons};
+use crate::{Response, ids, query};
 
 pub(crate) async fn list(call: Call) -> Result<Response, Error> {
     let node = Some(call.params.get("node_id")).filter(|prefix| !prefix.is_empty()).map(ids::range).transpose()?;
@@ -85,7 +85,7 @@ pub(crate) fn alone(state: &State, volume: &CsiVolume) -> VolumeShape {
 }
 
 fn attachment(view: &View, attachment: &Attachment) -> CsiAttachment {
-    let wait = reasons::attachment_wait(view, attachment).or_else(|| reasons::mount_wait(view, attachment));
+    let wait = orch_explain::attachment_wait(view, attachment).or_else(|| orch_explain::mount_wait(view, attachment));
     let wait = wait.unwrap_or_default();
     CsiAttachment {
         node_id: attachment.node_id.to_string(),

@@ -6,11 +6,11 @@ use orch_model::volume::VolumeState;
 use orch_model::{HostVolume, Node};
 use orch_state::State;
 
-use super::command::{command, short_id, status_command};
-use super::volume_moves::move_of;
+use super::moves::move_of;
+use crate::command::{command, short_id, status_command};
 
 /// The condition of a volume, its move, and then its old copies.
-pub(crate) fn volume_notices(state: &State, volume: &HostVolume) -> Vec<Reason> {
+pub fn volume_notices(state: &State, volume: &HostVolume) -> Vec<Reason> {
     let copies = state.nodes().flat_map(|node| {
         let own = node.described.volume_notices.iter().filter(|it| it.volume == volume.id && !it.kept_until.is_none());
         own.map(|notice| Reason {
@@ -24,7 +24,7 @@ pub(crate) fn volume_notices(state: &State, volume: &HostVolume) -> Vec<Reason> 
 }
 
 /// Why tasks cannot use a volume now, as a clause.
-pub(super) fn condition(state: &State, volume: &HostVolume) -> Option<Reason> {
+pub(crate) fn condition(state: &State, volume: &HostVolume) -> Option<Reason> {
     let reason = |text, command| Some(Reason { text, command, ..Reason::default() });
     let delete = || command("volume delete -force", &volume.namespace, &[&short_id(&volume.id)]);
     let Some(node) = state.node(&volume.node_id) else { return reason("its node was purged".into(), delete()) };
@@ -43,7 +43,7 @@ pub(super) fn condition(state: &State, volume: &HostVolume) -> Option<Reason> {
     }
 }
 
-pub(super) fn reported<'n>(node: &'n Node, volume: &HostVolume) -> Option<&'n str> {
+pub(crate) fn reported<'n>(node: &'n Node, volume: &HostVolume) -> Option<&'n str> {
     let mut notices = node.described.volume_notices.iter();
     notices.find(|it| it.volume == volume.id && it.kept_until.is_none()).map(|it| it.text.as_str())
 }

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use orch_api::why::Reason;
 use orch_model::allocation::{EventKind, TaskRunState};
-use orch_model::csi::{Attachment, AttachmentState, CsiAsk, FENCES_ADVICE};
+use orch_model::csi::{Attachment, AttachmentState, CsiAsk, FENCES_ADVICE, Protocol};
 use orch_model::node::NodeStatus;
 use orch_model::{Allocation, Job, Namespace};
 use orch_state::State;
 use orch_state::csi_fit::{NodeRefusal, VolumeRefusal, has_one_writer, reaches};
 
-use super::command::{command, short_id, status_command};
+use crate::command::{command, short_id, status_command};
 
 fn reason(text: String, command: String) -> Reason {
     Reason { text, command, ..Reason::default() }
@@ -29,7 +29,7 @@ fn detach_command(attachment: &Attachment) -> String {
 }
 
 /// What an attachment waits for, as a part of a sentence; `None` if it is at rest.
-pub(crate) fn attachment_wait(state: &State, attachment: &Attachment) -> Option<Reason> {
+pub fn attachment_wait(state: &State, attachment: &Attachment) -> Option<Reason> {
     let plugin = &state.csi_volume(&attachment.volume)?.plugin_id;
     let has_plugin = state.node(&attachment.node_id).is_some_and(|it| it.described.csi_node_plugin(plugin).is_some());
     let is_failing = !attachment.failure.is_empty();
@@ -75,7 +75,7 @@ pub(crate) fn attachment_wait(state: &State, attachment: &Attachment) -> Option<
 }
 
 /// A notice for the job of a controller that detaches volumes with one writer, until it says whether that is a fence.
-pub(super) fn undeclared_fence(state: &State, job: &Job) -> Option<Reason> {
+pub(crate) fn undeclared_fence(state: &State, job: &Job) -> Option<Reason> {
     let is_needed =
         |id: &str| state.csi_volumes().any(|it| it.plugin_id == id && it.needs_attaching && has_one_writer(it));
     let controllers: BTreeSet<_> =
@@ -88,7 +88,7 @@ pub(super) fn undeclared_fence(state: &State, job: &Job) -> Option<Reason> {
 }
 
 /// Why a node has not mounted a volume that is attached to it, as the tasks that wait for it have reported.
-pub(crate) fn mount_wait(state: &State, attachment: &Attachment) -> Option<Reason> {
+pub fn mount_wait(state: &State, attachment: &Attachment) -> Option<Reason> {
     let prefix = format!("Waiting for volume {}: ", attachment.volume.id);
     state.users_of_attachment(attachment).find_map(|user| {
         let waiting = user.tasks.iter().filter(|task| task.state == TaskRunState::Pending);
@@ -102,7 +102,7 @@ pub(crate) fn mount_wait(state: &State, attachment: &Attachment) -> Option<Reaso
 }
 
 /// Why the node of an allocation may not mount a volume yet. The text follows the name of the volume.
-pub(crate) fn volume_wait(state: &State, alloc: &Allocation, ask: &CsiAsk) -> Reason {
+pub fn volume_wait(state: &State, alloc: &Allocation, ask: &CsiAsk) -> Reason {
     let own = || state.attachment(&ask.key, alloc.node_id).filter(|own| own.serves(ask.usage));
     let Some(attachment) = state.blocking_attachment(&ask.key, alloc.node_id, ask.usage).or_else(own) else {
         let plugin = state.csi_volume(&ask.key).map_or("", |volume| &volume.plugin_id);
@@ -134,14 +134,14 @@ pub(crate) fn volume_wait(state: &State, alloc: &Allocation, ask: &CsiAsk) -> Re
 }
 
 /// The command that ends the wait of an allocation for one of its volumes, if there is one.
-pub(super) fn wait_command(state: &State, alloc: &Allocation) -> Option<String> {
+pub(crate) fn wait_command(state: &State, alloc: &Allocation) -> Option<String> {
     let is_granted = |ask: &CsiAsk| state.granted_attachment(ask, alloc.node_id).is_some();
     let ask = alloc.csi_volumes().find(|ask| !alloc.is_terminal() && !is_granted(ask))?;
     Some(volume_wait(state, alloc, &ask).command).filter(|command| !command.is_empty())
 }
 
 /// Why no node can give a volume to a new allocation of `own_job`, as the end of a sentence.
-pub(super) fn unavailable(state: &State, ask: &CsiAsk, own_job: &orch_model::JobKey) -> Option<Reason> {
+pub(crate) fn unavailable(state: &State, ask: &CsiAsk, own_job: &orch_model::JobKey) -> Option<Reason> {
     let (id, namespace) = (&ask.key.id, &ask.key.namespace);
     let status = command("volume status", namespace, &[id]);
     let volume = match state.usable_volume(ask, None) {
@@ -180,7 +180,7 @@ pub(super) fn unavailable(state: &State, ask: &CsiAsk, own_job: &orch_model::Job
     } else if nodes().any(|verdict| verdict == Err(NodeRefusal::Topology)) {
         Some(reason(format!("no ready node with the plugin {plugin:?} is in a topology of volume {id}"), status))
     } else {
-        let hint = crate::csi_calls::built_in_hint(plugin);
+        let hint = Protocol::requirements_hint(plugin);
         let command = if hint.is_empty() { plugin_status(plugin) } else { "orch node status".to_owned() };
         Some(reason(format!("the plugin {plugin:?} of volume {id} is healthy on no ready node{hint}"), command))
     }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use orch_model::allocation::{ClientStatus, ServiceStatus};
 use orch_model::{Allocation, Job};
 
-use super::cause::running_prestart;
 use super::group::runs_on_every_node;
+use crate::alloc_why::cause::running_prestart;
 
 /// Numbers of allocations that should run. Canaries that run beside the others count in `overdue` and `by_version` only.
 #[derive(Debug, Default)]

@@ -10,17 +10,16 @@ use orch_model::units::Usage;
 use orch_model::{Deployment, Job, Node, Timestamp};
 use orch_state::State;
 
-use super::command::command;
-use super::command::status_command;
-use super::group::{pause_reason, promotion_reason};
-use super::{count, verb};
+use crate::command::{command, status_command};
+use crate::job_why::deployment::{pause_reason, promotion_reason};
+use crate::wording::{count, verb};
 
 /// Share of its CPU or memory, in percent, from which a node counts as full.
 const FULL_PERCENT: u64 = 95;
 
 /// How bad a problem is. The worst comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Severity {
+pub enum Severity {
     NoLeader,
     /// Before the jobs, whose problems it often causes.
     LostNode,
@@ -41,15 +40,15 @@ pub(crate) enum Severity {
 
 /// The allocations of a node that the caller may read.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct NodeLoad {
-    pub(crate) reserved: Usage,
+pub struct NodeLoad {
+    pub reserved: Usage,
     /// Number of allocations that have not ended.
-    pub(crate) live: usize,
+    pub live: usize,
     /// Number of allocations that were lost since the node's status last changed.
-    pub(crate) lost: usize,
+    pub lost: usize,
 }
 
-pub(crate) fn leader_problem() -> (Severity, ClusterProblem) {
+pub fn leader_problem() -> (Severity, ClusterProblem) {
     let problem = ClusterProblem {
         kind: ProblemSubject::Cluster,
         state: "no_leader".to_owned(),
@@ -61,7 +60,7 @@ pub(crate) fn leader_problem() -> (Severity, ClusterProblem) {
 }
 
 /// The problem of a region whose records cannot be replicated here.
-pub(crate) fn replication_problem(region: &Region) -> Option<(Severity, ClusterProblem)> {
+pub fn replication_problem(region: &Region) -> Option<(Severity, ClusterProblem)> {
     let error = region.replication_error.as_ref()?;
     let problem = ClusterProblem {
         kind: ProblemSubject::Cluster,
@@ -74,7 +73,7 @@ pub(crate) fn replication_problem(region: &Region) -> Option<(Severity, ClusterP
 }
 
 /// The problem of a job, or else that of its deployment.
-pub(crate) fn job_problem(state: &State, job: &Job, reasons: &JobReasons) -> Option<(Severity, ClusterProblem)> {
+pub fn job_problem(state: &State, job: &Job, reasons: &JobReasons) -> Option<(Severity, ClusterProblem)> {
     let health = reasons.health?;
     let problem = |kind, reason: Reason| ClusterProblem {
         kind,
@@ -95,7 +94,7 @@ pub(crate) fn job_problem(state: &State, job: &Job, reasons: &JobReasons) -> Opt
                 Some(active) if active.status == DeploymentStatus::Paused => pause_reason(active),
                 Some(active) if awaits_promotion(active) => promotion_reason(active),
                 Some(_) | None => {
-                    let reason = super::volumes::undeclared_fence(state, job)?;
+                    let reason = crate::volumes::csi::undeclared_fence(state, job)?;
                     return Some((Severity::UndeclaredFence, problem(ProblemSubject::Job, reason)));
                 }
             };
@@ -122,7 +121,7 @@ fn awaits_promotion(deployment: &Deployment) -> bool {
         && with_canaries.all(GroupRollout::has_enough_healthy)
 }
 
-pub(crate) fn node_problem(node: &Node, load: NodeLoad) -> Option<(Severity, ClusterProblem)> {
+pub fn node_problem(node: &Node, load: NodeLoad) -> Option<(Severity, ClusterProblem)> {
     let (severity, state, text) = match (node.status, node.drain) {
         (NodeStatus::Down, _) => lost_node(node, "Down", "had", load.live + load.lost),
         (NodeStatus::Disconnected, _) => lost_node(node, "Disconnected", "has", load.live + load.lost),

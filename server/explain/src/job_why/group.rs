@@ -1,27 +1,31 @@
-//! Why a group of a job is in its present state.
+//! The lines of `orch job why` about one group, and its health.
+//!
+//! A new line is a method `add_…` of [`Group`], in the file of its subject beside this one, and its call in
+//! [`Group::add_progress`]. Its [`Weight`] decides where it stands.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use orch_api::AllocMetric;
-use orch_api::why::{Cause, ExcludedNodes, GroupReasons, JobHealth, NearMiss, Reason, VersionCount};
-use orch_model::allocation::{ClientStatus, StopReason};
-use orch_model::deployment::{AnalysisProgress, DeploymentStatus, GroupRollout, Rollback};
+use orch_api::why::{Cause, ExcludedNodes, GroupReasons, JobHealth, Reason, VersionCount};
+use orch_model::allocation::ClientStatus;
+use orch_model::deployment::DeploymentStatus;
 use orch_model::evaluation::Unplaced;
-use orch_model::job::{HealthCheck, JobType, TaskGroup, TaskWindows};
-use orch_model::progress::Gate;
-use orch_model::{Allocation, Deployment, Job, Nanos, Timestamp};
+use orch_model::job::{JobType, TaskGroup, TaskWindows};
+use orch_model::{Allocation, Deployment, Job, Timestamp};
 use orch_state::State;
 
-use super::attributes::unknown_attribute;
-use super::cause::ProblemKind;
-use super::command::{command, short_id};
 use super::dependencies::Standing;
+use super::deployment::late_reason;
 use super::drain::Drains;
 use super::failures::Failure;
+use super::placement::near_miss;
 use super::tally::Tally;
-use super::{Reasons, Weight, count, job_name, verb};
+use crate::alloc_why::cause::ProblemKind;
+use crate::command::command;
+use crate::reasons::{Reasons, Weight};
+use crate::wording::{count, verb};
 
 /// A group with everything that explains its state.
 pub(super) struct Group<'s> {
@@ -202,7 +206,7 @@ impl Group<'_> {
     fn add_stand_ins(&self, reasons: &mut Reasons) {
         let mut by_cause = BTreeMap::<_, usize>::new();
         for alloc in &self.allocs {
-            super::alloc::runs_on(self.state, alloc)
+            crate::alloc_why::runs_on(self.state, alloc)
                 .into_iter()
                 .for_each(|cause| *by_cause.entry(cause).or_default() += 1);
         }
@@ -228,76 +232,6 @@ impl Group<'_> {
             && is_idle()
     }
 
-    fn add_unplaced(&self, reasons: &mut Reasons) {
-        let Some(unplaced) = self.unplaced else { return };
-        let number = unplaced.count as usize;
-        if let Some(exceeded) = unplaced.explanation.quota_exhausted.first() {
-            let namespace = self.job.namespace.as_str();
-            let text = format!(
-                "{} {} for the quota of namespace {namespace:?}: {exceeded}",
-                count(number, "allocation"),
-                verb(number, "waits", "wait")
-            );
-            return reasons.add(Weight::Stuck, text, Timestamp::NONE);
-        }
-        let mut text = match number {
-            0 => "No node can run the group".to_owned(),
-            _ => format!("{} {} no node", count(number, "allocation"), verb(number, "has", "have")),
-        };
-        if let Some(Reason { text: cause, command, until }) = self.unreachable_volume() {
-            return reasons.push(Weight::Stuck, Reason { text: format!("{text}: {cause}"), command, until });
-        }
-        match self.excluded.first() {
-            Some(most) => {
-                let nodes = usize::try_from(most.nodes).unwrap_or(usize::MAX);
-                text.push_str(&format!(": {} on {}", most.reason, count(nodes, "node")));
-            }
-            None => text.push_str(&format!(": there are no nodes in node pool {:?}", self.job.node_pool)),
-        }
-        let nodes = self.state.nodes().map(|node| &*node.described);
-        if let Some(unknown) = self.excluded.first().and_then(|most| unknown_attribute(nodes, &most.reason)) {
-            text.push_str(&format!("; {unknown}"));
-        } else if let Some(nearest) = unplaced.near_misses.first() {
-            let nodes = count(nearest.nodes as usize, "node");
-            text.push_str(&format!("; it would fit on {nodes} {}", near_miss(nearest).change));
-        }
-        reasons.add(Weight::Stuck, text, Timestamp::NONE);
-    }
-
-    /// Why a group lacks allocations for the sake of another group.
-    fn add_other_groups(&self, reasons: &mut Reasons) {
-        let wanted = self.allocs.iter().filter(|alloc| !alloc.is_terminal() || alloc.has_finished());
-        if self.unplaced.is_some() || self.runs_on_every_node() || wanted.count() >= self.desired() {
-            return;
-        }
-        if self.waits_for_others {
-            let text = "The job has all_at_once, so this group waits until the others have nodes";
-            reasons.add(Weight::Waiting, text.to_owned(), Timestamp::NONE);
-        }
-        let of_others = self.deployment.filter(|deployment| !deployment.groups.contains_key(&self.spec.name));
-        if let Some(deployment) = of_others.filter(|deployment| deployment.halts(self.spec, &Gate::Open)) {
-            let text = format!("No allocation is added, because deployment {} is {}", deployment.id, deployment.status);
-            reasons.add(Weight::Waiting, text, Timestamp::NONE);
-        }
-    }
-
-    /// Allocations that were evicted for other jobs and wait for a node.
-    fn add_evicted(&self, reasons: &mut Reasons) {
-        if self.unplaced.is_none() {
-            return;
-        }
-        let is_waiting =
-            |alloc: &&&Arc<Allocation>| alloc.stop_reason == Some(StopReason::Preempted) && alloc.next.is_none();
-        let mut evicted: BTreeMap<String, usize> = BTreeMap::new();
-        for alloc in self.allocs.iter().filter(is_waiting) {
-            *evicted.entry(job_name(self.state, alloc.preempted_by())).or_default() += 1;
-        }
-        for (job, number) in evicted {
-            let text = format!("{} {} evicted for {job}", count(number, "allocation"), verb(number, "was", "were"));
-            reasons.add(Weight::Stuck, text, Timestamp::NONE);
-        }
-    }
-
     /// Allocations that wait for the hours of their schedule, or for a user.
     fn add_paused(&self, reasons: &mut Reasons, paused: usize) {
         let windows =
@@ -309,80 +243,6 @@ impl Group<'_> {
         let by = if next.is_some() { "by its schedule" } else { "by a user" };
         let text = format!("{} {} paused {by}", count(paused, "allocation"), verb(paused, "is", "are"));
         reasons.add(Weight::Normal, text, next.unwrap_or(Timestamp::NONE));
-    }
-
-    fn add_rollout(&self, reasons: &mut Reasons) {
-        let Some(deployment) = self.deployment else { return };
-        // A deployment that has ended does not hear that a gate has opened.
-        let is_open =
-            self.state.job_row(&self.job.key()).is_none_or(|row| row.progress.gate(&self.spec.name).is_open());
-        let Some(rollout) = deployment.groups.get(&self.spec.name).filter(|_| is_open) else { return };
-        let id = deployment.id;
-        match deployment.status {
-            DeploymentStatus::Paused => reasons.push(Weight::Stuck, pause_reason(deployment)),
-            DeploymentStatus::Failed if self.has_recovered => {
-                let text = format!("Deployment {id}: {}; its allocations are ready now", deployment.description());
-                let command = command("job retry", &self.job.namespace, &[self.job.id.as_str()]);
-                reasons.push(Weight::Stuck, Reason { text, command, ..Reason::default() });
-            }
-            DeploymentStatus::Failed => {
-                let text = format!("Deployment {id}: {}", deployment.description());
-                let command = command("deployment status", &self.job.namespace, &[&short_id(&id)]);
-                reasons.push(Weight::Stuck, Reason { text, command, ..Reason::default() });
-            }
-            DeploymentStatus::Running if !rollout.has_enough_healthy() => {
-                reasons.add(
-                    Weight::Waiting,
-                    healthy_so_far(rollout, deployment.job.version),
-                    rollout.require_progress_by,
-                );
-            }
-            DeploymentStatus::Running if let Some(analysis) = analysed(rollout) => {
-                let (step, steps, share) = (analysis.step + 1, analysis.shares.len(), analysis.share());
-                let text = format!(
-                    "The canaries are judged by their traffic: step {step} of {steps}, with {share}% of the requests"
-                );
-                let settings = self.spec.canary_analysis();
-                let interval = settings.and_then(|it| it.interval).unwrap_or_default();
-                let needed = settings.and_then(|it| it.min_requests).unwrap_or_default();
-                let has_deadline = !analysis.since.is_none() && rollout.progress_deadline > Nanos::ZERO;
-                let deadline = has_deadline.then(|| analysis.since.plus(rollout.progress_deadline.max(interval)));
-                let text = format!("{text}, for {interval} and until they have had {needed} requests");
-                reasons.add(Weight::Waiting, text, deadline.unwrap_or_default());
-            }
-            DeploymentStatus::Running if rollout.needs_promotion() && !rollout.auto_promote => {
-                reasons.push(Weight::Stuck, promotion_reason(deployment));
-            }
-            DeploymentStatus::Running | DeploymentStatus::Successful | DeploymentStatus::Cancelled => {}
-        }
-    }
-
-    /// How the running deployment ends without progress, if an allocation of the group is unhealthy.
-    fn failing_deployment(&self) -> Option<Reason> {
-        let deployment = self.deployment.filter(|deployment| deployment.status == DeploymentStatus::Running)?;
-        let rollout = deployment.groups.get(&self.spec.name).filter(|rollout| !rollout.has_enough_healthy())?;
-        let is_manual = self.spec.update.as_ref().is_some_and(|update| update.health() == Some(HealthCheck::Manual));
-        if is_manual || rollout.progress_deadline <= Nanos::ZERO || self.unhealthy_in_deployment().is_none() {
-            return None;
-        }
-        let then = match self.state.rollback_of(deployment) {
-            Rollback::To(version) => format!("version {version} is restored"),
-            Rollback::Proven(version) => format!("version {version} stays on the nodes where it works"),
-            Rollback::None | Rollback::SameSpec(_) | Rollback::NoStable => "nothing is reverted".to_owned(),
-        };
-        Some(Reason {
-            text: format!("Without progress, the deployment fails at its deadline, and {then}"),
-            until: rollout.require_progress_by.into(),
-            command: command("deployment fail", &self.job.namespace, &[&short_id(&deployment.id)]),
-        })
-    }
-
-    /// An allocation that should run, and that the running deployment has found unhealthy.
-    fn unhealthy_in_deployment(&self) -> Option<&Allocation> {
-        let deployment = self.deployment.filter(|deployment| deployment.status == DeploymentStatus::Running)?;
-        let mut current = self.allocs.iter().filter(|alloc| alloc.next.is_none() && !alloc.desired.is_stop());
-        let is_unhealthy = |alloc: &Allocation| alloc.is_unhealthy() || alloc.client_status == ClientStatus::Failed;
-        current.find(|alloc| alloc.deployment_id == Some(deployment.id) && is_unhealthy(alloc)).map(|alloc| &***alloc)
     }
 
     fn add_normal(&self, reasons: &mut Reasons) {
@@ -412,51 +272,4 @@ impl Group<'_> {
 
 pub(super) fn runs_on_every_node(job: &Job) -> bool {
     matches!(job.kind(), Some(JobType::System | JobType::Sysbatch))
-}
-
-fn late_reason(alloc: &Allocation) -> Reason {
-    let id = short_id(&alloc.id);
-    Reason {
-        text: format!(
-            "Allocation {id} was not healthy in time, and its deployment cannot succeed until it is replaced"
-        ),
-        command: command("alloc stop", &alloc.job.namespace, &[&id]),
-        ..Reason::default()
-    }
-}
-
-fn analysed(rollout: &GroupRollout) -> Option<&AnalysisProgress> {
-    rollout.analysis.as_ref().filter(|_| rollout.needs_promotion())
-}
-
-/// The reason of a deployment whose canaries wait for a user.
-pub(super) fn promotion_reason(deployment: &Deployment) -> Reason {
-    Reason {
-        text: format!("The canaries are healthy and wait for the promotion of deployment {}", deployment.id),
-        command: command("deployment promote", &deployment.job_key().namespace, &[&short_id(&deployment.id)]),
-        ..Reason::default()
-    }
-}
-
-pub(super) fn pause_reason(deployment: &Deployment) -> Reason {
-    Reason {
-        text: format!("Deployment {} is paused until it is resumed", deployment.id),
-        command: command("deployment resume", &deployment.job_key().namespace, &[&short_id(&deployment.id)]),
-        ..Reason::default()
-    }
-}
-
-/// How many allocations of a running deployment are healthy.
-fn healthy_so_far(rollout: &GroupRollout, version: u64) -> String {
-    let (wanted, what) = if rollout.needs_promotion() {
-        (rollout.desired_canaries, "canaries")
-    } else {
-        (rollout.desired_total, "allocations")
-    };
-    format!("{} of {wanted} {what} of version {version} are healthy", rollout.healthy)
-}
-
-fn near_miss(near_miss: &orch_model::evaluation::NearMiss) -> NearMiss {
-    let change = near_miss.change.replacen("if they ", verb(near_miss.nodes as usize, "if it ", "if they "), 1);
-    NearMiss { change, nodes: u64::from(near_miss.nodes) }
 }

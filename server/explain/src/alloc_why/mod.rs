@@ -1,4 +1,4 @@
-//! Why an allocation is in its present state.
+//! `orch alloc why`: why an allocation is in its present state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,11 +11,15 @@ use orch_model::node::NodeStatus;
 use orch_model::{AllocId, Allocation, Timestamp};
 use orch_state::State;
 
-use super::cause::problem_of;
-use super::{Reasons, Weight, count, excluded, job_name};
+pub(crate) mod cause;
+
+use self::cause::problem_of;
+use crate::excluded_nodes::excluded;
+use crate::reasons::{Reasons, Weight};
+use crate::wording::{count, job_name};
 
 /// The reasons of an allocation.
-pub(crate) fn explain_alloc(state: &State, alloc: &Allocation, now: Timestamp) -> AllocReasons {
+pub fn explain_alloc(state: &State, alloc: &Allocation, now: Timestamp) -> AllocReasons {
     let mut reasons = Reasons::default();
     let problem = problem_of(alloc, now).map(|problem| problem.with_volume_command(state, alloc));
     if let Some(problem) = &problem {
@@ -70,7 +74,7 @@ fn add_end(state: &State, alloc: &Allocation, reasons: &mut Reasons) {
 }
 
 /// Why an allocation still runs that an update has stopped, unless it is only stopping.
-pub(super) fn runs_on(state: &State, alloc: &Allocation) -> Option<String> {
+pub(crate) fn runs_on(state: &State, alloc: &Allocation) -> Option<String> {
     let next = alloc.next.filter(|_| alloc.may_stand_in()).and_then(|next| state.alloc(&next));
     match alloc.tasks.iter().find_map(|task| task.hold.as_ref()).filter(|_| alloc.may_stand_in()) {
         Some(hold) => Some(format!("because a task holds off the update: {}", hold.reason)),

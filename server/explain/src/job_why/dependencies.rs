@@ -6,8 +6,8 @@ use orch_model::progress::Gate;
 use orch_scheduler::dependencies::{GroupStatus, Targets, Verdict, deadline, listed_per_group};
 use orch_state::{JobRow, State};
 
-use super::Weight;
-use super::command::command;
+use crate::command::command;
+use crate::reasons::Weight;
 
 /// The place of a group among the dependencies of its job.
 #[derive(Debug, Default)]

@@ -3,9 +3,10 @@
 use orch_api::why::Reason;
 use orch_model::{Allocation, Node};
 
-use super::command::command;
 use super::group::Group;
-use super::{Reasons, Weight, count, verb};
+use crate::command::command;
+use crate::reasons::{Reasons, Weight};
+use crate::wording::{count, verb};
 
 impl Group<'_> {
     pub(super) fn add_loopback_notice(&self, reasons: &mut Reasons) {

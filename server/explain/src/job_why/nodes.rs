@@ -8,9 +8,11 @@ use orch_model::node::NodeStatus;
 use orch_model::volume::{VolumeAsk, VolumeCapability, VolumeState};
 use orch_model::{Node, Timestamp};
 
-use super::command::{command, short_id, status_command};
 use super::group::Group;
-use super::{Reasons, Weight, count, verb};
+use crate::command::{command, short_id, status_command};
+use crate::excluded_nodes::unavailability;
+use crate::reasons::{Reasons, Weight};
+use crate::wording::{count, verb};
 
 /// Instances without a node whose volumes are looked up. Each lookup visits all nodes.
 const MAX_INSTANCES: usize = 8;
@@ -30,7 +32,7 @@ impl Group<'_> {
         let mut asks = vacant.clone().flat_map(|index| self.state.volume_asks(&key, self.spec, index));
         let mut csi = vacant.flat_map(|index| self.spec.csi_volumes(&key.namespace, index));
         asks.find_map(|ask| self.unreachable(&ask))
-            .or_else(|| csi.find_map(|ask| super::volumes::unavailable(self.state, &ask, &key)))
+            .or_else(|| csi.find_map(|ask| crate::volumes::csi::unavailable(self.state, &ask, &key)))
     }
 
     fn unreachable(&self, ask: &VolumeAsk) -> Option<Reason> {
@@ -40,7 +42,7 @@ impl Group<'_> {
         let is_drained =
             |node| self.state.node(&node).is_some_and(|node| node.status == NodeStatus::Ready && !node.is_ready());
         let leaving = volumes.find(|it| it.name == ask.source && (it.mobility.is_closed() || is_drained(it.node_id)));
-        if let Some((_, reason)) = leaving.and_then(|volume| super::volume_moves::move_of(self.state, volume)) {
+        if let Some((_, reason)) = leaving.and_then(|volume| crate::volumes::moves::move_of(self.state, volume)) {
             return Some(reason);
         }
         let ready = holders.iter().filter(|node| node.is_ready());
@@ -74,7 +76,7 @@ impl Group<'_> {
             other.source == *name && !ask.read_only && !other.read_only && is_exclusive
         };
         let text = if volume.state != VolumeState::Ready {
-            let cause = super::volume_notices::condition(self.state, volume).map(|it| format!(": {}", it.text));
+            let cause = crate::volumes::notices::condition(self.state, volume).map(|it| format!(": {}", it.text));
             format!("volume {name} is {}{}", volume.state, cause.unwrap_or_default())
         } else if !volume.capabilities.contains(&ask.capability) {
             let offered = volume.capabilities.iter().map(modes).collect::<Vec<_>>().join(" or ");
@@ -114,7 +116,7 @@ impl Group<'_> {
             let text = format!(
                 "Volume {}: {}",
                 volume.name,
-                super::volume_notices::reported(self.state.node(&volume.node_id)?, volume)?
+                crate::volumes::notices::reported(self.state.node(&volume.node_id)?, volume)?
             );
             let command = command("volume status", &volume.namespace, &[&short_id(&volume.id)]);
             Some(Reason { text, command, ..Reason::default() })
@@ -171,16 +173,5 @@ impl Group<'_> {
             text += &format!("; volume {} is on node {:?}", volume.name, node.described.name);
         }
         reasons.add(Weight::Waiting, text, Timestamp::NONE);
-    }
-}
-
-/// Why a node that is not ready takes no allocations.
-pub(super) fn unavailability(node: &Node) -> &'static str {
-    match node.status {
-        NodeStatus::Down => "down",
-        NodeStatus::Disconnected => "disconnected",
-        NodeStatus::Initializing => "initializing",
-        NodeStatus::Ready if node.drain.is_some() => "being drained",
-        NodeStatus::Ready => "ineligible",
     }
 }

@@ -9,10 +9,10 @@ use orch_model::evaluation::{EvalStatus, Trigger};
 use orch_model::{Allocation, Nanos, Timestamp};
 use orch_scheduler::reconcile::reschedule_due;
 
-use super::cause::{Problem, ProblemKind, problem_of};
 use super::group::Group;
 use super::warm_up::is_warming_up;
-use super::{count, verb};
+use crate::alloc_why::cause::{Problem, ProblemKind, problem_of};
+use crate::wording::{count, verb};
 
 /// Different problems of a group that are named.
 const MAX_FAILURES: usize = 5;

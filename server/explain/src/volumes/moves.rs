@@ -5,11 +5,11 @@ use orch_model::HostVolume;
 use orch_model::volume::MovePhase;
 use orch_state::State;
 
-use super::Weight;
-use super::command::{command, short_id};
+use crate::command::{command, short_id};
+use crate::reasons::Weight;
 
 /// The move in progress, or else why the last has not taken place.
-pub(super) fn move_of(state: &State, volume: &HostVolume) -> Option<(Weight, Reason)> {
+pub(crate) fn move_of(state: &State, volume: &HostVolume) -> Option<(Weight, Reason)> {
     let (name, id) = (&volume.name, short_id(&volume.id));
     let reason = |text, command| Reason { text, command, ..Reason::default() };
     let status = command("volume status", &volume.namespace, &[&id]);

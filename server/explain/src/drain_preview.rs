@@ -9,9 +9,9 @@ use orch_model::{Allocation, JobKey, Namespace};
 use orch_scheduler::{DrainEffect, SimulatedDrain};
 use orch_state::State;
 
-use super::drain::obstacle;
-use super::job::excluded_nodes;
-use super::{count, verb};
+use crate::excluded_nodes::excluded_nodes;
+use crate::job_why::drain::obstacle;
+use crate::wording::{count, verb};
 
 /// Allocations of a group with the same kind of effect.
 struct Alike<'d> {
@@ -20,7 +20,7 @@ struct Alike<'d> {
 }
 
 /// The allocations in the namespaces that `is_visible` accepts, by job, group and effect.
-pub(crate) fn explain_drain(
+pub fn explain_drain(
     drain: &SimulatedDrain,
     deadline: DrainDeadline,
     is_visible: &dyn Fn(&Namespace) -> bool,

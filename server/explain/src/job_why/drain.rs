@@ -9,14 +9,15 @@ use orch_model::{Allocation, NodeId, Timestamp};
 use orch_scheduler::drain::{AwaitedAlloc, awaited_by_drain, follows_volume};
 use orch_state::State;
 
-use super::cause::problem_of;
-use super::command::short_id;
 use super::group::Group;
-use super::volume_moves::move_of;
-use super::{Weight, count, verb};
+use crate::alloc_why::cause::problem_of;
+use crate::command::short_id;
+use crate::reasons::Weight;
+use crate::volumes::moves::move_of;
+use crate::wording::{count, verb};
 
 /// The drains in progress. Few nodes have one, so a lookup here is cheaper than one among all nodes.
-pub(crate) type Drains = BTreeMap<NodeId, Drain>;
+pub type Drains = BTreeMap<NodeId, Drain>;
 
 pub fn drains(state: &State) -> Drains {
     state.nodes().filter_map(|node| Some((node.id, node.drain?))).collect()
@@ -98,7 +99,7 @@ impl Group<'_> {
 }
 
 /// Why no other node takes an allocation of a draining node.
-pub(super) fn obstacle(state: &State, alloc: &Allocation, excluded: &[ExcludedNodes]) -> String {
+pub(crate) fn obstacle(state: &State, alloc: &Allocation, excluded: &[ExcludedNodes]) -> String {
     let others = || state.nodes().filter(|node| node.id != alloc.node_id);
     let is_elsewhere = |name: &str| others().any(|node| node.described.host_volumes.contains_key(name));
     if let Some(volume) = alloc.host_volumes().find(|volume| !is_elsewhere(&volume.source)) {

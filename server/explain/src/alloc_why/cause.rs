@@ -5,8 +5,8 @@ use orch_model::allocation::{EventKind, TaskEvent, TaskRunState, TaskState, Term
 use orch_model::job::{LifecycleKind, Task};
 use orch_model::{Allocation, Nanos, Timestamp};
 
-use super::command::{command, short_id};
-use super::count;
+use crate::command::{command, short_id};
+use crate::wording::count;
 
 /// Characters of a message that fit a few lines of a terminal. The task's events have all of it.
 const MAX_CHARS: usize = 300;
@@ -16,15 +16,15 @@ const PRESTART_GRACE: Nanos = Nanos::from_secs(5);
 
 /// Why an allocation does not serve.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Problem {
-    pub(super) kind: ProblemKind,
-    pub(super) cause: Cause,
+pub(crate) struct Problem {
+    pub(crate) kind: ProblemKind,
+    pub(crate) cause: Cause,
     /// When the task starts again, by its node's clock.
-    pub(super) restart_at: Option<Timestamp>,
+    pub(crate) restart_at: Option<Timestamp>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum ProblemKind {
+pub(crate) enum ProblemKind {
     /// A task cannot start, or has ended.
     Task,
     /// A check fails, or the allocation has missed its deadline.
@@ -37,8 +37,10 @@ pub(super) enum ProblemKind {
 
 impl Problem {
     /// Names the command that ends a wait for a CSI volume, which the events of the task do not have.
-    pub(super) fn with_volume_command(mut self, state: &orch_state::State, alloc: &Allocation) -> Self {
-        if let Some(command) = super::volumes::wait_command(state, alloc).filter(|_| self.kind == ProblemKind::Data) {
+    pub(crate) fn with_volume_command(mut self, state: &orch_state::State, alloc: &Allocation) -> Self {
+        if let Some(command) =
+            crate::volumes::csi::wait_command(state, alloc).filter(|_| self.kind == ProblemKind::Data)
+        {
             self.cause.command = command;
         }
         self
@@ -46,7 +48,7 @@ impl Problem {
 }
 
 /// The most telling problem of an allocation.
-pub(super) fn problem_of(alloc: &Allocation, now: Timestamp) -> Option<Problem> {
+pub(crate) fn problem_of(alloc: &Allocation, now: Timestamp) -> Option<Problem> {
     let all = alloc.task_group()?.tasks.iter().zip(&*alloc.tasks);
     // A failed task comes first: the others were stopped because of it.
     let mut tasks = all.clone().filter(|(_, state)| state.failed).chain(all.filter(|(_, state)| !state.failed));
@@ -184,7 +186,7 @@ fn missing_image(message: &str) -> Option<String> {
 }
 
 /// The running prestart task whose end the main tasks wait for.
-pub(super) fn running_prestart(alloc: &Allocation) -> Option<(&Task, &TaskState)> {
+pub(crate) fn running_prestart(alloc: &Allocation) -> Option<(&Task, &TaskState)> {
     let mut tasks = alloc.task_group().filter(|_| !alloc.is_terminal())?.tasks.iter().zip(&*alloc.tasks);
     tasks.find(|(task, state)| {
         state.state == TaskRunState::Running

@@ -1,22 +1,35 @@
-//! Why a job is in its present state.
+//! `orch job why`: the summary and the health of a job. The lines about each of its groups are collected in [`group`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use orch_api::why::{ExcludedNodes, JobHealth, JobReasons, NamedNode, Reason};
+use orch_api::why::{JobHealth, JobReasons, Reason};
 use orch_model::deployment::DeploymentReason;
-use orch_model::evaluation::{EvalStatus, Explanation, Unplaced};
+use orch_model::evaluation::{EvalStatus, Unplaced};
 use orch_model::job::{JobStatus, TaskGroup};
-use orch_model::{Allocation, Deployment, Job, Node, Timestamp};
+use orch_model::{Allocation, Deployment, Job, Timestamp};
 use orch_scheduler::dependencies::Targets;
 use orch_state::{JobRow, State};
 
-use super::dependencies::Standing;
-use super::drain::Drains;
-use super::group::{ExplainedGroup, Group};
-use super::nodes::unavailability;
-use super::tally::Tally;
-use super::{Weight, excluded};
+mod attributes;
+mod dependencies;
+pub(crate) mod deployment;
+pub(crate) mod drain;
+mod failures;
+mod group;
+mod loopback;
+mod nodes;
+mod placement;
+mod tally;
+mod warm_up;
+
+use self::dependencies::Standing;
+use self::drain::Drains;
+use self::group::{ExplainedGroup, Group};
+use self::tally::Tally;
+use crate::excluded_nodes::excluded;
+use crate::excluded_nodes::{examples, unavailable_nodes};
+use crate::reasons::Weight;
 
 /// The health of a job, and its reasons; `unplaced` are its groups that lack nodes.
 pub fn explain_job<'s>(
@@ -157,31 +170,4 @@ fn allocs_by_group<'s>(state: &'s State, job: &Job) -> BTreeMap<&'s str, Vec<&'s
         groups.entry(alloc.group_name()).or_default().push(alloc);
     }
     groups
-}
-
-/// The nodes that a placement of `job` could not use, by reason.
-pub(crate) fn excluded_nodes(state: &State, job: &Job, explanation: &Explanation) -> Vec<ExcludedNodes> {
-    excluded(explanation, &unavailable_nodes(state, job), &|_| Vec::new())
-}
-
-/// The number of nodes in the job's pool that take no allocations, by reason.
-fn unavailable_nodes(state: &State, job: &Job) -> BTreeMap<&'static str, u32> {
-    let mut unavailable = BTreeMap::new();
-    for node in unready_in_pool(state, job) {
-        *unavailable.entry(unavailability(node)).or_default() += 1;
-    }
-    unavailable
-}
-
-fn unready_in_pool<'s>(state: &'s State, job: &'s Job) -> impl Iterator<Item = &'s Arc<Node>> {
-    let is_in_pool = |pool: &str| matches!(job.node_pool.as_str(), "" | "all") || job.node_pool == pool;
-    state.nodes().filter(move |node| !node.is_ready() && is_in_pool(&node.described.node_pool))
-}
-
-/// Some of the nodes that are excluded for `reason`.
-fn examples(state: &State, job: &Job, unplaced: &Unplaced, reason: &str) -> Vec<NamedNode> {
-    let ready = unplaced.examples.get(reason).into_iter().flatten().filter_map(|id| state.node(id));
-    let unready = unready_in_pool(state, job).filter(|node| unavailability(node) == reason);
-    let named = |node: &Arc<Node>| NamedNode { id: node.id.to_string(), name: node.described.name.clone() };
-    ready.chain(unready).take(Unplaced::MAX_EXAMPLES).map(named).collect()
 }

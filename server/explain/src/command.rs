@@ -3,19 +3,19 @@
 use orch_model::{Namespace, Node};
 
 /// `orch VERB ARGUMENTS`, for an object in `namespace`.
-pub(super) fn command(verb: &str, namespace: &Namespace, arguments: &[&str]) -> String {
+pub(crate) fn command(verb: &str, namespace: &Namespace, arguments: &[&str]) -> String {
     let flag = format!("-namespace={namespace}");
     let flag = (namespace.as_str() != "default").then_some(flag.as_str());
     let words: Vec<_> = flag.into_iter().chain(arguments.iter().copied()).map(quoted).collect();
     format!("orch {verb} {}", words.join(" "))
 }
 
-pub(super) fn status_command(node: &Node) -> String {
+pub(crate) fn status_command(node: &Node) -> String {
     format!("orch node status {}", short_id(&node.id))
 }
 
 /// The start of an ID, as the tables of the command line show it.
-pub(super) fn short_id(id: &dyn std::fmt::Display) -> String {
+pub(crate) fn short_id(id: &dyn std::fmt::Display) -> String {
     id.to_string().chars().take(8).collect()
 }
 

@@ -1,0 +1,129 @@
+//! How far the deployment of a group has come, and what it waits for.
+
+use orch_api::why::Reason;
+use orch_model::allocation::ClientStatus;
+use orch_model::deployment::{AnalysisProgress, DeploymentStatus, GroupRollout, Rollback};
+use orch_model::job::HealthCheck;
+use orch_model::{Allocation, Deployment, Nanos};
+
+use super::group::Group;
+use crate::command::{command, short_id};
+use crate::reasons::{Reasons, Weight};
+
+impl Group<'_> {
+    pub(super) fn add_rollout(&self, reasons: &mut Reasons) {
+        let Some(deployment) = self.deployment else { return };
+        // A deployment that has ended does not hear that a gate has opened.
+        let is_open =
+            self.state.job_row(&self.job.key()).is_none_or(|row| row.progress.gate(&self.spec.name).is_open());
+        let Some(rollout) = deployment.groups.get(&self.spec.name).filter(|_| is_open) else { return };
+        let id = deployment.id;
+        match deployment.status {
+            DeploymentStatus::Paused => reasons.push(Weight::Stuck, pause_reason(deployment)),
+            DeploymentStatus::Failed if self.has_recovered => {
+                let text = format!("Deployment {id}: {}; its allocations are ready now", deployment.description());
+                let command = command("job retry", &self.job.namespace, &[self.job.id.as_str()]);
+                reasons.push(Weight::Stuck, Reason { text, command, ..Reason::default() });
+            }
+            DeploymentStatus::Failed => {
+                let text = format!("Deployment {id}: {}", deployment.description());
+                let command = command("deployment status", &self.job.namespace, &[&short_id(&id)]);
+                reasons.push(Weight::Stuck, Reason { text, command, ..Reason::default() });
+            }
+            DeploymentStatus::Running if !rollout.has_enough_healthy() => {
+                reasons.add(
+                    Weight::Waiting,
+                    healthy_so_far(rollout, deployment.job.version),
+                    rollout.require_progress_by,
+                );
+            }
+            DeploymentStatus::Running if let Some(analysis) = analysed(rollout) => {
+                let (step, steps, share) = (analysis.step + 1, analysis.shares.len(), analysis.share());
+                let text = format!(
+                    "The canaries are judged by their traffic: step {step} of {steps}, with {share}% of the requests"
+                );
+                let settings = self.spec.canary_analysis();
+                let interval = settings.and_then(|it| it.interval).unwrap_or_default();
+                let needed = settings.and_then(|it| it.min_requests).unwrap_or_default();
+                let has_deadline = !analysis.since.is_none() && rollout.progress_deadline > Nanos::ZERO;
+                let deadline = has_deadline.then(|| analysis.since.plus(rollout.progress_deadline.max(interval)));
+                let text = format!("{text}, for {interval} and until they have had {needed} requests");
+                reasons.add(Weight::Waiting, text, deadline.unwrap_or_default());
+            }
+            DeploymentStatus::Running if rollout.needs_promotion() && !rollout.auto_promote => {
+                reasons.push(Weight::Stuck, promotion_reason(deployment));
+            }
+            DeploymentStatus::Running | DeploymentStatus::Successful | DeploymentStatus::Cancelled => {}
+        }
+    }
+
+    /// How the running deployment ends without progress, if an allocation of the group is unhealthy.
+    pub(super) fn failing_deployment(&self) -> Option<Reason> {
+        let deployment = self.deployment.filter(|deployment| deployment.status == DeploymentStatus::Running)?;
+        let rollout = deployment.groups.get(&self.spec.name).filter(|rollout| !rollout.has_enough_healthy())?;
+        let is_manual = self.spec.update.as_ref().is_some_and(|update| update.health() == Some(HealthCheck::Manual));
+        if is_manual || rollout.progress_deadline <= Nanos::ZERO || self.unhealthy_in_deployment().is_none() {
+            return None;
+        }
+        let then = match self.state.rollback_of(deployment) {
+            Rollback::To(version) => format!("version {version} is restored"),
+            Rollback::Proven(version) => format!("version {version} stays on the nodes where it works"),
+            Rollback::None | Rollback::SameSpec(_) | Rollback::NoStable => "nothing is reverted".to_owned(),
+        };
+        Some(Reason {
+            text: format!("Without progress, the deployment fails at its deadline, and {then}"),
+            until: rollout.require_progress_by.into(),
+            command: command("deployment fail", &self.job.namespace, &[&short_id(&deployment.id)]),
+        })
+    }
+
+    /// An allocation that should run, and that the running deployment has found unhealthy.
+    pub(super) fn unhealthy_in_deployment(&self) -> Option<&Allocation> {
+        let deployment = self.deployment.filter(|deployment| deployment.status == DeploymentStatus::Running)?;
+        let mut current = self.allocs.iter().filter(|alloc| alloc.next.is_none() && !alloc.desired.is_stop());
+        let is_unhealthy = |alloc: &Allocation| alloc.is_unhealthy() || alloc.client_status == ClientStatus::Failed;
+        current.find(|alloc| alloc.deployment_id == Some(deployment.id) && is_unhealthy(alloc)).map(|alloc| &***alloc)
+    }
+}
+
+pub(super) fn late_reason(alloc: &Allocation) -> Reason {
+    let id = short_id(&alloc.id);
+    Reason {
+        text: format!(
+            "Allocation {id} was not healthy in time, and its deployment cannot succeed until it is replaced"
+        ),
+        command: command("alloc stop", &alloc.job.namespace, &[&id]),
+        ..Reason::default()
+    }
+}
+
+fn analysed(rollout: &GroupRollout) -> Option<&AnalysisProgress> {
+    rollout.analysis.as_ref().filter(|_| rollout.needs_promotion())
+}
+
+/// The reason of a deployment whose canaries wait for a user.
+pub(crate) fn promotion_reason(deployment: &Deployment) -> Reason {
+    Reason {
+        text: format!("The canaries are healthy and wait for the promotion of deployment {}", deployment.id),
+        command: command("deployment promote", &deployment.job_key().namespace, &[&short_id(&deployment.id)]),
+        ..Reason::default()
+    }
+}
+
+pub(crate) fn pause_reason(deployment: &Deployment) -> Reason {
+    Reason {
+        text: format!("Deployment {} is paused until it is resumed", deployment.id),
+        command: command("deployment resume", &deployment.job_key().namespace, &[&short_id(&deployment.id)]),
+        ..Reason::default()
+    }
+}
+
+/// How many allocations of a running deployment are healthy.
+fn healthy_so_far(rollout: &GroupRollout, version: u64) -> String {
+    let (wanted, what) = if rollout.needs_promotion() {
+        (rollout.desired_canaries, "canaries")
+    } else {
+        (rollout.desired_total, "allocations")
+    };
+    format!("{} of {wanted} {what} of version {version} are healthy", rollout.healthy)
+}

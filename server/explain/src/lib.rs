@@ -1,0 +1,35 @@
+//! Explains the state of jobs, allocations, nodes and volumes in sentences, each with the command that helps.
+//!
+//! Everything here is a function of a state snapshot and the time: no async, I/O, clock or randomness. Permissions are
+//! not checked here, so callers pass only what a user may see.
+//!
+//! | module | its sentences are shown by |
+//! |---|---|
+//! | `job_why` | `orch job why`, and the reason in `job status` |
+//! | `alloc_why` | `orch alloc why` |
+//! | `drain_preview` | the preview of a drain |
+//! | `overview` | the overview of the cluster |
+//! | `volumes` | `orch volume status`, and all of the above when a volume is the cause |
+//!
+//! Begin with `Group::explain` in `job_why/group.rs`, which collects the lines of `job why`.
+
+#![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
+
+mod alloc_why;
+mod command;
+mod drain_preview;
+mod excluded_nodes;
+mod job_why;
+mod overview;
+mod reasons;
+mod volumes;
+mod wording;
+
+pub use alloc_why::explain_alloc;
+pub use drain_preview::explain_drain;
+pub use excluded_nodes::excluded_nodes;
+pub use job_why::drain::{Drains, drains};
+pub use job_why::explain_job;
+pub use overview::{NodeLoad, Severity, job_problem, leader_problem, node_problem, replication_problem};
+pub use volumes::csi::{attachment_wait, mount_wait, volume_wait};
+pub use volumes::notices::volume_notices;
