@@ -230,6 +230,14 @@ fn every_declared_dependency_is_used() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
+/// The crate uses `orch-http` only to implement its `ControlPlane` and to serve it.
+#[test]
+fn the_leader_does_not_use_the_http_crate() {
+    let of_leader = sources().into_iter().filter(|(path, _)| path.starts_with("server/src/leader/"));
+    let wrong: Vec<_> = of_leader.filter(|(_, text)| names_library(text, "orch_http")).map(|(path, _)| path).collect();
+    assert!(wrong.is_empty(), "the leader reaches nodes through orch_node_api::calls, not orch_http: {wrong:?}");
+}
+
 #[test]
 fn only_crates_that_call_linux_contain_unsafe_code() {
     let wrong: Vec<String> = sources()

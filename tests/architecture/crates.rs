@@ -86,7 +86,8 @@ pub(crate) const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     // Speaks with certificate authorities, and knows nothing of services and the state.
     ("orch-acme", &["orch-api"]),
     // The interface of a node to the router. The client implements it without depending on the router or the state.
-    ("orch-node-api", &["orch-model", "orch-api"]),
+    // Servers call nodes through it, in the JSON of the API.
+    ("orch-node-api", &["orch-model", "orch-api", "orch-go-json"]),
     // Encrypts a few bytes with a key of somebody else's service, and knows nothing of keyrings.
     ("orch-kms", &["orch-http-client", "orch-model"]),
     (
@@ -111,6 +112,8 @@ pub(crate) const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-scheduler",
             "orch-api",
             "orch-http",
+            // The leader calls nodes.
+            "orch-node-api",
             "orch-tls",
         ],
     ),

@@ -1,15 +1,21 @@
-//! The interface between the HTTP API and the client agent: files, logs and tasks of a node, and access to the servers.
+//! What may be asked of a node, from both sides.
 //!
-//! The client implements [`LocalNode`] and the HTTP API calls it, so neither depends on the other. The replicated state
-//! doesn't belong here.
+//! - On the node, the client implements [`LocalNode`] and the HTTP API calls it, so neither depends on the other.
+//! - On servers, handlers and the leader send requests to nodes through [`calls`].
+//!
+//! [`error`] has the errors of the whole HTTP API. The replicated state doesn't belong here.
 
+pub mod calls;
 pub mod error;
 pub mod job_logs;
 pub mod local;
+pub mod volume_definition;
 
+mod body;
 mod token;
 
 pub use axum::body::Body;
+pub use body::read_body;
 pub use error::{Error, Kind};
 pub use local::LocalNode;
 pub use token::token_of;

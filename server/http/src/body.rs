@@ -1,9 +1,9 @@
 //! Reading request bodies, with a size limit, and rendering JSON responses.
 
-use bytes::{Bytes, BytesMut};
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use hyper::body::Body as _;
 use orch_go_json::Layout;
+use orch_node_api::read_body;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -27,25 +27,9 @@ pub(crate) fn limit_without_token(body: &mut Body) -> Result<(), Error> {
     Ok(())
 }
 
-/// Reads a body of at most `max_bytes` to its end.
-pub(crate) async fn read(body: Body, max_bytes: usize) -> Result<Bytes, Error> {
-    let too_long = || Error::invalid(format!("the request's body is longer than {max_bytes} bytes"));
-    let mut body = Limited::new(body, max_bytes);
-    let mut read = BytesMut::new();
-    loop {
-        let stalled = |_| Error::invalid(format!("the request's body has stalled for {:?}", limits::BODY_STALL));
-        match tokio::time::timeout(limits::BODY_STALL, body.frame()).await.map_err(stalled)? {
-            Some(Ok(frame)) => read.extend_from_slice(frame.data_ref().map_or(&[], |data| data)),
-            Some(Err(error)) if error.is::<LengthLimitError>() => return Err(too_long()),
-            Some(Err(error)) => return Err(Error::invalid(format!("cannot read the request's body: {error}"))),
-            None => return Ok(read.freeze()),
-        }
-    }
-}
-
 /// Reads the first JSON value of a body; `None` if the body is empty.
 pub(crate) async fn read_json(body: Body, max_bytes: usize) -> Result<Option<Value>, Error> {
-    parse(&read(body, max_bytes).await?)
+    parse(&read_body(body, max_bytes).await?)
 }
 
 /// The first JSON value in `bytes`; `None` if there is none.

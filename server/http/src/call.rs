@@ -206,7 +206,7 @@ impl Call {
 
     /// The body as JSON, or `null`. The request keeps its body, and can still be forwarded.
     pub(crate) async fn peek_json(&mut self) -> Result<Value, Error> {
-        let bytes = body::read(std::mem::take(self.request_mut().body_mut()), self.body_limit()).await?;
+        let bytes = orch_node_api::read_body(std::mem::take(self.request_mut().body_mut()), self.body_limit()).await?;
         *self.request_mut().body_mut() = Body::from(bytes.clone());
         Ok(body::parse(&bytes)?.unwrap_or_default())
     }

@@ -25,13 +25,12 @@ pub use forwarding::Forwarding;
 pub use keys::KeyManagement;
 pub use membership::ServerMembership;
 pub use operations::{Operations, Schedulers};
+pub use orch_node_api::volume_definition::PutHostVolume;
 pub use orch_state::{Scope, Table};
 pub use planning::JobPlanning;
 pub use prerequisites::Prerequisite;
 pub use regions::RegionAccess;
-pub use requests::{
-    AclBootstrapFiles, Backup, DeleteHostVolume, DryRun, HostVolumeWritten, Joined, LeadershipTarget, PutHostVolume,
-};
+pub use requests::{AclBootstrapFiles, Backup, DeleteHostVolume, DryRun, HostVolumeWritten, Joined, LeadershipTarget};
 pub use security::ClusterSecurity;
 pub use state_access::StateAccess;
 pub use volumes::VolumeManagement;

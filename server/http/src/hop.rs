@@ -5,9 +5,6 @@ use http::{StatusCode, Version};
 
 use crate::{Request, Response};
 
-/// Marks requests that a server has forwarded, which prevents forwarding loops.
-pub const FORWARDED: HeaderName = HeaderName::from_static("x-orch-forwarded");
-
 /// Hop-by-hop headers, also if `Connection` does not list them.
 const HOP_BY_HOP: [HeaderName; 7] = [
     header::CONNECTION,

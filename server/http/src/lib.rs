@@ -14,9 +14,6 @@
 
 pub mod agent;
 pub mod control;
-pub mod csi_calls;
-pub mod usage_history;
-pub mod volume_calls;
 
 mod access;
 mod audit;
@@ -37,7 +34,6 @@ mod limits;
 mod list;
 mod monitor;
 mod natural_order;
-mod node_report;
 mod openapi;
 mod other_region;
 mod params;
@@ -68,7 +64,6 @@ pub use control::{Consistency, ControlPlane, Scope, Table, View};
 pub use cross_site::AllowedHosts;
 pub use diagnostics::{Diagnostics, PastLog, PastLogReader};
 pub use filter::Filter;
-pub use hop::FORWARDED;
 pub use monitor::{AgentLog, LogMonitor, MonitorOptions};
 pub use orch_node_api::{Body, Error, Kind, LocalNode, Request, Response, error, local};
 pub use region_rollout::OfferedRollout;

@@ -12,8 +12,6 @@ pub(crate) const PARSED_BODY_BYTES: usize = 64 * 1024 * 1024;
 pub(crate) const HCL_TOKENS: usize = 250_000;
 /// Maximum number of jobs that are parsed at a time; further ones wait.
 pub(crate) const HCL_PARSERS: usize = 2;
-/// Time without a byte after which a body is given up.
-pub(crate) const BODY_STALL: Duration = Duration::from_secs(30);
 /// Bytes of the payload of a dispatch.
 pub(crate) const PAYLOAD_BYTES: usize = 16 * 1024;
 /// Bytes of a request's query.

@@ -8,18 +8,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
+use http::Method;
 use orch_api::usage::{MeasuredAlloc, NodeUsageReport, RouteRequests, TRAFFIC_SECONDS, TrafficRow};
 use orch_model::node::NodeStatus;
 use orch_model::units::float;
 use orch_model::{AllocId, JobKey, Namespace, NodeId};
+use orch_node_api::calls::report::{self, CONCURRENT_NODES};
 use orch_state::State;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::Body;
 use crate::control::{Consistency, ControlPlane};
 use crate::error::{Error, Kind};
-use crate::node_report::{self, CONCURRENT_NODES};
-use crate::{Body, Request};
 
 pub(crate) const NODE_PATH: &str = "/v1/client/usage";
 
@@ -140,7 +141,7 @@ impl Survey {
 }
 
 async fn ask(control: &dyn ControlPlane, node: NodeId) -> Option<(NodeId, NodeUsageReport)> {
-    Some((node, node_report::ask(control, node, NODE_PATH, Request::new(Body::empty()), NODE_TIMEOUT).await?))
+    Some((node, report::ask_node(control, node, Method::GET, NODE_PATH, Body::empty(), NODE_TIMEOUT).await?))
 }
 
 /// Requests by namespace, service and route. The empty route stands for the whole service.

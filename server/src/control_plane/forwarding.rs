@@ -4,6 +4,7 @@ use async_trait::async_trait;
 use orch_http::control::Forwarding;
 use orch_http::{Kind, Request, Response};
 use orch_model::{NodeId, RaftId};
+use orch_node_api::calls::NodeTransport;
 use orch_proto::v1::peers_client::PeersClient;
 
 use super::{HttpResult, ServerControlPlane};
@@ -29,7 +30,10 @@ impl Forwarding for ServerControlPlane {
     async fn server_http(&self, address: &str, request: Request) -> HttpResult<Response> {
         self.forward(address, request).await
     }
+}
 
+#[async_trait]
+impl NodeTransport for ServerControlPlane {
     async fn node_http(&self, node: NodeId, request: Request) -> HttpResult<Response> {
         let no_path = || orch_http::Error::not_found("No path to node");
         if let Some(session) = self.sessions.get(&node) {

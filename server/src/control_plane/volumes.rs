@@ -5,18 +5,17 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use http::{HeaderValue, Method};
+use http::Method;
 use orch_api::volume::{HostVolumeDeleteResponse, HostVolumeInfo, HostVolumeRequest};
-use orch_http::control::{
-    DeleteHostVolume, Forwarding as _, HostVolumeWritten, PutHostVolume, StateAccess as _, VolumeManagement,
-};
+use orch_http::control::{DeleteHostVolume, HostVolumeWritten, PutHostVolume, StateAccess as _, VolumeManagement};
 use orch_http::local::Disposal;
-use orch_http::volume_calls::{MAX_REPORT_BYTES, VolumeOnNode};
-use orch_http::{Body, Error, FORWARDED, Kind};
+use orch_http::{Body, Error, Kind};
 use orch_model::node::NodeStatus;
 use orch_model::seed::Seed;
 use orch_model::volume::VolumeState;
 use orch_model::{HostVolume, MebiBytes, Node, NodeId, StateIndex};
+use orch_node_api::calls::volume::{MAX_REPORT_BYTES, VolumeOnNode};
+use orch_node_api::calls::{self, NodeTransport as _};
 use orch_scheduler::{VolumeRequirements, volume_node};
 use orch_state::commands::DeleteStep;
 use orch_state::{Command, RULES_WITH_VOLUME_RECOVERY, State, commands};
@@ -156,13 +155,7 @@ impl ServerControlPlane {
     async fn request_node(&self, node: NodeId, method: Method, volume: &HostVolume, target: &str) -> HttpResult<Bytes> {
         let definition = serde_json::to_vec(&HostVolumeRequest::new(volume));
         let body = Body::from(definition.map_err(|error| Error::internal(error.to_string()))?);
-        let request = http::Request::builder()
-            .method(method)
-            .uri(format!("/v1/client/host-volume/{}{target}", volume.id))
-            .header(http::header::HOST, "node")
-            .header(FORWARDED, HeaderValue::from_static("1"))
-            .body(body)
-            .map_err(|error| Error::internal(error.to_string()))?;
+        let request = calls::request(method, &format!("/v1/client/host-volume/{}{target}", volume.id), body)?;
         let response = async {
             let (head, body) = self.node_http(node, request).await?.into_parts();
             let bytes = axum::body::to_bytes(body, MAX_REPORT_BYTES)

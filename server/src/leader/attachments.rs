@@ -5,11 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orch_failure::Backoff;
-use orch_http::control::Forwarding;
-use orch_http::csi_calls;
 use orch_model::csi::calls::{CsiCall, CsiFailure, CsiReply, CsiRequest, VolumeAction};
 use orch_model::csi::{Attachment, VolumeKey, VolumeSecrets};
 use orch_model::{Nanos, NodeId, StateIndex, Timestamp};
+use orch_node_api::calls::{self, NodeTransport};
 use orch_state::commands::{AdvanceAttachment, StepOutcome};
 use orch_state::csi_duties::Duty;
 use orch_state::{Command, Scope, State, Table};
@@ -56,7 +55,7 @@ impl Step {
 }
 
 /// Runs until it is dropped.
-pub(super) async fn run(context: LeaderContext, nodes: Arc<dyn Forwarding>, term: u64) {
+pub(super) async fn run(context: LeaderContext, nodes: Arc<dyn NodeTransport>, term: u64) {
     let driver =
         Arc::new(StepDriver { force_after: context.config.detection.force_detach.into(), context, nodes, term });
     let mut running: BTreeMap<(VolumeKey, NodeId), (Step, AbortOnDropHandle<()>)> = BTreeMap::new();
@@ -82,7 +81,7 @@ pub(super) async fn run(context: LeaderContext, nodes: Arc<dyn Forwarding>, term
 
 struct StepDriver {
     context: LeaderContext,
-    nodes: Arc<dyn Forwarding>,
+    nodes: Arc<dyn NodeTransport>,
     term: u64,
     force_after: Nanos,
 }
@@ -108,7 +107,7 @@ impl StepDriver {
         let request = self.request(&state, &attachment, step);
         drop(state);
         let reply = match request {
-            Ok(Some((target, request))) => csi_calls::ask_node(&*self.nodes, target, &request).await.map(Some),
+            Ok(Some((target, request))) => calls::csi::ask_node(&*self.nodes, target, &request).await.map(Some),
             Ok(None) => Ok(None),
             Err(failure) => Err(failure),
         };
@@ -154,10 +153,10 @@ impl StepDriver {
             Duty::Attach => VolumeAction::Attach { attachment: record, seen },
             Duty::Detach => VolumeAction::Detach { attachment: record, seen },
         };
-        let (controller, _) = step.plugin.ok_or_else(|| csi_calls::no_controller(&volume.plugin_id))?;
+        let (controller, _) = step.plugin.ok_or_else(|| calls::csi::no_controller(&volume.plugin_id))?;
         let open =
             |context: &[u8], sealed: &_| self.context.keyring.open_sealed(context, sealed).map_err(|it| it.to_string());
-        let secrets = csi_calls::secrets_of(volume, &open).map_err(CsiFailure::undecided)?;
-        Ok(Some((controller, csi_calls::about(volume, secrets, action))))
+        let secrets = calls::csi::secrets_of(volume, &open).map_err(CsiFailure::undecided)?;
+        Ok(Some((controller, calls::csi::about(volume, secrets, action))))
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_http::control::Forwarding;
+use orch_node_api::calls::NodeTransport;
 use orch_thread_safe::ThreadSafe;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -67,7 +67,7 @@ impl LeaderContext {
 /// Runs the leader's services whenever this server leads, until `shutdown`.
 pub async fn run(
     context: LeaderContext,
-    nodes: Arc<dyn Forwarding>,
+    nodes: Arc<dyn NodeTransport>,
     federation: Arc<Federation>,
     shutdown: CancellationToken,
 ) {
@@ -87,7 +87,7 @@ pub async fn run(
 /// Leads until the end of `term`, or until a backup is restored. Returns `true` in the latter case.
 async fn lead(
     context: &LeaderContext,
-    nodes: &Arc<dyn Forwarding>,
+    nodes: &Arc<dyn NodeTransport>,
     federation: &Arc<Federation>,
     term: u64,
     leadership: &mut watch::Receiver<Leadership>,

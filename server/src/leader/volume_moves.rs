@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orch_failure::Backoff;
-use orch_http::Kind;
-use orch_http::control::Forwarding;
-use orch_http::local::CopyRound;
-use orch_http::volume_calls::VolumeOnNode;
 use orch_model::node::{DrainStatus, NodeStatus};
 use orch_model::volume::{MovePhase, VolumeMove};
 use orch_model::{HostVolume, HostVolumeId, StateIndex};
+use orch_node_api::Kind;
+use orch_node_api::calls::NodeTransport;
+use orch_node_api::calls::volume::VolumeOnNode;
+use orch_node_api::local::CopyRound;
 use orch_scheduler::DrainStep;
 use orch_state::commands::{MoveStep, MoveVolumes};
 use orch_state::{Command, Scope, State, Table};
@@ -36,7 +36,7 @@ const MAX_ROUNDS: usize = 4;
 const RECHECK: Duration = Duration::from_secs(1);
 
 /// Runs until it is dropped.
-pub(super) async fn run(context: LeaderContext, nodes: Arc<dyn Forwarding>, term: u64) {
+pub(super) async fn run(context: LeaderContext, nodes: Arc<dyn NodeTransport>, term: u64) {
     let mut running: BTreeMap<StateIndex, AbortOnDropHandle<()>> = BTreeMap::new();
     loop {
         let state = context.store.snapshot();
@@ -62,7 +62,7 @@ pub enum Setback {
 
 struct Mover {
     context: LeaderContext,
-    nodes: Arc<dyn Forwarding>,
+    nodes: Arc<dyn NodeTransport>,
     term: u64,
     id: StateIndex,
 }

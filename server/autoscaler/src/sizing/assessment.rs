@@ -14,7 +14,7 @@ use super::LargestNode;
 use crate::group::POLICY_ID;
 
 /// How long a task is measured before it is called oversized.
-pub const HINT_AFTER: Nanos = Nanos::from_secs(60);
+pub(super) const HINT_AFTER: Nanos = Nanos::from_secs(60);
 
 /// Reservations up to so many MHz or MiB are never called oversized: there is little to gain.
 const SMALL: u32 = 100;

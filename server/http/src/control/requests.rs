@@ -5,22 +5,9 @@ use std::sync::Arc;
 
 use orch_model::evaluation::{DesiredUpdates, Explanation};
 use orch_model::ids::Secret;
-use orch_model::{Allocation, Evaluation, HostVolume, HostVolumeId, Job, Namespace, NodeId, StateIndex};
+use orch_model::{Allocation, Evaluation, HostVolume, HostVolumeId, Job, Namespace, StateIndex};
 
 use crate::local::Disposal;
-
-/// A dynamic host volume to create, register or update.
-#[derive(Debug, Clone, PartialEq)]
-pub struct PutHostVolume {
-    /// The validated request. The servers set the volume's state, and its node unless `node` does.
-    pub volume: HostVolume,
-    /// The node of the volume; `None` lets the servers choose one.
-    pub node: Option<NodeId>,
-    /// Whether the request updates an existing volume.
-    pub exists: bool,
-    /// Whether the node takes the data from the entry of its trash that has the volume's ID.
-    pub is_from_trash: bool,
-}
 
 /// The result of writing a dynamic host volume.
 #[derive(Debug, Clone, PartialEq)]

@@ -12,7 +12,7 @@ use crate::call::Call;
 use crate::error::Error;
 use crate::route::{Access, Capability, Param, Route, text};
 use crate::write::{new_eval_id, now, unexpected};
-use crate::{Response, body, limits};
+use crate::{Response, limits};
 
 pub(crate) fn routes() -> Vec<Route> {
     const DISPATCH: Access = Access::Namespace(&[Capability::DispatchJob]);
@@ -60,7 +60,7 @@ async fn dispatch(mut call: Call, id: String) -> Result<Response, Error> {
 }
 
 async fn dispatch_payload(mut call: Call, id: String) -> Result<Response, Error> {
-    let payload = body::read(std::mem::take(call.request_mut().body_mut()), limits::BODY_BYTES).await?;
+    let payload = orch_node_api::read_body(std::mem::take(call.request_mut().body_mut()), limits::BODY_BYTES).await?;
     let request =
         JobDispatchRequest { payload: Some(BASE64_STANDARD.encode(&payload)), ..JobDispatchRequest::default() };
     run(&call, &id, request).await

@@ -8,13 +8,14 @@ use futures::future::join_all;
 use orch_api::fleet::{FleetSummary, GroupProgress, NodeContact, NodeCounts, NodeTraffic, VersionCount};
 use orch_model::node::NodeStatus;
 use orch_model::{Job, Node, NodeId};
+use orch_node_api::calls;
 use orch_scheduler::rollout_progress;
 
 use crate::call::Call;
 use crate::control::{Consistency, ControlPlane, View};
 use crate::error::Error;
 use crate::route::{Access, Capability, Level, Route, STALE, text};
-use crate::{Response, node_report, rollouts, write};
+use crate::{Body, Response, rollouts, write};
 
 const CONTACTS_PATH: &str = "/v1/internal/node-contacts";
 const SERVER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -85,12 +86,18 @@ async fn summary(call: Call) -> Result<Response, Error> {
     })
 }
 
+/// The contacts of the server with this RPC address. `None` if it does not answer in time, or is too old for that.
+async fn ask_server(control: &dyn ControlPlane, address: &str) -> Option<Vec<NodeContact>> {
+    let request = calls::request(http::Method::GET, CONTACTS_PATH, Body::empty()).ok()?;
+    let contacts = calls::report::read(control.server_http(address, request), SERVER_TIMEOUT).await;
+    contacts.inspect_err(|error| tracing::debug!(address, error, "server did not report")).ok()
+}
+
 /// The contacts that all servers know, and the names of the servers that did not answer.
 async fn contacts(control: &dyn ControlPlane) -> Result<(HashMap<NodeId, NodeContact>, Vec<String>), Error> {
     let mut others = control.raft_configuration(Consistency::Stale).await?.servers;
     others.retain(|server| server.id != control.server_id());
-    let ask = |address| node_report::ask_server::<Vec<NodeContact>>(control, address, CONTACTS_PATH, SERVER_TIMEOUT);
-    let answers = join_all(others.iter().map(|server| ask(&server.address))).await;
+    let answers = join_all(others.iter().map(|server| ask_server(control, &server.address))).await;
     let silent = others.iter().zip(&answers).filter(|(_, answer)| answer.is_none());
     let silent = silent.map(|(server, _)| server.node.clone()).collect();
     let mut all: Vec<_> = answers.into_iter().flatten().flatten().chain(control.node_contacts()).collect();

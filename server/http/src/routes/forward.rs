@@ -5,11 +5,11 @@ use std::sync::Arc;
 use http::HeaderValue;
 use orch_api::RaftServer;
 use orch_model::{AllocId, NodeId};
+use orch_node_api::calls::FORWARDED;
 
 use crate::call::{Call, Shared};
 use crate::control::{Consistency, ControlPlane};
 use crate::error::{Error, Kind};
-use crate::hop::FORWARDED;
 use crate::local::LocalNode;
 use crate::route::{Param, text};
 use crate::{Request, Response, ids};

@@ -62,7 +62,6 @@ mod variable_use;
 mod variables;
 mod versions;
 mod volume_archives;
-pub(crate) mod volume_definition;
 mod volume_moves;
 mod volume_trash;
 mod volumes;

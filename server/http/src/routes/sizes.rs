@@ -2,16 +2,17 @@
 
 use orch_api::sizing::TaskSize;
 use orch_api::usage::UsageHistoryQuery;
-use orch_autoscaler::sizing::{Assessment, Evidence};
+use orch_autoscaler::sizing::{Assessment, Effort, Inquiry};
 use orch_model::JobKey;
 use orch_model::sizing::JobHistory;
+use orch_node_api::calls::usage_history;
 
 use super::forward::{Routed, for_node};
 use super::jobs;
 use crate::call::Call;
 use crate::error::Error;
 use crate::route::{Access, Route, flag, text};
-use crate::usage_history::{self, Effort, NODE_PATH};
+use crate::write::now;
 use crate::{Consistency, Response};
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -29,7 +30,7 @@ pub(crate) fn routes() -> Vec<Route> {
 
 pub(crate) fn routes_between_agents() -> Vec<Route> {
     vec![
-        Route::put(NODE_PATH, Access::Agents, "Read the past usage of jobs on a node", of_node)
+        Route::put(usage_history::PATH, Access::Agents, "Read the past usage of jobs on a node", of_node)
             .params(&[text("node_id", "ID of the node")])
             .takes::<UsageHistoryQuery>()
             .answers::<Vec<JobHistory>>(),
@@ -41,8 +42,10 @@ async fn of_job(call: Call, id: String) -> Result<Response, Error> {
     let view = control.view(Consistency::Stale).await?;
     let job = view.job(&jobs::key(&call, &id)).ok_or_else(jobs::not_found)?;
     let effort = if only_hints { Effort::QUICK } else { Effort::THOROUGH };
-    let (evidence, _) = usage_history::collect(&**control, &view, &[job], effort).await;
-    let mut sizes: Vec<_> = evidence.iter().flat_map(Evidence::assessments).map(|it| size(&it)).collect();
+    let mut inquiry = Inquiry::new(&view, &[job], now(), effort);
+    let questions = inquiry.questions();
+    usage_history::collect(&**control, questions, effort.timeout, &mut |node, answer| inquiry.add(node, answer)).await;
+    let mut sizes: Vec<_> = inquiry.assessments().map(|assessment| size(&assessment)).collect();
     if only_hints {
         sizes.retain(|size| !size.hint.is_empty() || size.recommendation.is_some());
         // The leader decides with more data.

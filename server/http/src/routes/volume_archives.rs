@@ -8,6 +8,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use http::{HeaderValue, Method, header};
 use orch_api::volume::{HostVolumeImportResponse, InUse};
 use orch_model::HostVolume;
+use orch_node_api::calls::volume::VolumeOnNode;
 
 use super::forward::Routed;
 use super::volumes::{current, on_node};
@@ -16,7 +17,6 @@ use crate::call::Call;
 use crate::error::{Error, Kind};
 use crate::local::ByteStream;
 use crate::route::{Access, Capability, Object, Param, Route, text};
-use crate::volume_calls::VolumeOnNode;
 use crate::{Body, Response, ids};
 
 /// For how long the rest of a refused archive is read, so that its sender gets the answer instead of a reset.

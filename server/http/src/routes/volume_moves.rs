@@ -17,7 +17,7 @@ use crate::error::{Error, Kind};
 use crate::local::CopyRound;
 use crate::route::{Access, Capability, Object, Param, Route, flag, number, text};
 use crate::write::new_seed;
-use crate::{Body, Response, body, ids};
+use crate::{Body, Response, ids};
 
 /// Size limit of a node's list of the files that it has.
 const MAX_MANIFEST_BYTES: usize = 64 << 20;
@@ -107,7 +107,8 @@ async fn prepare(call: Call) -> Result<Response, Error> {
 async fn changes(call: Call, id: String) -> Result<Response, Error> {
     match on_node(call).await? {
         Routed::Local(local, mut call) => {
-            let known = body::read(std::mem::take(call.request_mut().body_mut()), MAX_MANIFEST_BYTES).await;
+            let known =
+                orch_node_api::read_body(std::mem::take(call.request_mut().body_mut()), MAX_MANIFEST_BYTES).await;
             let known = known.map_err(|error| Error::new(Kind::Unavailable, error.to_string()))?;
             Ok(Response::new(Body::from_stream(local.volume_changes(volume_id(&id)?, known, round(&call)?).await?)))
         }

@@ -8,18 +8,18 @@ use orch_api::volume::{HostVolumeInfo, HostVolumeRequest, HostVolumeWriteRespons
 use orch_api::volume_trash::{NodeTrashQuery, TrashEntry, TrashListing, TrashRestoreRequest};
 use orch_model::node::NodeStatus;
 use orch_model::{HostVolumeId, NodeId};
+use orch_node_api::calls::report::{self, CONCURRENT_NODES};
+use orch_node_api::volume_definition::{self, VolumeOrigin};
 use orch_state::State;
 
 use super::forward::Routed;
-use super::volume_definition::{self, VolumeOrigin};
 use super::volumes::{full, on_node};
 use crate::access::denied;
 use crate::call::Call;
 use crate::control::{Consistency, PutHostVolume};
 use crate::error::{Error, Kind};
-use crate::node_report::{self, CONCURRENT_NODES};
 use crate::route::{Access, Capability, Param, Route, text};
-use crate::{Request, Response, body, ids};
+use crate::{Response, body, ids};
 
 const READ: &[Capability] = &[Capability::HostVolumeRead];
 
@@ -180,13 +180,12 @@ async fn ask_nodes(
     let query = bytes::Bytes::from(body::render(query, false)?);
     let mut questions = Vec::new();
     for node in nodes {
-        let mut request = Request::new(query.clone().into());
-        *request.method_mut() = Method::PUT;
+        let body = query.clone().into();
         questions.push(async move {
             if node.status != NodeStatus::Ready {
                 return (node, None);
             }
-            let answer = node_report::ask::<TrashListing>(&**control, node.id, path, request, timeout).await;
+            let answer = report::ask_node::<TrashListing>(&**control, node.id, Method::PUT, path, body, timeout).await;
             (node, answer)
         });
     }

@@ -11,11 +11,11 @@ use orch_api::{AllocListParts, HostVolume as HostVolumeShape, HostVolumeStub};
 use orch_model::ids::VolumeClaimId;
 use orch_model::volume::VolumeClaim;
 use orch_model::{HostVolume, HostVolumeId, Namespace, StateIndex};
+use orch_node_api::volume_definition::{self, VolumeOrigin};
 use orch_state::{Command, commands};
 
 use super::allocations::node_name;
 use super::forward::{self, Routed};
-use super::volume_definition::{self, VolumeOrigin};
 use crate::Response;
 use crate::access::denied;
 use crate::call::Call;
@@ -28,6 +28,8 @@ use crate::local::Disposal;
 use crate::params::Read;
 use crate::query;
 use crate::route::{Access, Capability, Object, Param, Route, flag, text};
+
+const MAX_DEFINITION_BYTES: usize = 64 << 10;
 
 const NOW: Param = flag("now", "Erase the data at once, with the copies that moves have left");
 
@@ -257,8 +259,17 @@ fn checked(call: &Call, mut requested: HostVolumeShape, origin: VolumeOrigin) ->
         requested.namespace = call.params.namespace().to_string();
     }
     call.permit(&Namespace::from(requested.namespace.as_str()))?;
-    volume_definition::check_size(&requested)?;
+    check_size(&requested)?;
     volume_definition::validate(requested, origin)
+}
+
+fn check_size(requested: &HostVolumeShape) -> Result<(), Error> {
+    // A caller may send back what it has read.
+    let stored = HostVolumeShape { allocations: Vec::new(), notices: Vec::new(), ..requested.clone() };
+    if crate::body::render(&stored, false)?.len() > MAX_DEFINITION_BYTES {
+        return Err(Error::invalid("volume validation failed: a volume has at most 64 KiB as JSON"));
+    }
+    Ok(())
 }
 
 fn warnings(volume: &HostVolume, origin: VolumeOrigin) -> String {

@@ -30,6 +30,7 @@ use orch_model::volume::VolumeState;
 use orch_model::{
     AllocId, ClusterId, EvalId, HostVolume, Job, JobKey, NodeId, RaftId, RootKeyId, StateIndex, Timestamp, testing,
 };
+use orch_node_api::calls::NodeTransport;
 use orch_scheduler::SimulatedDrain;
 use orch_scheduler::simulation::{Scenario, Simulation};
 use orch_state::commands::{
@@ -465,6 +466,10 @@ impl Forwarding for Servers {
     async fn server_http(&self, address: &str, request: Request) -> Result<Response, Error> {
         ask(address.parse().map_err(|_| Error::internal("the server does not respond"))?, request).await
     }
+}
+
+#[async_trait]
+impl NodeTransport for Servers {
     async fn node_http(&self, node: NodeId, request: Request) -> Result<Response, Error> {
         if self.state().node(&node).is_none() {
             return Err(Error::not_found("No path to node"));

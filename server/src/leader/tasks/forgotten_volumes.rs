@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use orch_http::control::Forwarding;
-use orch_http::volume_calls::VolumeOnNode;
 use orch_model::node::NodeStatus;
 use orch_model::{HostVolume, HostVolumeId, NodeId};
+use orch_node_api::calls::NodeTransport;
+use orch_node_api::calls::volume::VolumeOnNode;
 use orch_state::commands::MoveVolumes;
 use orch_state::{Command, RULES_WITH_VOLUME_RECOVERY, Table};
 use tracing::{debug, info, warn};
@@ -22,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY: Duration = Duration::from_secs(10);
 
 pub(super) struct AdoptForgottenVolumes {
-    nodes: Arc<dyn Forwarding>,
+    nodes: Arc<dyn NodeTransport>,
     /// The volumes that the last run has found.
     unsettled: BTreeSet<HostVolumeId>,
     /// Those whose obstacle was logged.
@@ -30,7 +30,7 @@ pub(super) struct AdoptForgottenVolumes {
 }
 
 impl AdoptForgottenVolumes {
-    pub(super) fn new(nodes: Arc<dyn Forwarding>) -> Self {
+    pub(super) fn new(nodes: Arc<dyn NodeTransport>) -> Self {
         Self { nodes, unsettled: BTreeSet::new(), logged: BTreeSet::new() }
     }
 

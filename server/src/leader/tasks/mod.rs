@@ -29,8 +29,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use orch_http::control::Forwarding;
 use orch_model::{StateIndex, Timestamp};
+use orch_node_api::calls::NodeTransport;
 use orch_state::{Scope, Table};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -49,7 +49,7 @@ const IDLE: Duration = Duration::from_secs(60);
 const BUSY: Duration = Duration::from_secs(1);
 
 /// Creates every task for a new leader.
-pub(super) fn all(nodes: Arc<dyn Forwarding>) -> Vec<Box<dyn Task>> {
+pub(super) fn all(nodes: Arc<dyn NodeTransport>) -> Vec<Box<dyn Task>> {
     vec![
         Box::new(drains::DrainNodes::default()),
         Box::new(launches::LaunchJobs::default()),

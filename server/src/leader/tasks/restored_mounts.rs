@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::{StreamExt as _, stream};
-use orch_http::control::Forwarding;
-use orch_http::csi_calls;
 use orch_model::NodeId;
 use orch_model::csi::VolumeSecrets;
 use orch_model::csi::calls::{CsiCall, CsiRequest};
 use orch_model::node::NodeStatus;
+use orch_node_api::calls::{self, NodeTransport};
 use orch_state::commands::ConfirmMounts;
 use orch_state::{Command, State};
 
@@ -21,7 +20,7 @@ use crate::leader::LeaderContext;
 /// Nodes that are asked at a time.
 const PARALLEL: usize = 32;
 
-pub(super) struct ConfirmRestoredMounts(pub(super) Arc<dyn Forwarding>);
+pub(super) struct ConfirmRestoredMounts(pub(super) Arc<dyn NodeTransport>);
 
 #[async_trait]
 impl Task for ConfirmRestoredMounts {
@@ -53,7 +52,7 @@ impl ConfirmRestoredMounts {
     async fn if_clean(&self, state: &State, node: NodeId) -> Option<NodeId> {
         let request =
             CsiRequest { plugin_id: String::new(), secrets: VolumeSecrets::default(), call: CsiCall::ListMounts };
-        let mounts = csi_calls::ask_node(&*self.0, node, &request).await.ok()?.mounts;
+        let mounts = calls::csi::ask_node(&*self.0, node, &request).await.ok()?.mounts;
         let is_known = |(volume, epoch): &(_, _)| state.attachment(volume, node).is_some_and(|it| it.epoch == *epoch);
         mounts.iter().all(is_known).then_some(node)
     }

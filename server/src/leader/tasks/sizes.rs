@@ -5,16 +5,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use orch_autoscaler::sizing::Evidence;
-use orch_http::control::Forwarding;
-use orch_http::usage_history::{self, Effort};
+use orch_autoscaler::sizing::{Effort, Inquiry};
 use orch_model::scaling::SizingPolicy;
 use orch_model::seed::Seed;
 use orch_model::sizing::{RETENTION, Resource};
 use orch_model::{Job, JobKey, StateIndex};
+use orch_node_api::calls::{NodeTransport, usage_history};
 use orch_state::{Command, RULES_WITH_RECOMMENDATIONS, Table};
 
 use super::{BUSY, IDLE, Task};
+use crate::clock::wall_clock;
 use crate::consensus::ConsensusError;
 use crate::leader::LeaderContext;
 
@@ -25,7 +25,7 @@ const MAX_JOBS: usize = 200;
 const PAUSE_PER_NODE: Duration = Duration::from_millis(50);
 
 pub(super) struct RecommendSizes {
-    nodes: Arc<dyn Forwarding>,
+    nodes: Arc<dyn NodeTransport>,
     /// The version of each job that was evaluated last, and when the job is due again.
     evaluated: BTreeMap<JobKey, (StateIndex, Instant)>,
     /// Pause until the next run; `None` while no job has a policy.
@@ -33,7 +33,7 @@ pub(super) struct RecommendSizes {
 }
 
 impl RecommendSizes {
-    pub(super) fn new(nodes: Arc<dyn Forwarding>) -> Self {
+    pub(super) fn new(nodes: Arc<dyn NodeTransport>) -> Self {
         Self { nodes, evaluated: BTreeMap::new(), pause: None }
     }
 
@@ -87,12 +87,15 @@ impl Task for RecommendSizes {
         }
         let state = context.store.snapshot();
         let due = self.take_due(state.sized_jobs().map(Arc::as_ref), Instant::now());
-        let (evidence, asked) = usage_history::collect(&*self.nodes, &state, &due, Effort::THOROUGH).await;
+        let mut inquiry = Inquiry::new(&state, &due, wall_clock(), Effort::THOROUGH);
+        let questions = inquiry.questions();
+        let asked = questions.len();
+        let timeout = Effort::THOROUGH.timeout;
+        usage_history::collect(&*self.nodes, questions, timeout, &mut |node, answer| inquiry.add(node, answer)).await;
         let pause = BUSY.max(PAUSE_PER_NODE * u32::try_from(asked).unwrap_or(u32::MAX));
         self.pause = (!self.evaluated.is_empty()).then_some(pause);
         let mut seed = Seed::new(rand::random());
-        let changes: Vec<_> =
-            evidence.iter().flat_map(Evidence::assessments).filter_map(|it| it.change(&mut seed)).collect();
+        let changes: Vec<_> = inquiry.assessments().filter_map(|assessment| assessment.change(&mut seed)).collect();
         for change in changes {
             match context.consensus.propose(Command::ChangeRecommendations(change)).await {
                 // The job or its recommendation has changed meanwhile.

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use orch_http::Kind;
-use orch_http::control::Forwarding;
-use orch_http::volume_calls::VolumeOnNode;
 use orch_model::node::NodeStatus;
 use orch_model::volume::VolumeState;
+use orch_node_api::Kind;
+use orch_node_api::calls::NodeTransport;
+use orch_node_api::calls::volume::VolumeOnNode;
 use orch_state::commands::MoveVolumes;
 use orch_state::{Command, RULES_WITH_VOLUME_MOVES, Table};
 use tracing::{debug, info};
@@ -22,13 +22,13 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY: Duration = Duration::from_secs(5);
 
 pub(super) struct TidyVolumeCopies {
-    nodes: Arc<dyn Forwarding>,
+    nodes: Arc<dyn NodeTransport>,
     /// Whether the last run has left something for later.
     is_waiting: bool,
 }
 
 impl TidyVolumeCopies {
-    pub(super) fn new(nodes: Arc<dyn Forwarding>) -> Self {
+    pub(super) fn new(nodes: Arc<dyn NodeTransport>) -> Self {
         Self { nodes, is_waiting: false }
     }
 }

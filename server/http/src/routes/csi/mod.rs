@@ -17,6 +17,7 @@ use orch_api::csi::{
 };
 use orch_model::csi::calls::{CsiReply, CsiRequest};
 use orch_model::csi::{ControllerFeature, CsiVolume, Topology, VolumeKey, VolumeSecrets};
+use orch_node_api::calls;
 use orch_state::State;
 
 pub(super) use self::nodes::{routes_between_agents, routes_for_clients};
@@ -25,7 +26,6 @@ pub(super) use self::reading::{alone as volume_shape, list};
 use self::writing::Origin;
 use crate::call::Call;
 use crate::control::Consistency;
-use crate::csi_calls;
 use crate::error::{Error, Kind};
 use crate::route::{Access, Capability, Level, Param, Route, flag, number, text};
 
@@ -94,7 +94,7 @@ async fn current(call: &Call, id: &str) -> Result<Arc<CsiVolume>, Error> {
 fn secrets_of(call: &Call, volume: &CsiVolume) -> Result<VolumeSecrets, Error> {
     let control = call.agent.control()?;
     let open = |context: &[u8], sealed: &_| control.open(context, sealed).map_err(|error| error.to_string());
-    csi_calls::secrets_of(volume, &open).map_err(|why| Error::new(Kind::Unavailable, why))
+    calls::csi::secrets_of(volume, &open).map_err(|why| Error::new(Kind::Unavailable, why))
 }
 
 /// The secrets in the header of a request: `key=value,key=value`.
@@ -125,7 +125,7 @@ fn missing_controller(state: &State, plugin: &str, topologies: &[Topology]) -> E
     if !plugins::exists(state, plugin) {
         return plugins::missing(plugin);
     }
-    let failure = csi_calls::no_controller(plugin);
+    let failure = calls::csi::no_controller(plugin);
     let place = if state.csi_controller(plugin).is_some() { format!(" in {topologies:?}") } else { String::new() };
     Error::new(Kind::Unavailable, format!("{failure}{place}: see `orch plugin status`"))
 }
@@ -142,7 +142,7 @@ async fn ask_controller(
     let view = control.view(Consistency::Linearizable).await?;
     let node = controller(&view, &request.plugin_id, feature, action, topologies)?;
     drop(view);
-    csi_calls::ask_node(&**control, node, &request).await.map_err(|failure| failed(action, &failure))
+    calls::csi::ask_node(&**control, node, &request).await.map_err(|failure| failed(action, &failure))
 }
 
 /// Whether all servers know the owners of external volumes and snapshots.

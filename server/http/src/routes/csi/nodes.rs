@@ -4,6 +4,7 @@ use orch_model::csi::CsiAsk;
 use orch_model::csi::calls::{CsiRequest, MountAnswer, MountOrder};
 use orch_model::job::VolumeRequest;
 use orch_model::{AllocId, Allocation};
+use orch_node_api::calls;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -15,11 +16,11 @@ use crate::list::to_value;
 use crate::route::{Access, Route, text};
 use crate::routes::forward::{Answerer, Routed, for_node, to_keyring};
 use crate::routes::workload::permitted_alloc;
-use crate::{Response, csi_calls, ids, query};
+use crate::{Response, ids, query};
 
 // The messages are those of `orch_model::csi::calls`, which have no schema.
 pub(crate) fn routes_between_agents() -> Vec<Route> {
-    let route = Route::put(csi_calls::PATH, Access::Agents, "Call a CSI plugin", call_plugin);
+    let route = Route::put(calls::csi::PATH, Access::Agents, "Call a CSI plugin", call_plugin);
     vec![route.params(&[text("node_id", "ID of the node")]).takes::<Value>().answers::<Value>()]
 }
 

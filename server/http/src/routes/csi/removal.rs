@@ -5,6 +5,7 @@ use std::time::Duration;
 use orch_model::NodeId;
 use orch_model::csi::calls::VolumeAction;
 use orch_model::csi::{Attachment, ControllerFeature, CsiVolume, VolumeKey};
+use orch_node_api::calls;
 use orch_state::commands::{ChangeCsiVolume, ForceDetach};
 use orch_state::{Command, State};
 use tokio::time::Instant;
@@ -15,7 +16,7 @@ use crate::control::{Consistency, Scope};
 use crate::error::Error;
 use crate::routes::forward::{Answerer, to_keyring};
 use crate::write::new_seed;
-use crate::{Response, csi_calls, ids};
+use crate::{Response, ids};
 
 /// How long a volume whose users were stopped may take to become free. Scripts delete it right after `job stop`.
 const RELEASE_WAIT: Duration = Duration::from_secs(10);
@@ -39,7 +40,7 @@ pub(super) async fn delete(call: Call, id: String) -> Result<Response, Error> {
     };
     let (control, volume) = (call.agent.control()?, current(&call, &id).await?);
     let request =
-        csi_calls::about(&volume, secrets_of(&call, &volume)?.with(given_secrets(&call)), VolumeAction::Delete);
+        calls::csi::about(&volume, secrets_of(&call, &volume)?.with(given_secrets(&call)), VolumeAction::Delete);
     let change = |change| call.propose(Command::ChangeCsiVolume(change));
     owners::permit(&call, &volume.key.namespace, &volume.external_key(), &request.secrets).await?;
     await_release(&call, &volume.key).await?;
@@ -47,7 +48,7 @@ pub(super) async fn delete(call: Call, id: String) -> Result<Response, Error> {
     let node = controller(&view, &volume.plugin_id, ControllerFeature::CreateDelete, ACTION, &volume.topologies)?;
     drop(view);
     change(ChangeCsiVolume::BeginDelete(volume.key.clone())).await?;
-    if let Err(failure) = csi_calls::ask_node(&**control, node, &request).await {
+    if let Err(failure) = calls::csi::ask_node(&**control, node, &request).await {
         // After a call without an answer, the data may be gone, and the volume stays unusable.
         if failure.is_final && !volume.deleting {
             change(ChangeCsiVolume::AbortDelete(volume.key.clone())).await?;
@@ -95,7 +96,7 @@ pub(super) async fn detach(call: Call, id: String) -> Result<Response, Error> {
     drop(view);
     if let Some(attachment) = stray {
         let action = VolumeAction::Detach { attachment: attachment.into(), seen };
-        let request = csi_calls::about(&volume, secrets_of(&call, &volume)?, action);
+        let request = calls::csi::about(&volume, secrets_of(&call, &volume)?, action);
         // The data of another namespace may be attached to the node under its other ID.
         owners::permit(&call, &volume.key.namespace, &volume.external_key(), &request.secrets).await?;
         ask_controller(&call, ControllerFeature::AttachDetach, "detach the volume", &volume.topologies, request)

@@ -3,15 +3,16 @@
 use orch_api::csi::{CsiExternalVolume, CsiExternalVolumeList, CsiSnapshot, CsiSnapshots};
 use orch_model::csi::calls::{CsiCall, CsiRequest, ExternalSnapshot, ExternalVolume, Page, VolumeAction};
 use orch_model::csi::{ControllerFeature, CsiVolume, ExternalKey, VolumeKey, VolumeSecrets};
+use orch_node_api::calls;
 use orch_state::Command;
 use orch_state::commands::ChangeCsiVolume;
 
 use super::{ask_controller, current, given_secrets, owners, records_owners, secrets_of};
+use crate::Response;
 use crate::call::Call;
 use crate::control::Consistency;
 use crate::error::Error;
 use crate::routes::forward::{Answerer, to_keyring};
-use crate::{Response, csi_calls};
 
 /// A request to the plugin in the query, with the secrets in the header.
 fn to_plugin(call: &Call, asked: CsiCall) -> Result<CsiRequest, Error> {
@@ -86,7 +87,7 @@ pub(super) async fn create(call: Call) -> Result<Response, Error> {
     for CsiSnapshot { source_volume_id, name, secrets, parameters, .. } in request.snapshots {
         let volume = current(&call, &source_volume_id).await?;
         let action = VolumeAction::Snapshot { name, parameters };
-        let request = csi_calls::about(&volume, secrets_of(&call, &volume)?.with(secrets), action);
+        let request = calls::csi::about(&volume, secrets_of(&call, &volume)?.with(secrets), action);
         let CsiVolume { key, plugin_id, topologies, .. } = &*volume;
         owners::permit(&call, &key.namespace, &volume.external_key(), &request.secrets).await?;
         let reply =

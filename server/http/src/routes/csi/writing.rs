@@ -10,16 +10,17 @@ use orch_model::csi::{
 use orch_model::ids::Secret;
 use orch_model::volume::AttachmentMode;
 use orch_model::{Namespace, StateIndex};
+use orch_node_api::calls;
 use orch_state::commands::ChangeCsiVolume;
 use orch_state::{Command, RULES_WITH_CSI, RULES_WITH_CSI_OWNERS};
 
 use super::{ask_controller, failed, missing_controller, owners, plugins, reading, secrets_of};
+use crate::Response;
 use crate::call::Call;
 use crate::control::{Consistency, View};
 use crate::error::{Error, Kind};
 use crate::route::Capability;
 use crate::routes::forward::{Answerer, to_keyring};
-use crate::{Response, csi_calls};
 
 /// Size limit of a volume as JSON. It is sent with each call, and CSI itself allows 4 KiB for each map.
 const MAX_VOLUME_BYTES: usize = 64 << 10;
@@ -278,7 +279,7 @@ async fn create(call: &Call, volume: &mut CsiVolume, secrets: &VolumeSecrets) ->
         None if volume.required_topologies.is_empty() && !topologies.is_empty() => topologies.push(Topology::new()),
         None => {}
     }
-    let request = csi_calls::about(volume, secrets.clone(), VolumeAction::Create);
+    let request = calls::csi::about(volume, secrets.clone(), VolumeAction::Create);
     let mut reply =
         ask_controller(call, ControllerFeature::CreateDelete, "create volumes", &topologies, request).await?;
     let created = reply.volumes.pop().filter(|created| !created.id.is_empty());
@@ -314,8 +315,8 @@ async fn validate(call: &Call, volume: &mut CsiVolume, secrets: &VolumeSecrets) 
     let node = view.csi_controller_at(plugin_id, topologies).map(|(node, _)| node.id);
     let node = node.ok_or_else(|| missing_controller(&view, plugin_id, topologies))?;
     drop(view);
-    let request = csi_calls::about(volume, secrets.clone(), VolumeAction::Validate);
-    let checked = csi_calls::ask_node(&**control, node, &request).await;
+    let request = calls::csi::about(volume, secrets.clone(), VolumeAction::Validate);
+    let checked = calls::csi::ask_node(&**control, node, &request).await;
     checked.map(drop).map_err(|failure| failed("register the volume", &failure))
 }
 
@@ -342,7 +343,7 @@ async fn grow(call: &Call, volume: &CsiVolume, secrets: &VolumeSecrets) -> Resul
     let grow = CsiCall::Grow(Box::new(volume.clone()));
     let request = CsiRequest { plugin_id: volume.plugin_id.clone(), secrets: secrets.clone(), call: grow };
     for node in nodes {
-        let grown = csi_calls::ask_node(&**control, node, &request).await;
+        let grown = calls::csi::ask_node(&**control, node, &request).await;
         grown.map_err(|failure| failed(&format!("grow the file system on node {node}"), &failure))?;
     }
     Ok(())

@@ -6,17 +6,17 @@ use std::time::Duration;
 use axum::body::BodyDataStream;
 use bytes::BytesMut;
 use futures::StreamExt as _;
-use http::{StatusCode, header};
+use http::{Method, StatusCode};
 use orch_api::Time;
 use orch_api::job_logs::{MAX_TAIL, NodeLogLine, NodeLogQuery};
 use orch_model::node::NodeStatus;
 use orch_model::{NodeId, StateIndex, Timestamp};
+use orch_node_api::calls;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{sleep, timeout};
 
 use crate::Body;
 use crate::control::{Consistency, ControlPlane};
-use crate::hop::FORWARDED;
 
 pub(super) const NODE_PATH: &str = "/v1/client/job-logs";
 
@@ -117,11 +117,9 @@ impl NodeReader {
     }
 
     async fn ask(&self) -> Result<NodeAnswer, NodeFailure> {
-        let request = http::Request::put(format!("{NODE_PATH}?node_id={}", self.node))
-            .header(header::HOST, "node")
-            .header(FORWARDED, "1")
-            .body(Body::from(serde_json::to_vec(&self.node_query()).map_err(failed)?))
-            .map_err(failed)?;
+        let query = Body::from(serde_json::to_vec(&self.node_query()).map_err(failed)?);
+        let uri = format!("{NODE_PATH}?node_id={}", self.node);
+        let request = calls::request(Method::PUT, &uri, query).map_err(failed)?;
         let (head, body) = self.control.node_http(self.node, request).await.map_err(failed)?.into_parts();
         if head.status.is_success() {
             return Ok(NodeAnswer { body: body.into_data_stream(), unread: BytesMut::new() });

@@ -1,14 +1,12 @@
 //! Requests of servers to the node of a host volume, whose bodies are streamed.
 
-use http::{HeaderValue, Method, StatusCode, header};
+use http::{Method, StatusCode};
 use orch_model::{HostVolume, HostVolumeId, NodeId, StateIndex};
 
-use crate::control::Forwarding;
+use super::{NodeTransport, json_body};
 use crate::error::{Error, Kind};
-use crate::hop::FORWARDED;
 use crate::local::{CopyRound, HostVolumeInfo, HostVolumeReport, HostVolumeRequest};
-use crate::routes::volume_definition;
-use crate::{Body, body};
+use crate::{Body, read_body, volume_definition};
 
 const MAX_ANSWER_BYTES: usize = 64 << 10;
 /// Size limit of an answer with the definition of a volume, which earlier versions did not limit.
@@ -17,7 +15,7 @@ pub const MAX_REPORT_BYTES: usize = 16 << 20;
 /// A volume on one node.
 #[derive(Clone, Copy)]
 pub struct VolumeOnNode<'a> {
-    pub nodes: &'a dyn Forwarding,
+    pub nodes: &'a dyn NodeTransport,
     pub node: NodeId,
     pub volume: HostVolumeId,
 }
@@ -34,11 +32,11 @@ impl VolumeOnNode<'_> {
         let mut request = HostVolumeRequest::new(volume);
         request.capacity_min_bytes = volume.capacity.max(volume.capacity_min);
         let query = &format!("move={}&last={}", round.move_id, round.is_last);
-        let known = self.ask(Method::PUT, "copy", query, body::render(&request, false)?.into()).await?;
+        let known = self.ask(Method::PUT, "copy", query, json_body(&request)?).await?;
         let changes = Self { node: volume.node_id, ..self }.ask(Method::PUT, "changes", query, known).await?;
         let answer = self.ask(Method::PUT, "update", query, changes).await?;
         let broken = |why: String| Error::new(Kind::Unavailable, why);
-        let answer = body::read(answer, MAX_ANSWER_BYTES).await.map_err(|error| broken(error.to_string()))?;
+        let answer = read_body(answer, MAX_ANSWER_BYTES).await.map_err(|error| broken(error.to_string()))?;
         serde_json::from_slice::<HostVolumeInfo>(&answer)
             .map(|info| info.path)
             .map_err(|error| broken(error.to_string()))
@@ -51,7 +49,7 @@ impl VolumeOnNode<'_> {
 
     /// The volume as the node knows it, and the ID of the move that has brought it there.
     pub async fn report(self) -> Result<(HostVolume, StateIndex), Error> {
-        let answer = body::read(self.ask(Method::GET, "report", "", Body::empty()).await?, MAX_REPORT_BYTES).await?;
+        let answer = read_body(self.ask(Method::GET, "report", "", Body::empty()).await?, MAX_REPORT_BYTES).await?;
         let HostVolumeReport { volume, move_id } =
             serde_json::from_slice(&answer).map_err(|error| Error::internal(error.to_string()))?;
         let volume = HostVolume { id: self.volume, node_id: self.node, ..volume_definition::reported(volume)? };
@@ -63,19 +61,14 @@ impl VolumeOnNode<'_> {
         self.ask(Method::DELETE, "", "", Body::empty()).await.map(drop)
     }
 
-    /// Sends a request for `what` of the volume, and returns the body of a successful response.
+    /// Sends a request for a `resource` below the path of the volume, and returns the body of a successful response.
     ///
     /// An error is `Unavailable` if another attempt may succeed.
-    pub(crate) async fn ask(self, method: Method, what: &str, query: &str, body: Body) -> Result<Body, Error> {
+    pub async fn ask(self, method: Method, resource: &str, query: &str, body: Body) -> Result<Body, Error> {
         let Self { nodes, node, volume } = self;
-        let slash = if what.is_empty() { "" } else { "/" };
-        let request = http::Request::builder()
-            .method(method)
-            .uri(format!("/v1/client/host-volume/{volume}{slash}{what}?node_id={node}&{query}"))
-            .header(header::HOST, "node")
-            .header(FORWARDED, HeaderValue::from_static("1"))
-            .body(body)
-            .map_err(|error| Error::internal(error.to_string()))?;
+        let slash = if resource.is_empty() { "" } else { "/" };
+        let uri = format!("/v1/client/host-volume/{volume}{slash}{resource}?node_id={node}&{query}");
+        let request = super::request(method, &uri, body)?;
         let silent =
             |why: &str| Error::new(Kind::Unavailable, format!("node {} does not respond: {why}", node.short()));
         let response = nodes.node_http(node, request).await.map_err(|error| silent(&error.to_string()))?;
@@ -83,7 +76,7 @@ impl VolumeOnNode<'_> {
         if status.is_success() {
             return Ok(body);
         }
-        let text = body::read(body, MAX_ANSWER_BYTES).await.map_err(|error| silent(&error.to_string()))?;
+        let text = read_body(body, MAX_ANSWER_BYTES).await.map_err(|error| silent(&error.to_string()))?;
         let text = String::from_utf8_lossy(&text);
         let kind = match status {
             StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN => Kind::Invalid,

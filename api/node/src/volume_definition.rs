@@ -6,32 +6,32 @@ use orch_model::admission::validate_host_volume;
 use orch_model::volume::{Mobility, VolumeCapability, VolumeState};
 use orch_model::{HostVolume, HostVolumeId, Namespace, NodeId, StateIndex, Timestamp};
 
-use crate::body;
-use crate::control::PutHostVolume;
 use crate::error::Error;
 
-const MAX_DEFINITION_BYTES: usize = 64 << 10;
+/// A dynamic host volume to create, register or update.
+#[derive(Debug, Clone, PartialEq)]
+pub struct PutHostVolume {
+    /// The validated request. The servers set the volume's state, and its node unless `node` does.
+    pub volume: HostVolume,
+    /// The node of the volume; `None` lets the servers choose one.
+    pub node: Option<NodeId>,
+    /// Whether the request updates an existing volume.
+    pub exists: bool,
+    /// Whether the node takes the data from the entry of its trash that has the volume's ID.
+    pub is_from_trash: bool,
+}
 
 /// How a volume comes into being.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum VolumeOrigin {
+pub enum VolumeOrigin {
     /// The node creates its directory.
     Created,
     /// Its directory exists already.
     Registered,
 }
 
-pub(crate) fn check_size(requested: &HostVolumeShape) -> Result<(), Error> {
-    // A caller may send back what it has read.
-    let stored = HostVolumeShape { allocations: Vec::new(), notices: Vec::new(), ..requested.clone() };
-    if body::render(&stored, false)?.len() > MAX_DEFINITION_BYTES {
-        return Err(Error::invalid("volume validation failed: a volume has at most 64 KiB as JSON"));
-    }
-    Ok(())
-}
-
 /// Validates a definition. Fields that the state or the node sets are ignored.
-pub(crate) fn validate(requested: HostVolumeShape, origin: VolumeOrigin) -> Result<PutHostVolume, Error> {
+pub fn validate(requested: HostVolumeShape, origin: VolumeOrigin) -> Result<PutHostVolume, Error> {
     let is_registered = origin == VolumeOrigin::Registered;
     let node: Option<NodeId> = match requested.node_id.as_str() {
         "" if is_registered => return Err(Error::invalid("a volume that is registered needs a NodeID")),

@@ -2,18 +2,16 @@
 
 use std::time::Duration;
 
-use http::HeaderValue;
+use http::Method;
 use orch_model::NodeId;
 use orch_model::csi::calls::{CsiCall, CsiFailure, CsiReply, CsiRequest, VolumeAction};
 use orch_model::csi::{CsiVolume, Protocol, VolumeSecrets};
 use orch_model::keyring::Sealed;
 
-use crate::Body;
-use crate::control::Forwarding;
-use crate::hop::FORWARDED;
+use super::NodeTransport;
 
 /// The route of nodes that takes a [`CsiRequest`].
-pub(crate) const PATH: &str = "/v1/client/csi";
+pub const PATH: &str = "/v1/client/csi";
 
 /// Longer than the two minutes that a node gives its plugin.
 const TIMEOUT: Duration = Duration::from_secs(150);
@@ -44,22 +42,19 @@ pub fn no_controller(plugin: &str) -> CsiFailure {
 }
 
 /// Sends a request to a node, and waits for the answer of its plugin.
-pub async fn ask_node(nodes: &dyn Forwarding, node: NodeId, request: &CsiRequest) -> Result<CsiReply, CsiFailure> {
+pub async fn ask_node(nodes: &dyn NodeTransport, node: NodeId, request: &CsiRequest) -> Result<CsiReply, CsiFailure> {
     let answer = tokio::time::timeout(TIMEOUT, exchange(nodes, node, request)).await;
     let answer = answer.unwrap_or_else(|_| Err(format!("no answer within {TIMEOUT:?}")));
     answer.map_err(|why| CsiFailure::undecided(format!("cannot reach the plugin on node {node}: {why}")))?
 }
 
 async fn exchange(
-    nodes: &dyn Forwarding,
+    nodes: &dyn NodeTransport,
     node: NodeId,
     request: &CsiRequest,
 ) -> Result<Result<CsiReply, CsiFailure>, String> {
     let body = serde_json::to_vec(request).map_err(|error| error.to_string())?;
-    let request = http::Request::put(format!("{PATH}?node_id={node}"))
-        .header(http::header::HOST, "node")
-        .header(FORWARDED, HeaderValue::from_static("1"))
-        .body(Body::from(body))
+    let request = super::request(Method::PUT, &format!("{PATH}?node_id={node}"), body.into())
         .map_err(|error| error.to_string())?;
     let (head, body) = nodes.node_http(node, request).await.map_err(|error| error.to_string())?.into_parts();
     let body = axum::body::to_bytes(body, MAX_REPLY_BYTES).await.map_err(|error| error.to_string())?;
