@@ -10,16 +10,20 @@ use std::os::unix::fs::{FileExt, FileTypeExt, MetadataExt};
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::try_unfold;
 use futures::{StreamExt, TryStreamExt};
+use orch_api::job_logs::NodeLogQuery;
 use orch_api::{Blob, FileInfo, StreamFrame, Time};
-use orch_model::Timestamp;
+use orch_model::{AllocId, Timestamp};
 use orch_node_api::Error;
-use orch_node_api::local::{ByteStream, FrameStream, Origin, Position};
+use orch_node_api::job_logs::{LineFilter, LogLineStream};
+use orch_node_api::local::{ByteStream, FileAccess, FrameStream, LogRequest, Origin, Position};
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat2};
 
 use super::error::RequestError;
+use super::{Handle, logs};
 use crate::alloc::dir::AllocDir;
 
 /// Maximum size of a chunk, in bytes.
@@ -28,6 +32,45 @@ pub(super) const CHUNK: u64 = 64 * 1024;
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Number of bytes from which the media type is detected.
 const SNIFF_BYTES: usize = 512;
+
+#[async_trait]
+impl FileAccess for Handle {
+    async fn list(&self, alloc: AllocId, path: &str) -> Result<Vec<FileInfo>, Error> {
+        Ok(self.files(alloc)?.list(path).await?)
+    }
+
+    async fn stat(&self, alloc: AllocId, path: &str) -> Result<FileInfo, Error> {
+        Ok(self.files(alloc)?.stat(path).await?)
+    }
+
+    async fn read(&self, alloc: AllocId, path: &str, offset: u64, limit: Option<u64>) -> Result<ByteStream, Error> {
+        Ok(self.files(alloc)?.read(path, offset, limit).await?)
+    }
+
+    async fn stream(&self, alloc: AllocId, path: &str, from: Position, follow: bool) -> Result<FrameStream, Error> {
+        Ok(self.files(alloc)?.stream(path, from, follow).await?)
+    }
+
+    async fn logs(&self, alloc: AllocId, request: LogRequest) -> Result<FrameStream, Error> {
+        Ok(self.open_log(alloc, request).await?)
+    }
+
+    fn job_logs(&self, query: NodeLogQuery, filter: LineFilter) -> LogLineStream {
+        self.job_logs.stream(query, filter)
+    }
+}
+
+impl Handle {
+    fn files(&self, alloc: AllocId) -> Result<AllocFiles, RequestError> {
+        let (_, dir) = self.view_with_dir(alloc)?;
+        Ok(AllocFiles::new(&dir))
+    }
+
+    async fn open_log(&self, alloc: AllocId, request: LogRequest) -> Result<FrameStream, RequestError> {
+        let (view, dir) = self.view_with_dir(alloc)?;
+        logs::open(self.registry.clone(), &self.dir_watches, &dir, &view, request).await
+    }
+}
 
 /// The directory of an allocation, for reading.
 #[derive(Debug, Clone)]

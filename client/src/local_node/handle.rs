@@ -19,7 +19,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use super::dir_watch::MAX_WATCHES;
 use super::error::RequestError;
-use super::usage_report::UsageReporter;
+use super::usage::UsageReporter;
 use crate::alloc::dir::AllocDir;
 use crate::alloc::registry::{AllocView, Registry};
 use crate::alloc::usage::TaskMeter;

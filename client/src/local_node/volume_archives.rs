@@ -1,8 +1,10 @@
 //! Exports and imports of host volumes.
 
+use async_trait::async_trait;
 use orch_failure::ErrorChain;
 use orch_model::HostVolumeId;
-use orch_node_api::local::{ByteStream, HostVolumeImportResponse, InUse};
+use orch_node_api::Error;
+use orch_node_api::local::{ByteStream, HostVolumeImportResponse, InUse, VolumeArchives};
 use orch_volumes::archive;
 use tracing::{info, warn};
 
@@ -14,8 +16,23 @@ use crate::node::volumes::{HostVolumeError, VolumeWork};
 use crate::state::StoredVolume;
 use crate::watchdog::Watchdog;
 
+#[async_trait]
+impl VolumeArchives for Handle {
+    async fn export_host_volume(&self, id: HostVolumeId, in_use: InUse) -> Result<ByteStream, Error> {
+        Ok(self.export(id, in_use).await?)
+    }
+
+    async fn import_host_volume(
+        &self,
+        id: HostVolumeId,
+        archive: ByteStream,
+    ) -> Result<HostVolumeImportResponse, Error> {
+        Ok(self.import(id, archive).await?)
+    }
+}
+
 impl Handle {
-    pub(super) async fn export(&self, id: HostVolumeId, in_use: InUse) -> Result<ByteStream, RequestError> {
+    async fn export(&self, id: HostVolumeId, in_use: InUse) -> Result<ByteStream, RequestError> {
         let StoredVolume { name, path, .. } = self.complete_volume(id)?;
         let root = path.clone();
         blocking(move || Ok(archive::check_limits(&root).map_err(HostVolumeError::from)?)).await?;
@@ -46,11 +63,7 @@ impl Handle {
         }))
     }
 
-    pub(super) async fn import(
-        &self,
-        id: HostVolumeId,
-        input: ByteStream,
-    ) -> Result<HostVolumeImportResponse, RequestError> {
+    async fn import(&self, id: HostVolumeId, input: ByteStream) -> Result<HostVolumeImportResponse, RequestError> {
         let name = self.context.storage.volumes.get(id)?.name;
         let closed = self.close_volume(&name, VolumeWork::Import)?;
         self.require_unused(&name, "an import needs an empty volume that nothing uses")?;

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use async_trait::async_trait;
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
-use orch_model::HostVolumeId;
+use orch_model::{HostVolumeId, StateIndex};
 use orch_node_api::Error;
-use orch_node_api::local::{ByteStream, CopyRound, HostVolumeInfo};
+use orch_node_api::local::{ByteStream, CopyRound, HostVolumeInfo, HostVolumeRequest, VolumeMoves};
 use orch_volumes::archive::{self, Stamps, Writers};
 
 use super::error::RequestError;
@@ -14,13 +15,32 @@ use super::files::blocking;
 use super::{Handle, pipes};
 use crate::node::volumes::HostVolumeError;
 
-impl Handle {
-    pub(super) async fn send_changes(
+#[async_trait]
+impl VolumeMoves for Handle {
+    async fn prepare_volume_copy(&self, request: HostVolumeRequest, move_id: StateIndex) -> Result<Bytes, Error> {
+        Ok(self.change_volumes(move |volumes| volumes.prepare_copy(&request, move_id)).await?.into())
+    }
+
+    async fn volume_changes(&self, id: HostVolumeId, known: Bytes, round: CopyRound) -> Result<ByteStream, Error> {
+        Ok(self.send_changes(id, known, round).await?)
+    }
+
+    async fn update_volume_copy(
         &self,
         id: HostVolumeId,
-        known: Bytes,
+        changes: ByteStream,
         round: CopyRound,
-    ) -> Result<ByteStream, RequestError> {
+    ) -> Result<HostVolumeInfo, Error> {
+        Ok(self.apply_changes(id, changes, round).await?)
+    }
+
+    async fn drop_volume_copy(&self, id: HostVolumeId, seen: StateIndex) -> Result<(), Error> {
+        Ok(self.drop_copy(id, seen).await?)
+    }
+}
+
+impl Handle {
+    async fn send_changes(&self, id: HostVolumeId, known: Bytes, round: CopyRound) -> Result<ByteStream, RequestError> {
         let volume = self.complete_volume(id)?;
         if !volume.made {
             let message =
@@ -52,7 +72,7 @@ impl Handle {
         Ok(self.require_unused(name, "it has not stopped")?)
     }
 
-    pub(super) async fn apply_changes(
+    async fn apply_changes(
         &self,
         id: HostVolumeId,
         changes: ByteStream,

@@ -2,8 +2,14 @@
 
 use std::sync::Arc;
 
+use async_trait::async_trait;
+use orch_model::csi::calls::{CsiFailure, CsiReply, CsiRequest};
 use orch_model::{HostVolumeId, StateIndex};
-use orch_node_api::local::{DeletedVolumeData, Disposal, HostVolumeInfo, HostVolumeRequest};
+use orch_node_api::Error;
+use orch_node_api::local::{
+    DeletedVolumeData, Disposal, HostVolumeInfo, HostVolumeReport, HostVolumeRequest, NodeTrashQuery, NodeVolumes,
+    TrashListing,
+};
 use orch_volumes::plugins::Use;
 
 use super::Handle;
@@ -12,8 +18,45 @@ use super::files::blocking;
 use crate::alloc::registry::AllocView;
 use crate::node::volumes::{ClosedVolume, HostVolumeError, HostVolumes, VolumeWork};
 
+#[async_trait]
+impl NodeVolumes for Handle {
+    async fn create_host_volume(&self, request: HostVolumeRequest) -> Result<HostVolumeInfo, Error> {
+        Ok(self.create_volume(request).await?)
+    }
+
+    async fn delete_host_volume(
+        &self,
+        id: HostVolumeId,
+        definition: Option<HostVolumeRequest>,
+        disposal: Disposal,
+    ) -> Result<DeletedVolumeData, Error> {
+        Ok(self.delete_volume(id, definition, disposal).await?)
+    }
+
+    async fn report_host_volume(&self, id: HostVolumeId) -> Result<HostVolumeReport, Error> {
+        let volumes = Arc::clone(&self.context.storage.volumes);
+        Ok(blocking(move || Ok(volumes.report(id)?)).await?)
+    }
+
+    async fn list_trash(&self, query: NodeTrashQuery) -> Result<TrashListing, Error> {
+        Ok(self.context.storage.volumes.list_trash(&query))
+    }
+
+    async fn empty_trash(&self, query: NodeTrashQuery) -> Result<TrashListing, Error> {
+        Ok(self.change_volumes(move |volumes| Ok(volumes.empty_trash(&query))).await?)
+    }
+
+    async fn restore_host_volume(&self, request: HostVolumeRequest) -> Result<HostVolumeInfo, Error> {
+        Ok(self.change_volumes(move |volumes| volumes.restore_from_trash(&request)).await?)
+    }
+
+    async fn call_csi(&self, request: CsiRequest) -> Result<CsiReply, CsiFailure> {
+        self.context.storage.csi.answer(request).await
+    }
+}
+
 impl Handle {
-    pub(super) async fn create_volume(&self, request: HostVolumeRequest) -> Result<HostVolumeInfo, RequestError> {
+    async fn create_volume(&self, request: HostVolumeRequest) -> Result<HostVolumeInfo, RequestError> {
         // Growing may unmount it for a moment.
         let closed = self.close_volume(&request.name, VolumeWork::Update)?;
         let usage = if self.users_of(&request.name).is_empty() { Use::Idle } else { Use::Mounted };
@@ -24,7 +67,7 @@ impl Handle {
         .await
     }
 
-    pub(super) async fn delete_volume(
+    async fn delete_volume(
         &self,
         id: HostVolumeId,
         definition: Option<HostVolumeRequest>,

@@ -3,8 +3,7 @@
 use orch_model::allocation::{AllocUpdate, ClientStatus, DesiredStatus, TaskRunState, TaskState};
 use orch_model::job::{TaskLifecycleConfig, UpdateStrategy};
 use orch_model::{DeploymentId, Job, Nanos, Timestamp};
-use orch_node_api::LocalNode;
-use orch_node_api::local::RestartTarget;
+use orch_node_api::local::{AllocControl as _, RestartTarget};
 use serde_json::{Value, json};
 use uuid::Uuid;
 

@@ -9,7 +9,8 @@ use futures::TryStreamExt;
 use orch_model::Allocation;
 use orch_model::allocation::{ClientStatus, DesiredStatus};
 use orch_model::job::{EphemeralDisk, Job};
-use orch_node_api::{Kind, LocalNode};
+use orch_node_api::Kind;
+use orch_node_api::local::AllocControl as _;
 use serde_json::json;
 
 use crate::node::{Machine, alloc, alloc_id, job};

@@ -9,7 +9,7 @@ use orch_model::allocation::{AllocPort, AllocUpdate, ClientStatus, DesiredStatus
 use orch_model::job::{DisconnectStrategy, NetworkResource, Port};
 use orch_model::node::DrainDeadline;
 use orch_model::{Allocation, Job, Nanos, document};
-use orch_node_api::LocalNode;
+use orch_node_api::local::AllocControl as _;
 use orch_wal::{Journal, JournalOptions, RealDisk};
 use serde::{Deserialize, Serialize};
 use serde_json::json;

@@ -9,8 +9,11 @@ use futures::StreamExt;
 use http::header;
 use orch_model::Nanos;
 use orch_model::allocation::ClientStatus;
-use orch_node_api::local::{LogKind, LogRequest, Origin, Position, RestartTarget};
-use orch_node_api::{Body, Kind, LocalNode};
+use orch_node_api::local::{
+    AllocControl as _, FileAccess as _, LogKind, LogRequest, Origin, Position, RestartTarget, ServerLink as _,
+    UsageReports as _,
+};
+use orch_node_api::{Body, Kind};
 use serde_json::json;
 use tokio::sync::Notify;
 

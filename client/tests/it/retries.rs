@@ -8,7 +8,7 @@ use orch_driver::Driver;
 use orch_model::allocation::ClientStatus;
 use orch_model::job::ReschedulePolicy;
 use orch_model::{Job, Nanos};
-use orch_node_api::LocalNode;
+use orch_node_api::local::NodeIdentity as _;
 use serde_json::json;
 
 use crate::node::{Machine, Node, alloc, alloc_id, job};

@@ -4,8 +4,7 @@ use futures::TryStreamExt;
 use orch_model::allocation::{ClientStatus, DesiredStatus, StopReason};
 use orch_model::job::{EphemeralDisk, Job};
 use orch_model::{Allocation, Nanos, StateIndex};
-use orch_node_api::LocalNode;
-use orch_node_api::local::NodeTrashQuery;
+use orch_node_api::local::{AllocControl as _, NodeTrashQuery, NodeVolumes as _};
 use serde_json::json;
 
 use crate::node::{Machine, Node, alloc, alloc_id, job};

@@ -12,8 +12,10 @@ use orch_model::allocation::{AllocPort, ClientStatus, TaskRunState};
 use orch_model::job::{NetworkResource, Port, TaskArtifact, VolumeMount, VolumeRequest};
 use orch_model::{HostVolumeId, MebiBytes};
 use orch_node_api::Kind;
-use orch_node_api::LocalNode;
-use orch_node_api::local::{Disposal, ExecRequest, HostVolumeRequest, PortRequest, RestartTarget};
+use orch_node_api::local::{
+    AllocControl as _, Disposal, ExecRequest, HostVolumeRequest, InteractiveAccess as _, NodeVolumes as _, PortRequest,
+    RestartTarget,
+};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use uuid::Uuid;

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use orch_model::allocation::{AllocUpdate, ClientStatus, DesiredStatus, TaskRunState};
 use orch_model::job::{ChangeScript, Job, Template};
 use orch_model::{Allocation, Nanos};
-use orch_node_api::LocalNode;
-use orch_node_api::local::RestartTarget;
+use orch_node_api::local::{AllocControl as _, RestartTarget};
 use serde_json::{Value, json};
 
 use crate::node::{Machine, alloc, alloc_id, job};

@@ -1,20 +1,69 @@
-//! Forwarding of API requests to a server over the session's connection.
+//! The client's session with the servers: its health, and forwarding of API requests over its connection.
 
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use orch_node_api::{Body, Request, Response};
+use async_trait::async_trait;
+use orch_api::PartHealth;
+use orch_model::allocation::ClientStatus;
+use orch_node_api::local::ServerLink;
+use orch_node_api::{Body, Error, Request, Response};
 use tokio::sync::watch;
 use tokio::time::{timeout, timeout_at};
 use tonic::transport::Channel;
 
 use super::Handle;
 use super::error::RequestError;
+use crate::event_loop::LoopRequest;
 use crate::session::{TunnelError, tunnel};
 
 /// How long after the loss of a session requests wait for the next.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a request waits after its session was lost: reads for a new session, writes for their response.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[async_trait]
+impl ServerLink for Handle {
+    fn requires_tokens(&self) -> bool {
+        self.context.servers.requires_tokens.load(Ordering::Relaxed)
+    }
+
+    async fn is_cut_off(&self) -> bool {
+        self.context.servers.probe.notify_one();
+        self.session().await.is_none()
+    }
+
+    fn servers(&self) -> Vec<String> {
+        self.channels.servers.borrow().clone()
+    }
+
+    async fn set_servers(&self, addresses: Vec<String>) -> Result<(), Error> {
+        Ok(self.request(|reply| LoopRequest::SetServers { addresses, reply }).await?)
+    }
+
+    async fn tunnel(&self, request: Request) -> Result<Response, Error> {
+        Ok(self.forward(request).await?)
+    }
+
+    async fn health(&self) -> PartHealth {
+        if self.is_connected() { PartHealth::well() } else { PartHealth::unwell("no connection to a server") }
+    }
+
+    fn stats(&self) -> BTreeMap<String, BTreeMap<String, String>> {
+        let counts = self.registry.counts();
+        let total: u32 = counts.values().sum();
+        let running = counts.get(&ClientStatus::Running).copied().unwrap_or(0);
+        let client = BTreeMap::from([
+            ("node_id".to_owned(), self.id().to_string()),
+            ("connected".to_owned(), self.is_connected().to_string()),
+            ("known_servers".to_owned(), self.servers().join(",")),
+            ("num_allocations".to_owned(), total.to_string()),
+            ("num_running".to_owned(), running.to_string()),
+        ]);
+        BTreeMap::from([("client".to_owned(), client)])
+    }
+}
 
 impl Handle {
     /// The connection of the current session, or of one that opens soon after the last was lost.
@@ -24,7 +73,7 @@ impl Handle {
     }
 
     /// Forwards a request to the connected server. Reads are repeated on the next session if theirs is lost.
-    pub(super) async fn forward(&self, mut request: Request) -> Result<Response, RequestError> {
+    async fn forward(&self, mut request: Request) -> Result<Response, RequestError> {
         let mut connected = self.context.servers.connected.clone();
         self.session().await.ok_or(RequestError::NoSession)?;
         let mut channel = connected.borrow_and_update().clone().ok_or(RequestError::NoSession)?;

@@ -1,12 +1,22 @@
-//! The node's answer to servers that collect usage and traffic. Tasks are measured only when a server asks.
+//! The resource usage of the machine and its allocations, and the proxy's traffic. Tasks are measured only on request.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use futures::{StreamExt as _, stream};
 use orch_api::usage::{MeasuredAlloc, NodeUsageReport, RouteRequests, TRAFFIC_SECONDS};
+use orch_api::{AllocResourceUsage, HostStats};
+use orch_model::sizing::JobHistory;
+use orch_model::{AllocId, JobKey};
+use orch_node_api::Error;
+use orch_node_api::local::UsageReports;
 use tokio::time::Instant;
 
+use super::Handle;
+use super::error::RequestError;
+use super::files::blocking;
 use crate::alloc::registry::{AllocView, Registry};
 use crate::alloc::usage::{TaskMeter, TaskUsage};
 
@@ -16,6 +26,32 @@ const MIN_INTERVAL: Duration = Duration::from_millis(300);
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
 /// Allocations that are measured at a time.
 const CONCURRENT_ALLOCS: usize = 8;
+
+#[async_trait]
+impl UsageReports for Handle {
+    async fn alloc_stats(&self, alloc: AllocId, task: Option<&str>) -> Result<AllocResourceUsage, Error> {
+        Ok(self.measure(alloc, task).await?)
+    }
+
+    async fn host_stats(&self) -> Result<HostStats, Error> {
+        let meter = Arc::clone(&self.host_meter);
+        Ok(blocking(move || Ok(meter.measure())).await?)
+    }
+
+    async fn usage(&self) -> NodeUsageReport {
+        self.usage.report().await
+    }
+
+    fn usage_history(&self, job: &JobKey) -> Option<JobHistory> {
+        self.context.measurements.usage_history.of_job(job, self.context.clock.now())
+    }
+}
+
+impl Handle {
+    async fn measure(&self, alloc: AllocId, task: Option<&str>) -> Result<AllocResourceUsage, RequestError> {
+        Ok(self.task_meter.measure_alloc(&self.view(alloc)?, task).await?)
+    }
+}
 
 #[derive(Debug)]
 pub(super) struct UsageReporter {

@@ -1,18 +1,31 @@
-//! Commands inside tasks.
+//! Commands inside tasks, and connections to their ports.
 
 use async_trait::async_trait;
 use orch_driver::ExecSpec;
 use orch_model::AllocId;
 use orch_node_api::Error;
-use orch_node_api::local::{ExecControl, ExecRequest, ExecSession, TerminalSize};
+use orch_node_api::local::{
+    Connection, ExecControl, ExecRequest, ExecSession, InteractiveAccess, PortRequest, TerminalSize,
+};
 
 use super::Handle;
 use super::error::RequestError;
 use crate::alloc::hooks::interpolate::Variables;
 use crate::alloc::runner::{AllocCommand, ExecTarget, TaskRequestError};
 
+#[async_trait]
+impl InteractiveAccess for Handle {
+    async fn exec(&self, alloc: AllocId, request: ExecRequest) -> Result<ExecSession, Error> {
+        Ok(self.start_exec(alloc, request).await?)
+    }
+
+    async fn connect_port(&self, alloc: AllocId, request: PortRequest) -> Result<Connection, Error> {
+        Ok(self.connect(alloc, request).await?)
+    }
+}
+
 impl Handle {
-    pub(super) async fn start_exec(&self, alloc: AllocId, request: ExecRequest) -> Result<ExecSession, RequestError> {
+    async fn start_exec(&self, alloc: AllocId, request: ExecRequest) -> Result<ExecSession, RequestError> {
         if self.context.config.disable_remote_exec {
             return Err(RequestError::ExecDisabled);
         }
