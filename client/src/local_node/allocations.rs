@@ -26,54 +26,13 @@ impl AllocControl for Handle {
     }
 
     async fn checks(&self, alloc: AllocId) -> Result<Vec<CheckResult>, Error> {
-        Ok(self.check_results(alloc).await?)
-    }
-
-    async fn restart(&self, alloc: AllocId, which: RestartTarget) -> Result<(), Error> {
-        Ok(self.restart_tasks(alloc, which).await?)
-    }
-
-    async fn signal(&self, alloc: AllocId, task: Option<&str>, signal: &str) -> Result<(), Error> {
-        Ok(self.signal_tasks(alloc, task, signal).await?)
-    }
-
-    async fn schedule(
-        &self,
-        alloc: AllocId,
-        task: &str,
-        wanted: Option<ScheduleOverride>,
-    ) -> Result<SchedulePause, Error> {
-        Ok(self.task_schedule(alloc, task, wanted).await?)
-    }
-
-    async fn hold(&self, alloc: AllocId, task: Option<&str>, request: Option<&AllocHoldRequest>) -> Result<(), Error> {
-        let hold = request.map(HoldRequest::parse).transpose().map_err(Error::invalid)?;
-        Ok(self.hold_tasks(alloc, task.map(str::to_owned), hold).await?)
-    }
-
-    async fn snapshot(&self, alloc: AllocId) -> Result<ByteStream, Error> {
-        Ok(self.pack_data(alloc).await?)
-    }
-
-    async fn gc_alloc(&self, alloc: AllocId) -> Result<(), Error> {
-        Ok(self.collect(alloc).await?)
-    }
-
-    async fn gc(&self) -> Result<(), Error> {
-        self.request(|reply| LoopRequest::Collect { alloc: None, reply }).await?;
-        Ok(())
-    }
-}
-
-impl Handle {
-    async fn check_results(&self, alloc: AllocId) -> Result<Vec<CheckResult>, RequestError> {
         match self.view(alloc)?.request(|reply| AllocCommand::CheckResults { reply }).await {
             Err(TaskRequestError::AllocEnded) => Ok(Vec::new()),
             results => Ok(results?),
         }
     }
 
-    async fn restart_tasks(&self, alloc: AllocId, which: RestartTarget) -> Result<(), RequestError> {
+    async fn restart(&self, alloc: AllocId, which: RestartTarget) -> Result<(), Error> {
         let (task, dead) = match which {
             RestartTarget::Task(name) => (Some(name), false),
             RestartTarget::Running => (None, false),
@@ -82,30 +41,21 @@ impl Handle {
         Ok(self.view(alloc)?.request(|reply| AllocCommand::Restart { task, dead, reply }).await??)
     }
 
-    async fn signal_tasks(&self, alloc: AllocId, task: Option<&str>, signal: &str) -> Result<(), RequestError> {
+    async fn signal(&self, alloc: AllocId, task: Option<&str>, signal: &str) -> Result<(), Error> {
         let view = self.view(alloc)?;
         if orch_host::signals::number(signal).is_none() {
-            return Err(RequestError::InvalidSignal(signal.to_owned()));
+            return Err(RequestError::InvalidSignal(signal.to_owned()).into());
         }
         let (task, signal) = (task.map(str::to_owned), signal.to_owned());
         Ok(view.request(|reply| AllocCommand::Signal { task, signal, reply }).await??)
     }
 
-    async fn hold_tasks(
-        &self,
-        alloc: AllocId,
-        task: Option<String>,
-        hold: Option<HoldRequest>,
-    ) -> Result<(), RequestError> {
-        Ok(self.view(alloc)?.request(|reply| AllocCommand::Hold { task, hold, reply }).await??)
-    }
-
-    async fn task_schedule(
+    async fn schedule(
         &self,
         alloc: AllocId,
         task: &str,
         wanted: Option<ScheduleOverride>,
-    ) -> Result<SchedulePause, RequestError> {
+    ) -> Result<SchedulePause, Error> {
         let (view, task) = (self.view(alloc)?, task.to_owned());
         if let Some(wanted) = wanted {
             return Ok(view.request(|reply| AllocCommand::OverrideSchedule { task, wanted, reply }).await??);
@@ -117,11 +67,26 @@ impl Handle {
         }
     }
 
-    async fn collect(&self, alloc: AllocId) -> Result<(), RequestError> {
+    async fn hold(&self, alloc: AllocId, task: Option<&str>, request: Option<&AllocHoldRequest>) -> Result<(), Error> {
+        let hold = request.map(HoldRequest::parse).transpose().map_err(Error::invalid)?;
+        let task = task.map(str::to_owned);
+        Ok(self.view(alloc)?.request(|reply| AllocCommand::Hold { task, hold, reply }).await??)
+    }
+
+    async fn snapshot(&self, alloc: AllocId) -> Result<ByteStream, Error> {
+        Ok(self.pack_data(alloc).await?)
+    }
+
+    async fn gc_alloc(&self, alloc: AllocId) -> Result<(), Error> {
         match self.request(|reply| LoopRequest::Collect { alloc: Some(alloc), reply }).await? {
             CollectOutcome::Collected => Ok(()),
-            CollectOutcome::StillRunning => Err(RequestError::AllocNotEnded),
-            CollectOutcome::UnknownAlloc => Err(RequestError::UnknownAlloc(alloc)),
+            CollectOutcome::StillRunning => Err(RequestError::AllocNotEnded.into()),
+            CollectOutcome::UnknownAlloc => Err(RequestError::UnknownAlloc(alloc).into()),
         }
+    }
+
+    async fn gc(&self) -> Result<(), Error> {
+        self.request(|reply| LoopRequest::Collect { alloc: None, reply }).await?;
+        Ok(())
     }
 }

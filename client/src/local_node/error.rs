@@ -155,3 +155,15 @@ impl From<RequestError> for Error {
         }
     }
 }
+
+impl From<TaskRequestError> for Error {
+    fn from(error: TaskRequestError) -> Self {
+        RequestError::from(error).into()
+    }
+}
+
+impl From<HostVolumeError> for Error {
+    fn from(error: HostVolumeError) -> Self {
+        RequestError::from(error).into()
+    }
+}

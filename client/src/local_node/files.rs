@@ -52,7 +52,8 @@ impl FileAccess for Handle {
     }
 
     async fn logs(&self, alloc: AllocId, request: LogRequest) -> Result<FrameStream, Error> {
-        Ok(self.open_log(alloc, request).await?)
+        let (view, dir) = self.view_with_dir(alloc)?;
+        Ok(logs::open(self.registry.clone(), &self.dir_watches, &dir, &view, request).await?)
     }
 
     fn job_logs(&self, query: NodeLogQuery, filter: LineFilter) -> LogLineStream {
@@ -64,11 +65,6 @@ impl Handle {
     fn files(&self, alloc: AllocId) -> Result<AllocFiles, RequestError> {
         let (_, dir) = self.view_with_dir(alloc)?;
         Ok(AllocFiles::new(&dir))
-    }
-
-    async fn open_log(&self, alloc: AllocId, request: LogRequest) -> Result<FrameStream, RequestError> {
-        let (view, dir) = self.view_with_dir(alloc)?;
-        logs::open(self.registry.clone(), &self.dir_watches, &dir, &view, request).await
     }
 }
 

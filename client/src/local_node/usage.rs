@@ -15,7 +15,6 @@ use orch_node_api::local::UsageReports;
 use tokio::time::Instant;
 
 use super::Handle;
-use super::error::RequestError;
 use super::files::blocking;
 use crate::alloc::registry::{AllocView, Registry};
 use crate::alloc::usage::{TaskMeter, TaskUsage};
@@ -30,7 +29,7 @@ const CONCURRENT_ALLOCS: usize = 8;
 #[async_trait]
 impl UsageReports for Handle {
     async fn alloc_stats(&self, alloc: AllocId, task: Option<&str>) -> Result<AllocResourceUsage, Error> {
-        Ok(self.measure(alloc, task).await?)
+        Ok(self.task_meter.measure_alloc(&self.view(alloc)?, task).await?)
     }
 
     async fn host_stats(&self) -> Result<HostStats, Error> {
@@ -44,12 +43,6 @@ impl UsageReports for Handle {
 
     fn usage_history(&self, job: &JobKey) -> Option<JobHistory> {
         self.context.measurements.usage_history.of_job(job, self.context.clock.now())
-    }
-}
-
-impl Handle {
-    async fn measure(&self, alloc: AllocId, task: Option<&str>) -> Result<AllocResourceUsage, RequestError> {
-        Ok(self.task_meter.measure_alloc(&self.view(alloc)?, task).await?)
     }
 }
 

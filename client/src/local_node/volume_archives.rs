@@ -8,7 +8,6 @@ use orch_node_api::local::{ByteStream, HostVolumeImportResponse, InUse, VolumeAr
 use orch_volumes::archive;
 use tracing::{info, warn};
 
-use super::error::RequestError;
 use super::files::blocking;
 use super::pause::PausedTasks;
 use super::{Handle, pipes};
@@ -19,20 +18,6 @@ use crate::watchdog::Watchdog;
 #[async_trait]
 impl VolumeArchives for Handle {
     async fn export_host_volume(&self, id: HostVolumeId, in_use: InUse) -> Result<ByteStream, Error> {
-        Ok(self.export(id, in_use).await?)
-    }
-
-    async fn import_host_volume(
-        &self,
-        id: HostVolumeId,
-        archive: ByteStream,
-    ) -> Result<HostVolumeImportResponse, Error> {
-        Ok(self.import(id, archive).await?)
-    }
-}
-
-impl Handle {
-    async fn export(&self, id: HostVolumeId, in_use: InUse) -> Result<ByteStream, RequestError> {
         let StoredVolume { name, path, .. } = self.complete_volume(id)?;
         let root = path.clone();
         blocking(move || Ok(archive::check_limits(&root).map_err(HostVolumeError::from)?)).await?;
@@ -63,7 +48,7 @@ impl Handle {
         }))
     }
 
-    async fn import(&self, id: HostVolumeId, input: ByteStream) -> Result<HostVolumeImportResponse, RequestError> {
+    async fn import_host_volume(&self, id: HostVolumeId, input: ByteStream) -> Result<HostVolumeImportResponse, Error> {
         let name = self.context.storage.volumes.get(id)?.name;
         let closed = self.close_volume(&name, VolumeWork::Import)?;
         self.require_unused(&name, "an import needs an empty volume that nothing uses")?;
@@ -77,7 +62,9 @@ impl Handle {
         let warnings = warnings.iter().map(|(warning, path)| format!("{warning}, such as at {path:?}")).collect();
         Ok(HostVolumeImportResponse { files, bytes, warnings })
     }
+}
 
+impl Handle {
     /// A volume that has all its files.
     pub(super) fn complete_volume(&self, id: HostVolumeId) -> Result<StoredVolume, HostVolumeError> {
         let volume = self.context.storage.volumes.get(id)?;

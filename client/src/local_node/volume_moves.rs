@@ -22,25 +22,6 @@ impl VolumeMoves for Handle {
     }
 
     async fn volume_changes(&self, id: HostVolumeId, known: Bytes, round: CopyRound) -> Result<ByteStream, Error> {
-        Ok(self.send_changes(id, known, round).await?)
-    }
-
-    async fn update_volume_copy(
-        &self,
-        id: HostVolumeId,
-        changes: ByteStream,
-        round: CopyRound,
-    ) -> Result<HostVolumeInfo, Error> {
-        Ok(self.apply_changes(id, changes, round).await?)
-    }
-
-    async fn drop_volume_copy(&self, id: HostVolumeId, seen: StateIndex) -> Result<(), Error> {
-        Ok(self.drop_copy(id, seen).await?)
-    }
-}
-
-impl Handle {
-    async fn send_changes(&self, id: HostVolumeId, known: Bytes, round: CopyRound) -> Result<ByteStream, RequestError> {
         let volume = self.complete_volume(id)?;
         if !volume.made {
             let message =
@@ -64,31 +45,37 @@ impl Handle {
         }))
     }
 
-    /// The servers take a lost allocation for ended, and hear of the end of others a moment before their runners have gone.
-    pub(super) async fn wait_unused(&self, name: &str) -> Result<(), RequestError> {
-        let mut changes = self.registry.subscribe();
-        let ended = async { while !self.users_of(name).is_empty() && changes.changed().await.is_ok() {} };
-        let _checked_below = tokio::time::timeout(self.context.config.max_kill_timeout, ended).await.is_ok();
-        Ok(self.require_unused(name, "it has not stopped")?)
-    }
-
-    async fn apply_changes(
+    async fn update_volume_copy(
         &self,
         id: HostVolumeId,
         changes: ByteStream,
         round: CopyRound,
-    ) -> Result<HostVolumeInfo, RequestError> {
+    ) -> Result<HostVolumeInfo, Error> {
         let (context, description) = (Arc::clone(&self.context), self.channels.description.clone());
         let interrupt = context.storage.volumes.copy_interrupt(id);
         let changes = changes.take_until(interrupt.clone().cancelled_owned());
         let taken_over =
             async move { interrupt.is_cancelled().then(|| Err(Error::internal("another round has begun"))) };
         let changes = changes.chain(stream::once(taken_over).filter_map(std::future::ready));
-        pipes::read_by(Box::pin(changes), move |changes| {
+        let applied = pipes::read_by(Box::pin(changes), move |changes| {
             let updated = context.storage.volumes.update_copy(id, changes, round);
             context.storage.volumes.publish(&description);
             Ok(updated?)
-        })
-        .await
+        });
+        Ok(applied.await?)
+    }
+
+    async fn drop_volume_copy(&self, id: HostVolumeId, seen: StateIndex) -> Result<(), Error> {
+        Ok(self.give_up_volume(id, move |volumes| volumes.drop_copy(id, seen)).await?)
+    }
+}
+
+impl Handle {
+    /// The servers take a lost allocation for ended, and hear of the end of others a moment before their runners have gone.
+    pub(super) async fn wait_unused(&self, name: &str) -> Result<(), RequestError> {
+        let mut changes = self.registry.subscribe();
+        let ended = async { while !self.users_of(name).is_empty() && changes.changed().await.is_ok() {} };
+        let _checked_below = tokio::time::timeout(self.context.config.max_kill_timeout, ended).await.is_ok();
+        Ok(self.require_unused(name, "it has not stopped")?)
     }
 }

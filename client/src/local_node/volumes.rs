@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use orch_model::HostVolumeId;
 use orch_model::csi::calls::{CsiFailure, CsiReply, CsiRequest};
-use orch_model::{HostVolumeId, StateIndex};
 use orch_node_api::Error;
 use orch_node_api::local::{
     DeletedVolumeData, Disposal, HostVolumeInfo, HostVolumeReport, HostVolumeRequest, NodeTrashQuery, NodeVolumes,
@@ -21,7 +21,14 @@ use crate::node::volumes::{ClosedVolume, HostVolumeError, HostVolumes, VolumeWor
 #[async_trait]
 impl NodeVolumes for Handle {
     async fn create_host_volume(&self, request: HostVolumeRequest) -> Result<HostVolumeInfo, Error> {
-        Ok(self.create_volume(request).await?)
+        // Growing may unmount it for a moment.
+        let closed = self.close_volume(&request.name, VolumeWork::Update)?;
+        let usage = if self.users_of(&request.name).is_empty() { Use::Idle } else { Use::Mounted };
+        let created = self.change_volumes(move |volumes| {
+            let _closed = closed;
+            volumes.create(&request, usage)
+        });
+        Ok(created.await?)
     }
 
     async fn delete_host_volume(
@@ -30,7 +37,10 @@ impl NodeVolumes for Handle {
         definition: Option<HostVolumeRequest>,
         disposal: Disposal,
     ) -> Result<DeletedVolumeData, Error> {
-        Ok(self.delete_volume(id, definition, disposal).await?)
+        if let Some(name) = self.context.storage.volumes.name_of(id) {
+            self.wait_unused(&name).await?;
+        }
+        Ok(self.give_up_volume(id, move |volumes| volumes.delete(id, definition, disposal)).await?)
     }
 
     async fn report_host_volume(&self, id: HostVolumeId) -> Result<HostVolumeReport, Error> {
@@ -56,35 +66,8 @@ impl NodeVolumes for Handle {
 }
 
 impl Handle {
-    async fn create_volume(&self, request: HostVolumeRequest) -> Result<HostVolumeInfo, RequestError> {
-        // Growing may unmount it for a moment.
-        let closed = self.close_volume(&request.name, VolumeWork::Update)?;
-        let usage = if self.users_of(&request.name).is_empty() { Use::Idle } else { Use::Mounted };
-        self.change_volumes(move |volumes| {
-            let _closed = closed;
-            volumes.create(&request, usage)
-        })
-        .await
-    }
-
-    async fn delete_volume(
-        &self,
-        id: HostVolumeId,
-        definition: Option<HostVolumeRequest>,
-        disposal: Disposal,
-    ) -> Result<DeletedVolumeData, RequestError> {
-        if let Some(name) = self.context.storage.volumes.name_of(id) {
-            self.wait_unused(&name).await?;
-        }
-        self.give_up_volume(id, move |volumes| volumes.delete(id, definition, disposal)).await
-    }
-
-    pub(super) async fn drop_copy(&self, id: HostVolumeId, seen: StateIndex) -> Result<(), RequestError> {
-        self.give_up_volume(id, move |volumes| volumes.drop_copy(id, seen)).await
-    }
-
     /// Runs `change` while no task uses the volume or can start on it, whatever the servers know.
-    async fn give_up_volume<T: Send + 'static>(
+    pub(super) async fn give_up_volume<T: Send + 'static>(
         &self,
         id: HostVolumeId,
         change: impl FnOnce(&HostVolumes) -> Result<T, HostVolumeError> + Send + 'static,
