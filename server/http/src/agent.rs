@@ -11,7 +11,7 @@ use orch_model::identity::ConsulIdentities;
 use orch_thread_safe::ThreadSafe;
 use serde_json::Value;
 
-use crate::audit::AuditTrail;
+use crate::audit_trail::AuditTrail;
 use crate::control::ControlPlane;
 use crate::cross_site::AllowedHosts;
 use crate::diagnostics::Diagnostics;

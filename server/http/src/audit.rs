@@ -3,78 +3,28 @@
 //! The agent that gets a request from a user writes two records: one when it arrives, one before the response is sent.
 //! They never contain bodies, queries or tokens.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use http::{StatusCode, header};
-use orch_acl::{Glob, Workload};
+use orch_acl::Workload;
 use orch_api::Time;
-use orch_audit::{AuditError, AuditLog};
+use orch_audit::AuditError;
 use orch_model::acl::AclTokenKind;
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
 use crate::Request;
-use crate::access::Caller;
+use crate::access::KnownCaller;
 use crate::agent::Agent;
+use crate::audit_trail::{AuditStage, AuditTrail};
+use crate::clock::now;
 use crate::control::Consistency;
 use crate::error::{Error, Kind};
 use crate::params::Params;
-use crate::write::now;
 
 /// The address from which a request was sent.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RemoteAddress(pub(crate) std::net::SocketAddr);
-
-/// When a record is written.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AuditStage {
-    OperationReceived,
-    OperationComplete,
-}
-
-impl AuditStage {
-    pub const ALL: [Self; 2] = [Self::OperationReceived, Self::OperationComplete];
-
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::OperationReceived => "OperationReceived",
-            Self::OperationComplete => "OperationComplete",
-        }
-    }
-}
-
-/// Requests that are not recorded: those that match all three lists. An empty list matches everything.
-#[derive(Debug, Clone, Default)]
-pub struct AuditFilter {
-    /// Paths; `*` stands for any text.
-    pub endpoints: Vec<String>,
-    pub stages: Vec<AuditStage>,
-    /// Methods.
-    pub operations: Vec<String>,
-}
-
-impl AuditFilter {
-    fn drops(&self, stage: AuditStage, method: &str, path: &str) -> bool {
-        let any =
-            |list: &[String], matches: &dyn Fn(&str) -> bool| list.is_empty() || list.iter().any(|it| matches(it));
-        (self.stages.is_empty() || self.stages.contains(&stage))
-            && any(&self.operations, &|operation| operation == "*" || operation.eq_ignore_ascii_case(method))
-            && any(&self.endpoints, &|pattern| Glob::new(pattern).matches(path))
-    }
-}
-
-/// Writes the requests of an agent's users to its audit log.
-#[derive(Debug)]
-pub struct AuditTrail {
-    pub log: AuditLog,
-    pub filters: Vec<AuditFilter>,
-    /// Address of the agent's API.
-    pub address: String,
-}
-
-/// The sender of a request, as soon as it is known.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct KnownCaller(pub(crate) Arc<OnceLock<Caller>>);
 
 /// A request that is being recorded.
 pub(crate) struct AuditedRequest {
@@ -86,8 +36,8 @@ pub(crate) struct AuditedRequest {
     caller: KnownCaller,
 }
 
-impl AuditTrail {
-    pub(crate) fn begin(self: &Arc<Self>, request: &mut Request) -> AuditedRequest {
+impl AuditedRequest {
+    pub(crate) fn begin(trail: &Arc<AuditTrail>, request: &mut Request) -> Self {
         let caller = KnownCaller::default();
         request.extensions_mut().insert(caller.clone());
         let (method, path) = (request.method().to_string(), request.uri().path().to_owned());
@@ -100,13 +50,11 @@ impl AuditTrail {
             "endpoint": path,
             "namespace": { "id": namespace.map(|namespace| namespace.to_string()).unwrap_or_default() },
             "request_meta": { "remote_address": remote.unwrap_or_default(), "user_agent": agent.unwrap_or_default() },
-            "node_meta": { "ip": self.address },
+            "node_meta": { "ip": trail.address },
         });
-        AuditedRequest { trail: Arc::clone(self), method, path, description, caller }
+        Self { trail: Arc::clone(trail), method, path, description, caller }
     }
-}
 
-impl AuditedRequest {
     /// Records that the request has arrived. If it fails, the request must not go on.
     pub(crate) async fn received(&self) -> Result<(), Error> {
         let written = self.write(AuditStage::OperationReceived, Map::new()).await;
@@ -185,23 +133,5 @@ impl AuditedRequest {
             }
         };
         (Some(auth), Some(by))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_filter_drops_what_matches_all_its_lists() {
-        let filter = AuditFilter {
-            endpoints: vec!["/ui/*".into(), "/v1/*/health".into()],
-            stages: vec![AuditStage::OperationReceived],
-            operations: vec!["get".into()],
-        };
-        let drops = |method, path| filter.drops(AuditStage::OperationReceived, method, path);
-        assert!(drops("GET", "/v1/agent/health") && drops("GET", "/ui/jobs"));
-        assert!(!drops("PUT", "/v1/agent/health") && !drops("GET", "/v1/agent/healthy"));
-        assert!(!filter.drops(AuditStage::OperationComplete, "GET", "/ui/"));
     }
 }

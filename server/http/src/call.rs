@@ -20,15 +20,15 @@ use sha2::{Digest as _, Sha256};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use crate::access::{Caller, Lease, Resolver, Target, denied};
+use crate::access::{Access, Caller, Lease, Resolver, Target, denied};
 use crate::agent::Agent;
 use crate::body;
+use crate::contract::{Contract, Shape};
 use crate::control::View;
 use crate::cross_site::OverLoopback;
 use crate::error::Error;
 use crate::gzip::Whole;
 use crate::params::{Params, Read, Visible};
-use crate::route::{Access, Route, Shape};
 use crate::row_texts::RowTexts;
 use crate::signing::Signers;
 use crate::upgrade::Upgrades;
@@ -51,7 +51,7 @@ pub(crate) struct Shared {
     /// Limits the number of monitors of the agent's log.
     pub(crate) monitors: Arc<Semaphore>,
     /// Finds out who sends a request.
-    pub(crate) callers: Resolver,
+    pub(crate) callers: Arc<Resolver>,
     /// Sign the tokens of tasks.
     pub(crate) signers: Signers,
     /// The identity providers of logins.
@@ -69,7 +69,7 @@ pub(crate) struct Shared {
 #[derive(Debug, ThreadSafe)]
 pub(crate) struct Call {
     pub(crate) shared: Arc<Shared>,
-    route: &'static Route,
+    route: &'static Contract,
     pub(crate) params: Params,
     /// Never contended. The mutex makes `Call` `Sync`, which a body is not.
     request: Mutex<Request>,
@@ -90,14 +90,14 @@ impl Call {
     /// A request that was authorised.
     pub(crate) fn new(
         shared: Arc<Shared>,
-        route: &'static Route,
+        route: &'static Contract,
         params: Params,
         request: Request,
         lease: Lease,
     ) -> Self {
         let is_complete = AtomicBool::new(!route.access.is_named_in_body());
         let permission = Box::new(Permission { lease: Mutex::new(lease), is_complete });
-        Self { shared, route, params: params.with_route(route), request: Mutex::new(request), permission }
+        Self { shared, route, params: params.with_declared(&route.params), request: Mutex::new(request), permission }
     }
 
     /// The permission to get the response.
@@ -188,8 +188,8 @@ impl Call {
         let acl = if shows_all { Caller::unlimited() } else { self.acl() };
         let visible = Visible { acl, any: self.route.access.item_capabilities() };
         let mut read = Read::from_params(&self.params, visible)?;
-        if matches!(self.route.access, crate::access::Access::NodeSecret) {
-            read.wait = crate::params::wait(&self.params, crate::limits::MAX_NODE_WAIT)?;
+        if matches!(self.route.access, Access::NodeSecret) {
+            read.wait = crate::params::wait(&self.params, limits::MAX_NODE_WAIT)?;
         }
         Ok(read)
     }
@@ -223,7 +223,7 @@ impl Call {
 
     /// The body as JSON, if there is one.
     pub(crate) async fn json_if_any<T: DeserializeOwned>(&mut self) -> Result<Option<T>, Error> {
-        debug_assert!(is_declared::<T>(self.route.body), "body of {:?}", self.route);
+        debug_assert!(is_declared::<T>(self.route.body), "body of {}", self.route.path);
         self.value().await?.map(body::decode).transpose()
     }
 
@@ -247,7 +247,7 @@ impl Call {
 
     /// Answers with `value`, whose JSON is that of a `T`.
     pub(crate) fn answer_as<T: ?Sized>(&self, value: &(impl Serialize + ?Sized)) -> Result<Response, Error> {
-        debug_assert!(is_declared::<T>(self.route.answer), "answer of {:?}", self.route);
+        debug_assert!(is_declared::<T>(self.route.answer), "answer of {}", self.route.path);
         self.answer_json(body::render(value, self.params.pretty())?.into())
     }
 

@@ -17,10 +17,14 @@ pub mod control;
 
 mod access;
 mod audit;
+mod audit_trail;
 mod body;
 mod call;
+mod clock;
 mod connection;
+mod contract;
 mod cross_site;
+mod declared_params;
 mod diagnostics;
 mod exec;
 mod filter;
@@ -58,7 +62,7 @@ mod usage_survey;
 mod write;
 
 pub use agent::{AclSettings, Agent, AgentInfo, ParseJob, RenderMetrics, SearchSettings};
-pub use audit::{AuditFilter, AuditStage, AuditTrail};
+pub use audit_trail::{AuditFilter, AuditStage, AuditTrail};
 pub use connection::OpenConnection;
 pub use control::{Consistency, ControlPlane, Scope, Table, View};
 pub use cross_site::AllowedHosts;

@@ -4,7 +4,8 @@ use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
-use crate::route::{COMMON, Param, Route, Verb};
+use crate::declared_params::{COMMON, Param};
+use crate::route::{Route, Verb};
 use crate::routes;
 
 /// The description, in version 3.1 of OpenAPI.
@@ -19,7 +20,7 @@ pub(crate) fn document() -> Value {
     for section in routes::USERS.iter() {
         tags.push(json!({ "name": section.title }));
         for route in &section.routes {
-            let path = paths.entry(route.path.replace('*', "")).or_insert_with(|| json!({}));
+            let path = paths.entry(route.contract.path.replace('*', "")).or_insert_with(|| json!({}));
             path[method(route.verb)] = operation(route, section.title, &mut generator);
         }
     }
@@ -46,9 +47,9 @@ fn method(verb: Verb) -> &'static str {
 }
 
 fn operation(route: &Route, tag: &str, generator: &mut SchemaGenerator) -> Value {
-    let mut parameters: Vec<Value> = path_parameter(route.path).into_iter().collect();
-    parameters.extend(route.params.iter().chain(&COMMON).map(query_parameter));
-    let content = match route.answer {
+    let mut parameters: Vec<Value> = path_parameter(route.contract.path).into_iter().collect();
+    parameters.extend(route.contract.params.iter().chain(&COMMON).map(query_parameter));
+    let content = match route.contract.answer {
         Some(shape) => json!({ "application/json": { "schema": (shape.schema)(generator) } }),
         None => json!({}),
     };
@@ -56,14 +57,14 @@ fn operation(route: &Route, tag: &str, generator: &mut SchemaGenerator) -> Value
         "operationId": operation_id(route),
         "summary": route.about,
         "tags": [tag],
-        "x-required-capability": route.access.to_string(),
+        "x-required-capability": route.contract.access.to_string(),
         "parameters": parameters,
         "responses": {
             "200": { "description": "Success", "content": content },
             "default": { "description": "Error message", "content": { "text/plain": {} } },
         },
     });
-    if let Some(shape) = route.body {
+    if let Some(shape) = route.contract.body {
         operation["requestBody"] =
             json!({ "content": { "application/json": { "schema": (shape.schema)(generator) } } });
     }
@@ -84,11 +85,12 @@ fn query_parameter(param: &Param) -> Value {
 /// A name for generated clients: `getJobSummary` for `GET /v1/job/{job_id*}/summary`.
 fn operation_id(route: &Route) -> String {
     let mut id = method(route.verb).to_owned();
-    if route.verb == Verb::Put && route.path.ends_with('}') {
+    if route.verb == Verb::Put && route.contract.path.ends_with('}') {
         // The same path without a parameter often takes the same body.
         id.push_str("Named");
     }
-    let words = route.path.split(['/', '-', '.', '_']).filter(|part| !part.starts_with('{') && !part.ends_with('}'));
+    let words =
+        route.contract.path.split(['/', '-', '.', '_']).filter(|part| !part.starts_with('{') && !part.ends_with('}'));
     for word in words.skip(2) {
         let (first, rest) = word.split_at(word.len().min(1));
         id.push_str(&first.to_uppercase());

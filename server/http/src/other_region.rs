@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use http::{HeaderName, HeaderValue, Uri};
 use orch_model::StateIndex;
-use orch_model::acl_login::AuthMethodKind;
 use orch_model::region::Region;
 use orch_state::State;
 use serde_json::Value;
@@ -17,6 +16,7 @@ use crate::call::{Call, INDEX, Shared};
 use crate::control::{Consistency, ControlPlane, Scope, Table};
 use crate::error::{Error, Kind};
 use crate::region_rollout::OfferedRollout;
+use crate::route::Home;
 use crate::routes::forward::{Answerer, tunnel};
 use crate::{Request, Response};
 
@@ -28,21 +28,6 @@ const MAX_HOPS: usize = 2;
 
 /// How long the answer to a write in the authoritative region waits until this region has the change, too.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The region that answers a route.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Home {
-    /// The region of the request.
-    Requested,
-    /// The region that the job in the body names.
-    OfJob,
-    /// The authoritative region, because the route writes replicated records.
-    Authority,
-    /// The authoritative region if the token is global.
-    OfToken,
-    /// The authoritative region if the auth method makes global tokens.
-    OfLogin(AuthMethodKind),
-}
 
 /// The region whose records this one replicates. `None` until the first replication, so that an operator can prepare it.
 pub(crate) fn authority<'a>(control: &dyn ControlPlane, state: &'a State) -> Option<&'a Arc<Region>> {
@@ -63,8 +48,7 @@ pub(crate) async fn forward(shared: &Shared, name: &str, mut request: Request) -
         return Err(Error::invalid("the request goes in circles: give all regions the same `authoritative_region`"));
     }
     if region.description.is_open {
-        let (caller, _) =
-            shared.callers.caller(agent, Door::Users, Access::Management, request.headers(), None).await?;
+        let (caller, _) = shared.callers.caller(Door::Users, Access::Management, request.headers(), None).await?;
         permit_region(caller.acl(), &region.description)?;
     }
     request.headers_mut().append(HOP, HeaderValue::from_static("1"));

@@ -8,16 +8,16 @@ use orch_acl::{Acl, NamespaceCapability};
 use orch_model::{Namespace, Nanos, StateIndex};
 
 use crate::control::Consistency;
+use crate::declared_params::{Param, is_declared};
 use crate::error::Error;
 use crate::limits;
-use crate::route::Route;
 
 /// The parameters of a query, in order.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Params {
     given: Vec<(String, String)>,
-    /// The route of the request; `None` until it is known.
-    route: Option<&'static Route>,
+    /// The parameters that the route of the request declares; `None` until the route is known.
+    declared: Option<&'static [Param]>,
 }
 
 impl Params {
@@ -32,12 +32,12 @@ impl Params {
         }
         let pairs = form_urlencoded::parse(query.as_bytes());
         let given = pairs.map(|(name, value)| (name.into_owned(), value.into_owned())).collect();
-        Ok(Self { given, route: None })
+        Ok(Self { given, declared: None })
     }
 
-    /// The same parameters, for `route`.
-    pub(crate) fn with_route(self, route: &'static Route) -> Self {
-        Self { route: Some(route), ..self }
+    /// Sets the parameters that a handler may read.
+    pub(crate) fn with_declared(self, declared: &'static [Param]) -> Self {
+        Self { declared: Some(declared), ..self }
     }
 
     /// The first value of `name`, or "".
@@ -54,11 +54,7 @@ impl Params {
     /// Keeps the API's description complete: tests fail where a handler reads a parameter that its route does not
     /// declare.
     fn must_be_declared(&self, name: &str) {
-        debug_assert!(
-            self.route.is_none_or(|route| route.accepts(name)),
-            "{name:?} is not declared by {:?}",
-            self.route
-        );
+        debug_assert!(self.declared.is_none_or(|own| is_declared(own, name)), "the route does not declare {name:?}");
     }
 
     /// Sets `name` if it is missing or empty.

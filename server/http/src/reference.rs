@@ -3,7 +3,8 @@
 use std::fmt::Write as _;
 use std::{env, fs};
 
-use crate::route::{BLOCKING, COMMON, NAMESPACE, PAGING, Param, Route, Verb};
+use crate::declared_params::{BLOCKING, COMMON, NAMESPACE, PAGING, Param};
+use crate::route::{Route, Verb};
 use crate::routes;
 
 const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/api.md");
@@ -56,10 +57,10 @@ fn row(route: &Route) -> String {
         Verb::Delete => "DELETE",
     };
     let common = [&BLOCKING[..], &PAGING, &[NAMESPACE]].concat();
-    let own = route.params.iter().filter(|param| !common.contains(param));
+    let own = route.contract.params.iter().filter(|param| !common.contains(param));
     let own: Vec<_> = own.map(described).collect();
-    let path = route.path.replace('*', "");
-    format!("| `{method} {path}` | {} | {} | {} |", route.about, own.join("<br>"), route.access)
+    let path = route.contract.path.replace('*', "");
+    format!("| `{method} {path}` | {} | {} | {} |", route.about, own.join("<br>"), route.contract.access)
 }
 
 fn described(param: &Param) -> String {

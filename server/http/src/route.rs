@@ -1,23 +1,25 @@
 //! Routes: each is declared once, and the router, `/v1/openapi.json` and `docs/api.md` are made from the declarations.
 
-use std::any::type_name;
 use std::fmt;
 use std::future::Future;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use http::Method;
-use schemars::{JsonSchema, Schema, SchemaGenerator};
+use orch_model::acl_login::AuthMethodKind;
+use schemars::JsonSchema;
 
 pub(crate) use orch_acl::{Level, NamespaceCapability as Capability, NodePoolCapability, OperatorCapability};
 
 use crate::Response;
 pub(crate) use crate::access::{Access, Object};
 use crate::call::Call;
+use crate::contract::{Contract, Shape};
 use crate::control::Consistency;
 pub(crate) use crate::control::Prerequisite;
+use crate::declared_params::{BLOCKING, NAMESPACE, PAGING};
+pub(crate) use crate::declared_params::{FILTER, PREFIX, Param, STALE, flag, number, text};
 use crate::error::Error;
-pub(crate) use crate::other_region::Home;
 use crate::params::{self, Params};
 
 /// An HTTP method of a route. Methods with the same effect are one verb.
@@ -42,73 +44,19 @@ impl Verb {
     }
 }
 
-/// A query parameter.
+/// The region that answers a route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Param {
-    pub(crate) name: &'static str,
-    /// Its JSON type.
-    pub(crate) kind: &'static str,
-    pub(crate) about: &'static str,
-}
-
-/// A parameter with a text as its value.
-pub(crate) const fn text(name: &'static str, about: &'static str) -> Param {
-    Param { name, kind: "string", about }
-}
-
-/// A parameter that is `true` or `false`.
-pub(crate) const fn flag(name: &'static str, about: &'static str) -> Param {
-    Param { name, kind: "boolean", about }
-}
-
-/// A parameter that is a whole number.
-pub(crate) const fn number(name: &'static str, about: &'static str) -> Param {
-    Param { name, kind: "integer", about }
-}
-
-/// Parameters that every route accepts.
-pub(crate) const COMMON: [Param; 2] = [
-    text("region", "A joined region that is to answer; default: that of the agent"),
-    flag("pretty", "Indent the JSON of the response"),
-];
-
-/// Parameter of routes that require a capability in a namespace.
-pub(crate) const NAMESPACE: Param = text("namespace", "Namespace of the request; default: `default`");
-
-/// Parameter of reads that cannot wait for a change.
-pub(crate) const STALE: Param = flag("stale", "Answer from this server's own state, even without a leader");
-
-/// Parameters of reads of the replicated state.
-pub(crate) const BLOCKING: [Param; 3] = [
-    STALE,
-    number("index", "Wait until the state is newer than this index (`X-Nomad-Index` of an earlier response)"),
-    text("wait", "Maximum time to wait, such as `30s`; default: 5 minutes"),
-];
-
-pub(crate) const PREFIX: Param = text("prefix", "Only items whose ID starts with this");
-pub(crate) const FILTER: Param =
-    text("filter", "Only items that this expression matches, such as `Status == \"running\"`");
-
-/// Further parameters of lists.
-pub(crate) const PAGING: [Param; 5] = [
-    PREFIX,
-    FILTER,
-    number("per_page", "Number of items in a page; default: all"),
-    text("next_token", "First item of the page: `X-Nomad-NextToken` of the previous page"),
-    flag("reverse", "Reverse the order"),
-];
-
-/// A type of a request's or response's JSON.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Shape {
-    pub(crate) type_name: &'static str,
-    pub(crate) schema: fn(&mut SchemaGenerator) -> Schema,
-}
-
-impl Shape {
-    fn of<T: JsonSchema>() -> Self {
-        Self { type_name: type_name::<T>(), schema: SchemaGenerator::subschema_for::<T> }
-    }
+pub(crate) enum Home {
+    /// The region of the request.
+    Requested,
+    /// The region that the job in the body names.
+    OfJob,
+    /// The authoritative region, because the route writes replicated records.
+    Authority,
+    /// The authoritative region if the token is global.
+    OfToken,
+    /// The authoritative region if the auth method makes global tokens.
+    OfLogin(AuthMethodKind),
 }
 
 type ResponseFuture = BoxFuture<'static, Result<Response, Error>>;
@@ -141,13 +89,8 @@ where
 /// One operation of the API: a method on a path.
 pub(crate) struct Route {
     pub(crate) verb: Verb,
-    /// The path. It may have one parameter in braces; one that ends in `*` may contain slashes.
-    pub(crate) path: &'static str,
-    pub(crate) access: Access,
+    pub(crate) contract: Contract,
     pub(crate) about: &'static str,
-    pub(crate) params: Vec<Param>,
-    pub(crate) body: Option<Shape>,
-    pub(crate) answer: Option<Shape>,
     /// Whether each agent answers it, clients included; other routes are those of servers.
     pub(crate) is_of_every_agent: bool,
     /// Whether other servers forward it to the leader.
@@ -161,7 +104,7 @@ pub(crate) struct Route {
 
 impl fmt::Debug for Route {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?} {}", self.verb, self.path)
+        write!(f, "{:?} {}", self.verb, self.contract.path)
     }
 }
 
@@ -178,12 +121,8 @@ impl Route {
             if is_in_namespace || matches!(access, Access::Variable(_)) { vec![NAMESPACE] } else { Vec::new() };
         Self {
             verb,
-            path,
-            access,
+            contract: Contract { path, access, params, body: None, answer: None },
             about,
-            params,
-            body: None,
-            answer: None,
             is_of_every_agent: false,
             is_of_leader: false,
             changes_on_get: false,
@@ -222,19 +161,19 @@ impl Route {
 
     /// Declares query parameters.
     pub(crate) fn params(mut self, params: &[Param]) -> Self {
-        self.params.extend_from_slice(params);
+        self.contract.params.extend_from_slice(params);
         self
     }
 
     /// Declares the type of the body.
     pub(crate) fn takes<T: JsonSchema>(mut self) -> Self {
-        self.body = Some(Shape::of::<T>());
+        self.contract.body = Some(Shape::new::<T>());
         self
     }
 
     /// Declares the type of the response.
     pub(crate) fn answers<T: JsonSchema>(mut self) -> Self {
-        self.answer = Some(Shape::of::<T>());
+        self.contract.answer = Some(Shape::new::<T>());
         self
     }
 
@@ -282,7 +221,7 @@ impl Route {
     ///
     /// Stale reads and the routes about an agent wait for nothing: operators use them on servers that have no leader.
     pub(crate) fn prerequisite(&self, params: &Params) -> Option<Prerequisite> {
-        let reads_state = self.params.contains(&STALE);
+        let reads_state = self.contract.params.contains(&STALE);
         if reads_state && params::consistency(params) != Ok(Consistency::Linearizable) {
             return None;
         }
@@ -293,11 +232,5 @@ impl Route {
     /// Answers a request; `name` is the value of the path's parameter.
     pub(crate) fn answer(&self, call: Call, name: String) -> ResponseFuture {
         (self.handler)(call, name)
-    }
-
-    /// Whether a query parameter of this name is declared.
-    pub(crate) fn accepts(&self, name: &str) -> bool {
-        let common = [&COMMON[..], &BLOCKING, &PAGING, &[NAMESPACE]];
-        common.into_iter().flatten().chain(&self.params).any(|param| param.name == name)
     }
 }

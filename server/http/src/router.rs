@@ -13,13 +13,14 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tracing::Instrument as _;
 
-use crate::access::{Access, Door, Resolver, Verdict, authorise, denied};
+use crate::access::{Access, Door, Resolver, authorise, denied};
 use crate::agent::Agent;
-use crate::audit::RemoteAddress;
-use crate::call::Shared;
+use crate::audit::{AuditedRequest, RemoteAddress};
+use crate::call::{Call, Shared};
 use crate::cross_site::OverLoopback;
 use crate::error::{Error, Kind};
 use crate::params::{Params, decode_path};
+use crate::region_rollout::OfferedRollout;
 use crate::route::{Home, Verb};
 use crate::routes::forward::{Answerer, to_leader, tunnel};
 use crate::row_texts::RowTexts;
@@ -60,11 +61,12 @@ pub fn client_routers(agent: Agent) -> Routers {
 
 fn routers_with(agent: Agent, users: &'static Table, clients: &'static Table) -> Routers {
     telemetry::describe();
+    let agent = Arc::new(agent);
     let shared = Arc::new(Shared {
-        callers: Resolver::new(&agent),
+        callers: Arc::new(Resolver::new(&agent)),
         signers: Signers::default(),
         providers: Providers::default(),
-        agent: Arc::new(agent),
+        agent,
         waiting: Arc::new(Semaphore::new(limits::WAITING_READS)),
         parsers: Arc::new(Semaphore::new(limits::HCL_PARSERS)),
         monitors: Arc::new(Semaphore::new(limits::MONITORS)),
@@ -132,7 +134,7 @@ async fn respond_with_audit(state: &RouterState, mut request: Request) -> Respon
     let Some(trail) = agent.audit.as_ref().filter(|_| state.audience == Audience::Users) else {
         return respond(state, request).await;
     };
-    let audited = trail.begin(&mut request);
+    let audited = AuditedRequest::begin(trail, &mut request);
     if let Err(error) = audited.received().await {
         return error.into_response();
     }
@@ -194,7 +196,7 @@ async fn answer(state: &RouterState, mut request: Request) -> Result<Response, E
     let changes = verb != Verb::Get || is_upgrade || route.is_some_and(|route| route.changes_on_get);
     shared.agent.info.allowed_hosts.check(&mut request, changes)?;
     if changes && orch_telemetry::traces::is_enabled() {
-        request.extensions_mut().insert(crate::traces::Arrival(crate::write::now()));
+        request.extensions_mut().insert(crate::traces::Arrival(crate::clock::now()));
     }
     if state.audience == Audience::Users && ui::serves(&path) {
         return ui::answer(&shared.agent.info.ui, &request, &path);
@@ -220,9 +222,7 @@ async fn answer(state: &RouterState, mut request: Request) -> Result<Response, E
             _ => {
                 if let Some(route) = route {
                     // Remembers the caller for a time without a server. The server decides about this request.
-                    drop(
-                        shared.callers.caller(&shared.agent, Door::Users, route.access, request.headers(), None).await,
-                    );
+                    drop(shared.callers.caller(Door::Users, route.contract.access, request.headers(), None).await);
                 }
                 return tunnel(shared, request).await;
             }
@@ -230,41 +230,42 @@ async fn answer(state: &RouterState, mut request: Request) -> Result<Response, E
     }
     let found = found.ok_or_else(Error::unknown_path)?;
     let route = route.ok_or_else(Error::method)?;
-    if state.audience == Audience::PlainText && matches!(route.access, Access::Variable(_)) {
+    if state.audience == Audience::PlainText && matches!(route.contract.access, Access::Variable(_)) {
         let message = "variables are only sent over encrypted connections: run a newer orch on this client";
         return Err(Error::new(Kind::Forbidden, message));
     }
     let door = if state.audience == Audience::Servers { Door::Servers } else { Door::Users };
     if changes && door == Door::Users {
-        shared.callers.learn_whether_secured(&shared.agent, route.access).await?;
+        shared.callers.learn_whether_secured(route.contract.access).await?;
     }
-    match authorise(shared, door, route, params, request, found.name).await? {
-        Verdict::Answer(call) => {
-            if let (Some(control), Some(prerequisite)) = (&shared.agent.control, route.prerequisite(&call.params)) {
-                prerequisite.wait_with_election(&**control).await?;
-            }
-            let call = match route.home {
-                Home::Requested => call,
-                home => match Box::pin(other_region::to_home(call, home, found.name)).await? {
-                    Answerer::Here(call) => call,
-                    Answerer::Forwarded(response) => return Ok(response),
-                },
-            };
-            let call = match route.is_of_leader {
-                true => match to_leader(call).await? {
-                    Answerer::Here(call) => call,
-                    Answerer::Forwarded(response) => return Ok(response),
-                },
-                false => call,
-            };
-            let lease = call.lease();
-            let response = route.answer(call, found.name.to_owned()).await?;
-            if !changes && lease.was_open_until_now() {
-                // The handler may have waited for a newer state than the one that authorised the request.
-                return Err(denied());
-            }
-            Ok(lease.limit(response))
-        }
-        Verdict::AskServer(request) => tunnel(shared, request).await,
+    let author = request.extensions().get::<OfferedRollout>().and_then(|offered| offered.order.author);
+    let access = route.contract.access;
+    let Some(lease) = authorise(&shared.callers, door, access, author, &params, &mut request, found.name).await? else {
+        return tunnel(shared, request).await;
+    };
+    let call = Call::new(Arc::clone(shared), &route.contract, params, request, lease);
+    if let (Some(control), Some(prerequisite)) = (&shared.agent.control, route.prerequisite(&call.params)) {
+        prerequisite.wait_with_election(&**control).await?;
     }
+    let call = match route.home {
+        Home::Requested => call,
+        home => match Box::pin(other_region::to_home(call, home, found.name)).await? {
+            Answerer::Here(call) => call,
+            Answerer::Forwarded(response) => return Ok(response),
+        },
+    };
+    let call = match route.is_of_leader {
+        true => match to_leader(call).await? {
+            Answerer::Here(call) => call,
+            Answerer::Forwarded(response) => return Ok(response),
+        },
+        false => call,
+    };
+    let lease = call.lease();
+    let response = route.answer(call, found.name.to_owned()).await?;
+    if !changes && lease.was_open_until_now() {
+        // The handler may have waited for a newer state than the one that authorised the request.
+        return Err(denied());
+    }
+    Ok(lease.limit(response))
 }

@@ -14,9 +14,9 @@ use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 use uuid::Uuid;
 
+use crate::clock::now;
 use crate::control::{Consistency, ControlPlane};
 use crate::error::Error;
-use crate::write::now;
 
 /// Age at which a key is replaced.
 const ROTATION_AGE: Nanos = Nanos::from_secs(720 * 3600);

@@ -69,7 +69,10 @@ impl Table {
     fn new(routes: impl IntoIterator<Item = &'static Route>) -> Self {
         let mut paths: Vec<Path> = Vec::new();
         for route in routes {
-            match paths.iter_mut().find(|path| path.routes.iter().any(|other| other.path == route.path)) {
+            match paths
+                .iter_mut()
+                .find(|path| path.routes.iter().any(|other| other.contract.path == route.contract.path))
+            {
                 Some(path) => path.routes.push(route),
                 None => paths.push(Path::new(route)),
             }
@@ -97,11 +100,11 @@ impl Table {
 
 impl Path {
     fn new(route: &'static Route) -> Self {
-        let (before, parameter) = match route.path.split_once('{').zip(route.path.split_once('}')) {
+        let (before, parameter) = match route.contract.path.split_once('{').zip(route.contract.path.split_once('}')) {
             Some(((before, _), (name, after))) => {
                 (before, Some(Parameter { may_contain_slashes: name.ends_with('*'), after }))
             }
-            None => (route.path, None),
+            None => (route.contract.path, None),
         };
         Self { before, parameter, routes: vec![route] }
     }
@@ -124,19 +127,19 @@ mod tests {
     use super::*;
 
     fn found(path: &str) -> Option<(&'static str, &str)> {
-        USERS.find(path).map(|found| (found.routes[0].path, found.name))
+        USERS.find(path).map(|found| (found.routes[0].contract.path, found.name))
     }
 
     #[test]
     fn every_route_is_found_by_its_own_path() {
         for table in [&*USERS, &*CLIENTS, &*SERVERS] {
             for route in table.routes() {
-                let path = match route.path.split_once('{').zip(route.path.split_once('}')) {
+                let path = match route.contract.path.split_once('{').zip(route.contract.path.split_once('}')) {
                     Some(((before, _), (_, after))) => format!("{before}x{after}"),
-                    None => route.path.to_owned(),
+                    None => route.contract.path.to_owned(),
                 };
                 let found = table.find(&path).and_then(|found| found.route(route.verb));
-                assert_eq!(found.map(|found| found.path), Some(route.path));
+                assert_eq!(found.map(|found| found.contract.path), Some(route.contract.path));
             }
         }
     }
@@ -154,8 +157,9 @@ mod tests {
     #[test]
     fn a_client_without_a_server_requires_what_servers_require() {
         for route in CUT_OFF.routes() {
-            let usual = USERS.routes().find(|usual| (usual.verb, usual.path) == (route.verb, route.path));
-            assert_eq!(usual.map(|usual| usual.access), Some(route.access), "{route:?}");
+            let usual =
+                USERS.routes().find(|usual| (usual.verb, usual.contract.path) == (route.verb, route.contract.path));
+            assert_eq!(usual.map(|usual| usual.contract.access), Some(route.contract.access), "{route:?}");
         }
     }
 

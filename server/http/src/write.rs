@@ -1,14 +1,13 @@
 //! Proposing commands, and the parts of their replies that responses contain.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
-use orch_model::{EvalId, StateIndex, Timestamp};
+use orch_model::{EvalId, StateIndex};
 use orch_state::commands::TooNew;
 use orch_state::{Command, Committed, RULES_WITH_SUBMITTERS, Reply, Submitter};
 use uuid::Uuid;
 
 use crate::Response;
 use crate::call::Call;
+use crate::clock::now;
 use crate::control::Consistency;
 use crate::error::{Error, Kind};
 
@@ -131,12 +130,6 @@ impl Call {
             other => Err(unexpected(&other)),
         }
     }
-}
-
-/// The current time.
-pub(crate) fn now() -> Timestamp {
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Timestamp(i64::try_from(since_epoch.as_nanos()).unwrap_or(i64::MAX))
 }
 
 /// The error for a reply that does not belong to the command.

@@ -1,6 +1,6 @@
 //! Who sends a request.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 
 use orch_acl::{Acl, Workload};
 use orch_model::acl::{AclToken, SecretHash};
@@ -18,6 +18,10 @@ pub(crate) struct Caller {
     identity: Identity,
     acl: Arc<Acl>,
 }
+
+/// The sender of a request, as soon as it is known. The audit log adds it to a request as an extension.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct KnownCaller(pub(crate) Arc<OnceLock<Caller>>);
 
 /// How a caller has identified itself.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -11,12 +11,11 @@ use orch_state::{Scope, Table};
 use tokio::time::Instant;
 
 use super::caller::Caller;
-use super::resolve::Credentials;
+use super::resolve::{Credentials, Resolver};
 use super::{Access, Target, denied};
-use crate::call::Shared;
+use crate::clock::now;
 use crate::control::Consistency;
 use crate::error::{Error, Kind};
-use crate::write::now;
 use crate::{Body, Response};
 
 /// Changes of these may end a permission.
@@ -31,7 +30,7 @@ const LONGEST_WAIT: Duration = Duration::from_secs(600);
 /// The permission to get the response to a request.
 #[derive(Debug, Clone)]
 pub(crate) struct Lease {
-    shared: Arc<Shared>,
+    callers: Arc<Resolver>,
     access: Access,
     target: Target,
     credentials: Credentials,
@@ -42,14 +41,14 @@ pub(crate) struct Lease {
 
 impl Lease {
     pub(crate) fn new(
-        shared: Arc<Shared>,
+        callers: Arc<Resolver>,
         access: Access,
         target: Target,
         (caller, credentials): (Caller, Credentials),
         secret: &str,
     ) -> Self {
-        let secret = Secret::new(if shared.agent.control.is_some() { String::new() } else { secret.to_owned() });
-        Self { shared, access, target, credentials, secret, caller }
+        let secret = Secret::new(if callers.agent.control.is_some() { String::new() } else { secret.to_owned() });
+        Self { callers, access, target, credentials, secret, caller }
     }
 
     pub(crate) fn caller(&self) -> &Caller {
@@ -58,7 +57,7 @@ impl Lease {
 
     /// Whether the request needed no token when it arrived, but would need one now.
     pub(crate) fn was_open_until_now(&self) -> bool {
-        self.caller.is_unchecked() && self.access != Access::Anyone && self.shared.agent.requires_tokens()
+        self.caller.is_unchecked() && self.access != Access::Anyone && self.callers.agent.requires_tokens()
     }
 
     /// The caller as of now; an error if it may no longer get the response.
@@ -66,14 +65,14 @@ impl Lease {
         if !self.caller.is_checked() {
             return Ok(());
         }
-        let agent = &self.shared.agent;
+        let agent = &self.callers.agent;
         let caller = match (&agent.control, &agent.local) {
             (Some(control), _) => {
                 let view = control.view(Consistency::Stale).await?;
-                self.shared.callers.in_state(&view, &self.credentials)?
+                self.callers.in_state(&view, &self.credentials)?
             }
             (None, Some(local)) => {
-                self.shared.callers.remote.caller(local.as_ref(), &self.credentials, self.secret.reveal()).await?
+                self.callers.remote.caller(local.as_ref(), &self.credentials, self.secret.reveal()).await?
             }
             (None, None) => return Err(denied()),
         };
@@ -90,7 +89,7 @@ impl Lease {
             return self.closed().await;
         }
         loop {
-            let seen = match &self.shared.agent.control {
+            let seen = match &self.callers.agent.control {
                 Some(control) => control.view(Consistency::Stale).await.ok().map(|view| view.newest(&SCOPES)),
                 None => None,
             };
@@ -101,13 +100,11 @@ impl Lease {
                 Ok(()) | Err(_) => {}
             }
             let left = self.caller.expires().map_or(LONGEST_WAIT, |expires| expires.since(now()).to_std());
-            match (&self.shared.agent.control, seen) {
+            match (&self.callers.agent.control, seen) {
                 (Some(control), Some(seen)) => {
                     control.wait(&SCOPES, seen, Instant::now() + left.min(LONGEST_WAIT)).await;
                 }
-                (Some(_) | None, _) => {
-                    tokio::time::sleep(left.min(self.shared.callers.remote.ttl).max(SHORTEST_WAIT)).await
-                }
+                (Some(_) | None, _) => tokio::time::sleep(left.min(self.callers.remote.ttl).max(SHORTEST_WAIT)).await,
             }
         }
     }
@@ -118,7 +115,7 @@ impl Lease {
             return std::future::pending().await;
         }
         while !self.was_open_until_now() {
-            match &self.shared.agent.control {
+            match &self.callers.agent.control {
                 Some(control) => {
                     let scopes = [Scope::Table(Table::Enrolment)];
                     let Ok(seen) = control.view(Consistency::Stale).await.map(|view| view.newest(&scopes)) else {
@@ -128,7 +125,7 @@ impl Lease {
                         control.wait(&scopes, seen, Instant::now() + LONGEST_WAIT).await;
                     }
                 }
-                None => tokio::time::sleep(self.shared.callers.remote.ttl.max(SHORTEST_WAIT)).await,
+                None => tokio::time::sleep(self.callers.remote.ttl.max(SHORTEST_WAIT)).await,
             }
         }
     }

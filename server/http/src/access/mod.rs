@@ -21,8 +21,8 @@ mod remote;
 mod resolve;
 mod workload;
 
-pub(crate) use authorise::{Verdict, authorise};
-pub(crate) use caller::Caller;
+pub(crate) use authorise::authorise;
+pub(crate) use caller::{Caller, KnownCaller};
 pub(crate) use lease::Lease;
 pub(crate) use object::Object;
 pub(crate) use resolve::{Door, Resolver, hash_of};

@@ -16,9 +16,9 @@ use super::caller::{Caller, TokenIdentity};
 use super::denied;
 use super::resolve::{Credentials, hash_of};
 use super::workload::TaskIdentity;
+use crate::clock::now;
 use crate::error::{Error, Kind};
 use crate::local::LocalNode;
-use crate::write::now;
 use crate::{Body, Request};
 
 /// Number of callers to remember. All are forgotten when there are more.

@@ -22,9 +22,9 @@ use super::remote::RemoteCallers;
 use super::workload::{TaskIdentity, policies_of};
 use super::{Access, denied};
 use crate::agent::Agent;
+use crate::clock::now;
 use crate::control::Consistency;
 use crate::error::{Error, Kind};
-use crate::write::now;
 
 /// Header with the ID of a node that sends a request of its own. Its secret is the token.
 const NODE: HeaderName = HeaderName::from_static("x-orch-node");
@@ -80,6 +80,7 @@ impl Credentials {
 /// Resolves the callers of an agent's API.
 #[derive(Debug)]
 pub(crate) struct Resolver {
+    pub(super) agent: Arc<Agent>,
     /// The merged permissions of sets of policies.
     acls: Mutex<HashMap<AclKey, MergedPolicies>>,
     pub(super) remote: RemoteCallers,
@@ -94,8 +95,9 @@ type AclKey = Vec<(String, u64)>;
 type MergedPolicies = (Vec<Arc<AclPolicy>>, Arc<Acl>);
 
 impl Resolver {
-    pub(crate) fn new(agent: &Agent) -> Self {
+    pub(crate) fn new(agent: &Arc<Agent>) -> Self {
         Self {
+            agent: Arc::clone(agent),
             acls: Mutex::default(),
             remote: RemoteCallers::new(agent.info.acl.cache_ttl),
             has_caught_up: AtomicBool::new(false),
@@ -105,7 +107,8 @@ impl Resolver {
     /// Waits until this server knows whether the cluster is secured. After a start, its state may predate that.
     ///
     /// Operators need the routes about agents to get a cluster going, so those are not held up.
-    pub(crate) async fn learn_whether_secured(&self, agent: &Agent, access: Access) -> Result<(), Error> {
+    pub(crate) async fn learn_whether_secured(&self, access: Access) -> Result<(), Error> {
+        let agent = &self.agent;
         let is_about_agent = matches!(access, Access::Anyone | Access::Caller | Access::Agent(_));
         let Some(control) = agent.control.as_ref().filter(|_| !is_about_agent && !agent.requires_tokens()) else {
             return Ok(());
@@ -122,12 +125,12 @@ impl Resolver {
     /// `author` takes the place of the token in `headers`, for a rollout that another region passes on.
     pub(crate) async fn caller(
         &self,
-        agent: &Agent,
         door: Door,
         access: Access,
         headers: &HeaderMap,
         author: Option<SecretHash>,
     ) -> Result<(Caller, Credentials), Error> {
+        let agent = &self.agent;
         let is_checked_by_server = agent.control.is_none() || access == Access::Agents;
         if door == Door::Servers && is_checked_by_server {
             return Ok((Caller::agent(), Credentials::Nothing));

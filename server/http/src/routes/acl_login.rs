@@ -26,12 +26,12 @@ use super::forward::{Answerer, to_keyring};
 use crate::Response;
 use crate::access::{denied, hash_of};
 use crate::call::Call;
+use crate::clock::now;
 use crate::control::{Consistency, ControlPlane};
 use crate::error::{Error, Kind};
 use crate::filter::Filter;
 use crate::list::to_value;
 use crate::route::{Access, Home, Route};
-use crate::write::now;
 
 /// Time that a person has to log in.
 const LOGIN_TIME: Nanos = Nanos::from_secs(600);

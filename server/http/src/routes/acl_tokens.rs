@@ -17,6 +17,7 @@ use super::certificates::certified_agents;
 use crate::Response;
 use crate::access::{denied, hash_of};
 use crate::call::Call;
+use crate::clock::now;
 use crate::control::{AclBootstrapFiles, Consistency, ControlPlane, Scope, Table, View};
 use crate::error::{Error, Kind};
 use crate::job_policies::{self, JobPolicies};
@@ -25,7 +26,6 @@ use crate::list::{Key, Rows, page, to_value};
 use crate::other_region::authority;
 use crate::query;
 use crate::route::{Access, Home, Prerequisite, Route, flag};
-use crate::write::now;
 
 const SCOPES: [Scope; 2] = [Scope::Table(Table::AclTokens), Scope::Table(Table::AclRoles)];
 const MISSING: &str = "ACL token not found";

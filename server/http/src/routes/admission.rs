@@ -8,9 +8,9 @@ use orch_state::{RULES_WITH_PARTITIONS, State};
 
 use crate::access::denied;
 use crate::call::Call;
+use crate::clock::now;
 use crate::control::Consistency;
 use crate::error::{Error, Kind};
-use crate::write::now;
 
 /// Admits a job that the caller wants to register, against the current state.
 pub(super) async fn admit(call: &Call, job: Job) -> Result<AdmittedJob, Error> {

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::forward::{Answerer, for_agent};
 use crate::Response;
-use crate::audit::AuditStage;
+use crate::audit_trail::AuditStage;
 use crate::call::Call;
 use crate::error::{Error, Kind};
 use crate::route::{Access, Route, flag, number, text};

@@ -15,7 +15,7 @@ use crate::call::Call;
 use crate::control::{Consistency, ControlPlane, View};
 use crate::error::Error;
 use crate::route::{Access, Capability, Level, Route, STALE, text};
-use crate::{Body, Response, rollouts, write};
+use crate::{Body, Response, clock, rollouts};
 
 const CONTACTS_PATH: &str = "/v1/internal/node-contacts";
 const SERVER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -59,7 +59,7 @@ async fn summary(call: Call) -> Result<Response, Error> {
     let (contacts, silent_servers) = contacts(&**control).await?;
     let view = control.view(read.consistency).await?;
     let is_selected = |node: &Node| matches!(pool, "" | "all") || node.described.node_pool.as_str() == pool;
-    let now = write::now().0;
+    let now = clock::now().0;
     let rows: Vec<_> = view
         .nodes()
         .filter(|node| is_selected(node))

@@ -16,12 +16,12 @@ use serde_json::{Value, json};
 use super::workload::permitted_alloc;
 use crate::Response;
 use crate::call::Call;
+use crate::clock::now;
 use crate::control::Consistency;
 use crate::error::Error;
 use crate::ids;
 use crate::route::{Access, Prerequisite, Route, text};
 use crate::routes::forward::{Answerer, to_keyring};
-use crate::write::now;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![

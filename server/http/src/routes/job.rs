@@ -15,11 +15,12 @@ use super::{admission, allocations, deployments, evaluations, jobs};
 use crate::Response;
 use crate::access::denied;
 use crate::call::Call;
+use crate::clock::now;
 use crate::control::{Consistency, Scope, Table, View};
 use crate::error::{Error, Kind};
 use crate::list::Order;
 use crate::route::{Access, Capability, Home, Param, Route, flag, number};
-use crate::write::{new_eval_id, now};
+use crate::write::new_eval_id;
 use crate::{query, region_rollout};
 
 pub(crate) fn routes() -> Vec<Route> {

@@ -13,11 +13,11 @@ use super::certificates::token_lifetime;
 use super::jobs;
 use crate::Response;
 use crate::call::Call;
+use crate::clock::now;
 use crate::control::{Consistency, Scope, Table};
 use crate::error::{Error, Kind};
 use crate::query;
 use crate::route::{Access, Level, Prerequisite, Route};
-use crate::write::now;
 
 /// Maximum number of addresses in a request to join.
 const MAX_ADDRESSES: usize = 16;

@@ -10,9 +10,9 @@ use orch_node_api::calls::usage_history;
 use super::forward::{Routed, for_node};
 use super::jobs;
 use crate::call::Call;
+use crate::clock::now;
 use crate::error::Error;
 use crate::route::{Access, Route, flag, text};
-use crate::write::now;
 use crate::{Consistency, Response};
 
 pub(crate) fn routes() -> Vec<Route> {

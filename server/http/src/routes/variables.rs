@@ -15,6 +15,7 @@ use uuid::Uuid;
 
 use crate::Response;
 use crate::call::Call;
+use crate::clock::now;
 use crate::control::{Consistency, ControlPlane, Scope, Table};
 use crate::error::{Error, Kind};
 use crate::lenient::field_names;
@@ -22,7 +23,6 @@ use crate::list::{Key, Rows, page, to_value};
 use crate::query;
 use crate::route::{Access, Param, Route, flag, number, text};
 use crate::routes::forward::{Answerer, to_keyring};
-use crate::write::now;
 
 const CHECK: Param = number("cas", "Only if the variable was last written at this index; 0: if it does not exist");
 

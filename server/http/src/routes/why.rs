@@ -10,10 +10,10 @@ use orch_state::JobRow;
 use super::{allocations, jobs};
 use crate::Response;
 use crate::call::Call;
+use crate::clock::now;
 use crate::control::{Scope, Table, View};
 use crate::error::Error;
 use crate::route::{Access, Level, Route};
-use crate::write::now;
 use crate::{ids, query};
 
 pub(crate) fn routes() -> Vec<Route> {

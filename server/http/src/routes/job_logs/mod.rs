@@ -23,12 +23,12 @@ use self::node_reader::NODE_PATH;
 use super::forward::{Routed, for_node};
 use super::workload::permitted_node;
 use crate::call::Call;
+use crate::clock::now;
 use crate::control::Consistency;
 use crate::error::Error;
 use crate::local::LocalNode;
 use crate::params::{self, Params};
 use crate::route::{Access, Capability, Param, Route, STALE, flag, number, text};
-use crate::write::now;
 use crate::{Body, Response, limits};
 
 pub(super) const PATH: &str = "/v1/orch/job-logs";

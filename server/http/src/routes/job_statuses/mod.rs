@@ -17,6 +17,7 @@ mod search;
 
 use super::why;
 use crate::call::Call;
+use crate::clock::now;
 use crate::control::{Scope, Table, View};
 use crate::error::Error;
 use crate::filter::Filter;
@@ -24,7 +25,6 @@ use crate::lenient::field_names;
 use crate::list::to_value;
 use crate::params::Read;
 use crate::route::{Access, Capability, Param, Route, flag, text};
-use crate::write::now;
 use crate::{Response, query};
 use order::Sort;
 use row::ListedJob;
