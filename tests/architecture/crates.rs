@@ -317,6 +317,7 @@ pub(crate) const WITHOUT_CYCLES: &[&str] = &[
     "server/autoscaler",
     "integrations/acme",
     "server/explain",
+    "server/http",
     "server/identity",
     "integrations/kms",
     "integrations/oidc",

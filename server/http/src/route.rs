@@ -14,13 +14,13 @@ pub(crate) use orch_acl::{Level, NamespaceCapability as Capability, NodePoolCapa
 use crate::Response;
 pub(crate) use crate::access::{Access, Object};
 use crate::call::Call;
-use crate::contract::{Contract, Shape};
+use crate::call::contract::{Contract, Shape};
 use crate::control::Consistency;
 pub(crate) use crate::control::Prerequisite;
-use crate::declared_params::{BLOCKING, NAMESPACE, PAGING};
-pub(crate) use crate::declared_params::{FILTER, PREFIX, Param, STALE, flag, number, text};
 use crate::error::Error;
-use crate::params::{self, Params};
+use crate::protocol::declared_params::{BLOCKING, NAMESPACE, PAGING};
+pub(crate) use crate::protocol::declared_params::{FILTER, PREFIX, Param, STALE, flag, number, text};
+use crate::protocol::params::{self, Params};
 
 /// An HTTP method of a route. Methods with the same effect are one verb.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -12,11 +12,12 @@ use super::caller::{Caller, KnownCaller};
 use super::lease::Lease;
 use super::resolve::{Door, Resolver};
 use super::{Access, Object, Target, denied};
+use crate::Request;
 use crate::agent::Agent;
 use crate::control::Consistency;
 use crate::error::Error;
-use crate::params::Params;
-use crate::{Request, body, ids};
+use crate::protocol::params::Params;
+use crate::protocol::{body, ids};
 
 /// Checks that the sender of a request has `access`. `name` is the value of the path's parameter, and `author` as in
 /// [`Resolver::caller`].

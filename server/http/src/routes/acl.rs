@@ -13,12 +13,11 @@ use sha2::{Digest as _, Sha256};
 
 use crate::Response;
 use crate::access::{denied, policies_of};
-use crate::call::Call;
+use crate::call::{Call, query};
 use crate::control::{Scope, Table};
 use crate::error::Error;
-use crate::lenient::field_names;
 use crate::list::{Key, Page, Rows, page, to_value};
-use crate::query;
+use crate::protocol::lenient::field_names;
 use crate::route::{Access, Home, Route};
 
 const POLICIES: [Scope; 3] =
@@ -146,7 +145,7 @@ async fn put(mut call: Call, name: String) -> Result<Response, Error> {
     }
     let policy = given.to_model();
     policy.check().map_err(Error::invalid)?;
-    crate::hcl::check_size(&[&policy.rules])?;
+    crate::call::hcl::check_size(&[&policy.rules])?;
     Policy::parse(&policy.name, &policy.rules)
         .map_err(|error| Error::invalid(format!("failed to parse rules of the policy:\n{error}")))?;
     let index = change(&call, commands::ChangeAcl::PutPolicy(policy)).await?.index;

@@ -9,15 +9,15 @@ use orch_state::commands::ChangeLogin;
 use orch_state::{Command, Committed};
 
 use super::acl::{hash, must_be_enabled};
-use super::forward::{Answerer, to_keyring};
-use crate::call::Call;
+use crate::Response;
+use crate::call::{Call, query};
 use crate::control::{Consistency, Scope, Table};
 use crate::error::Error;
-use crate::lenient::{field_names, unknown_field};
+use crate::forward::{Answerer, to_keyring};
 use crate::list::{Key, Rows, page, to_value};
-use crate::query;
+use crate::protocol::body;
+use crate::protocol::lenient::{field_names, unknown_field};
 use crate::route::{Access, Home, Route};
-use crate::{Response, body};
 
 const SCOPES: [Scope; 1] = [Scope::Table(Table::AuthMethods)];
 const MISSING: &str = "ACL auth-method not found";

@@ -12,13 +12,12 @@ use uuid::Uuid;
 use super::acl::{hash, must_be_enabled};
 use super::acl_auth_methods::change;
 use crate::Response;
-use crate::call::Call;
+use crate::call::{Call, query};
 use crate::control::{Consistency, Scope, Table};
 use crate::error::Error;
-use crate::filter::Filter;
-use crate::lenient::field_names;
+use crate::list::filter::Filter;
 use crate::list::{Key, Rows, page, to_value};
-use crate::query;
+use crate::protocol::lenient::field_names;
 use crate::route::{Access, Home, Route};
 
 const SCOPES: [Scope; 1] = [Scope::Table(Table::BindingRules)];

@@ -22,14 +22,14 @@ use uuid::Uuid;
 use super::acl::must_be_enabled;
 use super::acl_auth_methods::{change, secret_context};
 use super::acl_tokens::{Definition, issue, shape_with_secret};
-use super::forward::{Answerer, to_keyring};
 use crate::Response;
 use crate::access::{denied, hash_of};
 use crate::call::Call;
 use crate::clock::now;
 use crate::control::{Consistency, ControlPlane};
 use crate::error::{Error, Kind};
-use crate::filter::Filter;
+use crate::forward::{Answerer, to_keyring};
+use crate::list::filter::Filter;
 use crate::list::to_value;
 use crate::route::{Access, Home, Route};
 

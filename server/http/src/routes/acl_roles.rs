@@ -12,12 +12,11 @@ use uuid::Uuid;
 use super::acl::{change, hash, must_be_enabled};
 use crate::Response;
 use crate::access::denied;
-use crate::call::Call;
+use crate::call::{Call, query};
 use crate::control::{Consistency, Scope, Table};
 use crate::error::Error;
-use crate::lenient::field_names;
 use crate::list::{Key, Rows, page, to_value};
-use crate::query;
+use crate::protocol::lenient::field_names;
 use crate::route::{Access, Home, Route};
 
 const SCOPES: [Scope; 2] = [Scope::Table(Table::AclRoles), Scope::Table(Table::AclTokens)];

@@ -14,17 +14,16 @@ use uuid::Uuid;
 
 use super::acl::{change, hash, must_be_enabled};
 use super::certificates::certified_agents;
+use super::job_policies::{self, JobPolicies};
 use crate::Response;
 use crate::access::{denied, hash_of};
-use crate::call::Call;
+use crate::call::{Call, query};
 use crate::clock::now;
 use crate::control::{AclBootstrapFiles, Consistency, ControlPlane, Scope, Table, View};
 use crate::error::{Error, Kind};
-use crate::job_policies::{self, JobPolicies};
-use crate::lenient::field_names;
+use crate::forward::other_region::authority;
 use crate::list::{Key, Rows, page, to_value};
-use crate::other_region::authority;
-use crate::query;
+use crate::protocol::lenient::field_names;
 use crate::route::{Access, Home, Prerequisite, Route, flag};
 
 const SCOPES: [Scope; 2] = [Scope::Table(Table::AclTokens), Scope::Table(Table::AclRoles)];

@@ -7,11 +7,11 @@ use http::uri::Authority;
 use orch_api::agent::JoinResponse;
 use orch_api::{AgentHealth, AgentMembers, AgentSelf};
 
-use super::forward::{Answerer, for_server};
 use crate::Response;
 use crate::call::Call;
 use crate::control::{Consistency, Joined};
 use crate::error::{Error, Kind};
+use crate::forward::{Answerer, for_server};
 use crate::route::{Access, Level, Route, flag, text};
 
 const RPC_PORT: u16 = 4647;

@@ -10,16 +10,15 @@ use orch_model::{AllocId, Allocation, JobKey, NodeId};
 use orch_state::{Command, RULES_WITH_SUCCESSION, commands};
 
 use crate::Response;
-use crate::call::Call;
+use crate::call::write::{EvalsWritten, new_eval_id, new_seed};
+use crate::call::{Call, query};
 use crate::control::{Consistency, Scope, Table, View};
 use crate::error::Error;
-use crate::ids;
-use crate::lenient::field_names;
 use crate::list::{Key, Order, Page, Rows, created_range, page, sorted, to_value};
-use crate::params::Read;
-use crate::query;
+use crate::protocol::ids;
+use crate::protocol::lenient::field_names;
+use crate::protocol::params::Read;
 use crate::route::{Access, Capability, Param, Route, flag, text};
-use crate::write::{EvalsWritten, new_eval_id, new_seed};
 
 pub(crate) const MISSING: &str = "alloc not found";
 

@@ -7,11 +7,11 @@ use std::path::Path;
 use orch_api::operator::AuditRow;
 use serde_json::Value;
 
-use super::forward::{Answerer, for_agent};
 use crate::Response;
-use crate::audit_trail::AuditStage;
+use crate::agent::audit_trail::AuditStage;
 use crate::call::Call;
 use crate::error::{Error, Kind};
+use crate::forward::{Answerer, for_agent};
 use crate::route::{Access, Route, flag, number, text};
 
 const DEFAULT_TAIL: usize = 200;

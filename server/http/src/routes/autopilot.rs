@@ -9,10 +9,9 @@ use orch_state::commands::SetAutopilot;
 use serde_json::Value;
 
 use crate::Response;
-use crate::call::Call;
+use crate::call::{Call, query};
 use crate::control::{Scope, Table};
 use crate::error::{Error, Kind};
-use crate::query;
 use crate::route::{Access, Level, Route, number};
 
 /// A time that orch does not let operators change.

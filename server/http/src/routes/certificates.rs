@@ -11,13 +11,12 @@ use orch_state::{Command, RULES_WITH_CERTIFICATES, State, commands};
 use orch_tls::{fingerprint, root_hash, secret_hash};
 
 use crate::Response;
-use crate::call::Call;
+use crate::call::{Call, query};
 use crate::clock::now;
 use crate::control::{Consistency, Scope, Table};
 use crate::error::{Error, Kind};
-use crate::query;
+use crate::forward::{Answerer, to_keyring};
 use crate::route::{Access, Level, Prerequisite, Route};
-use crate::routes::forward::{Answerer, to_keyring};
 
 const SCOPES: [Scope; 1] = [Scope::Table(Table::Enrolment)];
 

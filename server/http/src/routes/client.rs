@@ -17,13 +17,14 @@ use orch_model::node::NodeStatus;
 use orch_state::State;
 
 use super::allocations::{self, LIFECYCLE};
-use super::forward::{Routed, for_alloc, for_node};
 use crate::call::Call;
 use crate::control::Consistency;
 use crate::error::{Error, Kind};
+use crate::forward::{Routed, for_alloc, for_node};
 use crate::local::{LocalNode, RestartTarget};
+use crate::protocol::{body, ids};
 use crate::route::{Access, Capability, Level, Param, Route, text};
-use crate::{Body, Response, body, ids};
+use crate::{Body, Response};
 
 const NODE: Param = text("node_id", "ID of the node; default: the node of the agent");
 

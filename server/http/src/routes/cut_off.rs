@@ -22,10 +22,10 @@ use super::{allocations, job_logs, jobs, nodes};
 use crate::Response;
 use crate::call::{Call, ReadMeta};
 use crate::error::{Error, Kind};
-use crate::lenient::field_names;
 use crate::list::{Key, Page, Rows, page, to_value};
 use crate::local::LocalNode;
-use crate::params::Read;
+use crate::protocol::lenient::field_names;
+use crate::protocol::params::Read;
 use crate::route::{Access, Capability, Level, Route};
 
 /// Marks responses that know only of one node.

@@ -12,16 +12,15 @@ use orch_state::commands::{self, DeploymentChange, DeploymentFailure};
 
 use super::allocations;
 use crate::Response;
-use crate::call::Call;
+use crate::call::write::{DeploymentWritten, new_eval_id};
+use crate::call::{Call, query};
 use crate::control::{Scope, Table, View};
 use crate::error::Error;
-use crate::ids;
-use crate::lenient::field_names;
 use crate::list::{Order, Page, Rows, created_range, page, sorted, to_value};
-use crate::params::Read;
-use crate::query;
+use crate::protocol::ids;
+use crate::protocol::lenient::field_names;
+use crate::protocol::params::Read;
 use crate::route::{Access, Capability, Object, Route};
-use crate::write::{DeploymentWritten, new_eval_id};
 
 fn missing() -> Error {
     Error::not_found("deployment not found")
@@ -118,7 +117,9 @@ pub(crate) fn rows(
 async fn read_deployment(call: Call, id: String) -> Result<Response, Error> {
     let id: DeploymentId = parse(&id)?;
     query::object(&call, &[Scope::Deployment(id)], |view| {
-        view.deployment(&id).map(|deployment| crate::rollouts::with_stages(view, deployment)).ok_or_else(missing)
+        view.deployment(&id)
+            .map(|deployment| crate::routes::rollouts::with_stages(view, deployment))
+            .ok_or_else(missing)
     })
     .await
 }

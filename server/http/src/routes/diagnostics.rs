@@ -8,10 +8,10 @@ use orch_api::agent::{HostData, HostDataResponse};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::forward::{AGENT, Answerer, for_agent};
+use crate::agent::diagnostics::Diagnostics;
 use crate::call::Call;
-use crate::diagnostics::Diagnostics;
 use crate::error::{Error, Kind};
+use crate::forward::{AGENT, Answerer, for_agent};
 use crate::route::{Access, Level, Route, number};
 use crate::{Body, Response};
 

@@ -9,10 +9,10 @@ use uuid::Uuid;
 
 use super::jobs;
 use crate::call::Call;
+use crate::call::write::{new_eval_id, unexpected};
 use crate::clock::now;
 use crate::error::Error;
 use crate::route::{Access, Capability, Param, Route, text};
-use crate::write::{new_eval_id, unexpected};
 use crate::{Response, limits};
 
 pub(crate) fn routes() -> Vec<Route> {

@@ -9,11 +9,12 @@ use orch_model::NodeId;
 use orch_state::RULES_WITH_DRAINS;
 
 use super::nodes;
+use crate::Response;
 use crate::call::Call;
 use crate::control::Consistency;
 use crate::error::Error;
+use crate::protocol::ids;
 use crate::route::{Access, Capability, Level, Route};
-use crate::{Response, ids};
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![

@@ -11,14 +11,13 @@ use orch_state::commands::{PutEvals, Reap};
 
 use super::allocations;
 use crate::Response;
-use crate::call::Call;
+use crate::call::{Call, query};
 use crate::control::{Consistency, Scope, Table, View};
 use crate::error::Error;
-use crate::ids;
-use crate::lenient::field_names;
 use crate::list::{Order, Page, Rows, created_range, page, to_value};
-use crate::params::{Params, Read};
-use crate::query;
+use crate::protocol::ids;
+use crate::protocol::lenient::field_names;
+use crate::protocol::params::{Params, Read};
 use crate::route::{Access, Capability, FILTER, Object, PREFIX, Param, Route, flag, text};
 
 const MISSING: &str = "eval not found";

@@ -9,14 +9,13 @@ use http::{HeaderValue, header};
 use orch_api::{FileInfo, StreamFrame};
 use orch_model::AllocId;
 
-use super::forward::{Routed, for_alloc};
 use crate::call::Call;
 use crate::error::Error;
-use crate::limits;
+use crate::forward::{Routed, for_alloc};
 use crate::local::{ByteStream, FrameStream, LocalNode, LogKind, LogRequest, Origin, Position};
-use crate::params::Params;
+use crate::protocol::params::Params;
 use crate::route::{Access, Capability, Param, Route, flag, number, text};
-use crate::{Body, Response};
+use crate::{Body, Response, limits};
 
 pub(crate) fn routes() -> Vec<Route> {
     const READ_FS: Access = Access::alloc(&[Capability::ReadFs]);

@@ -11,11 +11,12 @@ use orch_model::{Job, Node, NodeId};
 use orch_node_api::calls;
 use orch_scheduler::rollout_progress;
 
+use super::rollouts;
 use crate::call::Call;
 use crate::control::{Consistency, ControlPlane, View};
 use crate::error::Error;
 use crate::route::{Access, Capability, Level, Route, STALE, text};
-use crate::{Body, Response, clock, rollouts};
+use crate::{Body, Response, clock};
 
 const CONTACTS_PATH: &str = "/v1/internal/node-contacts";
 const SERVER_TIMEOUT: Duration = Duration::from_secs(3);

@@ -10,11 +10,11 @@ use orch_model::job::Task;
 use super::search::{ANYTHING, Search, TABLES};
 use super::{namespaces, pools};
 use crate::agent::SearchSettings;
-use crate::call::Call;
+use crate::call::{Call, query};
 use crate::control::Scope;
 use crate::error::Error;
 use crate::route::{Capability, Level, NodePoolCapability, Route};
-use crate::{Response, limits, query};
+use crate::{Response, limits};
 
 /// Offers the objects of a context that the caller may see.
 type Examine = fn(&Search<'_>, &mut Finder<'_>);

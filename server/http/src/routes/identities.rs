@@ -19,9 +19,9 @@ use crate::call::Call;
 use crate::clock::now;
 use crate::control::Consistency;
 use crate::error::Error;
-use crate::ids;
+use crate::forward::{Answerer, to_keyring};
+use crate::protocol::ids;
 use crate::route::{Access, Prerequisite, Route, text};
-use crate::routes::forward::{Answerer, to_keyring};
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![

@@ -1,9 +1,9 @@
 //! Asks the agent that has a node's session whether it keeps the node's identity against a second agent.
 
-use super::forward::{Routed, for_node};
 use crate::Response;
 use crate::call::Call;
 use crate::error::Error;
+use crate::forward::{Routed, for_node};
 use crate::route::{Access, Route, flag, text};
 
 /// Takes `node_id`, and `instance` and `has_moved` of the second agent. Answers `true` if that one is a copy.

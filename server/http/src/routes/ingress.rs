@@ -10,8 +10,8 @@ use crate::Response;
 use crate::call::Call;
 use crate::control::{Consistency, ControlPlane, Scope, Table, View};
 use crate::error::{Error, Kind};
+use crate::forward::{Answerer, to_keyring};
 use crate::route::{Access, Route, number, text};
-use crate::routes::forward::{Answerer, to_keyring};
 use crate::routes::variables::opened_items;
 
 pub(crate) fn routes_for_clients() -> Vec<Route> {

@@ -12,19 +12,19 @@ use tokio::io::copy_bidirectional;
 use tokio::time::timeout;
 use tracing::debug;
 
-use super::forward::{Routed, for_alloc};
 use super::jobs;
-use crate::Response;
 use crate::access::denied;
-use crate::call::Call;
+use crate::call::{Call, query};
 use crate::control::{Consistency, Scope, Table, View};
 use crate::error::{Error, Kind};
-use crate::exec::{self, Start};
+use crate::forward::{Routed, for_alloc};
 use crate::local::{ExecRequest, PortRequest, TerminalSize};
-use crate::params::Params;
+use crate::protocol::ids;
+use crate::protocol::params::Params;
 use crate::route::{Access, Capability, Param, Route, STALE, flag, text};
+use crate::upgrade::exec::{self, Start};
 use crate::upgrade::{self, Upgrade, Upgrades};
-use crate::{ids, limits, query};
+use crate::{Response, limits};
 
 /// Initial terminal size, until the client sends its own.
 const DEFAULT_TERMINAL_SIZE: TerminalSize = TerminalSize { rows: 24, columns: 80 };

@@ -14,14 +14,14 @@ use orch_state::{Command, commands};
 use super::{admission, allocations, deployments, evaluations, jobs};
 use crate::Response;
 use crate::access::denied;
-use crate::call::Call;
+use crate::call::write::new_eval_id;
+use crate::call::{Call, query};
 use crate::clock::now;
 use crate::control::{Consistency, Scope, Table, View};
 use crate::error::{Error, Kind};
+use crate::forward::region_rollout;
 use crate::list::Order;
 use crate::route::{Access, Capability, Home, Param, Route, flag, number};
-use crate::write::new_eval_id;
-use crate::{query, region_rollout};
 
 pub(crate) fn routes() -> Vec<Route> {
     const PLAN: Access = Access::Body(&[Capability::SubmitJob, Capability::PlanJob]);
@@ -174,7 +174,7 @@ async fn latest_deployment(call: Call, id: String) -> Result<Response, Error> {
         let Some(job) = view.job(&key) else { return Ok(None) };
         let found = deployments::list_for_job(view, &key);
         let latest = found.iter().rev().find(|deployment| deployment.job.created == job.create_index);
-        Ok(latest.map(|deployment| crate::rollouts::with_stages(view, deployment)))
+        Ok(latest.map(|deployment| crate::routes::rollouts::with_stages(view, deployment)))
     })
     .await
 }

@@ -14,15 +14,16 @@ use orch_state::{Command, GroupSummary, JobRow, RULES_WITH_JOB_CHECKS, Submissio
 
 use super::admission::{admit_optimistically, examine, permit_use_of_nodes};
 use crate::Response;
-use crate::call::Call;
+use crate::caches::row_texts;
+use crate::call::write::{JobWritten, new_eval_id};
+use crate::call::{Call, query};
 use crate::control::{Consistency, Scope, Table, View};
 use crate::error::Error;
-use crate::lenient::field_names;
+use crate::forward::region_rollout;
 use crate::list::{Key, Page, Rows, page, to_value};
-use crate::params::{Read, eval_priority};
+use crate::protocol::lenient::field_names;
+use crate::protocol::params::{Read, eval_priority};
 use crate::route::{Access, Capability, Home, Param, Route, flag};
-use crate::write::{JobWritten, new_eval_id};
-use crate::{query, region_rollout, row_texts};
 
 /// Capabilities for registering a job.
 pub(crate) const REGISTER: Access = Access::Body(&[Capability::SubmitJob, Capability::RegisterJob]);
@@ -260,7 +261,7 @@ async fn parse(mut call: Call) -> Result<Response, Error> {
         return Err(Error::invalid("Job spec is empty"));
     }
     let canonicalize = request.canonicalize;
-    let mut job = crate::hcl::parse_job(&call, request).await?;
+    let mut job = crate::call::hcl::parse_job(&call, request).await?;
     if job.namespace.is_empty() && call.params.find("namespace").is_some() {
         job.namespace = call.params.namespace();
     }
@@ -269,7 +270,7 @@ async fn parse(mut call: Call) -> Result<Response, Error> {
         admission::canonicalize(&mut job, &info.admission.context(&info.region));
         admission::remove_derived(&mut job);
     }
-    call.answer_as::<Job>(&crate::parsed_job::render(&job, canonicalize)?)
+    call.answer_as::<Job>(&crate::routes::parsed_job::render(&job, canonicalize)?)
 }
 
 async fn validate(mut call: Call) -> Result<Response, Error> {

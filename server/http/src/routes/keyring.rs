@@ -8,13 +8,12 @@ use orch_state::commands::ChangeRootKeys;
 use orch_state::{Command, RULES_WITH_KEYRING};
 
 use crate::Response;
-use crate::call::Call;
+use crate::call::{Call, query};
 use crate::control::{Consistency, Scope, Table};
 use crate::error::Error;
-use crate::ids;
-use crate::query;
+use crate::forward::{Answerer, to_keyring};
+use crate::protocol::ids;
 use crate::route::{Access, Prerequisite, Route, flag, number, text};
-use crate::routes::forward::{Answerer, to_keyring};
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![

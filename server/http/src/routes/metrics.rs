@@ -12,7 +12,7 @@ use orch_model::Timestamp;
 
 use crate::call::Call;
 use crate::error::Error;
-use crate::gzip::Whole;
+use crate::protocol::gzip::Whole;
 use crate::route::{Access, Route, text};
 use crate::{Body, Response};
 

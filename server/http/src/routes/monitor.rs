@@ -14,13 +14,13 @@ use tokio::sync::OwnedSemaphorePermit;
 use tracing::level_filters::LevelFilter;
 
 use super::files::{frames_response, plain_response};
-use super::forward::{AGENT, Answerer, for_agent};
+use crate::agent::diagnostics::PastLog;
+use crate::agent::monitor::MonitorOptions;
 use crate::call::Call;
-use crate::diagnostics::PastLog;
 use crate::error::{Error, Kind};
+use crate::forward::{AGENT, Answerer, for_agent};
 use crate::local::FrameStream;
-use crate::monitor::MonitorOptions;
-use crate::params::Params;
+use crate::protocol::params::Params;
 use crate::route::{Access, Level, Param, Route, flag, text};
 use crate::{Response, limits};
 

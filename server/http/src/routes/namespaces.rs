@@ -4,12 +4,11 @@ use orch_api::Namespace;
 use orch_state::{Command, commands};
 
 use crate::Response;
-use crate::call::Call;
+use crate::call::{Call, query};
 use crate::control::{Scope, Table, View};
 use crate::error::Error;
-use crate::lenient::field_names;
 use crate::list::{Key, Rows, page, to_value};
-use crate::query;
+use crate::protocol::lenient::field_names;
 use crate::route::{Access, Home, Route};
 
 const SCOPES: [Scope; 1] = [Scope::Table(Table::Namespaces)];

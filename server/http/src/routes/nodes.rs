@@ -12,16 +12,15 @@ use orch_state::{Command, commands};
 
 use super::allocations;
 use crate::Response;
-use crate::call::Call;
+use crate::call::write::new_seed;
+use crate::call::{Call, query};
 use crate::control::{Scope, Table, View};
 use crate::error::Error;
-use crate::ids;
-use crate::lenient::field_names;
 use crate::list::{Key, Page, Rows, page, to_value};
-use crate::params::Read;
-use crate::query;
+use crate::protocol::ids;
+use crate::protocol::lenient::field_names;
+use crate::protocol::params::Read;
 use crate::route::{Access, Capability, Level, Param, Route, flag};
-use crate::write::new_seed;
 
 pub(super) const MISSING: &str = "node not found";
 

@@ -11,12 +11,10 @@ use orch_model::operator::{Preemption, SchedulerConfig};
 use orch_state::{Command, RULES_WITH_PREEMPTION, commands};
 use tokio_util::io::ReaderStream;
 
-use crate::body;
-use crate::call::{Call, INDEX};
+use crate::call::{Call, INDEX, query};
 use crate::control::{Consistency, LeadershipTarget, Scope, Table};
 use crate::error::{Error, Kind};
-use crate::params;
-use crate::query;
+use crate::protocol::{body, params};
 use crate::route::{Access, Level, OperatorCapability, Route, STALE, number, text};
 use crate::{Body, Response};
 

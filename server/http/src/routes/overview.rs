@@ -11,13 +11,13 @@ use orch_model::{Allocation, JobKey, Namespace, Node, NodeId};
 use orch_state::JobRow;
 
 use super::why;
-use crate::call::Call;
+use crate::Response;
+use crate::call::{Call, query};
 use crate::control::{Scope, Table, View};
 use crate::error::Error;
-use crate::natural_order::Natural;
-use crate::params::Read;
+use crate::list::natural_order::Natural;
+use crate::protocol::params::Read;
 use crate::route::{Access, Level, Route, flag, text};
-use crate::{Response, query};
 
 const MAX_PROBLEMS: usize = 50;
 

@@ -9,12 +9,11 @@ use orch_state::commands::ChangeQuota;
 
 use super::acl::hash;
 use crate::Response;
-use crate::call::Call;
+use crate::call::{Call, query};
 use crate::control::{Scope, Table, View};
 use crate::error::Error;
-use crate::lenient::field_names;
 use crate::list::{Key, Rows, page, to_value};
-use crate::query;
+use crate::protocol::lenient::field_names;
 use crate::route::{Access, Home, Route};
 
 const SCOPES: [Scope; 1] = [Scope::Table(Table::Quotas)];

@@ -13,15 +13,15 @@ use orch_state::{Command, State, Submission};
 use uuid::Uuid;
 
 use super::{admission, jobs};
+use crate::Response;
 use crate::access::denied;
-use crate::call::Call;
+use crate::call::write::new_eval_id;
+use crate::call::{Call, query};
 use crate::control::{Consistency, Scope, Table};
 use crate::error::Error;
-use crate::lenient::field_names;
 use crate::list::{Key, Rows, page, to_value};
+use crate::protocol::lenient::field_names;
 use crate::route::{Access, Capability, Object, Route, text};
-use crate::write::new_eval_id;
-use crate::{Response, query};
 
 const SCOPES: [Scope; 1] = [Scope::Table(Table::Recommendations)];
 

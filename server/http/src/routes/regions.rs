@@ -12,11 +12,10 @@ use orch_tls::{JoinToken, secret_hash};
 use super::certificates::token_lifetime;
 use super::jobs;
 use crate::Response;
-use crate::call::Call;
+use crate::call::{Call, query};
 use crate::clock::now;
 use crate::control::{Consistency, Scope, Table};
 use crate::error::{Error, Kind};
-use crate::query;
 use crate::route::{Access, Level, Prerequisite, Route};
 
 /// Maximum number of addresses in a request to join.

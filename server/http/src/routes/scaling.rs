@@ -10,12 +10,11 @@ use orch_state::{Command, commands};
 
 use super::jobs;
 use crate::Response;
-use crate::call::Call;
+use crate::call::write::new_eval_id;
+use crate::call::{Call, query};
 use crate::control::{Consistency, Scope, Table, View};
 use crate::error::Error;
-use crate::query;
 use crate::route::{Access, Capability, Route};
-use crate::write::new_eval_id;
 
 pub(crate) fn routes() -> Vec<Route> {
     const READ: Access = Access::Namespace(&[Capability::ReadJob, Capability::ReadJobScaling]);

@@ -6,12 +6,11 @@ use orch_api::ScalingPolicyListStub;
 use orch_model::job::ScalingPolicy;
 
 use crate::Response;
-use crate::call::Call;
+use crate::call::{Call, query};
 use crate::control::{Scope, Table, View};
 use crate::error::Error;
-use crate::lenient::field_names;
 use crate::list::{Key, Rows, page, to_value};
-use crate::query;
+use crate::protocol::lenient::field_names;
 use crate::route::{Access, Capability, Object, Route, text};
 
 const SCOPES: [Scope; 1] = [Scope::Table(Table::Jobs)];

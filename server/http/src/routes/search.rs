@@ -7,14 +7,13 @@ use orch_api::search::{SearchRequest, SearchResponse};
 use orch_model::{AllocId, DeploymentId, EvalId, HostVolume, Namespace, NodeId};
 
 use super::{jobs, namespaces, pools, recommendations, scaling_policies};
-use crate::Response;
-use crate::call::Call;
+use crate::call::{Call, query};
 use crate::control::{Scope, Table, View};
 use crate::error::Error;
 use crate::list::sorted;
-use crate::query;
+use crate::protocol::ids;
 use crate::route::{Access, Capability, Level, NodePoolCapability, Route};
-use crate::{ids, limits};
+use crate::{Response, limits};
 
 /// The searchable contexts.
 const CONTEXTS: [&str; 8] =

@@ -12,14 +12,13 @@ use super::allocations::{self, MISSING};
 use super::jobs;
 use super::workload::permitted_node;
 use crate::Response;
-use crate::call::Call;
+use crate::call::{Call, query};
 use crate::control::{Consistency, Scope, Table, View};
 use crate::error::Error;
-use crate::ids;
-use crate::lenient::field_names;
 use crate::list::{Key, Page, Rows, page, to_value};
-use crate::params::Read;
-use crate::query;
+use crate::protocol::ids;
+use crate::protocol::lenient::field_names;
+use crate::protocol::params::Read;
 use crate::route::{Access, Capability, Route, text};
 
 pub(crate) fn routes() -> Vec<Route> {

@@ -7,11 +7,11 @@ use orch_model::JobKey;
 use orch_model::sizing::JobHistory;
 use orch_node_api::calls::usage_history;
 
-use super::forward::{Routed, for_node};
 use super::jobs;
 use crate::call::Call;
 use crate::clock::now;
 use crate::error::Error;
+use crate::forward::{Routed, for_node};
 use crate::route::{Access, Route, flag, text};
 use crate::{Consistency, Response};
 

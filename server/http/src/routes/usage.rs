@@ -3,14 +3,15 @@
 use orch_api::usage::{NodeUsageReport, TrafficRow, UsageRow};
 use orch_model::{AllocId, Namespace};
 
-use super::forward::{Routed, for_node};
+use crate::Response;
 use crate::access::denied;
+use crate::caches::usage_survey::{NODE_PATH, Survey, Used};
 use crate::call::Call;
 use crate::error::Error;
-use crate::params::Read;
+use crate::forward::{Routed, for_node};
+use crate::protocol::ids;
+use crate::protocol::params::Read;
 use crate::route::{Access, Level, Route, text};
-use crate::usage_survey::{NODE_PATH, Survey, Used};
-use crate::{Response, ids};
 
 pub(crate) fn routes() -> Vec<Route> {
     const READ: Access = Access::Any(&[Access::READ_JOB, Access::Node(Level::Read)]);

@@ -5,12 +5,12 @@ use orch_admission::task_variables::{named_variables, workloads};
 use orch_api::variable::{VariablePolicy, VariableTask, VariableUse};
 use orch_state::State;
 
+use crate::Response;
 use crate::access::denied;
-use crate::call::Call;
+use crate::call::{Call, query};
 use crate::control::{Scope, Table};
 use crate::error::Error;
 use crate::route::{Access, Capability, Route, text};
-use crate::{Response, query};
 
 const MAX_TASKS: usize = 100;
 

@@ -14,15 +14,14 @@ use orch_state::commands::{ChangeVariable, VariableChange};
 use uuid::Uuid;
 
 use crate::Response;
-use crate::call::Call;
+use crate::call::{Call, query};
 use crate::clock::now;
 use crate::control::{Consistency, ControlPlane, Scope, Table};
 use crate::error::{Error, Kind};
-use crate::lenient::field_names;
+use crate::forward::{Answerer, to_keyring};
 use crate::list::{Key, Rows, page, to_value};
-use crate::query;
+use crate::protocol::lenient::field_names;
 use crate::route::{Access, Param, Route, flag, number, text};
-use crate::routes::forward::{Answerer, to_keyring};
 
 const CHECK: Param = number("cas", "Only if the variable was last written at this index; 0: if it does not exist");
 

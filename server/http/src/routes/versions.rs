@@ -12,13 +12,13 @@ use orch_state::{Command, Submitter, commands};
 
 use super::{admission, jobs};
 use crate::Response;
-use crate::call::Call;
+use crate::call::write::new_eval_id;
+use crate::call::{Call, query};
 use crate::clock::now;
 use crate::control::{Consistency, Scope, Table, View};
 use crate::error::Error;
+use crate::forward::region_rollout;
 use crate::route::{Access, Capability, Route, flag, number, text};
-use crate::write::new_eval_id;
-use crate::{query, region_rollout};
 
 pub(crate) fn routes() -> Vec<Route> {
     const REVERT: Access = Access::Namespace(&[Capability::SubmitJob, Capability::RevertJob]);

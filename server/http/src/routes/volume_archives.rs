@@ -10,14 +10,15 @@ use orch_api::volume::{HostVolumeImportResponse, InUse};
 use orch_model::HostVolume;
 use orch_node_api::calls::volume::VolumeOnNode;
 
-use super::forward::Routed;
 use super::volumes::{current, on_node};
 use crate::access::denied;
 use crate::call::Call;
 use crate::error::{Error, Kind};
+use crate::forward::Routed;
 use crate::local::ByteStream;
+use crate::protocol::ids;
 use crate::route::{Access, Capability, Object, Param, Route, text};
-use crate::{Body, Response, ids};
+use crate::{Body, Response};
 
 /// For how long the rest of a refused archive is read, so that its sender gets the answer instead of a reset.
 const LINGER: Duration = Duration::from_secs(5);

@@ -8,16 +8,17 @@ use orch_state::commands::{MoveStep, MoveVolumes};
 use orch_state::{Command, RULES_WITH_VOLUME_MOVES, State};
 
 use super::allocations::node_name;
-use super::forward::Routed;
 use super::volume_archives::streamed_body;
 use super::volumes::{current, on_node};
 use crate::call::Call;
+use crate::call::write::new_seed;
 use crate::control::Consistency;
 use crate::error::{Error, Kind};
+use crate::forward::Routed;
 use crate::local::CopyRound;
+use crate::protocol::ids;
 use crate::route::{Access, Capability, Object, Param, Route, flag, number, text};
-use crate::write::new_seed;
-use crate::{Body, Response, ids};
+use crate::{Body, Response};
 
 /// Size limit of a node's list of the files that it has.
 const MAX_MANIFEST_BYTES: usize = 64 << 20;

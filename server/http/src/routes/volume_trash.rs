@@ -12,14 +12,15 @@ use orch_node_api::calls::report::{self, CONCURRENT_NODES};
 use orch_node_api::volume_definition::{self, VolumeOrigin};
 use orch_state::State;
 
-use super::forward::Routed;
 use super::volumes::{full, on_node};
+use crate::Response;
 use crate::access::denied;
 use crate::call::Call;
 use crate::control::{Consistency, PutHostVolume};
 use crate::error::{Error, Kind};
+use crate::forward::Routed;
+use crate::protocol::{body, ids};
 use crate::route::{Access, Capability, Param, Route, text};
-use crate::{Response, body, ids};
 
 const READ: &[Capability] = &[Capability::HostVolumeRead];
 

@@ -15,18 +15,17 @@ use orch_node_api::volume_definition::{self, VolumeOrigin};
 use orch_state::{Command, commands};
 
 use super::allocations::node_name;
-use super::forward::{self, Routed};
 use crate::Response;
 use crate::access::denied;
-use crate::call::Call;
+use crate::call::{Call, query};
 use crate::control::{Consistency, DeleteHostVolume, PutHostVolume, Scope, Table, View};
 use crate::error::Error;
-use crate::ids;
-use crate::lenient::field_names;
+use crate::forward::{self, Routed};
 use crate::list::{Key, Page, Rows, page, sorted, to_value};
 use crate::local::Disposal;
-use crate::params::Read;
-use crate::query;
+use crate::protocol::ids;
+use crate::protocol::lenient::field_names;
+use crate::protocol::params::Read;
 use crate::route::{Access, Capability, Object, Param, Route, flag, text};
 
 const MAX_DEFINITION_BYTES: usize = 64 << 10;
@@ -266,7 +265,7 @@ fn checked(call: &Call, mut requested: HostVolumeShape, origin: VolumeOrigin) ->
 fn check_size(requested: &HostVolumeShape) -> Result<(), Error> {
     // A caller may send back what it has read.
     let stored = HostVolumeShape { allocations: Vec::new(), notices: Vec::new(), ..requested.clone() };
-    if crate::body::render(&stored, false)?.len() > MAX_DEFINITION_BYTES {
+    if crate::protocol::body::render(&stored, false)?.len() > MAX_DEFINITION_BYTES {
         return Err(Error::invalid("volume validation failed: a volume has at most 64 KiB as JSON"));
     }
     Ok(())

@@ -9,12 +9,12 @@ use orch_state::JobRow;
 
 use super::{allocations, jobs};
 use crate::Response;
-use crate::call::Call;
+use crate::call::{Call, query};
 use crate::clock::now;
 use crate::control::{Scope, Table, View};
 use crate::error::Error;
+use crate::protocol::ids;
 use crate::route::{Access, Level, Route};
-use crate::{ids, query};
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![

@@ -15,13 +15,12 @@ use orch_model::{AllocId, Allocation, Namespace, Node, NodeId, StateIndex};
 
 use crate::Response;
 use crate::access::denied;
-use crate::call::Call;
+use crate::call::{Call, query};
 use crate::control::{Consistency, Scope, Table, View};
 use crate::error::Error;
-use crate::ids;
-use crate::query;
+use crate::forward::{Answerer, to_keyring};
+use crate::protocol::ids;
 use crate::route::{Access, Route, text};
-use crate::routes::forward::{Answerer, to_keyring};
 use crate::routes::variables::{opened, opened_items};
 use crate::routes::workload_keys::WantedKeys;
 

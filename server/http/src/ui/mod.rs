@@ -13,7 +13,8 @@ use sha2::{Digest as _, Sha256};
 
 pub use self::settings::{UiFiles, UiLabel, UiSettings, base_path};
 use crate::error::Error;
-use crate::{Body, Request, Response, gzip};
+use crate::protocol::gzip;
+use crate::{Body, Request, Response};
 
 const DISABLED: &str = "The web UI is switched off on this agent: see `ui { enabled }` in its configuration.";
 const NOT_BUILT: &str = "This binary was built without web UI. Install Node.js and npm, and build orch again.";

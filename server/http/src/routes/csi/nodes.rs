@@ -9,14 +9,15 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::secrets_of;
-use crate::call::Call;
+use crate::Response;
+use crate::call::{Call, query};
 use crate::control::{Consistency, Scope, Table, View};
 use crate::error::Error;
+use crate::forward::{Answerer, Routed, for_node, to_keyring};
 use crate::list::to_value;
+use crate::protocol::ids;
 use crate::route::{Access, Route, text};
-use crate::routes::forward::{Answerer, Routed, for_node, to_keyring};
 use crate::routes::workload::permitted_alloc;
-use crate::{Response, ids, query};
 
 // The messages are those of `orch_model::csi::calls`, which have no schema.
 pub(crate) fn routes_between_agents() -> Vec<Route> {

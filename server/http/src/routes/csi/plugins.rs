@@ -10,14 +10,14 @@ use orch_model::node::NodeStatus;
 use orch_model::{Allocation, Job};
 use orch_state::State;
 
-use crate::call::Call;
+use crate::Response;
+use crate::call::{Call, query};
 use crate::control::{Scope, Table, View};
 use crate::error::Error;
-use crate::lenient::field_names;
 use crate::list::{Key, Rows, page, to_value};
+use crate::protocol::lenient::field_names;
 use crate::route::{Capability, Level};
 use crate::routes::allocations::node_name;
-use crate::{Response, query};
 
 /// The tables that plugins are derived from.
 pub(super) const SCOPES: [Scope; 2] = [Scope::Table(Table::CsiPlugins), Scope::Table(Table::Jobs)];

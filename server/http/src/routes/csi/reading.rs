@@ -13,14 +13,15 @@ use orch_state::State;
 use serde_json::Value;
 
 use super::{LIST, plugins};
-use crate::call::Call;
+use crate::Response;
+use crate::call::{Call, query};
 use crate::control::{Scope, Table, View};
 use crate::error::Error;
-use crate::lenient::field_names;
 use crate::list::{Key, Rows, page, to_value};
+use crate::protocol::ids;
+use crate::protocol::lenient::field_names;
 use crate::routes::allocations::node_name;
 use crate::routes::volumes::scope_of;
-use crate::{Response, ids, query};
 
 pub(crate) async fn list(call: Call) -> Result<Response, Error> {
     let node = Some(call.params.get("node_id")).filter(|prefix| !prefix.is_empty()).map(ids::range).transpose()?;

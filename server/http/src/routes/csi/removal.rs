@@ -11,12 +11,13 @@ use orch_state::{Command, State};
 use tokio::time::Instant;
 
 use super::{ask_controller, controller, current, failed, given_secrets, owners, records_owners, secrets_of};
+use crate::Response;
 use crate::call::Call;
+use crate::call::write::new_seed;
 use crate::control::{Consistency, Scope};
 use crate::error::Error;
-use crate::routes::forward::{Answerer, to_keyring};
-use crate::write::new_seed;
-use crate::{Response, ids};
+use crate::forward::{Answerer, to_keyring};
+use crate::protocol::ids;
 
 /// How long a volume whose users were stopped may take to become free. Scripts delete it right after `job stop`.
 const RELEASE_WAIT: Duration = Duration::from_secs(10);

@@ -12,7 +12,7 @@ use crate::Response;
 use crate::call::Call;
 use crate::control::Consistency;
 use crate::error::Error;
-use crate::routes::forward::{Answerer, to_keyring};
+use crate::forward::{Answerer, to_keyring};
 
 /// A request to the plugin in the query, with the secrets in the header.
 fn to_plugin(call: &Call, asked: CsiCall) -> Result<CsiRequest, Error> {

@@ -19,8 +19,8 @@ use crate::Response;
 use crate::call::Call;
 use crate::control::{Consistency, View};
 use crate::error::{Error, Kind};
+use crate::forward::{Answerer, to_keyring};
 use crate::route::Capability;
-use crate::routes::forward::{Answerer, to_keyring};
 
 /// Size limit of a volume as JSON. It is sent with each call, and CSI itself allows 4 KiB for each map.
 const MAX_VOLUME_BYTES: usize = 64 << 10;

@@ -26,7 +26,7 @@ use crate::access::{Lease, denied};
 use crate::call::Call;
 use crate::control::{Consistency, ControlPlane, Scope, View};
 use crate::error::{Error, Kind};
-use crate::params::Params;
+use crate::protocol::params::Params;
 use crate::route::{Access, Capability, Route, flag, number, text};
 use crate::{Body, Response};
 
@@ -207,7 +207,7 @@ fn lines(events: Vec<Event>, filter: &EventFilter) -> Result<Bytes, Error> {
     }
     let mut text = Vec::new();
     for line in &lines {
-        text.extend(crate::body::render(line, false)?);
+        text.extend(crate::protocol::body::render(line, false)?);
         text.push(b'\n');
     }
     Ok(text.into())

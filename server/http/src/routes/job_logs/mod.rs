@@ -20,14 +20,14 @@ mod node_reader;
 
 use self::merge::MergedLog;
 use self::node_reader::NODE_PATH;
-use super::forward::{Routed, for_node};
 use super::workload::permitted_node;
 use crate::call::Call;
 use crate::clock::now;
 use crate::control::Consistency;
 use crate::error::Error;
+use crate::forward::{Routed, for_node};
 use crate::local::LocalNode;
-use crate::params::{self, Params};
+use crate::protocol::params::{self, Params};
 use crate::route::{Access, Capability, Param, Route, STALE, flag, number, text};
 use crate::{Body, Response, limits};
 

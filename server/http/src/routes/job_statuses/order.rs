@@ -10,8 +10,8 @@ use orch_state::State;
 use super::row::ListedJob;
 use crate::error::Error;
 use crate::list::Page;
-use crate::natural_order::Natural;
-use crate::params::Read;
+use crate::list::natural_order::Natural;
+use crate::protocol::params::Read;
 
 /// An order of jobs. Equal ones are ordered by name, namespace and ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

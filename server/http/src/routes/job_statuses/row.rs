@@ -11,7 +11,7 @@ use orch_model::node::NodeStatus;
 use orch_model::{Allocation, Deployment, Job, Nanos, Timestamp};
 use orch_state::{JobRow, State};
 
-use crate::usage_survey::Used;
+use crate::caches::usage_survey::Used;
 
 /// Time for which a restart is counted.
 const RESTART_WINDOW: Nanos = Nanos::from_secs(3600);

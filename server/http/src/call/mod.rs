@@ -20,19 +20,25 @@ use sha2::{Digest as _, Sha256};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+pub(crate) mod contract;
+pub(crate) mod hcl;
+pub(crate) mod query;
+pub(crate) mod traces;
+pub(crate) mod write;
+
+use self::contract::{Contract, Shape};
 use crate::access::{Access, Caller, Lease, Resolver, Target, denied};
 use crate::agent::Agent;
-use crate::body;
-use crate::contract::{Contract, Shape};
+use crate::caches::row_texts::RowTexts;
+use crate::caches::signing::Signers;
+use crate::caches::usage_survey::UsageSurveys;
 use crate::control::View;
-use crate::cross_site::OverLoopback;
 use crate::error::Error;
-use crate::gzip::Whole;
-use crate::params::{Params, Read, Visible};
-use crate::row_texts::RowTexts;
-use crate::signing::Signers;
+use crate::protocol::body;
+use crate::protocol::cross_site::OverLoopback;
+use crate::protocol::gzip::Whole;
+use crate::protocol::params::{Params, Read, Visible};
 use crate::upgrade::Upgrades;
-use crate::usage_survey::UsageSurveys;
 use crate::{Body, Request, Response, limits};
 
 pub(crate) const INDEX: HeaderName = HeaderName::from_static("x-nomad-index");
@@ -189,7 +195,7 @@ impl Call {
         let visible = Visible { acl, any: self.route.access.item_capabilities() };
         let mut read = Read::from_params(&self.params, visible)?;
         if matches!(self.route.access, Access::NodeSecret) {
-            read.wait = crate::params::wait(&self.params, limits::MAX_NODE_WAIT)?;
+            read.wait = crate::protocol::params::wait(&self.params, limits::MAX_NODE_WAIT)?;
         }
         Ok(read)
     }

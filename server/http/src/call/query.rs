@@ -7,15 +7,13 @@ use orch_model::StateIndex;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::Response;
+use super::{Call, ReadMeta};
 use crate::access::denied;
-use crate::call::{Call, ReadMeta};
 use crate::control::{Scope, View};
 use crate::error::{Error, Kind};
-use crate::limits;
 use crate::list::Page;
-use crate::params::Read;
-use crate::telemetry;
+use crate::protocol::params::Read;
+use crate::{Response, limits, telemetry};
 
 /// Reads one object and answers with it.
 pub(crate) async fn object<T: Serialize>(

@@ -13,23 +13,27 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tracing::Instrument as _;
 
+mod audit;
+mod table;
+
+use self::audit::{AuditedRequest, RemoteAddress};
+use self::table::Table;
 use crate::access::{Access, Door, Resolver, authorise, denied};
 use crate::agent::Agent;
-use crate::audit::{AuditedRequest, RemoteAddress};
+use crate::caches::row_texts::RowTexts;
+use crate::caches::signing::Signers;
+use crate::caches::usage_survey::UsageSurveys;
 use crate::call::{Call, Shared};
-use crate::cross_site::OverLoopback;
 use crate::error::{Error, Kind};
-use crate::params::{Params, decode_path};
-use crate::region_rollout::OfferedRollout;
+use crate::forward::region_rollout::OfferedRollout;
+use crate::forward::{Answerer, other_region, to_leader, tunnel};
+use crate::protocol::cross_site::OverLoopback;
+use crate::protocol::gzip;
+use crate::protocol::params::{Params, decode_path};
+use crate::protocol::unread_body::UnreadBody;
 use crate::route::{Home, Verb};
-use crate::routes::forward::{Answerer, to_leader, tunnel};
-use crate::row_texts::RowTexts;
-use crate::signing::Signers;
-use crate::table::Table;
-use crate::unread_body::UnreadBody;
 use crate::upgrade::Upgrades;
-use crate::usage_survey::UsageSurveys;
-use crate::{Request, Response, gzip, limits, other_region, table, telemetry, ui};
+use crate::{Request, Response, limits, telemetry, ui};
 
 /// The routers of an agent's HTTP API.
 #[derive(Debug, Clone)]
@@ -196,7 +200,7 @@ async fn answer(state: &RouterState, mut request: Request) -> Result<Response, E
     let changes = verb != Verb::Get || is_upgrade || route.is_some_and(|route| route.changes_on_get);
     shared.agent.info.allowed_hosts.check(&mut request, changes)?;
     if changes && orch_telemetry::traces::is_enabled() {
-        request.extensions_mut().insert(crate::traces::Arrival(crate::clock::now()));
+        request.extensions_mut().insert(crate::call::traces::Arrival(crate::clock::now()));
     }
     if state.audience == Audience::Users && ui::serves(&path) {
         return ui::answer(&shared.agent.info.ui, &request, &path);

@@ -5,7 +5,7 @@ use std::any::type_name;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 
 use crate::access::Access;
-use crate::declared_params::Param;
+use crate::protocol::declared_params::Param;
 
 /// The permission that a route requires, and its inputs and response.
 ///

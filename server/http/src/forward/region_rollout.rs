@@ -16,11 +16,12 @@ use uuid::Uuid;
 
 use crate::access::{hash_of, permit_region};
 use crate::call::Call;
+use crate::call::write::JobWritten;
 use crate::clock::now;
 use crate::control::Consistency;
 use crate::error::Error;
-use crate::write::JobWritten;
-use crate::{Body, Request, body};
+use crate::protocol::body;
+use crate::{Body, Request};
 
 /// A rollout that another region passes on. As an extension of a request, which no user can add, it names the caller.
 #[derive(Debug, Clone)]

@@ -4,7 +4,7 @@ use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
-use crate::declared_params::{COMMON, Param};
+use crate::protocol::declared_params::{COMMON, Param};
 use crate::route::{Route, Verb};
 use crate::routes;
 

@@ -16,11 +16,11 @@ use uuid::Uuid;
 use crate::Request;
 use crate::access::KnownCaller;
 use crate::agent::Agent;
-use crate::audit_trail::{AuditStage, AuditTrail};
+use crate::agent::audit_trail::{AuditStage, AuditTrail};
 use crate::clock::now;
 use crate::control::Consistency;
 use crate::error::{Error, Kind};
-use crate::params::Params;
+use crate::protocol::params::Params;
 
 /// The address from which a request was sent.
 #[derive(Debug, Clone, Copy)]

@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use crate::body::unrenderable;
 use crate::error::Error;
+use crate::protocol::body::unrenderable;
 
 /// A row as compact JSON.
 pub(crate) type Text = Arc<RawValue>;

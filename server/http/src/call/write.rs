@@ -5,8 +5,8 @@ use orch_state::commands::TooNew;
 use orch_state::{Command, Committed, RULES_WITH_SUBMITTERS, Reply, Submitter};
 use uuid::Uuid;
 
+use super::Call;
 use crate::Response;
-use crate::call::Call;
 use crate::clock::now;
 use crate::control::Consistency;
 use crate::error::{Error, Kind};
@@ -67,7 +67,7 @@ impl Call {
         self.permit_command(&command)?;
         let committed = self.agent.control()?.propose(command).await?;
         if orch_telemetry::traces::is_enabled() {
-            Box::pin(crate::traces::record_request(self, &committed.reply, now())).await;
+            Box::pin(crate::call::traces::record_request(self, &committed.reply, now())).await;
         }
         Ok(committed)
     }

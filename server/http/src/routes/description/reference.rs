@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::{env, fs};
 
-use crate::declared_params::{BLOCKING, COMMON, NAMESPACE, PAGING, Param};
+use crate::protocol::declared_params::{BLOCKING, COMMON, NAMESPACE, PAGING, Param};
 use crate::route::{Route, Verb};
 use crate::routes;
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 use orch_acl::{Acl, NamespaceCapability};
 use orch_model::{Namespace, Nanos, StateIndex};
 
+use super::declared_params::{Param, is_declared};
 use crate::control::Consistency;
-use crate::declared_params::{Param, is_declared};
 use crate::error::Error;
 use crate::limits;
 

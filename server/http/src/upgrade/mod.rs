@@ -15,9 +15,12 @@ use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 use tracing::{Instrument as _, debug};
 
+pub(crate) mod exec;
+
 use crate::access::Lease;
 use crate::error::{Error, Kind};
-use crate::{Body, Request, Response, hop, limits};
+use crate::protocol::hop;
+use crate::{Body, Request, Response, limits};
 
 /// A client's websocket.
 pub(crate) type Socket = WebSocketStream<TokioIo<Upgraded>>;

@@ -9,9 +9,12 @@ use orch_model::StateIndex;
 use serde_json::Value;
 use uuid::Uuid;
 
+pub(crate) mod filter;
+pub(crate) mod natural_order;
+
+use self::filter::Filter;
 use crate::error::Error;
-use crate::filter::Filter;
-use crate::params::Read;
+use crate::protocol::params::Read;
 
 /// One page of a list.
 #[derive(Debug)]
@@ -161,7 +164,7 @@ pub(crate) fn to_value<T: serde::Serialize>(value: &T) -> Result<Value, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::params::{Params, Visible};
+    use crate::protocol::params::{Params, Visible};
 
     fn pages(query: &str) -> (Vec<u64>, Option<String>) {
         let read = Read::from_params(&Params::parse(query).unwrap(), Visible::everything()).unwrap();

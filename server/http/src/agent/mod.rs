@@ -11,13 +11,17 @@ use orch_model::identity::ConsulIdentities;
 use orch_thread_safe::ThreadSafe;
 use serde_json::Value;
 
-use crate::audit_trail::AuditTrail;
+pub(crate) mod audit_trail;
+pub(crate) mod diagnostics;
+pub(crate) mod monitor;
+
+use self::audit_trail::AuditTrail;
+use self::diagnostics::Diagnostics;
+use self::monitor::AgentLog;
 use crate::control::ControlPlane;
-use crate::cross_site::AllowedHosts;
-use crate::diagnostics::Diagnostics;
 use crate::error::{Error, Kind};
 use crate::local::LocalNode;
-use crate::monitor::AgentLog;
+use crate::protocol::cross_site::AllowedHosts;
 use crate::ui::UiSettings;
 
 /// Parses an HCL job specification.

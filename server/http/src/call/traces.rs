@@ -5,7 +5,7 @@ use orch_model::Timestamp;
 use orch_state::Reply;
 use orch_telemetry::traces::{Span, SpanContext, SpanKind, is_requested, tracer_for};
 
-use crate::call::Call;
+use super::Call;
 use crate::control::Consistency;
 
 const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");

@@ -15,11 +15,11 @@ use orch_state::State;
 use orch_state::commands::ChangeAcl;
 use sha2::{Digest as _, Sha256};
 
+use super::acl::change;
 use crate::call::Call;
 use crate::control::Consistency;
 use crate::error::Error;
-use crate::other_region::authority;
-use crate::routes::acl::change;
+use crate::forward::other_region::authority;
 
 /// Policies that are proposed at a time.
 const BATCH: usize = 64;

@@ -8,10 +8,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::Body;
+use super::lenient;
 use crate::error::Error;
-use crate::lenient;
-use crate::limits;
+use crate::{Body, limits};
 
 /// Refuses a large body if its length is announced. Otherwise, reading it fails at the limit.
 pub(crate) fn limit_without_token(body: &mut Body) -> Result<(), Error> {

@@ -14,10 +14,10 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::{self, Message, Utf8Bytes};
 use tracing::debug;
 
+use super::Socket;
 use crate::error::{Error, Kind};
 use crate::limits;
 use crate::local::{ExecControl, ExecRequest, ExecSession, LocalNode, TerminalSize};
-use crate::upgrade::Socket;
 
 /// Capacity of the queue of outgoing messages. A full queue blocks the command's output.
 const QUEUE: usize = 8;

@@ -10,14 +10,14 @@ use orch_state::State;
 use serde_json::Value;
 use tokio::time::Instant;
 
+use super::region_rollout::OfferedRollout;
+use super::{Answerer, tunnel};
 use crate::access::{Access, Door, permit_region};
-use crate::body::field;
 use crate::call::{Call, INDEX, Shared};
 use crate::control::{Consistency, ControlPlane, Scope, Table};
 use crate::error::{Error, Kind};
-use crate::region_rollout::OfferedRollout;
+use crate::protocol::body::field;
 use crate::route::Home;
-use crate::routes::forward::{Answerer, tunnel};
 use crate::{Request, Response};
 
 /// Each region that forwards a request adds this header.

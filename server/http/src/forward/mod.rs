@@ -1,4 +1,4 @@
-//! Forwarding requests about a node or an allocation to the agent that can serve them.
+//! Forwarding a request to the agent that can serve it: a node, the leader, another server, or another region.
 
 use std::sync::Arc;
 
@@ -7,12 +7,16 @@ use orch_api::RaftServer;
 use orch_model::{AllocId, NodeId};
 use orch_node_api::calls::FORWARDED;
 
+pub(crate) mod other_region;
+pub(crate) mod region_rollout;
+
 use crate::call::{Call, Shared};
 use crate::control::{Consistency, ControlPlane};
 use crate::error::{Error, Kind};
 use crate::local::LocalNode;
+use crate::protocol::ids;
 use crate::route::{Param, text};
-use crate::{Request, Response, ids};
+use crate::{Request, Response};
 
 /// More servers than a request passes on its way to a node.
 const TOO_MANY_HOPS: usize = 4;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use orch_api::job::JobParseRequest;
 use orch_model::Job;
 
-use crate::call::Shared;
+use super::Shared;
 use crate::error::Error;
 use crate::limits;
 

@@ -2,10 +2,13 @@
 
 use serde_json::Value;
 
+mod openapi;
+#[cfg(test)]
+mod reference;
+
 use crate::Response;
 use crate::call::Call;
 use crate::error::Error;
-use crate::openapi;
 use crate::route::{Access, Route};
 
 pub(crate) fn routes() -> Vec<Route> {

@@ -1,0 +1,5 @@
+//! What an agent keeps in memory between requests. All of it can be rebuilt from the state or from the nodes.
+
+pub(crate) mod row_texts;
+pub(crate) mod signing;
+pub(crate) mod usage_survey;
