@@ -5,9 +5,7 @@
 //! they wait for a user, for dependencies, for room for an allocation that was evicted, or for a node that downloads, holds
 //! off the update or is away.
 
-mod analyser;
-mod analyses;
-mod analysis;
+mod canary_analysis;
 mod observe;
 mod watcher;
 
@@ -18,8 +16,8 @@ use orch_model::deployment::{Deployment, DeploymentStatus, GroupRollout};
 use orch_model::{AllocId, DeploymentId, JobKey, Nanos, Timestamp};
 use orch_state::commands::DeploymentFailure;
 
-pub(super) use analyser::analyse;
-pub use analyses::CanaryAnalyses;
+pub use canary_analysis::CanaryAnalyses;
+pub(super) use canary_analysis::analyse;
 pub use observe::observe;
 pub(super) use watcher::watch;
 

@@ -6,7 +6,7 @@ use orch_model::load::{Outcomes, ServiceTraffic};
 use orch_model::units::float;
 use orch_model::{Nanos, Timestamp};
 
-use super::progress_deadline;
+use crate::leader::deployments::progress_deadline;
 
 /// The share of requests that may be slower than the limit on the 95th percentile.
 const SLOW_SHARE: f64 = 0.05;

@@ -9,7 +9,7 @@ use orch_model::{DeploymentId, JobId, Timestamp};
 use orch_state::State;
 use orch_state::commands::DeploymentChange;
 
-use super::analysis::{AnalysedGroup, CanaryJudge, Verdict};
+use super::judge::{AnalysedGroup, CanaryJudge, Verdict};
 
 /// The analyses of one leader, by deployment and group.
 #[derive(Debug, Default)]

@@ -1,4 +1,9 @@
-//! Runs the analyses of canaries: passes time and traffic to them, and proposes the verdicts.
+//! Runs the analyses of canaries: passes time and traffic to them, and proposes their decisions.
+//!
+//! [`groups`] follows all groups under analysis, and [`judge`] decides about one of them.
+
+mod groups;
+mod judge;
 
 use std::time::Duration;
 
@@ -9,7 +14,7 @@ use tokio::time::{Instant, sleep_until};
 use tracing::{info, warn};
 use uuid::Uuid;
 
-use super::CanaryAnalyses;
+pub use self::groups::CanaryAnalyses;
 use crate::clock::wall_clock;
 use crate::leader::LeaderContext;
 use crate::metrics;
