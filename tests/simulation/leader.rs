@@ -12,7 +12,7 @@ use orch_scheduler::{LaunchCalendar, Memo, Overlay, Request, give_up, schedule};
 use orch_server::clock::AwakeTime;
 use orch_server::config::DetectionConfig;
 use orch_server::leader::deployments::{self, DeploymentAction, DeploymentEvent, DeploymentWatcher, observe};
-use orch_server::leader::failure_detection::detector::{Detector, MonitoredNode, Verdict};
+use orch_server::leader::failure_detection::detector::{Detector, MonitoredNode, NodeVerdict};
 use orch_server::leader::scheduling::broker::{FailedAttempt, Lease};
 use orch_server::leader::scheduling::queues::{Ending, EvalQueues, Processed, fail_with_follow_up};
 use orch_server::sessions::SilentSession;
@@ -324,7 +324,7 @@ impl Leader {
         }
         let nodes = MonitoredNode::all(state, now.for_watcher(state).time);
         let verdicts = self.detector.judge(&nodes, detector_now);
-        let transitions: Vec<_> = verdicts.into_iter().map(Verdict::transition).collect();
+        let transitions: Vec<_> = verdicts.into_iter().map(NodeVerdict::transition).collect();
         (!transitions.is_empty()).then_some(Command::NodeTransitions(NodeTransitions { transitions, seed }))
     }
 

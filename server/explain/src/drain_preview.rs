@@ -14,7 +14,7 @@ use crate::job_why::drain::obstacle;
 use crate::wording::{count, verb};
 
 /// Allocations of a group with the same kind of effect.
-struct Alike<'d> {
+struct SameEffect<'d> {
     first: &'d Allocation,
     effects: Vec<&'d DrainEffect>,
 }
@@ -25,10 +25,10 @@ pub fn explain_drain(
     deadline: DrainDeadline,
     is_visible: &dyn Fn(&Namespace) -> bool,
 ) -> Vec<DrainMove> {
-    let mut groups: BTreeMap<(JobKey, &str, u8), Alike<'_>> = BTreeMap::new();
+    let mut groups: BTreeMap<(JobKey, &str, u8), SameEffect<'_>> = BTreeMap::new();
     for (alloc, effect) in drain.allocs.iter().filter(|(alloc, _)| is_visible(&alloc.job.namespace)) {
         let key = (alloc.job_key(), alloc.group_name(), position(effect));
-        groups.entry(key).or_insert_with(|| Alike { first: alloc, effects: Vec::new() }).effects.push(effect);
+        groups.entry(key).or_insert_with(|| SameEffect { first: alloc, effects: Vec::new() }).effects.push(effect);
     }
     groups.values().filter_map(|alike| alike.explain(&drain.state, deadline)).collect()
 }
@@ -45,7 +45,7 @@ const fn position(effect: &DrainEffect) -> u8 {
     }
 }
 
-impl Alike<'_> {
+impl SameEffect<'_> {
     fn explain(&self, state: &State, deadline: DrainDeadline) -> Option<DrainMove> {
         let (job, number) = (&self.first.job, self.effects.len());
         let (nodes, preempts) = self.destinations(state);

@@ -20,7 +20,7 @@ pub struct Consequence {
 }
 
 /// The consequences of going from `current` to `restored`, which has resulted from `backup`.
-pub(super) fn of(current: &State, backup: &State, restored: &State) -> Vec<Consequence> {
+pub(super) fn find(current: &State, backup: &State, restored: &State) -> Vec<Consequence> {
     let mut found = Findings { current, restored, all: BTreeSet::new() };
     found.launches(backup);
     found.interrupted_launches();

@@ -60,7 +60,7 @@ pub fn preview(current: &State, backup: &State, now: Timestamp) -> Result<Restor
     }
     Ok(RestorePreview {
         jobs: job_effects(current, &restored),
-        consequences: consequences::of(current, backup, &restored),
+        consequences: consequences::find(current, backup, &restored),
     })
 }
 

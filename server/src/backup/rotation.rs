@@ -57,7 +57,7 @@ impl fmt::Display for BackupName {
 }
 
 /// The outcome of reading a backup back.
-enum Verdict {
+enum Verification {
     Restorable,
     Damaged(String),
 }
@@ -120,7 +120,7 @@ impl Rotation {
         let Some(&newest) = newest.filter(|_| !self.is_outdated) else { return Ok(None) };
         // The previous leader may have failed between writing and verifying.
         if self.verified != Some(newest)
-            && let Verdict::Damaged(error) = self.verify(newest).await?
+            && let Verification::Damaged(error) = self.verify(newest).await?
         {
             error!(backup = %newest, error, "stored backup cannot be restored: saving another");
             return Ok(None);
@@ -135,7 +135,7 @@ impl Rotation {
         let written = spawn_blocking(move || super::write(&state, &version, &dir)).await;
         let archive = written.map_err(|error| error.to_string())?.map_err(|error| self.scratch_error(&error))?;
         self.store.put(&name.to_string(), archive.file).await?;
-        if let Verdict::Damaged(error) = self.verify(name).await? {
+        if let Verification::Damaged(error) = self.verify(name).await? {
             // Otherwise each retry would add one, and a later leader would retain them in place of good ones.
             let undeleted = self.store.delete(&name.to_string()).await.err();
             let undeleted = undeleted.map(|error| format!("; {error}")).unwrap_or_default();
@@ -146,7 +146,7 @@ impl Rotation {
     }
 
     /// Reads a backup from the store, and builds the state from it as a restore would.
-    async fn verify(&mut self, name: BackupName) -> Result<Verdict, String> {
+    async fn verify(&mut self, name: BackupName) -> Result<Verification, String> {
         let (file, dir) = (self.store.get(&name.to_string()).await?, self.store.scratch_dir().to_owned());
         let restored = spawn_blocking(move || {
             let size = file.metadata()?.len();
@@ -159,7 +159,7 @@ impl Rotation {
                 metrics::backup_verified(name.made(), crate::clock::wall_clock(), size);
                 self.verified = Some(name);
                 self.damaged.remove(&name);
-                return Ok(Verdict::Restorable);
+                return Ok(Verification::Restorable);
             }
             Ok(_) => "it holds another state than its name says".to_owned(),
             Err(error @ BackupError::Io(_)) => return Err(self.scratch_error(&error)),
@@ -171,7 +171,7 @@ impl Rotation {
             ) => error.to_string(),
         };
         self.damaged.insert(name);
-        Ok(Verdict::Damaged(damage))
+        Ok(Verification::Damaged(damage))
     }
 
     /// Deletes the backups before `current`, except for the newest that fill the retention.

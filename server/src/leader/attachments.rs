@@ -26,7 +26,7 @@ const FENCE_CHECK: Duration = Duration::from_secs(1);
 
 /// A step with its circumstances. When any of them changes, the step begins anew, without its backoff.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Step {
+struct AttachmentStep {
     epoch: StateIndex,
     duty: Duty,
     /// The node whose plugin is asked, and the last change of that plugin's health.
@@ -34,8 +34,8 @@ struct Step {
     is_wanted: bool,
 }
 
-impl Step {
-    fn of(state: &State, attachment: &Attachment, force_after: Nanos) -> Option<Self> {
+impl AttachmentStep {
+    fn next(state: &State, attachment: &Attachment, force_after: Nanos) -> Option<Self> {
         let duty = state.duty(attachment, wall_clock().max(state.now()), force_after)?;
         let volume = state.csi_volume(&attachment.volume)?;
         let id = &volume.plugin_id;
@@ -58,13 +58,13 @@ impl Step {
 pub(super) async fn run(context: LeaderContext, nodes: Arc<dyn NodeTransport>, term: u64) {
     let driver =
         Arc::new(StepDriver { force_after: context.config.detection.force_detach.into(), context, nodes, term });
-    let mut running: BTreeMap<(VolumeKey, NodeId), (Step, AbortOnDropHandle<()>)> = BTreeMap::new();
+    let mut running: BTreeMap<(VolumeKey, NodeId), (AttachmentStep, AbortOnDropHandle<()>)> = BTreeMap::new();
     let (store, scopes) = (&driver.context.store, [Table::CsiVolumes, Table::CsiPlugins].map(Scope::Table));
     loop {
         let state = store.snapshot();
         let mut former = std::mem::take(&mut running);
         for attachment in state.moving_attachments() {
-            let Some(step) = Step::of(&state, attachment, driver.force_after) else { continue };
+            let Some(step) = AttachmentStep::next(&state, attachment, driver.force_after) else { continue };
             let key = (attachment.volume.clone(), attachment.node_id);
             let begin = || (step, AbortOnDropHandle::new(tokio::spawn(Arc::clone(&driver).repeat(key.clone(), step))));
             let task = former.remove(&key).filter(|(known, _)| *known == step).unwrap_or_else(begin);
@@ -88,7 +88,7 @@ struct StepDriver {
 
 impl StepDriver {
     /// Attempts a step again and again. It is dropped once the attachment has moved on.
-    async fn repeat(self: Arc<Self>, (volume, node): (VolumeKey, NodeId), step: Step) {
+    async fn repeat(self: Arc<Self>, (volume, node): (VolumeKey, NodeId), step: AttachmentStep) {
         let mut pauses = RETRIES;
         loop {
             if let Err(error) = self.attempt(&volume, node, step).await {
@@ -98,11 +98,11 @@ impl StepDriver {
         }
     }
 
-    async fn attempt(&self, volume: &VolumeKey, node: NodeId, step: Step) -> Result<(), ConsensusError> {
+    async fn attempt(&self, volume: &VolumeKey, node: NodeId, step: AttachmentStep) -> Result<(), ConsensusError> {
         // A deposed leader must not detach what its successor has attached.
         self.context.consensus.read_barrier().await?;
         let state = self.context.store.snapshot();
-        let is_due = |it: &&Arc<Attachment>| Step::of(&state, it, self.force_after) == Some(step);
+        let is_due = |it: &&Arc<Attachment>| AttachmentStep::next(&state, it, self.force_after) == Some(step);
         let Some(attachment) = state.attachment(volume, node).filter(is_due).cloned() else { return Ok(()) };
         let request = self.request(&state, &attachment, step);
         drop(state);
@@ -138,7 +138,7 @@ impl StepDriver {
         &self,
         state: &State,
         attachment: &Attachment,
-        step: Step,
+        step: AttachmentStep,
     ) -> Result<Option<(NodeId, CsiRequest)>, CsiFailure> {
         let volume = state.csi_volume(&attachment.volume).ok_or_else(|| CsiFailure::undecided("the volume is gone"))?;
         let (record, seen) = (Box::new(attachment.clone()), state.last_index());

@@ -18,10 +18,10 @@ const MAX_LAG: u64 = 250;
 
 /// Since when each server has been healthy, or unhealthy.
 #[derive(Debug, Default)]
-pub struct HealthHistory(Mutex<BTreeMap<RaftId, Verdict>>);
+pub struct HealthHistory(Mutex<BTreeMap<RaftId, ObservedHealth>>);
 
 #[derive(Debug, Clone, Copy)]
-struct Verdict {
+struct ObservedHealth {
     term: u64,
     is_healthy: bool,
     since: Timestamp,
@@ -40,7 +40,7 @@ impl HealthHistory {
             let is_healthy = is_alive && newest - index <= MAX_LAG;
             let same = former.get(&status.id).filter(|former| former.term == term && former.is_healthy == is_healthy);
             let since = same.map_or(now, |former| former.since);
-            history.insert(status.id, Verdict { term, is_healthy, since });
+            history.insert(status.id, ObservedHealth { term, is_healthy, since });
             servers.push(ServerHealth {
                 id: status.id.to_string(),
                 name: format!("{}.{}", status.member.name, status.member.region),

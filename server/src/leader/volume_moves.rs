@@ -25,8 +25,8 @@ use crate::clock::wall_clock;
 const RETRIES: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
 
 /// For how long attempts may fail before the move does: while the users run, and while they are stopped.
-const PATIENCE: Duration = Duration::from_secs(600);
-const PATIENCE_WHILE_STOPPED: Duration = Duration::from_secs(30);
+const RETRY_PERIOD: Duration = Duration::from_secs(600);
+const RETRY_PERIOD_WHILE_STOPPED: Duration = Duration::from_secs(30);
 
 /// The users stop after a round that is this quick, or after this many: the last round will take about as long.
 const QUICK_ROUND: Duration = Duration::from_secs(1);
@@ -78,12 +78,15 @@ impl Mover {
                 result = self.attempt(&volumes, moving) => result,
                 setback = self.until(|state| interference(state, &volumes, moving)) => Err(setback),
             };
-            let patience = if moving.phase == MovePhase::Copying { PATIENCE } else { PATIENCE_WHILE_STOPPED };
+            let retry_period =
+                if moving.phase == MovePhase::Copying { RETRY_PERIOD } else { RETRY_PERIOD_WHILE_STOPPED };
             // An attempt that has lasted has copied something.
-            failing_since = failing_since.filter(|_| result.is_err() && began.elapsed() < PATIENCE / 10);
+            failing_since = failing_since.filter(|_| result.is_err() && began.elapsed() < RETRY_PERIOD / 10);
             let message = match result {
                 Ok(()) => continue,
-                Err(Setback::Passing(error)) if failing_since.get_or_insert_with(Instant::now).elapsed() < patience => {
+                Err(Setback::Passing(error))
+                    if failing_since.get_or_insert_with(Instant::now).elapsed() < retry_period =>
+                {
                     debug!(move_id = %self.id, error, "cannot go on with the move of a host volume: retrying");
                     tokio::time::sleep(pauses.next_delay()).await;
                     continue;

@@ -20,7 +20,7 @@ pub(super) struct Standing {
 }
 
 impl Standing {
-    pub(super) fn of<'s>(state: &State, row: &'s JobRow, group: &'s TaskGroup, targets: &mut Targets<'s>) -> Self {
+    pub(super) fn new<'s>(state: &State, row: &'s JobRow, group: &'s TaskGroup, targets: &mut Targets<'s>) -> Self {
         if row.progress.is_empty() {
             return Self::default();
         }

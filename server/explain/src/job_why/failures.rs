@@ -18,7 +18,7 @@ use crate::wording::{count, verb};
 const MAX_FAILURES: usize = 5;
 
 /// Allocations with the same problem and the same outlook.
-struct Alike {
+struct SameProblem {
     outlook: Outlook,
     number: usize,
     /// Whether the newest of them has the job's current version.
@@ -56,11 +56,12 @@ impl Group<'_> {
             troubled.extend(self.outlook(alloc, problem.as_ref()).map(|next| (alloc, problem, next)));
         }
         troubled.sort_by_key(|(alloc, ..)| std::cmp::Reverse(alloc.create_index));
-        let mut by_text: BTreeMap<(Outlook, Option<String>), Alike> = BTreeMap::new();
+        let mut by_text: BTreeMap<(Outlook, Option<String>), SameProblem> = BTreeMap::new();
         for (alloc, problem, (outlook, at)) in troubled {
             let is_current = alloc.job.version == self.job.version;
             let text = problem.as_ref().map(|problem| problem.cause.text.clone());
-            let alike = by_text.entry((outlook, text)).or_insert(Alike { outlook, number: 0, is_current, at, problem });
+            let alike =
+                by_text.entry((outlook, text)).or_insert(SameProblem { outlook, number: 0, is_current, at, problem });
             (alike.number, alike.at) = (alike.number + 1, alike.at.min(at));
         }
         let mut all: Vec<_> = by_text.into_values().collect();
@@ -105,7 +106,7 @@ impl Group<'_> {
         planned.or_else(by_policy).ok_or("its reschedule policy allows no further attempt")
     }
 
-    fn failure(&self, Alike { outlook, number, at, problem, .. }: Alike) -> Failure {
+    fn failure(&self, SameProblem { outlook, number, at, problem, .. }: SameProblem) -> Failure {
         let allocations = count(number, "allocation");
         let next = match outlook {
             Outlook::Abandoned(obstacle) => {

@@ -57,14 +57,14 @@ pub fn explain_job<'s>(
     let unavailable = if unplaced.is_empty() { BTreeMap::new() } else { unavailable_nodes(state, job) };
     let waits_for_others = job.all_at_once && !unplaced.is_empty();
     let explain = |spec: &'s TaskGroup| {
-        let standing = Standing::of(state, row, spec, &mut targets);
+        let standing = Standing::new(state, row, spec, &mut targets);
         let unplaced = unplaced.get(spec.name.as_str()).copied();
         let excluded = unplaced.map(|unplaced| {
             let examples = |reason: &str| examples(state, job, unplaced, reason);
             excluded(&unplaced.explanation, &unavailable, &examples)
         });
         let (allocs, deployment) = (allocs.remove(spec.name.as_str()).unwrap_or_default(), deployment.map(Arc::as_ref));
-        let (tally, excluded) = (Tally::of(job, &allocs), excluded.unwrap_or_default());
+        let (tally, excluded) = (Tally::count(job, &allocs), excluded.unwrap_or_default());
         Group {
             state,
             job,

@@ -217,7 +217,7 @@ impl Target {
     }
 
     /// The namespace or node pool that a command names.
-    pub(crate) fn of_command(command: &Command) -> Option<Self> {
+    pub(crate) fn named_by(command: &Command) -> Option<Self> {
         match command.subject() {
             Subject::Namespace(namespace) => Some(Self::in_namespace(namespace)),
             Subject::Variable(namespace, path) => Some(Self { name: path.to_owned(), ..Self::in_namespace(namespace) }),

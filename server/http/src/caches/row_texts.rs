@@ -25,7 +25,7 @@ impl<T> RowTexts<T> {
     }
 
     /// The text of `record`, whose row must depend on nothing else.
-    pub(crate) fn of<R: Serialize>(&self, record: &Arc<T>, row: impl FnOnce() -> R) -> Result<Text, Error> {
+    pub(crate) fn text_of<R: Serialize>(&self, record: &Arc<T>, row: impl FnOnce() -> R) -> Result<Text, Error> {
         let address = Arc::as_ptr(record).addr();
         if let Some((_, text)) = self.0.lock().get(&address) {
             return Ok(Arc::clone(text));
@@ -54,11 +54,11 @@ mod tests {
     fn a_record_is_rendered_again_only_after_a_change() {
         let texts = RowTexts::new();
         let mut record = Arc::new(1);
-        assert_eq!(texts.of(&record, || "first").unwrap().get(), r#""first""#);
-        assert_eq!(texts.of(&record, || "second").unwrap().get(), r#""first""#);
+        assert_eq!(texts.text_of(&record, || "first").unwrap().get(), r#""first""#);
+        assert_eq!(texts.text_of(&record, || "second").unwrap().get(), r#""first""#);
 
         *Arc::make_mut(&mut record) += 1;
-        assert_eq!(texts.of(&record, || "third").unwrap().get(), r#""third""#);
+        assert_eq!(texts.text_of(&record, || "third").unwrap().get(), r#""third""#);
         texts.forget_outdated();
         assert_eq!(texts.0.lock().len(), 1);
     }

@@ -31,7 +31,7 @@ const LIFETIME_PER_NODE: Duration = Duration::from_millis(10);
 /// An expired survey stands in for a slow new one until it is this many lifetimes old.
 const STALE_LIFETIMES: u32 = 5;
 /// Time that a request waits for a new survey, if an expired one can stand in.
-const PATIENCE: Duration = Duration::from_millis(200);
+const REFRESH_TIMEOUT: Duration = Duration::from_millis(200);
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Nodes that have not answered by then are left out.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(15);
@@ -67,8 +67,8 @@ impl UsageSurveys {
             });
         }
         let stand_in = younger_than(STALE_LIFETIMES);
-        let patience = if stand_in.is_some() { PATIENCE } else { SURVEY_TIMEOUT * 2 };
-        let has_ended = timeout(patience, latest.changed()).await.is_ok();
+        let longest_wait = if stand_in.is_some() { REFRESH_TIMEOUT } else { SURVEY_TIMEOUT * 2 };
+        let has_ended = timeout(longest_wait, latest.changed()).await.is_ok();
         let survey = if has_ended { latest.borrow().clone() } else { stand_in };
         survey.ok_or_else(|| Error::new(Kind::Unavailable, "the nodes have not reported their usage in time"))
     }

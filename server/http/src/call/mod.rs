@@ -140,7 +140,7 @@ impl Call {
 
     /// Fails if `command` is about another namespace or node pool than the caller was authorised for.
     pub(crate) fn permit_command(&self, command: &Command) -> Result<(), Error> {
-        Target::of_command(command).map_or(Ok(()), |target| self.permit_target(&target))
+        Target::named_by(command).map_or(Ok(()), |target| self.permit_target(&target))
     }
 
     fn permit_target(&self, target: &Target) -> Result<(), Error> {

@@ -73,7 +73,7 @@ struct OwnView {
 }
 
 impl OwnView {
-    async fn of(call: &Call) -> Result<Self, Error> {
+    async fn read(call: &Call) -> Result<Self, Error> {
         let read = call.read()?;
         if read.index != StateIndex(0) {
             tokio::time::sleep(read.wait.min(POLL_INTERVAL)).await;
@@ -143,12 +143,12 @@ fn answer<T: Serialize>(call: &Call, value: &T, next_token: Option<String>) -> R
 }
 
 async fn nothing<T: Serialize + Default>(call: Call) -> Result<Response, Error> {
-    OwnView::of(&call).await?;
+    OwnView::read(&call).await?;
     answer(&call, &T::default(), None)
 }
 
 async fn list_allocs(call: Call, job: Option<String>) -> Result<Response, Error> {
-    let (view, parts) = (OwnView::of(&call).await?, allocations::parts(&call)?);
+    let (view, parts) = (OwnView::read(&call).await?, allocations::parts(&call)?);
     let is_wanted = |alloc: &&Allocation| {
         view.read.is_in(&alloc.job.namespace)
             && alloc.id.to_string().starts_with(&view.read.prefix)
@@ -165,13 +165,13 @@ async fn list_allocs(call: Call, job: Option<String>) -> Result<Response, Error>
 }
 
 async fn read_alloc(call: Call, id: String) -> Result<Response, Error> {
-    let view = OwnView::of(&call).await?;
+    let view = OwnView::read(&call).await?;
     let alloc = view.allocs.iter().find(|alloc| id.parse() == Ok(alloc.id)).ok_or_else(|| unknown("allocation"))?;
     answer(&call, &view.full(alloc), None)
 }
 
 async fn list_jobs(call: Call) -> Result<Response, Error> {
-    let (view, with_meta) = (OwnView::of(&call).await?, call.params.flag("meta")?.unwrap_or(false));
+    let (view, with_meta) = (OwnView::read(&call).await?, call.params.flag("meta")?.unwrap_or(false));
     let keys: std::collections::BTreeSet<_> = view.allocs.iter().map(Allocation::job_key).collect();
     let is_wanted =
         |key: &&JobKey| view.read.is_in(&key.namespace) && key.job_id.as_str().starts_with(&view.read.prefix);
@@ -187,38 +187,38 @@ async fn list_jobs(call: Call) -> Result<Response, Error> {
 }
 
 async fn read_job(call: Call, id: String) -> Result<Response, Error> {
-    let job = OwnView::of(&call).await?.job(&jobs::key(&call, &id))?;
+    let job = OwnView::read(&call).await?.job(&jobs::key(&call, &id))?;
     answer(&call, &orch_model::admission::read_back(job), None)
 }
 
 async fn read_summary(call: Call, id: String) -> Result<Response, Error> {
-    let view = OwnView::of(&call).await?;
+    let view = OwnView::read(&call).await?;
     answer(&call, &view.summary(&view.job(&jobs::key(&call, &id))?), None)
 }
 
 async fn read_logs(call: Call) -> Result<Response, Error> {
     let mut query = job_logs::parse(&call.params)?;
     // Earlier jobs with this ID may have been purged, which the node cannot ask now.
-    query.job_created_from = OwnView::of(&call).await?.job(&jobs::key(&call, &query.job))?.create_index.0;
-    let mut response = job_logs::of_own_node(own_node(&call)?, query)?;
+    query.job_created_from = OwnView::read(&call).await?.job(&jobs::key(&call, &query.job))?.create_index.0;
+    let mut response = job_logs::own_node_log(own_node(&call)?, query)?;
     response.headers_mut().insert(CUT_OFF, HeaderValue::from_static("true"));
     Ok(response)
 }
 
 async fn list_nodes(call: Call) -> Result<Response, Error> {
-    let view = OwnView::of(&call).await?;
+    let view = OwnView::read(&call).await?;
     let own = Some(view.node).filter(|node| node.id.to_string().starts_with(&view.read.prefix));
     answer(&call, &nodes::stubs(&view.read, own.into_iter().collect(), nodes::parts(&call)?)?.items, None)
 }
 
 async fn read_node(call: Call, id: String) -> Result<Response, Error> {
-    let view = OwnView::of(&call).await?;
+    let view = OwnView::read(&call).await?;
     view.require_node(&id)?;
     answer(&call, &NodeShape::of(&view.node), None)
 }
 
 async fn allocs_of_node(call: Call, id: String) -> Result<Response, Error> {
-    let view = OwnView::of(&call).await?;
+    let view = OwnView::read(&call).await?;
     view.require_node(&id)?;
     let readable = view.read.visible.with(&[Capability::ReadJob]);
     let allocs = view.allocs.iter().filter(|alloc| readable.includes(&alloc.job.namespace));

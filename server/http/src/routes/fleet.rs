@@ -64,7 +64,7 @@ async fn summary(call: Call) -> Result<Response, Error> {
     let rows: Vec<_> = view
         .nodes()
         .filter(|node| is_selected(node))
-        .map(|node| NodeRow::of(node, contacts.get(&node.id), now))
+        .map(|node| NodeRow::new(node, contacts.get(&node.id), now))
         .collect();
 
     let readable = read.visible.with(&[Capability::ReadJob]);
@@ -115,7 +115,7 @@ struct NodeRow<'a> {
 }
 
 impl<'a> NodeRow<'a> {
-    fn of(node: &'a Node, contact: Option<&NodeContact>, now_nanos: i64) -> Self {
+    fn new(node: &'a Node, contact: Option<&NodeContact>, now_nanos: i64) -> Self {
         if node.status != NodeStatus::Ready {
             let nanos = u64::try_from(now_nanos.saturating_sub(node.status_updated_at.0)).unwrap_or(0);
             return Self { node, silent_seconds: Duration::from_nanos(nanos).as_secs(), bytes: 0, bytes_per_day: 0 };

@@ -42,7 +42,7 @@ pub(crate) async fn attach(call: &Call) -> Result<JobPolicies, Error> {
     }
     let control = call.agent.control()?;
     let view = control.view(Consistency::Linearizable).await?;
-    let mut needed = JobPolicies::of(&view);
+    let mut needed = JobPolicies::needed_in(&view);
     if authority(&**control, &view).is_some() {
         // The replication would delete them.
         let advice = |policy: AclPolicy| {
@@ -59,7 +59,7 @@ pub(crate) async fn attach(call: &Call) -> Result<JobPolicies, Error> {
 }
 
 impl JobPolicies {
-    fn of(state: &State) -> Self {
+    fn needed_in(state: &State) -> Self {
         // An allocation or a child may run an earlier version, which reads other variables.
         let stored = state.jobs().filter(|row| row.job.parent_id.is_empty() || row.status != JobStatus::Dead);
         let running = state.allocs().filter(|alloc| !alloc.is_client_terminal()).map(|alloc| &alloc.job);

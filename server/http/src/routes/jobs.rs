@@ -70,7 +70,7 @@ pub(crate) async fn list_where(call: &Call, is_wanted: &(dyn Fn(&Job) -> bool + 
             if meta || row.job.is_template() {
                 row_texts::render(&stub(view, row, meta))
             } else {
-                call.job_texts.of(row, || stub(view, row, false))
+                call.job_texts.text_of(row, || stub(view, row, false))
             }
         };
         let Page { items, next_token } = rows(view, read, is_wanted, &text)?;

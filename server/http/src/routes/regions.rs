@@ -44,7 +44,7 @@ pub(crate) fn routes() -> Vec<Route> {
             "/v1/orch/job/{job_id*}/regions",
             Access::READ_JOB,
             "Read the last rollout of a job, by region",
-            of_job,
+            job_regions,
         )
         .reads::<Vec<JobRegion>>(),
     ]
@@ -126,7 +126,7 @@ async fn remove(call: Call, name: String) -> Result<Response, Error> {
     call.write_plain(Command::ChangeRegion(Box::new(ChangeRegion::Remove { name }))).await
 }
 
-async fn of_job(call: Call, id: String) -> Result<Response, Error> {
+async fn job_regions(call: Call, id: String) -> Result<Response, Error> {
     let key = jobs::key(&call, &id);
     let scopes = [Scope::Table(Table::RegionRollouts), Scope::Table(Table::Regions)];
     query::object::<Vec<JobRegion>>(&call, &scopes, |view| {

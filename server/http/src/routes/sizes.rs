@@ -21,7 +21,7 @@ pub(crate) fn routes() -> Vec<Route> {
             "/v1/orch/job/{job_id*}/sizes",
             Access::READ_JOB,
             "Compare the usage of a job's tasks with their reservations",
-            of_job,
+            job_sizes,
         )
         .params(&[flag("hints", "Only rows with a hint or a recommendation; fewer nodes are asked")])
         .answers::<Vec<TaskSize>>(),
@@ -30,14 +30,14 @@ pub(crate) fn routes() -> Vec<Route> {
 
 pub(crate) fn routes_between_agents() -> Vec<Route> {
     vec![
-        Route::put(usage_history::PATH, Access::Agents, "Read the past usage of jobs on a node", of_node)
+        Route::put(usage_history::PATH, Access::Agents, "Read the past usage of jobs on a node", node_histories)
             .params(&[text("node_id", "ID of the node")])
             .takes::<UsageHistoryQuery>()
             .answers::<Vec<JobHistory>>(),
     ]
 }
 
-async fn of_job(call: Call, id: String) -> Result<Response, Error> {
+async fn job_sizes(call: Call, id: String) -> Result<Response, Error> {
     let (control, only_hints) = (call.agent.control()?, call.params.flag("hints")?.unwrap_or(false));
     let view = control.view(Consistency::Stale).await?;
     let job = view.job(&jobs::key(&call, &id)).ok_or_else(jobs::not_found)?;
@@ -72,7 +72,7 @@ fn size(assessment: &Assessment<'_>) -> TaskSize {
     }
 }
 
-async fn of_node(call: Call) -> Result<Response, Error> {
+async fn node_histories(call: Call) -> Result<Response, Error> {
     match for_node(call).await? {
         Routed::Local(local, mut call) => {
             let query: UsageHistoryQuery = call.json().await?;

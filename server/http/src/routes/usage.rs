@@ -36,7 +36,7 @@ pub(crate) fn routes() -> Vec<Route> {
 
 pub(crate) fn routes_between_agents() -> Vec<Route> {
     vec![
-        Route::get(NODE_PATH, Access::Agents, "Measure the allocations of a node", of_node)
+        Route::get(NODE_PATH, Access::Agents, "Measure the allocations of a node", node_report)
             .params(&[text("node_id", "ID of the node")])
             .answers::<NodeUsageReport>(),
     ]
@@ -95,7 +95,7 @@ async fn traffic(call: Call) -> Result<Response, Error> {
     call.answer(&survey.traffic.iter().filter(is_wanted).cloned().collect::<Vec<_>>())
 }
 
-async fn of_node(call: Call) -> Result<Response, Error> {
+async fn node_report(call: Call) -> Result<Response, Error> {
     match for_node(call).await? {
         Routed::Local(local, call) => {
             let report = local.usage().await;

@@ -63,7 +63,7 @@ impl MonitoredNode {
 
 /// A decision to change the status of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Verdict {
+pub struct NodeVerdict {
     pub node_id: NodeId,
     /// The session that fell silent. The state ignores the verdict if the node has a newer one.
     pub epoch: u64,
@@ -72,7 +72,7 @@ pub struct Verdict {
     pub reason: String,
 }
 
-impl Verdict {
+impl NodeVerdict {
     const fn new(node: &MonitoredNode, status: NodeStatus, reason: String) -> Self {
         Self { node_id: node.node_id, epoch: node.epoch, status, reason }
     }
@@ -153,7 +153,7 @@ impl Detector {
     }
 
     /// Decides which nodes to give up now.
-    pub fn judge(&mut self, nodes: &[MonitoredNode], now: Instant) -> Vec<Verdict> {
+    pub fn judge(&mut self, nodes: &[MonitoredNode], now: Instant) -> Vec<NodeVerdict> {
         self.refill(nodes.len(), now);
         self.update_sessions(nodes, now);
         let present: BTreeSet<_> = nodes.iter().map(|node| node.node_id).collect();
@@ -164,7 +164,7 @@ impl Detector {
                 NodeStatus::Initializing | NodeStatus::Disconnected if node.given_up => {
                     self.braked.remove(&node.node_id);
                     let reason = "it did not return in time".to_owned();
-                    verdicts.push(Verdict::new(node, NodeStatus::Down, reason));
+                    verdicts.push(NodeVerdict::new(node, NodeStatus::Down, reason));
                 }
                 NodeStatus::Ready | NodeStatus::Initializing => {
                     self.braked.remove(&node.node_id);
@@ -235,17 +235,17 @@ impl Detector {
         (counted >= limit).then(|| format!("it was silent for {}s", silence.silent.as_secs()))
     }
 
-    fn give_up(&mut self, node: &MonitoredNode, reason: String, now: Instant) -> Verdict {
+    fn give_up(&mut self, node: &MonitoredNode, reason: String, now: Instant) -> NodeVerdict {
         let status = if self.take_token() {
             NodeStatus::Down
         } else {
             self.braked.insert(node.node_id, BrakedNode { since: now, released: false });
             NodeStatus::Disconnected
         };
-        Verdict::new(node, status, reason)
+        NodeVerdict::new(node, status, reason)
     }
 
-    fn judge_braked(&mut self, node: &MonitoredNode, now: Instant) -> Option<Verdict> {
+    fn judge_braked(&mut self, node: &MonitoredNode, now: Instant) -> Option<NodeVerdict> {
         let braked = *self.braked.entry(node.node_id).or_insert(BrakedNode { since: now, released: false });
         let is_overdue = now.saturating_duration_since(braked.since) >= self.config.braked;
         if !is_overdue && !braked.released && !self.take_token() {
@@ -257,7 +257,7 @@ impl Detector {
         } else {
             "it did not return after many nodes fell silent at once".to_owned()
         };
-        Some(Verdict::new(node, NodeStatus::Down, reason))
+        Some(NodeVerdict::new(node, NodeStatus::Down, reason))
     }
 
     fn take_token(&mut self) -> bool {
@@ -311,7 +311,7 @@ mod tests {
         (Detector::new(DetectionConfig::default(), start), start + Duration::from_secs(60))
     }
 
-    fn statuses(verdicts: &[Verdict], status: NodeStatus) -> usize {
+    fn statuses(verdicts: &[NodeVerdict], status: NodeStatus) -> usize {
         verdicts.iter().filter(|verdict| verdict.status == status).count()
     }
 

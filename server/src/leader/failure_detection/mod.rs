@@ -13,7 +13,7 @@ pub mod brake;
 pub mod detector;
 
 use self::brake::BrakeRequest;
-use self::detector::{Detector, MonitoredNode, Verdict};
+use self::detector::{Detector, MonitoredNode, NodeVerdict};
 use super::LeaderContext;
 use crate::clock::{AwakeClock, wall_clock};
 use crate::consensus::{Consensus, Store};
@@ -59,7 +59,7 @@ pub(super) async fn run(context: LeaderContext, term: u64, ended: CancellationTo
     }
 }
 
-fn judge(context: &LeaderContext, detector: &mut Detector, now: Instant) -> Vec<Verdict> {
+fn judge(context: &LeaderContext, detector: &mut Detector, now: Instant) -> Vec<NodeVerdict> {
     let state = context.store.snapshot();
     let nodes = MonitoredNode::all(&state, wall_clock().max(state.now()));
     drop(state);
@@ -69,21 +69,22 @@ fn judge(context: &LeaderContext, detector: &mut Detector, now: Instant) -> Vec<
 /// Commits verdicts, if this server still leads in `term`.
 ///
 /// A leader that was paused may have been replaced without knowing it. Its verdicts are outdated.
-async fn commit(consensus: &dyn Consensus, store: &Store, term: u64, verdicts: &[Verdict]) {
+async fn commit(consensus: &dyn Consensus, store: &Store, term: u64, verdicts: &[NodeVerdict]) {
     if verdicts.is_empty() {
         return;
     }
     let state = store.snapshot();
     // A disconnected node was counted when it lost contact.
-    let in_contact =
-        |verdict: &&Verdict| state.node(&verdict.node_id).is_some_and(|node| node.status != NodeStatus::Disconnected);
+    let in_contact = |verdict: &&NodeVerdict| {
+        state.node(&verdict.node_id).is_some_and(|node| node.status != NodeStatus::Disconnected)
+    };
     metrics::nodes_lost(verdicts.iter().filter(in_contact).count());
     drop(state);
     for chunk in verdicts.chunks(MAX_TRANSITIONS) {
         let transitions = chunk
             .iter()
             .map(|verdict| {
-                let Verdict { node_id, status, reason, .. } = verdict;
+                let NodeVerdict { node_id, status, reason, .. } = verdict;
                 warn!(%node_id, %status, reason, "node given up after missed heartbeats");
                 verdict.clone().transition()
             })
@@ -113,7 +114,8 @@ mod tests {
         let (node_id, description) = (node(1).build().id, Arc::new(node(1).description()));
         let register = RegisterNode { node_id, description, server: RaftId(1), seed: 1 };
         server.propose(Command::RegisterNode(register)).await.unwrap();
-        let verdict = Verdict { node_id, epoch: 1, status: NodeStatus::Down, reason: "it was silent for 10s".into() };
+        let verdict =
+            NodeVerdict { node_id, epoch: 1, status: NodeStatus::Down, reason: "it was silent for 10s".into() };
         for (term, status) in [(4, NodeStatus::Ready), (5, NodeStatus::Down)] {
             commit(&server, &server.store, term, std::slice::from_ref(&verdict)).await;
             assert_eq!(server.store.snapshot().node(&node_id).unwrap().status, status);

@@ -53,7 +53,7 @@ impl BlockedEvals {
         self.take(&|eval| eval.waits_for.as_ref().is_none_or(|waits| waits.may_be_helped_by(class)))
     }
 
-    pub fn of_job(&self, job: &JobKey) -> Option<&Arc<Evaluation>> {
+    pub fn eval_of_job(&self, job: &JobKey) -> Option<&Arc<Evaluation>> {
         self.by_job.get(job)
     }
 

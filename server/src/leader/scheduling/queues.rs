@@ -59,14 +59,14 @@ impl EvalQueues {
         }
         // A job that waits for room keeps its precedence, whatever has it evaluated now.
         for eval in change.evals.iter().filter(|eval| eval.status == EvalStatus::Pending && eval.wait_until <= now) {
-            if self.blocked.of_job(&eval.job_key()).is_some() {
+            if self.blocked.eval_of_job(&eval.job_key()).is_some() {
                 self.broker.note_waiting(eval);
             }
         }
         let mut helped = Vec::new();
         // The broker drops a blocked evaluation for a pending one, which may never run.
         for job in change.evals.iter().filter(|eval| eval.status == EvalStatus::Canceled).map(|eval| eval.job_key()) {
-            if !self.broker.has_job(&job) && self.blocked.of_job(&job).is_none() {
+            if !self.broker.has_job(&job) && self.blocked.eval_of_job(&job).is_none() {
                 helped.extend(state.live_evals_of_job(&job).find(|eval| eval.status == EvalStatus::Blocked).cloned());
             }
         }

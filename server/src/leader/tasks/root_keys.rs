@@ -46,7 +46,7 @@ impl Task for MaintainRootKeys {
 
 /// A change of the root keys that is due.
 #[derive(Debug, PartialEq)]
-enum Step {
+enum KeyChange {
     /// Create the first key.
     Create,
     /// Create the successor of the active key.
@@ -57,19 +57,19 @@ enum Step {
 }
 
 /// The next step, if the active key is replaced at `rotation_age`. Its successor is prepublished at half of it.
-fn next_step(state: &State, now: Timestamp, rotation_age: Nanos) -> Option<Step> {
+fn next_step(state: &State, now: Timestamp, rotation_age: Nanos) -> Option<KeyChange> {
     let Some(active) = state.active_root_key() else {
         // Keys without an active one are those of a keyring whose active key was deleted by force.
-        return Some(Step::Create);
+        return Some(KeyChange::Create);
     };
     let prepublished = state.root_keys().filter(|key| key.state == RootKeyState::Prepublished);
     if let Some(next) = prepublished.min_by_key(|key| key.publish_at) {
         let is_due = next.publish_at.is_none_or(|at| at <= now);
-        return is_due.then(|| Step::Activate(Box::new(RootKey::clone(next))));
+        return is_due.then(|| KeyChange::Activate(Box::new(RootKey::clone(next))));
     }
     let since = active_since(active);
     let is_old = now.since(since) > Nanos(rotation_age.0 / 2);
-    is_old.then(|| Step::Prepublish { at: since.plus(rotation_age).max(now) })
+    is_old.then(|| KeyChange::Prepublish { at: since.plus(rotation_age).max(now) })
 }
 
 /// When [`next_step`] has a step; `None` if that does not depend on the time.
@@ -84,20 +84,22 @@ pub(super) fn active_since(active: &RootKey) -> Timestamp {
     active.publish_at.unwrap_or(active.created).max(active.created)
 }
 
-async fn take(context: &LeaderContext, step: Step) -> Result<(), ConsensusError> {
+async fn take(context: &LeaderContext, step: KeyChange) -> Result<(), ConsensusError> {
     let active = context.store.snapshot().active_root_key().map(|key| key.id);
     let former = FormerKey { id: active, rekey: false };
     let (change, key_id, message) = match step {
-        Step::Create => {
+        KeyChange::Create => {
             let key = new_key(context, RootKeyState::Active).await?;
             (ChangeRootKeys::Add { key: key.clone(), former }, key.id, "created the active root key")
         }
-        Step::Prepublish { at } => {
+        KeyChange::Prepublish { at } => {
             let key = new_key(context, RootKeyState::Prepublished).await?;
             let key = RootKey { publish_at: Some(at), ..key };
             (ChangeRootKeys::Add { key: key.clone(), former }, key.id, "created the next root key")
         }
-        Step::Activate(key) => (ChangeRootKeys::Activate { id: key.id, former }, key.id, "activated the next root key"),
+        KeyChange::Activate(key) => {
+            (ChangeRootKeys::Activate { id: key.id, former }, key.id, "activated the next root key")
+        }
     };
     context.consensus.propose(Command::ChangeRootKeys(change)).await?;
     info!(%key_id, message);
@@ -118,7 +120,7 @@ mod tests {
 
     const HOUR: i64 = 3600 * 1_000_000_000;
 
-    fn next_step(state: &State, now: Timestamp) -> Option<Step> {
+    fn next_step(state: &State, now: Timestamp) -> Option<KeyChange> {
         super::next_step(state, now, Nanos(720 * HOUR))
     }
 
@@ -135,14 +137,14 @@ mod tests {
     #[test]
     fn a_root_key_is_replaced_after_30_days_by_one_that_was_published_before() {
         let mut state = State::default();
-        assert_eq!(next_step(&state, Timestamp(0)), Some(Step::Create));
+        assert_eq!(next_step(&state, Timestamp(0)), Some(KeyChange::Create));
         add(&mut state, 1, RootKeyState::Active, 0, None);
         assert_eq!(next_step(&state, Timestamp(359 * HOUR)), None);
         let at = Timestamp(720 * HOUR);
-        assert_eq!(next_step(&state, Timestamp(361 * HOUR)), Some(Step::Prepublish { at }));
+        assert_eq!(next_step(&state, Timestamp(361 * HOUR)), Some(KeyChange::Prepublish { at }));
         add(&mut state, 2, RootKeyState::Prepublished, 361 * HOUR, Some(720 * HOUR));
         assert_eq!(next_step(&state, Timestamp(719 * HOUR)), None);
-        assert!(matches!(next_step(&state, at), Some(Step::Activate(key)) if key.publish_at == Some(at)));
+        assert!(matches!(next_step(&state, at), Some(KeyChange::Activate(key)) if key.publish_at == Some(at)));
     }
 
     #[test]
@@ -150,6 +152,6 @@ mod tests {
         let mut state = State::default();
         add(&mut state, 1, RootKeyState::Active, 0, None);
         let now = Timestamp(9000 * HOUR);
-        assert_eq!(next_step(&state, now), Some(Step::Prepublish { at: now }));
+        assert_eq!(next_step(&state, now), Some(KeyChange::Prepublish { at: now }));
     }
 }

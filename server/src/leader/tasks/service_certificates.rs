@@ -91,8 +91,8 @@ impl Task for IssueServiceCertificates {
                     info!(?names, "got a certificate");
                     stored.extend(certificate);
                 }
-                Err(Failure::Consensus(error)) => return Err(error),
-                Err(Failure::Authority { error, is_unknown_account }) => {
+                Err(IssueError::Consensus(error)) => return Err(error),
+                Err(IssueError::Authority { error, is_unknown_account }) => {
                     if is_unknown_account {
                         variables.delete(ACCOUNT).await?;
                     }
@@ -116,18 +116,18 @@ impl Task for IssueServiceCertificates {
     }
 }
 
-enum Failure {
+enum IssueError {
     Consensus(ConsensusError),
     Authority { error: String, is_unknown_account: bool },
 }
 
-impl From<ConsensusError> for Failure {
+impl From<ConsensusError> for IssueError {
     fn from(error: ConsensusError) -> Self {
         Self::Consensus(error)
     }
 }
 
-impl From<orch_acme::Error> for Failure {
+impl From<orch_acme::Error> for IssueError {
     fn from(error: orch_acme::Error) -> Self {
         Self::Authority { error: ErrorChain(&error).to_string(), is_unknown_account: error.is_unknown_account() }
     }
@@ -141,7 +141,7 @@ async fn issue(
     names: &[String],
     path: &str,
     attempt: &Items,
-) -> Result<Option<Coverage>, Failure> {
+) -> Result<Option<Coverage>, IssueError> {
     let client = match client {
         Some(client) => client,
         None => client.insert(variables.account(settings).await?),
@@ -167,9 +167,9 @@ async fn issue(
     Ok(coverage)
 }
 
-fn json(value: &impl serde::Serialize) -> Result<String, Failure> {
+fn json(value: &impl serde::Serialize) -> Result<String, IssueError> {
     serde_json::to_string(value)
-        .map_err(|error| Failure::Authority { error: error.to_string(), is_unknown_account: false })
+        .map_err(|error| IssueError::Authority { error: error.to_string(), is_unknown_account: false })
 }
 
 fn number(items: &Items, name: &str) -> i64 {
@@ -302,7 +302,7 @@ impl Variables<'_> {
     }
 
     /// Opens the account at the CA, or creates one.
-    async fn account(&self, settings: &Settings) -> Result<Client, Failure> {
+    async fn account(&self, settings: &Settings) -> Result<Client, IssueError> {
         let key_id = settings.binding.as_ref().map(|binding| &binding.key_id);
         // The binding is only needed to create an account, so it may be removed from the configuration afterwards.
         let known = self.read(ACCOUNT).filter(|items| {

@@ -62,7 +62,7 @@ pub(crate) fn routes() -> Vec<Route> {
 
 pub(crate) fn routes_between_agents() -> Vec<Route> {
     vec![
-        Route::put(NODE_PATH, Access::Agents, "Read a node's part of the log of a job", of_node)
+        Route::put(NODE_PATH, Access::Agents, "Read a node's part of the log of a job", node_log)
             .params(&[text("node_id", "ID of the node")])
             .takes::<NodeLogQuery>()
             .answers::<NodeLogLine>(),
@@ -102,7 +102,7 @@ async fn merged(call: Call) -> Result<Response, Error> {
 }
 
 /// The part of a job's log that `local` has, in the form of the merged log.
-pub(super) fn of_own_node(local: &dyn LocalNode, query: NodeLogQuery) -> Result<Response, Error> {
+pub(super) fn own_node_log(local: &dyn LocalNode, query: NodeLogQuery) -> Result<Response, Error> {
     let filter = line_filter(&query.grep)?;
     Ok(respond(local.job_logs(query, filter), encode_for_users))
 }
@@ -115,7 +115,7 @@ fn encode_for_users(to: &mut Vec<u8>, NodeLogLine { line, .. }: &NodeLogLine) ->
     }
 }
 
-async fn of_node(call: Call) -> Result<Response, Error> {
+async fn node_log(call: Call) -> Result<Response, Error> {
     let (local, mut call) = match for_node(call).await? {
         Routed::Local(local, call) => (local, call),
         Routed::Forwarded(response) => return Ok(response),

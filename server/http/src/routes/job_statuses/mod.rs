@@ -28,7 +28,7 @@ use crate::protocol::params::Read;
 use crate::route::{Access, Capability, Param, Route, flag, text};
 use order::Sort;
 use row::ListedJob;
-use search::Search;
+use search::SearchWords;
 
 /// Number of rows in all pages.
 const TOTAL: HeaderName = HeaderName::from_static("x-orch-total");
@@ -86,7 +86,7 @@ async fn named(mut call: Call) -> Result<Response, Error> {
 
 async fn list(call: &Call, selection: Selection) -> Result<Response, Error> {
     let has_counts = call.params.flag("counts")?.unwrap_or(false);
-    let (sort, search) = (Sort::parse(call.params.get("sort"))?, Search::parse(call.params.get("search"))?);
+    let (sort, search) = (Sort::parse(call.params.get("sort"))?, SearchWords::parse(call.params.get("search"))?);
     let read = call.read()?;
     let filter = if read.filter.is_empty() { None } else { Some(StatusFilter::parse(&read.filter)?) };
     let needs_health = sort == Sort::Health || filter.as_ref().is_some_and(|filter| filter.reads_counts);

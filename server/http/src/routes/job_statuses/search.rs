@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::limits;
 
 /// Words that a job must all contain, in any letter case.
-pub(super) struct Search(Vec<Word>);
+pub(super) struct SearchWords(Vec<Word>);
 
 struct Word {
     text: String,
@@ -17,7 +17,7 @@ struct Word {
     healths: Vec<JobHealth>,
 }
 
-impl Search {
+impl SearchWords {
     pub(super) fn parse(text: &str) -> Result<Self, Error> {
         if text.len() > limits::JOB_SEARCH_BYTES {
             let (bytes, limit) = (text.len(), limits::JOB_SEARCH_BYTES);

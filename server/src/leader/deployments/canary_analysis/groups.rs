@@ -9,7 +9,7 @@ use orch_model::{DeploymentId, JobId, Timestamp};
 use orch_state::State;
 use orch_state::commands::DeploymentChange;
 
-use super::judge::{AnalysedGroup, CanaryJudge, Verdict};
+use super::judge::{AnalysedGroup, AnalysisDecision, CanaryJudge};
 
 /// The analyses of one leader, by deployment and group.
 #[derive(Debug, Default)]
@@ -90,9 +90,9 @@ impl CanaryAnalyses {
             };
             let group = group.clone();
             let change = match analysis.judge.judge(now.max(state.now()), analysed)? {
-                Verdict::BeginStep(step) => DeploymentChange::BeginAnalysisStep { group, step },
-                Verdict::Promote => DeploymentChange::Promote { groups: vec![group] },
-                Verdict::Fail(figures) => DeploymentChange::FailAnalysis { group, figures },
+                AnalysisDecision::BeginStep(step) => DeploymentChange::BeginAnalysisStep { group, step },
+                AnalysisDecision::Promote => DeploymentChange::Promote { groups: vec![group] },
+                AnalysisDecision::Fail(figures) => DeploymentChange::FailAnalysis { group, figures },
             };
             Some((*id, change))
         };

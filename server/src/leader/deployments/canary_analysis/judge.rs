@@ -20,7 +20,7 @@ const FINAL_MARGIN: f64 = 2.0;
 const STALL_FACTOR: f64 = 2.0;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum AnalysisDecision {
     BeginStep(usize),
     Promote,
     /// With the figures.
@@ -68,7 +68,7 @@ impl CanaryJudge {
     }
 
     /// What to do now.
-    pub(super) fn judge(&mut self, now: Timestamp, group: AnalysedGroup<'_>) -> Option<Verdict> {
+    pub(super) fn judge(&mut self, now: Timestamp, group: AnalysedGroup<'_>) -> Option<AnalysisDecision> {
         let AnalysedGroup { settings, rollout, progress, is_paused, has_old_instance, ready_canaries, is_proven } =
             group;
         if std::mem::replace(&mut self.step, progress.step) != progress.step {
@@ -82,26 +82,31 @@ impl CanaryJudge {
         let is_outage = self.old_down_since.is_some_and(|since| now.since(since) >= interval);
         let is_over = elapsed >= interval && (requests >= needed || is_outage || is_proven);
         if let Some(figures) = self.failure(settings, needed, is_over) {
-            return Some(Verdict::Fail(format!("at {}% of the requests, {figures}", progress.share())));
+            return Some(AnalysisDecision::Fail(format!("at {}% of the requests, {figures}", progress.share())));
         }
         if is_paused || !rollout.has_enough_healthy() {
             return None;
         }
         if progress.since.is_none() {
-            return Some(Verdict::BeginStep(0));
+            return Some(AnalysisDecision::BeginStep(0));
         }
         let deadline = progress_deadline(rollout).max(interval);
         let wanted = rollout.desired_canaries;
         if u32::try_from(ready_canaries).is_ok_and(|ready| ready < wanted) {
-            return (elapsed >= deadline)
-                .then(|| Verdict::Fail(format!("{ready_canaries} of {wanted} canaries are ready after {deadline}")));
+            return (elapsed >= deadline).then(|| {
+                AnalysisDecision::Fail(format!("{ready_canaries} of {wanted} canaries are ready after {deadline}"))
+            });
         }
         if is_over {
             let next = progress.step + 1;
-            return Some(if next < progress.shares.len() { Verdict::BeginStep(next) } else { Verdict::Promote });
+            return Some(if next < progress.shares.len() {
+                AnalysisDecision::BeginStep(next)
+            } else {
+                AnalysisDecision::Promote
+            });
         }
         (elapsed >= deadline && has_old_instance)
-            .then(|| Verdict::Fail(format!("the canaries got {requests} of {needed} requests in {deadline}")))
+            .then(|| AnalysisDecision::Fail(format!("the canaries got {requests} of {needed} requests in {deadline}")))
     }
 
     /// Sound streams stall too, so only an old version with far fewer stalls shows that they are a fault.
@@ -158,7 +163,7 @@ mod tests {
     }
 
     /// The verdict `seconds` after the start of a step of two, for a sound group with a `change`.
-    fn ask(judge: &mut CanaryJudge, seconds: i64, change: impl Fn(&mut AnalysedGroup<'_>)) -> Option<Verdict> {
+    fn ask(judge: &mut CanaryJudge, seconds: i64, change: impl Fn(&mut AnalysedGroup<'_>)) -> Option<AnalysisDecision> {
         let step = judge.step;
         let settings = CanaryAnalysis {
             interval: Some(Nanos::from_secs(60)),
@@ -183,7 +188,13 @@ mod tests {
         judge.judge(STARTED.plus(Nanos::from_secs(seconds)), group)
     }
 
-    fn verdict(step: usize, seconds: i64, canaries: Outcomes, others: Outcomes, is_paused: bool) -> Option<Verdict> {
+    fn verdict(
+        step: usize,
+        seconds: i64,
+        canaries: Outcomes,
+        others: Outcomes,
+        is_paused: bool,
+    ) -> Option<AnalysisDecision> {
         let mut judge = CanaryJudge { step, ..CanaryJudge::default() };
         let of_earlier_deployment = (6, outcomes(50, 50, 0));
         judge.record(
@@ -197,8 +208,8 @@ mod tests {
         ask(&mut judge, seconds, |group| group.is_paused = is_paused)
     }
 
-    fn figures(verdict: Option<Verdict>) -> String {
-        let Some(Verdict::Fail(figures)) = verdict else { panic!("{verdict:?}") };
+    fn figures(verdict: Option<AnalysisDecision>) -> String {
+        let Some(AnalysisDecision::Fail(figures)) = verdict else { panic!("{verdict:?}") };
         figures
     }
 
@@ -207,7 +218,10 @@ mod tests {
         let after =
             |step, seconds, requests| verdict(step, seconds, outcomes(requests, 0, 0), outcomes(900, 0, 0), false);
         assert_eq!([after(0, 59, 100), after(0, 599, 99)], [None, None]);
-        assert_eq!([after(0, 60, 100), after(1, 60, 100)], [Some(Verdict::BeginStep(1)), Some(Verdict::Promote)]);
+        assert_eq!(
+            [after(0, 60, 100), after(1, 60, 100)],
+            [Some(AnalysisDecision::BeginStep(1)), Some(AnalysisDecision::Promote)]
+        );
         assert_eq!(figures(after(0, 600, 99)), "the canaries got 99 of 100 requests in 10m0s");
     }
 
@@ -225,7 +239,7 @@ mod tests {
     fn a_small_excess_fails_only_at_the_end_of_a_step() {
         for canaries in [outcomes(100, 2, 0), outcomes(100, 0, 6)] {
             assert_eq!(verdict(0, 59, canaries.clone(), outcomes(900, 0, 0), false), None);
-            assert!(matches!(verdict(0, 60, canaries, outcomes(900, 0, 0), false), Some(Verdict::Fail(_))));
+            assert!(matches!(verdict(0, 60, canaries, outcomes(900, 0, 0), false), Some(AnalysisDecision::Fail(_))));
         }
     }
 
@@ -235,14 +249,14 @@ mod tests {
         for (seconds, is_up) in [(100, false), (104, true), (590, false), (649, false)] {
             assert_eq!(ask(&mut judge, seconds, |group| group.has_old_instance = is_up), None, "{seconds}");
         }
-        assert_eq!(ask(&mut judge, 650, |group| group.has_old_instance = false), Some(Verdict::Promote));
+        assert_eq!(ask(&mut judge, 650, |group| group.has_old_instance = false), Some(AnalysisDecision::Promote));
     }
 
     #[test]
     fn a_revert_to_a_stable_version_needs_no_requests() {
         let mut judge = CanaryJudge { step: 1, ..CanaryJudge::default() };
         let mut after = |seconds| ask(&mut judge, seconds, |group| group.is_proven = true);
-        assert_eq!([after(59), after(60)], [None, Some(Verdict::Promote)]);
+        assert_eq!([after(59), after(60)], [None, Some(AnalysisDecision::Promote)]);
     }
 
     #[test]
@@ -255,7 +269,7 @@ mod tests {
 
     #[test]
     fn errors_that_the_old_version_has_too_do_not_count() {
-        assert_eq!(verdict(1, 60, outcomes(100, 24, 0), outcomes(100, 20, 0), false), Some(Verdict::Promote));
+        assert_eq!(verdict(1, 60, outcomes(100, 24, 0), outcomes(100, 20, 0), false), Some(AnalysisDecision::Promote));
     }
 
     #[test]
@@ -269,7 +283,7 @@ mod tests {
         assert!(
             figures(beside(stalling(900, 0))).ends_with("30 of 100 responses stalled, against 0.0% of the old version")
         );
-        assert_eq!(beside(stalling(900, 200)), Some(Verdict::Promote));
-        assert_eq!(beside(stalling(0, 0)), Some(Verdict::Promote));
+        assert_eq!(beside(stalling(900, 200)), Some(AnalysisDecision::Promote));
+        assert_eq!(beside(stalling(0, 0)), Some(AnalysisDecision::Promote));
     }
 }
