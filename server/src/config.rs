@@ -39,7 +39,7 @@ pub struct Config {
     pub retry_join: Vec<String>,
     /// Pause between attempts to form or join a cluster.
     pub retry_interval: Duration,
-    /// What the servers of a cluster share before they have certificates. `None` trusts the first contact.
+    /// The secret that servers share before they have certificates. `None` means trust on first use.
     pub secret: Option<Secret<Vec<u8>>>,
     /// Admits this server to an existing cluster.
     pub join_token: Option<JoinToken>,
@@ -126,10 +126,10 @@ impl Config {
     }
 }
 
-/// What the root keys are encrypted with.
+/// Settings for the encryption of root keys.
 #[derive(Debug, Clone)]
 pub struct KeyringConfig {
-    /// Whether with a key-encryption key, which lies in a file of each server.
+    /// Whether root keys are encrypted with a key-encryption key, which lies in a file of each server.
     pub uses_files: bool,
     pub services: Vec<KmsConfig>,
     /// Age at which the active root key is replaced.
@@ -222,7 +222,7 @@ impl Default for GcConfig {
 pub struct DetectionConfig {
     /// Time without a heartbeat after which a node is down.
     pub silence: Duration,
-    /// The same for a node whose agent announced a restart.
+    /// Time without a heartbeat after which a node is down, if its agent has announced a restart.
     pub restart: Duration,
     /// Extra time for a node to reconnect after its server or the leader failed.
     pub takeover: Duration,

@@ -119,7 +119,7 @@ pub struct Server {
 impl Server {
     /// Starts a server. It forms or joins a cluster in the background.
     ///
-    /// The box has Raft and the server's tasks compiled here. Those of an `async fn` are compiled with each caller.
+    /// The future is boxed so that Raft and the server's tasks are compiled here, not with each caller.
     #[inline(never)]
     pub fn start(config: Config) -> BoxFuture<'static, Result<Self, StartError>> {
         Box::pin(Self::assemble(config))

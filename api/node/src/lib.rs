@@ -1,4 +1,4 @@
-//! What may be asked of a node, from both sides.
+//! Requests to a node, from both sides.
 //!
 //! - On the node, the client implements [`LocalNode`] and the HTTP API calls it, so neither depends on the other.
 //! - On servers, handlers and the leader send requests to nodes through [`calls`].

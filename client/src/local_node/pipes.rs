@@ -17,7 +17,7 @@ const QUEUE: usize = 4;
 
 /// Time for which a reader may take nothing. Tasks may be paused meanwhile.
 pub(super) const READER_STALL: Duration = Duration::from_secs(60);
-/// The same while no task is paused. An export to S3 takes nothing while it uploads a part.
+/// Time for which a reader may take nothing while no task is paused. An export to S3 takes nothing while it uploads a part.
 pub(super) const SLOW_READER_STALL: Duration = Duration::from_secs(600);
 /// Time for which a sender may be silent, as while it compares a large file.
 const SENDER_STALL: Duration = Duration::from_secs(600);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// Bytes of a request's body that is read as JSON.
 pub(crate) const BODY_BYTES: usize = 16 * 1024 * 1024;
-/// The same on routes that need no token, and for anonymous callers on all routes.
+/// Bytes of a body on routes that need no token, and for anonymous callers on all routes.
 pub(crate) const OPEN_BODY_BYTES: usize = 128 * 1024;
 /// Bytes of memory that a body may take once it is parsed.
 pub(crate) const PARSED_BODY_BYTES: usize = 64 * 1024 * 1024;

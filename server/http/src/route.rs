@@ -91,7 +91,7 @@ pub(crate) struct Route {
     pub(crate) verb: Verb,
     pub(crate) contract: Contract,
     pub(crate) about: &'static str,
-    /// Whether each agent answers it, clients included; other routes are those of servers.
+    /// Whether each agent answers it, clients included. Otherwise a client forwards it to a server.
     pub(crate) is_of_every_agent: bool,
     /// Whether other servers forward it to the leader.
     pub(crate) is_of_leader: bool,
@@ -217,7 +217,7 @@ impl Route {
         self
     }
 
-    /// What a request waits for in a new cluster. Writes and linearizable reads need the cluster to be formed.
+    /// The prerequisite of a request in a new cluster. Writes and linearizable reads need the cluster to be formed.
     ///
     /// Stale reads and the routes about an agent wait for nothing: operators use them on servers that have no leader.
     pub(crate) fn prerequisite(&self, params: &Params) -> Option<Prerequisite> {

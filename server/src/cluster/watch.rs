@@ -14,7 +14,7 @@ use crate::consensus::{Consensus, MemberStatus};
 /// Interval of status requests while there is a leader.
 const INTERVAL: Duration = Duration::from_secs(30);
 
-/// The same without a leader, which may be missing because addresses have changed.
+/// The interval without a leader, which may be missing because addresses have changed.
 const INTERVAL_WITHOUT_LEADER: Duration = Duration::from_secs(1);
 
 /// Time without a leader until the missing servers are reported.

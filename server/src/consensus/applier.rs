@@ -106,7 +106,7 @@ fn apply_batch(store: &Store, entries: Vec<IndexedEntry>) -> Vec<EntryResult> {
     results
 }
 
-/// Applies the entries that have a reply again, and so without those that panicked.
+/// Applies the entries that have a reply again, which leaves out the entries that panicked.
 fn replay<'a>(published: &State, entries: impl Iterator<Item = &'a IndexedEntry>, results: &[EntryResult]) -> State {
     let mut state = published.clone();
     for ((index, entry), result) in entries.zip(results) {

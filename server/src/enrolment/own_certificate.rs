@@ -29,7 +29,7 @@ const ENROLMENT: &[Scope] = &[Scope::Table(Table::Enrolment)];
 /// Pause between attempts to get a certificate, as soon as all servers know certificates. Until this one has its own, others
 /// that do cannot reach it.
 const RETRY: Duration = Duration::from_millis(50);
-/// The same while some servers predate certificates.
+/// Pause between requests for a certificate while some servers predate certificates.
 const RETRY_EARLY: Duration = Duration::from_secs(1);
 /// Pauses between requests for missing key-encryption keys.
 const KEY_RETRIES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(5));

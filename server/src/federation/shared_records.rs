@@ -106,7 +106,7 @@ impl SharedRecords {
         })
     }
 
-    /// The differences of these records, which are this region's, from those of the authoritative region.
+    /// The differences between this region's records (`self`) and the authoritative region's.
     pub fn compare<'a>(&'a self, wanted: &'a Self) -> Differences<'a> {
         Differences {
             policies: Difference::between(&self.policies, &wanted.policies, |policy| &policy.name),

@@ -17,7 +17,7 @@ use crate::data_dir::{DataDirError, io_error, read_text, write_secret};
 /// Directory below the server's data directory.
 const DIR: &str = "keystore";
 
-/// Whether `id` is that of a key-encryption key. Those of key management services begin with their provider.
+/// Whether `id` names a key-encryption key. The IDs of a key management service's keys begin with the provider.
 pub(super) fn is_file_key(id: &str) -> bool {
     !id.contains(':')
 }

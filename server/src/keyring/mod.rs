@@ -347,7 +347,7 @@ fn wraps_a_key(state: &State, held: &KeyEncryptionKey) -> bool {
     state.root_keys().flat_map(|key| &key.wrapped).any(|wrapped| wrapped.wrapped_by == id)
 }
 
-/// What a ciphertext is authenticated with, besides its key: the key's id and the caller's context.
+/// Associated data (AAD) of a ciphertext: the key's id and the caller's context.
 fn associated_data(key: RootKeyId, context: &[u8]) -> Vec<u8> {
     [&key.as_uuid().as_bytes()[..], context].concat()
 }

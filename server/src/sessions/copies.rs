@@ -14,7 +14,7 @@ use super::SessionContext;
 
 /// Time for the agent with the session to answer. It is below the time that a client waits for its welcome.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// The same for nodes with a `heartbeat_interval`.
+/// Time to answer for a node with a `heartbeat_interval`.
 const FAR_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl SessionContext {

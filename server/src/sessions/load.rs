@@ -22,7 +22,7 @@ const MAX_UNSENT: usize = 50_000;
 /// Batches that a service of the leader may fall behind.
 const MAX_UNREAD: usize = 1_024;
 
-/// The reports of this server's clients, and on the leader those of all.
+/// The reports of this server's clients, and on the leader the reports of all clients.
 #[derive(Debug)]
 pub struct LoadReports {
     unsent: Mutex<Vec<LoadReport>>,

@@ -114,7 +114,7 @@ fn services_of(state: &State, row: &JobRow, autoscaler: &AutoscalerConfig) -> Ve
     found
 }
 
-/// Between deployments it is that of the first step, so that proxies know it before a canary starts.
+/// The canaries' share of the requests. Between deployments it is the first step's, so that proxies know it in advance.
 fn canary_share(state: &State, row: &JobRow, group: &TaskGroup) -> Option<u8> {
     let first = group.canary_analysis()?.shares()?.first().copied()?;
     let deployment = state.latest_deployment(&row.job.key()).filter(|latest| latest.job == row.job.version_key());

@@ -40,7 +40,7 @@ const CLOCK_TICK: Duration = Duration::from_secs(1);
 
 /// Time for a client to open a requested byte stream.
 const OPEN_STREAM_TIMEOUT: Duration = Duration::from_secs(5);
-/// The same for a client with a `heartbeat_interval`, whose link may be slow and full of a download.
+/// Time to open it for a client with a `heartbeat_interval`, whose link may be slow and full of a download.
 const FAR_OPEN_STREAM_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The client sessions of this server, at most one per node.

@@ -1,4 +1,4 @@
-//! The open connections to the RPC port, so that those of agents which may no longer connect can be closed.
+//! The open connections to the RPC port, so that they can be closed when their agent may no longer connect.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ impl OpenConnections {
         OpenConnection { registry: Arc::clone(self), id, closing }
     }
 
-    /// Closes all connections of agents that are not admitted, and those whose certificate has ended.
+    /// Closes all connections of agents that are not admitted, or whose certificate has expired.
     pub fn close_unless(&self, is_admitted: impl Fn(&Peer) -> bool) {
         let now = SystemTime::now();
         for (peer, closing) in self.open.lock().connections.values() {

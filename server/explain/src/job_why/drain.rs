@@ -75,7 +75,7 @@ impl Group<'_> {
         })
     }
 
-    /// Completes `leave` with the health that `staying` waits for. `deadline` is that of the drain.
+    /// Completes `leave` with the health that `staying` waits for. `deadline` is the drain's.
     fn wait_for_health(&self, leave: &str, staying: &Allocation, deadline: Timestamp) -> Reason {
         let awaited = awaited_by_drain(self.state, self.spec, &self.allocs, self.now);
         let ends = awaited.map(|awaited| awaited.until).into_iter().chain((!deadline.is_none()).then_some(deadline));

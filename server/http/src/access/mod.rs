@@ -200,7 +200,7 @@ impl fmt::Display for Access {
     }
 }
 
-/// What a request is about.
+/// The namespace, name or node against which a request is authorised.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Target {
     /// `None` stands for all namespaces, and for a record that does not exist.

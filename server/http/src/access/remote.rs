@@ -40,7 +40,7 @@ agent {
 }
 "#;
 
-/// What servers have said about callers.
+/// A client's cache of the callers that servers have resolved.
 #[derive(Debug)]
 pub(crate) struct RemoteCallers {
     /// How long an answer is used without asking again.

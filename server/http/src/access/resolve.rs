@@ -41,7 +41,7 @@ pub(crate) enum Door {
     Servers,
 }
 
-/// What a request identifies its sender with. Secrets that never change are only kept as hashes.
+/// The credentials of a request. Secrets that never change are only kept as hashes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Credentials {
     Nothing,
@@ -193,7 +193,7 @@ impl Resolver {
         }
     }
 
-    /// What a task may do.
+    /// The permissions of a task's workload identity.
     pub(crate) fn acl_of_task(&self, state: &State, workload: &Workload) -> Result<Acl, Error> {
         let policies: Vec<_> = policies_of(state, workload).collect();
         Ok(Acl::clone(&*self.merged(&policies)?).of_workload(workload.clone()))

@@ -1,4 +1,4 @@
-//! What an agent keeps in memory between requests. All of it can be rebuilt from the state or from the nodes.
+//! Data that an agent keeps in memory between requests. All of it can be rebuilt from the state or from the nodes.
 
 pub(crate) mod row_texts;
 pub(crate) mod signing;

@@ -1,6 +1,6 @@
 //! The JSON of rows in lists, kept for as long as their records are unchanged.
 //!
-//! Those who watch a list read all of it after each change, in which few rows are new.
+//! A blocking query reads the whole list after each change, though few of its rows are new.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};

@@ -16,9 +16,9 @@ pub enum OpenConnection {
 }
 
 impl OpenConnection {
-    /// Serves requests until the connection ends, or until its current request has after `shutdown`.
+    /// Serves requests until the connection ends. After `shutdown`, the current request is finished first.
     ///
-    /// The box has hyper's generic code compiled here. That of an `async fn` is compiled with each caller.
+    /// The future is boxed so that hyper's generic code is compiled here. An `async fn` would be compiled with each caller.
     pub fn serve<'a>(self, router: &Router, shutdown: &'a CancellationToken) -> BoxFuture<'a, Result<(), BoxError>> {
         let service = TowerToHyperService::new(router.clone());
         match self {

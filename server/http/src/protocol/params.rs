@@ -168,7 +168,7 @@ impl Visible {
         Self { acl: Arc::new(Acl::management()), any: &[] }
     }
 
-    /// The same for other capabilities.
+    /// The namespaces in which the same caller has one of the capabilities `any`.
     pub(crate) fn with(&self, any: &'static [NamespaceCapability]) -> Self {
         Self { acl: Arc::clone(&self.acl), any }
     }

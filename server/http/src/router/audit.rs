@@ -31,7 +31,7 @@ pub(crate) struct AuditedRequest {
     trail: Arc<AuditTrail>,
     method: String,
     path: String,
-    /// What both records say of it.
+    /// The description of the request, which both records contain.
     description: Value,
     caller: KnownCaller,
 }

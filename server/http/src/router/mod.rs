@@ -100,7 +100,7 @@ struct RouterState {
     clients: &'static Table,
 }
 
-/// Who sends the requests to a router.
+/// The senders of the requests to a router.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Audience {
     Users,

@@ -52,7 +52,7 @@ pub(super) async fn change(call: &Call, change: ChangeLogin) -> Result<Committed
     call.propose(Command::ChangeLogin(change)).await
 }
 
-/// What the client secret of a method is encrypted with, besides the keyring.
+/// Associated data (AAD) for sealing the client secret of a method.
 pub(super) fn secret_context(method: &str) -> Vec<u8> {
     SealedRecord::AuthMethod(method.to_owned()).seal_context()
 }

@@ -37,7 +37,7 @@ use crate::route::{Access, Home, Route};
 const LOGIN_TIME: Nanos = Nanos::from_secs(600);
 /// Lifetime of one-time tokens.
 const ONE_TIME_TTL: Nanos = Nanos::from_secs(600);
-/// What a login that has begun is encrypted with, besides the keyring.
+/// Associated data (AAD) for sealing the state of a login that has begun.
 const STATE_CONTEXT: &[u8] = b"pending login";
 
 pub(crate) fn routes() -> Vec<Route> {

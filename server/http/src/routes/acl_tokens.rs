@@ -80,7 +80,7 @@ pub(crate) fn routes() -> Vec<Route> {
     ]
 }
 
-/// What the secret of a token is encrypted for.
+/// Associated data (AAD) for sealing the secret of a token.
 fn context(accessor: &AclTokenId) -> Vec<u8> {
     SealedRecord::AclToken(*accessor).seal_context()
 }
@@ -240,7 +240,7 @@ fn id_or_new(given: &str, field: &str) -> Result<Uuid, Error> {
     }
 }
 
-/// What an administrator decides about a token.
+/// The fields of a token that an administrator sets.
 pub(super) struct Definition {
     pub(super) name: String,
     pub(super) kind: AclTokenKind,

@@ -103,7 +103,7 @@ struct Finder<'a> {
     best: BTreeMap<&'static str, BinaryHeap<RankedMatch>>,
 }
 
-/// The order of the fields is that of the ranking.
+/// Matches are ranked by these fields, in this order.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct RankedMatch {
     position: usize,

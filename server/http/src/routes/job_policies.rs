@@ -88,7 +88,7 @@ impl JobPolicies {
     }
 }
 
-/// What the tasks of a job read beyond what access control leaves them.
+/// The reads of the tasks of a job that their implicit permissions do not cover.
 #[derive(Debug, Default)]
 struct Needs {
     /// A capability by namespace, and by path or pattern. `read` includes `list`.
@@ -125,7 +125,7 @@ impl Needs {
         }
     }
 
-    /// Keys of the job's own namespace need no policy. Those that `default` lacks may come from Consul.
+    /// Keys of the job's own namespace need no policy. Keys that `default` lacks may come from Consul.
     fn add_keys(&mut self, state: &State, own: &Namespace, query: &KeyQuery) {
         let shared = Namespace::new(Namespace::DEFAULT);
         let path = kv::path_of(&query.name);

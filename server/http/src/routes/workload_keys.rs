@@ -1,4 +1,4 @@
-//! The keys that a task reads from variables: those of its namespace, and else those of `default`.
+//! The keys that a task reads from variables: from the task's namespace, and otherwise from `default`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ pub(super) type ReadItems<'a> = dyn Fn(&Namespace, &str) -> Result<Option<Items>
 
 pub(super) struct WantedKeys<'a> {
     own: &'a Namespace,
-    /// Paths of variables. Those of folders end with `*`.
+    /// Paths of variables. The path of a folder ends with `*`.
     paths: Vec<&'a str>,
 }
 

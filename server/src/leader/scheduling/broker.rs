@@ -139,7 +139,7 @@ impl Broker {
         }
     }
 
-    /// Has less important jobs give way to that of a queued evaluation, because it waits for room.
+    /// Marks the job of a queued evaluation as waiting for room, so that less important jobs give way to it.
     pub fn note_waiting(&mut self, eval: &Evaluation) {
         let Some(queue) = self.jobs.get_mut(&eval.job_key()) else { return };
         queue.waits = true;

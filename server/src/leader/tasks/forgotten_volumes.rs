@@ -25,7 +25,7 @@ pub(super) struct AdoptForgottenVolumes {
     nodes: Arc<dyn NodeTransport>,
     /// The volumes that the last run has found.
     unsettled: BTreeSet<HostVolumeId>,
-    /// Those whose obstacle was logged.
+    /// The volumes whose obstacle was logged.
     logged: BTreeSet<HostVolumeId>,
 }
 

@@ -59,7 +59,7 @@ enum KeyChange {
 /// The next step, if the active key is replaced at `rotation_age`. Its successor is prepublished at half of it.
 fn next_step(state: &State, now: Timestamp, rotation_age: Nanos) -> Option<KeyChange> {
     let Some(active) = state.active_root_key() else {
-        // Keys without an active one are those of a keyring whose active key was deleted by force.
+        // The keyring may have inactive keys all the same, if its active key was deleted by force.
         return Some(KeyChange::Create);
     };
     let prepublished = state.root_keys().filter(|key| key.state == RootKeyState::Prepublished);

@@ -11,7 +11,7 @@ use tracing::error;
 /// Approximate size limit of a frame.
 const FRAME_BYTES: usize = 1 << 20;
 
-/// Versions of a service without instances. 0 is that of a client which knows nothing about it.
+/// Versions of a service without instances. Version 0 means that a client knows nothing about the service.
 const EMPTY: u64 = 1;
 const WITHDRAWN: u64 = 2;
 

@@ -16,7 +16,7 @@ use super::subscription::Mailbox;
 /// Pause after the list was sent, as a multiple of the time for encoding it. The list travels whole, and clients work on
 /// each entry, too. With a fixed pause, starting many services would cost the square of their number.
 const LIST_PAUSE_FACTOR: u32 = 150;
-/// Bounds of that pause for each service. The measured time includes that of other threads on the same core.
+/// Bounds of that pause for each service. The measurement includes other threads on the same core.
 const LIST_PAUSE_PER_SERVICE: (Duration, Duration) = (Duration::from_micros(100), Duration::from_millis(1));
 
 /// A change of what one client follows.
@@ -95,7 +95,7 @@ impl Topics {
         has_changes
     }
 
-    /// Applies a request. `state` must be that of the last refresh.
+    /// Applies a request. `state` must be the snapshot of the last refresh.
     pub(super) fn apply(&mut self, Request { mailbox, removed, added, follows_list }: Request, state: &State) {
         let id = Arc::as_ptr(&mailbox).addr();
         for name in removed {

@@ -59,7 +59,7 @@ fn owners(state: &State, data: &ExternalKey, source: Option<&ExternalKey>) -> Ve
     inherited.chain(state.csi_owner(&data.with_kind(other_kind))).collect()
 }
 
-/// The owner of `source`, and that of a deleted volume with its ID.
+/// The owner of `source`, and the owner of a deleted volume with the same ID.
 fn owners_of_copies(state: &State, source: &ExternalKey) -> impl Iterator<Item = Arc<Ownership>> {
     let deleted = (source.kind == ExternalKind::Volume).then(|| source.with_kind(ExternalKind::DeletedVolume));
     state.csi_owner(source).into_iter().chain(deleted.and_then(|key| state.csi_owner(&key)))

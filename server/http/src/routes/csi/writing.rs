@@ -195,7 +195,7 @@ async fn write(
         let plain = serde_json::to_vec(&secrets).map_err(|error| Error::internal(error.to_string()))?;
         volume.secrets = Some(control.seal(&volume.key.sealed_record().seal_context(), &plain)?);
     }
-    // `create` gives a volume of one's own, whoever asks.
+    // `create` gives each caller a volume of its own.
     let shares = has_owners && origin == Origin::Registered && stored.is_none() && call.acl().is_management();
     let change = if shares { ChangeCsiVolume::Share(Box::new(volume)) } else { ChangeCsiVolume::Put(Box::new(volume)) };
     Ok(call.propose(Command::ChangeCsiVolume(change)).await?.index)

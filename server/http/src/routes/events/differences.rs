@@ -24,7 +24,7 @@ type Collect = fn(&State, &State, &Acl, &mut Collector<'_>) -> ControlFlow<()>;
 /// A kind of objects with events.
 pub(super) struct Topic {
     pub(super) name: &'static str,
-    /// What it is made from.
+    /// The table whose changes produce its events.
     pub(super) table: Table,
     /// Whether the caller can see any of its events.
     pub(super) is_permitted: fn(&Acl) -> bool,

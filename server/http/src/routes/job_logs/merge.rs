@@ -159,7 +159,7 @@ impl MergedLog {
         }
     }
 
-    /// Follows the nodes of new allocations. Nodes that are followed already find those by themselves.
+    /// Follows the nodes of new allocations. Nodes that are followed already find new allocations by themselves.
     async fn join_nodes(&mut self) -> Option<NodeLogLine> {
         self.checked.1 = Instant::now() + JOIN_INTERVAL;
         let view = self.control.view(Consistency::Stale).await.ok()?;

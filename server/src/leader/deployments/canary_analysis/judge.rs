@@ -13,7 +13,7 @@ const SLOW_SHARE: f64 = 0.05;
 
 /// Standard deviations by which a count must exceed its limit before a step has ended.
 const EARLY_MARGIN: f64 = 3.0;
-/// The same at the end of a step, for errors that the old version has, too.
+/// The margin at the end of a step, for errors that the old version has, too.
 const FINAL_MARGIN: f64 = 2.0;
 
 /// How many times the old version's share of stalls is normal. A stall is counted later than its request, so shares are rough.
@@ -61,13 +61,13 @@ fn exceeds(count: u64, total: f64, share: f64, margin: f64, spread: f64) -> bool
 }
 
 impl CanaryJudge {
-    /// `version` is that of the canaries.
+    /// `version` is the canaries' version of the job.
     pub(super) fn record(&mut self, traffic: &ServiceTraffic, version: u64) {
         self.others.add(&traffic.outcomes);
         traffic.canaries.get(&version).into_iter().for_each(|outcomes| self.canaries.add(outcomes));
     }
 
-    /// What to do now.
+    /// The decision that is due at `now`, if any.
     pub(super) fn judge(&mut self, now: Timestamp, group: AnalysedGroup<'_>) -> Option<AnalysisDecision> {
         let AnalysedGroup { settings, rollout, progress, is_paused, has_old_instance, ready_canaries, is_proven } =
             group;
