@@ -1,4 +1,14 @@
 //! The other processes that the binary can be: the supervisor, the proxy, a Wasm task and so on.
+//!
+//! The first argument selects the mode, which is entered before any thread exists:
+//!
+//! - `supervisor`: the parent of tasks.
+//! - `__enter`: the parent of a command that runs inside a task.
+//! - `__wasm`: a Wasm task, or its compiler.
+//! - `__artifact`: the downloader of artifacts.
+//! - `__ingress`, `__relay`: the proxy and the relay.
+//! - `__share`: the process that mounts a network share.
+//! - `__watchdog`: the process that acts for a dead agent.
 
 use std::ffi::OsString;
 use std::process::ExitCode;

@@ -3,6 +3,9 @@
 //! Every start, restart and reboot takes the same path. The installed binary executes the confirmed one, if there is
 //! one. If a trial is due, that binary becomes the watchdog of the new one, and afterwards starts over. So the process
 //! keeps the ID that the service manager knows.
+//!
+//! The installed binary counts early ends of the confirmed one, and withdraws it after three. The task supervisor is
+//! not involved: it outlives all of these binaries.
 
 use std::convert::Infallible;
 use std::env;

@@ -1,4 +1,6 @@
 //! Keeps an idle agent small.
+//!
+//! The allocator returns free pages to the system only while it is busy, so the agent does that every 10 seconds.
 
 use std::convert::Infallible;
 use std::time::Duration;

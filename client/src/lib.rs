@@ -8,6 +8,12 @@
 //!
 //! Start reading at `client` and `event_loop`, then `alloc::runner` and `alloc::hooks`. What these parts share is in
 //! `context`, in one group for each subject.
+//!
+//! Some limits need no server. The state machines of the runners apply `max_run_duration` and `schedule`. The event
+//! loop applies `stop_on_client_after`, which counts from the last answered heartbeat.
+//!
+//! A client that shuts down announces its restart (or, with `leave_on_*`, that it leaves), writes its state, and
+//! detaches from its tasks. With `drain_on_shutdown`, it has the servers drain its node before it leaves.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 

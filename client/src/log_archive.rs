@@ -2,6 +2,8 @@
 //!
 //! `<state_dir>/kept-logs/<allocation>` holds the log files under their names, their time indexes, and a description. It is
 //! written under another name and then renamed. All methods but [`LogArchive::announce`] block.
+//!
+//! The servers do not know which node has an archived log, so they ask every node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};

@@ -3,6 +3,8 @@
 //! Log files hold only the task's output, so the times are in a second file for each log file. It lies in the task's
 //! `private` directory, where neither sandboxed tasks nor log shippers look. An entry is 16 bytes: an offset in the log
 //! file and nanoseconds since 1970, both little endian. It dates the bytes up to the offset of the next entry.
+//!
+//! The writers of log files keep the index: the supervisor, and the Docker driver.
 
 use std::fs::{File, OpenOptions};
 use std::io;

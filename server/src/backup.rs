@@ -4,6 +4,8 @@
 //! snapshot) and `SHA256SUMS` of both. Unknown files are verified and skipped.
 //!
 //! `rotation` saves archives on a schedule, to a `store`. `preview` restores one on a copy of the present state.
+//!
+//! A backup is restored through the log in parts of 1 MiB, and takes effect with the last part.
 
 mod bucket;
 mod consequences;

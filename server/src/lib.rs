@@ -16,6 +16,13 @@
 //! 9. [`leader`]: scheduling, failure detection and housekeeping.
 //! 10. [`rpc`], [`control_plane`]: requests of clients and other servers, and of the HTTP API.
 //! 11. [`server`]: starts and stops the parts.
+//!
+//! Three bounds keep an overloaded server responsive. It limits the pending writes of users, and answers further ones
+//! with status 429. It runs fewer evaluations at a time while many proposals wait. And the thread that writes snapshots
+//! rests three quarters of its time, because it shares the disk with the log.
+//!
+//! A server that shuts down transfers leadership first, so that writes are forwarded instead of refused. Then it stops
+//! the tasks of the leader and the sessions, stops Raft, and syncs the log.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 

@@ -6,6 +6,10 @@
 //! - `process` is the proxy. Its `agent_link` has `builder` make a new `table` of routes from each update.
 //! - `http`, `stream` and `datagram` carry the traffic. Begin with `http`: a `request` finds its route, passes each `middleware`,
 //!   and goes to an instance through [`orch_proxy::dispatch`].
+//!
+//! Traffic never passes through the agent. The proxy gets services from the agent over a Unix socket, and goes on with
+//! the last ones while the agent is away. The proxy binds its own listeners; the agent keeps copies of them, and gives
+//! those to the next proxy after a crash.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 

@@ -1,4 +1,6 @@
 //! Counts the traffic of services that are autoscaled, or whose canaries are analysed.
+//!
+//! Traffic counts by job and group.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

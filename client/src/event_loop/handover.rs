@@ -3,6 +3,9 @@
 //! Such a stand-in runs while its successor downloads or could not start without a link, and after the successor has
 //! failed. If a new version fails while no server can be told, the last healthy one is started again as a
 //! stand-in.
+//!
+//! The servers stop an old allocation and place its successor in one plan, and the client decides when the two change
+//! over. So a hand-over needs no link. The old allocation also stands in while one of its tasks holds off the update.
 
 use std::sync::Arc;
 use std::time::Duration;

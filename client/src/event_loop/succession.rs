@@ -1,4 +1,6 @@
 //! Carries out the rules of [`succession`]: starts allocations that have waited, and keeps disks for successors.
+//!
+//! Garbage collection and drains wait until a disk is handed over.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

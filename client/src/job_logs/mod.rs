@@ -1,4 +1,6 @@
 //! This node's part of the merged log of a job: a search of the past lines, then the new ones.
+//!
+//! The node searches its files backwards, and a server merges the answers of all nodes.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, VecDeque};

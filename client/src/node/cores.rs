@@ -1,4 +1,6 @@
 //! CPU cores: reserved ones belong to one task, all others are shared.
+//!
+//! When an allocation reserves cores, the client moves the other tasks of the node off them.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,6 @@
 //! Garbage collection policy: selects the terminal allocations whose directories are removed. No I/O.
+//!
+//! It selects by number, disk space and inodes, the oldest first.
 
 use std::time::Duration;
 

@@ -2,6 +2,8 @@
 //!
 //! A client that is near its server, and knows another, beats three times in each interval. If an answer is late and
 //! the other server responds, its own server hangs. If none responds, the client's link is down, and it stays.
+//!
+//! By default, such a client beats each second, and suspects its server after two seconds of silence.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{TcpStream, ToSocketAddrs as _};

@@ -11,6 +11,10 @@
 //! `java` is the driver of that name, which runs the host's JVM in the same sandbox.
 //!
 //! The supervisor forks, mounts and waits for processes; this crate never does.
+//!
+//! The first process of a task's PID namespace is a small init, which forwards signals and reports the exact exit
+//! status. A directory of the host into which the task has files mounted, such as `/etc`, is a read-only overlay of
+//! both. Mounts exist only in the task's namespace, so none are left on the host.
 #![allow(unsafe_code, reason = "asks the kernel whether it has a system call")]
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 

@@ -10,6 +10,10 @@
 //!   tasks.
 //!
 //! This crate knows no jobs, allocations or restart policies: to it, a task is a key, a command line and limits.
+//!
+//! The agent starts the supervisor with the first task. Tasks outlive the agent because they are the supervisor's
+//! children, and the supervisor keeps their exit statuses until the agent has read them. As process 1, it restarts an
+//! agent that dies while tasks run.
 #![allow(unsafe_code, reason = "clone3, the code between it and exec, splice, and descriptors received over a socket")]
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 

@@ -1,4 +1,7 @@
 //! Decides when the instances that a decrease has stopped may end.
+//!
+//! Such an allocation has a mark that delays its end. The leader clears the mark when no proxy reports open requests to
+//! the instance.
 
 use std::collections::{BTreeMap, BTreeSet};
 

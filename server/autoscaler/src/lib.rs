@@ -4,6 +4,10 @@
 //! asks the `strategy` of each check for a count, and lets `pace` decide how fast to get there.
 //!
 //! [`sizing`] recommends CPU and memory for tasks.
+//!
+//! Each client keeps decaying histograms of its tasks' usage, and sends them only when a server asks. Sizing judges
+//! them, both for the leader's recommendations and for explanations. Only a recommendation enters the log, and only
+//! when its value has moved by a tenth.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 

@@ -4,6 +4,10 @@
 //! planned but not committed come as an [`Overlay`]. The plan is a proposal: `orch_state` checks each placement again
 //! when the plan is committed.
 //!
+//! So nothing that interleaves in the log can overcommit a node, or give a volume a writer too many: the commit checks
+//! access modes and claims with the same function as the scheduler. A plan is refused as a whole if the job has changed
+//! since its snapshot.
+//!
 //! Reading order: [`request`], [`overlay`], [`memo`], [`reconcile`], `feasible`, `rank`, `ports`, `explain`, `place`,
 //! [`schedule`](mod@schedule), [`unplaced()`], [`volume_node`](mod@volume_node).
 

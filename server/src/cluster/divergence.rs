@@ -3,6 +3,9 @@
 //! Such a server has a sound log, but has computed another state from it. So it continues to vote and store entries
 //! until the leader has removed it and no other server depends on its log any more. Then its process ends, and the next
 //! start rejoins the cluster ([`rejoin`]).
+//!
+//! The leader logs its digest of the state every 10,000 entries, and each server compares its own. To rejoin, a
+//! diverged server moves its log and snapshots aside (`*.diverged-<date>`), and takes a new Raft id.
 
 use std::time::Duration;
 

@@ -1,4 +1,8 @@
 //! Decides whether servers without a cluster may form one and with which entries, and explains why not.
+//!
+//! Exactly `bootstrap_expect` blank servers must see the same set of servers. Each of them durably promises to join
+//! that set and no other; then the lowest id initialises the cluster. A data directory with a cluster id never forms
+//! another cluster.
 
 use orch_model::StateIndex;
 use orch_model::ids::ClusterId;

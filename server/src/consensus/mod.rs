@@ -1,6 +1,15 @@
 //! Consensus among the servers: the replicated log, the state that results from it, and the openraft adapter.
 //!
 //! The rest of the crate uses [`Consensus`] and [`Store`]. Nothing outside this module knows openraft.
+//!
+//! - A server is identified by its Raft id, not by its address. The address of a member is the one in the membership,
+//!   or the one that the member has answered from since.
+//! - A write is repeated when the connection to the leader breaks, or when a silent leader has been replaced. The ID of
+//!   its proposal lets the state apply it once.
+//! - Decisions that only a leader may make are proposed in its term, and are never forwarded.
+//! - A leader that hears no quorum for two election timeouts stops its tasks and closes its sessions, so that clients
+//!   move to other servers. Writes that it has accepted end after 10 seconds with "the outcome is unknown".
+//! - When openraft's core has ended, the process ends, so that the service manager restarts it.
 
 use std::time::Instant;
 

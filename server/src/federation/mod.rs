@@ -2,6 +2,10 @@
 //!
 //! Regions share no log. The leader's services in `leader::regions` poll the other regions, and `rpc::regions_service`
 //! answers them.
+//!
+//! Each region has its own CA. Joining stores the other region's CA and servers as a record. A connection from another
+//! region (`orch_tls::Peer::Foreign`) can use only the service for regions. An API request for another region travels
+//! as HTTP over such a connection, with its caller's token.
 
 use std::sync::Arc;
 use std::time::Duration;

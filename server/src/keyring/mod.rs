@@ -5,6 +5,12 @@
 //! neither a stolen backup nor a copy of the log reveals a secret.
 //!
 //! A root key is decrypted once and stays in memory, so an unreachable KMS does not stop a server that has it.
+//!
+//! The key-encryption key lies in `<data_dir>/server/keystore`. A server without it does everything that needs no
+//! secret.
+//!
+//! A secret is a `Sealed` value: AES-256-GCM, authenticated with the record that the secret belongs to. A table with
+//! such values lists them in `State::sealed`.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,7 @@
 //! Carries out the moves of host volumes. The phase is in the state and the target knows its files, so a new leader goes on.
+//!
+//! The leader pipes rounds of changes from the source node to the target. The target lists its copy before one log
+//! entry changes the volume's node, and no node gives up a copy before that entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

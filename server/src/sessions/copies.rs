@@ -1,4 +1,7 @@
 //! Notices a second machine with the identity of a node, as copies of a disk image have it.
+//!
+//! When a second agent says hello with the ID of a ready node, the server asks the agent that has the session. Only an
+//! answer makes the newcomer a copy, so a node that has rebooted is never taken for one.
 
 use std::time::Duration;
 

@@ -1,4 +1,8 @@
 //! Brings the load that clients report to the services of the leader.
+//!
+//! Proxies report the traffic of metered services each second, and a held request at once. Clients report CPU and
+//! memory every five seconds. Each server passes the reports on to the leader, which keeps them in memory: load never
+//! enters the log. A cluster without scaling policies or canary analyses sends nothing.
 
 use std::sync::Arc;
 use std::time::Duration;

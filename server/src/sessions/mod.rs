@@ -1,5 +1,12 @@
 //! Client sessions of this server: the open connections, which changes they still have to send, and when each client
 //! was last heard.
+//!
+//! A session sends only the allocations that have changed. It begins with the client's inventory, which settles what
+//! runs there, so a node is `ready` as soon as its session is registered.
+//!
+//! Silence is measured with a clock that stands still while this server is paused, so a server that was stopped or
+//! overloaded does not take its clients for lost. A client with a `heartbeat_interval` announces its next heartbeat in
+//! each one, and the server allows for that.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

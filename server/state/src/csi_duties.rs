@@ -1,4 +1,9 @@
 //! What the leader has to do next for an attachment, and the fences that free a volume of a silent node.
+//!
+//! Only CSI volumes, their attachments and the owners of external data are records; users and plugins are derived from
+//! allocations and nodes. `apply` creates no attachment beside a conflicting one, in any state, so safety does not rest
+//! on the scheduler. The leader makes each call to a controller and records its outcome, and a node asks the servers
+//! what it may mount. A detach is a fence only where the plugin's job says so.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -2,6 +2,10 @@
 //!
 //! The scheduler chooses nodes and `apply` commits placements with the same functions, so a plan is only refused if the
 //! state has changed since.
+//!
+//! The resources of an allocation are free once its client reports that none of its tasks runs. A replacement on the
+//! same node may take them over, and starts when the old allocation has ended. Reserved cores and devices belong to one
+//! allocation at a time.
 
 use orch_model::allocation::{AllocDevice, AllocPort};
 use orch_model::plan::{Misfit, Placement};

@@ -7,6 +7,14 @@
 //! Modules in the order of their dependence, which is also a good order to read them: [`rules`], `table_list`, [`scope`], [`row`],
 //! `job_change`, `proposal`, [`region_rollout`], `restore`, [`usage`], [`route_index`], [`fits`](mod@fits), [`state`], [`digest`], `tx`, `records`, `tables`, [`csi_fit`], [`csi_duties`], [`differences`], [`snapshot`],
 //! `region_steps`, [`commands`], [`entry`], [`forwarded`], [`apply`](mod@apply), [`invariants`].
+//!
+//! Log and snapshots are decoded strictly: an unknown field stops the server, with the name of the version that it
+//! needs.
+//!
+//! A state index is the log index plus a replicated base. A restored backup raises the base, so indexes never go back.
+//!
+//! Namespaces and node pools are records. A cluster that is upgraded from 0.1.0 gets those that its jobs, volumes and
+//! nodes name, and a client that names a new pool creates it.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 #![warn(clippy::wildcard_enum_match_arm)]

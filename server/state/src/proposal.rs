@@ -1,4 +1,9 @@
 //! IDs of proposals, by which the state applies a write once although its proposer repeats it.
+//!
+//! The state remembers an ID for 30 to 60 seconds. The ID names the index at which it was minted, so the state also
+//! knows when it may have forgotten one, and then applies nothing. The state keeps no replies: the proposer applies the
+//! log too, and takes the reply to the first entry from its own applier. Entries from before rules 10 have no ID; for
+//! them, single commands recognise their own repetition.
 
 use imbl::OrdSet;
 use orch_model::{Nanos, StateIndex, Timestamp};

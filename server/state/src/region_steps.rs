@@ -1,4 +1,7 @@
 //! The decision about this region's next step in a rollout over regions.
+//!
+//! A rollout has no coordinator. Each region stores the order of the regions and what it last heard of the others, and
+//! decides from those when its turn has come. So the loss of a region halts none of the others.
 
 use std::sync::Arc;
 

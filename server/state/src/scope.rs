@@ -1,4 +1,6 @@
 //! The parts of the state that blocking queries wait for.
+//!
+//! A scope is a table, a namespace, a job, a node or one record.
 
 use std::collections::BTreeSet;
 

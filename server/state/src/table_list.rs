@@ -1,4 +1,7 @@
 //! The list of tables. Each entry names a file in `tables/`; `macros.rs` explains its fields.
+//!
+//! A restore must not take back what has happened in the world. So each table declares whether the backup wins, the
+//! present wins, or both are merged.
 
 // All numbers are stored. So is the order of the entries, which is the order of the index records: add new entries at
 // the end. Jobs are saved first, because allocations refer to their versions.

@@ -2,6 +2,8 @@
 //!
 //! [`plan`] replaces the variables in the job's services, [`monitor`] decides when checks run and what follows from their
 //! results, and [`reporter`] when the servers learn of it.
+//!
+//! The checks belong to the runner of their allocation.
 
 pub(crate) mod consul;
 pub(crate) mod monitor;

@@ -1,4 +1,6 @@
 //! The one way by which the data of a volume or a sticky disk leaves the node: past the checks, and into the trash.
+//!
+//! The checks compare directories by device and inode, so that another name for a directory does not hide it.
 
 use std::io;
 use std::path::Path;

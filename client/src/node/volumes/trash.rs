@@ -2,6 +2,8 @@
 //!
 //! Data enters by a rename, so the volume and allocation directories each have a `.trash`. An entry is a
 //! directory there with its record and its data. One that lacks either was interrupted on its way in or out, and is removed.
+//!
+//! The replicated state has no record of the trash: servers ask the nodes.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};

@@ -2,6 +2,13 @@
 //!
 //! The router authorises each request before its handler runs. A handler that learns of another namespace, from a body or a
 //! record, asks again by [`Call::permit`](crate::call::Call::permit); lists ask for each item.
+//!
+//! A command about a namespace that was not checked is refused, and so is the response to a request whose body names
+//! one.
+//!
+//! Servers find a token in their state by the hash of its secret. Client agents ask a server, and remember the answer
+//! for a while. A forwarded request carries its caller's token, and each server on its way checks that token. A
+//! long-running response is checked again when a record of access control changes, and ends when its permission does.
 
 use std::fmt;
 

@@ -1,6 +1,9 @@
 //! Decides when the gates of groups with `depends_on` open, and when a group of a service has completed.
 //!
 //! The leader proposes the decisions, the state keeps them with the job, and the reconciler obeys them.
+//!
+//! A gate belongs to the current version of the job. The reconciler treats a group behind its gate like one whose
+//! canaries are not promoted: the old version stays, and its failed instances are replaced by the old version.
 
 use std::collections::BTreeMap;
 

@@ -4,6 +4,14 @@
 //! Each instance of a group (`web[3]`) is a slot, held by one allocation or vacant. `slots` finds the holders, `group`
 //! decides about each of them, `rollout` sets the pace of a new version, and `reschedule` the delay after a failure.
 //! Whether a placement finds room is decided later, in `place`.
+//!
+//! Job types differ only in their `Strategy`, which says what instances should exist.
+//!
+//! A new version takes down at most `max_parallel` instances, less those that are down already. A failed allocation of
+//! a deployment is replaced after the delay of its policy, so that a crashing version does not restart in a tight loop.
+//!
+//! An instance of a system job, or of a group with `replace = false`, keeps its node. For such groups, the reconciler
+//! and the deployment watcher count only the nodes that they reach.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -4,6 +4,9 @@
 //! reconciler detects that a rollout has succeeded. Every other running deployment has a deadline, so all of them end, unless
 //! they wait for a user, for dependencies, for room for an allocation that was evicted, or for a node that downloads, holds
 //! off the update or is away.
+//!
+//! Clients judge the health of allocations. The step of a canary analysis is stored with its deployment, so a new
+//! leader continues the analysis.
 
 mod canary_analysis;
 mod observe;

@@ -1,4 +1,9 @@
 //! Failure detection on the leader: feeds reports of silent sessions to the [`Detector`] and commits its verdicts.
+//!
+//! Only the leader decides that a node is lost, and `apply` ignores a decision about an older session of the node. A
+//! node that the brake holds back is `disconnected` instead of `down`, and its allocations are `unknown`. A node also
+//! stays `disconnected` while a group waits for it (`disconnect.lost_after`), or until its client has surely stopped
+//! the tasks that must not run twice (`disconnect.stop_on_client_after`).
 
 use std::time::Instant;
 

@@ -1,4 +1,9 @@
 //! Adds nodes to pools whose allocations wait for room, and gives up nodes that can be spared.
+//!
+//! Pools are scaled by reservations, not by load. The controller of a pool asks `orch_scheduler::simulation` how many
+//! nodes would help, and which can be spared. It marks its drains in the state, so a new leader finishes them. In such
+//! a drain, the scheduler places the replacement of a service's instance beside that instance, and the drain stops the
+//! old one when the new one is ready (`State::moves_with_overlap`).
 
 mod controller;
 #[cfg(test)]

@@ -1,4 +1,6 @@
 //! Replicates policies, global tokens, namespaces and the like from the authoritative region.
+//!
+//! One command replaces all replicated records.
 
 use std::time::Duration;
 

@@ -1,4 +1,9 @@
 //! Processes evaluations: the broker leases them, workers run the scheduler, and the plan applier commits the plans.
+//!
+//! Workers run in parallel on snapshots of the state. Evaluations are written in log entries of about 1 MiB.
+//!
+//! An evaluation of a system job visits all nodes. After a costly one, the job rests in the broker for up to two
+//! seconds, so that nodes that come and go share the next evaluation.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

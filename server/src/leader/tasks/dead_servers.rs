@@ -1,4 +1,6 @@
 //! Removes dead servers once they were replaced, so that they no longer count towards the quorum.
+//!
+//! A dead voter counts as replaced when the number of voters is even.
 
 use std::time::{Duration, Instant};
 

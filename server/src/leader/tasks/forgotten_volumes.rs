@@ -1,4 +1,6 @@
 //! Settles the host volumes that a node offers and the state lacks: they are listed again, unless they were deleted.
+//!
+//! That is possible because a node keeps the definition of each of its volumes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

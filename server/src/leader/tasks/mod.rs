@@ -1,4 +1,8 @@
 //! Repeated tasks of the leader: one file per task, listed in [`all`] or [`configured`].
+//!
+//! A task names the tables whose changes wake it, and the shortest pause between two runs, which bounds its cost on a
+//! busy cluster. Its interval is the fallback for what no table shows: deadlines, other servers, a key management
+//! service.
 
 mod acl_tokens;
 mod backups;

@@ -3,6 +3,9 @@
 //! One task per server keeps a `Revision` of each followed service, and hands each new one to its subscriptions. A
 //! subscription sends the difference from the revision that it sent last. So nothing queues up for a slow client: it
 //! skips revisions.
+//!
+//! Each instance is encoded once for all clients. A new session begins with the versions that its node has, and gets
+//! only the services that have changed since.
 
 use std::time::{Duration, Instant};
 

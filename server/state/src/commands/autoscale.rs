@@ -1,4 +1,6 @@
 //! Changes of counts by the built-in autoscaler.
+//!
+//! The count changes in the current version of the job, so scaling starts no deployment.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,7 @@
 //! Lost allocations that continue when their node returns, because no replacement was placed meanwhile.
+//!
+//! The entry that registers the node's session also takes back the stop of these allocations, before the scheduler or
+//! the client can act on it. The same goes for old allocations that stand in for their successor.
 
 use std::cmp::Reverse;
 

@@ -1,4 +1,6 @@
 //! The tables of dynamic host volumes and the claims on them.
+//!
+//! A dynamic host volume is a record here; its node creates the directory on request.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! The catalogue of services. It has no records of its own: instances follow from allocations and their job versions.
+//!
+//! A client reports only a change of an instance's status, and how a check fails. So checks that go on passing write
+//! nothing to the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! The ports of an allocation, and the network that its tasks share.
+//!
+//! Connections to a service with a `sidecar_service` need no process: a packet filter table in the service's namespace
+//! leads them to its loopback interface.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
