@@ -1,6 +1,6 @@
 //! Wall-clock time that never jumps, unless it was known to be wrong.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use orch_model::Timestamp;
 use tokio::time::Instant;
@@ -45,6 +45,5 @@ impl Clock {
 
 /// The machine's time, which may jump.
 pub(crate) fn wall_clock() -> Timestamp {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Timestamp(i64::try_from(since.as_nanos()).unwrap_or(i64::MAX))
+    SystemTime::now().into()
 }

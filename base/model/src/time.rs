@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::fmt;
 use std::str::FromStr;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 pub use orch_go_syntax::duration::InvalidDuration;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
@@ -32,6 +32,13 @@ impl Timestamp {
     /// Time since `earlier`; negative if `earlier` is later.
     pub const fn since(self, earlier: Self) -> Nanos {
         Nanos(self.0.saturating_sub(earlier.0))
+    }
+}
+
+/// A time before 1970 becomes [`Timestamp::NONE`].
+impl From<SystemTime> for Timestamp {
+    fn from(time: SystemTime) -> Self {
+        Self(Nanos::from(time.duration_since(UNIX_EPOCH).unwrap_or_default()).0)
     }
 }
 

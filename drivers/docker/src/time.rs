@@ -1,8 +1,8 @@
 //! Timestamps of the engine.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
-use orch_model::{Nanos, Timestamp};
+use orch_model::Timestamp;
 
 /// Parses an RFC 3339 timestamp. `None` if it is invalid, or in year 1, which means "never" to the engine.
 pub(crate) fn parse(text: &str) -> Option<Timestamp> {
@@ -11,7 +11,7 @@ pub(crate) fn parse(text: &str) -> Option<Timestamp> {
 }
 
 pub(crate) fn now() -> Timestamp {
-    Timestamp(Nanos::from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()).0)
+    SystemTime::now().into()
 }
 
 #[cfg(test)]

@@ -1,13 +1,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use orch_driver::{
     Capabilities, Driver, Error, ExecSession, ExecSpec, ExitStatus, Fingerprint, FsIsolation, TaskHandle, TaskId,
     TaskMount, TaskSpec, TaskStats,
 };
-use orch_model::{Nanos, Timestamp};
 use parking_lot::{Mutex, MutexGuard};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -160,7 +159,7 @@ impl Driver for MockDriver {
         for writer in &writers {
             writer.write().await?;
         }
-        let task = Arc::new(Task::new(now(), config));
+        let task = Arc::new(Task::new(SystemTime::now().into(), config));
         let handle = task.handle(&spec.id, NAME);
         let writers = writers.into_iter().filter_map(|writer| writer.repeat(Arc::clone(&task))).collect();
         reserved.fill(task, spec.mounts, writers);
@@ -225,9 +224,4 @@ impl Driver for MockDriver {
         });
         Ok(started.collect())
     }
-}
-
-fn now() -> Timestamp {
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Timestamp(Nanos::from(since_epoch).0)
 }

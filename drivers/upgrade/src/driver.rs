@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::OnceLock;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime};
 
 use async_trait::async_trait;
 use orch_driver::{
     Capabilities, Driver, Error, ExitStatus, Fingerprint, FsIsolation, TaskHandle, TaskId, TaskSpec, TaskStats,
 };
-use orch_model::{AllocId, Nanos, Timestamp};
+use orch_model::{AllocId, Nanos};
 use parking_lot::Mutex;
 use semver::Version;
 use tokio::sync::watch;
@@ -219,7 +219,7 @@ impl Driver for UpgradeDriver {
 
     async fn start(&self, spec: TaskSpec) -> Result<TaskHandle, Error> {
         self.install(signed_upgrade(&spec.config, &self.config.public_keys)?, &spec).await?;
-        let started_at = Timestamp(Nanos::from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()).0);
+        let started_at = SystemTime::now().into();
         let handle = TaskHandle { id: spec.id, driver: NAME.to_owned(), started_at, state: vec![], warnings: vec![] };
         self.recover(&handle).await.map(|()| handle)
     }

@@ -2,11 +2,10 @@ use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use orch_driver::log_times::{LoggedStream, TimeWriter};
 use orch_host::logs::{self, LogDir, Stream};
-use orch_model::Timestamp;
 
 use crate::spec::LogSpec;
 
@@ -106,15 +105,10 @@ impl LogFile {
 
     /// Dates the bytes that are written next.
     pub(super) fn mark_time(&mut self) {
-        if let (Some(open), Ok(now)) = (&self.open, SystemTime::now().duration_since(UNIX_EPOCH)) {
+        if let Some(open) = &self.open {
             let LogSpec { dir, task, max_files, .. } = &*self.spec;
             let target = LoggedStream { logs: dir, task, stream: self.stream, max_files: *max_files };
-            self.times.mark(
-                target,
-                self.index,
-                open.offset,
-                Timestamp(i64::try_from(now.as_nanos()).unwrap_or(i64::MAX)),
-            );
+            self.times.mark(target, self.index, open.offset, SystemTime::now().into());
         }
     }
 
