@@ -176,12 +176,6 @@ pub(crate) fn dir_removed(took: Duration) {
     histogram!(DIR_REMOVED).record(took);
 }
 
-/// Converts a measured value. Precision is lost beyond 2⁵³, which doesn't matter in measurements.
-#[expect(clippy::cast_precision_loss, reason = "measurements are approximate")]
-pub(crate) const fn float(number: u64) -> f64 {
-    number as f64
-}
-
 #[expect(clippy::cast_precision_loss, reason = "counts are far below 2^53")]
 const fn count(number: usize) -> f64 {
     number as f64

@@ -6,11 +6,9 @@ use metrics::Unit;
 use orch_api::HostStats;
 use orch_model::NodeId;
 use orch_model::node::NodeDescription;
-use orch_model::units::Usage;
+use orch_model::units::{Usage, float};
 use orch_telemetry::{Labels, Readings};
 use parking_lot::Mutex;
-
-use crate::metrics::float;
 
 /// Labels of every gauge of this file.
 const LABELS: [&str; 5] = ["node_id", "datacenter", "node_class", "node_pool", "node_status"];

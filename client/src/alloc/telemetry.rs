@@ -10,13 +10,13 @@ use orch_api::stats::ResourceUsage;
 use orch_driver::TaskStats;
 use orch_model::Allocation;
 use orch_model::job::Task;
+use orch_model::units::float;
 use orch_telemetry::{Labels, Readings};
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::debug;
 
 use crate::alloc::registry::Registry;
 use crate::alloc::usage::{TaskMeter, TaskUsage};
-use crate::metrics::float;
 use crate::node_metrics::NodeMetrics;
 
 /// Number of metrics per task.

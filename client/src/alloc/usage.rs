@@ -7,13 +7,13 @@ use orch_api::AllocResourceUsage;
 use orch_api::stats::{CpuStats, IoStats, MemoryStats, ResourceUsage, TaskResourceUsage};
 use orch_driver::{TaskId, TaskStats};
 use orch_failure::ErrorChain;
+use orch_model::units::float;
 use orch_model::{AllocId, Timestamp};
 use parking_lot::Mutex;
 
 use crate::alloc::registry::{AllocView, Registry};
 use crate::alloc::runner::{RunningTask, TaskRequestError};
 use crate::context::Context;
-use crate::metrics::float;
 use crate::node::host_stats::core_capacity;
 
 /// Memory statistics that drivers measure, for the API's list of them.

@@ -9,6 +9,7 @@ use nix::sys::statvfs::statvfs;
 use orch_client_rules::succession::has_heir;
 use orch_model::allocation::{AllocUpdate, ClientStatus, StopReason};
 use orch_model::job::JobType;
+use orch_model::units::float;
 use orch_model::{AllocId, Timestamp};
 use tokio::sync::Semaphore;
 use tokio::task::{JoinError, JoinSet};
@@ -18,7 +19,7 @@ use tracing::{error, info, warn};
 use super::{AllocEntry, CollectOutcome, EventLoop};
 use crate::alloc::job_type;
 use crate::config::GcConfig;
-use crate::metrics::{self, float};
+use crate::metrics;
 use crate::node::gc::{self, DiskFill, EndedAlloc, GcReason};
 
 /// Minimum time between two runs that new allocations trigger.

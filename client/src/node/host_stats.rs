@@ -9,6 +9,7 @@ use std::time::Duration;
 use orch_api::HostStats;
 use orch_api::stats::{HostCpuStats, HostDiskStats, HostMemoryStats};
 use orch_model::node::NodeDescription;
+use orch_model::units::float;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -16,7 +17,6 @@ use tokio::time::{MissedTickBehavior, interval};
 use tracing::error;
 
 use crate::clock::Clock;
-use crate::metrics::float;
 use crate::node::fingerprint::machine::{Filesystem, filesystem, memory};
 use crate::node_metrics::NodeMetrics;
 
