@@ -1,39 +1,6 @@
 //! Names and numbers of signals.
 
-/// The standard signals by number.
-const NAMED: [(&str, i32); 31] = [
-    ("SIGHUP", libc::SIGHUP),
-    ("SIGINT", libc::SIGINT),
-    ("SIGQUIT", libc::SIGQUIT),
-    ("SIGILL", libc::SIGILL),
-    ("SIGTRAP", libc::SIGTRAP),
-    ("SIGABRT", libc::SIGABRT),
-    ("SIGBUS", libc::SIGBUS),
-    ("SIGFPE", libc::SIGFPE),
-    ("SIGKILL", libc::SIGKILL),
-    ("SIGUSR1", libc::SIGUSR1),
-    ("SIGSEGV", libc::SIGSEGV),
-    ("SIGUSR2", libc::SIGUSR2),
-    ("SIGPIPE", libc::SIGPIPE),
-    ("SIGALRM", libc::SIGALRM),
-    ("SIGTERM", libc::SIGTERM),
-    ("SIGSTKFLT", libc::SIGSTKFLT),
-    ("SIGCHLD", libc::SIGCHLD),
-    ("SIGCONT", libc::SIGCONT),
-    ("SIGSTOP", libc::SIGSTOP),
-    ("SIGTSTP", libc::SIGTSTP),
-    ("SIGTTIN", libc::SIGTTIN),
-    ("SIGTTOU", libc::SIGTTOU),
-    ("SIGURG", libc::SIGURG),
-    ("SIGXCPU", libc::SIGXCPU),
-    ("SIGXFSZ", libc::SIGXFSZ),
-    ("SIGVTALRM", libc::SIGVTALRM),
-    ("SIGPROF", libc::SIGPROF),
-    ("SIGWINCH", libc::SIGWINCH),
-    ("SIGIO", libc::SIGIO),
-    ("SIGPWR", libc::SIGPWR),
-    ("SIGSYS", libc::SIGSYS),
-];
+use nix::sys::signal::Signal;
 
 /// Alternative names, accepted but never returned.
 const ALIASES: [(&str, i32); 3] = [("SIGIOT", libc::SIGABRT), ("SIGPOLL", libc::SIGIO), ("SIGCLD", libc::SIGCHLD)];
@@ -45,7 +12,10 @@ pub fn number(name: &str) -> Option<i32> {
     }
     let upper = name.to_ascii_uppercase();
     let full = if upper.starts_with("SIG") { upper } else { format!("SIG{upper}") };
-    if let Some((_, number)) = NAMED.iter().chain(&ALIASES).find(|(known, _)| *known == full) {
+    if let Ok(signal) = full.parse::<Signal>() {
+        return Some(signal as i32);
+    }
+    if let Some((_, number)) = ALIASES.iter().find(|(known, _)| *known == full) {
         return Some(*number);
     }
     let number = if let Some(rest) = full.strip_prefix("SIGRTMIN") {
@@ -66,8 +36,8 @@ fn offset(rest: &str, sign: char) -> Option<i32> {
 
 /// The name of signal `number`; `None` if there is no such signal.
 pub fn name(number: i32) -> Option<String> {
-    if let Some((name, _)) = NAMED.iter().find(|(_, known)| *known == number) {
-        return Some((*name).to_owned());
+    if let Ok(signal) = Signal::try_from(number) {
+        return Some(signal.as_str().to_owned());
     }
     let (first, last) = (libc::SIGRTMIN(), libc::SIGRTMAX());
     match number {
@@ -80,7 +50,7 @@ pub fn name(number: i32) -> Option<String> {
 
 /// The sorted names for the node attribute `os.signals`.
 pub fn advertised() -> Vec<&'static str> {
-    let mut names: Vec<&str> = NAMED.iter().map(|(name, _)| *name).collect();
+    let mut names: Vec<&str> = Signal::iterator().map(Signal::as_str).collect();
     names.sort_unstable();
     names
 }
@@ -103,6 +73,7 @@ mod tests {
         for spelling in ["SIGTERM", "term", "Term", "15"] {
             assert_eq!(number(spelling), Some(libc::SIGTERM), "{spelling}");
         }
+        assert_eq!(number("iot"), Some(libc::SIGABRT));
         assert_eq!(number("SIGRTMAX-1"), Some(libc::SIGRTMAX() - 1));
         for wrong in ["", "SIG", "SIGNONE", "0", "-9", "99", "SIGRTMIN+99", "SIGRTMIN3", "SIGRTMAX+1"] {
             assert_eq!(number(wrong), None, "{wrong}");
