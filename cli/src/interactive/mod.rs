@@ -40,7 +40,7 @@ pub(crate) struct InteractiveArgs {
 
 /// The options of one session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct ExecSession {
+pub(crate) struct SessionOptions {
     input: bool,
     /// Whether the command gets a terminal of its own.
     pub(crate) tty: bool,
@@ -49,11 +49,11 @@ pub(crate) struct ExecSession {
 
 impl InteractiveArgs {
     /// The options of the session. Fails if the flags contradict each other.
-    pub(crate) fn session(&self) -> anyhow::Result<ExecSession> {
+    pub(crate) fn session(&self) -> anyhow::Result<SessionOptions> {
         self.session_at(io::stdin().is_terminal() && io::stdout().is_terminal())
     }
 
-    fn session_at(&self, at_terminal: bool) -> anyhow::Result<ExecSession> {
+    fn session_at(&self, at_terminal: bool) -> anyhow::Result<SessionOptions> {
         let input = self.input || self.both;
         let tty = if self.both { true } else { self.terminal.unwrap_or(at_terminal && input) };
         if tty && !input {
@@ -64,11 +64,11 @@ impl InteractiveArgs {
             [one] => Some(*one),
             _ => bail!("-e must be one ASCII character or none, not {:?}", self.escape),
         };
-        Ok(ExecSession { input, tty, escape: escape.filter(|_| tty) })
+        Ok(SessionOptions { input, tty, escape: escape.filter(|_| tty) })
     }
 }
 
-impl ExecSession {
+impl SessionOptions {
     /// Forwards input and output until the command ends. Returns its exit code.
     pub(crate) async fn run(self, exec: Exec) -> CommandResult {
         let raw = if self.tty && io::stdin().is_terminal() { Some(RawMode::enter()?) } else { None };
@@ -193,7 +193,7 @@ mod tests {
     fn a_terminal_is_allocated_if_the_user_has_one_and_never_without_input() {
         let session = |flags: &[&str], at_terminal| {
             let line = Line::parse_from([&["exec"], flags].concat());
-            line.args.session_at(at_terminal).map(|ExecSession { input, tty, escape }| (input, tty, escape))
+            line.args.session_at(at_terminal).map(|SessionOptions { input, tty, escape }| (input, tty, escape))
         };
         assert_eq!(session(&[], true).unwrap(), (true, true, Some(b'~')));
         assert_eq!(session(&[], false).unwrap(), (true, false, None));

@@ -9,7 +9,7 @@ use nix::errno::Errno;
 use parking_lot::Mutex;
 
 /// The kernel answers at once for a dead mount. A FUSE program that still runs may never answer.
-const PATIENCE: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Probes each mount on a thread of its own, which nothing else waits for.
 #[derive(Debug, Default)]
@@ -44,6 +44,6 @@ impl FuseProbe {
         if asking.is_err() {
             self.unanswered.lock().remove(path);
         }
-        matches!(tokio::time::timeout(PATIENCE, answer).await, Ok(Ok(true)))
+        matches!(tokio::time::timeout(PROBE_TIMEOUT, answer).await, Ok(Ok(true)))
     }
 }

@@ -67,7 +67,7 @@ fn http_network() -> Value {
 }
 
 /// The expected result of validation.
-enum Verdict {
+enum ExpectedOutcome {
     Accepted,
     /// An error contains this text.
     Refused(&'static str),
@@ -75,9 +75,9 @@ enum Verdict {
     Warned(&'static str),
 }
 
-use Verdict::{Accepted, Refused, Warned};
+use ExpectedOutcome::{Accepted, Refused, Warned};
 
-fn judge(cases: Vec<(&str, Value, Verdict)>) {
+fn judge(cases: Vec<(&str, Value, ExpectedOutcome)>) {
     for (case, value, verdict) in cases {
         let report = rules(&canonical(value), None, &ctx());
         let all = format!("{report}");

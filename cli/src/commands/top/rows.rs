@@ -15,7 +15,7 @@ use crate::output::{ago, mebibytes, short_id};
 pub(super) const MAX_ROWS: u32 = 500;
 
 /// Time that a list waits for its usage. A server answers late while it waits for a node that is cut off.
-const USAGE_PATIENCE: Duration = Duration::from_millis(500);
+const USAGE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The position of the columns of CPU and memory in each list.
 const USAGE_COLUMN: usize = 4;
@@ -128,7 +128,7 @@ impl View {
                 Self::Nodes => client.usage_of_nodes(options).await,
             }
         };
-        let usage = tokio::time::timeout(USAGE_PATIENCE, read).await.ok().and_then(Result::ok).unwrap_or_default();
+        let usage = tokio::time::timeout(USAGE_TIMEOUT, read).await.ok().and_then(Result::ok).unwrap_or_default();
         let usage: HashMap<_, _> = usage.iter().map(|used| ((&used.namespace, &used.id), used)).collect();
         for row in rows {
             let cells = match usage.get(&(&row.namespace, &row.id)) {

@@ -17,7 +17,7 @@ use crate::group::POLICY_ID;
 pub(super) const HINT_AFTER: Nanos = Nanos::from_secs(60);
 
 /// Reservations up to so many MHz or MiB are never called oversized: there is little to gain.
-const SMALL: u32 = 100;
+const SMALL_RESERVATION: u32 = 100;
 
 /// Headroom that is added to the measured usage.
 const HEADROOM_PERCENT: u32 = 15;
@@ -55,7 +55,7 @@ pub struct Assessment<'s> {
 }
 
 /// What to do with the stored recommendation.
-enum Verdict {
+enum RecommendationAction {
     Keep,
     Withdraw,
     Recommend { value: u32, reason: String },
@@ -75,7 +75,7 @@ impl Assessment<'_> {
             Resource::Memory => (self.usage.max().max(self.peak.unwrap_or_default()), ""),
         };
         let is_known = self.observed >= HINT_AFTER && self.silent_nodes == 0;
-        let is_oversized = reserved > SMALL && used <= reserved / 10 && value < reserved / 2;
+        let is_oversized = reserved > SMALL_RESERVATION && used <= reserved / 10 && value < reserved / 2;
         let period = rounded(self.observed);
         (is_known && is_oversized)
             .then(|| format!("has used at most {used} of {reserved} {unit} for {share}{period}{advice}"))
@@ -90,11 +90,11 @@ impl Assessment<'_> {
     pub fn change(&self, seed: &mut Seed) -> Option<ChangeRecommendations> {
         let (job, policy) = (self.job.key(), self.resource.policy_of(self.task)?);
         let (value, reason) = match self.judge()?.0 {
-            Verdict::Keep => return None,
-            Verdict::Withdraw => {
+            RecommendationAction::Keep => return None,
+            RecommendationAction::Withdraw => {
                 return Some(ChangeRecommendations::Withdraw { job, id: self.stored?.recommendation.id.clone() });
             }
-            Verdict::Recommend { value, reason } => (value, reason),
+            RecommendationAction::Recommend { value, reason } => (value, reason),
         };
         let meta = [(POLICY_ID, policy.id_in_task(&job, self.group, &self.task.name)), ("reason", reason)];
         Some(ChangeRecommendations::Put(Box::new(Recommendation {
@@ -136,23 +136,26 @@ impl Assessment<'_> {
         self.oom_kill.filter(|kill| kill.limit_mb >= self.memory_limit)
     }
 
-    fn judge(&self) -> Option<(Verdict, String)> {
+    fn judge(&self) -> Option<(RecommendationAction, String)> {
         let scaling = self.resource.policy_of(self.task).filter(|_| self.has_policy())?;
         if self.stored.is_some_and(|row| !row.recommendation.automatic) {
-            return Some((Verdict::Keep, "Yields to a recommendation that was submitted through the API".to_owned()));
+            return Some((
+                RecommendationAction::Keep,
+                "Yields to a recommendation that was submitted through the API".to_owned(),
+            ));
         }
         Some(match SizingPolicy::parse(scaling, self.resource) {
             Ok(policy) => self.follow(&policy),
-            Err(error) => (Verdict::Withdraw, format!("Is left to a separate autoscaler: {error}")),
+            Err(error) => (RecommendationAction::Withdraw, format!("Is left to a separate autoscaler: {error}")),
         })
     }
 
-    fn follow(&self, policy: &SizingPolicy) -> (Verdict, String) {
+    fn follow(&self, policy: &SizingPolicy) -> (RecommendationAction, String) {
         let (value, mut reason) = self.wanted(policy);
         reason.extend(self.shortfall(value).map(|shortfall| format!("; {shortfall}")));
         let is_allowed = |amount: u32| amount == value || (policy.min..=policy.max).contains(&amount);
         let stored = self.stored.filter(|row| is_allowed(row.recommendation.value));
-        let keep = if stored.is_some() { Verdict::Keep } else { Verdict::Withdraw };
+        let keep = if stored.is_some() { RecommendationAction::Keep } else { RecommendationAction::Withdraw };
         if let Some(obstacle) = self.lacking_data(policy, value) {
             return (keep, obstacle);
         }
@@ -162,7 +165,7 @@ impl Assessment<'_> {
         if value == self.reserved
             || (is_allowed(self.reserved) && !is_killed && is_near(value, self.reserved, tolerance))
         {
-            return (Verdict::Withdraw, format!("Keeps {} {unit}: {reason}", self.reserved));
+            return (RecommendationAction::Withdraw, format!("Keeps {} {unit}: {reason}", self.reserved));
         }
         if let Some(RecommendationRow { recommendation: old, is_dismissed }) = stored {
             let pause = old.submit_time.plus(policy.cooldown).since(self.now);
@@ -177,7 +180,7 @@ impl Assessment<'_> {
             }
         }
         let decision = format!("Recommends {value} {unit}: {reason}");
-        (Verdict::Recommend { value, reason }, decision)
+        (RecommendationAction::Recommend { value, reason }, decision)
     }
 
     /// Why no node could run the task with `value`. The value is not capped: less would not be enough.
