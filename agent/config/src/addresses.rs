@@ -35,8 +35,8 @@ pub(crate) fn addresses(merged: &mut MergedSettings, host: &Host, dev: bool) -> 
     }
     // A Consul agent does not start if its port is taken.
     let dns_port = Some(DEFAULT_DNS_PORT).filter(|_| !merged.has_block("consul"));
-    let dns = of_this_machine(merged, ("ports.dns", "addresses.dns"), dns_port, bind);
-    let consul = of_this_machine(merged, ("ports.consul", "addresses.consul"), None, bind);
+    let dns = local_service_addresses(merged, ("ports.dns", "addresses.dns"), dns_port, bind);
+    let consul = local_service_addresses(merged, ("ports.consul", "addresses.consul"), None, bind);
     let rpc = SocketAddr::new(ip_setting(merged, "addresses.rpc").unwrap_or(bind), rpc_port);
     let http_advertise = advertise(merged, "advertise.http", http[0], host);
     let rpc_advertise = advertise(merged, "advertise.rpc", rpc, host);
@@ -44,7 +44,7 @@ pub(crate) fn addresses(merged: &mut MergedSettings, host: &Host, dev: bool) -> 
 }
 
 /// Addresses of a service for programs on this machine: loopback unless others are configured, and none with port -1.
-fn of_this_machine(
+fn local_service_addresses(
     merged: &mut MergedSettings,
     (port, addresses): (&str, &str),
     default: Option<u16>,

@@ -175,8 +175,8 @@ fn call<'i>(
         ("GetPublicIP", [], None) => return Ok(first_ip(&reachable(interfaces, false))),
         ("GetPrivateIPs", [], None) => return join("address", " ", &reachable(interfaces, true)),
         ("GetPublicIPs", [], None) => return join("address", " ", &reachable(interfaces, false)),
-        ("GetInterfaceIP", [name], None) => return Ok(first_ip(&of_interface(interfaces, name)?)),
-        ("GetInterfaceIPs", [name], None) => return join("address", " ", &of_interface(interfaces, name)?),
+        ("GetInterfaceIP", [name], None) => return Ok(first_ip(&interface_addresses(interfaces, name)?)),
+        ("GetInterfaceIPs", [name], None) => return join("address", " ", &interface_addresses(interfaces, name)?),
         ("include", [selector, wanted], Some(PipelineValue::Addresses(found))) => {
             filter(found, selector, wanted, true)?
         }
@@ -230,7 +230,7 @@ fn reachable(interfaces: &[Interface], private: bool) -> Vec<InterfaceAddress<'_
 }
 
 /// The addresses of the interface `name`, or else of all interfaces that match it as a regular expression.
-fn of_interface<'i>(interfaces: &'i [Interface], name: &str) -> Result<Vec<InterfaceAddress<'i>>, String> {
+fn interface_addresses<'i>(interfaces: &'i [Interface], name: &str) -> Result<Vec<InterfaceAddress<'i>>, String> {
     let pattern = regex(name)?;
     let exact = interfaces.iter().any(|interface| interface.name == name);
     let mut found = all_addresses(interfaces);

@@ -4,7 +4,7 @@
 const EXAMPLES: &str = include_str!("examples.txt");
 
 /// The examples of a command such as `orch job run`.
-pub(super) fn of(command: &str) -> impl Iterator<Item = &'static str> {
+pub(super) fn for_command(command: &str) -> impl Iterator<Item = &'static str> {
     let is_rest = |rest: &str| rest.is_empty() || rest.starts_with(' ');
     EXAMPLES.lines().filter(move |line| line.strip_prefix(command).is_some_and(is_rest))
 }
@@ -25,7 +25,7 @@ mod tests {
         let mut commands = vec![&root];
         while let Some(command) = commands.pop() {
             let name = command.get_bin_name().unwrap();
-            assert!(of(name).next().is_some(), "examples.txt has no line for {name}");
+            assert!(for_command(name).next().is_some(), "examples.txt has no line for {name}");
             commands.extend(command.get_subcommands().filter(|command| !command.is_hide_set()));
         }
     }

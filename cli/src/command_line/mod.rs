@@ -54,7 +54,7 @@ fn command_tree(args: &[OsString]) -> Command {
             }
             if is_named(subcommand.get_name()) || subcommand.get_all_aliases().any(is_named) {
                 let name = format!("{name} {}", subcommand.get_name());
-                let lines: String = examples::of(&name).take(2).flat_map(|line| ["\n  ", line]).collect();
+                let lines: String = examples::for_command(&name).take(2).flat_map(|line| ["\n  ", line]).collect();
                 if !lines.is_empty() {
                     *subcommand = std::mem::take(subcommand).after_help(format!("Example:{lines}"));
                 }

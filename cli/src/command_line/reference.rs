@@ -85,7 +85,7 @@ fn write_command(page: &mut String, heading: &str, command: &Command) {
     }
     let usage = with_single_dashes(&command.clone().render_usage().to_string());
     writeln!(page, "\n    {}", usage.trim_start_matches("Usage: ")).unwrap();
-    for example in examples::of(name).filter(|example| *example != name) {
+    for example in examples::for_command(name).filter(|example| *example != name) {
         writeln!(page, "    {example}").unwrap();
     }
     write_arguments(page, command.get_arguments().filter(|it| !it.is_global_set() && it.get_id() != "help"));

@@ -97,8 +97,8 @@ pub(crate) async fn run(context: &Context, command: ScalingCommand) -> CommandRe
                 [&*size.group, &size.task, size.resource.policy_type()] == [of("Group"), of("Task"), &policy.r#type]
             };
             terminal::out(match of("Task") {
-                "" => autoscaling::of_job(context, of("Namespace"), of("Job"), Some(of("Group"))).await,
-                _ => sizes::of_job(&context.in_namespace(of("Namespace")), of("Job"), &is_own).await,
+                "" => autoscaling::render_job(context, of("Namespace"), of("Job"), Some(of("Group"))).await,
+                _ => sizes::render_job(&context.in_namespace(of("Namespace")), of("Job"), &is_own).await,
             });
             terminal::out(format!("\n{}\n{}\n", context.style.bold("Policy"), to_json(&policy.policy)?));
         }

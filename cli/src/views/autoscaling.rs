@@ -8,7 +8,7 @@ use crate::output::{Pairs, Style, Table};
 /// The state of the groups of a job, or only of the group `only`.
 ///
 /// Empty if the servers cannot tell, because they are older, have no leader, or the token may not read it.
-pub(crate) async fn of_job(context: &Context, namespace: &str, job: &str, only: Option<&str>) -> String {
+pub(crate) async fn render_job(context: &Context, namespace: &str, job: &str, only: Option<&str>) -> String {
     let groups = context.in_namespace(namespace).client.job_autoscaling(job).await.unwrap_or_default();
     let shown = groups.iter().filter(|status| only.is_none_or(|group| group == status.group));
     shown.map(|status| render(status, context.style)).collect()

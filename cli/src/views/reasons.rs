@@ -23,8 +23,8 @@ pub(crate) fn next_step(command: &str) -> String {
 }
 
 /// The reasons of a job, by group.
-pub(crate) fn of_job(reasons: &JobReasons, verbose: Verbose, style: Style) -> String {
-    let groups: String = reasons.groups.iter().map(|group| of_group(group, verbose, style)).collect();
+pub(crate) fn render_job(reasons: &JobReasons, verbose: Verbose, style: Style) -> String {
+    let groups: String = reasons.groups.iter().map(|group| render_group(group, verbose, style)).collect();
     format!("{}\n{}{groups}", sentence(&reasons.summary), next_step(&reasons.summary.command))
 }
 
@@ -43,7 +43,7 @@ pub(crate) fn dependencies(reasons: &JobReasons, style: Style) -> String {
     if table.is_empty() { String::new() } else { format!("\n{}\n{}", style.bold("Dependencies"), table.render(style)) }
 }
 
-fn of_group(group: &GroupReasons, verbose: Verbose, style: Style) -> String {
+fn render_group(group: &GroupReasons, verbose: Verbose, style: Style) -> String {
     let GroupReasons { name, desired, running, reasons, excluded, near_misses, placement, .. } = group;
     let title = style.bold(&format!("Group \"{name}\": {running} of {desired} running"));
     let mut text = format!("\n{title}\n{}{}", list(reasons), excluded_nodes(excluded, style));
@@ -57,7 +57,7 @@ fn of_group(group: &GroupReasons, verbose: Verbose, style: Style) -> String {
 }
 
 /// The reasons of an allocation.
-pub(crate) fn of_alloc(reasons: &AllocReasons, verbose: Verbose, style: Style) -> String {
+pub(crate) fn render_alloc(reasons: &AllocReasons, verbose: Verbose, style: Style) -> String {
     let AllocReasons { summary, reasons, excluded, placement, cause: _ } = reasons;
     let next = next_step(&summary.command);
     let scores = scores(placement.as_ref().filter(|_| verbose.on), style);
@@ -102,7 +102,7 @@ mod tests {
             near_misses: vec![NearMiss { change: "with 120 MiB less memory".into(), nodes: 3 }],
             ..GroupReasons::default()
         };
-        let shown = of_job(
+        let shown = render_job(
             &JobReasons { summary: reason, groups: vec![group], ..Default::default() },
             Verbose { on: false },
             Style::Plain,
@@ -120,9 +120,9 @@ mod tests {
         let placement = AllocMetric { score_meta_data: vec![Default::default()], ..AllocMetric::default() };
         let group = GroupReasons { placement: Some(placement), ..GroupReasons::default() };
         for on in [false, true] {
-            assert_eq!(of_group(&group, Verbose { on }, Style::Plain).contains("final score"), on);
+            assert_eq!(render_group(&group, Verbose { on }, Style::Plain).contains("final score"), on);
             let alloc = AllocReasons { placement: group.placement.clone(), ..AllocReasons::default() };
-            assert_eq!(of_alloc(&alloc, Verbose { on }, Style::Plain).contains("final score"), on);
+            assert_eq!(render_alloc(&alloc, Verbose { on }, Style::Plain).contains("final score"), on);
         }
     }
 }

@@ -16,7 +16,7 @@ pub(crate) async fn hints(context: &Context, job: &str) -> String {
 }
 
 /// The measured usage of a job's tasks, and the decisions of their policies.
-pub(crate) async fn of_job(context: &Context, job: &str, is_shown: &dyn Fn(&TaskSize) -> bool) -> String {
+pub(crate) async fn render_job(context: &Context, job: &str, is_shown: &dyn Fn(&TaskSize) -> bool) -> String {
     let mut sizes = context.client.job_sizes(job).await.unwrap_or_default();
     sizes.retain(|size| is_shown(size) && !(size.stats.is_empty() && size.decision.is_empty() && size.hint.is_empty()));
     if sizes.is_empty() {

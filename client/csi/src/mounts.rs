@@ -285,7 +285,7 @@ impl Mounts {
         let request = m::NodeStageRequest {
             volume_id: record.external_id.clone(),
             publish_context: order.attachment.publish_context.clone(),
-            staging_target_path: plugin.inside(staging),
+            staging_target_path: plugin.path_in_task(staging),
             volume_capability: Some(capability(order)),
             secrets: order.secrets.values.reveal().clone(),
             volume_context: order.volume.context.clone(),
@@ -309,7 +309,7 @@ impl Mounts {
             volume_id: record.external_id.clone(),
             publish_context: order.attachment.publish_context.clone(),
             staging_target_path: staging_inside(plugin, record),
-            target_path: plugin.inside(&relative),
+            target_path: plugin.path_in_task(&relative),
             volume_capability: Some(capability(order)),
             readonly: !target.usage.writes,
             secrets: order.secrets.values.reveal().clone(),
@@ -377,7 +377,7 @@ impl Mounts {
         match self.provider(&record.plugin_id)? {
             Provider::Task(plugin) => {
                 let request =
-                    m::UnmountRequest { volume_id: record.external_id.clone(), path: plugin.inside(relative) };
+                    m::UnmountRequest { volume_id: record.external_id.clone(), path: plugin.path_in_task(relative) };
                 unless_missing(plugin.socket.call_for_step::<Empty>(method, &record.external_id, request).await)?;
             }
             Provider::BuiltIn(_) => shares::unmount(&path).await?,
@@ -427,7 +427,7 @@ async fn expand(
     }
     let request = m::NodeExpandRequest {
         volume_id: record.external_id.clone(),
-        volume_path: plugin.inside(&target.path(&record.key)),
+        volume_path: plugin.path_in_task(&target.path(&record.key)),
         capacity_range: CapacityRange::of(volume),
         staging_target_path: staging_inside(plugin, record),
         volume_capability: Some(VolumeCapability::of(target.usage.capability, volume, secrets)),
@@ -446,7 +446,7 @@ fn capability(order: &MountOrder) -> VolumeCapability {
 }
 
 fn staging_inside(plugin: &Plugin, record: &MountRecord) -> String {
-    record.staging.as_deref().map(|staging| plugin.inside(staging)).unwrap_or_default()
+    record.staging.as_deref().map(|staging| plugin.path_in_task(staging)).unwrap_or_default()
 }
 
 fn create_dir(path: &Path) -> Result<(), CsiFailure> {

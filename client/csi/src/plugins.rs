@@ -56,7 +56,7 @@ pub(crate) struct Plugin {
 
 impl Plugin {
     /// A path below the plugin's volumes, as its task sees it.
-    pub(crate) fn inside(&self, relative: &Path) -> String {
+    pub(crate) fn path_in_task(&self, relative: &Path) -> String {
         self.task.volumes_inside.as_ref().unwrap_or(&self.volumes).join(relative).to_string_lossy().into_owned()
     }
 }

@@ -72,7 +72,7 @@ impl ServiceName {
 }
 
 /// The records of a service, in random order.
-pub(crate) fn of_service(
+pub(crate) fn service_answer(
     kind: RecordType,
     wanted: &ServiceName,
     instances: &[ServiceRegistration],
@@ -127,7 +127,7 @@ fn is_asked(kind: RecordType, address: IpAddr) -> bool {
 }
 
 /// The record of a name that stands for one address.
-pub(crate) fn of_address_only(kind: RecordType, address: IpAddr) -> Answer {
+pub(crate) fn address_answer(kind: RecordType, address: IpAddr) -> Answer {
     Answer { exists: true, records: is_asked(kind, address).then_some(Data::Address(address)).into_iter().collect() }
 }
 
@@ -150,7 +150,7 @@ mod tests {
     }
 
     fn ask(kind: RecordType, instances: &[ServiceRegistration]) -> Answer {
-        of_service(kind, &ServiceName::default(), instances, "default")
+        service_answer(kind, &ServiceName::default(), instances, "default")
     }
 
     #[test]
@@ -179,7 +179,7 @@ mod tests {
         for (tag, datacenter, exists) in [("v2", "dc1", true), ("v3", "dc1", false), ("v2", "dc2", false)] {
             let wanted =
                 ServiceName { tag: Some(tag.into()), datacenter: Some(datacenter.into()), ..Default::default() };
-            assert_eq!(of_service(RecordType::A, &wanted, &all, "default").exists, exists, "{tag} {datacenter}");
+            assert_eq!(service_answer(RecordType::A, &wanted, &all, "default").exists, exists, "{tag} {datacenter}");
         }
     }
 
@@ -191,7 +191,7 @@ mod tests {
         });
         let wanted = ServiceName { namespace: Some("prod".into()), ..ServiceName::default() };
         for (instances, last) in [(&all[..1], 1), (&all[..], 2)] {
-            let found = of_service(RecordType::A, &wanted, instances, "default");
+            let found = service_answer(RecordType::A, &wanted, instances, "default");
             assert_eq!(found.records, [Data::Address([10, 0, 0, last].into())]);
         }
     }

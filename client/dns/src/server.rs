@@ -14,7 +14,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use super::answer::{Answer, Data, of_address_only, of_service};
+use super::answer::{Answer, Data, address_answer, service_answer};
 use super::names::{ServiceName, Subject, parse};
 use super::response::respond;
 use super::upstream::{AS_HOST, PAST_RESOLVED, Upstream};
@@ -208,7 +208,7 @@ impl Shared {
                 None => return Step::Wait(request),
             },
             Subject::Node(_) => return Step::Wait(request),
-            Subject::Address(address) => of_address_only(query.query_type(), *address),
+            Subject::Address(address) => address_answer(query.query_type(), *address),
             Subject::Zone => {
                 let is_asked = [RecordType::SOA, RecordType::ANY].contains(&query.query_type());
                 Answer { exists: true, records: is_asked.then_some(Data::Authority).into_iter().collect() }
@@ -235,7 +235,7 @@ impl Shared {
                 None => Err(Unavailable),
             },
             Subject::Node(name) => self.sources.nodes.node_address(&name).await.map(|address| match address {
-                Some(address) => of_address_only(query.query_type(), address),
+                Some(address) => address_answer(query.query_type(), address),
                 None => Answer::default(),
             }),
             Subject::Address(_) | Subject::Zone | Subject::Branch | Subject::Nothing => Ok(Answer::default()),
@@ -249,7 +249,7 @@ impl Shared {
 
     fn service(&self, query: &Query, wanted: &ServiceName, instances: &Instances, asker: IpAddr) -> Answer {
         let namespace = self.sources.nodes.namespace_of(asker);
-        of_service(query.query_type(), wanted, instances, namespace.as_deref().unwrap_or(HOST_NAMESPACE))
+        service_answer(query.query_type(), wanted, instances, namespace.as_deref().unwrap_or(HOST_NAMESPACE))
     }
 
     /// The instances of a service that was not asked for lately.

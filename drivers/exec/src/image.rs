@@ -71,7 +71,7 @@ pub(crate) fn layers(named: &str, task_dir: &Path, image_dirs: &[PathBuf]) -> Re
 }
 
 /// Files of the host that a task with an image sees, unless it has its own.
-pub(crate) fn of_host(dirs: &TaskDirs) -> Vec<HostPath> {
+pub(crate) fn host_files(dirs: &TaskDirs) -> Vec<HostPath> {
     let is_own = |path: &Path| dirs.task.join(path.strip_prefix("/").unwrap_or(path)).is_file();
     let there = OF_HOST.into_iter().map(PathBuf::from).filter(|path| path.is_file() && !is_own(path));
     there.map(|path| HostPath { source: path.clone(), target: path, is_dir: false }).collect()

@@ -78,11 +78,11 @@ pub(crate) fn find(
     let host = if image.is_some() { Ok(Vec::new()) } else { mounts::list() };
     let host = host.map_err(|error| Error::failed("reading the host's mounts", error))?;
     let host: Vec<_> = host.into_iter().map(|mount| mount.target).collect();
-    among(&host, uppers, dirs, hidden(dirs, image, mounted))
+    find_with_host_mounts(&host, uppers, dirs, hidden(dirs, image, mounted))
 }
 
 /// Like [`find`], with the mount points of the host.
-fn among(
+fn find_with_host_mounts(
     host: &[PathBuf],
     uppers: &[UpperLayer],
     dirs: &TaskDirs,
@@ -248,7 +248,7 @@ mod tests {
         let dirs = TaskDirs { task: task.clone(), ..TaskDirs::default() };
         let upper =
             UpperLayer { target: "/etc".into(), dir: root.path().join("upper"), lower: host.clone(), root: "/".into() };
-        let found = among(&mounts, &[upper], &dirs, BTreeSet::new()).unwrap();
+        let found = find_with_host_mounts(&mounts, &[upper], &dirs, BTreeSet::new()).unwrap();
         let link = OverlayLink { upper: 0, inside: "hosts".into(), content: "/private/etc/hosts".into() };
         assert_eq!(found.links, [link]);
         let of = |source: PathBuf, target: &str, is_dir| HostPath { source, target: target.into(), is_dir };

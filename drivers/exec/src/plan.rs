@@ -50,12 +50,12 @@ pub(crate) fn make(mut spec: TaskSpec, node: &Config) -> Result<PlannedTask, Err
     let layers = task.image.as_deref().map(|image| image::layers(image, &spec.dirs.task, &node.image_dirs)).transpose();
     let layers = layers.map_err(|error| Error::permanent(ErrorChain(&error)))?;
     // An image replaces all files of the host except those that only the host knows.
-    let chroot = if layers.is_some() { image::of_host(&spec.dirs) } else { HostPath::existing(&node.chroot_env) };
+    let chroot = if layers.is_some() { image::host_files(&spec.dirs) } else { HostPath::existing(&node.chroot_env) };
     let resolver = resolver::file(spec.dns.as_ref(), &spec.dirs, &chroot)?;
     let mounted = mounted(&mounts, resolver.is_some(), &chroot);
     let (merged, chroot): (Vec<_>, _) =
         chroot.into_iter().partition(|path| merge::is_shared(path, &spec.dirs, &mounted));
-    let uppers = upper::all(&spec.dirs, layers.as_ref(), &merged);
+    let uppers = upper::layers_for_task(&spec.dirs, layers.as_ref(), &merged);
     let image = layers.as_ref().map(|layers| layers.image.as_path());
     let additions = merge::find(&uppers, &spec.dirs, image, &mounted)?;
     let input = SandboxInput {

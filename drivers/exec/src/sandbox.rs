@@ -133,7 +133,7 @@ pub(crate) fn plan(input: &SandboxInput<'_>) -> Result<SandboxPlan, PlanError> {
         .iter()
         .map(|path| Mountpoint::Made { base: input.base().to_owned(), inside: relative(Path::new(path)), is_dir: true })
         .collect();
-    let mut steps = kernels_own(private_ipc, &input.devices);
+    let mut steps = kernel_file_systems(private_ipc, &input.devices);
     for HostPath { source, target, is_dir: _ } in &input.merged {
         let lower = Path::new(LOWER).join(relative(target));
         for path in [target, &lower] {
@@ -308,7 +308,7 @@ fn device_nodes(devices: &[DeviceNode]) -> Vec<Step> {
 }
 
 /// The mounts and devices in `/proc`, `/sys` and `/dev`.
-fn kernels_own(private_ipc: bool, assigned: &[DeviceNode]) -> Vec<Step> {
+fn kernel_file_systems(private_ipc: bool, assigned: &[DeviceNode]) -> Vec<Step> {
     let filesystem = |kind: &str, target: &str, data: &str, flags| Step::Filesystem {
         kind: kind.to_owned(),
         target: target.into(),

@@ -30,7 +30,7 @@ fn plan_in(
 ) -> Result<SandboxPlan, PlanError> {
     plan(&SandboxInput {
         dirs: &dirs(),
-        uppers: upper::all(&dirs(), layers.as_ref(), &[]),
+        uppers: upper::layers_for_task(&dirs(), layers.as_ref(), &[]),
         layers,
         logs: Path::new("/var/allocs/1/alloc/logs"),
         chroot: chroot.to_vec(),

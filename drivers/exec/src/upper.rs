@@ -49,7 +49,7 @@ impl UpperLayer {
 }
 
 /// The upper layers of all overlays of a task: one for its image, or one for each directory in `merged`.
-pub(crate) fn all(dirs: &TaskDirs, layers: Option<&Layers>, merged: &[HostPath]) -> Vec<UpperLayer> {
+pub(crate) fn layers_for_task(dirs: &TaskDirs, layers: Option<&Layers>, merged: &[HostPath]) -> Vec<UpperLayer> {
     let root = layers.map(|Layers { image, changes, work: _ }| UpperLayer {
         target: "/".into(),
         dir: changes.clone(),

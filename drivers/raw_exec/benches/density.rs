@@ -111,7 +111,11 @@ struct Cpu {
 
 impl Cpu {
     fn now(supervisor: i32) -> Self {
-        Self { agent: of_threads(own_pid()), supervisor: of_threads(supervisor), children: of_reaped(supervisor) }
+        Self {
+            agent: cpu_time_of_threads(own_pid()),
+            supervisor: cpu_time_of_threads(supervisor),
+            children: cpu_time_of_reaped(supervisor),
+        }
     }
 
     fn total(&self) -> Duration {
@@ -164,7 +168,7 @@ fn spec(root: &Path) -> TaskSpec {
 
 /// The average CPU time of a process without driver and supervisor.
 fn floor(count: usize) -> Duration {
-    let before = of_threads(own_pid()) + of_reaped(own_pid());
+    let before = cpu_time_of_threads(own_pid()) + cpu_time_of_reaped(own_pid());
     let spawn = |_| {
         let mut command = Command::new("/bin/sleep");
         command.arg("1000000").stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
@@ -176,11 +180,12 @@ fn floor(count: usize) -> Duration {
         child.kill().unwrap();
         child.wait().unwrap();
     }
-    (of_threads(own_pid()) + of_reaped(own_pid())).saturating_sub(before) / u32::try_from(count).unwrap()
+    (cpu_time_of_threads(own_pid()) + cpu_time_of_reaped(own_pid())).saturating_sub(before)
+        / u32::try_from(count).unwrap()
 }
 
 /// CPU time of a process's threads, from the scheduler's nanosecond counters.
-fn of_threads(pid: i32) -> Duration {
+fn cpu_time_of_threads(pid: i32) -> Duration {
     let threads = std::fs::read_dir(format!("/proc/{pid}/task")).unwrap();
     let texts = threads.filter_map(|thread| std::fs::read_to_string(thread.unwrap().path().join("schedstat")).ok());
     let nanos = texts.map(|text| text.split(' ').next().unwrap().parse::<u64>().unwrap());
@@ -188,7 +193,7 @@ fn of_threads(pid: i32) -> Duration {
 }
 
 /// CPU time of a process's reaped children, in steps of a clock tick.
-fn of_reaped(pid: i32) -> Duration {
+fn cpu_time_of_reaped(pid: i32) -> Duration {
     let text = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
     let fields: Vec<&str> = text.rsplit_once(") ").unwrap().1.split(' ').collect();
     let ticks: u64 = fields[13..15].iter().map(|ticks| ticks.parse::<u64>().unwrap()).sum();

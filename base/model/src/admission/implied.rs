@@ -23,7 +23,7 @@ pub(super) fn set(job: &mut Job, form: Form) {
     let tasks = job.task_groups.iter().flat_map(|group| &group.tasks);
     let providers: BTreeSet<_> = tasks.flat_map(|task| &task.secrets).map(|secret| secret.provider.clone()).collect();
     for group in &mut job.task_groups {
-        let mut implied = of_group(group);
+        let mut implied = group_constraints(group);
         implied.extend(providers.iter().map(|provider| {
             let attribute = format!("${{attr.plugins.secrets.{provider}.version}}");
             Implied::unless_targeted(Cause::Secrets, Constraint::new(&attribute, Operator::IsSet, ""))
@@ -115,7 +115,7 @@ impl Implied {
 
 const CNI_PLUGINS: [&str; 5] = ["bridge", "firewall", "host-local", "loopback", "portmap"];
 
-fn of_group(group: &TaskGroup) -> Vec<Implied> {
+fn group_constraints(group: &TaskGroup) -> Vec<Implied> {
     let mut implied = Vec::new();
     if group.networks.iter().any(|network| network.mode() == Some(NetworkMode::Bridge)) {
         let needs = |plugin| Implied::at_least(Cause::Bridge, &format!("plugins.cni.version.{plugin}"), "0.4.0");
@@ -125,7 +125,7 @@ fn of_group(group: &TaskGroup) -> Vec<Implied> {
         // Others would run the tasks in the network of the host.
         implied.push(Implied::at_least(Cause::OlderClients, "plugins.cni.version.loopback", "0.4.0"));
     }
-    of_services(group, &mut implied);
+    add_service_constraints(group, &mut implied);
     if group.max_run_duration.is_some() || group.offline_limit().is_some() {
         // Clients of 0.1.0 would let the allocation run on.
         implied.push(Implied::at_least(Cause::OlderClients, "orch.version", "0.2.0"));
@@ -137,7 +137,7 @@ fn of_group(group: &TaskGroup) -> Vec<Implied> {
         implied.push(Implied::contains(Cause::OlderClients, "orch.features", "task_ports"));
     }
     for task in &group.tasks {
-        of_task(task, &mut implied);
+        add_task_constraints(task, &mut implied);
     }
     let signals = used_signals(group);
     if !signals.is_empty() {
@@ -146,7 +146,7 @@ fn of_group(group: &TaskGroup) -> Vec<Implied> {
     implied
 }
 
-fn of_services(group: &TaskGroup, implied: &mut Vec<Implied>) {
+fn add_service_constraints(group: &TaskGroup, implied: &mut Vec<Implied>) {
     let all = || group.services.iter().chain(group.tasks.iter().flat_map(|task| &task.services));
     let built_in = || all().filter(|service| service.provider == "nomad");
     if built_in().next().is_some() {
@@ -172,7 +172,7 @@ fn is_transparent(service: &Service) -> bool {
     service.sidecar_proxy().is_some_and(|proxy| proxy.transparent_proxy.is_some())
 }
 
-fn of_task(task: &Task, implied: &mut Vec<Implied>) {
+fn add_task_constraints(task: &Task, implied: &mut Vec<Implied>) {
     if let Some(vault) = &task.vault {
         implied.push(match vault.cluster.as_str() {
             "" | "default" => Implied::at_least(Cause::Vault, "vault.version", "0.6.1"),

@@ -156,8 +156,11 @@ fn field(name: &str, old: String, new: String) -> FieldDiff {
 
 /// The changed nested objects, in display order.
 fn objects(shape: &Shape, old: Option<&Value>, new: Option<&Value>) -> Vec<ObjectDiff> {
-    let mut found: Vec<_> =
-        shape.children.iter().flat_map(|child| of_child(child, get(old, child.field), get(new, child.field))).collect();
+    let mut found: Vec<_> = shape
+        .children
+        .iter()
+        .flat_map(|child| child_diffs(child, get(old, child.field), get(new, child.field)))
+        .collect();
     sort(&mut found);
     found
 }
@@ -171,7 +174,7 @@ fn sort(objects: &mut [ObjectDiff]) {
     });
 }
 
-fn of_child(child: &Child, old: Option<&Value>, new: Option<&Value>) -> Vec<ObjectDiff> {
+fn child_diffs(child: &Child, old: Option<&Value>, new: Option<&Value>) -> Vec<ObjectDiff> {
     if old == new {
         return Vec::new();
     }

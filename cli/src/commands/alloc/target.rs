@@ -16,13 +16,17 @@ pub(crate) async fn allocation(
     by_job: bool,
     group: Option<&str>,
 ) -> anyhow::Result<(Context, Allocation)> {
-    let found = if by_job { of_job(context, given, group).await? } else { resolve::allocation(context, given).await? };
+    let found = if by_job {
+        allocation_of_job(context, given, group).await?
+    } else {
+        resolve::allocation(context, given).await?
+    };
     let context = context.in_namespace(&found.namespace);
     let (alloc, _) = context.client.allocation(&found.id, &QueryOptions::default()).await?;
     Ok((context, alloc))
 }
 
-async fn of_job(context: &Context, given: &str, group: Option<&str>) -> anyhow::Result<AllocListStub> {
+async fn allocation_of_job(context: &Context, given: &str, group: Option<&str>) -> anyhow::Result<AllocListStub> {
     let found = resolve::job(context, given).await?;
     let context = context.in_namespace(&found.namespace);
     let (mut allocs, _) = context.client.job_allocations(&found.id, false, &QueryOptions::default()).await?;

@@ -23,7 +23,7 @@ pub(super) async fn run(context: &Context, args: AllocWhyArgs) -> CommandResult 
     terminal::out(if args.format.is_requested() {
         args.format.render(&why)?
     } else {
-        reasons::of_alloc(&why, args.verbose, context.style)
+        reasons::render_alloc(&why, args.verbose, context.style)
     });
     Ok(SUCCESS)
 }

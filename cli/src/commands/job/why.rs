@@ -22,11 +22,11 @@ pub(super) async fn run(context: &Context, args: JobWhyArgs) -> CommandResult {
     terminal::out(if args.format.is_requested() {
         args.format.render(&why)?
     } else {
-        reasons::of_job(&why, args.verbose, context.style)
+        reasons::render_job(&why, args.verbose, context.style)
     });
     if !args.format.is_requested() {
-        terminal::out(autoscaling::of_job(context, &found.namespace, &found.id, None).await);
-        terminal::out(sizes::of_job(&context.in_namespace(&found.namespace), &found.id, &|_| true).await);
+        terminal::out(autoscaling::render_job(context, &found.namespace, &found.id, None).await);
+        terminal::out(sizes::render_job(&context.in_namespace(&found.namespace), &found.id, &|_| true).await);
     }
     Ok(SUCCESS)
 }

@@ -49,11 +49,11 @@ pub(super) async fn find(context: &Context, kind: Option<VolumeKind>, given: &st
         host.retain(is_named);
         csi.retain(|volume| volume.id == given);
     }
-    only(host, csi)?.ok_or_else(|| anyhow::anyhow!("No volume with the prefix or ID {given:?}"))
+    single_volume(host, csi)?.ok_or_else(|| anyhow::anyhow!("No volume with the prefix or ID {given:?}"))
 }
 
 /// The only volume in both lists. Fails if there are several.
-fn only(mut host: Vec<HostVolumeStub>, mut csi: Vec<CsiVolumeStub>) -> anyhow::Result<Option<FoundVolume>> {
+fn single_volume(mut host: Vec<HostVolumeStub>, mut csi: Vec<CsiVolumeStub>) -> anyhow::Result<Option<FoundVolume>> {
     if host.len() + csi.len() > 1 {
         let tables = [status::table(host, Verbose { on: true }), csi_status::table(csi)];
         let tables: Vec<_> =
@@ -91,7 +91,7 @@ pub(super) async fn exact(context: &Context, kind: Option<VolumeKind>, given: &s
     } else {
         host.retain(|volume| is_id_prefix(given, &volume.id));
     }
-    let found = only(host, csi)?;
+    let found = single_volume(host, csi)?;
     found.ok_or_else(|| {
         anyhow::anyhow!("No volume with the name or ID {given:?} in namespace {own:?}{}", similar.unwrap_or_default())
     })

@@ -35,13 +35,13 @@ pub(crate) struct VolumeStatusArgs {
 
 pub(super) async fn run(context: &Context, args: VolumeStatusArgs) -> CommandResult {
     terminal::out(match &args.volume {
-        Some(given) => one(context, &args, lookup::find(context, args.kind, given).await?).await?,
-        None => all(context, &args).await?,
+        Some(given) => render_volume(context, &args, lookup::find(context, args.kind, given).await?).await?,
+        None => render_list(context, &args).await?,
     });
     Ok(SUCCESS)
 }
 
-async fn one(context: &Context, args: &VolumeStatusArgs, found: FoundVolume) -> anyhow::Result<String> {
+async fn render_volume(context: &Context, args: &VolumeStatusArgs, found: FoundVolume) -> anyhow::Result<String> {
     let (options, is_data) = (QueryOptions::default(), args.format.is_requested());
     match found {
         FoundVolume::Host(found) => {
@@ -62,7 +62,7 @@ async fn one(context: &Context, args: &VolumeStatusArgs, found: FoundVolume) -> 
     }
 }
 
-async fn all(context: &Context, args: &VolumeStatusArgs) -> anyhow::Result<String> {
+async fn render_list(context: &Context, args: &VolumeStatusArgs) -> anyhow::Result<String> {
     let params = [("node_id", args.node.as_str()), ("node_pool", args.node_pool.as_str())];
     // Scripts get a list of one kind. CSI volumes are in no pool.
     let kind = args.kind.or((args.format.is_requested() || !args.node_pool.is_empty()).then_some(VolumeKind::Host));

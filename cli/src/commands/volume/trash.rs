@@ -77,13 +77,13 @@ async fn list(context: &Context, args: VolumeTrashListArgs) -> CommandResult {
 }
 
 async fn restore(context: &Context, args: VolumeTrashRestoreArgs) -> CommandResult {
-    let mut entries = named(context, &args.entry).await?;
+    let mut entries = find_entries(context, &args.entry).await?;
     entries.retain(|entry| entry.volume.node_id.starts_with(&args.node));
     // The name of a deleted volume means that volume, not the copies that its moves have left.
     if entries.iter().any(|entry| entry.origin == TrashEntry::DELETED && entry.volume.name == args.entry) {
         entries.retain(|entry| entry.origin != TrashEntry::MOVED);
     }
-    let volume = only(entries, &args.entry)?.volume;
+    let volume = single_entry(entries, &args.entry)?.volume;
     let request = TrashRestoreRequest { id: volume.id, node_id: volume.node_id, name: args.name.unwrap_or_default() };
     write::print_result(context.in_namespace(&volume.namespace).client.restore_from_trash(&request).await?, "Restored")
 }
@@ -91,7 +91,7 @@ async fn restore(context: &Context, args: VolumeTrashRestoreArgs) -> CommandResu
 async fn empty(context: &Context, args: VolumeTrashEmptyArgs) -> CommandResult {
     let erased = match &args.entry {
         Some(given) => {
-            let volume = only(named(context, given).await?, given)?.volume;
+            let volume = single_entry(find_entries(context, given).await?, given)?.volume;
             let params = [("id", volume.id.as_str()), ("node_id", volume.node_id.as_str())];
             context.in_namespace(&volume.namespace).client.empty_volume_trash(&params).await?
         }
@@ -115,7 +115,7 @@ async fn empty(context: &Context, args: VolumeTrashEmptyArgs) -> CommandResult {
 }
 
 /// The entries with this name, or else those with this ID.
-async fn named(context: &Context, given: &str) -> anyhow::Result<Vec<TrashEntry>> {
+async fn find_entries(context: &Context, given: &str) -> anyhow::Result<Vec<TrashEntry>> {
     let listing = context.client.volume_trash(&[("volume", given)]).await?;
     warn_of_silent_nodes(&listing);
     let mut entries = listing.entries;
@@ -124,7 +124,7 @@ async fn named(context: &Context, given: &str) -> anyhow::Result<Vec<TrashEntry>
     Ok(entries)
 }
 
-fn only(mut entries: Vec<TrashEntry>, given: &str) -> anyhow::Result<TrashEntry> {
+fn single_entry(mut entries: Vec<TrashEntry>, given: &str) -> anyhow::Result<TrashEntry> {
     if entries.len() > 1 {
         let table = table(&entries, Verbose { on: true }).render(Style::Plain);
         bail!("{given:?} matches several entries of the trash: name one by its ID\n\n{}", table.trim_end());

@@ -30,7 +30,7 @@ pub(super) fn data_ranges(file: &File, size: u64, grain: u64) -> impl Iterator<I
 }
 
 /// The map of a file for an archive, in whole blocks of tar.
-pub(super) fn of(file: &File, size: u64) -> Vec<Range<u64>> {
+pub(super) fn for_archive(file: &File, size: u64) -> Vec<Range<u64>> {
     at_most(MAX_EXTENTS, data_ranges(file, size, BLOCK))
 }
 

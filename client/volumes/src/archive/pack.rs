@@ -137,7 +137,7 @@ impl<'a> Packer<'a> {
             return self.put(&record(kind, name, &attributes, &note), None);
         }
         let size = facts.len();
-        let mut extents = extents::of(&file, size);
+        let mut extents = extents::for_archive(&file, size);
         if survey::allocated_bytes(found) > allowance {
             // The part shows whether the copy has room before the tasks stop. Without a stamp, the next round replaces it.
             extents = extents::first_bytes(extents, allowance);

@@ -182,7 +182,7 @@ impl<'a> Unpacker<'a> {
         if let Some(failure) = &note.failure {
             return Err(Error::Failed(format!("the volume's node has failed: {failure:.1000}")));
         }
-        let path = inside(&entry.path().map_err(malformed)?)?;
+        let path = confined_path(&entry.path().map_err(malformed)?)?;
         let (full, kind) = (self.root.join(&path), entry.header().entry_type());
         let is_dir = kind.is_dir() || entry.path_bytes().ends_with(b"/");
         if self.copy.is_none() && attributes.drop_privileges(is_dir) {
@@ -287,7 +287,7 @@ impl<'a> Unpacker<'a> {
     }
 
     fn add_hard_link(&mut self, path: PathBuf, target: &Path) -> Result<(), Error> {
-        let (full, first) = (self.root.join(&path), inside(target).ok());
+        let (full, first) = (self.root.join(&path), confined_path(target).ok());
         if first.as_ref() == Some(&path) {
             return Ok(());
         }
@@ -338,7 +338,7 @@ impl<'a> Unpacker<'a> {
 }
 
 /// The path without `.`, if it stays in the volume.
-fn inside(path: &Path) -> Result<PathBuf, Error> {
+fn confined_path(path: &Path) -> Result<PathBuf, Error> {
     if path.as_os_str().len() > MAX_PATH_BYTES {
         return Err(Error::Invalid(format!("a path in the archive has more than {MAX_PATH_BYTES} bytes")));
     }

@@ -47,8 +47,10 @@ impl Supervisor {
         let processes = (!searched.is_empty()).then(|| ProcessSnapshot::now(&searched));
         for key in self.killing.clone() {
             let Some(task) = self.tasks.get(&key) else { continue };
-            let left =
-                processes.as_ref().filter(|_| task.entry.cgroup.is_none()).map(|all| all.of(&task.entry.process, &key));
+            let left = processes
+                .as_ref()
+                .filter(|_| task.entry.cgroup.is_none())
+                .map(|all| all.task_processes(&task.entry.process, &key));
             let vacant = left.as_ref().map_or_else(|| task.entry.cgroup.is_vacant(), Vec::is_empty);
             if vacant && task.is_reported() {
                 self.killed(&key);
@@ -80,7 +82,7 @@ impl Supervisor {
             || matches!(task.phase, Phase::Leftover)
             || self.shutdown.as_ref().is_some_and(|shutdown| shutdown.kill);
         let removed = if drop { task.entry.cgroup.remove() } else { Ok(()) };
-        let patient = task.killed_at.is_some_and(|at| at.elapsed() < REMOVE_TIMEOUT);
+        let may_retry = task.killed_at.is_some_and(|at| at.elapsed() < REMOVE_TIMEOUT);
         let mut replies: Vec<_> = kill.into_iter().map(|waiter| (waiter, Reply::Done)).collect();
         match removed {
             Ok(()) => {
@@ -92,7 +94,7 @@ impl Supervisor {
                 }
             }
             // The kernel releases the last process a moment after its end. The next tick tries again.
-            Err(_) if patient => task.waiting = forget,
+            Err(_) if may_retry => task.waiting = forget,
             Err(error) => {
                 let errno = error.raw_os_error().unwrap_or(libc::EBUSY);
                 replies.extend(forget.into_iter().map(|waiter| (waiter, Reply::Failed { errno })));
@@ -177,7 +179,7 @@ impl ProcessSnapshot {
     }
 
     /// The running processes of the task `key`, whose first process is `first`.
-    fn of(&self, first: &ProcessId, key: &TaskKey) -> Vec<Stat> {
+    fn task_processes(&self, first: &ProcessId, key: &TaskKey) -> Vec<Stat> {
         // The kernel does not reuse a pid while it is the id of a session or group. So if another process has it, both
         // are empty.
         let reused = self.all.iter().any(|stat| stat.pid == first.pid && stat.start_time != first.start_time);

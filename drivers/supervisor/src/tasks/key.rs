@@ -7,7 +7,7 @@ use crate::spec::{TaskEntry, TaskKey};
 ///
 /// If the task's name does not fit into a key, a hash of it follows the run, so that two such names have different
 /// keys.
-pub(super) fn of(driver: &str, id: &TaskId) -> TaskKey {
+pub(super) fn task_key(driver: &str, id: &TaskId) -> TaskKey {
     let TaskId { alloc_id, task, run } = id;
     let plain = format!("{driver}.{alloc_id}.{run}.{task}");
     let key = TaskKey::new(&plain);
@@ -23,7 +23,7 @@ pub(super) fn id_of(driver: &str, entry: &TaskEntry) -> Option<TaskId> {
     let alloc_id = parts.next()?.parse().ok()?;
     let run = parts.next()?.split('-').next()?.parse().ok()?;
     let id = TaskId { alloc_id, task: entry.logs.task.clone(), run };
-    (of(driver, &id) == entry.key).then_some(id)
+    (task_key(driver, &id) == entry.key).then_some(id)
 }
 
 #[cfg(test)]
@@ -57,19 +57,19 @@ mod tests {
 
     #[test]
     fn a_run_is_found_by_its_key() {
-        assert_eq!(of(DRIVER, &id("web", 3)).as_str(), "raw_exec.5f0c7a1e-9b3d-4c55-8f0a-2d7b1c6e4a90.3.web");
+        assert_eq!(task_key(DRIVER, &id("web", 3)).as_str(), "raw_exec.5f0c7a1e-9b3d-4c55-8f0a-2d7b1c6e4a90.3.web");
         for task in ["web", "with space", "dots.and-dashes", "ä", &"x".repeat(300)] {
-            assert_eq!(id_of(DRIVER, &entry(of(DRIVER, &id(task, 7)), task)), Some(id(task, 7)), "{task}");
+            assert_eq!(id_of(DRIVER, &entry(task_key(DRIVER, &id(task, 7)), task)), Some(id(task, 7)), "{task}");
         }
     }
 
     #[test]
     fn names_that_do_not_fit_have_different_keys() {
         let keys = [
-            of(DRIVER, &id("a b", 0)),
-            of(DRIVER, &id("a_b", 0)),
-            of(DRIVER, &id("a:b", 0)),
-            of(DRIVER, &id("a b", 1)),
+            task_key(DRIVER, &id("a b", 0)),
+            task_key(DRIVER, &id("a_b", 0)),
+            task_key(DRIVER, &id("a:b", 0)),
+            task_key(DRIVER, &id("a b", 1)),
         ];
         for (index, key) in keys.iter().enumerate() {
             assert!(!keys.iter().take(index).any(|other| other == key), "{key}");

@@ -68,7 +68,7 @@ impl DriverTasks {
 
     /// The supervisor's key for a run of a task.
     pub fn key(driver: &str, id: &TaskId) -> TaskKey {
-        key::of(driver, id)
+        key::task_key(driver, id)
     }
 
     /// Starts the process of task `id`. Its key must be [`Self::key`].
@@ -226,7 +226,7 @@ impl DriverTasks {
     }
 
     fn key_of(&self, task: &TaskId) -> TaskKey {
-        key::of(self.driver, task)
+        key::task_key(self.driver, task)
     }
 }
 

@@ -83,7 +83,8 @@ impl<'s> Targets<'s> {
         if let Some(obstacle) = Self::obstacle(&row.job, dependency) {
             return impossible(obstacle, true);
         }
-        let status = if dependency.group.is_empty() { self.of_job(row) } else { self.status(row, &dependency.group) };
+        let status =
+            if dependency.group.is_empty() { self.job_status(row) } else { self.status(row, &dependency.group) };
         let Some(status) = status else { return Verdict::Pending };
         let reaches = |wanted: GroupStatus| if status >= wanted { Verdict::Met } else { Verdict::Pending };
         match (dependency.condition(), status) {
@@ -126,7 +127,7 @@ impl<'s> Targets<'s> {
     }
 
     /// The status of the group with the least progress. A batch job has failed only once all its groups have ended.
-    fn of_job(&mut self, row: &'s JobRow) -> Option<GroupStatus> {
+    fn job_status(&mut self, row: &'s JobRow) -> Option<GroupStatus> {
         let statuses = self.statuses_of(row);
         let least = statuses.values().copied().min()?.min(GroupStatus::Completed);
         Some(match statuses.values().any(|status| status.is_failure()) {

@@ -12,11 +12,13 @@ pub(super) fn check(checks: &mut Checks<'_>) {
     let job = checks.job;
     let groups: BTreeMap<_, _> = job.task_groups.iter().map(|group| (group.name.as_str(), group)).collect();
     let earlier = checks.report.errors.len();
-    each(checks, &job.depends_on, &mut |checks, dependency| of_group(checks, dependency, &groups));
+    check_each(checks, &job.depends_on, &mut |checks, dependency| check_group_dependency(checks, dependency, &groups));
     for group in &job.task_groups {
         checks.block("group", &group.name, |checks| {
-            each(checks, &group.depends_on, &mut |checks, dependency| of_group(checks, dependency, &groups));
-            of_tasks(checks, group);
+            check_each(checks, &group.depends_on, &mut |checks, dependency| {
+                check_group_dependency(checks, dependency, &groups)
+            });
+            check_task_dependencies(checks, group);
         });
     }
     if checks.report.errors.len() == earlier
@@ -27,7 +29,7 @@ pub(super) fn check(checks: &mut Checks<'_>) {
 }
 
 /// Checks the rules of every dependency, then the rules for its kind of owner.
-fn each(checks: &mut Checks<'_>, all: &[Dependency], of_owner: &mut dyn FnMut(&mut Checks<'_>, &Dependency)) {
+fn check_each(checks: &mut Checks<'_>, all: &[Dependency], of_owner: &mut dyn FnMut(&mut Checks<'_>, &Dependency)) {
     if all.len() > MAX_DEPENDENCIES {
         return checks.refuse_block(format!("has {} `depends_on` blocks; the limit is {MAX_DEPENDENCIES}", all.len()));
     }
@@ -42,7 +44,7 @@ fn each(checks: &mut Checks<'_>, all: &[Dependency], of_owner: &mut dyn FnMut(&m
     });
 }
 
-fn of_group(checks: &mut Checks<'_>, dependency: &Dependency, groups: &BTreeMap<&str, &TaskGroup>) {
+fn check_group_dependency(checks: &mut Checks<'_>, dependency: &Dependency, groups: &BTreeMap<&str, &TaskGroup>) {
     let (job, condition) = (checks.job, dependency.condition());
     if !dependency.task.is_empty() {
         return checks.refuse("task", "is only possible in the `depends_on` of a task");
@@ -64,7 +66,7 @@ fn of_group(checks: &mut Checks<'_>, dependency: &Dependency, groups: &BTreeMap<
     }
 }
 
-fn of_tasks(checks: &mut Checks<'_>, group: &TaskGroup) {
+fn check_task_dependencies(checks: &mut Checks<'_>, group: &TaskGroup) {
     if group.tasks.iter().all(|task| task.depends_on.is_empty()) {
         return;
     }
@@ -72,7 +74,9 @@ fn of_tasks(checks: &mut Checks<'_>, group: &TaskGroup) {
     let earlier = checks.report.errors.len();
     for task in &group.tasks {
         checks.block("task", &task.name, |checks| {
-            each(checks, &task.depends_on, &mut |checks, dependency| of_task(checks, dependency, task, &tasks));
+            check_each(checks, &task.depends_on, &mut |checks, dependency| {
+                check_task_dependency(checks, dependency, task, &tasks)
+            });
         });
     }
     // `None` stands for the group, which leads to each of its tasks.
@@ -88,7 +92,7 @@ fn of_tasks(checks: &mut Checks<'_>, group: &TaskGroup) {
     }
 }
 
-fn of_task(checks: &mut Checks<'_>, dependency: &Dependency, task: &Task, tasks: &BTreeMap<&str, &Task>) {
+fn check_task_dependency(checks: &mut Checks<'_>, dependency: &Dependency, task: &Task, tasks: &BTreeMap<&str, &Task>) {
     if !dependency.job.is_empty() || !dependency.group.is_empty() || dependency.task.is_empty() {
         return checks.refuse_block("of a task needs `task` alone: to wait for a group or job, move it to the group");
     }

@@ -13,12 +13,12 @@ pub(super) fn check(checks: &mut Checks<'_>, group: &TaskGroup) {
     placement::constraints(checks, &group.constraints, placement::Level::Group);
     placement::affinities(checks, &group.affinities);
     placement::spreads(checks, &group.spreads);
-    policies::of_group(checks, group);
+    policies::check_group(checks, group);
     durations(checks, group);
     disk(checks, group);
     network::check(checks, group);
     volume::check(checks, group);
-    service::of_group(checks, group);
+    service::check_group(checks, group);
     tasks(checks, group);
     match group.ask() {
         // The hook itself is reported.

@@ -10,7 +10,7 @@ use crate::time::Nanos;
 
 const FIVE_SECONDS: Nanos = Nanos::from_secs(5);
 
-pub(super) fn of_group(checks: &mut Checks<'_>, group: &TaskGroup) {
+pub(super) fn check_group(checks: &mut Checks<'_>, group: &TaskGroup) {
     if let Some(update) = &group.update {
         checks.block("update", "", |checks| self::update(checks, update, group));
     }

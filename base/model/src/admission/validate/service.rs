@@ -11,7 +11,7 @@ use crate::interpolation::replace_variables;
 use crate::job::{MAX_JOB_NAME, NetworkMode, NetworkResource, Service, ServiceCheck, ServiceProvider, Task, TaskGroup};
 
 /// Rules about a group's own services, and rules that span its tasks' services too.
-pub(super) fn of_group(checks: &mut Checks<'_>, group: &TaskGroup) {
+pub(super) fn check_group(checks: &mut Checks<'_>, group: &TaskGroup) {
     let owner = ServiceOwner { ports: port_labels(&group.networks), task: None, group };
     checks.each("service", &group.services, |checks, service| check_service(checks, service, &owner));
     let of_tasks =
@@ -30,7 +30,7 @@ pub(super) fn of_group(checks: &mut Checks<'_>, group: &TaskGroup) {
 }
 
 /// Rules about a task's own services.
-pub(super) fn of_task(checks: &mut Checks<'_>, group: &TaskGroup, task: &Task) {
+pub(super) fn check_task(checks: &mut Checks<'_>, group: &TaskGroup, task: &Task) {
     let networks = task.resources.iter().flat_map(|resources| &resources.networks);
     let mut ports = port_labels(&group.networks);
     ports.extend(networks.flat_map(|network| network.ports()).map(|port| port.label.as_str()));

@@ -60,7 +60,7 @@ pub(super) fn check(checks: &mut Checks<'_>, group: &TaskGroup, task: &Task) {
     logs(checks, group, task);
     task_files::check(checks, task);
     mounts(checks, group, task);
-    service::of_task(checks, group, task);
+    service::check_task(checks, group, task);
     identities(checks, task);
     checks.unique("secret", task.secrets.iter().map(|secret| secret.name.as_str()));
     for secret in &task.secrets {
