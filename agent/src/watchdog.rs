@@ -79,7 +79,7 @@ pub(crate) fn watch(command: &mut Command, timeout: Duration) -> anyhow::Result<
 }
 
 async fn judge(reports: &mut UnixStream, timeout: Duration) -> Result<(), TrialFailure> {
-    let mut proof = Proof::begin(Instant::now(), timeout);
+    let mut proof = TrialProgress::begin(Instant::now(), timeout);
     let mut deadline = Instant::now() + timeout;
     loop {
         let report = tokio::select! {
@@ -95,7 +95,7 @@ async fn judge(reports: &mut UnixStream, timeout: Duration) -> Result<(), TrialF
 }
 
 /// Adds up the time that the new agent has had a server. A link that breaks meanwhile only delays the verdict.
-struct Proof {
+struct TrialProgress {
     timeout: Duration,
     /// When the trial fails without a further connection, and why.
     gives_up: (Instant, TrialFailure),
@@ -104,7 +104,7 @@ struct Proof {
     connected_for: Duration,
 }
 
-impl Proof {
+impl TrialProgress {
     fn begin(now: Instant, timeout: Duration) -> Self {
         Self {
             timeout,
@@ -175,7 +175,7 @@ mod tests {
     /// The verdict after one report a second, with a timeout of 5 s.
     fn verdict(reports: &str) -> Option<Result<(), TrialFailure>> {
         let begun = Instant::now();
-        let mut proof = Proof::begin(begun, Duration::from_secs(5));
+        let mut proof = TrialProgress::begin(begun, Duration::from_secs(5));
         (1..).zip(reports.bytes()).find_map(|(second, report)| proof.step(begun + Duration::from_secs(second), report))
     }
 

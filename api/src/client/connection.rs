@@ -84,18 +84,18 @@ impl Connection {
     }
 
     /// Sends a request and waits for the response's headers.
-    pub(super) async fn send(&mut self, request: Request<RequestBody>) -> Result<Response<Incoming>, Failure> {
-        self.sender.ready().await.map_err(|source| Failure { source, unsent: true })?;
+    pub(super) async fn send(&mut self, request: Request<RequestBody>) -> Result<Response<Incoming>, SendFailure> {
+        self.sender.ready().await.map_err(|source| SendFailure { source, unsent: true })?;
         self.sender.try_send_request(request).await.map_err(|mut error| {
             let unsent = error.take_message().is_some();
-            Failure { source: error.into_error(), unsent }
+            SendFailure { source: error.into_error(), unsent }
         })
     }
 }
 
 /// A request without a response.
 #[derive(Debug)]
-pub(super) struct Failure {
+pub(super) struct SendFailure {
     pub(super) source: hyper::Error,
     /// Whether nothing was sent, so that the request can be repeated.
     pub(super) unsent: bool,

@@ -68,7 +68,7 @@ pub use tokio_rustls::rustls;
 pub use variables::{LockOperation, VariableWritten};
 pub use volume_archives::Archive;
 
-use connection::{Connection, Failure, RequestBody};
+use connection::{Connection, RequestBody, SendFailure};
 use query::Query;
 use tls::HttpsFailure;
 
@@ -300,7 +300,7 @@ impl Client {
         mut connection: Connection,
         request: Request<RequestBody>,
         within: Duration,
-    ) -> Result<Result<(Connection, http::Response<Incoming>), Failure>, Error> {
+    ) -> Result<Result<(Connection, http::Response<Incoming>), SendFailure>, Error> {
         let answer = tokio::time::timeout(within, connection.send(request)).await.map_err(|_| self.too_late(within))?;
         Ok(answer.map(|response| (connection, response)))
     }

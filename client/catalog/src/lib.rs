@@ -43,14 +43,14 @@ pub type Instances = Arc<Vec<ServiceRegistration>>;
 /// The services that this node follows.
 #[derive(Debug, Default)]
 pub struct Catalog {
-    known: Mutex<Known>,
+    known: Mutex<CatalogState>,
     wants_more: Notify,
     changes: watch::Sender<u64>,
     losses: watch::Sender<()>,
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct CatalogState {
     /// In lower case.
     names: BTreeMap<String, Entry>,
     follows_list: bool,
@@ -172,7 +172,7 @@ impl Catalog {
         // Each new session begins with the list.
         let list = list.filter(|list| known.list.as_deref() != Some(list));
         let is_changed = list.is_some() || !services.is_empty();
-        let Known { names, own, unlisted, .. } = &mut *known;
+        let CatalogState { names, own, unlisted, .. } = &mut *known;
         let mut has_loss = false;
         for (name, change) in services {
             // The service may be forgotten by now.
@@ -243,7 +243,7 @@ impl Catalog {
     pub fn restore(&self, ChangedServices { services, list }: ChangedServices) {
         // Under one lock: the servers send only differences, so nothing of theirs may be replaced.
         let mut known = self.known.lock();
-        let Known { names, own, .. } = &mut *known;
+        let CatalogState { names, own, .. } = &mut *known;
         for (name, saved) in services {
             let entry = names.entry(name).or_insert_with(Entry::new);
             if entry.instances.is_none() {

@@ -46,19 +46,19 @@ pub struct NodeFacts {
 }
 
 #[derive(Debug)]
-struct Shared {
+struct ApiState {
     catalog: Arc<Catalog>,
     node: NodeFacts,
 }
 
 /// The query of a request. A name may come several times.
-type Pairs = [(String, String)];
+type QueryPairs = [(String, String)];
 type Parameters = Query<Vec<(String, String)>>;
 
 /// A status and its reason.
 type Refusal = (StatusCode, String);
 
-fn values<'a>(query: &'a Pairs, name: &'a str) -> impl Iterator<Item = &'a str> {
+fn values<'a>(query: &'a QueryPairs, name: &'a str) -> impl Iterator<Item = &'a str> {
     query.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
 }
 
@@ -93,7 +93,7 @@ fn router(catalog: Arc<Catalog>, node: NodeFacts) -> Router {
         .route("/v1/health/checks/{name}", get(checks_of_service))
         .fallback(unknown)
         .layer(axum::middleware::map_request(refuse_filters))
-        .with_state(Arc::new(Shared { catalog, node }))
+        .with_state(Arc::new(ApiState { catalog, node }))
 }
 
 async fn unknown() -> Response {
@@ -111,18 +111,18 @@ async fn refuse_filters(Query(query): Parameters, request: Request) -> Result<Re
     }
 }
 
-async fn agent(State(shared): State<Arc<Shared>>) -> Response {
+async fn agent(State(shared): State<Arc<ApiState>>) -> Response {
     let NodeFacts { name, datacenter } = &shared.node;
     Json(json!({ "Config": { "Datacenter": datacenter, "NodeName": name }, "Member": { "Name": name } }))
         .into_response()
 }
 
-async fn datacenters(State(shared): State<Arc<Shared>>) -> Response {
+async fn datacenters(State(shared): State<Arc<ApiState>>) -> Response {
     Json([&shared.node.datacenter]).into_response()
 }
 
 /// Waits until the catalogue is newer than the query's index, as blocking queries do. Returns the present index.
-async fn wait(catalog: &Catalog, query: &Pairs) -> u64 {
+async fn wait(catalog: &Catalog, query: &QueryPairs) -> u64 {
     let mut changes = catalog.changes();
     let known: u64 = values(query, "index").next().and_then(|index| index.parse().ok()).unwrap_or(0);
     let wait = values(query, "wait").next().and_then(parse_wait).unwrap_or(DEFAULT_WAIT).min(MAX_WAIT);
@@ -154,7 +154,7 @@ fn answer(index: u64, body: impl Serialize) -> Response {
     ([(INDEX, index.to_string())], Json(body)).into_response()
 }
 
-async fn services(State(shared): State<Arc<Shared>>, Query(query): Parameters) -> Result<Response, Refusal> {
+async fn services(State(shared): State<Arc<ApiState>>, Query(query): Parameters) -> Result<Response, Refusal> {
     let index = wait(&shared.catalog, &query).await;
     let list = wait_for_answer(&shared.catalog, Catalog::list).await?;
     let mut names: BTreeMap<String, Vec<String>> = BTreeMap::new();
@@ -184,7 +184,7 @@ async fn wait_for_answer<T>(catalog: &Catalog, ask: impl Fn(&Catalog) -> Option<
 }
 
 /// Whether the query asks for usable instances only.
-fn wants_passing(query: &Pairs) -> Result<bool, Refusal> {
+fn wants_passing(query: &QueryPairs) -> Result<bool, Refusal> {
     match values(query, "passing").next().map(str::to_ascii_lowercase).as_deref() {
         Some("" | "1" | "t" | "true") => Ok(true),
         None | Some("0" | "f" | "false") => Ok(false),
@@ -193,7 +193,7 @@ fn wants_passing(query: &Pairs) -> Result<bool, Refusal> {
 }
 
 /// The instances of a service, sorted by ID, so that the order is stable.
-async fn instances(catalog: &Catalog, name: &str, query: &Pairs) -> Result<Vec<ServiceRegistration>, Refusal> {
+async fn instances(catalog: &Catalog, name: &str, query: &QueryPairs) -> Result<Vec<ServiceRegistration>, Refusal> {
     let wants_passing = wants_passing(query)?;
     let found = wait_for_answer(catalog, |catalog| catalog.look_up(name)).await?;
     let found = in_nearest_namespace(&found, "default");
@@ -208,7 +208,7 @@ async fn instances(catalog: &Catalog, name: &str, query: &Pairs) -> Result<Vec<S
 }
 
 async fn catalog_entries(
-    State(shared): State<Arc<Shared>>,
+    State(shared): State<Arc<ApiState>>,
     Path(name): Path<String>,
     Query(query): Parameters,
 ) -> Result<Response, Refusal> {
@@ -218,7 +218,7 @@ async fn catalog_entries(
 }
 
 async fn health_entries(
-    State(shared): State<Arc<Shared>>,
+    State(shared): State<Arc<ApiState>>,
     Path(name): Path<String>,
     Query(query): Parameters,
 ) -> Result<Response, Refusal> {
@@ -228,7 +228,7 @@ async fn health_entries(
 }
 
 async fn checks_of_service(
-    State(shared): State<Arc<Shared>>,
+    State(shared): State<Arc<ApiState>>,
     Path(name): Path<String>,
     Query(query): Parameters,
 ) -> Result<Response, Refusal> {
@@ -238,7 +238,7 @@ async fn checks_of_service(
 }
 
 async fn checks(
-    State(shared): State<Arc<Shared>>,
+    State(shared): State<Arc<ApiState>>,
     Path(state): Path<String>,
     Query(query): Parameters,
 ) -> Result<Response, Refusal> {

@@ -11,14 +11,14 @@ use tonic::Code;
 use crate::grpc::{CallError, unless_missing};
 use crate::messages::{self as m, CapacityRange, Empty, VolumeCapability};
 use crate::plugins::Plugin;
-use crate::turns::Turns;
+use crate::turns::VolumeLocks;
 
-type Answer = Result<CsiReply, CsiFailure>;
+type CallResult = Result<CsiReply, CsiFailure>;
 
 /// Orders the calls about each volume.
 #[derive(Debug, Default)]
 pub(crate) struct Controllers {
-    turns: Turns,
+    turns: VolumeLocks,
     /// The newest state in which a leader has decided to attach or detach each volume, by the node's external ID.
     newest: Mutex<BTreeMap<VolumeKey, BTreeMap<String, StateIndex>>>,
 }
@@ -30,7 +30,7 @@ impl Controllers {
         volume: &CsiVolume,
         secrets: &VolumeSecrets,
         action: VolumeAction,
-    ) -> Answer {
+    ) -> CallResult {
         let _turn = self.turns.take(&volume.key).await;
         let call = VolumeCall { plugin, volume, secrets };
         match action {
@@ -85,7 +85,7 @@ impl VolumeCall<'_> {
         self.secrets.values.reveal().clone()
     }
 
-    async fn create(&self) -> Answer {
+    async fn create(&self) -> CallResult {
         let volume = self.volume;
         let source = |id: &String| (!id.is_empty()).then(|| m::content_source::Source { id: id.clone() });
         let source = m::ContentSource { snapshot: source(&volume.snapshot_id), volume: source(&volume.clone_id) };
@@ -106,7 +106,7 @@ impl VolumeCall<'_> {
         Ok(CsiReply { volumes: response.volume.into_iter().map(Into::into).collect(), ..CsiReply::default() })
     }
 
-    async fn validate(&self) -> Answer {
+    async fn validate(&self) -> CallResult {
         if !self.plugin.report.has_controller {
             return Ok(CsiReply::default());
         }
@@ -126,7 +126,7 @@ impl VolumeCall<'_> {
         Ok(CsiReply::default())
     }
 
-    async fn expand(&self) -> Answer {
+    async fn expand(&self) -> CallResult {
         let request = m::ControllerExpandRequest {
             volume_id: self.id(),
             capacity_range: CapacityRange::of(self.volume),
@@ -139,20 +139,20 @@ impl VolumeCall<'_> {
         Ok(CsiReply { capacity, needs_growing: response.node_expansion_required, ..CsiReply::default() })
     }
 
-    async fn delete(&self) -> Answer {
+    async fn delete(&self) -> CallResult {
         let request = m::DeleteRequest { id: self.id(), secrets: self.secrets() };
         unless_missing(self.plugin.socket.call::<Empty>("Controller/DeleteVolume", request).await)?;
         Ok(CsiReply::default())
     }
 
-    async fn snapshot(&self, name: String, parameters: BTreeMap<String, String>) -> Answer {
+    async fn snapshot(&self, name: String, parameters: BTreeMap<String, String>) -> CallResult {
         let request =
             m::CreateSnapshotRequest { source_volume_id: self.id(), name, secrets: self.secrets(), parameters };
         let response: m::SnapshotEntry = self.plugin.socket.call("Controller/CreateSnapshot", request).await?;
         Ok(CsiReply { snapshots: vec![response.into()], ..CsiReply::default() })
     }
 
-    async fn attach(&self, attachment: &Attachment) -> Answer {
+    async fn attach(&self, attachment: &Attachment) -> CallResult {
         if !self.has(ControllerFeature::AttachDetach) {
             return Ok(CsiReply::default());
         }
@@ -171,7 +171,7 @@ impl VolumeCall<'_> {
         Ok(CsiReply { publish_context: Some(response.publish_context), ..CsiReply::default() })
     }
 
-    async fn detach(&self, attachment: &Attachment) -> Answer {
+    async fn detach(&self, attachment: &Attachment) -> CallResult {
         // Detaches even if the plugin no longer lists the feature: a success may be the fence of a silent node.
         if attachment.has_controller {
             let node_id = attachment.external_node_id.clone();
@@ -203,7 +203,7 @@ fn list_failure(error: CallError) -> CsiFailure {
     }
 }
 
-pub(crate) async fn list_volumes(plugin: &Plugin, page: Page) -> Answer {
+pub(crate) async fn list_volumes(plugin: &Plugin, page: Page) -> CallResult {
     let request = m::ListRequest { max_entries: page.size, starting_token: page.token, ..m::ListRequest::default() };
     let response: m::ListVolumesResponse =
         plugin.socket.call("Controller/ListVolumes", request).await.map_err(list_failure)?;
@@ -220,7 +220,7 @@ pub(crate) async fn list_volumes(plugin: &Plugin, page: Page) -> Answer {
     Ok(CsiReply { volumes: volumes.collect(), next_token: response.next_token, ..CsiReply::default() })
 }
 
-pub(crate) async fn list_snapshots(plugin: &Plugin, page: Page, secrets: &VolumeSecrets) -> Answer {
+pub(crate) async fn list_snapshots(plugin: &Plugin, page: Page, secrets: &VolumeSecrets) -> CallResult {
     let request = m::ListRequest {
         max_entries: page.size,
         starting_token: page.token,
@@ -233,7 +233,7 @@ pub(crate) async fn list_snapshots(plugin: &Plugin, page: Page, secrets: &Volume
     Ok(CsiReply { snapshots, next_token: response.next_token, ..CsiReply::default() })
 }
 
-pub(crate) async fn delete_snapshot(plugin: &Plugin, id: String, secrets: &VolumeSecrets) -> Answer {
+pub(crate) async fn delete_snapshot(plugin: &Plugin, id: String, secrets: &VolumeSecrets) -> CallResult {
     let request = m::DeleteRequest { id, secrets: secrets.values.reveal().clone() };
     unless_missing(plugin.socket.call::<Empty>("Controller/DeleteSnapshot", request).await)?;
     Ok(CsiReply::default())

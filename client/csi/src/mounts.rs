@@ -23,7 +23,7 @@ use crate::plugins::{Plugin, Plugins};
 use crate::records::{MountRecord, Records, Target, staging_path};
 use crate::secrecy::without_secrets;
 use crate::shares;
-use crate::turns::{Turns, uninterrupted};
+use crate::turns::{VolumeLocks, uninterrupted};
 
 /// How long an unused volume stays staged, for a replacement or until the leader asks for it. Also the interval of retries.
 const LINGER: Duration = Duration::from_secs(10);
@@ -48,7 +48,7 @@ impl Provider {
 pub struct Mounts {
     plugins: Arc<Plugins>,
     records: Records,
-    turns: Turns,
+    turns: VolumeLocks,
     /// The allocations that have asked for a mount, and whose tasks may run.
     users: watch::Sender<BTreeSet<AllocId>>,
     /// The newest epoch of each volume that was released. Orders do not outlive the agent, so this map need not either.
@@ -65,7 +65,7 @@ impl Mounts {
         Self {
             plugins,
             records,
-            turns: Turns::default(),
+            turns: VolumeLocks::default(),
             users: watch::Sender::new(users),
             released: Mutex::default(),
             fuse: FuseProbe::default(),

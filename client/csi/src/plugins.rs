@@ -117,7 +117,7 @@ impl Plugins {
         let report = PluginReport { health_description: "starting".into(), update_time: now(), ..blank.clone() };
         let socket = Socket { dir: socket, timeout: CALL_TIMEOUT, refusals: Arc::default() };
         let mut plugin = Plugin { socket, report, task, volumes };
-        let entry = Entry { plugins: self, task: plugin.task.clone() };
+        let entry = PluginRegistration { plugins: self, task: plugin.task.clone() };
         entry.put(&plugin);
         let probed = Socket { timeout: PROBE_TIMEOUT, ..plugin.socket.clone() };
         let mut failing_since = Some(Instant::now());
@@ -185,13 +185,13 @@ impl Plugins {
     }
 }
 
-/// A task's place among the running plugins, which it loses when the entry is dropped.
-struct Entry<'a> {
+/// A task's place among the running plugins, which it loses when the registration is dropped.
+struct PluginRegistration<'a> {
     plugins: &'a Plugins,
     task: PluginTask,
 }
 
-impl Entry<'_> {
+impl PluginRegistration<'_> {
     fn put(&self, plugin: &Plugin) {
         self.plugins.running.send_modify(|running| match running.iter_mut().find(|it| it.task == self.task) {
             Some(known) => *known = plugin.clone(),
@@ -200,7 +200,7 @@ impl Entry<'_> {
     }
 }
 
-impl Drop for Entry<'_> {
+impl Drop for PluginRegistration<'_> {
     fn drop(&mut self) {
         self.plugins.running.send_modify(|running| running.retain(|it| it.task != self.task));
     }

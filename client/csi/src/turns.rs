@@ -9,9 +9,9 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 
 /// A lock for each volume.
 #[derive(Debug, Default)]
-pub(crate) struct Turns(parking_lot::Mutex<BTreeMap<VolumeKey, Weak<Mutex<()>>>>);
+pub(crate) struct VolumeLocks(parking_lot::Mutex<BTreeMap<VolumeKey, Weak<Mutex<()>>>>);
 
-impl Turns {
+impl VolumeLocks {
     pub(crate) async fn take(&self, volume: &VolumeKey) -> OwnedMutexGuard<()> {
         let lock = {
             let mut locks = self.0.lock();

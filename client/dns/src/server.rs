@@ -51,11 +51,11 @@ pub struct BindError {
 #[derive(Debug)]
 pub struct Server {
     sockets: Vec<(ServerSocket, TcpListener)>,
-    shared: Arc<Shared>,
+    shared: Arc<ServerState>,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct ServerState {
     sources: Sources,
     upstream: Upstream,
     waiting: Arc<Semaphore>,
@@ -86,7 +86,7 @@ impl Server {
         files: &'static [&'static str],
     ) -> Self {
         let own = sockets.iter().filter_map(|(udp, _)| udp.local_addr().ok()).collect();
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ServerState {
             sources,
             upstream: Upstream::new(own, files),
             waiting: Arc::new(Semaphore::new(MAX_WAITING)),
@@ -125,7 +125,7 @@ enum Step {
     Forward,
 }
 
-impl Shared {
+impl ServerState {
     async fn serve_udp(self: Arc<Self>, socket: Arc<ServerSocket>) {
         let mut buffer = vec![0; 4096];
         loop {

@@ -17,7 +17,7 @@ use super::extents;
 use super::manifest::{self, Stamps};
 use super::records::{self, CopyNote, Record};
 use super::survey::{self, Survey};
-use super::walk::{Found, reopened, walk};
+use super::walk::{WalkEntry, reopened, walk};
 use crate::error::{Error, cannot};
 
 /// Maximum number of entries that [`check_limits`] reads, so that a large volume does not delay its export.
@@ -109,8 +109,8 @@ impl<'a> Packer<'a> {
         walk(root, &mut |found| self.add(found, Some(&round)))
     }
 
-    fn add(&mut self, found: Found<'_>, round: Option<&Round<'_>>) -> Result<(), Error> {
-        let Found { handle, facts, path, shown } = found;
+    fn add(&mut self, found: WalkEntry<'_>, round: Option<&Round<'_>>) -> Result<(), Error> {
+        let WalkEntry { handle, facts, path, shown } = found;
         let Some(kind) = entry_type(facts) else { return Ok(()) };
         let (mut attributes, none) = (Attributes::of(facts), CopyNote::default());
         let name = path.as_os_str().as_bytes();
@@ -164,12 +164,12 @@ impl<'a> Packer<'a> {
 
 impl Round<'_> {
     /// The disk space that the copy of a file may take; `None` if the file waits for the next round.
-    fn allowance(&self, found: Found<'_>) -> Option<u64> {
+    fn allowance(&self, found: WalkEntry<'_>) -> Option<u64> {
         let is_limited = self.writers == Writers::Running && found.facts.is_file();
         if is_limited { self.survey.bytes_of(found) } else { Some(u64::MAX) }
     }
 
-    fn note(&self, file: &File, found: Found<'_>) -> io::Result<CopyNote> {
+    fn note(&self, file: &File, found: WalkEntry<'_>) -> io::Result<CopyNote> {
         let stamp = manifest::stamp(found.path, found.facts);
         let is_unchanged = self.known.has_content(&stamp, file)?;
         let file_system = u32::try_from(rustix::fs::fstatfs(file)?.f_type).unwrap_or(0);

@@ -16,7 +16,7 @@ use tar::{EntryType, Header};
 
 use super::manifest::{self, Stamp, Stamps};
 use super::records;
-use super::walk::{Found, walk};
+use super::walk::{WalkEntry, walk};
 use crate::Error;
 
 /// Agents of 0.3.0 skip a global header, if it stays below their limit of 4 MiB.
@@ -54,7 +54,7 @@ impl Survey {
     }
 
     /// The disk space that a file took; `None` if it is new at its path.
-    pub(super) fn bytes_of(&self, found: Found<'_>) -> Option<u64> {
+    pub(super) fn bytes_of(&self, found: WalkEntry<'_>) -> Option<u64> {
         let (path, bytes) = self.files.get(&FileId::of(found.facts))?;
         (*path == path_hash(found)).then_some(*bytes)
     }
@@ -93,10 +93,10 @@ impl SurveyResult {
     }
 }
 
-pub(super) fn allocated_bytes(found: Found<'_>) -> u64 {
+pub(super) fn allocated_bytes(found: WalkEntry<'_>) -> u64 {
     found.facts.blocks().saturating_mul(records::BLOCK)
 }
 
-fn path_hash(found: Found<'_>) -> Stamp {
+fn path_hash(found: WalkEntry<'_>) -> Stamp {
     manifest::short_hash(found.path.as_os_str().as_bytes(), &[])
 }

@@ -14,7 +14,7 @@ use crate::error::{Error, cannot};
 
 /// A file, directory or link of a volume.
 #[derive(Clone, Copy)]
-pub(super) struct Found<'a> {
+pub(super) struct WalkEntry<'a> {
     pub(super) handle: &'a File,
     pub(super) facts: &'a Metadata,
     /// Its path in the archive, which begins with `.`.
@@ -23,7 +23,7 @@ pub(super) struct Found<'a> {
     pub(super) shown: &'a Path,
 }
 
-type Visitor<'a> = &'a mut dyn FnMut(Found<'_>) -> Result<(), Error>;
+type Visitor<'a> = &'a mut dyn FnMut(WalkEntry<'_>) -> Result<(), Error>;
 
 /// Visits each directory before its entries, and the entries in the order of their names.
 pub(super) fn walk(root: &Path, visit: Visitor<'_>) -> Result<(), Error> {
@@ -36,7 +36,7 @@ fn descend(handle: &File, path: &Path, shown: &Path, depth: usize, visit: Visito
         return Err(Error::Invalid(format!("{shown:.200} has more than {MAX_DEPTH} levels or {MAX_PATH_BYTES} bytes")));
     }
     let facts = handle.metadata().map_err(cannot("read", shown))?;
-    visit(Found { handle, facts: &facts, path, shown })?;
+    visit(WalkEntry { handle, facts: &facts, path, shown })?;
     if !facts.is_dir() {
         return Ok(());
     }

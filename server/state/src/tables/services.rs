@@ -105,7 +105,7 @@ impl Tx<'_> {
             }
             new.services_index = old.map_or(StateIndex(0), |old| old.services_index);
         }
-        let (before, after) = (old.map(Visible::of), new.as_deref().map(Visible::of));
+        let (before, after) = (old.map(ServiceInputs::of), new.as_deref().map(ServiceInputs::of));
         // Changes that the catalogue does not show must not raise its index, which would wake every reader.
         if before == after || !before.is_some_and(|it| it.is_listed) && !after.is_some_and(|it| it.is_listed) {
             return;
@@ -140,18 +140,18 @@ impl Tx<'_> {
 
 /// Everything about an allocation on which its service instances depend.
 #[derive(Clone, Copy)]
-struct Visible<'a> {
+struct ServiceInputs<'a> {
     is_listed: bool,
     alloc: &'a Allocation,
 }
 
-impl<'a> Visible<'a> {
+impl<'a> ServiceInputs<'a> {
     fn of(alloc: &'a Allocation) -> Self {
         Self { is_listed: alloc.lists_services(), alloc }
     }
 }
 
-impl PartialEq for Visible<'_> {
+impl PartialEq for ServiceInputs<'_> {
     fn eq(&self, other: &Self) -> bool {
         let (one, two) = (self.alloc, other.alloc);
         let flags = |alloc: &Allocation| {

@@ -10,7 +10,7 @@ pub(super) fn check(checks: &mut Checks<'_>, group: &TaskGroup) {
     checks.refuse_if(group.name.contains('\0'), "name", "a group's name must not contain NUL");
     checks.length("name", &group.name, MAX_JOB_NAME);
     counts(checks, group);
-    placement::constraints(checks, &group.constraints, placement::Level::Group);
+    placement::constraints(checks, &group.constraints, placement::ConstraintOwner::Group);
     placement::affinities(checks, &group.affinities);
     placement::spreads(checks, &group.spreads);
     policies::check_group(checks, group);

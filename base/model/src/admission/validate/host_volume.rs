@@ -32,7 +32,7 @@ pub fn validate_host_volume(volume: &HostVolume, registered: bool) -> Vec<FieldE
     let reversed = volume.capacity_max > 0 && volume.capacity_max < volume.capacity_min;
     checks.refuse_if(reversed, "capacity_max", "must not be less than capacity_min");
     checks.refuse_if(volume.capabilities.is_empty(), "capability", "a volume needs at least one capability");
-    placement::constraints(&mut checks, &volume.constraints, placement::Level::Job);
+    placement::constraints(&mut checks, &volume.constraints, placement::ConstraintOwner::Job);
     let distinct = |operator| matches!(operator, Operator::DistinctHosts | Operator::DistinctProperty);
     let needs_allocs = volume.constraints.iter().filter_map(|constraint| constraint.operator()).any(distinct);
     checks.refuse_if(needs_allocs, "constraint", "distinct_hosts and distinct_property are not possible for volumes");

@@ -24,7 +24,7 @@ pub(super) fn check(checks: &mut Checks<'_>, existing: Option<&Job>) {
     if !is_identifier(&job.node_pool) {
         checks.refuse("node_pool", invalid_name(&job.node_pool));
     }
-    placement::constraints(checks, &job.constraints, placement::Level::Job);
+    placement::constraints(checks, &job.constraints, placement::ConstraintOwner::Job);
     placement::affinities(checks, &job.affinities);
     placement::spreads(checks, &job.spreads);
     inherited_rules(checks, job);

@@ -7,14 +7,14 @@ use crate::job::{Affinity, Constraint, JobType, Operator, Spread, VersionConstra
 
 /// The block that contains a constraint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Level {
+pub(super) enum ConstraintOwner {
     Job,
     Group,
     Task,
     Device,
 }
 
-pub(super) fn constraints(checks: &mut Checks<'_>, constraints: &[Constraint], level: Level) {
+pub(super) fn constraints(checks: &mut Checks<'_>, constraints: &[Constraint], level: ConstraintOwner) {
     checks.each("constraint", constraints, |checks, constraint| {
         let Some(operator) = constraint.operator() else {
             checks.refuse("operator", format!("{:?} is not one of {}", constraint.operand, Operator::choices()));
@@ -98,22 +98,22 @@ fn target(checks: &mut Checks<'_>, attribute: &'static str, text: &str) {
     }
 }
 
-fn distinct_hosts(checks: &mut Checks<'_>, constraint: &Constraint, level: Level) {
+fn distinct_hosts(checks: &mut Checks<'_>, constraint: &Constraint, level: ConstraintOwner) {
     not_on_task(checks, level);
     let is_bool = ["true", "false", "1", "0", "t", "f", "T", "F", "TRUE", "FALSE", "True", "False"];
     checks.refuse_if(!is_bool.contains(&constraint.r_target.as_str()), "value", "must be true or false");
 }
 
-fn distinct_property(checks: &mut Checks<'_>, constraint: &Constraint, level: Level) {
+fn distinct_property(checks: &mut Checks<'_>, constraint: &Constraint, level: ConstraintOwner) {
     not_on_task(checks, level);
     let allowed = constraint.r_target.is_empty() || constraint.r_target.parse::<u64>().is_ok_and(|count| count > 0);
     checks.refuse_if(!allowed, "value", "must be a whole number of at least 1");
 }
 
-fn not_on_task(checks: &mut Checks<'_>, level: Level) {
+fn not_on_task(checks: &mut Checks<'_>, level: ConstraintOwner) {
     match level {
-        Level::Job | Level::Group => {}
-        Level::Task | Level::Device => {
+        ConstraintOwner::Job | ConstraintOwner::Group => {}
+        ConstraintOwner::Task | ConstraintOwner::Device => {
             checks.refuse("operator", "distinct_hosts and distinct_property are only possible in a job or group");
         }
     }

@@ -58,7 +58,7 @@ fn device(checks: &mut Checks<'_>, device: &RequestedDevice) {
     let named = (1..=3).contains(&parts.len()) && parts.iter().all(|part| !part.is_empty());
     checks.refuse_if(!named, "name", "must be type, vendor/type or vendor/type/model");
     checks.refuse_if(device.count < 1, "count", "must be at least 1");
-    placement::constraints(checks, &device.constraints, placement::Level::Device);
+    placement::constraints(checks, &device.constraints, placement::ConstraintOwner::Device);
     placement::affinities(checks, &device.affinities);
     checks.each("constraint", &device.constraints, |checks, constraint| device_target(checks, &constraint.l_target));
     checks.each("affinity", &device.affinities, |checks, affinity| device_target(checks, &affinity.l_target));

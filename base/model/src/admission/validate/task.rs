@@ -37,7 +37,7 @@ pub(super) fn check(checks: &mut Checks<'_>, group: &TaskGroup, task: &Task) {
     }
     checks.refuse_if(task.kill_timeout.0 < 0, "kill_timeout", "must not be negative");
     checks.refuse_if(task.shutdown_delay.0 < 0, "shutdown_delay", "must not be negative");
-    placement::constraints(checks, &task.constraints, placement::Level::Task);
+    placement::constraints(checks, &task.constraints, placement::ConstraintOwner::Task);
     placement::affinities(checks, &task.affinities);
     if let Some(asked) = &task.resources {
         checks.block("resources", "", |checks| resources::check(checks, asked));

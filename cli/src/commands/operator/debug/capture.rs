@@ -69,7 +69,7 @@ impl Target {
 }
 
 /// What is recorded of each agent. The requests name no agent.
-pub(super) struct OfAgent {
+pub(super) struct AgentCaptureOptions {
     pub(super) log: MonitorRequest,
     pub(super) past_log: Option<LogExportRequest>,
 }
@@ -102,7 +102,12 @@ impl<'a> Capture<'a> {
     }
 
     /// Describes an agent, and follows its log until `end`.
-    pub(super) async fn agent(&self, target: &Target, wanted: &OfAgent, end: Instant) -> anyhow::Result<()> {
+    pub(super) async fn agent(
+        &self,
+        target: &Target,
+        wanted: &AgentCaptureOptions,
+        end: Instant,
+    ) -> anyhow::Result<()> {
         let (path, server_id, node_id) = match target {
             Target::Server(name) => (format!("agent/self?{}", target.query()), name.clone(), String::new()),
             Target::Client(id) => (format!("node/{}", target.escaped()), String::new(), id.clone()),

@@ -19,7 +19,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::{resolve, terminal};
-use capture::{Capture, OfAgent, Target};
+use capture::{AgentCaptureOptions, Capture, Target};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct OperatorDebugArgs {
@@ -109,7 +109,7 @@ impl OperatorDebugArgs {
             since: format!("{}s", age.as_secs()),
             ..LogExportRequest::default()
         });
-        let wanted = OfAgent {
+        let wanted = AgentCaptureOptions {
             log: MonitorRequest {
                 level: self.log_level.to_lowercase(),
                 with_location: self.log_include_location,
