@@ -27,7 +27,7 @@ fn module_uses(folder: &str, sources: &[(String, String)]) -> BTreeMap<String, B
     let exports = files.iter().find(|(path, _)| *path == "lib.rs").map_or("", |(_, text)| text);
     let mut origins = BTreeMap::new();
     for export in exports.split("pub use ").skip(1).filter_map(|rest| rest.split(';').next()) {
-        if let Some((module, names)) = export.split_once("::") {
+        if let Some((module, names)) = export.trim_start_matches("self::").split_once("::") {
             let names = names.split(|char: char| !char.is_alphanumeric() && char != '_');
             origins.extend(names.filter(|name| !name.is_empty()).map(|name| (name.to_owned(), module.to_owned())));
         }

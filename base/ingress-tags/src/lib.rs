@@ -10,6 +10,7 @@ mod limits;
 mod middleware;
 mod pattern;
 mod rule;
+mod settings;
 mod traefik;
 
 use std::collections::BTreeMap;
@@ -21,7 +22,7 @@ use self::limits::Budget;
 pub use self::middleware::{Action, Cors, ForwardAuth, IpStrategy, RateLimit};
 pub use self::pattern::{Pattern, TooLong};
 pub use self::rule::{Matcher, Rule, Subject};
-use self::traefik::Settings;
+use self::settings::{Settings, boolean};
 
 /// The routes of a service.
 #[derive(Debug, Clone, Default)]
@@ -225,7 +226,7 @@ fn fallback_value(tag: &str) -> Option<&str> {
 
 /// Whether an instance with these tags gets no requests while its checks fail, even if those of all others fail too.
 pub fn forbids_fallback(tags: &[String]) -> bool {
-    tags.iter().filter_map(|tag| fallback_value(tag)).any(|value| traefik::boolean(value) == Some(false))
+    tags.iter().filter_map(|tag| fallback_value(tag)).any(|value| boolean(value) == Some(false))
 }
 
 /// The URL in a tag or middleware option that sets the address of `forwardauth`.
@@ -254,7 +255,7 @@ pub fn ask_for_ingress<'a>(tags: impl IntoIterator<Item = &'a String>) -> bool {
         let lower = tag.to_ascii_lowercase();
         let (key, value) = lower.split_once('=').unwrap_or((&lower, ""));
         match (key.trim(), value.trim()) {
-            ("traefik.enable", value) if traefik::boolean(value) == Some(true) => asks = true,
+            ("traefik.enable", value) if boolean(value) == Some(true) => asks = true,
             ("traefik.enable", _) => return false,
             ("traefik.frontend.rule", _) => asks = true,
             (key, _) => asks |= key.starts_with("urlprefix-") || key.contains(".routers.") && key.ends_with(".rule"),
@@ -290,7 +291,7 @@ pub fn check(service: &str, tags: &[String]) -> Mistakes {
         }
         warnings.extend(unsupported.map(|reason| format!("the route {name:?} answers 503: {reason}")));
     }
-    let invalid = tags.iter().filter_map(|tag| fallback_value(tag)).filter(|value| traefik::boolean(value).is_none());
+    let invalid = tags.iter().filter_map(|tag| fallback_value(tag)).filter(|value| boolean(value).is_none());
     warnings.extend(invalid.map(|value| format!("the tag {FALLBACK} must be true or false, not {value:?}")));
     Mistakes { warnings, exceeded, pattern_size }
 }

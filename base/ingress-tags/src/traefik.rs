@@ -1,11 +1,11 @@
 //! Traefik's tags, such as ``traefik.http.routers.shop.rule=Host(`shop.example.com`)``.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
 
 use crate::limits::{Budget, MAX_MIDDLEWARES, MAX_ROUTES};
 use crate::middleware;
 use crate::rule::Rule;
+use crate::settings::{Settings, boolean, list, own_name};
 use crate::{ANY_VALUE, Declared, Operator, Router, RouterKind, Scheme, StickyCookie, Target, ask_for_ingress, fabio};
 
 /// Stands for the default rule of a proxy where none is known.
@@ -88,49 +88,6 @@ fn read_routes(reader: &Reader<'_>, tags: &[String]) -> Declared {
     declared
 }
 
-/// Settings by key, in lower case and without `traefik.`.
-#[derive(Debug, Default)]
-pub(crate) struct Settings(BTreeMap<String, String>);
-
-impl Settings {
-    pub(crate) fn of_tags(tags: &[String]) -> Self {
-        let setting = |tag: &String| {
-            let (key, value) = tag.split_once('=')?;
-            Some((key.trim().to_ascii_lowercase().strip_prefix("traefik.")?.to_owned(), value.trim().to_owned()))
-        };
-        Self(tags.iter().filter_map(setting).collect())
-    }
-
-    /// Those of a middleware that the operator defines.
-    pub(crate) fn of_middleware(name: &str, settings: &[String]) -> Self {
-        let pair = |setting: &String| {
-            let (key, value) = setting.split_once('=').unwrap_or((setting, "true"));
-            let key = key.trim().to_ascii_lowercase();
-            (format!("http.middlewares.{}.{key}", name.to_ascii_lowercase()), value.trim().to_owned())
-        };
-        Self(settings.iter().map(pair).collect())
-    }
-
-    pub(crate) fn get(&self, key: &str) -> Option<&str> {
-        self.0.get(key).map(String::as_str)
-    }
-
-    /// The settings whose keys begin with `prefix`, without it.
-    pub(crate) fn below<'s>(&'s self, prefix: &str) -> BTreeMap<&'s str, &'s str> {
-        self.with_prefix(prefix).collect()
-    }
-
-    fn with_prefix<'s>(&'s self, prefix: &str) -> impl Iterator<Item = (&'s str, &'s str)> {
-        let from_prefix = self.0.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
-        from_prefix.map_while(move |(key, value)| Some((key.strip_prefix(prefix)?, value.as_str())))
-    }
-
-    /// The names that follow `prefix`.
-    fn names(&self, prefix: &str) -> BTreeSet<String> {
-        self.with_prefix(prefix).filter_map(|(key, _)| key.split('.').next()).map(str::to_owned).collect()
-    }
-}
-
 struct Reader<'a> {
     service: &'a str,
     settings: Settings,
@@ -142,11 +99,6 @@ struct Reader<'a> {
     budget: Budget,
 }
 
-/// The values of a list.
-pub(crate) fn list(value: &str) -> impl Iterator<Item = String> {
-    value.split(',').map(|part| part.trim().to_owned()).filter(|part| !part.is_empty())
-}
-
 /// The names of each `domains[N]` among the `tls.` settings of a router: its `main` and its `sans`.
 fn certificates(tls: &BTreeMap<&str, &str>) -> Vec<Vec<String>> {
     let mut by_index: BTreeMap<_, Vec<_>> = BTreeMap::new();
@@ -154,21 +106,6 @@ fn certificates(tls: &BTreeMap<&str, &str>) -> Vec<Vec<String>> {
         by_index.entry(key.split('.').next()).or_default().extend(list(names).map(|name| name.to_ascii_lowercase()));
     }
     by_index.into_values().filter(|names| !names.is_empty()).collect()
-}
-
-/// A boolean, in the forms that Traefik reads.
-pub(crate) fn boolean(value: &str) -> Option<bool> {
-    match value.to_ascii_lowercase().as_str() {
-        "true" | "t" | "1" => Some(true),
-        "false" | "f" | "0" => Some(false),
-        _ => None,
-    }
-}
-
-/// The name in a reference such as `web@consulcatalog`, unless another provider defines it.
-pub(crate) fn own_name(reference: &str) -> Option<&str> {
-    let (name, provider) = reference.split_once('@').unwrap_or((reference, "nomad"));
-    ["nomad", "consulcatalog"].contains(&provider).then_some(name)
 }
 
 impl Reader<'_> {

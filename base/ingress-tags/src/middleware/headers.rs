@@ -3,7 +3,7 @@
 use ::http::{HeaderName, HeaderValue};
 
 use super::{Action, Cors, Options, header_name};
-use crate::traefik::boolean;
+use crate::settings::boolean;
 
 /// Options whose value is that of a response header.
 const VALUES: [(&str, &str); 7] = [

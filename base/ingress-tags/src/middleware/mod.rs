@@ -14,7 +14,7 @@ pub use self::ip_strategy::IpStrategy;
 use crate::Operator;
 use crate::limits::{Budget, MAX_MIDDLEWARES};
 use crate::pattern::Pattern;
-use crate::traefik::{Settings, boolean, list, own_name};
+use crate::settings::{Settings, boolean, list, own_name};
 
 /// How deeply `chain` can name others.
 const MAX_DEPTH: usize = 5;
