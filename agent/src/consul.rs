@@ -140,18 +140,16 @@ impl ConsulLink {
             (self.client.clone(), self.config.server_service_name.clone(), self.region.clone());
         let stop = self.stop.clone();
         self.tasks.spawn(async move {
-            let mut is_failing = false;
+            let mut outage = orch_failure::OutageLog::default();
             while !stop.is_cancelled() {
                 if needs_servers().await {
                     let listed = client.instances(&name).await.map(|entries| rpc_addresses(&entries, &region));
-                    match &listed {
-                        Ok(servers) if found.send_replace(servers.clone()) != *servers => {
-                            info!(?servers, "found servers in Consul")
-                        }
-                        Err(error) if !is_failing => warn!(%error, "cannot look for servers in Consul: retrying"),
-                        Ok(_) | Err(_) => {}
+                    outage.record(&listed, |error| warn!(%error, "cannot look for servers in Consul: retrying"));
+                    if let Ok(servers) = &listed
+                        && found.send_replace(servers.clone()) != *servers
+                    {
+                        info!(?servers, "found servers in Consul");
                     }
-                    is_failing = listed.is_err();
                 }
                 stop.run_until_cancelled(sleep(DISCOVERY_INTERVAL)).await;
             }

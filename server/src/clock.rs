@@ -1,6 +1,6 @@
 //! Clocks: wall-clock time as a [`Timestamp`], and monotonic time without the pauses of this process.
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime};
 
 use orch_model::Timestamp;
 use parking_lot::Mutex;
@@ -9,8 +9,7 @@ use parking_lot::Mutex;
 ///
 /// It stamps new log entries and decides when delayed evaluations are due. `apply` never reads it.
 pub fn wall_clock() -> Timestamp {
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Timestamp(i64::try_from(since_epoch.as_nanos()).unwrap_or(i64::MAX))
+    SystemTime::now().into()
 }
 
 /// The longest time counted between two ticks, which are about a second apart.
