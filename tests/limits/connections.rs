@@ -9,7 +9,7 @@ use nix::sys::signal::Signal;
 use orch_tests::wait::try_wait_for;
 
 use crate::http2::{self, Connection};
-use crate::target::{Outcome, PATIENCE, Target, outcome, read_response};
+use crate::target::{Outcome, TIMEOUT, Target, outcome, read_response};
 
 const LEADER: &str = "/v1/status/leader";
 
@@ -180,7 +180,7 @@ fn flood(
 
 /// Waits until no thread of the agent runs, so that each request that it has read waits or is answered.
 fn wait_until_idle(target: &Target) -> Result<()> {
-    try_wait_for(PATIENCE, || {
+    try_wait_for(TIMEOUT, || {
         for thread in std::fs::read_dir(format!("/proc/{}/task", target.agent.pid()))? {
             ensure!(!std::fs::read_to_string(thread?.path().join("stat"))?.contains(") R "), "a thread runs");
         }

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::connections::pause_then_send;
 use crate::inputs::{letters, pattern, tagged};
-use crate::target::{Outcome, PATIENCE, Target, outcome, read_response};
+use crate::target::{Outcome, TIMEOUT, Target, outcome, read_response};
 
 /// Ends each body.
 const END: u8 = b'!';
@@ -30,7 +30,7 @@ fn publish(target: &Target, rule: &str) -> Result<()> {
         }
     });
     target.register(&job)?;
-    try_wait_for(PATIENCE, || {
+    try_wait_for(TIMEOUT, || {
         let answer = put(target, "/")?;
         ensure!(matches!(answer, Outcome::Accepted), "{answer:?}");
         Ok(())

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 const MEMORY: u64 = 1 << 30;
 /// Generous, for a debug build on a busy machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The agent that a case needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,21 +75,21 @@ impl Target {
         agent.start();
         let api = agent.api();
         if setup == Setup::Secured {
-            let token = text(&try_wait_for(PATIENCE, || api.put("/v1/acl/bootstrap", &Value::Null))?["SecretID"]);
+            let token = text(&try_wait_for(TIMEOUT, || api.put("/v1/acl/bootstrap", &Value::Null))?["SecretID"]);
             let policy = json!({ "Rules": r#"namespace "default" { policy = "read" }"# }).to_string();
             let written =
                 api.connect()?.with_token(&token).send("PUT", "/v1/acl/policy/anonymous", policy.as_bytes())?;
             ensure!(written.status == 200, "{}", written.text());
         } else {
             // Works once there is a leader with a keyring.
-            try_wait_for(PATIENCE, || api.put("/v1/var/ready", &json!({ "Items": { "a": "b" } })))?;
-            api.wait_nodes(usize::from(matches!(setup, Setup::Node | Setup::Proxy)), PATIENCE);
+            try_wait_for(TIMEOUT, || api.put("/v1/var/ready", &json!({ "Items": { "a": "b" } })))?;
+            api.wait_nodes(usize::from(matches!(setup, Setup::Node | Setup::Proxy)), TIMEOUT);
         }
         Ok(Self { agent, peer, lan, _cluster: cluster })
     }
 
     pub(crate) fn api(&self) -> Api {
-        self.agent.api().with_timeout(PATIENCE)
+        self.agent.api().with_timeout(TIMEOUT)
     }
 
     pub(crate) fn check_alive(&self) -> Result<()> {
@@ -100,7 +100,7 @@ impl Target {
 
     pub(crate) fn connect(&self) -> Result<TcpStream> {
         let stream = TcpStream::connect(self.api().address())?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
         stream.set_nodelay(true)?;
         Ok(stream)
     }
@@ -155,7 +155,7 @@ impl Target {
     pub(crate) fn register(&self, job: &Value) -> Result<Outcome> {
         let (status, body) = self.put_text("/v1/jobs", &json!({ "Job": job }).to_string())?;
         if status == 200 {
-            self.api().wait_eval(&text(&serde_json::from_str::<Value>(&body)?["EvalID"]), PATIENCE);
+            self.api().wait_eval(&text(&serde_json::from_str::<Value>(&body)?["EvalID"]), TIMEOUT);
         }
         Ok(outcome((status, body)))
     }
@@ -165,7 +165,7 @@ impl Target {
         if let refused @ Outcome::Refused(_) = self.register(job)? {
             return Ok(refused);
         }
-        try_wait_for(PATIENCE, || {
+        try_wait_for(TIMEOUT, || {
             if !processes::is_alive(self.agent.pid()) {
                 return Ok(Outcome::Refused("the agent has ended".to_owned()));
             }

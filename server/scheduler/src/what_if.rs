@@ -9,7 +9,7 @@ use orch_model::{EvalId, JobKey};
 use orch_state::commands::AdvanceJob;
 use orch_state::{Command, Entry, Reply, State, apply};
 
-use crate::dependencies::{Targets, Verdict, listed_per_group};
+use crate::dependencies::{Fulfilment, Targets, listed_per_group};
 use crate::memo::Memo;
 use crate::overlay::Overlay;
 use crate::request::{Decision, Request};
@@ -43,7 +43,7 @@ pub fn open_gates(state: &mut State, key: &JobKey, eval_id: EvalId) -> BTreeMap<
         if !row.job.is_batch() || !dependencies.any(|it| it.job.is_empty() && it.condition().needs_end()) {
             gates.insert(group.name.clone(), Gate::Open);
         }
-        let mut awaited = row.job.dependencies_of(group).filter(|it| targets.verdict(&row.job, it) != Verdict::Met);
+        let mut awaited = row.job.dependencies_of(group).filter(|it| targets.verdict(&row.job, it) != Fulfilment::Met);
         let mut listed: Vec<_> = awaited.by_ref().take(listed_per_group(&row.job)).map(ToString::to_string).collect();
         listed.extend(Some(awaited.count()).filter(|more| *more > 0).map(|more| format!("{more} more")));
         if !listed.is_empty() {

@@ -9,7 +9,7 @@ use orch_server::leader::volume_moves::{Setback, interference};
 use super::*;
 
 /// For how long attempts may fail before the move does.
-const PATIENCE: Nanos = Nanos::from_secs(30);
+const RETRY_PERIOD: Nanos = Nanos::from_secs(30);
 
 /// Pause before a drain seeks a node for a volume again.
 const SEARCH_PAUSE: Nanos = Nanos::from_secs(10);
@@ -57,7 +57,7 @@ impl Cluster {
             let step = match self.attempt_move(moving) {
                 Ok(None) => continue,
                 Ok(Some(step)) => step,
-                Err(Setback::Passing(_)) if now.since(failing_since) < PATIENCE => {
+                Err(Setback::Passing(_)) if now.since(failing_since) < RETRY_PERIOD => {
                     self.leader.failing_moves.insert(id, failing_since);
                     continue;
                 }

@@ -3,7 +3,7 @@
 use orch_api::why::{DependencyState, JobHealth, Reason};
 use orch_model::job::{Dependency, TaskGroup};
 use orch_model::progress::Gate;
-use orch_scheduler::dependencies::{GroupStatus, Targets, Verdict, deadline, listed_per_group};
+use orch_scheduler::dependencies::{Fulfilment, GroupStatus, Targets, deadline, listed_per_group};
 use orch_state::{JobRow, State};
 
 use crate::command::command;
@@ -30,7 +30,7 @@ impl Standing {
             standing.stage = stage(gate, targets.status(row, &group.name));
         }
         let judged =
-            job.dependencies_of(group).map(|it| (it, gate.is_open() || targets.verdict(job, it) == Verdict::Met));
+            job.dependencies_of(group).map(|it| (it, gate.is_open() || targets.verdict(job, it) == Fulfilment::Met));
         let mut listed: Vec<_> = judged.collect();
         let mut left_out = 0;
         if listed.len() > listed_per_group(job) {

@@ -16,7 +16,7 @@ use orch_state::{JobRow, State};
 
 mod status;
 
-pub use status::{GroupStatus, Targets, Verdict};
+pub use status::{Fulfilment, GroupStatus, Targets};
 
 /// What is due for the jobs that wait or have yet to complete.
 #[derive(Debug, Default)]
@@ -96,19 +96,19 @@ fn gate<'s>(row: &'s JobRow, group: &'s TaskGroup, targets: &mut Targets<'s>, no
     let (mut skips, mut is_met) = (Vec::new(), true);
     for dependency in row.job.dependencies_of(group) {
         match targets.verdict(&row.job, dependency) {
-            Verdict::Met => {}
+            Fulfilment::Met => {}
             // The target may still run, and even succeed.
-            Verdict::Impossible(_) if dependency.job.is_empty() && targets.has_missed_deadline(row) => {
+            Fulfilment::Impossible(_) if dependency.job.is_empty() && targets.has_missed_deadline(row) => {
                 skips.push(failure(format!(
                     "the deployment's progress_deadline passed while it waited for {dependency}"
                 )));
             }
-            Verdict::Impossible(skip) => skips.push(skip),
-            Verdict::Pending if deadline(row, dependency).is_some_and(|at| at <= now) => {
+            Fulfilment::Impossible(skip) => skips.push(skip),
+            Fulfilment::Pending if deadline(row, dependency).is_some_and(|at| at <= now) => {
                 let timeout = dependency.timeout.unwrap_or_default();
                 skips.push(failure(format!("it has waited {timeout} for {dependency}")));
             }
-            Verdict::Pending => is_met = false,
+            Fulfilment::Pending => is_met = false,
         }
     }
     // An open gate would have failed instances of the old version replaced by a version that was given up.

@@ -36,7 +36,7 @@ impl GroupStatus {
 
 /// Whether a dependency holds.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Verdict {
+pub enum Fulfilment {
     Met,
     Pending,
     Impossible(Skip),
@@ -49,7 +49,7 @@ pub struct Targets<'s> {
     statuses: BTreeMap<JobKey, BTreeMap<&'s str, GroupStatus>>,
     /// A cache by the address of the dependency. Each group inherits its job's dependencies, and judging one may visit
     /// all groups.
-    verdicts: BTreeMap<usize, Verdict>,
+    verdicts: BTreeMap<usize, Fulfilment>,
 }
 
 impl<'s> Targets<'s> {
@@ -63,7 +63,7 @@ impl<'s> Targets<'s> {
     }
 
     /// Whether a dependency of `owner` holds. A job that is missing or stopped is waited for.
-    pub fn verdict(&mut self, owner: &Job, dependency: &'s Dependency) -> Verdict {
+    pub fn verdict(&mut self, owner: &Job, dependency: &'s Dependency) -> Fulfilment {
         let address = std::ptr::from_ref(dependency).addr();
         if let Some(known) = self.verdicts.get(&address) {
             return known.clone();
@@ -73,20 +73,20 @@ impl<'s> Targets<'s> {
         verdict
     }
 
-    fn judge(&mut self, owner: &Job, dependency: &Dependency) -> Verdict {
+    fn judge(&mut self, owner: &Job, dependency: &Dependency) -> Fulfilment {
         let impossible = |what: &str, is_failure| {
-            Verdict::Impossible(Skip { reason: format!("{} {what}", dependency.target()), is_failure })
+            Fulfilment::Impossible(Skip { reason: format!("{} {what}", dependency.target()), is_failure })
         };
         let Some(row) = self.state.job_row(&dependency.job_key(owner)).filter(|row| !row.job.stop) else {
-            return Verdict::Pending;
+            return Fulfilment::Pending;
         };
         if let Some(obstacle) = Self::obstacle(&row.job, dependency) {
             return impossible(obstacle, true);
         }
         let status =
             if dependency.group.is_empty() { self.job_status(row) } else { self.status(row, &dependency.group) };
-        let Some(status) = status else { return Verdict::Pending };
-        let reaches = |wanted: GroupStatus| if status >= wanted { Verdict::Met } else { Verdict::Pending };
+        let Some(status) = status else { return Fulfilment::Pending };
+        let reaches = |wanted: GroupStatus| if status >= wanted { Fulfilment::Met } else { Fulfilment::Pending };
         match (dependency.condition(), status) {
             (Condition::Finished, _) => reaches(GroupStatus::Completed),
             (Condition::Failed, GroupStatus::Completed) => impossible("has not failed", false),
