@@ -256,9 +256,10 @@ fn only_crates_that_call_linux_contain_unsafe_code() {
 fn trees_of_users_are_removed_by_one_function() {
     let own = ["integrations/fetch/", "client/src/node/copies.rs", "drivers/upgrade/", "drivers/wasm/src/run_dir.rs"];
     let is_checked = |path: &str| !path.contains("tests") && !own.iter().any(|place| path.starts_with(place));
-    let calls = |text: &str| text.split("#[cfg(test)]\nmod tests {").take(1).any(|it| it.contains("remove_dir_all("));
+    let calls =
+        |text: &str| text.split("#[cfg(test)]\nmod tests {").take(1).any(|code| code.contains("remove_dir_all("));
     let wrong: Vec<_> =
-        sources().into_iter().filter(|(path, it)| is_checked(path) && calls(it)).map(|it| it.0).collect();
+        sources().into_iter().filter(|(path, text)| is_checked(path) && calls(text)).map(|source| source.0).collect();
     assert!(wrong.is_empty(), "use orch_host::tree::remove in {wrong:?}");
 }
 

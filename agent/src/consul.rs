@@ -164,8 +164,9 @@ impl ConsulLink {
 }
 
 fn rpc_addresses(entries: &[CatalogEntry], region: &str) -> Vec<String> {
-    let is_ours =
-        |entry: &&CatalogEntry| entry.service_meta.iter().any(|meta| meta.get(REGION).is_some_and(|it| it == region));
+    let is_ours = |entry: &&CatalogEntry| {
+        entry.service_meta.iter().any(|meta| meta.get(REGION).is_some_and(|advertised| advertised == region))
+    };
     entries
         .iter()
         .filter(is_ours)

@@ -23,7 +23,8 @@ pub(crate) async fn load(
         .map(|(name, DriverProgram { path, args, config })| PluginProgram { path, args, config, dir: dir.join(name) })
         .collect();
     if let Ok(known) = std::fs::read_dir(&dir) {
-        for former in known.flatten().map(|it| it.path()).filter(|it| programs.iter().all(|program| program.dir != *it))
+        for former in
+            known.flatten().map(|entry| entry.path()).filter(|path| programs.iter().all(|program| program.dir != *path))
         {
             ensure_no_tasks(
                 &former,

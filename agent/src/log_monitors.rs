@@ -62,8 +62,10 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Monitors {
             // The layers of the agent's own log have formatted the fields of the spans, also for spans that are older
             // than the monitor.
             let extensions = span.extensions();
-            let text = extensions.get::<FormattedFields<DefaultFields>>().map(|it| &it.fields);
-            if let Some(fields) = text.or(extensions.get::<FormattedFields<JsonFields>>().map(|it| &it.fields)) {
+            let text = extensions.get::<FormattedFields<DefaultFields>>().map(|formatted| &formatted.fields);
+            if let Some(fields) =
+                text.or(extensions.get::<FormattedFields<JsonFields>>().map(|formatted| &formatted.fields))
+            {
                 line.add(span.name(), fields.clone());
             }
         }

@@ -39,7 +39,7 @@ pub(crate) async fn run(client: &Client, out: &mut dyn Write) -> Result<(), Box<
     });
     let ended = loop {
         let (allocations, _) = lists.try_next().await?.ok_or("the watch has ended")?;
-        if let Some(ended) = allocations.into_iter().find(|it| it.client_status.is_terminal()) {
+        if let Some(ended) = allocations.into_iter().find(|alloc| alloc.client_status.is_terminal()) {
             break ended;
         }
     };

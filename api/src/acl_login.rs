@@ -301,7 +301,7 @@ impl AclAuthMethod {
         let config = &stored.config;
         let assertion = config.client_assertion.as_ref();
         // A private key is stored in place of the secret.
-        let is_client_secret = assertion.is_none_or(|it| it.key_source != AssertionKeySource::PrivateKey);
+        let is_client_secret = assertion.is_none_or(|assertion| assertion.key_source != AssertionKeySource::PrivateKey);
         let client_secret = config.client_secret.as_ref().filter(|_| is_client_secret);
         Self {
             name: stored.name.clone(),
@@ -317,7 +317,8 @@ impl AclAuthMethod {
                 oidc_discovery_url: config.discovery_url.clone(),
                 oidc_client_id: config.client_id.clone(),
                 oidc_client_secret: Secret::new(client_secret.map_or("", |_| REDACTED).to_owned()),
-                oidc_client_assertion: assertion.map(|it| OidcClientAssertion::of(it, config.client_secret.is_some())),
+                oidc_client_assertion: assertion
+                    .map(|assertion| OidcClientAssertion::of(assertion, config.client_secret.is_some())),
                 oidc_enable_pkce: config.uses_pkce,
                 oidc_disable_user_info: config.skips_userinfo,
                 oidc_scopes: config.scopes.clone(),

@@ -35,11 +35,13 @@ impl Default for AllocListParts {
 
 /// Empty for an allocation that has started in the network of its host.
 fn network_status(alloc: &ModelAllocation) -> Option<AllocNetworkStatus> {
-    let Some(addresses) = alloc.services.as_ref().map(|it| &it.addresses).filter(|addresses| !addresses.is_empty())
+    let Some(addresses) =
+        alloc.services.as_ref().map(|services| &services.addresses).filter(|addresses| !addresses.is_empty())
     else {
         return (alloc.client_status != ClientStatus::Pending).then(AllocNetworkStatus::default);
     };
-    let first = |is_wanted: fn(&IpAddr) -> bool| addresses.iter().copied().find(is_wanted).map(|it| it.to_string());
+    let first =
+        |is_wanted: fn(&IpAddr) -> bool| addresses.iter().copied().find(is_wanted).map(|address| address.to_string());
     Some(AllocNetworkStatus {
         interface_name: "eth0".to_owned(),
         address: first(IpAddr::is_ipv4).unwrap_or_default(),
@@ -400,7 +402,8 @@ impl AllocMetric {
     /// Adds to the metrics of each group of `job` what its tasks ask for of the exhausted resources.
     pub fn add_asks(by_group: &mut BTreeMap<String, Self>, job: &Job) {
         for group in &job.task_groups {
-            let Some(metric) = by_group.get_mut(&group.name).filter(|it| !it.dimension_exhausted.is_empty()) else {
+            let Some(metric) = by_group.get_mut(&group.name).filter(|metric| !metric.dimension_exhausted.is_empty())
+            else {
                 continue;
             };
             let part = |dimension: &str, asked: i64| {

@@ -98,9 +98,15 @@ fn unique<T>(
 /// The recommendation whose ID begins with `given`.
 pub(crate) async fn recommendation(context: &Context, given: &str) -> anyhow::Result<Recommendation> {
     let (found, _) = context.client.recommendations("", "", "", &by_prefix(context, given)?).await?;
-    let row =
-        |it: &Recommendation| vec![it.id.clone(), it.job_id.to_string(), it.task.clone(), it.resource.to_string()];
-    unique("recommendation", given, found, |it| &it.id, &["ID", "Job", "Task", "Resource"], row)
+    let row = |recommendation: &Recommendation| {
+        vec![
+            recommendation.id.clone(),
+            recommendation.job_id.to_string(),
+            recommendation.task.clone(),
+            recommendation.resource.to_string(),
+        ]
+    };
+    unique("recommendation", given, found, |recommendation| &recommendation.id, &["ID", "Job", "Task", "Resource"], row)
 }
 
 /// The allocation whose ID begins with `given`.

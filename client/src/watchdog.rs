@@ -94,7 +94,7 @@ fn carry_out(dir: &Path) -> bool {
         let is_open = order.is_some_and(|order| order.boot_id == boot_id() && !order.carry_out());
         is_open || fs::remove_file(file).is_err() && file.exists()
     };
-    files.filter(|file| file.extension().is_some_and(|it| it == EXTENSION)).filter(is_open).count() > 0
+    files.filter(|file| file.extension().is_some_and(|extension| extension == EXTENSION)).filter(is_open).count() > 0
 }
 
 impl Order {

@@ -196,7 +196,14 @@ mod tests {
         /// Offsets and milliseconds; `None` if the file has no index.
         fn entries(&self, file: u64, first: u64, last: u64) -> Option<Vec<(u64, i64)>> {
             let index = TimeIndex::open(&self.private(), "web", Stream::Stdout, file).ok()?;
-            Some(index.entries(first, last).unwrap().iter().map(|it| (it.offset, it.time.0 / 1_000_000)).collect())
+            Some(
+                index
+                    .entries(first, last)
+                    .unwrap()
+                    .iter()
+                    .map(|entry| (entry.offset, entry.time.0 / 1_000_000))
+                    .collect(),
+            )
         }
     }
 

@@ -36,7 +36,8 @@ impl PoolTarget {
     pub fn webhook(url: &str, headers: BTreeMap<String, String>, ca_file: Option<PathBuf>) -> Result<Self, String> {
         let tls = TlsSettings { ca_file, ..TlsSettings::default() };
         // The timeout of the pool ends a request earlier.
-        let mut endpoint = orch_http_client::connect(url, &tls, Duration::from_secs(24 * 3600)).map_err(|it| it.0)?;
+        let mut endpoint =
+            orch_http_client::connect(url, &tls, Duration::from_secs(24 * 3600)).map_err(|error| error.0)?;
         for (name, value) in headers {
             let (Ok(name), Ok(value)) = (HeaderName::try_from(&name), HeaderValue::try_from(value)) else {
                 return Err(format!("`{name}` is not a valid header"));
@@ -84,7 +85,7 @@ fn command(program: &PathBuf, args: &[String], request: &PoolSizeRequest) -> tok
     let names = |nodes: &[PoolSizeRequestNode]| {
         nodes
             .iter()
-            .map(|node| node.name.replace(|it: char| it.is_whitespace() || it.is_control(), "_"))
+            .map(|node| node.name.replace(|character: char| character.is_whitespace() || character.is_control(), "_"))
             .collect::<Vec<_>>()
             .join("\n")
     };

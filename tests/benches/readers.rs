@@ -45,7 +45,7 @@ async fn main() -> Result<()> {
     }
     wait_for("all queries wait", Duration::from_secs(60), || {
         let waiting = api.get("/v1/agent/self")?["stats"]["nomad"]["blocking_queries"].take();
-        ensure!(waiting.as_str().and_then(|it| it.parse().ok()) >= Some(JOBS * QUERIES), "{waiting} wait");
+        ensure!(waiting.as_str().and_then(|count| count.parse().ok()) >= Some(JOBS * QUERIES), "{waiting} wait");
         Ok(())
     });
 

@@ -47,7 +47,7 @@ fn only_pages_of_the_agent_itself_can_list_run_and_stop_jobs() {
     let outcomes: Vec<Value> = serde_json::from_slice(&outcomes).unwrap();
     let of = |page: &str| -> BTreeMap<String, String> {
         let own = outcomes.iter().filter(|outcome| outcome["page"] == page);
-        own.map(|it| (text(&it["attempt"]), it["outcome"].to_string().replace('"', ""))).collect()
+        own.map(|attempt| (text(&attempt["attempt"]), attempt["outcome"].to_string().replace('"', ""))).collect()
     };
     let expected = |pairs: &[(&str, &str)]| -> BTreeMap<String, String> {
         pairs.iter().map(|(attempt, outcome)| ((*attempt).to_owned(), (*outcome).to_owned())).collect()

@@ -150,7 +150,12 @@ fn a_revoked_server_gets_no_further_change_of_the_state() {
 /// The fingerprints of the valid authorities.
 fn authorities(api: &Api) -> Vec<String> {
     let certificates = api.get("/v1/orch/certificates").unwrap();
-    certificates["Authorities"].as_array().into_iter().flatten().map(|it| text(&it["Fingerprint"])).collect()
+    certificates["Authorities"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .map(|authority| text(&authority["Fingerprint"]))
+        .collect()
 }
 
 #[test]

@@ -142,9 +142,10 @@ fn the_default_scheduler_config_counts_only_for_a_new_cluster() {
         Ok(config)
     });
     let preempts = ["System", "SysBatch", "Batch", "Service"]
-        .map(|it| &config["PreemptionConfig"][format!("{it}SchedulerEnabled")]);
+        .map(|kind| &config["PreemptionConfig"][format!("{kind}SchedulerEnabled")]);
     assert_eq!(json!(preempts), json!([false, true, true, true]));
-    let switches = ["MemoryOversubscriptionEnabled", "RejectJobRegistration", "PauseEvalBroker"].map(|it| &config[it]);
+    let switches =
+        ["MemoryOversubscriptionEnabled", "RejectJobRegistration", "PauseEvalBroker"].map(|key| &config[key]);
     assert_eq!(json!(switches), json!([true, true, true]));
 
     wait_for("the cluster is formed", SOON, || cluster.api().get("/v1/namespace/default"));

@@ -161,7 +161,7 @@ fn the_consul_block_decides_whether_an_agent_registers_itself_and_looks_for_serv
         agent.start();
         wait_for("the agent uses Consul", SOON, || {
             let services = [consul.services("nomad"), consul.services("nomad-client")].concat();
-            let has_check = |port| services.iter().any(|it| it["Checks"][0]["TCP"] == format!("{ip}:{port}"));
+            let has_check = |port| services.iter().any(|service| service["Checks"][0]["TCP"] == format!("{ip}:{port}"));
             ensure!(checked_port.map_or(consul.was_asked("catalog/service/nomad"), has_check), "{name}: {services:?}");
             Ok(())
         });

@@ -14,8 +14,14 @@ const PIPELINE: &str = include_str!("../../examples/pipeline.hcl");
 fn wait_for_allocs(api: &Api, job: &str, expected: &[&str]) {
     wait_for(&format!("job {job} has {expected:?}"), SOON, || {
         let all = api.get(&format!("/v1/job/{job}/allocations"))?;
-        let label = |it: &serde_json::Value| format!("{}@{}:{}", it["TaskGroup"], it["JobVersion"], it["ClientStatus"]);
-        let mut found: Vec<_> = all.as_array().into_iter().flatten().map(|it| label(it).replace('"', "")).collect();
+        let label = |recommendation: &serde_json::Value| {
+            format!(
+                "{}@{}:{}",
+                recommendation["TaskGroup"], recommendation["JobVersion"], recommendation["ClientStatus"]
+            )
+        };
+        let mut found: Vec<_> =
+            all.as_array().into_iter().flatten().map(|alloc| label(alloc).replace('"', "")).collect();
         found.sort();
         ensure!(found == expected, "{found:?}");
         Ok(())

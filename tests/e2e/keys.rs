@@ -31,7 +31,8 @@ fn job(template: &str, change_mode: &str) -> Value {
 fn wait_rendered(api: Api, version: u64, expected: &str) {
     wait_for(&format!("the file has {expected:?}"), SOON, || {
         let allocs = api.get("/v1/allocations?namespace=*")?;
-        let alloc = allocs.as_array().into_iter().flatten().find(|it| it["JobVersion"] == version).context("none")?;
+        let alloc =
+            allocs.as_array().into_iter().flatten().find(|alloc| alloc["JobVersion"] == version).context("none")?;
         let found = api.get_text(&format!("/v1/client/fs/cat/{}?path=alloc/out", text(&alloc["ID"])))?;
         ensure!(found == expected, "{found}");
         Ok(())

@@ -14,7 +14,9 @@ const EXAMPLE: &str = include_str!("../../examples/sized.hcl");
 fn recommended(api: &Api, resource: &str, least: u64) -> (String, u64) {
     wait_for(&format!("at least {least} {resource} are recommended"), SOON, || {
         let all = api.get("/v1/recommendations")?;
-        let is_wanted = |it: &&Value| it["Resource"] == resource && it["Value"].as_u64() >= Some(least);
+        let is_wanted = |recommendation: &&Value| {
+            recommendation["Resource"] == resource && recommendation["Value"].as_u64() >= Some(least)
+        };
         let found = all.as_array().into_iter().flatten().find(is_wanted).with_context(|| all.to_string())?;
         Ok((found["ID"].as_str().unwrap().to_owned(), found["Value"].as_u64().unwrap()))
     })

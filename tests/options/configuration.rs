@@ -92,14 +92,17 @@ fn keys_of_the_configuration_are_warned_of_or_refused_as_listed() {
     let list = List::read("configuration.txt");
     for (path, key) in table() {
         let name = path.rsplit('.').next().unwrap();
-        let has = |messages: &[String], words: &str| messages.iter().any(|it| it.contains(name) && it.contains(words));
+        let has = |messages: &[String], words: &str| {
+            messages.iter().any(|message| message.contains(name) && message.contains(words))
+        };
         let found = match load_with(&path, key.map(|key| samples(key.kind)[0])) {
             Err(error) if has(&error.problems, "is refused") => Some(Status::Refused),
             Ok(agent) if has(&agent.warnings, "has no effect") => Some(Status::Warned),
             Ok(_) if key.is_some_and(|key| key.support == Support::Redundant) => Some(Status::Redundant),
             Ok(_) | Err(_) => None,
         };
-        let listed = list.status(&path).filter(|it| matches!(it, Status::Warned | Status::Refused | Status::Redundant));
+        let listed =
+            list.status(&path).filter(|status| matches!(status, Status::Warned | Status::Refused | Status::Redundant));
         let is_supported = key.is_some_and(|key| matches!(key.support, Support::Supported(_)));
         assert!(if is_supported { listed.is_none() } else { listed.is_some() && listed == found }, "{path}: {found:?}");
     }

@@ -82,11 +82,9 @@ pub(crate) fn is_refused(parsers: &[(&str, Parser)], key: &str) -> Option<bool> 
     let (prefix, name) = key.rsplit_once('.')?;
     let (_, parse) = parsers.iter().find(|(known, _)| *known == prefix)?;
     let message = parse(&[(name.to_owned(), json!(true))].into()).err().map(|error| error.to_string());
-    Some(
-        message.is_some_and(|it| {
-            ["is not supported", "is only for"].iter().any(|why| it.contains(&format!("{name} {why}")))
-        }),
-    )
+    Some(message.is_some_and(|message| {
+        ["is not supported", "is only for"].iter().any(|why| message.contains(&format!("{name} {why}")))
+    }))
 }
 
 #[test]

@@ -317,8 +317,9 @@ impl Client {
     }
 
     pub(crate) fn next_batch(&self) -> Vec<(NodeId, AllocUpdate)> {
-        let may_send =
-            |it: &&AllocUpdate| it.client_status.is_terminal() || !reports::is_given_up(&self.runs[&it.id].alloc);
+        let may_send = |alloc: &&AllocUpdate| {
+            alloc.client_status.is_terminal() || !reports::is_given_up(&self.runs[&alloc.id].alloc)
+        };
         self.unacked.values().filter(may_send).map(|update| (self.node_id, update.clone())).collect()
     }
 

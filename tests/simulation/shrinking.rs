@@ -73,11 +73,11 @@ fn reduce(mut scenario: Scenario, fails: &mut dyn FnMut(&Scenario) -> bool) -> S
         }
     };
     for round in (0..ROUNDS).rev() {
-        try_without(&mut scenario, &|it| it.steps.retain(|step| step.round != round));
+        try_without(&mut scenario, &|smaller| smaller.steps.retain(|step| step.round != round));
     }
     let mut tried = Vec::new();
     while let Some(action) = scenario.steps.iter().map(|step| step.action).find(|action| !tried.contains(action)) {
-        try_without(&mut scenario, &|it| it.steps.retain(|step| step.action != action));
+        try_without(&mut scenario, &|smaller| smaller.steps.retain(|step| step.action != action));
         tried.push(action);
     }
     let mut length = scenario.steps.len();
@@ -85,10 +85,10 @@ fn reduce(mut scenario: Scenario, fails: &mut dyn FnMut(&Scenario) -> bool) -> S
         length = length.div_ceil(3).max(1);
         let before = scenario.clone();
         for feature in &before.features {
-            try_without(&mut scenario, &|it| it.features.retain(|other| other != feature));
+            try_without(&mut scenario, &|smaller| smaller.features.retain(|other| other != feature));
         }
         for run in before.steps.rchunks(length) {
-            try_without(&mut scenario, &|it| it.steps.retain(|step| !run.contains(step)));
+            try_without(&mut scenario, &|smaller| smaller.steps.retain(|step| !run.contains(step)));
         }
         if length == 1 && scenario == before {
             return scenario;
@@ -100,7 +100,7 @@ fn reduce(mut scenario: Scenario, fails: &mut dyn FnMut(&Scenario) -> bool) -> S
 fn only_the_steps_that_a_failure_needs_remain() {
     let scenario = Scenario::of(1);
     let needed = [scenario.steps[3], scenario.steps[17]];
-    let smallest = reduce(scenario, &mut |it| needed.iter().all(|step| it.steps.contains(step)));
+    let smallest = reduce(scenario, &mut |candidate| needed.iter().all(|step| candidate.steps.contains(step)));
     assert_eq!(smallest.steps, needed);
     assert!(smallest.features.is_empty());
 }

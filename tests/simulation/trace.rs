@@ -58,9 +58,12 @@ pub(crate) fn summary(command: &Command) -> String {
         Command::DescribeNode(command) => {
             format!("{} has {}", node_name(command.node_id), list(command.description.host_volumes.keys().cloned()))
         }
-        Command::NodeTransitions(command) => {
-            list(command.transitions.iter().map(|it| format!("{} {:?}", node_name(it.node_id), it.status)))
-        }
+        Command::NodeTransitions(command) => list(
+            command
+                .transitions
+                .iter()
+                .map(|transition| format!("{} {:?}", node_name(transition.node_id), transition.status)),
+        ),
         Command::PutHostVolume(command) => format!("{} {}", command.volume.id.short(), command.volume.state),
         Command::RestoreState(_) => String::new(),
         other => return format!("{other:?}"),
@@ -70,17 +73,24 @@ pub(crate) fn summary(command: &Command) -> String {
 
 pub(crate) fn plan_summary(plan: &Plan) -> String {
     let after = |previous: AllocId| format!(" after {}", previous.short());
-    let placements = plan.placements.iter().map(|it| {
-        let previous = it.previous.map(after).unwrap_or_default();
-        let victims = it.preempts.iter().fold(String::new(), |text, victim| text + " evicting " + &victim.short());
-        format!("place {}[{}] on {}{previous}{victims}", it.alloc_id.short(), it.index, node_name(it.node_id))
+    let placements = plan.placements.iter().map(|placement| {
+        let previous = placement.previous.map(after).unwrap_or_default();
+        let victims =
+            placement.preempts.iter().fold(String::new(), |text, victim| text + " evicting " + &victim.short());
+        format!(
+            "place {}[{}] on {}{previous}{victims}",
+            placement.alloc_id.short(),
+            placement.index,
+            node_name(placement.node_id)
+        )
     });
     let stops = plan.stops.iter().map(|stop| format!("stop {} {:?}", stop.alloc_id.short(), stop.reason));
     let in_place = plan.in_place.iter().map(|update| format!("update {}", update.alloc_id.short()));
     let created = plan.deployment.iter().map(|deployment| format!("deploy {}", deployment.id.short()));
-    let updated = plan.deployment_updates.iter().map(|it| format!("deployment {} {:?}", it.id.short(), it.status));
+    let updated =
+        plan.deployment_updates.iter().map(|update| format!("deployment {} {:?}", update.id.short(), update.status));
     let totals = plan.desired_totals.iter().map(|(group, total)| format!("{total} of {group}"));
-    let later = plan.follow_ups.iter().map(|it| format!("follow up {}", it.alloc_id.short()));
+    let later = plan.follow_ups.iter().map(|follow_up| format!("follow up {}", follow_up.alloc_id.short()));
     let changes =
         list(placements.chain(stops).chain(in_place).chain(created).chain(updated).chain(totals).chain(later));
     format!("{}@{} [{changes}]", plan.job.job, plan.job.version)

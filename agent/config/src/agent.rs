@@ -140,7 +140,9 @@ pub fn load(sources: &Sources, host: &Host) -> Result<Agent, Error> {
     if let Some(client) = &mut client {
         client.vaults.clone_from(&vault.clusters);
         client.dev = scratch_dir.is_some();
-        client.network_address.take_if(|it| it.is_loopback() && sources.dev_extras.contains(&crate::DevExtra::Connect));
+        client
+            .network_address
+            .take_if(|address| address.is_loopback() && sources.dev_extras.contains(&crate::DevExtra::Connect));
         client.http_tls = http.https.is_some();
         client.upstream_addresses = orch_proxy::AddressPolicy {
             serves_loopback: ingress::is_on_loopback(client, host),

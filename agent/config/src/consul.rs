@@ -63,7 +63,7 @@ fn settings(merged: &MergedSettings, host: &Host) -> ConsulSettings {
     let text = |key: &str, name: &str| merged.text(key).map(str::to_owned).or_else(|| variable(name));
     let address = text("consul.address", "CONSUL_HTTP_ADDR").unwrap_or_else(|| "127.0.0.1:8500".to_owned());
     let is_https =
-        merged.bool("consul.ssl").unwrap_or_else(|| variable("CONSUL_HTTP_SSL").is_some_and(|it| it == "true"));
+        merged.bool("consul.ssl").unwrap_or_else(|| variable("CONSUL_HTTP_SSL").is_some_and(|value| value == "true"));
     let scheme = if is_https { "https" } else { "http" };
     ConsulSettings {
         address: if address.contains("://") { address } else { format!("{scheme}://{address}") },
@@ -105,8 +105,9 @@ mod tests {
             let agent = ConfigFiles::new().load_with(sources).unwrap();
             assert!(agent.http.listen.iter().all(|address| address.ip().is_loopback()));
             let client = agent.client.unwrap();
-            let logs_in =
-                agent.consul.is_some_and(|it| it.identities.service.is_some() && it.identities.task.is_some());
+            let logs_in = agent
+                .consul
+                .is_some_and(|consul| consul.identities.service.is_some() && consul.identities.task.is_some());
             assert_eq!([client.network_address.is_none(), logs_in, !client.vaults.is_empty()], [expected; 3]);
         }
     }

@@ -79,7 +79,10 @@ fn transports(merged: &mut MergedSettings) -> BTreeMap<String, Transport> {
 }
 
 fn transport(settings: &BTreeMap<String, Setting>) -> Result<Transport, String> {
-    let skips = matches!(settings.get("insecure_skip_verify").map(|it| &it.value), Some(SettingValue::Bool(true)));
+    let skips = matches!(
+        settings.get("insecure_skip_verify").map(|attribute| &attribute.value),
+        Some(SettingValue::Bool(true))
+    );
     let transport = match text(settings, "ca_file") {
         Some(_) if skips => return Err("has a `ca_file`, but `insecure_skip_verify = true`".to_owned()),
         None if skips => Transport::unverified(),
@@ -169,7 +172,10 @@ mod tests {
     fn transports_verify_unless_they_say_otherwise() {
         let blocks = "servers_transport \"Empty\" {}\nservers_transport \"skip\" { insecure_skip_verify = true }";
         let expected = [("empty", Transport::verified(None).unwrap()), ("skip", Transport::unverified())];
-        assert_eq!(load(blocks).unwrap().transports, expected.map(|(name, it)| (name.to_owned(), it)).into());
+        assert_eq!(
+            load(blocks).unwrap().transports,
+            expected.map(|(name, transport)| (name.to_owned(), transport)).into()
+        );
         for (keys, expected) in [
             ("ca_file = \"/no/ca.pem\"", "/no/ca.pem"),
             ("ca_file = \"/no/ca.pem\"\ninsecure_skip_verify = true", "but `insecure_skip_verify = true`"),

@@ -116,8 +116,10 @@ fn initial_scheduler(merged: &mut MergedSettings) -> Option<SchedulerConfig> {
 }
 
 fn replication(merged: &mut MergedSettings, own_region: &str) -> Option<ReplicationConfig> {
-    let region =
-        merged.text("server.authoritative_region").filter(|it| !it.is_empty() && *it != own_region)?.to_owned();
+    let region = merged
+        .text("server.authoritative_region")
+        .filter(|region| !region.is_empty() && *region != own_region)?
+        .to_owned();
     let Some(token) = merged.text("acl.replication_token").filter(|token| !token.is_empty()) else {
         merged.warnings.push(format!("nothing is replicated from region {region:?} without `acl.replication_token`"));
         return None;

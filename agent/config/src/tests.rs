@@ -370,7 +370,7 @@ fn https_without_files_asks_the_built_in_ca_for_the_hosts_of_the_api() {
     let source = ConfigFiles::new().with("a.hcl", &text).load().unwrap().http.https.unwrap().files.source;
     let orch_tls::CertificateSource::BuiltIn { hosts } = source else { panic!("{source:?}") };
     for host in ["10.0.0.7", "box", "orch.example.org", "fd00::1", "localhost"] {
-        assert!(hosts.iter().any(|it| it == host), "{host} is missing in {hosts:?}");
+        assert!(hosts.iter().any(|candidate| candidate == host), "{host} is missing in {hosts:?}");
     }
 }
 

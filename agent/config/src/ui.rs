@@ -17,7 +17,8 @@ pub(crate) fn build(merged: &mut MergedSettings) -> UiSettings {
     let sources = |directive: &'static str| {
         let given = merged.list(&format!("ui.content_security_policy.{}", directive.replace('-', "_")));
         // A header has no line breaks, and the browser splits sources at white space anyway.
-        let sources: Vec<String> = given.iter().flat_map(|it| it.split_whitespace()).map(str::to_owned).collect();
+        let sources: Vec<String> =
+            given.iter().flat_map(|source| source.split_whitespace()).map(str::to_owned).collect();
         (!sources.is_empty()).then_some((directive, sources))
     };
     UiSettings {

@@ -37,8 +37,10 @@ pub fn list() -> io::Result<Vec<Mount>> {
 pub fn share(directory: &Path) -> io::Result<()> {
     use nix::mount::{MsFlags, mount};
     let table = std::fs::read_to_string("/proc/self/mountinfo")?;
-    let around =
-        table.lines().filter_map(|line| Some((parse(line)?.target, line))).filter(|(it, _)| directory.starts_with(it));
+    let around = table
+        .lines()
+        .filter_map(|line| Some((parse(line)?.target, line)))
+        .filter(|(target, _)| directory.starts_with(target));
     let Some((target, line)) = around.max_by_key(|(target, _)| target.as_os_str().len()) else { return Ok(()) };
     // Binding it again would double every mount below it.
     if line.split(' ').take_while(|field| *field != "-").any(|field| field.starts_with("shared:")) {

@@ -45,7 +45,8 @@ impl HostPattern {
 /// The claims of the routes in a service's tags.
 pub fn claims(service: &str, tags: &[String]) -> Vec<Claim> {
     // Middlewares claim nothing, and expanding them is the costly part of reading tags.
-    let is_middleware = |tag: &&String| tag.split('.').nth(2).is_some_and(|it| it.eq_ignore_ascii_case("middlewares"));
+    let is_middleware =
+        |tag: &&String| tag.split('.').nth(2).is_some_and(|part| part.eq_ignore_ascii_case("middlewares"));
     let tags: Vec<_> = tags.iter().filter(|tag| !is_middleware(tag)).cloned().collect();
     declared(service, &tags).into_iter().map(Claim::of).collect()
 }

@@ -333,7 +333,8 @@ mod tests {
         assert!(
             routers
                 .iter()
-                .all(|it| it.rule.matches(&subject) && !it.rule.matches(&Subject { host: "a.bxc", ..subject }))
+                .all(|router| router.rule.matches(&subject)
+                    && !router.rule.matches(&Subject { host: "a.bxc", ..subject }))
         );
         assert!(routers.is_sorted_by(|less, more| less.priority < more.priority));
         assert_eq!(routers[2].entry_points, [":80"]);

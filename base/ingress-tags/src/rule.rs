@@ -157,8 +157,9 @@ impl Hash for Matcher {
 
 impl Matcher {
     fn matches(&self, subject: &Subject<'_>) -> Result<bool, TooLong> {
-        let any_matches =
-            |patterns: &[Pattern], text: &str| any(patterns, |it| Ok(it.for_length(text.len())?.is_match(text)));
+        let any_matches = |patterns: &[Pattern], text: &str| {
+            any(patterns, |pattern| Ok(pattern.for_length(text.len())?.is_match(text)))
+        };
         Ok(match self {
             Self::Host(hosts) => hosts.iter().any(|host| is_host(host, subject.host)),
             Self::HostRegexp(patterns) => any_matches(patterns, subject.host)?,

@@ -27,7 +27,9 @@ pub struct ConsulIdentities {
 impl ConsulIdentities {
     /// Whether a task asks for a token of Consul.
     pub fn is_wanted(group: &TaskGroup, task: &Task) -> bool {
-        group.consul.is_some() || task.consul.is_some() || task.identities.iter().any(|it| it.name == CONSUL_IDENTITY)
+        group.consul.is_some()
+            || task.consul.is_some()
+            || task.identities.iter().any(|identity| identity.name == CONSUL_IDENTITY)
     }
 
     pub fn of_task(&self, group: &TaskGroup, task: &Task) -> Option<WorkloadIdentity> {

@@ -69,7 +69,9 @@ impl NamespaceSpec {
         let tasks = job.task_groups.iter().flat_map(|group| &group.tasks);
         let identities = tasks.flat_map(|task| task.identity.iter().chain(&task.identities));
         let mut unknown: Vec<_> = identities.flat_map(|identity| &identity.extra_claims).collect();
-        unknown.retain(|name| ![&self.optional_claims, &self.required_claims].iter().any(|it| it.contains_key(*name)));
+        unknown.retain(|name| {
+            ![&self.optional_claims, &self.required_claims].iter().any(|claims| claims.contains_key(*name))
+        });
         unknown.sort_unstable();
         unknown.dedup();
         let warning =

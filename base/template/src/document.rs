@@ -41,7 +41,9 @@ mod tests {
 
     fn formatted(template: &str) -> Result<String, String> {
         let document = json!([{"ID": "web", "Time": 1_893_456_000_100_000_001_i64, "Tags": ["a", "b"]}]);
-        format_document(template, document).map(|it| String::from_utf8(it).unwrap()).map_err(|it| it.to_string())
+        format_document(template, document)
+            .map(|bytes| String::from_utf8(bytes).unwrap())
+            .map_err(|error| error.to_string())
     }
 
     #[test]

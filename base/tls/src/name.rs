@@ -84,7 +84,7 @@ impl AgentName {
 /// A region may have any name, a host name only some characters.
 pub(crate) fn host(role: Role, region: &str) -> String {
     let is_allowed = |character: char| character.is_ascii_alphanumeric() || "-_.".contains(character);
-    let region: String = region.chars().map(|it| if is_allowed(it) { it } else { '-' }).collect();
+    let region: String = region.chars().map(|character| if is_allowed(character) { character } else { '-' }).collect();
     format!("{role}.{region}.nomad")
 }
 

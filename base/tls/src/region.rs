@@ -150,7 +150,7 @@ impl CheckServer for ExpectedRegion {
         _: &[u8],
         _: UnixTime,
     ) -> Result<(), Error> {
-        let chain = std::iter::once(leaf).chain(others).map(|it| it.clone().into_owned()).collect();
+        let chain = std::iter::once(leaf).chain(others).map(|certificate| certificate.clone().into_owned()).collect();
         let server = ForeignServer::of(chain).ok_or(CertificateError::NotValidForName)?;
         let is_expected = server.is_of(self.name.as_ref().unwrap_or(&server.name.region), &self.roots);
         if is_expected { Ok(()) } else { Err(CertificateError::UnknownIssuer.into()) }

@@ -39,8 +39,8 @@ mod tests {
         let [first, second] = ["a", "b"].map(|id| Authority::generate(id).unwrap());
         let hash = |authority: &Authority| root_hash(authority.root()).unwrap();
         let known = |valid: &[&Authority], former: &[&Authority]| KnownAuthorities {
-            valid: valid.iter().map(|it| hash(it)).collect(),
-            former: former.iter().map(|it| hash(it)).collect(),
+            valid: valid.iter().map(|root| hash(root)).collect(),
+            former: former.iter().map(|root| hash(root)).collect(),
         };
         let membership = |roots: &[&Authority]| Membership {
             chain: String::new(),

@@ -75,6 +75,7 @@ pub(super) fn reason(command: &str) -> Option<&'static str> {
 
 /// Whether a dropped flag takes a value; `None` if `command` does not drop it.
 pub(super) fn dropped_takes_value(command: &str, flag: &str) -> Option<bool> {
-    let mut names = FLAGS.iter().filter(|(.., commands)| commands.contains(&command)).flat_map(|it| it.0.split(' '));
+    let mut names =
+        FLAGS.iter().filter(|(.., commands)| commands.contains(&command)).flat_map(|entry| entry.0.split(' '));
     names.find(|name| name.trim_end_matches('=') == flag).map(|name| name.ends_with('='))
 }

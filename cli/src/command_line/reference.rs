@@ -88,7 +88,10 @@ fn write_command(page: &mut String, heading: &str, command: &Command) {
     for example in examples::for_command(name).filter(|example| *example != name) {
         writeln!(page, "    {example}").unwrap();
     }
-    write_arguments(page, command.get_arguments().filter(|it| !it.is_global_set() && it.get_id() != "help"));
+    write_arguments(
+        page,
+        command.get_arguments().filter(|argument| !argument.is_global_set() && argument.get_id() != "help"),
+    );
 }
 
 fn write_arguments<'c>(page: &mut String, arguments: impl Iterator<Item = &'c Arg>) {

@@ -212,7 +212,8 @@ impl clap::FromArgMatches for AgentArgs {
             }
         }
         let files = matches.get_many::<PathBuf>("config").map(|files| files.cloned().collect()).unwrap_or_default();
-        let dev_extras: Vec<_> = DEV_FLAGS.iter().filter(|(name, ..)| matches.get_flag(name)).map(|it| it.1).collect();
+        let dev_extras: Vec<_> =
+            DEV_FLAGS.iter().filter(|(name, ..)| matches.get_flag(name)).map(|flag| flag.1).collect();
         Ok(Self { dev: matches.get_flag("dev") || !dev_extras.is_empty(), dev_extras, files, flags })
     }
 

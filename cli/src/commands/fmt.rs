@@ -59,7 +59,7 @@ impl FmtArgs {
         let mut paths: Vec<PathBuf> = entries.with_context(|| format!("cannot read {}", directory.display()))?;
         paths.sort();
         for path in paths {
-            if path.is_file() && path.extension().is_some_and(|it| it == "hcl" || it == "nomad") {
+            if path.is_file() && path.extension().is_some_and(|extension| extension == "hcl" || extension == "nomad") {
                 files.push(path.strip_prefix(".").unwrap_or(&path).to_owned());
             } else if self.recursive && path.is_dir() && !path.is_symlink() {
                 self.find_files(&path, files)?;

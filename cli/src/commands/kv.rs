@@ -94,7 +94,9 @@ impl KeyArgs {
         }
         let mut found = Vec::new();
         for path in paths {
-            found.extend(kv::key_of(&path).zip(stored(context, &path).await?.filter(|it| kv::is_key(&it.items))));
+            found.extend(
+                kv::key_of(&path).zip(stored(context, &path).await?.filter(|variable| kv::is_key(&variable.items))),
+            );
         }
         ensure!(self.recurse || !found.is_empty(), "key {:?} not found: `orch kv get -recurse /` shows all", self.key);
         Ok(found)
@@ -125,7 +127,7 @@ fn read_export(file: &str) -> anyhow::Result<Vec<(String, Vec<u8>)>> {
     let mut keys: Vec<ExportedKey> = serde_json::from_str(source.text())
         .with_context(|| format!("{} is not the JSON of `consul kv export`", source.name()))?;
     // Consul's UI stores an empty key for each folder.
-    keys.retain(|it| !it.key.ends_with('/') || it.value.as_ref().is_some_and(|value| !value.is_empty()));
+    keys.retain(|entry| !entry.key.ends_with('/') || entry.value.as_ref().is_some_and(|value| !value.is_empty()));
     let decode = |ExportedKey { key, value }| match BASE64_STANDARD.decode(value.unwrap_or_default()) {
         Ok(value) => Ok((key, value)),
         Err(_) => bail!("the value of key {key:?} is not Base64"),

@@ -92,7 +92,7 @@ fn tasks(plugin: CsiPlugin, verbose: Verbose, style: Style) -> String {
     let mut table = Table::new(["Node ID", "Type", "Topology", "Health"]);
     for (kind, tasks) in [("controller", &plugin.controllers), ("node", &plugin.nodes)] {
         for (node, info) in tasks {
-            let place = info.node_info.iter().flat_map(|it| &it.accessible_topology).map(super::volume::topology);
+            let place = info.node_info.iter().flat_map(|node| &node.accessible_topology).map(super::volume::topology);
             let health = if info.healthy || info.health_description != "healthy" {
                 &info.health_description
             } else {

@@ -147,8 +147,11 @@ async fn apply(context: &Context, given: &[String], detach: bool, verbose: Verbo
         terminal::out(table.render(context.style));
         terminal::line("\nWrite the new values into the job file too, or run it with -preserve-resources.");
     }
-    let errors: Vec<_> =
-        response.errors.iter().map(|it| format!("cannot resize job {:?}: {}", it.job_id, it.error)).collect();
+    let errors: Vec<_> = response
+        .errors
+        .iter()
+        .map(|failure| format!("cannot resize job {:?}: {}", failure.job_id, failure.error))
+        .collect();
     anyhow::ensure!(errors.is_empty(), errors.join("\n"));
     match response.updated_jobs.as_slice() {
         [job] if !detach && !job.eval_id.is_empty() => {

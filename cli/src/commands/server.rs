@@ -74,8 +74,10 @@ pub(crate) async fn members(context: &Context, args: ServerMembersArgs) -> Comma
     // The list is useful without a leader, too.
     let leader = context.client.leader().await.unwrap_or_default();
     let alive = members.members.iter().filter(|member| member.status == "alive");
-    let others: BTreeSet<_> =
-        alive.filter_map(|it| it.tags.get("region")).filter(|it| **it != members.server_region).collect();
+    let others: BTreeSet<_> = alive
+        .filter_map(|member| member.tags.get("region"))
+        .filter(|region| **region != members.server_region)
+        .collect();
     let of_others = others.into_iter().map(async |region| context.in_region(region).client.leader().await);
     let mut leaders: Vec<_> = futures::future::join_all(of_others).await.into_iter().flatten().collect();
     leaders.push(leader.clone());
@@ -98,7 +100,8 @@ pub(crate) async fn members(context: &Context, args: ServerMembersArgs) -> Comma
             "" => member.port.to_string(),
             port => port.to_owned(),
         };
-        let is_leader = leaders.iter().any(|it| !it.is_empty() && (*it == format!("{rpc}:{port}") || *it == rpc));
+        let is_leader =
+            leaders.iter().any(|leader| !leader.is_empty() && (*leader == format!("{rpc}:{port}") || *leader == rpc));
         let mut row = vec![
             member.name.clone(),
             member.addr.clone(),
@@ -150,7 +153,9 @@ pub(crate) async fn force_leave(context: &Context, args: ServerForceLeaveArgs) -
     // The API accepts any name. A token need not be permitted to list the members.
     let is_named = |name: &str| name == args.node || name.rsplit_once('.').is_some_and(|(own, _)| own == args.node);
     if context.client.agent_members().await.is_ok_and(|all| {
-        !all.members.iter().any(|it| it.tags.get("region") == Some(&all.server_region) && is_named(&it.name))
+        !all.members
+            .iter()
+            .any(|member| member.tags.get("region") == Some(&all.server_region) && is_named(&member.name))
     }) {
         anyhow::bail!("there is no server named {:?}: `orch server members` lists them", args.node);
     }

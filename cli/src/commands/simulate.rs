@@ -90,7 +90,8 @@ fn group_table(groups: &[SimulatedGroup]) -> Table {
         ("No Room", |group| group.no_room),
     ];
     let used: Vec<_> = columns.iter().filter(|(_, of)| groups.iter().any(|group| of(group) > 0)).collect();
-    let mut table = Table::new(["Job", "Task Group"].into_iter().chain(used.iter().map(|it| it.0)).chain(["To"]));
+    let mut table =
+        Table::new(["Job", "Task Group"].into_iter().chain(used.iter().map(|column| column.0)).chain(["To"]));
     for group in groups {
         let nodes = if group.node_count > MAX_NAMES { count(group.node_count, "node") } else { group.nodes.join(", ") };
         let numbers = used.iter().map(|(_, of)| of(group).to_string());

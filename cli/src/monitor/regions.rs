@@ -43,7 +43,7 @@ async fn follow(context: &Context, job: &str, mut rollout: Option<String>) -> Co
     let (mut shown, mut options) = (Vec::new(), QueryOptions::default());
     loop {
         let (regions, meta) = retry::read(async || context.client.job_regions(job, &options).await).await?;
-        if regions.first().is_some_and(|it| *rollout.get_or_insert_with(|| it.rollout.clone()) != it.rollout) {
+        if regions.first().is_some_and(|first| *rollout.get_or_insert_with(|| first.rollout.clone()) != first.rollout) {
             super::heading("Another run or stop of the job has taken the place of this one");
             return Ok(FAILURE);
         }

@@ -124,7 +124,8 @@ pub(crate) fn or_none(text: &str) -> &str {
 
 /// Quotes a text for a shell, if it needs that.
 pub(crate) fn shell_word(text: &str) -> String {
-    let is_plain = !text.is_empty() && text.chars().all(|it| it.is_ascii_alphanumeric() || "-_./:=@,".contains(it));
+    let is_plain = !text.is_empty()
+        && text.chars().all(|character| character.is_ascii_alphanumeric() || "-_./:=@,".contains(character));
     if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 

@@ -32,10 +32,10 @@ pub(crate) fn render_job(reasons: &JobReasons, verbose: Verbose, style: Style) -
 pub(crate) fn dependencies(reasons: &JobReasons, style: Style) -> String {
     let mut table = Table::new(["Task Group", "Stage", "Depends On"]);
     for group in reasons.groups.iter().filter(|group| !group.stage.is_empty()) {
-        let named = |it: &DependencyState| match (it.job.as_str(), it.group.as_str()) {
-            ("", group) => format!("{group} ({})", it.condition),
-            (job, "") => format!("job {job} ({})", it.condition),
-            (job, group) => format!("{group} of job {job} ({})", it.condition),
+        let named = |dependency: &DependencyState| match (dependency.job.as_str(), dependency.group.as_str()) {
+            ("", group) => format!("{group} ({})", dependency.condition),
+            (job, "") => format!("job {job} ({})", dependency.condition),
+            (job, group) => format!("{group} of job {job} ({})", dependency.condition),
         };
         let targets: Vec<_> = group.depends_on.iter().map(named).collect();
         table.row([group.name.clone(), group.stage.clone(), targets.join(", ")]);

@@ -50,16 +50,17 @@ fn remarks(sizes: &[TaskSize]) -> String {
         let (task, key) = (format!("Task {:?} of group {:?}", size.task, size.group), size.resource.key());
         lines.extend((!size.hint.is_empty()).then(|| format!("{task} {}\n", size.hint)));
         lines.extend((!size.decision.is_empty()).then(|| format!("{task}, policy for {key}: {}\n", size.decision)));
-        lines.extend(size.recommendation.as_ref().map(|it| {
+        lines.extend(size.recommendation.as_ref().map(|recommendation| {
             format!(
                 "{task} should have {key} = {}, not {}: orch recommendation apply {}\n",
-                it.value,
-                it.current,
-                short_id(&it.id)
+                recommendation.value,
+                recommendation.current,
+                short_id(&recommendation.id)
             )
         }));
-        let reason =
-            size.recommendation.as_ref().and_then(|it| it.meta.get("reason")?.as_str().filter(|_| it.automatic));
+        let reason = size.recommendation.as_ref().and_then(|recommendation| {
+            recommendation.meta.get("reason")?.as_str().filter(|_| recommendation.automatic)
+        });
         lines.extend(reason.filter(|_| size.decision.is_empty()).map(|reason| format!("  because {reason}\n")));
     }
     lines.concat()

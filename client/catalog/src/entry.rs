@@ -42,9 +42,10 @@ impl Entry {
         for instance in &mut instances {
             instance.status = own.get(&instance.id).copied().unwrap_or(instance.status);
         }
-        let statuses: BTreeMap<_, _> = instances.iter().map(|it| (&it.id, it.status)).collect();
-        let is_replaced =
-            |it: &&ServiceRegistration| replaced_allocs.as_ref().is_none_or(|ids| ids.contains(&it.alloc_id));
+        let statuses: BTreeMap<_, _> = instances.iter().map(|instance| (&instance.id, instance.status)).collect();
+        let is_replaced = |instance: &&ServiceRegistration| {
+            replaced_allocs.as_ref().is_none_or(|ids| ids.contains(&instance.alloc_id))
+        };
         let mut replaced = self.instances.iter().flat_map(|known| known.iter()).filter(is_replaced);
         let has_loss =
             replaced.any(|old| statuses.get(&old.id).is_none_or(|new| *new != old.status && !new.is_ready()));

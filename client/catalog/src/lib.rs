@@ -228,8 +228,10 @@ impl Catalog {
     /// it.
     pub fn snapshot(&self) -> ChangedServices {
         let known = self.known.lock();
-        let answered =
-            known.names.iter().filter_map(|(name, it)| Some((name.clone(), it.instances.clone()?, it.is_withdrawn)));
+        let answered = known
+            .names
+            .iter()
+            .filter_map(|(name, followed)| Some((name.clone(), followed.instances.clone()?, followed.is_withdrawn)));
         let (answered, list): (Vec<_>, _) = (answered.collect(), known.list.clone());
         // Lookups must not wait for the copies.
         drop(known);
@@ -349,7 +351,8 @@ mod tests {
     #[test]
     fn own_instances_change_before_the_servers_know() {
         let catalog = Catalog::default();
-        let statuses = || catalog.look_up("db").unwrap_or_default().iter().map(|it| it.status).collect::<Vec<_>>();
+        let statuses =
+            || catalog.look_up("db").unwrap_or_default().iter().map(|instance| instance.status).collect::<Vec<_>>();
         assert_eq!(statuses(), []);
         catalog.apply(answer("db", 7));
         catalog.set_own("DB", "a", Some(ServiceStatus::Critical));

@@ -51,7 +51,8 @@ impl UnlistedInstances {
         if added.peek().is_none() {
             return listed;
         }
-        let mut all: BTreeMap<_, _> = listed.iter().map(|it| (it.namespace.clone(), it.services.clone())).collect();
+        let mut all: BTreeMap<_, _> =
+            listed.iter().map(|listing| (listing.namespace.clone(), listing.services.clone())).collect();
         for ServiceRegistration { namespace, service_name, tags, .. } in added {
             let services = all.entry(namespace.clone()).or_default();
             if services.iter().all(|service| service.service_name != *service_name) {

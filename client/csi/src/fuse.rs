@@ -23,7 +23,11 @@ impl FuseProbe {
     pub(crate) async fn dead(&self, mut paths: Vec<PathBuf>) -> Vec<PathBuf> {
         let mounts = tokio::task::spawn_blocking(orch_host::mounts::list).await.ok().and_then(Result::ok);
         let is_fuse = |path: &PathBuf| {
-            mounts.iter().flatten().rfind(|it| it.target == *path).is_some_and(|it| it.filesystem.starts_with("fuse"))
+            mounts
+                .iter()
+                .flatten()
+                .rfind(|mount| mount.target == *path)
+                .is_some_and(|mount| mount.filesystem.starts_with("fuse"))
         };
         paths.retain(is_fuse);
         let verdicts = futures::future::join_all(paths.iter().map(|path| self.is_dead(path))).await;

@@ -42,14 +42,15 @@ pub(crate) const NODE_FEATURES: [NodeFeature; 4] =
 
 impl Capabilities {
     pub(crate) fn has(&self, number: i32) -> bool {
-        self.capabilities.iter().any(|it| it.kind.as_ref().is_some_and(|kind| kind.number == number))
+        self.capabilities.iter().any(|capability| capability.kind.as_ref().is_some_and(|kind| kind.number == number))
     }
 
     /// Whether a plugin says that it expands only volumes that no node has.
     pub(crate) fn expands_only_offline(&self) -> bool {
         const ONLINE: i32 = 1;
         const OFFLINE: i32 = 2;
-        let kinds: Vec<_> = self.capabilities.iter().filter_map(|it| Some(it.expansion.as_ref()?.number)).collect();
+        let kinds: Vec<_> =
+            self.capabilities.iter().filter_map(|capability| Some(capability.expansion.as_ref()?.number)).collect();
         kinds.contains(&OFFLINE) && !kinds.contains(&ONLINE)
     }
 
@@ -89,7 +90,7 @@ impl CapacityRange {
     /// `None` for a volume of any size.
     pub(crate) fn of(volume: &CsiVolume) -> Option<Self> {
         let [required_bytes, limit_bytes] =
-            [volume.range.min, volume.range.max].map(|it| i64::try_from(it).unwrap_or(i64::MAX));
+            [volume.range.min, volume.range.max].map(|bytes| i64::try_from(bytes).unwrap_or(i64::MAX));
         (required_bytes > 0 || limit_bytes > 0).then_some(Self { required_bytes, limit_bytes })
     }
 }

@@ -76,7 +76,10 @@ impl Mounts {
     /// The path on the host at which a volume is mounted for an allocation, if it is. Needs neither plugin nor server.
     pub async fn find(&self, alloc: AllocId, ask: &CsiAsk) -> Option<PathBuf> {
         let record = self.records.get(&ask.key)?;
-        let target = record.targets.iter().find(|it| it.is_complete && (it.alloc, it.usage) == (alloc, ask.usage))?;
+        let target = record
+            .targets
+            .iter()
+            .find(|target| target.is_complete && (target.alloc, target.usage) == (alloc, ask.usage))?;
         let path = self.on_host(&record, &target.path(&ask.key));
         (is_mounted(&path).await.ok()? && self.fuse.dead(vec![path.clone()]).await.is_empty()).then_some(path)
     }
@@ -117,7 +120,7 @@ impl Mounts {
 
     /// The volumes that may be staged or published.
     pub(crate) fn epochs(&self) -> Vec<(VolumeKey, StateIndex)> {
-        self.records.all().into_iter().map(|it| (it.key, it.epoch)).collect()
+        self.records.all().into_iter().map(|record| (record.key, record.epoch)).collect()
     }
 
     /// Unmounts what is no longer used or has died, also without a server. Never returns.
@@ -125,12 +128,16 @@ impl Mounts {
         let (mut users, mut failing) = (self.users.subscribe(), BTreeSet::new());
         loop {
             let records = self.records.all();
-            let dead = self.fuse.dead(records.iter().flat_map(|it| self.paths(it)).collect()).await;
-            let untidy = records.into_iter().filter(|it| {
-                it.targets.is_empty() || self.has_ended_user(it) || self.paths(it).any(|path| dead.contains(&path))
+            let dead = self.fuse.dead(records.iter().flat_map(|record| self.paths(record)).collect()).await;
+            let untidy = records.into_iter().filter(|record| {
+                record.targets.is_empty()
+                    || self.has_ended_user(record)
+                    || self.paths(record).any(|path| dead.contains(&path))
             });
-            let results =
-                futures::future::join_all(untidy.map(|it| async move { (self.tidy_one(&it.key).await, it.key) })).await;
+            let results = futures::future::join_all(
+                untidy.map(|record| async move { (self.tidy_one(&record.key).await, record.key) }),
+            )
+            .await;
             let former = std::mem::take(&mut failing);
             for (result, volume) in results {
                 if let Err(error) = result {
@@ -165,7 +172,8 @@ impl Mounts {
         self.released.lock().entry(volume.clone()).and_modify(|newest| *newest = epoch.max(*newest)).or_insert(epoch);
         let record = || self.records.get(volume).filter(|record| record.epoch <= epoch);
         // The servers hear of the end of an allocation a moment before its runner has cleaned up.
-        let allocs: Vec<_> = record().into_iter().flat_map(|it| it.targets).map(|target| target.alloc).collect();
+        let allocs: Vec<_> =
+            record().into_iter().flat_map(|record| record.targets).map(|target| target.alloc).collect();
         let mut users = self.users.subscribe();
         let ended = users.wait_for(|users| !allocs.iter().any(|alloc| users.contains(alloc)));
         let _checked_below = tokio::time::timeout(LINGER, ended).await.is_ok();
@@ -181,7 +189,7 @@ impl Mounts {
         let _turn = self.turns.take(&volume.key).await;
         let Some(record) = self.records.get(&volume.key) else { return Ok(()) };
         let plugin = self.plugins.node_plugin(&record.plugin_id)?;
-        match record.targets.iter().filter(|it| it.is_complete).max_by_key(|it| it.usage.writes) {
+        match record.targets.iter().filter(|target| target.is_complete).max_by_key(|target| target.usage.writes) {
             Some(target) => expand(&plugin, &record, target, volume, secrets).await,
             None => Ok(()),
         }
@@ -199,7 +207,7 @@ impl Mounts {
         let mut record = self.make_room(&provider, &target, order).await?;
         self.unmount_dead(&mut record).await?;
         let was_staged = self.is_staged(&record).await?;
-        record.targets.retain(|it| (it.alloc, it.usage) != (target.alloc, target.usage));
+        record.targets.retain(|other| (other.alloc, other.usage) != (target.alloc, target.usage));
         record.targets.push(target.clone());
         self.records.put(&record).await?;
         let path = self.on_host(&record, &target.path(key));
@@ -227,7 +235,7 @@ impl Mounts {
                 "NodePublishVolume has succeeded, but the agent sees no mount at its target",
             ));
         }
-        record.targets.iter_mut().filter(|it| **it == target).for_each(|it| it.is_complete = true);
+        record.targets.iter_mut().filter(|other| **other == target).for_each(|other| other.is_complete = true);
         self.records.put(&record).await?;
         info!(volume = %key, alloc_id = %target.alloc, "CSI volume mounted");
         Ok(path)
@@ -249,8 +257,10 @@ impl Mounts {
         match known {
             Some(mut record) if record.epoch == epoch => {
                 self.unpublish_ended(&mut record).await?;
-                let rival =
-                    record.targets.iter().find(|it| it.alloc != target.alloc && it.usage.excludes(target.usage));
+                let rival = record
+                    .targets
+                    .iter()
+                    .find(|other| other.alloc != target.alloc && other.usage.excludes(target.usage));
                 return rival.map(still_used).map_or(Ok(record), Err);
             }
             // The volume was fenced while this node was away, and its mounts lead to a disk that is gone.
@@ -347,7 +357,7 @@ impl Mounts {
         let is_dead = |relative: &Path| dead.contains(&self.on_host(record, relative));
         let staging = record.staging.as_deref().filter(|staging| is_dead(staging));
         // What was published from a dead staging mount is dead too, or was removed in an attempt that then failed.
-        let lost = record.targets.iter().filter(|it| staging.is_some() || is_dead(&it.path(&record.key)));
+        let lost = record.targets.iter().filter(|target| staging.is_some() || is_dead(&target.path(&record.key)));
         let lost: Vec<_> = lost.cloned().collect();
         for target in &lost {
             self.unmount(record, "Node/NodeUnpublishVolume", &target.path(&record.key)).await?;
@@ -356,7 +366,7 @@ impl Mounts {
             self.unmount(record, "Node/NodeUnstageVolume", staging).await?;
         }
         warn!(volume = %record.key, "the FUSE mount of a CSI volume has died: its users restart with a new one");
-        record.targets.iter_mut().filter(|it| lost.contains(it)).for_each(|it| it.is_complete = false);
+        record.targets.iter_mut().filter(|target| lost.contains(target)).for_each(|target| target.is_complete = false);
         let saved = self.records.put(record).await;
         lost.iter().for_each(|target| drop(self.losses.send((target.alloc, record.key.clone()))));
         saved

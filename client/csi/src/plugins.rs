@@ -178,7 +178,9 @@ impl Plugins {
 
     fn healthy(&self, id: &str, has_role: fn(PluginRole) -> bool) -> Result<Plugin, CsiFailure> {
         let running = self.running.borrow();
-        let newest = running.iter().rfind(|it| it.report.id == id && it.report.healthy && has_role(it.report.role));
+        let newest = running
+            .iter()
+            .rfind(|plugin| plugin.report.id == id && plugin.report.healthy && has_role(plugin.report.role));
         newest
             .cloned()
             .ok_or_else(|| CsiFailure::undecided(format!("the plugin {id:?} does not run there, or is not healthy")))
@@ -193,7 +195,7 @@ struct PluginRegistration<'a> {
 
 impl PluginRegistration<'_> {
     fn put(&self, plugin: &Plugin) {
-        self.plugins.running.send_modify(|running| match running.iter_mut().find(|it| it.task == self.task) {
+        self.plugins.running.send_modify(|running| match running.iter_mut().find(|plugin| plugin.task == self.task) {
             Some(known) => *known = plugin.clone(),
             None => running.push(plugin.clone()),
         });
@@ -202,7 +204,7 @@ impl PluginRegistration<'_> {
 
 impl Drop for PluginRegistration<'_> {
     fn drop(&mut self) {
-        self.plugins.running.send_modify(|running| running.retain(|it| it.task != self.task));
+        self.plugins.running.send_modify(|running| running.retain(|plugin| plugin.task != self.task));
     }
 }
 

@@ -342,7 +342,7 @@ mod tests {
         let mut buffer = [0; 1500];
         let length = socket.recv(&mut buffer).await.unwrap();
         let response = Message::from_vec(&buffer[..length]).unwrap();
-        (response.metadata.response_code, response.answers.iter().map(|it| it.data.to_string()).collect())
+        (response.metadata.response_code, response.answers.iter().map(|answer| answer.data.to_string()).collect())
     }
 
     #[tokio::test]

@@ -25,7 +25,8 @@ impl FollowedAuthServices {
     pub(crate) fn update(&mut self, catalog: &Arc<Catalog>, config: &Config) -> BTreeMap<String, Instances> {
         let list = catalog.list().unwrap_or_default();
         let tags = list.iter().flat_map(|namespace| &namespace.services).flat_map(|service| &service.tags);
-        let urls = tags.chain(config.middlewares.values().flatten()).filter_map(|it| forward_auth_address(it));
+        let urls =
+            tags.chain(config.middlewares.values().flatten()).filter_map(|setting| forward_auth_address(setting));
         let services = urls.filter_map(|url| ServiceName::of_host(url.parse::<Uri>().ok()?.host()?));
         let names: BTreeSet<_> = services.map(|service| service.name).collect();
         self.0.retain(|name, _| names.contains(name));

@@ -55,8 +55,11 @@ impl TableBuilder {
     fn apply_metered(&mut self, changed: &mut BTreeSet<ServiceKey>) {
         let remetered = std::mem::take(&mut self.remetered);
         let name_of = |key: &ServiceKey| ServiceName::new(&key.namespace, &key.name);
-        for metered in
-            remetered.iter().filter_map(|name| self.metered.get(name)).flatten().filter(|it| it.is_on_demand())
+        for metered in remetered
+            .iter()
+            .filter_map(|name| self.metered.get(name))
+            .flatten()
+            .filter(|service| service.is_on_demand())
         {
             let (name, namespace) = (metered.service.name.clone(), metered.service.namespace.clone());
             self.services.entry(ServiceKey { name, namespace, is_separate: false }).or_insert_with(KnownService::gone);
@@ -128,7 +131,7 @@ impl TableBuilder {
             }
         }
         let former = std::mem::replace(&mut self.operators, operators);
-        let changed = self.operators.iter().filter(|(namespace, it)| former.get(*namespace) != Some(it));
+        let changed = self.operators.iter().filter(|(namespace, operator)| former.get(*namespace) != Some(operator));
         changed.map(|(namespace, _)| namespace.clone()).collect()
     }
 
@@ -140,8 +143,9 @@ impl TableBuilder {
     /// Makes a table. Returns it with warnings about tags and addresses.
     pub(crate) fn build(&mut self) -> (Table, BTreeSet<String>) {
         let now = Instant::now();
-        self.services
-            .retain(|_, it| !it.is_abandoned() || it.idle_since.is_some_and(|since| now < since + HOLD_TIMEOUT));
+        self.services.retain(|_, service| {
+            !service.is_abandoned() || service.idle_since.is_some_and(|since| now < since + HOLD_TIMEOUT)
+        });
         let expired = self.services.iter().filter(|(_, service)| service.next_expiry().is_some_and(|at| at <= now));
         let expired: BTreeSet<_> = expired.map(|(key, _)| key.clone()).collect();
         if !expired.is_empty() {
@@ -150,7 +154,9 @@ impl TableBuilder {
         let mut routes: Vec<_> = self.services.values().flat_map(|service| &service.routes).cloned().collect();
         let mut warnings: BTreeSet<_> = remove_foreign_hosts(&mut routes, &mut self.host_owners).into_iter().collect();
         let plain = self.config.entry_points_where(|entry_point| !entry_point.is_tls && !entry_point.is_udp);
-        let web = self.config.entry_points_where(|it| canonical(&it.name) == "web" || it.address.port() == 80);
+        let web = self.config.entry_points_where(|entry_point| {
+            canonical(&entry_point.name) == "web" || entry_point.address.port() == 80
+        });
         warnings.extend(remove_foreign_streams(&mut routes, plain, web));
         warnings.extend(duplicates(&routes));
         for (key, service) in &self.services {

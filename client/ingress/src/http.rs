@@ -60,7 +60,7 @@ impl Proxy {
         middlewares: Arc<MiddlewareRunner>,
     ) -> Self {
         Self {
-            transports: config.transports.iter().map(|(name, it)| (name.clone(), it.clients())).collect(),
+            transports: config.transports.iter().map(|(name, transport)| (name.clone(), transport.clients())).collect(),
             middlewares,
             config,
             table,

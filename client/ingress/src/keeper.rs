@@ -109,7 +109,8 @@ impl ProxySession {
             self.auth_services.get(name).is_some_and(|sent| Arc::ptr_eq(sent, instances))
         };
         let has_new_auth = auth.len() != self.auth_services.len() || !auth.iter().all(is_sent);
-        let auth_services = has_new_auth.then(|| auth.iter().map(|(name, it)| (name.clone(), it.to_vec())).collect());
+        let auth_services =
+            has_new_auth.then(|| auth.iter().map(|(name, instances)| (name.clone(), instances.to_vec())).collect());
         let is_unsent = |new: &Arc<_>| self.metered.as_ref().is_none_or(|sent| !Arc::ptr_eq(sent, new));
         let new_metered = catalog.metered().filter(is_unsent);
         if services.is_empty() && certificates.is_none() && !has_new_auth && new_metered.is_none() {
@@ -117,7 +118,8 @@ impl ProxySession {
         }
         let is_withdrawn = |name: &&String| catalog.is_withdrawn(name);
         let withdrawn = services.keys().filter(is_withdrawn).cloned().collect();
-        let metered = new_metered.as_ref().map(|all| all.iter().filter(|it| may_be_exposed(it)).cloned().collect());
+        let metered =
+            new_metered.as_ref().map(|all| all.iter().filter(|service| may_be_exposed(service)).cloned().collect());
         let update =
             Update { services, is_complete, withdrawn, certificates: certificates.cloned(), auth_services, metered };
         self.link.send(&update, &[]).await.map_err(|error| format!("cannot write to it: {error}"))?;
@@ -228,7 +230,12 @@ impl Keeper {
         let mut names: BTreeSet<&String> = exposed.map(|service| &service.service_name).collect();
         // Sleeping services are followed before their first instance exists, because a request will wait for it.
         let metered = self.catalog.metered().unwrap_or_default();
-        names.extend(metered.iter().filter(|it| it.on_demand.is_some() && may_be_exposed(it)).map(|it| &it.name));
+        names.extend(
+            metered
+                .iter()
+                .filter(|service| service.on_demand.is_some() && may_be_exposed(service))
+                .map(|service| &service.name),
+        );
         for name in &names {
             let interest = || FollowedService { _interest: self.catalog.follow(name), listed: Instant::now() };
             followed.entry((*name).clone()).or_insert_with(interest).listed = Instant::now();

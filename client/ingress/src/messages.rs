@@ -90,7 +90,8 @@ mod tests {
             durations: vec![(0.25, 2), (1.0, 1)],
             ..Series::default()
         };
-        let counted = |series: Series| series.into_route_requests().map(|it| (it.errors, it.durations));
+        let counted =
+            |series: Series| series.into_route_requests().map(|requests| (requests.errors, requests.durations));
         let durations = vec![(250_000, 2), (1_000_000, 1)];
         assert_eq!(counted(series("shop", 499)), Some((0, durations.clone())));
         assert_eq!(counted(series("shop", 500)), Some((3, durations)));

@@ -89,9 +89,12 @@ impl ClientRequest {
         let from = &connection.from;
         // Requests on a connection that has changed to HTTP/2 would reach the instance without any route.
         let is_h2c =
-            |protocols: &HeaderValue| protocols.as_bytes().windows(3).any(|it| it.eq_ignore_ascii_case(b"h2c"));
-        let upgrade =
-            request.headers().get(UPGRADE).is_some_and(|it| !is_h2c(it)).then(|| hyper::upgrade::on(&mut request));
+            |protocols: &HeaderValue| protocols.as_bytes().windows(3).any(|window| window.eq_ignore_ascii_case(b"h2c"));
+        let upgrade = request
+            .headers()
+            .get(UPGRADE)
+            .is_some_and(|protocols| !is_h2c(protocols))
+            .then(|| hyper::upgrade::on(&mut request));
         let (parts, body) = request.into_parts();
         let body = RequestBody::new(body, &parts);
         let mut headers = parts.headers;

@@ -88,8 +88,8 @@ impl KnownService {
             self.create_index.get_or_insert(asleep.job_create_index);
         }
         for (owner, group) in &mut self.groups {
-            let own = metered.iter().filter(|it| it.service.covers(&owner.job, &owner.group));
-            group.set_on_demand(&own.filter_map(|it| it.service.on_demand.as_ref()).collect::<Vec<_>>());
+            let own = metered.iter().filter(|meter| meter.service.covers(&owner.job, &owner.group));
+            group.set_on_demand(&own.filter_map(|meter| meter.service.on_demand.as_ref()).collect::<Vec<_>>());
         }
         self.groups.retain(|_, group| group.is_defined());
         self.metered = metered;
@@ -185,8 +185,9 @@ impl KnownService {
             for route in own {
                 let member = (owner.clone(), Arc::clone(&route.router));
                 let mut is_new = true;
-                for same in
-                    shared[..earlier_groups_routes].iter_mut().filter(|it| it.route.router.has_rule_of(&route.router))
+                for same in shared[..earlier_groups_routes]
+                    .iter_mut()
+                    .filter(|earlier| earlier.route.router.has_rule_of(&route.router))
                 {
                     is_new = false;
                     if same.groups.last().is_none_or(|(last, _)| last != owner) {
@@ -204,7 +205,7 @@ impl KnownService {
     /// The metered group that the requests of a route wait for.
     fn awaited_at(&self, shared: &SharedRoute) -> Option<&Metered> {
         let meter_of =
-            |owner: &ServiceOwner| self.metered.iter().find(|it| it.service.covers(&owner.job, &owner.group));
+            |owner: &ServiceOwner| self.metered.iter().find(|meter| meter.service.covers(&owner.job, &owner.group));
         Metered::awaited(shared.groups.iter().filter_map(|(owner, _)| meter_of(owner)))
     }
 
@@ -216,13 +217,20 @@ impl KnownService {
         config: &Config,
     ) -> Vec<Arc<Backend>> {
         let mut backends = Vec::new();
-        let instances =
-            shared.groups.iter().flat_map(|(owner, router)| self.groups[owner].used.iter().map(move |it| (it, router)));
+        let instances = shared
+            .groups
+            .iter()
+            .flat_map(|(owner, router)| self.groups[owner].used.iter().map(move |position| (position, router)));
         // The failing instances of one group are no fallback while another group has a ready one.
         let has_ready = instances.clone().any(|(instance, _)| instance.status.is_ready());
         for (instance, router) in instances.filter(|(instance, _)| instance.status.is_ready() || !has_ready) {
-            let versions = self.declarations[&instance.tags].routes.iter().filter(|it| it.router.is_version_of(router));
-            let Some(own) = versions.max_by_key(|it| it.router.name == shared.route.router.name) else { continue };
+            let versions = self.declarations[&instance.tags]
+                .routes
+                .iter()
+                .filter(|declared| declared.router.is_version_of(router));
+            let Some(own) = versions.max_by_key(|candidate| candidate.router.name == shared.route.router.name) else {
+                continue;
+            };
             let address =
                 match config.addresses.address_of(&instance.address, own.router.target.port.unwrap_or(instance.port)) {
                     Ok(address) => address.to_string(),

@@ -235,7 +235,9 @@ impl Bridge {
             };
         }
         // The network may have been changed.
-        let numbers = attached.values().map(|it| it.address.to_bits().wrapping_sub(self.subnet.address.to_bits()));
+        let numbers = attached
+            .values()
+            .map(|attachment| attachment.address.to_bits().wrapping_sub(self.subnet.address.to_bits()));
         state.last = numbers.filter(|number| *number <= self.subnet.hosts()).max().unwrap_or(0);
         state.attached = attached;
         self.bring_up(&mut state)
@@ -366,13 +368,15 @@ impl Bridge {
             return Err(failed(format!("forward {host}"))(missing));
         }
         // After a change of the node's address, two allocations can have ports with the same number.
-        let is_taken = |host| state.attached.values().flat_map(|it| &it.ports).any(|(other, _)| *other == host);
+        let is_taken =
+            |host| state.attached.values().flat_map(|attachment| &attachment.ports).any(|(other, _)| *other == host);
         ports.retain(|(host, _)| host.ip() != FURTHER || !is_taken(*host));
         if !state.is_up {
             self.bring_up(&mut state)?;
         }
         let address = self.free_address(&mut state)?;
-        let attachment = Attachment { address, address_ipv6: self.ipv6_of(address).map(|it| it.addr()), ports };
+        let attachment =
+            Attachment { address, address_ipv6: self.ipv6_of(address).map(|network| network.addr()), ports };
         let interface = interface_of(id);
         let connected = self.connect(&interface, namespace, address);
         let ports: Vec<_> = attachment.forwards().collect();

@@ -88,7 +88,9 @@ pub(crate) fn reflect(netlink: &mut Netlink, index: u32) -> io::Result<()> {
 pub(crate) fn is_up(name: &str) -> bool {
     // Not from /sys, which shows the network namespace in which it was mounted.
     let all = nix::ifaddrs::getifaddrs();
-    all.is_ok_and(|mut all| all.any(|it| it.interface_name == name && it.flags.contains(InterfaceFlags::IFF_UP)))
+    all.is_ok_and(|mut all| {
+        all.any(|interface| interface.interface_name == name && interface.flags.contains(InterfaceFlags::IFF_UP))
+    })
 }
 
 /// Switches an interface on.

@@ -338,8 +338,10 @@ pub(crate) fn generation() -> Option<u32> {
     let (question, mut found) = (message(NfTablesMessage::GetGen(GenMessage { attributes: Vec::new() }), 0).0, None);
     let listed = Netlink::netfilter().ok()?.list(question, |answer| {
         if let NetfilterMessageInner::NfTables(NfTablesMessage::NewGen(answer)) = answer.inner {
-            found =
-                answer.attributes.iter().find_map(|it| if let GenAttribute::Id(id) = it { Some(*id) } else { None });
+            found = answer
+                .attributes
+                .iter()
+                .find_map(|attribute| if let GenAttribute::Id(id) = attribute { Some(*id) } else { None });
         }
     });
     listed.ok().and(found)

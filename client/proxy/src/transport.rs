@@ -26,7 +26,10 @@ impl Transport {
     /// The reason why the file cannot be used.
     pub fn verified(ca_file: Option<&Path>) -> Result<Self, orch_tls::FileError> {
         let certificates = ca_file.map(orch_tls::files::certificates).transpose()?.unwrap_or_default();
-        Ok(Self { authorities: certificates.iter().map(|it| it.to_vec()).collect(), ..Self::default() })
+        Ok(Self {
+            authorities: certificates.iter().map(|certificate| certificate.to_vec()).collect(),
+            ..Self::default()
+        })
     }
 
     /// Accepts any certificate.

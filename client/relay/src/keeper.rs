@@ -151,7 +151,8 @@ impl RelaySession {
         let Some(all) = (if names.is_empty() { Some(Arc::default()) } else { catalog.metered() }) else {
             return Ok(());
         };
-        let metered: Vec<_> = all.iter().filter(|it| names.contains(&it.name.to_ascii_lowercase())).cloned().collect();
+        let metered: Vec<_> =
+            all.iter().filter(|service| names.contains(&service.name.to_ascii_lowercase())).cloned().collect();
         if self.metered.replace(metered.clone()).as_ref() == Some(&metered) {
             return Ok(());
         }

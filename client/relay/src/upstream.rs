@@ -142,8 +142,8 @@ impl Dispatch for UpstreamDispatch<'_> {
 fn in_scope(destination: &Destination, instances: &[ServiceRegistration]) -> Vec<ServiceRegistration> {
     let Destination { service: _, namespace, is_exact, datacenter } = destination;
     let mut found = in_nearest_namespace(instances, namespace).to_vec();
-    found.retain(|it| {
-        (!is_exact || it.namespace == *namespace) && (datacenter.is_empty() || it.datacenter == *datacenter)
+    found.retain(|instance| {
+        (!is_exact || instance.namespace == *namespace) && (datacenter.is_empty() || instance.datacenter == *datacenter)
     });
     found
 }

@@ -37,14 +37,13 @@ impl<D: PartialEq> Holder<D> {
         let is_other_job = self.alloc.job_key() != other.alloc.job_key();
         let pairs = self.written.iter().flat_map(|own| other.written.iter().map(move |theirs| [own, theirs]));
         let host = pairs.filter(|[own, theirs]| own.is_same(theirs)).filter_map(|pair| {
-            let mut exclusive = pair.into_iter().filter(|it| it.is_single_writer).peekable();
+            let mut exclusive = pair.into_iter().filter(|claim| claim.is_single_writer).peekable();
             exclusive.peek()?;
-            Some(rival(pair[0].name.clone(), is_other_job && exclusive.all(|it| it.is_configured)))
+            Some(rival(pair[0].name.clone(), is_other_job && exclusive.all(|claim| claim.is_configured)))
         });
-        let csi = self
-            .alloc
-            .csi_volumes()
-            .filter(|ask| other.alloc.csi_volumes().any(|it| it.key == ask.key && it.usage.excludes(ask.usage)));
+        let csi = self.alloc.csi_volumes().filter(|ask| {
+            other.alloc.csi_volumes().any(|other_ask| other_ask.key == ask.key && other_ask.usage.excludes(ask.usage))
+        });
         host.chain(csi.map(|ask| rival(ask.key.id, false))).collect()
     }
 }

@@ -43,7 +43,8 @@ pub(crate) async fn report_usage(context: Arc<Context>, registry: Registry) {
 }
 
 fn is_read(view: &AllocView) -> bool {
-    let scaling = view.alloc.task_group().and_then(|group| group.scaling.as_ref()).filter(|it| it.is_automatic());
+    let scaling =
+        view.alloc.task_group().and_then(|group| group.scaling.as_ref()).filter(|scaling| scaling.is_automatic());
     scaling.and_then(|scaling| Policy::parse(scaling).ok()?).is_some_and(|policy| policy.reads_usage())
 }
 

@@ -36,7 +36,8 @@ pub(crate) fn ports_of(alloc: &Allocation) -> impl Iterator<Item = LabelledPort>
 /// The ports as the task named `name` knows them: its own by their labels, and none of others with a shared label.
 pub(crate) fn ports_of_task(alloc: &Allocation, name: &str) -> Vec<LabelledPort> {
     let Some(group) = alloc.task_group() else { return Vec::new() };
-    let of_tasks: BTreeMap<_, _> = group.task_ports().into_iter().map(|it| (it.in_group.label.clone(), it)).collect();
+    let of_tasks: BTreeMap<_, _> =
+        group.task_ports().into_iter().map(|port| (port.in_group.label.clone(), port)).collect();
     let seen = |mut port: LabelledPort| {
         let Some(declared) = of_tasks.get(&port.label) else { return Some(port) };
         let owner = &group.tasks[declared.task];
@@ -67,8 +68,9 @@ pub(crate) fn open_elsewhere(alloc: &Allocation) -> Vec<(u16, u16)> {
 ///
 /// Tasks in a network of their own would not notice, and take the port away from the program.
 pub(crate) fn conflict(alloc: &Allocation, foreign: &ForeignPorts) -> Option<String> {
-    let is_shared =
-        |port: &LabelledPort| alloc.ports.iter().any(|it| it.value == port.host_port && it.ignore_collision);
+    let is_shared = |port: &LabelledPort| {
+        alloc.ports.iter().any(|assigned| assigned.value == port.host_port && assigned.ignore_collision)
+    };
     let address = |port: &LabelledPort| SocketAddr::new(port.host_ip, port.host_port);
     let port = ports_of(alloc).find(|port| !is_shared(port) && sockets::is_taken(address(port)))?;
     foreign.add(address(&port));

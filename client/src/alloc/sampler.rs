@@ -117,7 +117,7 @@ async fn repeat(context: &Context, registry: &Registry, sampled: Sampled) {
         changes.mark_unchanged();
         let mut views = registry.running();
         views.retain(|view| {
-            view.alloc.task_group().is_some_and(|it| it.tasks.iter().any(|task| sampled.includes(task)))
+            view.alloc.task_group().is_some_and(|group| group.tasks.iter().any(|task| sampled.includes(task)))
         });
         baselines = sample_all(context, &views, sampled, baselines).await;
         spent = began.elapsed().min(sampled.interval() / 2);
@@ -139,7 +139,8 @@ async fn sample_all(
     for view in views {
         tokio::time::sleep(pacing::gap(sampled.interval(), views.len())).await;
         for RunningTask { id, driver } in view.running_tasks().await.unwrap_or_default() {
-            let task = view.alloc.task_group().and_then(|group| group.task(&id.task)).filter(|it| sampled.includes(it));
+            let task =
+                view.alloc.task_group().and_then(|group| group.task(&id.task)).filter(|task| sampled.includes(task));
             let started = view.task(&id.task).map(|state| state.started_at).filter(|started| !started.is_none());
             let Some((task, started)) = task.zip(started) else { continue };
             let mut baseline = previous.remove(&id).unwrap_or(Baseline::at_start(started));

@@ -51,7 +51,7 @@ impl EventLoop {
     /// Lets the predecessor of a new allocation, or the stand-in of that, stand in for it.
     pub(super) fn assign_stand_in(&mut self, new: &Allocation) {
         let Some(previous) = new.previous else { return };
-        let inherited = self.stand_ins.iter().find(|(id, it)| **id == previous || it.successor == previous);
+        let inherited = self.stand_ins.iter().find(|(id, stand_in)| **id == previous || stand_in.successor == previous);
         let may_run_on = |entry: &AllocEntry| {
             entry.runner.as_ref().is_some_and(|runner| !runner.is_stopping())
                 && entry.alloc.stop_reason == Some(StopReason::Updated)

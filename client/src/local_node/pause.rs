@@ -41,8 +41,9 @@ impl PausedTasks {
             let all = user.alloc.task_group().into_iter().flat_map(|group| &group.tasks);
             let mut mounting = all.filter(|task| !task.volume_mounts.is_empty() && task.lifecycle.is_none());
             // It could be past the point where it would wait for the export.
-            let is_starting =
-                |name: &str| !is_running(name) && user.task(name).is_some_and(|it| it.finished_at.is_none());
+            let is_starting = |name: &str| {
+                !is_running(name) && user.task(name).is_some_and(|task_state| task_state.finished_at.is_none())
+            };
             if let Some(task) = mounting.find(|task| is_starting(&task.name)) {
                 return Err(refused(&format!(
                     "task {} of allocation {} is starting: try again",

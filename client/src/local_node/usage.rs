@@ -126,7 +126,7 @@ mod tests {
         for second in [0, 30] {
             traffic.record(at(second), vec![RouteRequests { errors: second, ..RouteRequests::default() }]);
         }
-        let mut listed = |second| traffic.list(at(second)).iter().map(|it| it.errors).collect::<Vec<_>>();
+        let mut listed = |second| traffic.list(at(second)).iter().map(|service| service.errors).collect::<Vec<_>>();
         assert_eq!([listed(59), listed(60), listed(90)], [vec![0, 30], vec![30], vec![]]);
     }
 }

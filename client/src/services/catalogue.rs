@@ -26,7 +26,8 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(2);
 pub(super) async fn keep_on_disk(services: Arc<NodeServices>, file: PathBuf) {
     let (mut changes, mut connected) = (services.catalog.changes(), services.servers.connected.clone());
     let is_offline = tokio::time::timeout(OFFLINE_AFTER, connected.wait_for(Option::is_some)).await.is_err();
-    if is_offline && let Some(saved) = tokio::fs::read(&file).await.ok().and_then(|it| serde_json::from_slice(&it).ok())
+    if is_offline
+        && let Some(saved) = tokio::fs::read(&file).await.ok().and_then(|bytes| serde_json::from_slice(&bytes).ok())
     {
         info!("no server answers: using the last known instances of services");
         services.catalog.restore(saved);

@@ -18,7 +18,11 @@ pub(crate) struct LocalAddressFilter {
 
 impl LocalAddressFilter {
     pub(crate) fn new(node: NodeId, servers: &[String], own_addresses: &[IpAddr], bridge: BridgeConfig) -> Self {
-        let is_here = |server: &String| match server.parse().map(|it: SocketAddr| it.ip()).or_else(|_| server.parse()) {
+        let is_here = |server: &String| match server
+            .parse()
+            .map(|address: SocketAddr| address.ip())
+            .or_else(|_| server.parse())
+        {
             Ok(ip) => ip.is_loopback() || own_addresses.contains(&ip),
             Err(_) => server.split(':').next() == Some("localhost"),
         };

@@ -144,7 +144,7 @@ mod tests {
             Subscription::new(Arc::clone(&catalog), filter)
                 .receive(v1::ServiceChanges { services, ..Default::default() });
             assert_eq!(
-                catalog.look_up("db").unwrap().iter().map(|it| it.id.as_str()).collect::<String>(),
+                catalog.look_up("db").unwrap().iter().map(|instance| instance.id.as_str()).collect::<String>(),
                 expected,
                 "{server}"
             );

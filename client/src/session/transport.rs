@@ -211,7 +211,7 @@ impl Transport {
                 let installed = tokio::task::spawn_blocking(move || tls.install(enrolled.membership)).await;
                 installed
                     .map_err(io::Error::other)
-                    .and_then(|it| it.map_err(io::Error::other))
+                    .and_then(|result| result.map_err(io::Error::other))
                     .map_err(ConnectError::Enrolment)?;
                 info!(server = address, trust = trust_name, "certificate issued");
                 let missing = self.tls.api_certificate().map(ApiCertificate::missing_hosts).unwrap_or_default();
@@ -264,7 +264,7 @@ impl Transport {
                 Ok(()) => {
                     let renewed = self.tls.membership();
                     // When a CA is retired, the connection already uses a certificate from its successor.
-                    let issuer = |of: &Option<Arc<Membership>>| of.as_ref().and_then(|it| it.issuer());
+                    let issuer = |of: &Option<Arc<Membership>>| of.as_ref().and_then(|membership| membership.issuer());
                     if renewed != membership && (is_due || issuer(&renewed) != issuer(&membership)) {
                         return;
                     }

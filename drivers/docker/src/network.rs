@@ -213,7 +213,7 @@ pub(crate) fn mount_names(plan: &mut ContainerPlan, spec: &TaskSpec, task: &Netw
     // The job may mount its own, and the engine refuses a second mount at one path.
     let bound = container.binds.iter().flatten().filter_map(|bind| bind.split(':').nth(1));
     let taken: Vec<_> =
-        container.mounts.iter().flatten().map(|it| it.target.as_deref()).chain(bound.map(Some)).collect();
+        container.mounts.iter().flatten().map(|mount| mount.target.as_deref()).chain(bound.map(Some)).collect();
     let mounts: Vec<_> = mounts.filter(|mount| !taken.contains(&mount.target.as_deref())).collect();
     container.mounts.get_or_insert_default().extend(mounts);
     Ok(())

@@ -155,7 +155,8 @@ impl Driver for ExternalDriver {
 
     async fn fingerprint(&self) -> Fingerprint {
         let mut all = self.plugin.fingerprint.subscribe();
-        let first = timeout(FINGERPRINT_WAIT, all.wait_for(Option::is_some)).await.ok().and_then(|it| it.ok()?.clone());
+        let first =
+            timeout(FINGERPRINT_WAIT, all.wait_for(Option::is_some)).await.ok().and_then(|value| value.ok()?.clone());
         first.unwrap_or_else(|| Fingerprint::undetected("its plugin has not answered yet"))
     }
 
@@ -236,7 +237,8 @@ impl Driver for ExternalDriver {
     async fn stats(&self, task: &TaskId) -> Result<TaskStats, Error> {
         let task = self.task(task)?;
         let mut all = task.stats.subscribe();
-        let first = async { timeout(STATS_WAIT, all.wait_for(Option::is_some)).await.ok().and_then(|it| *it.ok()?) };
+        let first =
+            async { timeout(STATS_WAIT, all.wait_for(Option::is_some)).await.ok().and_then(|value| *value.ok()?) };
         Ok(tokio::select! {
             stats = first => stats.unwrap_or_default(),
             _ = task.ended() => TaskStats::default(),

@@ -26,8 +26,9 @@ pub(crate) fn start(connection: Connection, task: &TaskId, spec: ExecSpec) -> Ex
     let feeding = feed(input, requests.clone());
     let running = tokio::spawn(async move {
         let call = async {
-            let answers =
-                connection.exchange(DRIVER, "ExecTaskStreaming", all.map(|it| it.encode_to_vec()).boxed()).await?;
+            let answers = connection
+                .exchange(DRIVER, "ExecTaskStreaming", all.map(|message| message.encode_to_vec()).boxed())
+                .await?;
             deliver(answers, [output, errors]).await
         };
         let ended = tokio::select! {

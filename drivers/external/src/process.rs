@@ -67,8 +67,10 @@ impl PluginProgram {
     /// Connects to the running process if it is current. Otherwise replaces that process.
     pub(crate) async fn ensure_running(&self, supervisor: &Handle) -> Result<(TaskEntry, Connection), String> {
         let (known, current) = (self.processes(supervisor).await?, self.current_prefix());
-        let (wanted, outdated): (Vec<_>, Vec<_>) =
-            known.iter().filter(|it| it.exit.is_none()).partition(|it| it.key.as_str().starts_with(&current));
+        let (wanted, outdated): (Vec<_>, Vec<_>) = known
+            .iter()
+            .filter(|entry| entry.exit.is_none())
+            .partition(|entry| entry.key.as_str().starts_with(&current));
         for entry in outdated {
             kill(entry);
             supervisor.wait(&entry.key).await.map_err(|error| ErrorChain(&error).to_string())?;
@@ -166,7 +168,9 @@ impl PluginProgram {
 pub async fn stop_unconfigured(supervisor: &Handle, programs: &[PluginProgram]) {
     let is_configured = |key: &str| programs.iter().any(|program| key.starts_with(&program.key_prefix()));
     let all = supervisor.list().await.unwrap_or_default();
-    all.iter().filter(|it| it.key.as_str().starts_with(KEY_PREFIX) && !is_configured(it.key.as_str())).for_each(kill);
+    all.iter()
+        .filter(|entry| entry.key.as_str().starts_with(KEY_PREFIX) && !is_configured(entry.key.as_str()))
+        .for_each(kill);
 }
 
 /// Plugins ignore SIGINT, and have to survive their own death anyway.

@@ -33,7 +33,7 @@ impl Records {
     /// Damaged records are left out: only a loss of power damages them, and that has ended their tasks.
     pub(crate) fn all(&self) -> Vec<TaskRecord> {
         let files = std::fs::read_dir(&self.dir).into_iter().flatten().flatten().map(|file| file.path());
-        let complete = files.filter(|file| file.extension().is_some_and(|it| it == "json"));
+        let complete = files.filter(|file| file.extension().is_some_and(|extension| extension == "json"));
         complete.filter_map(|file| serde_json::from_slice(&std::fs::read(file).ok()?).ok()).collect()
     }
 

@@ -30,9 +30,9 @@ pub(crate) fn task(plugin: &Plugin, spec: &TaskSpec) -> Result<Task, Error> {
         inside: port.inside.into(),
         host_ip: port.host_ip.to_string(),
     });
-    let devices = spec.devices.iter().map(|it| task::Device {
-        task_path: text(&it.task_path),
-        host_path: text(&it.host_path),
+    let devices = spec.devices.iter().map(|device| task::Device {
+        task_path: text(&device.task_path),
+        host_path: text(&device.host_path),
         permissions: "rwm".into(),
     });
     let network = spec.network.as_ref().map(|network| task::Network {

@@ -79,7 +79,7 @@ fn read<'s>(spec: &'s Spec, body: &Body, path: &str, known: &mut BTreeSet<&'s st
             let scope = Scope::new(UnknownRoots::KeepLiteral, FileAccess::Disabled);
             let value = parse_expression(Source::new("schema", literal.value.as_str()))
                 .ok()
-                .and_then(|it| it.evaluate(&scope).ok());
+                .and_then(|document| document.evaluate(&scope).ok());
             value
                 .map(|value| value.to_json())
                 .ok_or_else(|| format!("the plugin's schema has the invalid value {:?}", literal.value))

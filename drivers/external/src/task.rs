@@ -101,7 +101,8 @@ impl Task {
     }
 
     async fn attach(&self, plugin: &Plugin) -> Result<Phase, Status> {
-        let connection = plugin.connection.subscribe().wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
+        let connection =
+            plugin.connection.subscribe().wait_for(Option::is_some).await.ok().and_then(|value| value.clone());
         let connection = connection.ok_or_else(|| Status::unavailable("the plugin is not running"))?;
         let request =
             m::RecoverTask { id: self.id().to_string(), handle: self.record.plugin_handle.clone().unwrap_or_default() };

@@ -198,7 +198,9 @@ impl Driver for UpgradeDriver {
     async fn fingerprint(&self) -> Fingerprint {
         let mut fingerprint = Fingerprint::healthy(NAME, "Healthy");
         fingerprint.attributes.insert(format!("driver.{NAME}.version"), self.binary.version.clone());
-        fingerprint.attributes.extend(self.binary.sha256.clone().map(|it| (format!("driver.{NAME}.sha256"), it)));
+        fingerprint
+            .attributes
+            .extend(self.binary.sha256.clone().map(|digest| (format!("driver.{NAME}.sha256"), digest)));
         fingerprint
     }
 

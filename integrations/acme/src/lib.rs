@@ -179,7 +179,8 @@ impl Client {
             return Ok((Self { account, challenge }, None));
         }
         let new = NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
-        let binding = settings.binding.as_ref().map(|it| ExternalAccountKey::new(it.key_id.clone(), &it.hmac_key));
+        let binding =
+            settings.binding.as_ref().map(|binding| ExternalAccountKey::new(binding.key_id.clone(), &binding.hmac_key));
         let (account, credentials) = builder.create(&new, settings.directory.clone(), binding.as_ref()).await?;
         Ok((Self { account, challenge }, Some(serde_json::to_string(&credentials)?)))
     }

@@ -77,10 +77,12 @@ impl ConsulClient {
     pub fn open(settings: ConsulSettings) -> Result<Self, InvalidSettings> {
         let ConsulSettings { address, tls, timeout, .. } = &settings;
         let endpoint = match address.strip_prefix("unix://") {
-            Some(path) => orch_http_client::connect_with("http://localhost", tls, *timeout, |it| {
-                it.pool_max_idle_per_host(MAX_IDLE).unix_socket(path)
+            Some(path) => orch_http_client::connect_with("http://localhost", tls, *timeout, |builder| {
+                builder.pool_max_idle_per_host(MAX_IDLE).unix_socket(path)
             })?,
-            None => orch_http_client::connect_with(address, tls, *timeout, |it| it.pool_max_idle_per_host(MAX_IDLE))?,
+            None => orch_http_client::connect_with(address, tls, *timeout, |builder| {
+                builder.pool_max_idle_per_host(MAX_IDLE)
+            })?,
         };
         Ok(Self { endpoint: Arc::new(endpoint), settings: Arc::new(settings) })
     }

@@ -115,8 +115,8 @@ async fn answer(
             checks.map(|check| (check["CheckID"].as_str().unwrap(), check.clone())).collect()
         }
         ("GET", ["catalog", "service", name]) => {
-            let entry = |it: &Value| {
-                let (address, port, meta) = (&it["Address"], &it["Port"], &it["Meta"]);
+            let entry = |listed: &Value| {
+                let (address, port, meta) = (&listed["Address"], &listed["Port"], &listed["Meta"]);
                 json!({ "ServiceAddress": address, "ServicePort": port, "ServiceMeta": meta })
             };
             records.services.values().filter(|service| service["Name"] == *name).map(entry).collect()

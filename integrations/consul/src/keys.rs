@@ -196,7 +196,8 @@ mod tests {
         let settings = ConsulSettings { address: consul.address(), timeout: WAIT, ..Default::default() };
         let client = ConsulClient::open(settings).unwrap();
         let token = client.log_in("method", &Token::default(), "alloc").await.unwrap();
-        let [first, same, other] = [&token, &token, &Token::default()].map(|it| watches.follow(&client, &query, it));
+        let [first, same, other] =
+            [&token, &token, &Token::default()].map(|token| watches.follow(&client, &query, token));
         assert!(Arc::ptr_eq(&first, &same) && !Arc::ptr_eq(&first, &other));
         let mut values = first.values.clone();
         values.wait_for(Option::is_some).await.unwrap();

@@ -80,13 +80,16 @@ impl Registrar {
             info!("Consul answers again");
         }
         // Services that are not wanted stay, to be removed with their own token: ours may not even see them.
-        let is_lost = |it: &&Registration| {
-            services.get(&it.id).is_none() || it.checks.iter().any(|it| checks.get(&it.id).is_none())
+        let is_lost = |registration: &&Registration| {
+            services.get(&registration.id).is_none()
+                || registration.checks.iter().any(|check| checks.get(&check.id).is_none())
         };
         for lost in wanted.iter().filter(is_lost) {
             self.registered.remove(&lost.id);
         }
-        for (id, _) in services.as_object().into_iter().flatten().filter(|(_, it)| it["Meta"][OWNER] == *self.owner) {
+        for (id, _) in
+            services.as_object().into_iter().flatten().filter(|(_, service)| service["Meta"][OWNER] == *self.owner)
+        {
             let of_earlier_run = || Registered { was_ready: true, ..Registered::default() };
             self.registered.entry(id.clone()).or_insert_with(of_earlier_run).is_due = true;
         }
@@ -100,7 +103,7 @@ impl Registrar {
 
     /// Whether a registered service depends on the token.
     pub fn uses(&self, token: &Token) -> bool {
-        self.registered.values().any(|it| it.sent.token.as_ref() == Some(token))
+        self.registered.values().any(|registration| registration.sent.token.as_ref() == Some(token))
     }
 
     fn lost_contact(&mut self, error: &ConsulError) {
@@ -136,8 +139,10 @@ impl Registrar {
     }
 
     async fn deregister(&mut self, id: &str) -> Result<(), ConsulError> {
-        let (path, token) =
-            (["agent", "service", "deregister", id], self.registered.get(id).and_then(|it| it.sent.token.as_ref()));
+        let (path, token) = (
+            ["agent", "service", "deregister", id],
+            self.registered.get(id).and_then(|registration| registration.sent.token.as_ref()),
+        );
         let answer = self.client.call(Method::PUT, &path, None, token, None).await;
         if !matches!(answer, Err(ConsulError::Unreachable { .. })) {
             // After a refusal, the next repair finds it if it is still there, and uses the agent's token.

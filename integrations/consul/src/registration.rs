@@ -101,10 +101,10 @@ impl Registration {
     /// Whether both are the same but for the results of their checks.
     pub(crate) fn is_like(&self, other: &Self) -> bool {
         let definition = |registration: &Self| {
-            let checks = registration.checks.iter().map(|it| Check {
+            let checks = registration.checks.iter().map(|check| Check {
                 status: CheckStatus::Critical,
                 output: String::new(),
-                ..it.clone()
+                ..check.clone()
             });
             Self { checks: checks.collect(), ..registration.clone() }
         };

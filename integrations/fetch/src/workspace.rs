@@ -109,7 +109,11 @@ fn remove_stale(scratch: &Path) {
         // Held while a directory is removed, so that no download begins in it.
         let in_use = IN_USE.lock();
         let is_stale = if name.starts_with(RESUMABLE) {
-            let age = entry.metadata().and_then(|it| it.modified()).ok().and_then(|changed| changed.elapsed().ok());
+            let age = entry
+                .metadata()
+                .and_then(|metadata| metadata.modified())
+                .ok()
+                .and_then(|changed| changed.elapsed().ok());
             !in_use.contains(&path) && (Checkpoint::read(&path).is_none() || age.is_some_and(|age| age > KEPT_FOR))
         } else {
             let pid = name.strip_prefix("fetch-").and_then(|rest| rest.split('-').next()?.parse::<u32>().ok());

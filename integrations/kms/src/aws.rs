@@ -133,7 +133,7 @@ mod tests {
             hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key), text.as_bytes()).as_ref().to_vec()
         };
         let field = |name: &str| {
-            request.header("authorization").split([' ', ',']).find_map(|it| it.strip_prefix(name)).unwrap()
+            request.header("authorization").split([' ', ',']).find_map(|part| part.strip_prefix(name)).unwrap()
         };
         let (scope, names) = (field("Credential=AKID/"), field("SignedHeaders="));
         let headers: Vec<_> = names.split(';').map(|name| format!("{name}:{}\n", request.header(name))).collect();

@@ -242,7 +242,7 @@ mod tests {
         let received = received.join().unwrap();
         for line in ["GET /prom/api/v1/query?time=1.500&query=a%26b HTTP/1.1", "authorization: Basic YTpi", "x-org: 7"]
         {
-            assert!(received.iter().any(|it| it == line), "{line} {received:?}");
+            assert!(received.iter().any(|received_line| received_line == line), "{line} {received:?}");
         }
     }
 

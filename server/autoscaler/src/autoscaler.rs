@@ -155,7 +155,7 @@ impl Autoscaler {
             let error = Policy::parse(scaling).err().filter(|error| !error.is_foreign)?;
             let GroupStatus { count, ready, .. } = GroupStatus::of(state, state.job_row(job)?, group, self.job_limit);
             let [min, max] =
-                [scaling.min, scaling.max].map(|bound| bound.and_then(|it| it.try_into().ok()).unwrap_or(0));
+                [scaling.min, scaling.max].map(|bound| bound.and_then(|value| value.try_into().ok()).unwrap_or(0));
             let summary = format!("Stays at {count}, because its policy is invalid: {error}");
             Some(AutoscalingStatus { group: group.name.clone(), count, ready, min, max, summary, ..Default::default() })
         });
@@ -261,8 +261,9 @@ impl Autoscaler {
     fn record(&mut self, state: &State, now: Timestamp, report: &LoadReport, actions: &mut Vec<Action>) {
         let (kind, services) = match &report.load {
             Load::Usage(allocs) => {
-                let own =
-                    allocs.iter().filter(|usage| state.alloc(&usage.id).is_some_and(|it| it.node_id == report.node));
+                let own = allocs
+                    .iter()
+                    .filter(|usage| state.alloc(&usage.id).is_some_and(|alloc| alloc.node_id == report.node));
                 return self.reports.usage.extend(own.map(|usage| (usage.id, (now, *usage))));
             }
             Load::Traffic(kind, services) => (*kind, services),

@@ -134,10 +134,14 @@ pub(crate) fn deciding(
     let wanted = |position: usize| results[position].wanted.map(&bounded);
     let yields = |position: usize| {
         let label = &checks[position].group;
-        let wants_change = |other: usize| checks[other].group == *label && wanted(other).is_some_and(|it| it != count);
+        let wants_change = |other: usize| {
+            checks[other].group == *label && wanted(other).is_some_and(|wanted_count| wanted_count != count)
+        };
         !label.is_empty() && wanted(position) == Some(count) && (0..checks.len()).any(wants_change)
     };
-    (0..checks.len()).filter(|position| wanted(*position).is_some() && !yields(*position)).max_by_key(|it| wanted(*it))
+    (0..checks.len())
+        .filter(|position| wanted(*position).is_some() && !yields(*position))
+        .max_by_key(|position| wanted(*position))
 }
 
 pub(crate) fn status(check: &Check, result: &CheckResult) -> CheckStatus {

@@ -143,7 +143,7 @@ impl Controller {
         }
         let mut all = self.policy.checks.iter().zip(&self.results);
         if let Some((check, _)) =
-            all.find(|(check, it)| check.fails_on_error && it.problem.is_some() && it.wanted.is_none())
+            all.find(|(check, result)| check.fails_on_error && result.problem.is_some() && result.wanted.is_none())
         {
             return Err(format!(
                 "Stays at {count}: check {:?} has failed, and its errors end the evaluation",
@@ -326,7 +326,13 @@ impl Controller {
             max: self.policy.max,
             recommendation: self.recommendation,
             summary: format!("{dry_run}{}", self.summary),
-            checks: self.policy.checks.iter().zip(&self.results).map(|(check, it)| checks::status(check, it)).collect(),
+            checks: self
+                .policy
+                .checks
+                .iter()
+                .zip(&self.results)
+                .map(|(check, result)| checks::status(check, result))
+                .collect(),
             history: self.history.iter().cloned().collect(),
         }
     }

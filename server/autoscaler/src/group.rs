@@ -84,7 +84,8 @@ impl<'s> GroupStatus<'s> {
         let is_foreign =
             |event: &&ScalingEvent| event.meta.contains_key(POLICY_ID) && !event.meta.contains_key(ScalingEvent::CAUSE);
         let is_extra = |alloc: &Allocation| alloc.canary || alloc.next.is_some() && state.moves_with_overlap(alloc);
-        let others: i64 = job.task_groups.iter().filter(|other| other.name != group.name).map(|it| it.count).sum();
+        let others: i64 =
+            job.task_groups.iter().filter(|other| other.name != group.name).map(|other| other.count).sum();
         let limit = if job_limit > 0 { u32::try_from((job_limit - others).max(0)).ok() } else { None };
         let is_placed =
             |alloc: &&Arc<Allocation>| alloc.group_name() == group.name && !alloc.desired.is_stop() && !is_extra(alloc);
@@ -119,7 +120,9 @@ fn start_time(state: &State, row: &JobRow, group: &TaskGroup) -> Option<Nanos> {
 impl Rollout {
     fn of(state: &State, row: &JobRow, group: &TaskGroup) -> Self {
         let (job, gate) = (&row.job, row.progress.gate(&group.name));
-        let Some(deployment) = state.latest_deployment(&job.key()).filter(|it| it.job == job.version_key()) else {
+        let Some(deployment) =
+            state.latest_deployment(&job.key()).filter(|deployment| deployment.job == job.version_key())
+        else {
             return Self::Settled;
         };
         let has_canaries = deployment.groups.get(&group.name).is_some_and(|rollout| rollout.needs_promotion());

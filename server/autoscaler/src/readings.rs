@@ -63,8 +63,9 @@ impl NodeReports {
         let is_lost = |proxy: &&ProxyId| {
             let is_silent = self.proxies.get(*proxy).is_none_or(|heard| now.since(*heard) > MAX_SILENCE);
             // A relay ends with the last upstream of its node.
-            let has_ended =
-                || proxy.1 == ProxyKind::Relay && state.node(&proxy.0).is_some_and(|it| it.status == NodeStatus::Ready);
+            let has_ended = || {
+                proxy.1 == ProxyKind::Relay && state.node(&proxy.0).is_some_and(|node| node.status == NodeStatus::Ready)
+            };
             is_silent && !has_ended()
         };
         let (node, _) = traffic.proxies().find(is_lost)?;

@@ -148,7 +148,8 @@ pub fn follows_volume(state: &State, alloc: &Allocation) -> bool {
 pub fn serves_volumes(state: &State, alloc: &Allocation) -> bool {
     let plugins = alloc.task_group().into_iter().flat_map(TaskGroup::csi_plugins);
     plugins.filter(|plugin| plugin.role().mounts()).any(|plugin| {
-        let mut volumes = state.attachments_on(alloc.node_id).filter_map(|it| state.csi_volume(&it.volume));
+        let mut volumes =
+            state.attachments_on(alloc.node_id).filter_map(|attachment| state.csi_volume(&attachment.volume));
         volumes.any(|volume| volume.plugin_id == plugin.id)
     })
 }
@@ -217,8 +218,9 @@ pub fn awaited_by_drain<'a>(
         is_healthy: health.is_healthy(alloc),
         until: health.settles_at(alloc),
     });
-    let awaited = all.filter(|it| it.until > now && (it.is_healthy || drain_of(it.alloc).is_none()));
-    awaited.min_by_key(|it| (it.is_healthy, it.until))
+    let awaited =
+        all.filter(|candidate| candidate.until > now && (candidate.is_healthy || drain_of(candidate.alloc).is_none()));
+    awaited.min_by_key(|candidate| (candidate.is_healthy, candidate.until))
 }
 
 /// Whether an allocation counts as an instance of its group: it has not ended, is not about to move, and is in reach.

@@ -313,7 +313,9 @@ impl<'a> DecisionBuilder<'a> {
             let is_update =
                 request.stop_previous == Some(StopReason::Updated) && matches!(request.version, PlacedVersion::Current);
             let successor = request.previous.filter(|_| is_update);
-            let Some(old) = successor.and_then(|it| state.resumable_for(it)).filter(is_reusable) else { return true };
+            let Some(old) = successor.and_then(|successor| state.resumable_for(successor)).filter(is_reusable) else {
+                return true;
+            };
             decisions.updates.destructive = decisions.updates.destructive.saturating_sub(1);
             decisions.updates.in_place += 1;
             self.plan.in_place.push(InPlaceUpdate { alloc_id: old.id, group, deployment: None });

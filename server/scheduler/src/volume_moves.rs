@@ -44,7 +44,9 @@ pub fn companions(state: &State, volume: &Arc<HostVolume>) -> Vec<Arc<HostVolume
 /// The sets of volumes that a drain of `node` has to move.
 pub fn drained_volumes(state: &State, node: NodeId) -> Vec<Vec<Arc<HostVolume>>> {
     let (mut sets, mut seen) = (Vec::new(), BTreeSet::new());
-    for volume in state.host_volumes_of_node(&node).filter(|it| it.mobility.migrate && it.mobility.moving.is_none()) {
+    for volume in
+        state.host_volumes_of_node(&node).filter(|volume| volume.mobility.migrate && volume.mobility.moving.is_none())
+    {
         if !seen.contains(&volume.id) {
             let set = companions(state, volume);
             seen.extend(set.iter().map(|volume| volume.id));
@@ -74,12 +76,12 @@ pub fn plan_move(
     let of_volume = |volume: &Arc<HostVolume>| volume_obstacle(volume).or_else(|| rival(state, volume, &users));
     volumes.iter().find_map(of_volume).map_or(Ok(()), Err)?;
     let is_candidate =
-        |node: &&Arc<Node>| wanted.map_or(volumes.iter().all(|it| it.node_id != node.id), |id| id == node.id);
+        |node: &&Arc<Node>| wanted.map_or(volumes.iter().all(|volume| volume.node_id != node.id), |id| id == node.id);
     let mut nodes: Vec<_> = state.nodes().filter(is_candidate).collect();
     let targets: Vec<_> = state.host_volumes().filter_map(|volume| Some(volume.mobility.moving?.target)).collect();
     nodes.sort_by_cached_key(|node| {
         let has_failed =
-            volumes.iter().flat_map(|it| &it.mobility.failure).any(|failure| failure.target == Some(node.id));
+            volumes.iter().flat_map(|volume| &volume.mobility.failure).any(|failure| failure.target == Some(node.id));
         let free = state.usage().row(&node.id).map(|row| row.capacity.disk.saturating_sub(row.used.disk).0 >> 10);
         // The volumes of one drain spread over nodes with equal disks.
         let coming = targets.iter().filter(|target| **target == node.id).count();
@@ -108,7 +110,9 @@ fn users(state: &State, volumes: &[Arc<HostVolume>]) -> Vec<Arc<Allocation>> {
         let waits = alloc.stop_reason == Some(StopReason::Migrating) && alloc.next.is_none();
         !alloc.is_terminal() || waits && state.job(&alloc.job_key()).is_some_and(|job| !job.is_stopped())
     };
-    let uses = |alloc: &Allocation| state.volumes_of_alloc(alloc).any(|used| volumes.iter().any(|it| it.id == used.id));
+    let uses = |alloc: &Allocation| {
+        state.volumes_of_alloc(alloc).any(|used| volumes.iter().any(|volume| volume.id == used.id))
+    };
     let on_node = volumes.first().into_iter().flat_map(|volume| state.allocs_of_node(&volume.node_id));
     on_node.filter(|alloc| is_wanted(alloc) && uses(alloc)).cloned().collect()
 }
@@ -119,7 +123,7 @@ fn rival(state: &State, volume: &HostVolume, users: &[Arc<Allocation>]) -> Optio
     let user = users.iter().find(|user| !runs_on_every_node(&user.job) && user.host_volumes().any(is_loose))?;
     let is_rival = |listed: &NodeVolume| {
         listed.id.is_none_or(|id| {
-            id != volume.id && state.host_volume(&id).is_some_and(|it| it.namespace == volume.namespace)
+            id != volume.id && state.host_volume(&id).is_some_and(|other| other.namespace == volume.namespace)
         })
     };
     let other = state.nodes().find(|node| node.described.host_volumes.get(&volume.name).is_some_and(is_rival))?;
@@ -149,14 +153,13 @@ fn try_node(
     for (_, key) in &jobs {
         let Some(decision) = evaluate(&copy, key, Seed::new(seed.next_u64()), &mut memo) else { continue };
         let is_placed = |user: &Allocation| {
-            decision
-                .plan
-                .placements
-                .iter()
-                .any(|it| it.node_id == node.id && (it.previous == Some(user.id) || it.index == user.index))
+            decision.plan.placements.iter().any(|placement| {
+                placement.node_id == node.id && (placement.previous == Some(user.id) || placement.index == user.index)
+            })
         };
-        let has_failed =
-            |user: &Allocation| decision.eval.outcome.iter().any(|it| it.failed.contains_key(user.group_name()));
+        let has_failed = |user: &Allocation| {
+            decision.eval.outcome.iter().any(|outcome| outcome.failed.contains_key(user.group_name()))
+        };
         let mut own = users.iter().filter(|user| user.job_key() == *key && !runs_on_every_node(&user.job));
         if own.any(|user| has_failed(user) && !is_placed(user)) {
             return Err(format!("job {:?} has no room there, or its constraints exclude it", key.job_id.as_str()));

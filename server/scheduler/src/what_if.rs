@@ -40,10 +40,15 @@ pub fn open_gates(state: &mut State, key: &JobKey, eval_id: EvalId) -> BTreeMap<
     let (mut targets, mut gates, mut unmet) = (Targets::new(state), BTreeMap::new(), BTreeMap::new());
     for group in row.job.task_groups.iter().filter(|group| *row.progress.gate(&group.name) == Gate::Waiting) {
         let mut dependencies = row.job.dependencies_of(group);
-        if !row.job.is_batch() || !dependencies.any(|it| it.job.is_empty() && it.condition().needs_end()) {
+        if !row.job.is_batch()
+            || !dependencies.any(|dependency| dependency.job.is_empty() && dependency.condition().needs_end())
+        {
             gates.insert(group.name.clone(), Gate::Open);
         }
-        let mut awaited = row.job.dependencies_of(group).filter(|it| targets.verdict(&row.job, it) != Fulfilment::Met);
+        let mut awaited = row
+            .job
+            .dependencies_of(group)
+            .filter(|dependency| targets.verdict(&row.job, dependency) != Fulfilment::Met);
         let mut listed: Vec<_> = awaited.by_ref().take(listed_per_group(&row.job)).map(ToString::to_string).collect();
         listed.extend(Some(awaited.count()).filter(|more| *more > 0).map(|more| format!("{more} more")));
         if !listed.is_empty() {

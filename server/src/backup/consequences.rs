@@ -183,7 +183,7 @@ impl Findings<'_> {
         }
         for volume in backup.host_volumes().filter(|volume| restored.host_volume(&volume.id).is_none()) {
             let has_namesake =
-                restored.host_volumes().any(|it| it.name == volume.name && it.namespace == volume.namespace);
+                restored.host_volumes().any(|other| other.name == volume.name && other.namespace == volume.namespace);
             let jobs = if has_namesake { "get another volume of that name" } else { "wait for it" };
             let effect = format!("was deleted since, and its jobs {jobs}: see `orch volume trash list`");
             self.add("volume", format!("{}/{}", volume.namespace, volume.name), effect);
@@ -195,8 +195,9 @@ impl Findings<'_> {
 
     fn regions(&mut self) {
         let (current, restored) = (self.current, self.restored);
-        let was_superseded =
-            |job: &JobKey| current.region_rollout(job).is_some_and(|it| *it.own_phase() == RegionPhase::Superseded);
+        let was_superseded = |job: &JobKey| {
+            current.region_rollout(job).is_some_and(|rollout| *rollout.own_phase() == RegionPhase::Superseded)
+        };
         for rollout in restored.region_rollouts().filter(|rollout| !was_superseded(&rollout.order.job)) {
             let others = rollout.order.regions.iter().filter(|region| **region != rollout.region);
             for region in others.filter(|_| *rollout.own_phase() == RegionPhase::Superseded) {

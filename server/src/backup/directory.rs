@@ -53,7 +53,10 @@ impl BackupStore for Directory {
                 };
                 if name.starts_with(&prefix) {
                     names.push(name);
-                } else if name.strip_prefix('.').is_some_and(|it| it.starts_with(&prefix) && it.ends_with(PARTIAL)) {
+                } else if name
+                    .strip_prefix('.')
+                    .is_some_and(|rest| rest.starts_with(&prefix) && rest.ends_with(PARTIAL))
+                {
                     fs::remove_file(entry.path())?;
                 }
             }

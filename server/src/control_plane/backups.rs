@@ -70,7 +70,8 @@ impl ServerControlPlane {
             return Ok(());
         }
         let members = self.node.members().into_iter().map(|status| status.member);
-        let old: Vec<_> = members.filter(|it| it.supported_rules() < RULES_WITH_RESTORE).map(|it| it.name).collect();
+        let old: Vec<_> =
+            members.filter(|member| member.supported_rules() < RULES_WITH_RESTORE).map(|member| member.name).collect();
         Err(orch_http::Error::new(
             Kind::Unavailable,
             if old.is_empty() {

@@ -69,7 +69,8 @@ pub fn cross_sign(keyring: &Keyring, certificate: &str, predecessors: &[FormerAu
         if former.cross_signed.is_some() {
             return former.clone();
         }
-        let signed = open(keyring, &former.certificate, &former.key).and_then(|it| Ok(it.cross_sign(certificate)?));
+        let signed = open(keyring, &former.certificate, &former.key)
+            .and_then(|authority| Ok(authority.cross_sign(certificate)?));
         FormerAuthority { cross_signed: signed.ok(), ..former.clone() }
     };
     predecessors.iter().map(sign).collect()

@@ -75,9 +75,10 @@ impl OwnCertificate {
             // The first server that answers may lack the same key.
             for address in self.other_addresses() {
                 let keys = match self.tls.uses_built_in_ca() {
-                    true => {
-                        self.ask(&address, &self.request(), &mut last_refusal).await.map(|it| it.key_encryption_keys)
-                    }
+                    true => self
+                        .ask(&address, &self.request(), &mut last_refusal)
+                        .await
+                        .map(|enrolled| enrolled.key_encryption_keys),
                     false => self.fetch_keys(&address).await,
                 };
                 if let Some(keys) = keys {
@@ -276,7 +277,8 @@ impl OwnCertificate {
         match tokio::task::spawn_blocking(move || tls.install(enrolled.membership)).await {
             Ok(Ok(())) => {
                 self.service.certified.notify_waiters();
-                self.open.close_unless(|peer| !matches!(peer, Peer::Member(it) if self.tls.has_retired(&it.issuer)));
+                self.open
+                    .close_unless(|peer| !matches!(peer, Peer::Member(member) if self.tls.has_retired(&member.issuer)));
                 true
             }
             Ok(Err(error)) => {

@@ -260,7 +260,8 @@ impl EnrolmentService {
         let join_token = has_token.then(|| if is_approved { approval } else { secret_hash(&request.join_token) });
         // A node that has proven who it is may still have the token with which it once joined.
         let is_proven_node = matches!(id, AgentId::Client(_)) && replaces_key;
-        let admits = |secret: &_| state.join_token(secret).is_some_and(|it| it.refuses(&agent, state.now()).is_none());
+        let admits =
+            |secret: &_| state.join_token(secret).is_some_and(|token| token.refuses(&agent, state.now()).is_none());
         let join_token = join_token.filter(|secret| !is_proven_node || admits(secret));
         let is_new_client = matches!(id, AgentId::Client(_)) && state.enrolled_agent(id).is_none();
         match self.record(EnrolAgent { agent, replaces_key, join_token }).await {

@@ -50,7 +50,7 @@ impl RegionError {
                 Self::Refused(status.message().to_owned())
             }
             _ => {
-                let cause = std::iter::successors(std::error::Error::source(status), |it| it.source()).last();
+                let cause = std::iter::successors(std::error::Error::source(status), |error| error.source()).last();
                 let cause = cause.map_or_else(|| status.message().to_owned(), ToString::to_string);
                 Self::Unreachable(format!("{address}: {cause}"))
             }

@@ -178,7 +178,8 @@ impl Differences<'_> {
         use ReplicatedChange as Change;
         let seal =
             |record: SealedRecord, secret: &Secret<Vec<u8>>| keyring.seal(&record.seal_context(), secret.reveal());
-        let mut changes: Vec<_> = self.tokens.surplus.iter().map(|it| Change::DeleteToken(it.token.accessor)).collect();
+        let mut changes: Vec<_> =
+            self.tokens.surplus.iter().map(|surplus| Change::DeleteToken(surplus.token.accessor)).collect();
         changes.extend(self.rules.surplus.iter().map(|rule| Change::DeleteRule(rule.id)));
         changes.extend(self.methods.surplus.iter().map(|shared| Change::DeleteMethod(shared.method.name.clone())));
         changes.extend(self.policies.changed.iter().copied().cloned().map(Change::PutPolicy));
@@ -210,13 +211,17 @@ impl Differences<'_> {
     fn unused(&self, state: &State) -> impl Iterator<Item = ReplicatedChange> {
         let namespaces =
             self.namespaces.surplus.iter().map(|namespace| DeleteNamespace { name: namespace.name.clone() });
-        let namespaces = namespaces.filter(|it| it.rejection(state).is_none());
+        let namespaces = namespaces.filter(|namespace| namespace.rejection(state).is_none());
         let pools = self.pools.surplus.iter().map(|pool| DeleteNodePool { name: pool.name.clone() });
-        let pools = pools.filter(|it| it.rejection(state).is_none());
-        let quotas = self.quotas.surplus.iter().filter(|quota| state.namespaces().all(|it| it.quota != quota.name));
+        let pools = pools.filter(|pool| pool.rejection(state).is_none());
+        let quotas = self
+            .quotas
+            .surplus
+            .iter()
+            .filter(|quota| state.namespaces().all(|namespace| namespace.quota != quota.name));
         namespaces
-            .map(|it| ReplicatedChange::DeleteNamespace(it.name))
-            .chain(pools.map(|it| ReplicatedChange::DeletePool(it.name)))
+            .map(|namespace| ReplicatedChange::DeleteNamespace(namespace.name))
+            .chain(pools.map(|pool| ReplicatedChange::DeletePool(pool.name)))
             .chain(quotas.map(|quota| ReplicatedChange::DeleteQuota(quota.name.clone())))
     }
 }

@@ -261,7 +261,9 @@ impl Keyring {
     ///
     /// After a restore into a new cluster, such a key protects the CA. A recovery key opens only the other.
     fn has_foreign_file_key(&self, key: &RootKey) -> bool {
-        let held = |key: &RootKey| key.wrapped.iter().find_map(|it| self.files.get(&it.wrapped_by)).map(|it| it.id());
+        let held = |key: &RootKey| {
+            key.wrapped.iter().find_map(|wrapped| self.files.get(&wrapped.wrapped_by)).map(|key_file| key_file.id())
+        };
         let of_active = || held(self.store.snapshot().active_root_key()?);
         key.state == RootKeyState::Inactive && held(key).zip(of_active()).is_some_and(|(own, active)| own != active)
     }

@@ -102,7 +102,8 @@ impl StepDriver {
         // A deposed leader must not detach what its successor has attached.
         self.context.consensus.read_barrier().await?;
         let state = self.context.store.snapshot();
-        let is_due = |it: &&Arc<Attachment>| AttachmentStep::next(&state, it, self.force_after) == Some(step);
+        let is_due =
+            |attachment: &&Arc<Attachment>| AttachmentStep::next(&state, attachment, self.force_after) == Some(step);
         let Some(attachment) = state.attachment(volume, node).filter(is_due).cloned() else { return Ok(()) };
         let request = self.request(&state, &attachment, step);
         drop(state);
@@ -154,8 +155,9 @@ impl StepDriver {
             Duty::Detach => VolumeAction::Detach { attachment: record, seen },
         };
         let (controller, _) = step.plugin.ok_or_else(|| calls::csi::no_controller(&volume.plugin_id))?;
-        let open =
-            |context: &[u8], sealed: &_| self.context.keyring.open_sealed(context, sealed).map_err(|it| it.to_string());
+        let open = |context: &[u8], sealed: &_| {
+            self.context.keyring.open_sealed(context, sealed).map_err(|error| error.to_string())
+        };
         let secrets = calls::csi::secrets_of(volume, &open).map_err(CsiFailure::undecided)?;
         Ok(Some((controller, calls::csi::about(volume, secrets, action))))
     }

@@ -241,7 +241,8 @@ impl<'a> GcStep<'a> {
         let deployment = alloc.deployment_id.and_then(|id| self.state.deployment(&id));
         alloc.client_status == ClientStatus::Failed
             && alloc.next.is_none()
-            && deployment.is_some_and(|it| it.status == DeploymentStatus::Failed && is_current(it))
+            && deployment
+                .is_some_and(|deployment| deployment.status == DeploymentStatus::Failed && is_current(deployment))
     }
 
     /// Whether a job is the last ended launch of a periodic job, and has failed. Its parent's health depends on it.

@@ -393,7 +393,9 @@ async fn read(
             }
             client_frame::Frame::Load(bytes) => {
                 // A newer client may report kinds of load that this server does not know.
-                decode(&bytes).into_iter().for_each(|it| load.put(LoadReport { node: session.node_id, load: it }));
+                decode(&bytes)
+                    .into_iter()
+                    .for_each(|report| load.put(LoadReport { node: session.node_id, load: report }));
                 true
             }
             other => queue.send(other).await.is_ok(),

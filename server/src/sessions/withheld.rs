@@ -14,7 +14,9 @@ pub(super) fn remove_unknown(update: &mut AllocUpdate, rules: u16) -> u16 {
             let plain = |task: &TaskState| TaskState { staging: false, hold: None, ..task.clone() };
             update.tasks = update.tasks.iter().map(plain).collect();
         }
-        if let Some(services) = update.services.as_mut().filter(|it| it.outlives_update || it.stands_in) {
+        if let Some(services) =
+            update.services.as_mut().filter(|services| services.outlives_update || services.stands_in)
+        {
             let services = Arc::make_mut(services);
             (services.outlives_update, services.stands_in) = (false, false);
         }

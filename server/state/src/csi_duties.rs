@@ -50,7 +50,8 @@ impl State {
         let away_since = attachment.away_since?;
         let stopped = attachment.stops_after_loss.map(|limit| away_since.plus(limit));
         // While the brake holds a node, the servers are more likely to be cut off than the node.
-        let has_failed = self.node(&attachment.node_id).is_none_or(|it| it.status == NodeStatus::Down || it.given_up);
+        let has_failed =
+            self.node(&attachment.node_id).is_none_or(|node| node.status == NodeStatus::Down || node.given_up);
         let forced = away_since.max(attachment.since).plus(force_after);
         stopped.into_iter().chain((has_failed && self.is_fenced_by_storage(attachment)).then_some(forced)).min()
     }
@@ -76,15 +77,15 @@ impl State {
         let (group, node) = (alloc.task_group()?, self.node(&alloc.node_id)?);
         group
             .stopped_after_loss()
-            .filter(|_| !group.tasks.iter().any(|it| node.described.has_driver_plugin(&it.driver)))
+            .filter(|_| !group.tasks.iter().any(|task| node.described.has_driver_plugin(&task.driver)))
     }
 
     /// The nodes that can mount a volume that the storage does not fence.
     pub(crate) fn nodes_without_fence(&self) -> BTreeSet<NodeId> {
-        let kinds: BTreeSet<_> = self.csi_volumes().map(|it| (&it.plugin_id, it.needs_attaching)).collect();
+        let kinds: BTreeSet<_> = self.csi_volumes().map(|volume| (&volume.plugin_id, volume.needs_attaching)).collect();
         let unguarded = kinds.into_iter().filter(|(plugin, attaches)| !attaches || !self.trusts_controller(plugin));
         let plugins: BTreeSet<_> = unguarded.map(|(plugin, _)| plugin).collect();
-        let has_one = |node: &&Arc<Node>| node.described.csi_plugins.iter().any(|it| plugins.contains(&it.id));
+        let has_one = |node: &&Arc<Node>| node.described.csi_plugins.iter().any(|plugin| plugins.contains(&plugin.id));
         self.nodes().filter(has_one).map(|node| node.id).collect()
     }
 
@@ -95,8 +96,9 @@ impl State {
 
     /// The attachment under which a node may mount a volume now.
     pub fn granted_attachment(&self, ask: &CsiAsk, node: NodeId) -> Option<&Arc<Attachment>> {
-        let attached = self.attachment(&ask.key, node).filter(|it| it.state == AttachmentState::Attached);
-        attached.filter(|it| it.serves(ask.usage) && self.possible_writer(it).is_none())
+        let attached =
+            self.attachment(&ask.key, node).filter(|attachment| attachment.state == AttachmentState::Attached);
+        attached.filter(|attachment| attachment.serves(ask.usage) && self.possible_writer(attachment).is_none())
     }
 
     /// Another node that may still write to the volume of an attachment, which therefore must not be mounted yet.

@@ -43,7 +43,7 @@ pub fn reaches(node: &Node, volume: &CsiVolume) -> Result<u64, NodeRefusal> {
 /// Whether a capability of a volume allows only one writer.
 pub fn has_one_writer(volume: &CsiVolume) -> bool {
     let is_exclusive = |&capability: &CsiCapability| VolumeUse { capability, writes: true }.is_exclusive();
-    volume.capabilities.iter().filter(|it| !it.access.is_read_only()).any(is_exclusive)
+    volume.capabilities.iter().filter(|capability| !capability.access.is_read_only()).any(is_exclusive)
 }
 
 impl State {
@@ -97,7 +97,8 @@ impl State {
         let staying = self.allocs_of_node(&node.id).filter(|alloc| !alloc.is_terminal() && Some(alloc.id) != previous);
         let wanted: Vec<_> = wanted.filter_map(|key| self.csi_volume(key)).collect();
         let used = staying.flat_map(|alloc| alloc.csi_volumes()).filter_map(|ask| self.csi_volume(&ask.key));
-        let all: BTreeSet<_> = used.chain(wanted.iter().copied()).map(|it| (&it.plugin_id, &it.key)).collect();
+        let all: BTreeSet<_> =
+            used.chain(wanted.iter().copied()).map(|volume| (&volume.plugin_id, &volume.key)).collect();
         wanted.iter().all(|volume| {
             let limit = reaches(node, volume).unwrap_or(0);
             limit == 0 || all.iter().filter(|(plugin, _)| **plugin == volume.plugin_id).count() as u64 <= limit

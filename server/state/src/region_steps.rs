@@ -53,7 +53,7 @@ impl RegionRollout {
     /// The deployment of the version that the rollout has brought to this region.
     pub fn deployment<'a>(&self, state: &'a State) -> Option<&'a Arc<Deployment>> {
         let created = state.job(&self.order.job)?.create_index;
-        let is_own = |it: &&Arc<Deployment>| Some(it.job.version) == self.version && it.job.created == created;
+        let is_own = |alloc: &&Arc<Deployment>| Some(alloc.job.version) == self.version && alloc.job.created == created;
         state.deployments_of_job(&self.order.job).filter(is_own).max_by_key(|deployment| deployment.create_index)
     }
 

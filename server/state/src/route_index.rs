@@ -63,7 +63,9 @@ impl RouteIndex {
             let from = self.by_fingerprint.range((fingerprint, Arc::<Claimant>::default(), 0)..);
             from.take_while(move |((found, ..), _)| *found == fingerprint)
         });
-        alike.map(|((_, claimant, _), other)| (&**claimant, &**other)).filter(|(_, it)| it.claim.collides_with(claim))
+        alike
+            .map(|((_, claimant, _), other)| (&**claimant, &**other))
+            .filter(|(_, indexed)| indexed.claim.collides_with(claim))
     }
 
     /// The host names that rules spell out, once for each job.
@@ -73,9 +75,9 @@ impl RouteIndex {
 
     /// The conditions that match many host names, oldest job first.
     pub fn host_patterns(&self) -> impl Iterator<Item = (&HostPattern, &Claimant)> {
-        self.with_host_patterns
-            .iter()
-            .flat_map(|((claimant, _), it)| it.claim.host_patterns.iter().map(move |pattern| (pattern, &**claimant)))
+        self.with_host_patterns.iter().flat_map(|((claimant, _), indexed)| {
+            indexed.claim.host_patterns.iter().map(move |pattern| (pattern, &**claimant))
+        })
     }
 
     /// Replaces the claims of a job by the claims of this version.
@@ -87,15 +89,15 @@ impl RouteIndex {
             return;
         }
         let claimant = Arc::new(Claimant { create_index: job.create_index, job: key.clone() });
-        for (position, it) in claims.iter().enumerate() {
-            for host in &it.claim.hosts {
+        for (position, indexed) in claims.iter().enumerate() {
+            for host in &indexed.claim.hosts {
                 self.by_host.insert((host.clone(), key.namespace.clone(), Arc::clone(&claimant)));
             }
-            if let Some(fingerprint) = it.claim.fingerprint {
-                self.by_fingerprint.insert((fingerprint, Arc::clone(&claimant), position), Arc::clone(it));
+            if let Some(fingerprint) = indexed.claim.fingerprint {
+                self.by_fingerprint.insert((fingerprint, Arc::clone(&claimant), position), Arc::clone(indexed));
             }
-            if !it.claim.host_patterns.is_empty() {
-                self.with_host_patterns.insert((Arc::clone(&claimant), position), Arc::clone(it));
+            if !indexed.claim.host_patterns.is_empty() {
+                self.with_host_patterns.insert((Arc::clone(&claimant), position), Arc::clone(indexed));
             }
         }
         self.by_job.insert(key.clone(), (claimant, claims));
@@ -103,11 +105,11 @@ impl RouteIndex {
 
     pub(crate) fn remove(&mut self, key: &JobKey) {
         let Some((claimant, claims)) = self.by_job.remove(key) else { return };
-        for (position, it) in claims.iter().enumerate() {
-            for host in &it.claim.hosts {
+        for (position, indexed) in claims.iter().enumerate() {
+            for host in &indexed.claim.hosts {
                 self.by_host.remove(&(host.clone(), key.namespace.clone(), Arc::clone(&claimant)));
             }
-            if let Some(fingerprint) = it.claim.fingerprint {
+            if let Some(fingerprint) = indexed.claim.fingerprint {
                 self.by_fingerprint.remove(&(fingerprint, Arc::clone(&claimant), position));
             }
             self.with_host_patterns.remove(&(Arc::clone(&claimant), position));

@@ -139,7 +139,7 @@ impl Tx<'_> {
     pub(crate) fn unlink_survivor(&mut self, stopped: &AllocId) {
         let state = &*self.state;
         let may_be_twin = |alloc: &&Arc<Allocation>| {
-            let has_disconnect = || alloc.task_group().is_some_and(|it| it.disconnect.is_some());
+            let has_disconnect = || alloc.task_group().is_some_and(|group| group.disconnect.is_some());
             alloc.next.is_none() && (alloc.stop_reason == Some(StopReason::Reconnected) || has_disconnect())
         };
         let last = state.alloc(stopped).filter(|_| self.rules >= RULES_WITH_SUCCESSION).filter(may_be_twin);
@@ -156,7 +156,7 @@ impl Tx<'_> {
     /// Like [`Self::unlink_survivor`], for an allocation that returns only after its last replacement was stopped.
     pub(crate) fn unlink_returned(&mut self, returned: &Allocation) {
         let line = std::iter::successors(returned.next, |id| self.state.alloc(id)?.next).take(MAX_SUCCESSORS);
-        if let Some(last) = line.last().filter(|id| self.state.alloc(id).is_some_and(|it| it.desired.is_stop())) {
+        if let Some(last) = line.last().filter(|id| self.state.alloc(id).is_some_and(|alloc| alloc.desired.is_stop())) {
             self.unlink_survivor(&last);
         }
     }

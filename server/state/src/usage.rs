@@ -60,9 +60,11 @@ pub struct NodeRow {
 }
 
 fn csi_profile(node: &Node) -> u64 {
-    let mounting = node.described.csi_plugins.iter().filter(|it| it.role.mounts());
+    let mounting = node.described.csi_plugins.iter().filter(|plugin| plugin.role.mounts());
     let hasher = BuildHasherDefault::<DefaultHasher>::default();
-    mounting.fold(0, |hash, it| hasher.hash_one((hash, &it.id, it.healthy, &it.node.topology, it.node.max_volumes)))
+    mounting.fold(0, |hash, plugin| {
+        hasher.hash_one((hash, &plugin.id, plugin.healthy, &plugin.node.topology, plugin.node.max_volumes))
+    })
 }
 
 /// Dynamic host volumes of a node by name, and the number of writers of all its host volumes.

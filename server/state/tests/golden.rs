@@ -116,7 +116,9 @@ fn check(state: &State, format: u16) {
     if format >= 9 {
         let steps = state.job_row(&key("steps")).unwrap();
         assert_eq!((steps.job.task_groups[0].count, steps.progress.attempt, steps.progress.is_waiting()), (2, 1, true));
-        let left = state.moving_attachments().map(|it| (it.state.as_str(), it.publish_context["device"].as_str()));
+        let left = state
+            .moving_attachments()
+            .map(|attachment| (attachment.state.as_str(), attachment.publish_context["device"].as_str()));
         assert_eq!((left.collect::<Vec<_>>(), state.csi_volumes().count()), (vec![("detaching", "sdb")], 1));
         let moved = state.host_volumes().find(|volume| volume.name == "moves").unwrap();
         assert_eq!((moved.node_id, moved.host_path.as_str()), (node_id(10), "/moved"));
@@ -217,8 +219,10 @@ fn check_keyring(state: &State, format: u16) {
         let resealed = state.sealed().filter(|(sealed, _)| sealed.key_id.as_uuid() == uuid(1)).count();
         assert_eq!((resealed, state.meta().recoverable.len()), (3, 1));
     }
-    let variables: Vec<_> =
-        state.variables().map(|it| (it.path.as_str(), it.items.bytes[0], it.modify_index.0)).collect();
+    let variables: Vec<_> = state
+        .variables()
+        .map(|variable| (variable.path.as_str(), variable.items.bytes[0], variable.modify_index.0))
+        .collect();
     assert_eq!(variables, if format >= 8 { &[("app/db", 3, 94)][..] } else { &[] });
 }
 

@@ -91,7 +91,9 @@ fn job(version: u64) -> Value {
 
 fn is_rolled_out(api: &Api, version: u64) -> Result<bool> {
     let deployments = api.get("/v1/job/app/deployments")?;
-    let Some(deployment) = deployments.as_array().into_iter().flatten().find(|it| it["JobVersion"] == version) else {
+    let Some(deployment) =
+        deployments.as_array().into_iter().flatten().find(|deployment| deployment["JobVersion"] == version)
+    else {
         return Ok(false);
     };
     ensure!(deployment["Status"] == "running" || deployment["Status"] == "successful", "{deployment}");

@@ -83,7 +83,7 @@ impl Script {
                 }
                 ("says", _) => lines.push(format!("says: instead {:?}", response.text())),
                 (name, pointer) => {
-                    let value = document.as_ref().and_then(|it| it.pointer(pointer));
+                    let value = document.as_ref().and_then(|document| document.pointer(pointer));
                     let value = value.unwrap_or_else(|| panic!("{method} {path}: no {pointer} in {}", response.text()));
                     let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
                     self.variables.insert(name.to_owned(), text);
@@ -92,7 +92,7 @@ impl Script {
         }
         let fields = document.zip(depth).map(|(document, depth)| shape::of(&document, depth)).unwrap_or_default();
         let is_ignored =
-            |path: &str| self.ignored_fields.iter().any(|it| format!("{path}.").contains(&format!("{it}.")));
+            |path: &str| self.ignored_fields.iter().any(|field| format!("{path}.").contains(&format!("{field}.")));
         lines.extend(fields.iter().filter(|(path, _)| !is_ignored(path)).map(|(path, it)| format!("{path}: {it}")));
         let case = format!("{}: {method} {path}", self.section);
         let mut names = [case.clone()].into_iter().chain((2..).map(|count| format!("{case} ({count})")));

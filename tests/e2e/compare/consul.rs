@@ -96,7 +96,8 @@ impl Consul {
     fn register(&self, label: &str, service: &Service) {
         let mut body = service.json();
         (body["ID"], body["Port"]) = (json!(label), json!(service.port));
-        body["Check"] = json!(service.check.map(|it| json!({"Name": "ready", "TTL": "1h", "Status": it.names().0})));
+        body["Check"] =
+            json!(service.check.map(|check| json!({"Name": "ready", "TTL": "1h", "Status": check.names().0})));
         wait_for("Consul accepts a service", SOON, || {
             self.request("agent/service/register", &["-X", "PUT", "-d", &body.to_string()])
         });

@@ -39,7 +39,7 @@ struct Difference {
 
 fn of_suite(suite: &str) -> impl Iterator<Item = Difference> {
     let all = read_toml::<Differences>("differences.toml").difference.into_iter();
-    all.filter(move |it| it.suite.as_ref().unwrap_or(&it.peer).eq_ignore_ascii_case(suite))
+    all.filter(move |difference| difference.suite.as_ref().unwrap_or(&difference.peer).eq_ignore_ascii_case(suite))
 }
 
 pub(super) fn ignored_headers(suite: &str) -> Vec<String> {

@@ -110,7 +110,7 @@ fn answers(api: Api, expected: &Answers) -> Answers {
     let placed: Vec<_> = cases.groups.iter().map(|(name, group)| (name, Placed::run(api, name, group))).collect();
     let answer = |(name, placed): &(&String, Option<Placed>)| -> Result<(String, String)> {
         let answer =
-            placed.as_ref().map_or_else(|| Ok("? registered\nrefused\n".to_owned()), |it| it.answer(api, name));
+            placed.as_ref().map_or_else(|| Ok("? registered\nrefused\n".to_owned()), |peer| peer.answer(api, name));
         Ok(((*name).clone(), answer?))
     };
     settle(&|answers| answers == expected, &|| placed.iter().map(answer).collect())

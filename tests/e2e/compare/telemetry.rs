@@ -87,7 +87,8 @@ fn labels(scraped: &str, name: &str, ignored: &[String]) -> BTreeSet<String> {
     let kind = scraped.lines().find_map(|line| line.strip_prefix(&format!("# TYPE {name} "))).unwrap_or_default();
     let describe = |(labels, _): (&str, f64)| {
         let names = labels.split("\",").filter_map(|label| Some(label.split_once('=')?.0));
-        let names: BTreeSet<_> = names.filter(|name| !ignored.iter().any(|it| it == name)).collect();
+        let names: BTreeSet<_> =
+            names.filter(|name| !ignored.iter().any(|ignored_name| ignored_name == name)).collect();
         format!("{kind} by {}", Vec::from_iter(names).join(" "))
     };
     series(scraped, name).map(describe).collect()

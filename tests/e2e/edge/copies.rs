@@ -33,7 +33,10 @@ fn assert_told_apart(api: &Api, copy: &Agent, node: &str, alloc: &str) {
     let new = wait_for("both machines are ready, the original with its ID", SOON, || {
         let nodes = api.nodes()?;
         ensure!(
-            nodes.len() == 2 && nodes.iter().all(|it| it.is_ready() && (it.id == node) == (it.name == "c1")),
+            nodes.len() == 2
+                && nodes
+                    .iter()
+                    .all(|other_node| other_node.is_ready() && (other_node.id == node) == (other_node.name == "c1")),
             "{nodes:?}"
         );
         Ok(copy.node_id(api))

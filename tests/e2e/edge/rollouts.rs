@@ -114,7 +114,9 @@ pub(super) fn kill(alloc: &str) {
 
 #[track_caller]
 pub(super) fn wait_process(alloc: &str) -> Vec<i32> {
-    wait_for("the allocation has a process", SOON, || Some(pids(alloc)).filter(|it| !it.is_empty()).context("none"))
+    wait_for("the allocation has a process", SOON, || {
+        Some(pids(alloc)).filter(|found| !found.is_empty()).context("none")
+    })
 }
 
 #[test]

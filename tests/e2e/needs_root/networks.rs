@@ -46,7 +46,10 @@ service {
 "#;
 
 fn relay(agent: &Agent) -> Option<i32> {
-    processes::of_directory(&agent.dir).iter().find(|process| process.command.contains("__relay")).map(|it| it.pid)
+    processes::of_directory(&agent.dir)
+        .iter()
+        .find(|process| process.command.contains("__relay"))
+        .map(|process| process.pid)
 }
 
 #[track_caller]

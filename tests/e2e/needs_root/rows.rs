@@ -48,7 +48,8 @@ impl Rows {
     pub(super) fn follow(&self, cluster: &Cluster, former: Option<&Alloc>) -> Alloc {
         let (alloc, address) = wait_for("the database runs", SOON, || {
             let allocs = cluster.api().allocs("postgres")?;
-            let alloc = allocs.iter().find(|it| it.runs() && former.is_none_or(|former| former.node_id != it.node_id));
+            let alloc =
+                allocs.iter().find(|alloc| alloc.runs() && former.is_none_or(|former| former.node_id != alloc.node_id));
             let alloc = alloc.ok_or_else(|| anyhow::anyhow!("{allocs:?}"))?;
             let address = cluster.api().port(&alloc.id, "db")?;
             query(address, "create table if not exists rows (number bigint)")?;

@@ -90,7 +90,7 @@ fn job_at(server: &Agent) -> Value {
 
 fn east_knows_west_at(cluster: &Cluster) -> Ipv4Addr {
     let members = cluster.servers[1].api().get("/v1/agent/members").unwrap();
-    let west = members["Members"].as_array().unwrap().iter().find(|it| it["Tags"]["region"] == "west").unwrap();
+    let west = members["Members"].as_array().unwrap().iter().find(|member| member["Tags"]["region"] == "west").unwrap();
     text(&west["Addr"]).parse().unwrap()
 }
 
@@ -153,7 +153,7 @@ fn a_failure_halts_later_regions_until_it_is_unblocked_or_reverts_all() {
     assert!(code == 1 && output.contains("Region \"east\" is halted"), "{output}");
     assert_eq!(job_at(east), json!(["0", 2]));
     let deployments = west.api().get("/v1/job/shop/deployments").unwrap();
-    let failed = deployments.as_array().unwrap().iter().find(|it| it["Status"] == "failed").unwrap();
+    let failed = deployments.as_array().unwrap().iter().find(|deployment| deployment["Status"] == "failed").unwrap();
     ok(&east.cli(), &format!("deployment unblock -region=west {}", text(&failed["ID"])));
     assert_eq!([job_at(west), job_at(east)], [json!(["0", 1]), json!(["2", 2])]);
 }

@@ -109,7 +109,7 @@ fn check_access(server: &Agent) {
 /// The sorted IDs of the allocations that are supposed to run and have this client status, in all namespaces.
 pub(crate) fn allocs_with_status(api: &Api, status: &str) -> Vec<String> {
     let mut allocs = api.get("/v1/allocations?namespace=*").unwrap();
-    allocs.as_array_mut().unwrap().retain(|it| it["DesiredStatus"] == "run" && it["ClientStatus"] == status);
+    allocs.as_array_mut().unwrap().retain(|alloc| alloc["DesiredStatus"] == "run" && alloc["ClientStatus"] == status);
     sorted(&allocs, "ID")
 }
 

@@ -153,8 +153,10 @@ impl Cluster {
             return self.leader.controllers.pool.answered(&request, Err("timeout".into()), now);
         }
         self.leader.controllers.pool.answered(&request, Ok(()), now);
-        for client in
-            self.clients.iter_mut().filter(|it| request.remove.iter().any(|node| node.id == it.node_id.to_string()))
+        for client in self
+            .clients
+            .iter_mut()
+            .filter(|client| request.remove.iter().any(|node| node.id == client.node_id.to_string()))
         {
             assert!(
                 self.state.allocs_of_node(&client.node_id).all(|alloc| alloc.is_terminal()),
@@ -183,7 +185,10 @@ impl Cluster {
             task.memory.record(self.requests.try_into().unwrap(), hour);
             task.observed = hour;
             let mut evidence = Evidence::new(&state, job, self.now().wall, usize::MAX, Nanos::ZERO);
-            self.clients.iter().filter(|it| it.is_reachable()).for_each(|it| evidence.add(it.node_id, Some(&history)));
+            self.clients
+                .iter()
+                .filter(|client| client.is_reachable())
+                .for_each(|client| evidence.add(client.node_id, Some(&history)));
             for assessment in evidence.assessments() {
                 let Some(change) = assessment.change(&mut self.seed) else { continue };
                 self.coverage.add("recommendation", 1);

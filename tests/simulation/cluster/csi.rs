@@ -121,7 +121,8 @@ impl Cluster {
     pub(super) fn confirm_mounts(&mut self) {
         let Some(restore) = self.state.meta().restored.as_ref().map(|restored| restored.id) else { return };
         for node_id in self.state.unconfirmed_nodes().map(|node| node.id).collect::<Vec<_>>() {
-            let is_known = |(key, epoch)| self.state.attachment(key, node_id).is_some_and(|it| it.epoch == epoch);
+            let is_known =
+                |(key, epoch)| self.state.attachment(key, node_id).is_some_and(|attachment| attachment.epoch == epoch);
             if self.csi_mounts(node_id).is_some_and(|mounts| mounts.into_iter().all(is_known)) {
                 let confirm = ConfirmMounts { node_id, restore };
                 self.propose_for(LeaderTask::RestoredMounts, Command::ConfirmMounts(confirm));

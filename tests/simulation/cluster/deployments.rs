@@ -104,7 +104,8 @@ impl Cluster {
             let is_behind_gates = deployment.groups.values().all(|group| !group.gate.is_open());
             let is_blocked = self.state.live_evals_of_job(key).any(|eval| eval.status == EvalStatus::Blocked);
             let is_awaited = |alloc: &&Arc<Allocation>| is_behind_gates || alloc.deployment_id == Some(deployment.id);
-            is_behind_gates && is_blocked || self.state.allocs_of_job(key).filter(is_awaited).any(|it| lacks_node(&it))
+            is_behind_gates && is_blocked
+                || self.state.allocs_of_job(key).filter(is_awaited).any(|alloc| lacks_node(&alloc))
         };
         let stuck: BTreeSet<_> =
             active.iter().filter(|deployment| waits_for_room(deployment)).map(|deployment| deployment.id).collect();

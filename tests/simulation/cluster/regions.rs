@@ -94,7 +94,8 @@ impl Cluster {
         }
         for rollout in self.state.region_rollouts().filter(|_| !is_cut).cloned().collect::<Vec<_>>() {
             let job = rollout.order.job.clone();
-            let theirs = other.state.region_rollout(&job).map(|it| (it.order.id, it.own_phase().clone()));
+            let theirs =
+                other.state.region_rollout(&job).map(|rollout| (rollout.order.id, rollout.own_phase().clone()));
             match rollout.phase_from(theirs) {
                 Some(phase) if phase != *rollout.phase_of(name) => {
                     let report = ChangeRollout::Report { job, id: rollout.order.id, region: name.into(), phase };

@@ -91,9 +91,13 @@ impl Cluster {
         if run.has_runner() {
             return None;
         }
-        let find = |id| node.get(id).filter(|it| !it.removed).map(|it| (Arc::clone(it.alloc), Arc::clone(it.tasks)));
+        let find = |id| {
+            node.get(id).filter(|local| !local.removed).map(|local| (Arc::clone(local.alloc), Arc::clone(local.tasks)))
+        };
         match disk_holder(Some(source.id), &|alloc| node.has_data(alloc), &find) {
-            DiskHolder::Local(holder) => Some(&node.runs[&holder.id]).filter(|it| !it.has_runner()).map(|it| it.disk),
+            DiskHolder::Local(holder) => {
+                Some(&node.runs[&holder.id]).filter(|run| !run.has_runner()).map(|run| run.disk)
+            }
             DiskHolder::Unknown(earlier) if earlier != source.id => self.download(sender, earlier),
             DiskHolder::Unknown(_) | DiskHolder::Nobody => Some(0),
         }
@@ -243,7 +247,9 @@ impl Cluster {
     /// Schedules the result of a run's health check, if a deployment waits for it.
     fn start_health_check(&mut self, client: usize, id: AllocId) {
         let run = self.clients[client].run(id);
-        let Some(deployment) = run.on_trial_for().filter(|it| run.checked_for != Some(*it)) else { return };
+        let Some(deployment) = run.on_trial_for().filter(|deployment| run.checked_for != Some(*deployment)) else {
+            return;
+        };
         run.checked_for = Some(deployment);
         let turn = run.turn;
         let alloc = Arc::clone(&run.alloc);

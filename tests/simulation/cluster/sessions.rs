@@ -60,7 +60,7 @@ impl Cluster {
         let node = self.state.node(&client.node_id).filter(|node| !is_away(&self.state, node.id));
         client.is_reachable()
             && client.session.is_some_and(|(server, epoch)| {
-                !self.servers[server].is_abandoned(self.now_ms) && node.is_some_and(|it| it.session.epoch <= epoch)
+                !self.servers[server].is_abandoned(self.now_ms) && node.is_some_and(|node| node.session.epoch <= epoch)
             })
     }
 

@@ -45,7 +45,9 @@ impl Cluster {
     pub(crate) fn unsettled(&self) -> Option<String> {
         let state = &self.state;
         let mut active = state.deployments().filter(|deployment| deployment.is_active());
-        if let Some(active) = active.find(|it| !it.lacks_room || it.status == DeploymentStatus::Paused) {
+        if let Some(active) =
+            active.find(|deployment| !deployment.lacks_room || deployment.status == DeploymentStatus::Paused)
+        {
             return Some(format!("deployment {} of {} is active: {:?}", active.id, active.job_key(), active.groups));
         }
         if let Some(node) = state.nodes().find(|node| node.drain.is_some()) {
@@ -68,7 +70,9 @@ impl Cluster {
         }
         let mut evals = state.evals().filter(|eval| !eval.status.is_terminal());
         // The leader cancels superseded evaluations at its next tick, and retries those with conflicts later.
-        if let Some(due) = evals.find(|it| it.status == EvalStatus::Pending || it.trigger == Trigger::MaxPlanAttempts) {
+        if let Some(due) =
+            evals.find(|eval| eval.status == EvalStatus::Pending || eval.trigger == Trigger::MaxPlanAttempts)
+        {
             return Some(format!("evaluation {} of {} is {}", due.id, due.job_id, due.status));
         }
         if !self.leader.is_idle(state.jobs().filter(|row| row.lacks_room).count()) {
@@ -84,7 +88,9 @@ impl Cluster {
         let name = node_name(client.node_id);
         let status = self.state.node(&client.node_id).map(|node| node.status);
         if client.is_lost {
-            return status.filter(|status| *status != NodeStatus::Down).map(|it| format!("lost {name} is {it:?}"));
+            return status
+                .filter(|status| *status != NodeStatus::Down)
+                .map(|status| format!("lost {name} is {status:?}"));
         }
         if !self.is_in_contact(client) || !client.unacked.is_empty() {
             return Some(format!("{name} is {status:?}, with {} updates to send", client.unacked.len()));

@@ -40,7 +40,9 @@ impl Cluster {
             sought.insert(volumes[0].id, now);
             match plan_drain(&self.state, &volumes, Seed::new(self.seed.next_u64())).map(|planned| planned.target) {
                 Ok(target) => return Some(MoveVolumes::Begin { volumes: ids(&volumes), target, is_of_drain: true }),
-                Err(message) if volumes[0].mobility.failure.as_ref().is_none_or(|it| it.message != message) => {
+                Err(message)
+                    if volumes[0].mobility.failure.as_ref().is_none_or(|failure| failure.message != message) =>
+                {
                     return Some(MoveVolumes::Refuse { volumes: ids(&volumes), message });
                 }
                 Err(_) => {}

@@ -42,7 +42,7 @@ impl Deletions {
             assert!(home.volumes.get(id).is_some_and(is_newest), "volume {} is listed without its data", id.short());
             if !home.is_lost {
                 assert_eq!(volume.state, VolumeState::Ready, "volume {}", id.short());
-                let copies = clients.iter().filter(|it| !it.is_lost && it.volumes.contains_key(id)).count();
+                let copies = clients.iter().filter(|client| !client.is_lost && client.volumes.contains_key(id)).count();
                 assert!(copies == 1, "{copies} nodes offer volume {}", id.short());
             }
         }

@@ -27,7 +27,7 @@ impl Forecast {
             }
             // A rollout or an evaluation that the backup has caught midway goes on.
             let is_at_rest =
-                backup.job_row(&key).is_some_and(|it| it.live_evals == 0 && it.active_deployment.is_none());
+                backup.job_row(&key).is_some_and(|row| row.live_evals == 0 && row.active_deployment.is_none());
             let running = state.allocs_of_job(&key).filter(|alloc| !alloc.is_terminal());
             if effect.keep == 0 || !effect.is_change() && is_at_rest {
                 forecast.allocs.extend(running.map(|alloc| (alloc.id, effect.keep > 0)));

@@ -12,8 +12,9 @@ pub(crate) fn check(state: &State, plan: &Plan) {
     let Some(job) = state.job(&plan.job.job).filter(|_| placement.version_of.is_none()) else { return };
     let asks = state.volume_asks(&job.key(), &job.task_groups[usize::from(placement.group)], placement.index);
     let has_data = old.has_sticky_disk() || !asks.is_empty();
-    let has_volumes =
-        asks.iter().all(|ask| state.volumes_of_alloc(old).any(|it| it.name == ask.source && it.allows(ask)));
+    let has_volumes = asks
+        .iter()
+        .all(|ask| state.volumes_of_alloc(old).any(|volume| volume.name == ask.source && volume.allows(ask)));
     let is_free = state.node(&old.node_id).is_some_and(|node| node.is_ready())
         && state.allocs_of_node(&old.node_id).all(|other| other.id == old.id || other.is_client_terminal());
     if has_data && has_volumes && is_free && !old.transition.migrate {

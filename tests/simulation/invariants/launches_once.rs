@@ -30,7 +30,8 @@ impl Launches {
                 let reported = command.updates.iter().filter(|(_, update)| was_open(update.id));
                 let allocs = reported.filter_map(|(_, update)| after.alloc(&update.id));
                 // With a successor, the servers had given it up while its node was silent.
-                let done = allocs.filter(|it| !it.job.parent_id.is_empty() && it.has_succeeded() && it.next.is_none());
+                let done = allocs
+                    .filter(|alloc| !alloc.job.parent_id.is_empty() && alloc.has_succeeded() && alloc.next.is_none());
                 self.succeeded.extend(done.map(|alloc| (alloc.job_key(), alloc.index)));
             }
             Command::StopAlloc(stop) => {

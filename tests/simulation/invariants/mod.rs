@@ -76,7 +76,7 @@ impl Change<'_> {
     /// Whether it is a restore whose dry run says these words about `name`.
     fn warns(&self, name: &str, words: &str) -> bool {
         let mut consequences = self.restore.iter().flat_map(|preview| &preview.consequences);
-        consequences.any(|it| it.name == name && it.effect.contains(words))
+        consequences.any(|consequence| consequence.name == name && consequence.effect.contains(words))
     }
 }
 

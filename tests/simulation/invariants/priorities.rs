@@ -51,7 +51,7 @@ fn is_about_to_ask(state: &State, blocked: &Evaluation, now: Timestamp) -> bool 
     let key = blocked.job_key();
     let moment = Nanos::from_secs(1);
     let has_advanced =
-        |it: &Arc<Deployment>| it.modify_index > blocked.modify_index && now.since(it.modify_time) < moment;
+        |eval: &Arc<Deployment>| eval.modify_index > blocked.modify_index && now.since(eval.modify_time) < moment;
     let is_due = |eval: &Arc<Evaluation>| !eval.wait_until.is_none() && eval.wait_until <= now.plus(moment);
     state.active_deployment(&key).is_some_and(has_advanced) || state.live_evals_of_job(&key).any(is_due)
 }

@@ -16,7 +16,8 @@ pub(super) fn check(state: &State, now: Timestamp) {
         let unplaced = if is_blocked { unplaced(state, &key, now, Seed::new(1), &mut Memo::new()) } else { Vec::new() };
         let why = explain_job(state, &drains(state), row, &unplaced, now);
         for (group, explained) in row.job.task_groups.iter().zip(&why.groups) {
-            let running = state.allocs_of_job(&key).filter(|it| it.group_name() == group.name && !it.is_terminal());
+            let running =
+                state.allocs_of_job(&key).filter(|alloc| alloc.group_name() == group.name && !alloc.is_terminal());
             let runs_for_ever = row.job.kind() == Some(JobType::Service) && !group.ends_on_success();
             let is_short = runs_for_ever && i64::try_from(running.count()).unwrap() < group.count;
             if !is_short && unplaced.iter().all(|waiting| waiting.group != group.name) {

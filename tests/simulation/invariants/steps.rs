@@ -20,9 +20,9 @@ impl SucceededSteps {
                 let row = after.job_row(&version.job).filter(|row| row.job.version_key() == version);
                 // A restore may close a gate again behind instances that it keeps.
                 let has_passed = after.meta().restored.is_some()
-                    && before
-                        .allocs_of_job(&version.job)
-                        .any(|it| it.job.version_key() == version && it.group == alloc.group);
+                    && before.allocs_of_job(&version.job).any(|other_alloc| {
+                        other_alloc.job.version_key() == version && other_alloc.group == alloc.group
+                    });
                 assert!(
                     has_passed || row.is_none_or(|row| row.progress.gate(&step.1).is_open()),
                     "{name} starts behind its gate"

@@ -41,7 +41,7 @@ impl StickyDisks {
         }
         let owed = self.0.remove(&instance(alloc));
         // Its node has yet to hear that it is not wanted.
-        if is_away(state, alloc.node_id) || state.alloc(&alloc.id).is_none_or(|it| it.is_client_terminal()) {
+        if is_away(state, alloc.node_id) || state.alloc(&alloc.id).is_none_or(|alloc| alloc.is_client_terminal()) {
             return;
         }
         if let Some(OwedDisk { holder, content, kept_until }) = owed {
@@ -57,7 +57,8 @@ impl StickyDisks {
                 alloc.name(),
                 holder.id.short()
             );
-            let is_writing = clients.iter().any(|it| it.runs.get(&holder.id).is_some_and(AllocRun::has_process));
+            let is_writing =
+                clients.iter().any(|client| client.runs.get(&holder.id).is_some_and(AllocRun::has_process));
             assert!(!is_owed || !is_writing, "{} begins while {} writes", alloc.id.short(), holder.id.short());
         }
         // Beside one on a disconnected node, it is open which of them stays.
@@ -82,8 +83,10 @@ impl StickyDisks {
                 kept_until.get_or_insert(state.now().plus(KEPT_FOR.into()));
             }
             let is_over = state.job(key).is_none_or(|job| job.stop || job.create_index != *created);
-            let is_gone = |it: &Arc<Allocation>| {
-                it.index == holder.index && it.create_index >= holder.create_index && state.alloc(&it.id).is_none()
+            let is_gone = |alloc: &Arc<Allocation>| {
+                alloc.index == holder.index
+                    && alloc.create_index >= holder.create_index
+                    && state.alloc(&alloc.id).is_none()
             };
             let is_collected = is_over && (is_gone(holder) || change.before.allocs_of_job(key).any(is_gone));
             let is_elsewhere = |other: &Arc<Allocation>| {

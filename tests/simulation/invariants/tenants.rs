@@ -30,13 +30,15 @@ fn author<'a>(command: &'a Command, state: &'a State) -> Option<&'a Namespace> {
 /// The kind and the last change of each record of the other tenants.
 fn records_beside(tenant: &Namespace, state: &State) -> Vec<(&'static str, u64)> {
     let mut all = Vec::new();
-    all.extend(state.jobs().map(|it| (&it.job.namespace, "job", it.job.job_modify_index)));
-    all.extend(state.allocs().map(|it| (&it.job.namespace, "allocation", it.modify_index)));
-    all.extend(state.deployments().map(|it| (&it.job_key().namespace, "deployment", it.modify_index)));
-    all.extend(state.variables().map(|it| (&it.namespace, "variable", it.modify_index)));
-    all.extend(state.host_volumes().map(|it| (&it.namespace, "host volume", it.modify_index)));
-    all.extend(state.volume_claims().map(|it| (&it.job.namespace, "claim", it.modify_index)));
-    all.extend(state.csi_volumes().map(|it| (&it.key.namespace, "CSI volume", it.modify_index)));
+    all.extend(state.jobs().map(|row| (&row.job.namespace, "job", row.job.job_modify_index)));
+    all.extend(state.allocs().map(|alloc| (&alloc.job.namespace, "allocation", alloc.modify_index)));
+    all.extend(
+        state.deployments().map(|deployment| (&deployment.job_key().namespace, "deployment", deployment.modify_index)),
+    );
+    all.extend(state.variables().map(|variable| (&variable.namespace, "variable", variable.modify_index)));
+    all.extend(state.host_volumes().map(|volume| (&volume.namespace, "host volume", volume.modify_index)));
+    all.extend(state.volume_claims().map(|claim| (&claim.job.namespace, "claim", claim.modify_index)));
+    all.extend(state.csi_volumes().map(|volume| (&volume.key.namespace, "CSI volume", volume.modify_index)));
     all.into_iter().filter(|(owner, ..)| *owner != tenant).map(|(_, kind, index)| (kind, index.0)).collect()
 }
 

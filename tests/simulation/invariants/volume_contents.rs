@@ -46,7 +46,8 @@ impl VolumeContents {
         self.claims.retain(|(job, ..), id| !is_purged(job) && change.after.host_volume(id).is_some());
         // Without its claim, an instance often finds its volume by luck.
         for ((job, ..), id) in &self.claims {
-            let is_claimed = |state: &State| state.volume_claims().any(|it| it.job == *job && it.volume_id == *id);
+            let is_claimed =
+                |state: &State| state.volume_claims().any(|claim| claim.job == *job && claim.volume_id == *id);
             let is_lost = is_claimed(change.before) && !is_claimed(change.after);
             assert!(!is_lost, "{} ends the claim of {job} on volume {}", change.command.name(), id.short());
         }

@@ -133,7 +133,7 @@ impl<M: Model> Objects<M> {
             histories.push(History::default());
         }
         let object = histories.len() - 1;
-        let earlier = histories[object].operations.iter().rev().map(|it| (it.input, it.output));
+        let earlier = histories[object].operations.iter().rev().map(|operation| (operation.input, operation.output));
         (object, if random.below(100) < user.write_percent { M::choose_write(random, earlier) } else { M::READ })
     }
 
@@ -197,9 +197,9 @@ impl<M: Model> ObjectKind for Objects<M> {
             begun.elapsed()
         ));
         // A history in which all writes fail is linearizable, too.
-        let answered = operations().filter(|it| it.input != M::READ && it.output.is_some());
+        let answered = operations().filter(|operation| operation.input != M::READ && operation.output.is_some());
         let agents: BTreeSet<_> = users.iter().map(|user| user.api.address().ip()).collect();
-        let silent = &agents - &answered.map(|it| it.agent).collect();
+        let silent = &agents - &answered.map(|operation| operation.agent).collect();
         problems
             .extend(silent.iter().map(|agent| format!("{agent} has answered no write of a {kind}: run more faults")));
         problems

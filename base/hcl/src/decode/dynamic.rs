@@ -150,7 +150,8 @@ fn native_cost(body: &Body) -> usize {
 fn json_cost(node: &Node) -> usize {
     match &node.kind {
         NodeKind::Object(properties) => {
-            let costs = properties.iter().map(|it| ATTRIBUTE_COST + it.name.len() + json_cost(&it.value));
+            let costs =
+                properties.iter().map(|property| ATTRIBUTE_COST + property.name.len() + json_cost(&property.value));
             BLOCK_COST + costs.sum::<usize>()
         }
         NodeKind::Array(elements) => elements.iter().map(json_cost).sum(),

@@ -84,7 +84,10 @@ impl Nesting {
 }
 
 fn opened_by(tokens: &[Token<'_>]) -> isize {
-    tokens.iter().map(|it| isize::from(it.kind == TokenKind::Open) - isize::from(it.kind == TokenKind::Close)).sum()
+    tokens
+        .iter()
+        .map(|token| isize::from(token.kind == TokenKind::Open) - isize::from(token.kind == TokenKind::Close))
+        .sum()
 }
 
 fn align(lines: &mut [Line<'_>], column: usize) {

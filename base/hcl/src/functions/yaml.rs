@@ -106,7 +106,10 @@ impl Writer<'_, '_> {
 
     fn string(&mut self, text: &str, indent: usize) -> Result<(), CallFault> {
         let has_trailing_space = text.ends_with(' ') || text.contains(" \n");
-        if !text.contains('\n') || has_trailing_space || !text.chars().all(|it| it == '\n' || is_printable(it)) {
+        if !text.contains('\n')
+            || has_trailing_space
+            || !text.chars().all(|character| character == '\n' || is_printable(character))
+        {
             return self.quoted(text, Some(indent));
         }
         self.text.push_str(if text.starts_with([' ', '\n']) { "|2" } else { "|" });

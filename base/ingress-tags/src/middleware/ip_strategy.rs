@@ -26,9 +26,9 @@ impl IpStrategy {
             Self::Client => Some(client),
             Self::Forwarded { skipped } => entries.nth(*skipped)?,
             // An entry that is no address ends the search: those before it are claims of the client.
-            Self::Excluding(networks) => {
-                entries.find(|entry| !entry.is_some_and(|address| networks.iter().any(|it| it.contains(&address))))?
-            }
+            Self::Excluding(networks) => entries.find(|entry| {
+                !entry.is_some_and(|address| networks.iter().any(|network| network.contains(&address)))
+            })?,
         }
     }
 }

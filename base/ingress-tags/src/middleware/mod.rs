@@ -167,8 +167,9 @@ impl<'a> Reader<'a> {
         let own = own_name(&reference).map(|name| settings.below(&format!("{protocol}.middlewares.{name}.")));
         let Some(own) = own.filter(|own| !own.is_empty()) else {
             let name = reference.split('@').next().unwrap_or_default();
-            let operator_or_shared =
-                self.operator.and_then(|it| it.middlewares.get(name).or_else(|| it.shared.get(own_name(&reference)?)));
+            let operator_or_shared = self.operator.and_then(|operator| {
+                operator.middlewares.get(name).or_else(|| operator.shared.get(own_name(&reference)?))
+            });
             let defined = operator_or_shared.ok_or_else(|| Error::Unknown(reference.clone()))?;
             if depth >= MAX_DEPTH {
                 return Err(unsupported("names itself"));

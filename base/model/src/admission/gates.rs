@@ -118,7 +118,7 @@ const FEATURES: &[UnimplementedFeature] = &[
     }),
     warned("consul", "cannot choose a cluster, namespace or partition: those of the node's Consul agent are used", |job| {
         let chooses = |consul: &Option<Consul>| {
-            consul.iter().any(|it| ![&it.cluster, &it.namespace, &it.partition].into_iter().all(|name| is_default(name)))
+            consul.iter().any(|block| ![&block.cluster, &block.namespace, &block.partition].into_iter().all(|name| is_default(name)))
         };
         let mut found = in_groups(job, |group, out| if chooses(&group.consul) { out.push(vec![block("consul")]) });
         found.extend(in_tasks(job, |task, out| if chooses(&task.consul) { out.push(vec![block("consul")]) }));

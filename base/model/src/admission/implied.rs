@@ -38,11 +38,12 @@ pub(super) fn set(job: &mut Job, form: Form) {
 
 /// Adds each implied constraint of `form`, unless `own` or `inherited` already has an equivalent.
 fn replace(own: &mut Vec<Constraint>, mut implied: Vec<Implied>, inherited: &[Constraint], form: Form) {
-    let is_implied = |constraint: &Constraint| implied.iter().any(|it| it.constraint == *constraint);
+    let is_implied = |constraint: &Constraint| implied.iter().any(|implied| implied.constraint == *constraint);
     while let Some((last, others)) = own.split_last() {
         // An implied constraint is never added beside a written one with its target, so this one was written, too.
         let is_rival = |other: &Constraint| other.l_target == last.l_target && !is_implied(other);
-        let is_exclusive = implied.iter().any(|it| it.constraint == *last && it.unless == Unless::SameTarget);
+        let is_exclusive =
+            implied.iter().any(|implied| implied.constraint == *last && implied.unless == Unless::SameTarget);
         if !is_implied(last) || is_exclusive && others.iter().chain(inherited).any(is_rival) {
             break;
         }
@@ -51,10 +52,10 @@ fn replace(own: &mut Vec<Constraint>, mut implied: Vec<Implied>, inherited: &[Co
     let written = own.len();
     match form {
         Form::Written => return,
-        Form::Stored => implied.retain(|it| it.cause != Cause::Services),
+        Form::Stored => implied.retain(|implied| implied.cause != Cause::Services),
         Form::Shown => {
-            implied.retain(|it| it.cause != Cause::OlderClients);
-            implied.sort_by_key(|it| it.cause);
+            implied.retain(|implied| implied.cause != Cause::OlderClients);
+            implied.sort_by_key(|implied| implied.cause);
         }
     }
     for Implied { constraint, unless, .. } in implied {

@@ -21,8 +21,9 @@ pub(super) fn called_functions(template: &Template) -> impl Iterator<Item = &str
 /// Whether a template may read data from beyond its node: variables, keys, nodes, services or secrets.
 pub fn reads_remote_data(template: &Template) -> bool {
     const STARTS: [&str; 8] = ["key", "ls", "nodes", "nomad", "safeLs", "safeTree", "service", "tree"];
-    let is_remote =
-        |function: &str| VAULT_FUNCTIONS.contains(&function) || STARTS.iter().any(|it| function.starts_with(it));
+    let is_remote = |function: &str| {
+        VAULT_FUNCTIONS.contains(&function) || STARTS.iter().any(|prefix| function.starts_with(prefix))
+    };
     !template.source_path.is_empty() || called_functions(template).any(is_remote)
 }
 

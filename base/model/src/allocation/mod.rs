@@ -317,7 +317,8 @@ impl Allocation {
 
     /// Whether it has completed by itself: neither the servers, nor a time limit, nor its agent's shutdown ended it.
     pub fn has_succeeded(&self) -> bool {
-        let was_killed = |state: &TaskState| state.events.iter().any(|it| matches!(it.kind, EventKind::Killed(_)));
+        let was_killed =
+            |state: &TaskState| state.events.iter().any(|event| matches!(event.kind, EventKind::Killed(_)));
         let tasks = self.task_group().into_iter().flat_map(|group| &group.tasks).zip(&*self.tasks);
         let mut deciding = tasks.filter(|(task, _)| task.is_main() || task.leader);
         let has_leader = deciding.clone().any(|(task, _)| task.leader);

@@ -167,7 +167,9 @@ impl<'a> ServiceInstance<'a> {
     /// Whether its address is its allocation's address on the node's bridge.
     pub fn is_on_bridge(&self) -> bool {
         let mut networks = self.alloc.task_group().into_iter().flat_map(|group| &group.networks);
-        let is_own = |address: IpAddr| self.alloc.services.as_ref().is_some_and(|it| it.addresses.contains(&address));
+        let is_own = |address: IpAddr| {
+            self.alloc.services.as_ref().is_some_and(|services| services.addresses.contains(&address))
+        };
         networks.any(|network| network.mode == "bridge") && self.report.address.parse().is_ok_and(is_own)
     }
 
@@ -193,7 +195,8 @@ impl<'a> ServiceInstance<'a> {
     /// Its weight in SRV records, at its present status.
     pub fn weight(&self) -> u16 {
         let warns = self.status() == ServiceStatus::Warning;
-        let weight = self.service.weights.as_ref().map_or(1, |it| if warns { it.warning } else { it.passing });
+        let weight =
+            self.service.weights.as_ref().map_or(1, |weights| if warns { weights.warning } else { weights.passing });
         u16::try_from(weight.max(0)).unwrap_or(u16::MAX)
     }
 
@@ -245,7 +248,8 @@ impl Allocation {
             tasks.any(|(known, state)| known.name == task.name && state.state == TaskRunState::Running)
         };
         let mut instances = self.instances_in(self.services.as_deref());
-        self.is_up() && instances.all(|it| it.status().is_ready() || it.task.is_some_and(|task| !runs(task)))
+        self.is_up()
+            && instances.all(|instance| instance.status().is_ready() || instance.task.is_some_and(|task| !runs(task)))
     }
 
     /// The instances that a report of its client describes.
@@ -329,7 +333,9 @@ mod tests {
         let services = vec![report("a", BTreeMap::new()), report("b", site("admin"))];
         let mut reports = AllocServices { services, variables: site("shop"), ..AllocServices::default() };
         let alloc = testing::alloc(7, &Arc::new(job));
-        let names = |reports: &AllocServices| alloc.instances_in(Some(reports)).map(|it| it.name()).collect::<Vec<_>>();
+        let names = |reports: &AllocServices| {
+            alloc.instances_in(Some(reports)).map(|instance| instance.name()).collect::<Vec<_>>()
+        };
         assert_eq!(names(&reports), ["shop", "admin"]);
         reports.remove_details();
         assert_eq!(names(&reports), ["shop", "shop"]);

@@ -119,12 +119,15 @@ impl Job {
 
     /// Whether another group of the job waits for the end of this group, as for a migration.
     pub fn awaits_end_of(&self, group: &str) -> bool {
-        self.dependencies().any(|it| it.job.is_empty() && it.group == group && it.condition().needs_end())
+        self.dependencies().any(|dependency| {
+            dependency.job.is_empty() && dependency.group == group && dependency.condition().needs_end()
+        })
     }
 
     /// The dependencies of a group: its own, and the job's, unless they name the group itself.
     pub fn dependencies_of<'j>(&'j self, group: &'j TaskGroup) -> impl Iterator<Item = &'j Dependency> {
-        let inherited = self.depends_on.iter().filter(|it| !it.job.is_empty() || it.group != group.name);
+        let inherited =
+            self.depends_on.iter().filter(|dependency| !dependency.job.is_empty() || dependency.group != group.name);
         inherited.chain(&group.depends_on)
     }
 
@@ -169,8 +172,12 @@ impl<'j> JobGraph<'j> {
         let id = job.id.as_str();
         self.edges.insert((id, ""), job.task_groups.iter().map(|group| (id, group.name.as_str())).collect());
         for group in job.task_groups.iter().filter(|group| !group.name.is_empty()) {
-            let named = job.dependencies_of(group).filter(|it| !it.job.is_empty() || !it.group.is_empty());
-            let node = |it: &'j Dependency| (if it.job.is_empty() { id } else { &it.job }, it.group.as_str());
+            let named = job
+                .dependencies_of(group)
+                .filter(|dependency| !dependency.job.is_empty() || !dependency.group.is_empty());
+            let node = |dependency: &'j Dependency| {
+                (if dependency.job.is_empty() { id } else { &dependency.job }, dependency.group.as_str())
+            };
             self.edges.insert((id, &group.name), named.map(node).collect());
         }
     }

@@ -118,7 +118,9 @@ impl Job {
     /// Makes the templates render the items that their variables got at the index that `current` returns.
     pub fn pin_variables(&mut self, current: impl Fn(&Namespace, &str) -> StateIndex) {
         let tasks = self.task_groups.iter_mut().flat_map(|group| &mut group.tasks);
-        for (name, index) in tasks.flat_map(|task| &mut task.templates).flat_map(|it| &mut it.variable_indexes) {
+        for (name, index) in
+            tasks.flat_map(|task| &mut task.templates).flat_map(|template| &mut template.variable_indexes)
+        {
             if let Some((path, namespace)) = name.split_once('@') {
                 *index = current(&namespace.into(), path).0;
             }

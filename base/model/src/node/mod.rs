@@ -195,12 +195,18 @@ impl NodeDescription {
 
     /// The task that mounts the volumes of a plugin: the newest healthy one, or else the newest.
     pub fn csi_node_plugin(&self, id: &str) -> Option<&PluginReport> {
-        self.csi_plugins.iter().filter(|it| it.id == id && it.role.mounts()).max_by_key(|it| it.healthy)
+        self.csi_plugins
+            .iter()
+            .filter(|plugin| plugin.id == id && plugin.role.mounts())
+            .max_by_key(|plugin| plugin.healthy)
     }
 
     /// Like [`Self::csi_node_plugin`], for the controller.
     pub fn csi_controller(&self, id: &str) -> Option<&PluginReport> {
-        self.csi_plugins.iter().filter(|it| it.id == id && it.role.controls()).max_by_key(|it| it.healthy)
+        self.csi_plugins
+            .iter()
+            .filter(|plugin| plugin.id == id && plugin.role.controls())
+            .max_by_key(|plugin| plugin.healthy)
     }
 
     /// The IDs of the dynamic host volumes that it offers.

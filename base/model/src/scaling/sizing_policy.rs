@@ -80,7 +80,8 @@ impl SizingPolicy {
             statistics.push(statistic(check, &mut warnings)?);
         }
         // Nomad's clients send 0 for a bound that the file leaves out.
-        let bound = |bound: Option<i64>| bound.filter(|it| *it > 0).map(|it| u32::try_from(it).unwrap_or(u32::MAX));
+        let bound =
+            |bound: Option<i64>| bound.filter(|value| *value > 0).map(|value| u32::try_from(value).unwrap_or(u32::MAX));
         let max = bound(scaling.max).unwrap_or(default.max);
         let interval = block.duration("evaluation_interval")?.unwrap_or(default.evaluation_interval);
         let mut policy = Self {

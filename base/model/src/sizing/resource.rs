@@ -62,7 +62,9 @@ impl Resource {
     pub fn minimum_for(self, task: &Task) -> u32 {
         match self {
             Self::Cpu => 1,
-            Self::Memory => task.resources.as_ref().and_then(|it| it.secrets_mb.try_into().ok()).unwrap_or(0).max(10),
+            Self::Memory => {
+                task.resources.as_ref().and_then(|resources| resources.secrets_mb.try_into().ok()).unwrap_or(0).max(10)
+            }
         }
     }
 

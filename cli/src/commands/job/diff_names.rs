@@ -145,7 +145,7 @@ mod tests {
     /// Every name with its new value; a block's value is empty.
     fn entries(fields: &[FieldDiff], objects: &[ObjectDiff]) -> Vec<(String, String)> {
         let mut all: Vec<_> = fields.iter().map(|field| (field.name.clone(), field.new.clone())).collect();
-        for object in objects.iter().filter(|it| !FREE_FORM.iter().any(|name| snake_case(name) == it.name)) {
+        for object in objects.iter().filter(|object| !FREE_FORM.iter().any(|name| snake_case(name) == object.name)) {
             all.push((object.name.clone(), String::new()));
             all.extend(entries(&object.fields, &object.objects));
         }

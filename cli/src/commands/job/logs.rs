@@ -129,8 +129,9 @@ async fn show_one(context: &Context, job: &str, args: &JobLogsArgs) -> anyhow::R
     let tasks = match &args.task {
         Some(task) => vec![target::task(&alloc, Some(task))?],
         None => {
-            let has_started =
-                |task: &String| alloc.task_states.get(task).is_some_and(|it| it.started_at.text().is_some());
+            let has_started = |task: &String| {
+                alloc.task_states.get(task).is_some_and(|task_state| task_state.started_at.text().is_some())
+            };
             target::tasks(&alloc).into_iter().filter(has_started).collect()
         }
     };

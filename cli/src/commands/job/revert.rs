@@ -38,7 +38,9 @@ pub(crate) async fn run(context: &Context, args: JobRevertArgs) -> CommandResult
 /// The number of the version with this tag.
 async fn tagged(context: &Context, job: &str, tag: &str) -> anyhow::Result<u64> {
     let (response, _) = context.client.job_versions(job, false, &QueryOptions::default()).await?;
-    let has_tag = |job: &&std::sync::Arc<orch_model::Job>| job.version_tag.as_ref().is_some_and(|it| it.name == tag);
+    let has_tag = |job: &&std::sync::Arc<orch_model::Job>| {
+        job.version_tag.as_ref().is_some_and(|version_tag| version_tag.name == tag)
+    };
     match response.versions.iter().find(has_tag) {
         Some(job) => Ok(job.version),
         None => {

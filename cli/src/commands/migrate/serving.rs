@@ -33,7 +33,11 @@ fn updates(job: &Job) -> impl Iterator<Item = &UpdateStrategy> {
 /// Gives an earlier version the counts of the `newest` one. Scaling makes a version too, and takes effect at once.
 pub(super) fn take_counts(job: &mut Job, newest: &Job) {
     for group in &mut job.task_groups {
-        group.count = newest.task_groups.iter().find(|it| it.name == group.name).map_or(group.count, |it| it.count);
+        group.count = newest
+            .task_groups
+            .iter()
+            .find(|candidate| candidate.name == group.name)
+            .map_or(group.count, |candidate| candidate.count);
     }
 }
 

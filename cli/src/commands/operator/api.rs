@@ -99,7 +99,7 @@ fn curl(
     let mut parts = vec!["curl".to_owned(), format!("-X {}", quoted(method.as_str()))];
     let header =
         |(name, value): &(HeaderName, HeaderValue)| format!("{name}: {}", String::from_utf8_lossy(value.as_bytes()));
-    parts.extend(args.headers.iter().map(|it| format!("-H {}", quoted(&header(it)))));
+    parts.extend(args.headers.iter().map(|given| format!("-H {}", quoted(&header(given)))));
     if !config.token.is_empty() && args.headers.iter().all(|(name, _)| name != "x-nomad-token") {
         parts.push(r#"-H "X-Nomad-Token: ${ORCH_TOKEN:-$NOMAD_TOKEN}""#.to_owned());
     }

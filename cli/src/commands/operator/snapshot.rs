@@ -138,7 +138,9 @@ fn state_as_json(archive: &[u8], filter: Option<&Filter>) -> anyhow::Result<Stri
 fn selected<T: Serialize>(records: impl Iterator<Item = T>, filter: Option<&Filter>) -> Vec<T> {
     // By way of text, so that the serialiser of each record is compiled once.
     let json = |record: &T| serde_json::from_str(&to_json(record).ok()?).ok();
-    records.filter(|record| filter.is_none_or(|filter| json(record).is_some_and(|it| filter.selects(&it)))).collect()
+    records
+        .filter(|record| filter.is_none_or(|filter| json(record).is_some_and(|document| filter.selects(&document))))
+        .collect()
 }
 
 fn default_name(now: &Zoned) -> String {

@@ -97,7 +97,9 @@ impl Board {
     }
 
     fn position(&self) -> usize {
-        let is_selected = |row: &&Row| self.selected.as_ref().is_some_and(|it| it.0 == row.namespace && it.1 == row.id);
+        let is_selected = |row: &&Row| {
+            self.selected.as_ref().is_some_and(|selected| selected.0 == row.namespace && selected.1 == row.id)
+        };
         self.shown().iter().position(is_selected).unwrap_or(0)
     }
 

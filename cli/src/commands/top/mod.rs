@@ -71,9 +71,11 @@ async fn show(context: &Context, board: &mut Board, keyboard: &Receiver) -> anyh
     let _screen = FullScreen::enter()?;
     let mut reading = Box::pin(read(context, board.view.clone(), Duration::ZERO));
     loop {
-        let size = raw_mode::size().and_then(|it| usize::try_from(it.height).ok().zip(usize::try_from(it.width).ok()));
+        let size =
+            raw_mode::size().and_then(|size| usize::try_from(size.height).ok().zip(usize::try_from(size.width).ok()));
         let (height, width) = size.unwrap_or((24, usize::MAX));
-        let lines: Vec<_> = board.render(height, width, context.style).iter().map(|it| terminal::escaped(it)).collect();
+        let lines: Vec<_> =
+            board.render(height, width, context.style).iter().map(|line| terminal::escaped(line)).collect();
         terminal::raw(format!("\u{1b}[H{}\u{1b}[K", lines.join("\u{1b}[K\r\n")));
         tokio::select! {
             rows = &mut reading => {

@@ -7,9 +7,9 @@ use crate::views::allocations;
 
 pub(super) fn table(volumes: Vec<CsiVolumeStub>) -> Table {
     let mut table = Table::new(["ID", "Name", "Namespace", "Plugin ID", "Schedulable", "Access Mode"]);
-    for it in volumes {
-        let (name, mode) = (or_none(&it.name), or_none(&it.access_mode));
-        table.row([&it.id, name, &it.namespace, &it.plugin_id, &it.schedulable.to_string(), mode]);
+    for volume in volumes {
+        let (name, mode) = (or_none(&volume.name), or_none(&volume.access_mode));
+        table.row([&volume.id, name, &volume.namespace, &volume.plugin_id, &volume.schedulable.to_string(), mode]);
     }
     table
 }
@@ -23,19 +23,27 @@ pub(super) fn detail(volume: CsiVolume, verbose: Verbose, style: Style) -> Strin
     let mut text = overview(&volume);
     if !volume.attachments.is_empty() {
         let mut table = Table::new(["Node ID", "Node Name", "State", "Since"]);
-        for it in &volume.attachments {
-            table.row([&verbose.id(&it.node_id), or_none(&it.node_name), &it.state, &verbose.time(it.since.0.0)]);
+        for attachment in &volume.attachments {
+            table.row([
+                &verbose.id(&attachment.node_id),
+                or_none(&attachment.node_name),
+                &attachment.state,
+                &verbose.time(attachment.since.0.0),
+            ]);
         }
         text += &format!("\n{}\n{}", style.bold("Attachments"), table.render(style));
-        for it in volume.attachments.iter().filter(|it| !it.wait.is_empty()) {
+        for attachment in volume.attachments.iter().filter(|attachment| !attachment.wait.is_empty()) {
             let wait = crate::output::printable(format!(
                 "It is {} on node {}: {}",
-                it.state,
-                verbose.id(&it.node_id),
-                it.wait
+                attachment.state,
+                verbose.id(&attachment.node_id),
+                attachment.wait
             ));
-            text +=
-                &if it.command.is_empty() { format!("\n{wait}\n") } else { format!("\n{wait}\n  {}\n", it.command) };
+            text += &if attachment.command.is_empty() {
+                format!("\n{wait}\n")
+            } else {
+                format!("\n{wait}\n  {}\n", attachment.command)
+            };
         }
     }
     if !volume.allocations.is_empty() {

@@ -18,10 +18,9 @@ pub(crate) struct VolumeDetachArgs {
 pub(super) async fn run(context: &Context, VolumeDetachArgs { volume, node }: VolumeDetachArgs) -> CommandResult {
     // The volume's attachments name the node even after the node was removed.
     let (found, _) = context.client.csi_volume(&volume, &QueryOptions::default()).await?;
-    let named = found
-        .attachments
-        .iter()
-        .filter(|it| !node.is_empty() && (it.node_id.starts_with(&node) || it.node_name == node));
+    let named = found.attachments.iter().filter(|attachment| {
+        !node.is_empty() && (attachment.node_id.starts_with(&node) || attachment.node_name == node)
+    });
     let id = match named.collect::<Vec<_>>()[..] {
         [attachment] => attachment.node_id.clone(),
         // The storage may know of an attachment that the cluster does not.

@@ -57,7 +57,7 @@ fn single_volume(mut host: Vec<HostVolumeStub>, mut csi: Vec<CsiVolumeStub>) -> 
     if host.len() + csi.len() > 1 {
         let tables = [status::table(host, Verbose { on: true }), csi_status::table(csi)];
         let tables: Vec<_> =
-            tables.iter().filter(|it| !it.is_empty()).map(|table| table.render(Style::Plain)).collect();
+            tables.iter().filter(|table| !table.is_empty()).map(|table| table.render(Style::Plain)).collect();
         bail!("Prefix matched multiple volumes\n\n{}", tables.join("\n").trim_end());
     }
     Ok(host.pop().map(FoundVolume::Host).or_else(|| csi.pop().map(FoundVolume::Csi)))
@@ -77,12 +77,15 @@ pub(super) async fn host(context: &Context, given: &str) -> anyhow::Result<(Cont
 
 /// The volume that `given` names unambiguously. A typo must not hit `data-archive` for `data`, or another namespace.
 pub(super) async fn exact(context: &Context, kind: Option<VolumeKind>, given: &str) -> anyhow::Result<FoundVolume> {
-    let own = Some(context.client.config().namespace.as_str()).filter(|it| !it.is_empty());
+    let own = Some(context.client.config().namespace.as_str()).filter(|namespace| !namespace.is_empty());
     let namespace = own.is_none().then(|| "*".to_owned());
     let own = own.unwrap_or("default");
     let options = QueryOptions { prefix: given.to_owned(), namespace, ..QueryOptions::default() };
     let (mut host, mut csi) = list(context, kind, &options, &[]).await?;
-    let names = host.iter().map(|it| (&it.name, &it.namespace)).chain(csi.iter().map(|it| (&it.id, &it.namespace)));
+    let names = host
+        .iter()
+        .map(|volume| (&volume.name, &volume.namespace))
+        .chain(csi.iter().map(|volume| (&volume.id, &volume.namespace)));
     let similar = names.map(|(name, namespace)| format!("; there is {name:?} in {namespace:?}")).next();
     let is_named = |volume: &HostVolumeStub| volume.name == given && (volume.namespace == own || own == "*");
     csi.retain(|volume| volume.id == given && volume.namespace == own);

@@ -69,9 +69,15 @@ pub(super) async fn run(context: &Context, command: VolumeSnapshotCommand) -> Co
         }
     };
     let mut table = Table::new(["Snapshot ID", "Volume ID", "Size", "Create Time", "Ready?"]);
-    for it in snapshots {
-        let created = time_nanos(it.create_time.saturating_mul(1_000_000_000));
-        table.row([it.id, it.external_source_volume_id, size(it.size_bytes), created, it.is_ready.to_string()]);
+    for snapshot in snapshots {
+        let created = time_nanos(snapshot.create_time.saturating_mul(1_000_000_000));
+        table.row([
+            snapshot.id,
+            snapshot.external_source_volume_id,
+            size(snapshot.size_bytes),
+            created,
+            snapshot.is_ready.to_string(),
+        ]);
     }
     terminal::out(if table.is_empty() { "No snapshots\n".to_owned() } else { table.render(context.style) });
     Ok(SUCCESS)

@@ -120,7 +120,9 @@ async fn find_entries(context: &Context, given: &str) -> anyhow::Result<Vec<Tras
     warn_of_silent_nodes(&listing);
     let mut entries = listing.entries;
     let is_name = entries.iter().any(|entry| entry.volume.name == given);
-    entries.retain(|it| if is_name { it.volume.name == given } else { lookup::is_id_prefix(given, &it.volume.id) });
+    entries.retain(
+        |entry| if is_name { entry.volume.name == given } else { lookup::is_id_prefix(given, &entry.volume.id) },
+    );
     Ok(entries)
 }
 

@@ -75,7 +75,13 @@ async fn instances_can_have_routes_and_ports_of_their_own() {
     );
     let (table, _) = build(&mut builder(&["web"]), &[first, second]);
     let addresses = |host| {
-        encrypted(&table, host).service.candidates.backends.iter().map(|it| it.address.as_str()).collect::<Vec<_>>()
+        encrypted(&table, host)
+            .service
+            .candidates
+            .backends
+            .iter()
+            .map(|backend| backend.address.as_str())
+            .collect::<Vec<_>>()
     };
     assert_eq!(
         ["a", "b", "all"].map(|host| addresses(host).join(" ")),

@@ -15,8 +15,9 @@ use crate::response::{Reply, refusal};
 pub(super) fn apply(method: &Method, cors: &Cors, outgoing: &mut Outgoing<'_>) -> Result<(), Box<Reply>> {
     let origin = outgoing.headers.get(ORIGIN).and_then(|origin| origin.to_str().ok()).unwrap_or_default();
     let listed = cors.origins.iter().map(String::as_str).find(|allowed| *allowed == "*" || *allowed == origin);
-    let allows =
-        |pattern: &orch_ingress_tags::Pattern| pattern.for_length(origin.len()).is_ok_and(|it| it.is_match(origin));
+    let allows = |pattern: &orch_ingress_tags::Pattern| {
+        pattern.for_length(origin.len()).is_ok_and(|regex| regex.is_match(origin))
+    };
     let matching = || cors.origin_patterns.iter().any(allows).then_some(origin);
     let mut headers = vec![
         (ACCESS_CONTROL_ALLOW_ORIGIN, listed.or_else(matching).unwrap_or_default()),

@@ -28,7 +28,8 @@ impl ServiceGroup {
         // Canaries must be promoted first.
         let has_promoted = candidates.iter().any(|instance| !instance.canary);
         let mut defining: Vec<_> = candidates.iter().filter(|instance| !instance.canary || !has_promoted).collect();
-        let age = |it: &ServiceRegistration| (it.job_create_index, it.job_version, it.create_index);
+        let age =
+            |instance: &ServiceRegistration| (instance.job_create_index, instance.job_version, instance.create_index);
         defining.sort_by_key(|instance| Reverse(age(instance)));
         defining.dedup_by(|one, other| one.tags == other.tags);
         if let Some(newest) = defining.first() {
@@ -46,7 +47,9 @@ impl ServiceGroup {
             self.defining.clear();
         }
         // Only an instance has a port.
-        let tags = |it: &&OnDemand| it.tags.iter().filter(|tag| !tag.contains(".server.port=${")).cloned().collect();
+        let tags = |instance: &&OnDemand| {
+            instance.tags.iter().filter(|tag| !tag.contains(".server.port=${")).cloned().collect()
+        };
         self.sleeping = services.iter().map(tags).collect();
     }
 

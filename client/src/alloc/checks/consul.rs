@@ -17,8 +17,9 @@ use crate::probe::{CheckVerdict, Probe};
 /// The services that belong into Consul now.
 pub(crate) fn registrations(alloc: &Allocation, monitor: &ServiceMonitor) -> Registrations {
     let report = monitor.report();
-    let instances =
-        alloc.instances_in(Some(&report)).filter(|it| it.service.provider() == Some(ServiceProvider::Consul));
+    let instances = alloc
+        .instances_in(Some(&report))
+        .filter(|instance| instance.service.provider() == Some(ServiceProvider::Consul));
     instances.filter_map(|instance| Some((instance.report.key, registration(&instance, monitor)?))).collect()
 }
 

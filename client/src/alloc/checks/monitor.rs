@@ -103,7 +103,7 @@ impl ServiceMonitor {
         let ServicePlan { services, variables, addresses, asks_driver: _ } = plan;
         let mut seed = Seed::of(alloc.as_uuid(), 0);
         let services = services.into_iter().map(|plan| {
-            let reported = reported.and_then(|reported| reported.services.iter().find(|it| it.key == plan.key));
+            let reported = reported.and_then(|reported| reported.services.iter().find(|report| report.key == plan.key));
             let status = reported.map(|report| report.status).unwrap_or_default();
             let checks = plan.checks.iter().map(|check| MonitoredCheck::resume(check, status, now, &mut seed));
             MonitoredService {
@@ -123,14 +123,14 @@ impl ServiceMonitor {
     pub(crate) fn update(&mut self, plan: ServicePlan, alloc: AllocId, now: Timestamp) {
         let mut former = std::mem::replace(self, Self::new(plan, Some(&self.report()), alloc, now)).services;
         for service in &mut self.services {
-            let Some(position) = former.iter().position(|it| it.plan.key == service.plan.key) else { continue };
+            let Some(position) = former.iter().position(|former| former.plan.key == service.plan.key) else { continue };
             let old = former.swap_remove(position);
             (service.changed, service.generation, service.was_ready) = (old.changed, old.generation + 1, old.was_ready);
             if old.plan.tasks == service.plan.tasks {
                 service.runs = old.runs;
             }
             for mut check in old.checks {
-                if let Some(same) = service.checks.iter_mut().find(|it| it.plan == check.plan) {
+                if let Some(same) = service.checks.iter_mut().find(|other_check| other_check.plan == check.plan) {
                     // Its result will be of the former generation.
                     if std::mem::take(&mut check.is_running) {
                         check.next = Some(now);

@@ -21,7 +21,8 @@ pub(crate) struct StatusReporter {
 impl StatusReporter {
     /// The report to send now: the `current` status, or the last report while a turn for the better is held back.
     pub(crate) fn report(&mut self, current: AllocServices, now: Timestamp) -> Arc<AllocServices> {
-        let ready = |services: &AllocServices| services.services.iter().filter(|it| it.status.is_ready()).count();
+        let ready =
+            |services: &AllocServices| services.services.iter().filter(|service| service.status.is_ready()).count();
         let is_better = self.reported.as_ref().is_some_and(|reported| ready(&current) > ready(reported));
         self.due = self.improved_at.map(|at| at.plus(REPORT_INTERVAL)).filter(|due| is_better && *due > now);
         if let Some(reported) = self.reported.as_ref().filter(|reported| self.due.is_some() || ***reported == current) {

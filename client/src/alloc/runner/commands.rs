@@ -62,7 +62,7 @@ impl AllocRunner {
     }
 
     fn hold(&mut self, indexes: &[usize], hold: Option<HoldRequest>) -> Result<(), TaskRequestError> {
-        let is_ending = |index: &usize| self.machine.tasks().get(*index).is_none_or(|it| !it.machine.may_hold());
+        let is_ending = |index: &usize| self.machine.tasks().get(*index).is_none_or(|task| !task.machine.may_hold());
         if hold.is_some() && (self.machine.is_stopping() || indexes.iter().any(is_ending)) {
             return Err(TaskRequestError::Stopping);
         }

@@ -355,7 +355,10 @@ mod tests {
             config.host_networks.insert(name, network);
         }
         let network = describe(&config, &Identity::load(dir.path()).unwrap()).resources.networks.remove(0);
-        let shown = network.addresses.iter().map(|it| format!("{} {} {}", it.alias, it.address, it.reserved_ports));
+        let shown = network
+            .addresses
+            .iter()
+            .map(|address| format!("{} {} {}", address.alias, address.address, address.reserved_ports));
         assert_eq!(shown.collect::<Vec<_>>(), ["default 127.0.0.1 ", "both 127.0.0.1 53"]);
         assert_eq!((network.device.as_str(), network.speed_mbits), ("lo", 77));
     }

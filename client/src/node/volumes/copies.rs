@@ -96,7 +96,12 @@ impl HostVolumes {
 
     /// Whether a drain takes the volume along. The records of older agents do not say so, but a round of its move does.
     pub(crate) fn leaves_in_drain(&self, id: HostVolumeId) -> bool {
-        let migrates = self.dynamic.lock().get(&id).and_then(|it| it.definition.as_ref()).is_some_and(|it| it.migrate);
+        let migrates = self
+            .dynamic
+            .lock()
+            .get(&id)
+            .and_then(|volume| volume.definition.as_ref())
+            .is_some_and(|definition| definition.migrate);
         migrates || self.copies.outgoing.lock().as_ref().is_some_and(|outgoing| outgoing.contains(&id))
     }
 }
@@ -153,7 +158,8 @@ impl HostVolumes {
     ) -> Result<HostVolumeInfo, HostVolumeError> {
         let is_current = |copy: &Arc<IncomingCopy>| copy.volume.move_id == round.move_id;
         let arrived = || {
-            let present = self.dynamic.lock().get(&id).filter(|it| it.move_id == round.move_id).map(volume_info);
+            let present =
+                self.dynamic.lock().get(&id).filter(|volume| volume.move_id == round.move_id).map(volume_info);
             present.ok_or_else(|| orch_volumes::Error::Interrupted("the node no longer has the copy".into()).into())
         };
         let Some(copy) = self.copies.incoming(id).filter(is_current) else { return arrived() };
@@ -203,7 +209,7 @@ impl HostVolumes {
         let spare = self.copies.spare.lock().clone();
         for copy in spare {
             let order = Some(&copy.order);
-            let is_filled = self.copies.incoming.lock().values().any(|it| it.volume.order.as_ref() == order);
+            let is_filled = self.copies.incoming.lock().values().any(|copy| copy.volume.order.as_ref() == order);
             if !is_filled && let Err(error) = self.remove_copy(&copy) {
                 warn!(volume_id = copy.order.id, error = %ErrorChain(&error), "cannot remove a copy of a host volume");
             }

@@ -27,8 +27,9 @@ impl HostVolumes {
             let mut rival = None;
             self.holders.0.send_if_modified(|holders| {
                 if !holders.contains_key(&alloc.id) {
-                    rival = holders.values().flat_map(|other| holder.rivals(other)).min_by_key(|it| it.is_tolerated);
-                    holders.extend(rival.as_ref().is_none_or(|it| it.is_tolerated).then_some((alloc.id, holder)));
+                    rival =
+                        holders.values().flat_map(|other| holder.rivals(other)).min_by_key(|rival| rival.is_tolerated);
+                    holders.extend(rival.as_ref().is_none_or(|rival| rival.is_tolerated).then_some((alloc.id, holder)));
                 }
                 false
             });
@@ -60,7 +61,9 @@ impl HostVolumes {
             let configured = self.configured.get(&ask.source).map(|volume| volume.path.clone());
             let is_configured = configured.is_some();
             // Also one that its plugin has yet to restore: the tasks of an earlier agent may be using it.
-            let dynamic = || self.dynamic.lock().values().find(|it| it.name == ask.source).map(|it| it.path.clone());
+            let dynamic = || {
+                self.dynamic.lock().values().find(|volume| volume.name == ask.source).map(|volume| volume.path.clone())
+            };
             WrittenVolume {
                 directory: configured.or_else(dynamic).and_then(|path| FileId::at(&path)),
                 is_single_writer: ask.is_single_writer(),

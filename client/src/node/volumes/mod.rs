@@ -118,7 +118,7 @@ impl HostVolumes {
             copies: Copies::open(config.state_dir.join("volume-copies.json")),
             changing: Mutex::default(),
             unrestored: Mutex::new(
-                stored.iter().filter(|(_, it)| needs_plugin(it)).map(|(id, _)| (*id, String::new())).collect(),
+                stored.iter().filter(|(_, volume)| needs_plugin(volume)).map(|(id, _)| (*id, String::new())).collect(),
             ),
             programs: Mutex::default(),
             reserved_disk: config.reserved.disk,
@@ -188,7 +188,8 @@ impl HostVolumes {
         let configured = self.configured.iter();
         let configured = configured.map(|(name, volume)| (name.clone(), &volume.path, volume.read_only, None));
         let usable = self.usable();
-        let is_offered = |it: &StoredVolume| !it.is_partial || self.gate.work_on(&it.name) == Some(VolumeWork::Import);
+        let is_offered =
+            |volume: &StoredVolume| !volume.is_partial || self.gate.work_on(&volume.name) == Some(VolumeWork::Import);
         let offered = usable.iter().filter(|(_, volume)| is_offered(volume));
         let dynamic = offered.map(|(id, volume)| (volume.name.clone(), &volume.path, false, Some(*id)));
         node.host_volumes.clear();
@@ -240,7 +241,7 @@ impl HostVolumes {
             }
             Some(known)
                 if let Some(before) =
-                    plugin_order(id, &known).filter(|it| it.plugin != MKDIR || known.path.is_dir()) =>
+                    plugin_order(id, &known).filter(|order| order.plugin != MKDIR || known.path.is_dir()) =>
             {
                 let order = order_for(request, before.dir_name.clone());
                 let volume = self.updated(known, order.clone(), usage)?;
@@ -347,5 +348,9 @@ fn volume_info(volume: &StoredVolume) -> HostVolumeInfo {
 }
 
 fn allocated_bytes(volumes: &BTreeMap<HostVolumeId, StoredVolume>) -> u64 {
-    volumes.values().filter(|it| it.order.as_ref().is_some_and(|order| order.plugin == LOOP)).map(|it| it.bytes).sum()
+    volumes
+        .values()
+        .filter(|volume| volume.order.as_ref().is_some_and(|order| order.plugin == LOOP))
+        .map(|volume| volume.bytes)
+        .sum()
 }

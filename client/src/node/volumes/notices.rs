@@ -9,7 +9,8 @@ use crate::state::StoredVolume;
 impl HostVolumes {
     pub(super) fn notices(&self) -> Vec<VolumeNotice> {
         let volumes = self.dynamic.lock().clone();
-        let present = volumes.iter().filter_map(|(id, it)| Some((*id, self.condition(*id, it)?, Timestamp::NONE)));
+        let present =
+            volumes.iter().filter_map(|(id, volume)| Some((*id, self.condition(*id, volume)?, Timestamp::NONE)));
         let old = self.old_copies().into_iter().map(|(id, entry)| {
             (id, format!("an old copy is kept in the trash, as {}", entry.id.short()), self.trash.expiry(&entry))
         });

@@ -187,7 +187,8 @@ impl Trash {
 
     /// Erases entries, and returns them.
     pub(super) fn erase_all(&self, which: impl Fn(&Trashed) -> bool, reason: &str) -> Vec<Trashed> {
-        let taken: Vec<_> = self.entries.lock().extract_if(.., |_, entry| which(entry)).map(|(_, it)| it).collect();
+        let taken: Vec<_> =
+            self.entries.lock().extract_if(.., |_, entry| which(entry)).map(|(_, removed)| removed).collect();
         taken.iter().for_each(|entry| self.erase(entry, reason));
         taken
     }

@@ -86,7 +86,9 @@ fn consul_service(ctx: &mut TaskContext<'_>, args: &[Value]) -> Result<Value, Ev
         None => usable(&found).cloned().collect(),
         Some(statuses) => {
             let wanted: Vec<_> = statuses.split(',').map(str::trim).collect();
-            let is_wanted = |it: &ServiceRegistration| wanted.contains(&"any") || wanted.contains(&it.status.as_str());
+            let is_wanted = |algorithm: &ServiceRegistration| {
+                wanted.contains(&"any") || wanted.contains(&algorithm.status.as_str())
+            };
             found.into_iter().filter(is_wanted).collect()
         }
     };

@@ -86,7 +86,8 @@ fn fields(object: &Json, fields: &[Field]) -> Result<Vec<(&'static str, Value)>,
 
 /// The result of `pkiCert`.
 fn certificate(data: &Json) -> Result<Value, EvalError> {
-    let chain = data["ca_chain"].as_array().into_iter().flatten().map(|it| pem_block(it, "CERTIFICATE"));
+    let chain =
+        data["ca_chain"].as_array().into_iter().flatten().map(|certificate| pem_block(certificate, "CERTIFICATE"));
     let fields = [
         ("Cert", pem_block(&data["certificate"], "CERTIFICATE")),
         ("Key", pem_block(&data["private_key"], "PRIVATE KEY")),

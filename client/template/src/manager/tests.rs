@@ -221,7 +221,8 @@ async fn a_change_is_reported_to_each_agent_until_it_is_applied() {
     test.config.restored = true;
     for expected in [Some(Update::Changed(change(&[1]))), None] {
         // The manager ends after their first rendering.
-        let mut running = test.start(templates.iter().map(|it| Template { once: true, ..it.clone() }).collect());
+        let mut running =
+            test.start(templates.iter().map(|template| Template { once: true, ..template.clone() }).collect());
         assert_eq!(running.next().await, Update::Ready(change(&[])));
         assert_eq!(running.updates.recv().await, expected);
         markers.clear(vec![1]).await;

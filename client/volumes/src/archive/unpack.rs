@@ -220,7 +220,7 @@ impl<'a> Unpacker<'a> {
         let (full, header) = (self.root.join(path), entry.header());
         let special = |kind| {
             let [major, minor] =
-                [header.device_major(), header.device_minor()].map(|it| it.ok().flatten().unwrap_or(0));
+                [header.device_major(), header.device_minor()].map(|number| number.ok().flatten().unwrap_or(0));
             rustix::fs::mknodat(CWD, &full, kind, Mode::empty(), rustix::fs::makedev(major, minor))
                 .map_err(io::Error::from)
         };

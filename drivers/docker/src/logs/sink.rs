@@ -505,7 +505,7 @@ mod tests {
         sink.write(&[out(1, "one\n"), out(2, "two\n"), out(3, "longer than 10\n"), out(4, "4\n")]).unwrap();
         let entries = |file| -> Vec<_> {
             let index = orch_driver::log_times::TimeIndex::open(&private, "web", Stream::Stdout, file).unwrap();
-            index.entries(0, 10).unwrap().iter().map(|it| (it.offset, it.time.0 / 1_000_000_000)).collect()
+            index.entries(0, 10).unwrap().iter().map(|entry| (entry.offset, entry.time.0 / 1_000_000_000)).collect()
         };
         assert_eq!([0, 1, 2].map(entries), [vec![(0, 1), (4, 2)], vec![(0, 3)], vec![(0, 3), (5, 4)]]);
     }

@@ -29,7 +29,8 @@ pub(crate) fn plan_container(
         plan.body.hostname = Some(hostname.unwrap_or_else(|| spec.id.alloc_id.short()));
     }
     // The name of the default network differs from its mode.
-    if let Some(endpoints) = plan.body.networking_config.as_mut().and_then(|it| it.endpoints_config.as_mut())
+    if let Some(endpoints) =
+        plan.body.networking_config.as_mut().and_then(|networking| networking.endpoints_config.as_mut())
         && let Some(settings) = endpoints.remove("bridge")
     {
         endpoints.insert("podman".to_owned(), settings);
@@ -64,8 +65,9 @@ fn bind_recursively(host: &mut HostConfig, spec: &TaskSpec) {
 /// Through Docker's API, Podman would create a missing path of the host, and a database would start empty.
 fn check_sources(spec: &TaskSpec, task: &TaskConfig) -> Result<(), Error> {
     let sources = task.storage.volumes.iter().filter_map(|volume| volume.split(':').next()).map(std::path::Path::new);
-    let mut of_host =
-        sources.filter(|it| it.is_absolute() && !it.starts_with(&spec.dirs.task) && !it.starts_with(&spec.dirs.shared));
+    let mut of_host = sources.filter(|source| {
+        source.is_absolute() && !source.starts_with(&spec.dirs.task) && !source.starts_with(&spec.dirs.shared)
+    });
     match of_host.find(|source| source.try_exists().is_ok_and(|exists| !exists)) {
         Some(source) => Err(Error::StartFailed {
             message: format!("volumes: {} does not exist", source.display()),

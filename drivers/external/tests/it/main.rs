@@ -53,7 +53,8 @@ impl PluginNode {
         assert!(testing::first_line(&testing::stdout(&spec)).await.ends_with("ready"));
         let supervisor = self.node.connect().await;
         let entries = supervisor.list().await.unwrap();
-        let first = entries.iter().find(|it| it.key.as_str().starts_with("plugin.") && it.exit.is_none()).unwrap();
+        let first =
+            entries.iter().find(|entry| entry.key.as_str().starts_with("plugin.") && entry.exit.is_none()).unwrap();
 
         let driver = self.load().await.unwrap();
         driver.recover(&handle).await.unwrap();

@@ -90,7 +90,7 @@ impl Supervisor {
         SavedState {
             lock: self.lock.as_raw_fd(),
             listener: self.listener.as_raw_fd(),
-            tasks: self.tasks.values().filter(|task| task.is_known()).map(|it| task(it)).collect(),
+            tasks: self.tasks.values().filter(|task| task.is_known()).map(|known| task(known)).collect(),
         }
     }
 

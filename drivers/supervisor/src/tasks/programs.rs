@@ -72,7 +72,8 @@ impl HostPrograms {
 
     /// The first executable file of this name, with links resolved. Blocks on the disk.
     pub fn find(&self, name: &str) -> Option<PathBuf> {
-        let is_program = |path: &PathBuf| path.metadata().is_ok_and(|it| it.is_file() && it.mode() & 0o111 != 0);
+        let is_program =
+            |path: &PathBuf| path.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.mode() & 0o111 != 0);
         self.directories().map(|directory| directory.join(name)).find(is_program)?.canonicalize().ok()
     }
 
@@ -139,7 +140,9 @@ impl HostPrograms {
 
     fn store(&self, known: &KnownVersion) {
         let text = serde_json::to_vec(known).map_err(io::Error::other);
-        if let Err(error) = text.and_then(|it| files::replace(&self.cache, &it, Mode::Ordinary, Durability::Unsynced)) {
+        if let Err(error) =
+            text.and_then(|json| files::replace(&self.cache, &json, Mode::Ordinary, Durability::Unsynced))
+        {
             warn!(path = %self.cache.display(), %error, "cannot store the version of a driver's program");
         }
     }

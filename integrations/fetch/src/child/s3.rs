@@ -60,7 +60,7 @@ impl Bucket<'_> {
         let response = match self.store.get_opts(self.key, options).await {
             Ok(response) => response,
             // Without an answer, nothing speaks against the checkpoint.
-            Err(error) if self.store.head(self.key).await.is_err_and(|it| self.is_transient(&it)) => {
+            Err(error) if self.store.head(self.key).await.is_err_and(|head_error| self.is_transient(&head_error)) => {
                 return Err(self.failure(&error));
             }
             Err(_) => return Ok(false),

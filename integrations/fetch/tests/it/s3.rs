@@ -114,7 +114,8 @@ async fn a_request_is_signed_with_the_profile_that_an_inherited_variable_names()
         alloc.config.find_aws_profile(&[(VARIABLE.to_owned(), file.display().to_string())].into());
         alloc.fetch_error(alloc.request(&source)).await;
         let requests = server.requests();
-        let is_signed = requests.last().unwrap().header("authorization").is_some_and(|it| it.contains("=node/"));
+        let is_signed =
+            requests.last().unwrap().header("authorization").is_some_and(|header| header.contains("=node/"));
         assert_eq!(is_signed, !inherited.is_empty());
     }
 }

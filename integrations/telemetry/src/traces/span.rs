@@ -40,7 +40,8 @@ impl SpanContext {
     pub fn from_traceparent(header: &str) -> Option<Self> {
         let mut fields = header.split('-');
         let mut hex = |digits: usize| {
-            let field = fields.next().filter(|it| it.len() == digits && it.bytes().all(|b| b.is_ascii_hexdigit()))?;
+            let field =
+                fields.next().filter(|field| field.len() == digits && field.bytes().all(|b| b.is_ascii_hexdigit()))?;
             u128::from_str_radix(field, 16).ok()
         };
         let (version, trace, span, _flags) = (hex(2)?, hex(32)?, u64::try_from(hex(16)?).ok()?, hex(2)?);

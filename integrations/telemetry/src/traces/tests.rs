@@ -35,7 +35,12 @@ async fn answer(listener: &TcpListener, status: u16) -> Vec<Value> {
     stream.read_exact(&mut body).await.unwrap();
     stream.write_all(format!("HTTP/1.1 {status} X\r\nconnection: close\r\n\r\n").as_bytes()).await.unwrap();
     let body: Value = serde_json::from_slice(&body).unwrap();
-    body["resourceSpans"][0]["scopeSpans"][0]["spans"].as_array().unwrap().iter().map(|it| it["name"].clone()).collect()
+    body["resourceSpans"][0]["scopeSpans"][0]["spans"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|span| span["name"].clone())
+        .collect()
 }
 
 /// Agents of different versions must derive the same IDs.

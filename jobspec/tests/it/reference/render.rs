@@ -115,7 +115,8 @@ fn list_keys(sections: &[Section], block: &Block, indent: &str, lines: &mut Vec<
     for (key, kind) in &block.keys {
         match block.child(key) {
             None => keys.push(format!("`{key}` ({})", type_name(*kind))),
-            Some(child) => match sections::of_block(sections, &child.path).filter(|it| describes(it, &child)) {
+            Some(child) => match sections::of_block(sections, &child.path).filter(|section| describes(section, &child))
+            {
                 Some(section) => keys.push(format!("[`{key}`]({})", section.anchor())),
                 None => nested.push(child),
             },

@@ -28,9 +28,9 @@ pub(super) fn warnings(&Inputs { state, .. }: &Inputs<'_>, job: &Job) -> Vec<Str
             let place = format!("group {:?} > volume {:?}", group.name, ask.key.id);
             let volume = state.csi_volume(&ask.key);
             // The plugin's `fences` setting, which may be unset. The outer `None` means that the plugin does not detach.
-            let declared_fence = volume
-                .filter(|it| it.needs_attaching)
-                .map(|it| *fences.entry(&it.plugin_id).or_insert_with(|| state.csi_plugin_fences(&it.plugin_id)));
+            let declared_fence = volume.filter(|volume| volume.needs_attaching).map(|volume| {
+                *fences.entry(&volume.plugin_id).or_insert_with(|| state.csi_plugin_fences(&volume.plugin_id))
+            });
             let has_no_fence = volume.is_some() && declared_fence != Some(Some(true));
             let undeclared = if declared_fence == Some(None) { format!("; {FENCES_ADVICE}") } else { String::new() };
             let has_plugin_task = || group.tasks.iter().any(|task| is_driver_plugin(state, &task.driver));

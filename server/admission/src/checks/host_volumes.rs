@@ -80,7 +80,11 @@ fn blocked_migration(job: &Job, group: &TaskGroup, ask: &VolumeAsk) -> Option<St
     let is_rival = |other: VolumeAsk| {
         other.source == ask.source && !other.read_only && (ask.is_single_writer() || other.is_single_writer())
     };
-    let mut awaited = group.depends_on.iter().filter(|it| it.job.is_empty()).filter_map(|it| job.group(&it.group));
+    let mut awaited = group
+        .depends_on
+        .iter()
+        .filter(|dependency| dependency.job.is_empty())
+        .filter_map(|dependency| job.group(&dependency.group));
     let migration = awaited.find(|other| other.host_volumes(&job.namespace, 0).any(is_rival))?;
     Some(format!(
         "in an update, group {:?} waits for this volume while the old version waits for that group: use `single-node-writer`, or a \
@@ -91,7 +95,8 @@ fn blocked_migration(job: &Job, group: &TaskGroup, ask: &VolumeAsk) -> Option<St
 
 /// Warns of a second writer on a volume of an agent's configuration. The servers count writers only for dynamic volumes.
 fn second_writer(state: &State, job: &Job, group: &TaskGroup, ask: &VolumeAsk) -> Option<String> {
-    let is_configured = |node: &&Node| node.described.host_volumes.get(&ask.source).is_some_and(|it| it.id.is_none());
+    let is_configured =
+        |node: &&Node| node.described.host_volumes.get(&ask.source).is_some_and(|volume| volume.id.is_none());
     let mut nodes = nodes_with(state, &ask.source).filter(is_configured).peekable();
     nodes.peek()?;
     let is_rival = |alloc: &Allocation| {

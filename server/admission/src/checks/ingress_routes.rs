@@ -50,7 +50,8 @@ impl Rivals<'_> {
     ///
     /// A running proxy leaves a name with its current namespace. A starting proxy gives it to the namespace of the oldest job.
     fn same_host(&self, host: &str) -> Option<String> {
-        let (foreign, own): (Vec<_>, Vec<_>) = self.routes.claimants_of_host(host).partition(|it| self.is_foreign(it));
+        let (foreign, own): (Vec<_>, Vec<_>) =
+            self.routes.claimants_of_host(host).partition(|claimant| self.is_foreign(claimant));
         let rival = foreign.into_iter().min()?;
         let oldest = own.first().map_or(self.create_index, |own| own.create_index.min(self.create_index));
         let outcome = match (oldest < rival.create_index, own.is_empty()) {

@@ -129,7 +129,7 @@ impl Assessment<'_> {
     fn has_policy(&self) -> bool {
         !self.job.stop
             && self.job.parent_id.is_empty()
-            && self.resource.policy_of(self.task).is_some_and(|it| it.enabled)
+            && self.resource.policy_of(self.task).is_some_and(|policy| policy.enabled)
     }
 
     fn unresolved_kill(&self) -> Option<OomKill> {

@@ -52,7 +52,12 @@ impl<'s> Evidence<'s> {
 
     fn add_kills(&mut self, alloc: &Allocation) {
         let Some(group) = alloc.task_group() else { return };
-        for (task, state) in group.tasks.iter().zip(alloc.tasks.iter()).filter(|(_, it)| it.restarts > 0 || it.failed) {
+        for (task, state) in group
+            .tasks
+            .iter()
+            .zip(alloc.tasks.iter())
+            .filter(|(_, task_state)| task_state.restarts > 0 || task_state.failed)
+        {
             let mut events = state.events.iter().rev();
             if let Some(kill) = events.find(|event| matches!(&event.kind, EventKind::Terminated(end) if end.oom_killed))
             {

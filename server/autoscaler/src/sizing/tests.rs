@@ -80,7 +80,7 @@ const fn above_kill(limit: u32) -> u32 {
 }
 
 fn killed_at(limit_mb: u32) -> impl Fn(&mut Assessment<'_>) {
-    move |it| it.oom_kill = Some(OomKill { limit_mb, age: HOUR })
+    move |input| input.oom_kill = Some(OomKill { limit_mb, age: HOUR })
 }
 
 #[test]
@@ -131,13 +131,13 @@ fn a_cooldown_delays_only_lower_values() {
         [200, 400, 200].map(|used| task.using(used)),
         [Some(with_headroom(200)), Some(with_headroom(400)), Some(with_headroom(400))]
     );
-    assert_eq!(task.evaluate(&[200], |it| it.now = it.now.plus(HOUR)), Some(with_headroom(200)));
+    assert_eq!(task.evaluate(&[200], |input| input.now = input.now.plus(HOUR)), Some(with_headroom(200)));
     assert_eq!(task.evaluate(&[], killed_at(1000)), Some(above_kill(1000)));
 }
 
 #[test]
 fn the_peak_with_page_cache_bounds_decreases_and_asks_for_no_increase() {
-    let with_peak = |scaling, peak| SizedTask::new(scaling).evaluate(&[20], |it| it.peak = Some(peak));
+    let with_peak = |scaling, peak| SizedTask::new(scaling).evaluate(&[20], |input| input.peak = Some(peak));
     assert_eq!([with_peak(json!({}), 200), with_peak(json!({}), 1000)], [Some(with_headroom(200)), None]);
     let of_samples = json!({ "Policy": { "check": { "a": { "strategy": { "app-sizing-percentile": {} } } } } });
     assert_eq!(with_peak(of_samples, 1000), Some(with_headroom(20)));
@@ -167,10 +167,10 @@ fn hints_name_kills_at_the_present_limit_and_a_tenth_of_the_reservation() {
     assert_eq!(hint(100, &|_| {}).unwrap(), "has used at most 100 of 1000 MiB for 60m: try memory = 115");
     assert_eq!(hint(5, &killed_at(1000)).unwrap(), "was OOM killed at 1000 MiB, 60m ago: try memory = 1500");
     assert_eq!(hint(101, &|_| {}), None);
-    assert_eq!(hint(5, &|it| it.peak = Some(101)), None);
+    assert_eq!(hint(5, &|input| input.peak = Some(101)), None);
     assert_eq!(hint(5, &killed_at(700)), None);
-    assert_eq!(hint(5, &|it| it.silent_nodes = 1), None);
-    assert_eq!(hint(5, &|it| it.observed = Nanos::from_secs(59)), None);
+    assert_eq!(hint(5, &|input| input.silent_nodes = 1), None);
+    assert_eq!(hint(5, &|input| input.observed = Nanos::from_secs(59)), None);
 }
 
 proptest! {
@@ -189,7 +189,7 @@ proptest! {
     ) {
         let (mut task, mut last) = (SizedTask::new(json!({ "Min": 200, "Max": 2000 })), 1000);
         for (used, silent_nodes) in steps {
-            let value = task.evaluate(&[used], |it| it.silent_nodes = silent_nodes).unwrap_or(1000);
+            let value = task.evaluate(&[used], |input| input.silent_nodes = silent_nodes).unwrap_or(1000);
             prop_assert!((200..=2000).contains(&value) && (silent_nodes == 0 || value >= last));
             last = value;
         }
@@ -201,7 +201,7 @@ fn a_recommendation_says_that_no_node_is_large_enough() {
     let task = SizedTask::new(json!({}));
     let decision = |capacity| {
         let largest = LargestNode { resource: Resource::Memory, capacity };
-        task.assess(&[2000], |it| it.largest_node = Some(largest)).decision().unwrap()
+        task.assess(&[2000], |input| input.largest_node = Some(largest)).decision().unwrap()
     };
     assert_eq!(with_headroom(2000), 2300);
     assert!(decision(2048).ends_with("then needs 2300 MiB, but the largest node of its pool has 2048"));

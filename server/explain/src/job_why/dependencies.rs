@@ -29,8 +29,9 @@ impl Standing {
         if !row.progress.gates.is_empty() {
             standing.stage = stage(gate, targets.status(row, &group.name));
         }
-        let judged =
-            job.dependencies_of(group).map(|it| (it, gate.is_open() || targets.verdict(job, it) == Fulfilment::Met));
+        let judged = job
+            .dependencies_of(group)
+            .map(|dependency| (dependency, gate.is_open() || targets.verdict(job, dependency) == Fulfilment::Met));
         let mut listed: Vec<_> = judged.collect();
         let mut left_out = 0;
         if listed.len() > listed_per_group(job) {

@@ -43,8 +43,8 @@ impl Group<'_> {
                     "The canaries are judged by their traffic: step {step} of {steps}, with {share}% of the requests"
                 );
                 let settings = self.spec.canary_analysis();
-                let interval = settings.and_then(|it| it.interval).unwrap_or_default();
-                let needed = settings.and_then(|it| it.min_requests).unwrap_or_default();
+                let interval = settings.and_then(|settings| settings.interval).unwrap_or_default();
+                let needed = settings.and_then(|settings| settings.min_requests).unwrap_or_default();
                 let has_deadline = !analysis.since.is_none() && rollout.progress_deadline > Nanos::ZERO;
                 let deadline = has_deadline.then(|| analysis.since.plus(rollout.progress_deadline.max(interval)));
                 let text = format!("{text}, for {interval} and until they have had {needed} requests");

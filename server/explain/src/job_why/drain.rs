@@ -38,7 +38,7 @@ impl Group<'_> {
             drain.filter(|drain| !(drain.ignore_system_jobs && self.runs_on_every_node()))
         };
         let leaving: Vec<&Allocation> =
-            self.allocs.iter().map(|it| &***it).filter(|it| drain_of(it).is_some()).collect();
+            self.allocs.iter().map(|alloc| &***alloc).filter(|alloc| drain_of(alloc).is_some()).collect();
         let until = leaving.iter().filter_map(|alloc| drain_of(alloc)?.force_at).max().unwrap_or(Timestamp::NONE);
         let reason = |text: String| Reason { text, until: until.into(), command: String::new() };
         let number = std::num::NonZero::new(leaving.len())?.get();

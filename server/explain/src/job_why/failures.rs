@@ -49,7 +49,7 @@ impl Group<'_> {
     /// Failures of the current version come first, and among them the most frequent.
     pub(super) fn failures(&self) -> Vec<Failure> {
         let mut troubled = Vec::new();
-        for alloc in self.allocs.iter().filter(|it| it.next.is_none() && !it.desired.is_stop()) {
+        for alloc in self.allocs.iter().filter(|alloc| alloc.next.is_none() && !alloc.desired.is_stop()) {
             let problem = problem_of(alloc, self.now).map(|problem| problem.with_volume_command(self.state, alloc));
             let problem =
                 problem.filter(|problem| problem.kind != ProblemKind::Check || !is_warming_up(alloc, self.now));

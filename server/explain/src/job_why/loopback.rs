@@ -30,5 +30,5 @@ impl Group<'_> {
 fn is_left_behind(alloc: &Allocation, node: &Node) -> bool {
     let offered = || node.described.resources.networks.iter().flat_map(|network| &network.addresses);
     let mut on_loopback = alloc.ports.iter().map(|port| port.address).filter(std::net::IpAddr::is_loopback);
-    on_loopback.any(|address| offered().next().is_some() && offered().all(|it| it.address != address.to_string()))
+    on_loopback.any(|address| offered().next().is_some() && offered().all(|offer| offer.address != address.to_string()))
 }

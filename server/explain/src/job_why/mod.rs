@@ -97,7 +97,7 @@ pub fn explain_job<'s>(
         failing_deployment: groups
             .iter()
             .filter_map(|group| group.failing_deployment.clone())
-            .min_by_key(|it| it.until.0),
+            .min_by_key(|failing| failing.until.0),
         health: worst_health(job, &groups.iter().map(|group| group.health).collect::<Vec<_>>()),
         groups: groups.into_iter().map(|group| group.report).collect(),
     }

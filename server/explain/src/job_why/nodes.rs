@@ -22,7 +22,7 @@ impl Group<'_> {
     pub(super) fn unreachable_volume(&self) -> Option<Reason> {
         let placed = self.allocs.iter().filter(|alloc| !alloc.is_terminal() && !alloc.transition.migrate);
         let placed: BTreeSet<_> =
-            placed.filter(|it| it.client_status != ClientStatus::Unknown).map(|it| it.index).collect();
+            placed.filter(|alloc| alloc.client_status != ClientStatus::Unknown).map(|alloc| alloc.index).collect();
         let instances = if self.runs_on_every_node() { 1 } else { u32::try_from(self.spec.count).unwrap_or(0) };
         let vacant = (0..instances).filter(|index| !placed.contains(index)).take(MAX_INSTANCES);
         let key = self.job.key();
@@ -41,7 +41,8 @@ impl Group<'_> {
         let mut volumes = holders.iter().flat_map(|node| self.state.host_volumes_of_node(&node.id));
         let is_drained =
             |node| self.state.node(&node).is_some_and(|node| node.status == NodeStatus::Ready && !node.is_ready());
-        let leaving = volumes.find(|it| it.name == ask.source && (it.mobility.is_closed() || is_drained(it.node_id)));
+        let leaving = volumes
+            .find(|volume| volume.name == ask.source && (volume.mobility.is_closed() || is_drained(volume.node_id)));
         if let Some((_, reason)) = leaving.and_then(|volume| crate::volumes::moves::move_of(self.state, volume)) {
             return Some(reason);
         }
@@ -70,13 +71,16 @@ impl Group<'_> {
             let text = format!("volume {name} is read-only on node {:?}: set `read_only`", node.described.name);
             return is_refused.then(|| Reason { text, command: status_command(node), ..Reason::default() });
         };
-        let modes = |it: &VolumeCapability| format!("{} with {}", it.access.as_str(), it.attachment.as_str());
+        let modes = |capability: &VolumeCapability| {
+            format!("{} with {}", capability.access.as_str(), capability.attachment.as_str())
+        };
         let is_rival = |other: VolumeAsk| {
             let is_exclusive = ask.is_single_writer() || other.is_single_writer();
             other.source == *name && !ask.read_only && !other.read_only && is_exclusive
         };
         let text = if volume.state != VolumeState::Ready {
-            let cause = crate::volumes::notices::condition(self.state, volume).map(|it| format!(": {}", it.text));
+            let cause =
+                crate::volumes::notices::condition(self.state, volume).map(|notice| format!(": {}", notice.text));
             format!("volume {name} is {}{}", volume.state, cause.unwrap_or_default())
         } else if !volume.capabilities.contains(&ask.capability) {
             let offered = volume.capabilities.iter().map(modes).collect::<Vec<_>>().join(" or ");
@@ -157,8 +161,11 @@ impl Group<'_> {
             return;
         }
         let mut text = format!("{} {} on disconnected nodes", count(unknown, "allocation"), verb(unknown, "is", "are"));
-        let mut silent = self.allocs.iter().filter(|it| it.client_status == ClientStatus::Unknown && it.next.is_none());
-        if let Some((node, limit)) = silent.find_map(|it| Some((it.node_id, it.task_group()?.stopped_after_loss()?))) {
+        let mut silent =
+            self.allocs.iter().filter(|alloc| alloc.client_status == ClientStatus::Unknown && alloc.next.is_none());
+        if let Some((node, limit)) =
+            silent.find_map(|alloc| Some((alloc.node_id, alloc.task_group()?.stopped_after_loss()?)))
+        {
             let is_restored = self.state.node(&node).is_some_and(|node| node.status == NodeStatus::Initializing);
             let first = if is_restored { "the 5 minutes that nodes have after a restore and " } else { "" };
             text += &format!(
@@ -167,9 +174,9 @@ impl Group<'_> {
                 short_id(&node)
             );
         }
-        let away = self.allocs.iter().filter(|it| it.client_status == ClientStatus::Unknown);
+        let away = self.allocs.iter().filter(|alloc| alloc.client_status == ClientStatus::Unknown);
         let volume = away.flat_map(|alloc| self.state.volumes_of_alloc(alloc)).next();
-        if let Some((volume, node)) = volume.and_then(|it| Some((it, self.state.node(&it.node_id)?))) {
+        if let Some((volume, node)) = volume.and_then(|volume| Some((volume, self.state.node(&volume.node_id)?))) {
             text += &format!("; volume {} is on node {:?}", volume.name, node.described.name);
         }
         reasons.add(Weight::Waiting, text, Timestamp::NONE);

@@ -50,7 +50,8 @@ impl Tally {
             }
             tally.paused += usize::from(alloc.is_paused());
             tally.ready += usize::from(alloc.is_ready() && running_prestart(alloc).is_none());
-            tally.critical += usize::from(alloc.service_instances().any(|it| it.status() == ServiceStatus::Critical));
+            tally.critical +=
+                usize::from(alloc.service_instances().any(|instance| instance.status() == ServiceStatus::Critical));
         }
         tally
     }

@@ -31,7 +31,8 @@ fn detach_command(attachment: &Attachment) -> String {
 /// What an attachment waits for, as a part of a sentence; `None` if it is at rest.
 pub fn attachment_wait(state: &State, attachment: &Attachment) -> Option<Reason> {
     let plugin = &state.csi_volume(&attachment.volume)?.plugin_id;
-    let has_plugin = state.node(&attachment.node_id).is_some_and(|it| it.described.csi_node_plugin(plugin).is_some());
+    let has_plugin =
+        state.node(&attachment.node_id).is_some_and(|node| node.described.csi_node_plugin(plugin).is_some());
     let is_failing = !attachment.failure.is_empty();
     let or_failure = |usual: &str| if is_failing { attachment.failure.clone() } else { usual.to_owned() };
     let if_failing = |command: String| if is_failing { command } else { String::new() };
@@ -76,10 +77,11 @@ pub fn attachment_wait(state: &State, attachment: &Attachment) -> Option<Reason>
 
 /// A notice for the job of a controller that detaches volumes with one writer, until it says whether that is a fence.
 pub(crate) fn undeclared_fence(state: &State, job: &Job) -> Option<Reason> {
-    let is_needed =
-        |id: &str| state.csi_volumes().any(|it| it.plugin_id == id && it.needs_attaching && has_one_writer(it));
+    let is_needed = |id: &str| {
+        state.csi_volumes().any(|volume| volume.plugin_id == id && volume.needs_attaching && has_one_writer(volume))
+    };
     let controllers: BTreeSet<_> =
-        job.csi_plugins().filter(|it| it.role().controls()).map(|it| it.id.as_str()).collect();
+        job.csi_plugins().filter(|plugin| plugin.role().controls()).map(|plugin| plugin.id.as_str()).collect();
     let plugin = controllers.into_iter().find(|id| is_needed(id) && state.csi_plugin_fences(id).is_none())?;
     let text = format!(
         "The volumes of the CSI plugin {plugin:?} do not leave a node that has failed: {FENCES_ADVICE}, and otherwise `fences = false`"

@@ -20,7 +20,7 @@ pub(crate) fn move_of(state: &State, volume: &HostVolume) -> Option<(Weight, Rea
     let node_name = |id| state.node(&id).map_or_else(|| short_id(&id), |node| node.described.name.clone());
     let target = node_name(moving.target);
     let is_silent =
-        |id: &orch_model::NodeId| state.node(id).is_none_or(|it| it.status != orch_model::node::NodeStatus::Ready);
+        |id: &orch_model::NodeId| state.node(id).is_none_or(|node| node.status != orch_model::node::NodeStatus::Ready);
     if let Some(silent) = [volume.node_id, moving.target].into_iter().find(is_silent) {
         let text =
             format!("volume {name} is moving to node {target:?}, but node {:?} does not respond", node_name(silent));

@@ -12,7 +12,11 @@ use crate::command::{command, short_id, status_command};
 /// The condition of a volume, its move, and then its old copies.
 pub fn volume_notices(state: &State, volume: &HostVolume) -> Vec<Reason> {
     let copies = state.nodes().flat_map(|node| {
-        let own = node.described.volume_notices.iter().filter(|it| it.volume == volume.id && !it.kept_until.is_none());
+        let own = node
+            .described
+            .volume_notices
+            .iter()
+            .filter(|notice| notice.volume == volume.id && !notice.kept_until.is_none());
         own.map(|notice| Reason {
             text: format!("on node {:?}, {}", node.described.name, notice.text),
             until: notice.kept_until.into(),
@@ -34,7 +38,13 @@ pub(crate) fn condition(state: &State, volume: &HostVolume) -> Option<Reason> {
         reason(format!("its node {:?} is {}", node.described.name, node.status), status_command(node))
     } else if let Some(text) = reported(node, volume) {
         reason(text.to_owned(), String::new())
-    } else if node.described.host_volumes.get(&volume.name).and_then(|it| it.id).is_some_and(|id| id != volume.id) {
+    } else if node
+        .described
+        .host_volumes
+        .get(&volume.name)
+        .and_then(|volume| volume.id)
+        .is_some_and(|id| id != volume.id)
+    {
         reason("its node has another volume of this name, which is listed once this one is deleted".into(), delete())
     } else if volume.state == VolumeState::Unavailable {
         reason(format!("its node {:?} does not list it", node.described.name), status_command(node))
@@ -45,5 +55,5 @@ pub(crate) fn condition(state: &State, volume: &HostVolume) -> Option<Reason> {
 
 pub(crate) fn reported<'n>(node: &'n Node, volume: &HostVolume) -> Option<&'n str> {
     let mut notices = node.described.volume_notices.iter();
-    notices.find(|it| it.volume == volume.id && it.kept_until.is_none()).map(|it| it.text.as_str())
+    notices.find(|notice| notice.volume == volume.id && notice.kept_until.is_none()).map(|notice| notice.text.as_str())
 }

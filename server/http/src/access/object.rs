@@ -23,9 +23,9 @@ impl Object {
         match self {
             Self::Alloc => state.alloc(&id.parse::<AllocId>().ok()?).map(|alloc| alloc.job.namespace.clone()),
             Self::Eval => state.eval(&id.parse::<EvalId>().ok()?).map(|eval| eval.namespace.clone()),
-            Self::Deployment => {
-                state.deployment(&id.parse::<DeploymentId>().ok()?).map(|it| it.job_key().namespace.clone())
-            }
+            Self::Deployment => state
+                .deployment(&id.parse::<DeploymentId>().ok()?)
+                .map(|deployment| deployment.job_key().namespace.clone()),
             Self::HostVolume => {
                 state.host_volume(&id.parse::<HostVolumeId>().ok()?).map(|volume| volume.namespace.clone())
             }
@@ -34,7 +34,10 @@ impl Object {
                 state.volume_claims().find(|claim| claim.id == id).map(|claim| claim.job.namespace.clone())
             }
             Self::ScalingPolicy => None,
-            Self::Recommendation => state.recommendations().find(|it| it.id == id).map(|it| it.namespace.clone()),
+            Self::Recommendation => state
+                .recommendations()
+                .find(|recommendation| recommendation.id == id)
+                .map(|recommendation| recommendation.namespace.clone()),
         }
     }
 }

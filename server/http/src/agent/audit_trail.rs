@@ -33,8 +33,9 @@ pub struct AuditFilter {
 
 impl AuditFilter {
     pub(crate) fn drops(&self, stage: AuditStage, method: &str, path: &str) -> bool {
-        let any =
-            |list: &[String], matches: &dyn Fn(&str) -> bool| list.is_empty() || list.iter().any(|it| matches(it));
+        let any = |list: &[String], matches: &dyn Fn(&str) -> bool| {
+            list.is_empty() || list.iter().any(|entry| matches(entry))
+        };
         (self.stages.is_empty() || self.stages.contains(&stage))
             && any(&self.operations, &|operation| operation == "*" || operation.eq_ignore_ascii_case(method))
             && any(&self.endpoints, &|pattern| Glob::new(pattern).matches(path))

@@ -42,7 +42,8 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Option<Value>, Error> {
 
 /// The field of an object, whose name is case-insensitive as in Go; `null` if there is none.
 pub(crate) fn field<'a>(object: &'a Value, name: &str) -> &'a Value {
-    let in_other_case = || object.as_object()?.iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, it)| it);
+    let in_other_case =
+        || object.as_object()?.iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value);
     object.get(name).or_else(in_other_case).unwrap_or(&Value::Null)
 }
 

@@ -82,8 +82,10 @@ impl AllowedHosts {
         }
         // Links and images are requested without an `Origin` header.
         let origin = authority(origin.unwrap_or(ANOTHER)).to_owned();
-        let is_allowed =
-            || !UNNAMED.contains(&origin.as_str()) && self.configured.iter().any(|it| it.eq_ignore_ascii_case(&origin));
+        let is_allowed = || {
+            !UNNAMED.contains(&origin.as_str())
+                && self.configured.iter().any(|allowed| allowed.eq_ignore_ascii_case(&origin))
+        };
         (is_foreign && !is_allowed()).then_some(origin)
     }
 }

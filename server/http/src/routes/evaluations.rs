@@ -169,8 +169,11 @@ fn shape_of(view: &View, eval: &Evaluation) -> EvaluationShape {
     let mut shape = EvaluationShape::of(eval);
     if matches!(eval.trigger, Trigger::JobRegister | Trigger::JobScaling) && eval.outcome.is_some() {
         let (key, lifetime) = (eval.job_key(), eval.create_index..=eval.modify_index);
-        let started = view.deployments_of_job(&key).filter(|it| lifetime.contains(&it.create_index));
-        let last = started.max_by_key(|it| it.create_index).map(|it| it.id).or(eval.deployment_id);
+        let started = view.deployments_of_job(&key).filter(|deployment| lifetime.contains(&deployment.create_index));
+        let last = started
+            .max_by_key(|deployment| deployment.create_index)
+            .map(|deployment| deployment.id)
+            .or(eval.deployment_id);
         shape.deployment_id = last.map(|id| id.to_string()).unwrap_or_default();
     }
     if eval.status == EvalStatus::Blocked

@@ -82,7 +82,8 @@ fn wanted<'a>(call: &Call, alloc: &'a Allocation) -> Result<Wanted<'a>, Error> {
     let (consul, key, name) = (&call.agent.info.consul_identities, call.params.get("service"), call.params.get("task"));
     if !key.is_empty() {
         // Its name may have variables, which the client reports.
-        let instance = alloc.service_instances().find(|it| key.parse().map(ServiceKey) == Ok(it.report.key));
+        let instance =
+            alloc.service_instances().find(|instance| key.parse().map(ServiceKey) == Ok(instance.report.key));
         let instance = instance.ok_or_else(|| missing("service", key))?;
         let task = instance.task.or(group.tasks.first()).ok_or_else(|| missing("task", name))?;
         let identities = consul.of_service(instance.task, instance.service).into_iter().collect();

@@ -113,7 +113,7 @@ pub(crate) fn select(view: &View, prefix: &str, is_in: impl Fn(&Namespace) -> bo
 
 /// A stored version of a job, as the API returns it.
 pub(crate) fn read_back(view: &View, job: Job) -> Job {
-    let accessor = view.submission(&job.version_key()).and_then(|it| it.submitter.as_ref()?.accessor);
+    let accessor = view.submission(&job.version_key()).and_then(|submission| submission.submitter.as_ref()?.accessor);
     Job { nomad_token_id: accessor.map(|id| id.to_string()).unwrap_or_default(), ..admission::read_back(job) }
 }
 

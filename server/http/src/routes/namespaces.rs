@@ -35,7 +35,7 @@ async fn all(call: Call) -> Result<Response, Error> {
     query::list(&call, &SCOPES, |view, read| {
         let mut namespaces: Vec<_> = collect_namespaces(view).into_iter().map(with_hash).collect();
         let acl = &read.visible.acl;
-        namespaces.retain(|it| it.name.starts_with(&read.prefix) && acl.knows_namespace(&it.name));
+        namespaces.retain(|namespace| namespace.name.starts_with(&read.prefix) && acl.knows_namespace(&namespace.name));
         page(
             read,
             namespaces,

@@ -59,12 +59,14 @@ async fn overview(call: Call) -> Result<Response, Error> {
     }
     let (mut nodes, allocations) = occupied_nodes(&view, &read);
     if lists_problems && may_read_nodes {
-        problems.extend(nodes.iter().filter_map(|it| orch_explain::node_problem(it.node, it.load)));
+        problems.extend(nodes.iter().filter_map(|listed| orch_explain::node_problem(listed.node, listed.load)));
         problems.extend(view.regions().filter_map(|region| orch_explain::replication_problem(region)));
     }
     problems.sort_by_key(|(severity, _)| *severity);
     let (only_node, job_part) = (call.params.get("node"), call.params.get("job").to_lowercase());
-    nodes.retain(|it| (only_node.is_empty() || it.node.id.to_string() == only_node) && it.has_job(&job_part));
+    nodes.retain(|listed| {
+        (only_node.is_empty() || listed.node.id.to_string() == only_node) && listed.has_job(&job_part)
+    });
     let has_tiles = lists_problems && nodes.iter().map(|node| node.allocs.len()).sum::<usize>() <= MAX_TILES;
     let mut response = call.answer(&Overview {
         more_problems: problems.len().saturating_sub(MAX_PROBLEMS) as u64,

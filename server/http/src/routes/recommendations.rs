@@ -72,16 +72,22 @@ pub(crate) fn routes() -> Vec<Route> {
 async fn list(call: Call) -> Result<Response, Error> {
     let matches = |name, value: &str| ["", value].contains(&call.params.get(name));
     query::list(&call, &SCOPES, |view, read| {
-        let visible = view.recommendations().filter(|it| read.is_in(&it.namespace) && it.id.starts_with(&read.prefix));
+        let visible = view.recommendations().filter(|recommendation| {
+            read.is_in(&recommendation.namespace) && recommendation.id.starts_with(&read.prefix)
+        });
         let mut found: Vec<_> = visible
-            .filter(|it| matches("job", it.job_id.as_str()) && matches("group", &it.group) && matches("task", &it.task))
+            .filter(|recommendation| {
+                matches("job", recommendation.job_id.as_str())
+                    && matches("group", &recommendation.group)
+                    && matches("task", &recommendation.task)
+            })
             .collect();
-        found.sort_by_key(|it| &it.id);
+        found.sort_by_key(|recommendation| &recommendation.id);
         let rows = Rows {
-            key: &|it: &&Recommendation| Key::Text(it.id.clone()),
-            full: &|it| to_value(*it),
+            key: &|recommendation: &&Recommendation| Key::Text(recommendation.id.clone()),
+            full: &|recommendation| to_value(*recommendation),
             fields: field_names::<Recommendation>(),
-            row: &|it| Recommendation::clone(it),
+            row: &|recommendation| Recommendation::clone(recommendation),
         };
         page(read, found, &rows)
     })
@@ -90,7 +96,7 @@ async fn list(call: Call) -> Result<Response, Error> {
 
 async fn read(call: Call, id: String) -> Result<Response, Error> {
     query::object(&call, &SCOPES, |view| {
-        view.recommendations().find(|it| it.id == id).cloned().ok_or_else(|| not_found(&id))
+        view.recommendations().find(|recommendation| recommendation.id == id).cloned().ok_or_else(|| not_found(&id))
     })
     .await
 }
@@ -138,7 +144,7 @@ async fn submit(mut call: Call) -> Result<Response, Error> {
     let view = call.agent.control()?.view(Consistency::Linearizable).await?;
     let mut stored = view.recommendations_of(&new.job_key()).iter().map(|row| &row.recommendation);
     // A new version of the job may have removed it since.
-    call.written(stored.find(|it| it.target() == new.target()).unwrap_or(&new), index)
+    call.written(stored.find(|recommendation| recommendation.target() == new.target()).unwrap_or(&new), index)
 }
 
 async fn change(call: &Call, change: ChangeRecommendations) -> Result<StateIndex, Error> {
@@ -188,7 +194,7 @@ fn by_job<'s>(
     ids: &[String],
 ) -> Result<BTreeMap<JobKey, Vec<&'s Recommendation>>, Error> {
     let (mut missing, mut found) = (BTreeSet::from_iter(ids), BTreeMap::<_, Vec<_>>::new());
-    for recommendation in state.recommendations().filter(|it| missing.remove(&it.id)) {
+    for recommendation in state.recommendations().filter(|recommendation| missing.remove(&recommendation.id)) {
         call.permit(&recommendation.namespace)?;
         found.entry(recommendation.job_key()).or_default().push(recommendation);
     }
@@ -196,7 +202,7 @@ fn by_job<'s>(
 }
 
 fn ids(recommendations: &[&Recommendation]) -> Vec<String> {
-    recommendations.iter().map(|it| it.id.clone()).collect()
+    recommendations.iter().map(|recommendation| recommendation.id.clone()).collect()
 }
 
 /// Registers the job with new resources, which also removes the recommendations.

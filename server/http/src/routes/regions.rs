@@ -79,7 +79,8 @@ async fn joined(call: Call) -> Result<Response, Error> {
         }
     };
     let scopes = [Scope::Table(Table::Regions)];
-    query::object::<Vec<RegionStatus>>(&call, &scopes, |view| Ok(view.regions().map(|it| status(it)).collect())).await
+    query::object::<Vec<RegionStatus>>(&call, &scopes, |view| Ok(view.regions().map(|region| status(region)).collect()))
+        .await
 }
 
 /// The servers of the joined regions. Their status is that of their region.

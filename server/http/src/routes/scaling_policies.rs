@@ -46,7 +46,9 @@ pub(super) fn policies(view: &View, is_wanted: impl Fn(&orch_model::Job) -> bool
             // The usage of a child counts for the policy of its parent.
             for task in group.tasks.iter().filter(|_| job.parent_id.is_empty()) {
                 found.extend(
-                    task.scaling_policies.iter().map(|it| listed(it, it.id_in_task(&key, &group.name, &task.name))),
+                    task.scaling_policies
+                        .iter()
+                        .map(|policy| listed(policy, policy.id_in_task(&key, &group.name, &task.name))),
                 );
             }
         }

@@ -130,8 +130,11 @@ impl Search<'_> {
                 named(names.filter(|name| self.acl.allows_node_pool(name, NodePoolCapability::Read)).collect())
             }
             "recommendations" => {
-                let visible = self.view.recommendations().filter(|it| self.is_in(&it.namespace, recommendations::READ));
-                named(visible.map(|it| it.id.clone()).collect())
+                let visible = self
+                    .view
+                    .recommendations()
+                    .filter(|recommendation| self.is_in(&recommendation.namespace, recommendations::READ));
+                named(visible.map(|recommendation| recommendation.id.clone()).collect())
             }
             "scaling_policy" => {
                 let any = [Capability::ListScalingPolicies, Capability::ReadJob];
@@ -146,11 +149,15 @@ impl Search<'_> {
                 )
             }
             "vars" => {
-                let visible = self.view.variables().filter(|it| {
-                    self.namespace.is_none_or(|wanted| *wanted == it.namespace)
-                        && self.acl.allows_variable(it.namespace.as_str(), &it.path, VariableCapability::List)
+                let visible = self.view.variables().filter(|variable| {
+                    self.namespace.is_none_or(|wanted| *wanted == variable.namespace)
+                        && self.acl.allows_variable(
+                            variable.namespace.as_str(),
+                            &variable.path,
+                            VariableCapability::List,
+                        )
                 });
-                named(visible.map(|it| it.path.clone()).collect())
+                named(visible.map(|variable| variable.path.clone()).collect())
             }
             _ => self.matches_of_uuids(context),
         }

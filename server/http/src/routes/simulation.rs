@@ -119,7 +119,7 @@ fn select<'s>(state: &'s State, selector: &str) -> Result<Vec<&'s Arc<Node>>, Er
         Some(("pool", name)) => all(&|node| node.described.node_pool == name),
         Some(("class", name)) => all(&|node| node.described.node_class == name),
         Some((key, value)) if let Some(key) = key.strip_prefix("meta.") => {
-            all(&|node| node.described.meta.get(key).is_some_and(|it| it == value))
+            all(&|node| node.described.meta.get(key).is_some_and(|actual| actual == value))
         }
         Some((key, _)) => {
             return Err(Error::invalid(format!("{key:?} selects no nodes: use datacenter, pool, class or meta.KEY")));

@@ -189,7 +189,7 @@ fn overtaken_write(stored: Option<&Arc<variable::Variable>>, index: StateIndex) 
     let modify_time = now().0;
     let existing = stored.filter(|stored| stored.create_index <= index);
     let (create_index, create_time) =
-        existing.map_or((index.0, modify_time), |it| (it.create_index.0, it.create_time.0));
+        existing.map_or((index.0, modify_time), |variable| (variable.create_index.0, variable.create_time.0));
     Variable { create_index, create_time, modify_index: index.0, modify_time, ..Variable::default() }
 }
 

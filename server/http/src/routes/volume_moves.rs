@@ -69,12 +69,14 @@ async fn begin(mut call: Call, id: String) -> Result<Response, Error> {
         return Err(crate::access::denied());
     }
     let (state, all) = (State::clone(&view), volumes.clone());
-    let planned =
-        tokio::task::spawn_blocking(move || plan_move(&state, &all, wanted, Seed::new(new_seed())).map(|it| it.target));
+    let planned = tokio::task::spawn_blocking(move || {
+        plan_move(&state, &all, wanted, Seed::new(new_seed())).map(|chosen| chosen.target)
+    });
     let target = planned.await.map_err(|error| Error::internal(error.to_string()))?;
     let target =
         target.map_err(|why| Error::new(Kind::Conflict, format!("cannot move volume {}: {why}", volume.name)))?;
-    let begin = MoveVolumes::Begin { volumes: volumes.iter().map(|it| it.id).collect(), target, is_of_drain: false };
+    let begin =
+        MoveVolumes::Begin { volumes: volumes.iter().map(|volume| volume.id).collect(), target, is_of_drain: false };
     let index = call.propose(Command::MoveVolumes(begin)).await?.index;
     let response = HostVolumeMoveResponse {
         node_id: target.to_string(),

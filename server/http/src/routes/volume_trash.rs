@@ -138,7 +138,8 @@ async fn restore(mut call: Call) -> Result<Response, Error> {
 }
 
 fn namesake_warning(state: &State, volume: &orch_model::HostVolume) -> Option<String> {
-    let mut same_name = state.host_volumes().filter(|it| it.name == volume.name && it.namespace == volume.namespace);
+    let mut same_name =
+        state.host_volumes().filter(|other| other.name == volume.name && other.namespace == volume.namespace);
     let other = same_name.find(|other| other.id != volume.id)?;
     Some(format!(
         "volume {} is also named {}, so a job could start on the data of either",

@@ -136,7 +136,8 @@ impl Upgrade {
         let accept = HeaderValue::try_from(derive_accept_key(key.as_bytes()));
         upgrade.accept = Some(accept.map_err(|error| Error::internal(error.to_string()))?);
         let offered = request.headers().get(header::SEC_WEBSOCKET_PROTOCOL).and_then(|value| value.to_str().ok());
-        upgrade.has_subprotocol = offered.is_some_and(|offered| offered.split(',').any(|it| it.trim() == SUBPROTOCOL));
+        upgrade.has_subprotocol =
+            offered.is_some_and(|offered| offered.split(',').any(|protocol| protocol.trim() == SUBPROTOCOL));
         Ok(upgrade)
     }
 

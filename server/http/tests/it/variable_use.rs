@@ -27,7 +27,12 @@ fn cluster() -> Arc<Servers> {
 
 /// Of each task: its job, whether it names the variable, and whether it may read it.
 fn tasks(found: &Value) -> Value {
-    found["Tasks"].as_array().into_iter().flatten().map(|it| json!([it["JobID"], it["Reads"], it["Allowed"]])).collect()
+    found["Tasks"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .map(|task| json!([task["JobID"], task["Reads"], task["Allowed"]]))
+        .collect()
 }
 
 #[tokio::test]

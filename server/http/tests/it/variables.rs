@@ -98,7 +98,7 @@ async fn variables_are_listed_in_pages_without_their_items() {
     let page = get(&router, "/v1/vars?prefix=app/&per_page=2").await;
     assert!(!page.body.contains("secret"), "{}", page.body);
     let paths = |answer: &Answer| -> Vec<String> {
-        answer.json().as_array().unwrap().iter().map(|it| it["Path"].as_str().unwrap().to_owned()).collect()
+        answer.json().as_array().unwrap().iter().map(|variable| variable["Path"].as_str().unwrap().to_owned()).collect()
     };
     assert_eq!(
         (paths(&page), page.header("x-nomad-nexttoken")),
@@ -139,7 +139,8 @@ async fn a_node_reads_the_variables_of_its_own_live_allocations() {
         );
     }
     let answer = of_alloc(&routers.clients, 1, NODE_SECRET, "app").await;
-    let read: Vec<_> = answer.json()["Variables"].as_array().unwrap().iter().map(|it| it["Path"].clone()).collect();
+    let read: Vec<_> =
+        answer.json()["Variables"].as_array().unwrap().iter().map(|variable| variable["Path"].clone()).collect();
     assert_eq!(read, ["nomad/jobs", "nomad/jobs/batch", "nomad/jobs/batch/web/app", "app"]);
     assert_eq!(answer.json()["Variables"][0]["Items"]["k"], "v");
     for (node, secret) in [(1, ""), (1, "wrong"), (2, NODE_SECRET)] {
@@ -178,7 +179,8 @@ async fn with_access_control_other_variables_need_a_policy_of_the_job() {
         "web",
     );
     let answer = of_alloc(&routers.clients, 1, NODE_SECRET, "shared/db,shared/key").await.json();
-    let read: Vec<_> = answer["Variables"].as_array().unwrap().iter().map(|it| it["Path"].clone()).collect();
+    let read: Vec<_> =
+        answer["Variables"].as_array().unwrap().iter().map(|variable| variable["Path"].clone()).collect();
     assert_eq!(
         (read, &answer["Denied"]),
         (vec!["nomad/jobs/web".into(), "shared/db".into()], &json!(["shared/key@default"]))
@@ -223,7 +225,8 @@ async fn a_launch_of_a_dispatched_job_reads_the_variables_of_the_submitted_job()
             put(&routers.users, &format!("/v1/var/nomad/jobs/{path}"), r#"{"Items":{"k":"v"}}"#).await;
         }
         let answer = of_alloc(&routers.clients, 1, NODE_SECRET, "").await.json();
-        let read: Vec<_> = answer["Variables"].as_array().unwrap().iter().map(|it| it["Path"].clone()).collect();
+        let read: Vec<_> =
+            answer["Variables"].as_array().unwrap().iter().map(|variable| variable["Path"].clone()).collect();
         assert_eq!(read, [format!("nomad/jobs/{submitted}")], "{parent}/{own}");
     }
 }

@@ -60,7 +60,9 @@ fn waiting_groups(row: &JobRow) -> impl Iterator<Item = &TaskGroup> {
 
 /// The dependencies of the waiting groups. Dependencies that the groups inherit from the job are listed once.
 fn awaited(row: &JobRow) -> impl Iterator<Item = &Dependency> {
-    let is_inherited = |it: &&Dependency| waiting_groups(row).any(|group| !it.job.is_empty() || it.group != group.name);
+    let is_inherited = |deployment: &&Dependency| {
+        waiting_groups(row).any(|group| !deployment.job.is_empty() || deployment.group != group.name)
+    };
     row.job.depends_on.iter().filter(is_inherited).chain(waiting_groups(row).flat_map(|group| &group.depends_on))
 }
 

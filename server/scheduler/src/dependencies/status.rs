@@ -116,14 +116,16 @@ impl<'s> Targets<'s> {
     /// Whether the deployment of the job's current version has failed.
     pub(super) fn has_failed_deployment(&self, row: &JobRow) -> bool {
         let latest = self.state.latest_deployment(&row.job.key());
-        latest.is_some_and(|it| it.status == DeploymentStatus::Failed && it.job == row.job.version_key())
+        latest.is_some_and(|deployment| {
+            deployment.status == DeploymentStatus::Failed && deployment.job == row.job.version_key()
+        })
     }
 
     /// Whether that deployment has failed for lack of progress.
     pub(super) fn has_missed_deadline(&self, row: &JobRow) -> bool {
         let latest = self.state.latest_deployment(&row.job.key());
         self.has_failed_deployment(row)
-            && latest.is_some_and(|it| matches!(it.reason, DeploymentReason::ProgressDeadline(_)))
+            && latest.is_some_and(|deployment| matches!(deployment.reason, DeploymentReason::ProgressDeadline(_)))
     }
 
     /// The status of the group with the least progress. A batch job has failed only once all its groups have ended.
@@ -203,7 +205,7 @@ impl Instances {
         }
         let has_no_attempt = || {
             !alloc.transition.reschedule
-                && job.reschedule_policy_of(group).is_none_or(|it| reschedule_due(it, alloc).is_none())
+                && job.reschedule_policy_of(group).is_none_or(|policy| reschedule_due(policy, alloc).is_none())
         };
         let counts = if job.is_batch() { is_current } else { row.progress.counts_version(group, alloc.job.version) };
         match alloc.client_status {

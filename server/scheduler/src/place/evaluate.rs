@@ -209,7 +209,7 @@ pub(super) struct FitCache {
 impl FitCache {
     #[inline]
     fn fit(&mut self, algorithm: Algorithm, used: Usage, capacity: Usage) -> f64 {
-        if let Some((.., score)) = self.entries.iter().flatten().find(|it| it.1 == capacity && it.0 == used) {
+        if let Some((.., score)) = self.entries.iter().flatten().find(|entry| entry.1 == capacity && entry.0 == used) {
             return *score;
         }
         let score = fit(algorithm, used, capacity);

@@ -52,7 +52,7 @@ impl<'a> Placer<'a> {
             let mut candidate = Candidate::new(row, row_id, *class, 0);
             candidate.delta = planned.get(&row_id).copied().unwrap_or(NO_DELTA);
             let exclusion = self.exclusion(&context, feasibility, &candidate);
-            let Some(exclusion) = exclusion.filter(|it| !complete.contains(it)) else { continue };
+            let Some(exclusion) = exclusion.filter(|exclusion| !complete.contains(exclusion)) else { continue };
             let nodes = examples.entry(exclusion.text(feasibility)).or_default();
             if nodes.len() < Unplaced::MAX_EXAMPLES {
                 nodes.push(node.id);

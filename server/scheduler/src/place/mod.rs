@@ -340,7 +340,8 @@ impl<'a> Placer<'a> {
             let previous = self.state.stand_in_for(previous).unwrap_or(previous);
             let hands_over =
                 (request.stop_previous.is_some() || previous.desired.is_stop()) && previous.holds_resources();
-            let leaves = request.stop_previous.is_some() && request.previous.is_some_and(|it| !it.is_client_terminal());
+            let leaves = request.stop_previous.is_some()
+                && request.previous.is_some_and(|previous| !previous.is_client_terminal());
             let mut adjustment = NodeAdjustment { leaves, ..NodeAdjustment::default() };
             if hands_over {
                 adjustment.handed_over = previous.usage;

@@ -180,10 +180,12 @@ impl<'a> Placer<'a> {
             let needs = self.volume_needs(spec, None);
             return place(self, &needs, requests);
         }
-        let is_contended =
-            spec.volumes.values().any(|it| !it.per_alloc && it.csi_use().is_some_and(|it| it.is_exclusive()));
+        let is_contended = spec
+            .volumes
+            .values()
+            .any(|volume| !volume.per_alloc && volume.csi_use().is_some_and(|usage| usage.is_exclusive()));
         // The slots of a node are counted by volume, which differs between such requests.
-        let has_own_csi = spec.volumes.values().any(|it| it.per_alloc && it.csi_use().is_some());
+        let has_own_csi = spec.volumes.values().any(|volume| volume.per_alloc && volume.csi_use().is_some());
         let mut requests = requests.into_iter().peekable();
         while let Some(first) = requests.next() {
             let needs = self.volume_needs(spec, Some(&first));

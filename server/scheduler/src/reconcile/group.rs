@@ -133,7 +133,8 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
         // The surplus may have been all that the new version has to replace.
         let mut this = self.with_canaries(&slots);
         this.strategy.fill(&this, &slots, &mut decisions);
-        let is_reached = |slot: &&Slot<'_>| slot.holder.is_some_and(|it| !matches!(it, SlotHolder::Disconnected(_)));
+        let is_reached =
+            |slot: &&Slot<'_>| slot.holder.is_some_and(|holder| !matches!(holder, SlotHolder::Disconnected(_)));
         this.pace = this.pace.among(this.group, slots.iter().filter(is_reached).count() + decisions.placements.len());
         decisions.updates.place += u32::try_from(decisions.placements.len()).unwrap_or(u32::MAX);
         decisions.updates.stop += u32::try_from(stops.len() - first_stop).unwrap_or(u32::MAX);
@@ -144,7 +145,7 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
         }
         this.settle_canaries(canaries, &slots, stops, &mut counts, &mut decisions);
         let has_too_many_failures =
-            this.group.update.as_ref().is_some_and(|it| !it.tolerates(counts.tolerated, counts.current));
+            this.group.update.as_ref().is_some_and(|update| !update.tolerates(counts.tolerated, counts.current));
         counts.has_failed |= has_too_many_failures;
         // A version that has run nowhere must not become the stable one.
         let may_end_with_failures = self.job.stable && !counts.has_failed;

@@ -11,7 +11,9 @@ use super::ReconcileInput;
 /// The groups that live allocations depend on, directly or through other groups.
 pub(super) fn needed_groups<'a>(input: &ReconcileInput<'_, 'a>) -> BTreeSet<&'a str> {
     let has_dependencies = |alloc: &Allocation| {
-        alloc.task_group().is_some_and(|group| alloc.job.dependencies_of(group).any(|it| it.job.is_empty()))
+        alloc
+            .task_group()
+            .is_some_and(|group| alloc.job.dependencies_of(group).any(|dependency| dependency.job.is_empty()))
     };
     let allocs = input.allocs.iter().copied();
     let dependents: Vec<_> = allocs.filter(|alloc| has_dependencies(alloc) && is_alive(input, alloc)).collect();
@@ -25,7 +27,8 @@ pub(super) fn needed_groups<'a>(input: &ReconcileInput<'_, 'a>) -> BTreeSet<&'a 
     let mut needed = BTreeSet::new();
     while let Some(name) = unvisited.pop_first() {
         let dependencies = groups.get(name).into_iter().flat_map(|group| job.dependencies_of(group));
-        let targets = dependencies.filter(|it| it.job.is_empty()).map(|it| it.group.as_str());
+        let targets =
+            dependencies.filter(|dependency| dependency.job.is_empty()).map(|dependency| dependency.group.as_str());
         unvisited.extend(targets.filter(|target| needed.insert(*target)));
     }
     needed

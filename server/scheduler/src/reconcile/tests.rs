@@ -306,7 +306,10 @@ fn an_autoscaled_group_grows_in_its_old_version_while_canaries_wait() {
         new.task_groups[0].tasks[0].env.insert("VERSION".into(), "2".into());
         let allocs: Vec<_> = allocs.iter().collect();
         let found = reconcile_with(&new, &allocs, None, &[]);
-        assert_eq!(found.groups[0].placements.iter().filter(|it| it.version.older().is_some()).count(), expected);
+        assert_eq!(
+            found.groups[0].placements.iter().filter(|placement| placement.version.older().is_some()).count(),
+            expected
+        );
     }
 }
 

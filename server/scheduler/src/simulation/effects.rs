@@ -60,7 +60,8 @@ impl<'s> Effects<'s> {
         for placement in &plan.placements {
             let job = placement.version_of.and_then(|id| state.alloc(&id)).map(|older| &older.job).or(state.job(&key));
             let Some(group) = job.and_then(|job| job.task_groups.get(usize::from(placement.group))) else { continue };
-            let previous = placement.previous.filter(|id| self.before.alloc(id).is_some_and(|it| !it.is_terminal()));
+            let previous =
+                placement.previous.filter(|id| self.before.alloc(id).is_some_and(|alloc| !alloc.is_terminal()));
             let effect = self.group(key.clone(), &group.name);
             effect.nodes.insert(placement.node_id);
             match previous.map(|id| reasons.get(&id)) {
@@ -77,7 +78,7 @@ impl<'s> Effects<'s> {
             self.group_of(alloc).updated += 1;
         }
         for (name, queued, outcome) in
-            decision.eval.outcome.iter().flat_map(|it| it.queued.iter().map(move |(a, b)| (a, b, it)))
+            decision.eval.outcome.iter().flat_map(|outcome| outcome.queued.iter().map(move |(a, b)| (a, b, outcome)))
         {
             let effect = self.group(key.clone(), name);
             (effect.no_room, effect.explanation) = (*queued, outcome.failed.get(name).filter(|_| *queued > 0).cloned());

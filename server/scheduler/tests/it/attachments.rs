@@ -240,7 +240,10 @@ impl Simulation {
 
     fn start(&mut self, number: u32, alloc: &Allocation) {
         let attachment = self.world.state.attachment(&data(), alloc.node_id);
-        let Some(epoch) = attachment.filter(|it| it.state == AttachmentState::Attached).map(|it| it.epoch) else {
+        let Some(epoch) = attachment
+            .filter(|attachment| attachment.state == AttachmentState::Attached)
+            .map(|attachment| attachment.epoch)
+        else {
             return;
         };
         assert!(self.fence != Fence::Storage || self.attached.contains(&number), "node {number} has no disk to mount");
@@ -256,8 +259,12 @@ impl Simulation {
 
     fn send(&mut self) {
         let (state, now) = (&self.world.state, self.world.now);
-        self.calls.extend(state.moving_attachments().filter_map(|it| {
-            Some(Call { attachment: Arc::clone(it), duty: state.duty(it, now, FORCE_AFTER)?, seen: state.last_index() })
+        self.calls.extend(state.moving_attachments().filter_map(|attachment| {
+            Some(Call {
+                attachment: Arc::clone(attachment),
+                duty: state.duty(attachment, now, FORCE_AFTER)?,
+                seen: state.last_index(),
+            })
         }));
     }
 

@@ -386,7 +386,7 @@ fn a_retry_runs_only_the_failed_instances_and_the_skipped_groups() {
 
 /// Groups `0`, `1`, …, each depending on the completion of the groups whose bits are set.
 fn graph(edges: &[u8]) -> Job {
-    let targets = |bits: u8| (0..edges.len()).filter(move |it| bits & (1 << it) != 0);
+    let targets = |bits: u8| (0..edges.len()).filter(move |bit| bits & (1 << bit) != 0);
     let dependencies = |bits| targets(bits).map(|target| on(&target.to_string(), "completed")).collect();
     let groups = edges.iter().enumerate().map(|(name, bits)| group(&name.to_string(), 2, "1", dependencies(*bits)));
     job("graph", "batch", groups.collect())
@@ -419,7 +419,7 @@ proptest! {
             let alive = world.alive();
             for alloc in &alive {
                 prop_assert!(!completed.contains(&(alloc.group, alloc.index)), "{} runs twice", alloc.name());
-                for target in (0..5).filter(|it| edges[usize::from(alloc.group)] & (1 << it) != 0) {
+                for target in (0..5).filter(|bit| edges[usize::from(alloc.group)] & (1 << bit) != 0) {
                     prop_assert!((0..2).all(|index| completed.contains(&(target, index))), "{} is early", alloc.name());
                 }
             }

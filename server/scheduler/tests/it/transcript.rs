@@ -87,7 +87,7 @@ pub(crate) fn unplaced(world: &World, job: &JobKey) -> Vec<String> {
         }
         let reasons = explanation.constraint_filtered.keys().chain(explanation.dimension_exhausted.keys());
         let unnamed: Vec<_> =
-            reasons.filter(|it| !examples.contains_key(*it) && !it.contains("dynamic port")).collect();
+            reasons.filter(|reason| !examples.contains_key(*reason) && !reason.contains("dynamic port")).collect();
         assert!(unnamed.is_empty(), "no node is named for {unnamed:?}: {examples:?}");
         lines.push(format!("{group} is short of {count}; it would fit"));
         lines.extend(near_misses.iter().map(|near_miss| format!("  on {} {}", near_miss.nodes, near_miss.change)));

@@ -54,7 +54,8 @@ fn has_too_many_failures(state: &State, deployment: &Deployment, failed: &Alloca
     let (failures, reached) = same.fold((0, 0), |(sum, all), alloc| (sum + usize::from(is_unhealthy(alloc)), all + 1));
     // Even with 100 %, a version fails that has no node left on which it could work.
     let is_last = deployment.groups.get(failed.group_name()).is_some_and(|group| group.desired_total <= 1);
-    failures == reached && is_last || failed.update_strategy().is_some_and(|it| !it.tolerates(failures, reached))
+    failures == reached && is_last
+        || failed.update_strategy().is_some_and(|update| !update.tolerates(failures, reached))
 }
 
 /// Whether an allocation waits for downloads or a hold on its node, or is away while no other has shown that the version

@@ -207,7 +207,8 @@ impl PoolController {
 
     /// The nodes that were about to leave, and are needed again or cannot be given up.
     fn nodes_to_keep(&mut self, members: &Members<'_>, wanted: u32, now: Timestamp) -> Option<Vec<NodeId>> {
-        let is_stuck = |node: &Node| node.drain.is_some_and(|it| now.since(it.started_at) >= self.limits.drain_timeout);
+        let is_stuck =
+            |node: &Node| node.drain.is_some_and(|drain| now.since(drain.started_at) >= self.limits.drain_timeout);
         let until = now.plus(Nanos(self.limits.drain_timeout.0.saturating_mul(SLOW_DRAIN_PAUSE)));
         self.slow_until.retain(|_, until| *until > now);
         self.slow_until.extend(members.leaving.iter().filter(|node| is_stuck(node)).map(|node| (node.id, until)));

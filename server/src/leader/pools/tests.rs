@@ -147,7 +147,8 @@ impl Pool {
     fn wanted(&self) -> Vec<String> {
         let wanted = self.state.allocs().filter(|alloc| !alloc.desired.is_stop());
         let name = |node| &self.state.node(node).unwrap().described.name;
-        let mut wanted: Vec<_> = wanted.map(|it| format!("{} {:?}", name(&it.node_id), it.client_status)).collect();
+        let mut wanted: Vec<_> =
+            wanted.map(|drain| format!("{} {:?}", name(&drain.node_id), drain.client_status)).collect();
         wanted.sort();
         wanted
     }

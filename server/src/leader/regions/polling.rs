@@ -102,12 +102,16 @@ impl<'a> RegionPoller<'a> {
     async fn poll(&mut self, known: &RegionDescription) -> Result<bool, PollError> {
         let state = self.federation.store.snapshot();
         let is_complete = self.compared.is_none();
-        let is_due = |it: &&Arc<RegionRollout>| it.needs_phase_of(self.name) || (is_complete && it.includes(self.name));
+        let is_due = |volume_move: &&Arc<RegionRollout>| {
+            volume_move.needs_phase_of(self.name) || (is_complete && volume_move.includes(self.name))
+        };
         let rollouts: Vec<_> = state.region_rollouts().filter(is_due).cloned().collect();
         let description = self.federation.describe(&state);
         drop(state);
-        let request =
-            RegionRequest::Poll { description, jobs: rollouts.iter().map(|it| it.order.job.clone()).collect() };
+        let request = RegionRequest::Poll {
+            description,
+            jobs: rollouts.iter().map(|rollout| rollout.order.job.clone()).collect(),
+        };
         let reply: PollReply = self.federation.ask(known, &request, Duration::ZERO).await?;
         self.last_contact = Instant::now();
         let region = &reply.description;

@@ -39,9 +39,10 @@ impl DrainNodes {
         for volumes in sets {
             let Some(first) = volumes.first().filter(|first| !self.sought.contains_key(&first.id)) else { continue };
             let failure = first.mobility.failure.clone();
-            let is_recent =
-                |it: &MoveFailure| it.time > drain.started_at && wall_clock().since(it.time) < FAILURE_PAUSE;
-            if failure.as_ref().is_some_and(|it| it.target.is_some() && is_recent(it)) {
+            let is_recent = |failure: &MoveFailure| {
+                failure.time > drain.started_at && wall_clock().since(failure.time) < FAILURE_PAUSE
+            };
+            if failure.as_ref().is_some_and(|failure| failure.target.is_some() && is_recent(failure)) {
                 continue;
             }
             self.sought.insert(first.id, Instant::now());
@@ -49,7 +50,7 @@ impl DrainNodes {
             let plan = move || plan_drain(&state, &volumes, Seed::new(rand::random())).map(|planned| planned.target);
             let change = match tokio::task::spawn_blocking(plan).await {
                 Ok(Ok(target)) => MoveVolumes::Begin { volumes: ids, target, is_of_drain: true },
-                Ok(Err(message)) if failure.is_none_or(|it| it.message != message) => {
+                Ok(Err(message)) if failure.is_none_or(|failure| failure.message != message) => {
                     MoveVolumes::Refuse { volumes: ids, message }
                 }
                 Ok(Err(_)) | Err(_) => continue,

@@ -48,7 +48,8 @@ impl Task for AdvanceRegionRollouts {
     async fn run(&mut self, context: &LeaderContext) -> Result<(), ConsensusError> {
         let state = context.store.snapshot();
         self.is_deploying = state.region_rollouts().any(|rollout| *rollout.own_phase() == RegionPhase::Running);
-        let due = state.region_rollouts().filter_map(|it| Some((it.order.job.clone(), it.next_step(&state)?)));
+        let due =
+            state.region_rollouts().filter_map(|rollout| Some((rollout.order.job.clone(), rollout.next_step(&state)?)));
         let due: Vec<_> = due.collect();
         drop(state);
         for (job, step) in due {

@@ -37,7 +37,7 @@ impl Task for ConfirmRestoredMounts {
         let state = context.store.snapshot();
         let Some(restore) = state.meta().restored.as_ref().map(|restored| restored.id) else { return Ok(()) };
         let ready: Vec<_> =
-            state.unconfirmed_nodes().filter(|it| it.status == NodeStatus::Ready).map(|it| it.id).collect();
+            state.unconfirmed_nodes().filter(|node| node.status == NodeStatus::Ready).map(|node| node.id).collect();
         let mut answers = stream::iter(ready).map(|node| self.if_clean(&state, node)).buffer_unordered(PARALLEL);
         while let Some(answer) = answers.next().await {
             let Some(node_id) = answer else { continue };
@@ -53,7 +53,9 @@ impl ConfirmRestoredMounts {
         let request =
             CsiRequest { plugin_id: String::new(), secrets: VolumeSecrets::default(), call: CsiCall::ListMounts };
         let mounts = calls::csi::ask_node(&*self.0, node, &request).await.ok()?.mounts;
-        let is_known = |(volume, epoch): &(_, _)| state.attachment(volume, node).is_some_and(|it| it.epoch == *epoch);
+        let is_known = |(volume, epoch): &(_, _)| {
+            state.attachment(volume, node).is_some_and(|attachment| attachment.epoch == *epoch)
+        };
         mounts.iter().all(is_known).then_some(node)
     }
 }

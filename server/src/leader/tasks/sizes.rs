@@ -57,8 +57,9 @@ impl RecommendSizes {
 fn interval_of(job: &Job) -> Duration {
     let tasks = job.task_groups.iter().flat_map(|group| &group.tasks);
     let policies = tasks.flat_map(|task| {
-        Resource::ALL
-            .map(|resource| SizingPolicy::parse(resource.policy_of(task).filter(|it| it.enabled)?, resource).ok())
+        Resource::ALL.map(|resource| {
+            SizingPolicy::parse(resource.policy_of(task).filter(|policy| policy.enabled)?, resource).ok()
+        })
     });
     policies.flatten().map(|policy| policy.evaluation_interval).fold(RETENTION, Ord::min).to_std()
 }

@@ -133,7 +133,7 @@ impl Received {
                 self.0.remove(&Uuid::from_slice(&id).unwrap().to_string()).expect("an unknown allocation is replaced");
             }
             for instance in
-                change.instances.iter().flat_map(|it| document::decode::<Vec<ServiceRegistration>>(it).unwrap())
+                change.instances.iter().flat_map(|bytes| document::decode::<Vec<ServiceRegistration>>(bytes).unwrap())
             {
                 assert!(self.0.insert(instance.alloc_id.clone(), instance).is_none(), "an instance is sent twice");
             }
@@ -221,7 +221,12 @@ fn the_list_is_sent_again_only_when_names_or_tags_change() {
     subscription.follow(FollowServices { list: true, ..FollowServices::default() });
     let names = |world: &mut World| {
         let list: Vec<NamespaceServices> = document::decode(&world.frames(&feed, &subscription).pop()?.list?).unwrap();
-        Some(list.iter().flat_map(|it| &it.services).map(|it| it.service_name.as_str()).collect::<String>())
+        Some(
+            list.iter()
+                .flat_map(|listing| &listing.services)
+                .map(|service| service.service_name.as_str())
+                .collect::<String>(),
+        )
     };
     assert_eq!(names(&mut world).as_deref(), Some(""));
     world.report(1, Some(ServiceStatus::Starting));

@@ -85,7 +85,7 @@ impl Topics {
             }
         }
         if let Some(list) =
-            self.list.as_mut().filter(|it| it.is_outdated && it.paused_until.is_none_or(|end| end <= now))
+            self.list.as_mut().filter(|list| list.is_outdated && list.paused_until.is_none_or(|end| end <= now))
         {
             let began = Instant::now();
             list.publish();

@@ -49,7 +49,8 @@ impl AdvanceAttachment {
     pub(crate) fn apply(&self, tx: &mut Tx<'_>) -> Reply {
         use AttachmentState::{Attached, Attaching, Detaching, Releasing};
         let stored = tx.state.attachment(&self.volume, self.node_id);
-        let Some(old) = stored.filter(|it| (it.epoch, it.state) == (self.epoch, self.state)) else {
+        let Some(old) = stored.filter(|attachment| (attachment.epoch, attachment.state) == (self.epoch, self.state))
+        else {
             return Reply::Done;
         };
         let old = Attachment::clone(old);

@@ -66,7 +66,8 @@ impl ChangeCsiVolume {
             Self::Share(volume) => {
                 put(tx, volume)?;
                 let owner = tx.state.csi_owner(&volume.external_key());
-                let is_owner = |alias: &CsiVolume| owner.as_ref().is_some_and(|it| it.namespace == alias.key.namespace);
+                let is_owner =
+                    |alias: &CsiVolume| owner.as_ref().is_some_and(|owner| owner.namespace == alias.key.namespace);
                 let registered = CsiVolume { is_known_by_external_id: true, ..(**volume).clone() };
                 if !tx.state.csi_aliases(&registered).any(is_owner) {
                     tx.put_csi_owner(Arc::new(volume.ownership()));

@@ -114,11 +114,11 @@ commands! {
     /// Create a cluster: its first entry.
     FormCluster(FormCluster) = "form_cluster", rules 1, |_| Cluster;
     /// Write a new version of a job.
-    RegisterJob(Box<RegisterJob>) = "register_job", rules 1, |it| Namespace(&it.job.namespace);
+    RegisterJob(Box<RegisterJob>) = "register_job", rules 1, |command| Namespace(&command.job.namespace);
     /// Stop or purge a job.
-    DeregisterJob(DeregisterJob) = "deregister_job", rules 1, |it| Namespace(&it.job.namespace);
+    DeregisterJob(DeregisterJob) = "deregister_job", rules 1, |command| Namespace(&command.job.namespace);
     /// Create an evaluation of a job.
-    EvaluateJob(EvaluateJob) = "evaluate_job", rules 1, |it| Namespace(&it.job.namespace);
+    EvaluateJob(EvaluateJob) = "evaluate_job", rules 1, |command| Namespace(&command.job.namespace);
     /// Register a node that has opened a session.
     RegisterNode(RegisterNode) = "register_node", rules 1, |_| Cluster;
     /// Update the description of a node.
@@ -152,15 +152,15 @@ commands! {
     /// Reschedule failed allocations now.
     RescheduleAllocs(RescheduleAllocs) = "reschedule_allocs", rules 2, |_| Record;
     /// Mark a version of a job as stable or not.
-    SetJobStability(SetJobStability) = "set_job_stability", rules 2, |it| Namespace(&it.key.namespace);
+    SetJobStability(SetJobStability) = "set_job_stability", rules 2, |command| Namespace(&command.key.namespace);
     /// Revert a job to an earlier version.
-    RevertJob(RevertJob) = "revert_job", rules 2, |it| Namespace(&it.key.namespace);
+    RevertJob(RevertJob) = "revert_job", rules 2, |command| Namespace(&command.key.namespace);
     /// Change the count of a group.
-    ScaleJob(ScaleJob) = "scale_job", rules 2, |it| Namespace(&it.key.namespace);
+    ScaleJob(ScaleJob) = "scale_job", rules 2, |command| Namespace(&command.key.namespace);
     /// Compare the digest of each server's state with the leader's.
     CheckDigest(CheckDigest) = "check_digest", rules 2, |_| Cluster;
     /// Create or update a dynamic host volume.
-    PutHostVolume(Box<PutHostVolume>) = "put_host_volume", rules 3, |it| Namespace(&it.volume.namespace);
+    PutHostVolume(Box<PutHostVolume>) = "put_host_volume", rules 3, |command| Namespace(&command.volume.namespace);
     /// Delete a dynamic host volume, in steps.
     DeleteHostVolume(DeleteHostVolume) = "delete_host_volume", rules 3, |_| Record;
     /// Delete a claim on a host volume.
@@ -172,7 +172,7 @@ commands! {
     /// Delete a namespace.
     DeleteNamespace(DeleteNamespace) = "delete_namespace", rules 6, |_| Cluster;
     /// Create or update a node pool.
-    PutNodePool(PutNodePool) = "put_node_pool", rules 6, |it| NodePool(&it.pool.name);
+    PutNodePool(PutNodePool) = "put_node_pool", rules 6, |command| NodePool(&command.pool.name);
     /// Delete a node pool.
     DeleteNodePool(DeleteNodePool) = "delete_node_pool", rules 6, |_| Cluster;
     /// Start or cancel the drain of a node.
@@ -182,11 +182,11 @@ commands! {
     /// Complete the drain of a node.
     CompleteDrain(CompleteDrain) = "complete_drain", rules 7, |_| Cluster;
     /// Run a parameterized job.
-    DispatchJob(Box<DispatchJob>) = "dispatch_job", rules 7, |it| Namespace(&it.job.namespace);
+    DispatchJob(Box<DispatchJob>) = "dispatch_job", rules 7, |command| Namespace(&command.job.namespace);
     /// Launch a periodic job.
-    LaunchJob(LaunchJob) = "launch_job", rules 7, |it| Namespace(&it.job.namespace);
+    LaunchJob(LaunchJob) = "launch_job", rules 7, |command| Namespace(&command.job.namespace);
     /// Name a version of a job.
-    TagJobVersion(TagJobVersion) = "tag_job_version", rules 7, |it| Namespace(&it.key.namespace);
+    TagJobVersion(TagJobVersion) = "tag_job_version", rules 7, |command| Namespace(&command.key.namespace);
     /// Create the built-in CA.
     CreateAuthority(CreateAuthority) = "create_authority", rules 8, |_| Cluster;
     /// Replace the built-in CA.
@@ -202,39 +202,39 @@ commands! {
     /// Add, activate or delete root keys.
     ChangeRootKeys(ChangeRootKeys) = "change_root_keys", rules 8, |_| Cluster;
     AddSigningKey(AddSigningKey) = "add_signing_key", rules 8, |_| Cluster;
-    RollOutVariables(RollOutVariables) = "roll_out_variables", rules 8, |it| Namespace(&it.key.namespace);
+    RollOutVariables(RollOutVariables) = "roll_out_variables", rules 8, |command| Namespace(&command.key.namespace);
     /// Change the policies, tokens and roles of access control.
     ChangeAcl(Box<ChangeAcl>) = "change_acl", rules 8, |_| Cluster;
     ChangeLogin(ChangeLogin) = "change_login", rules 8, |_| Cluster;
     /// Require tokens for requests and new agents.
     CloseCluster(Box<CloseCluster>) = "close_cluster", rules 8, |_| Cluster;
     /// Write, delete or lock a variable.
-    ChangeVariable(Box<ChangeVariable>) = "change_variable", rules 8, |it| Variable(&it.namespace, &it.path);
+    ChangeVariable(Box<ChangeVariable>) = "change_variable", rules 8, |command| Variable(&command.namespace, &command.path);
     /// Create, update or delete a quota.
     ChangeQuota(ChangeQuota) = "change_quota", rules 8, |_| Cluster;
     /// Change the count of a group without a new version.
-    Autoscale(Box<Autoscale>) = "autoscale", rules 9, |it| Namespace(&it.job.job.namespace);
+    Autoscale(Box<Autoscale>) = "autoscale", rules 9, |command| Namespace(&command.job.job.namespace);
     /// Open or skip the gates of groups, and record groups as complete.
-    AdvanceJob(Box<AdvanceJob>) = "advance_job", rules 9, |it| Namespace(&it.job.job.namespace);
+    AdvanceJob(Box<AdvanceJob>) = "advance_job", rules 9, |command| Namespace(&command.job.job.namespace);
     /// Run the failed and skipped groups of a job again.
-    RetryJob(RetryJob) = "retry_job", rules 9, |it| Namespace(&it.key.namespace);
+    RetryJob(RetryJob) = "retry_job", rules 9, |command| Namespace(&command.key.namespace);
     /// Make, dismiss or withdraw recommendations for the resources of tasks.
-    ChangeRecommendations(ChangeRecommendations) = "change_recommendations", rules 9, |it| Namespace(it.namespace());
+    ChangeRecommendations(ChangeRecommendations) = "change_recommendations", rules 9, |command| Namespace(command.namespace());
     /// Join, describe or remove another region.
     ChangeRegion(Box<ChangeRegion>) = "change_region", rules 9, |_| Cluster;
     /// Begin or advance the rollout of a job over regions.
     ChangeRollout(ChangeRollout) = "change_rollout", rules 9,
-        |it| it.job_key().map_or(Record, |job| Namespace(&job.namespace));
+        |command| command.job_key().map_or(Record, |job| Namespace(&job.namespace));
     /// Write records of the authoritative region.
     Replicate(Replicate) = "replicate", rules 9, |_| Cluster;
     /// Change how the leader maintains the set of servers.
     SetAutopilot(SetAutopilot) = "set_autopilot", rules 9, |_| Cluster;
     /// Write or remove a CSI volume.
-    ChangeCsiVolume(ChangeCsiVolume) = "change_csi_volume", rules 9, |it| Namespace(&it.key().namespace);
+    ChangeCsiVolume(ChangeCsiVolume) = "change_csi_volume", rules 9, |command| Namespace(&command.key().namespace);
     /// Record the outcome of a call about an attachment.
-    AdvanceAttachment(Box<AdvanceAttachment>) = "advance_attachment", rules 9, |it| Namespace(&it.volume.namespace);
+    AdvanceAttachment(Box<AdvanceAttachment>) = "advance_attachment", rules 9, |command| Namespace(&command.volume.namespace);
     /// Take a CSI volume from a node that does not release it.
-    ForceDetach(ForceDetach) = "force_detach", rules 9, |it| Namespace(&it.volume.namespace);
+    ForceDetach(ForceDetach) = "force_detach", rules 9, |command| Namespace(&command.volume.namespace);
     /// Record that a node has no mounts beside those of a restored state.
     ConfirmMounts(ConfirmMounts) = "confirm_mounts", rules 9, |_| Cluster;
     /// Begin, advance or clean up after the move of host volumes.

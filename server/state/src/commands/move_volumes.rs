@@ -61,13 +61,16 @@ impl MoveVolumes {
             }
             // A move to that node may have begun and failed since.
             Self::Cleared { volume, node, seen }
-                if tx.state.host_volume(volume).is_some_and(|it| it.modify_index <= *seen) =>
+                if tx.state.host_volume(volume).is_some_and(|stored| stored.modify_index <= *seen) =>
             {
                 edit(tx, volume, |volume| volume.mobility.leftovers.retain(|other| other != node));
             }
             Self::Cleared { .. } => {}
             Self::Found { volume, node } => {
-                let found = tx.state.host_volume(volume).and_then(|it| Some((it.clone(), tx.state.stray_copy(it)?)));
+                let found = tx
+                    .state
+                    .host_volume(volume)
+                    .and_then(|stored| Some((stored.clone(), tx.state.stray_copy(stored)?)));
                 if let Some((volume, (_, path))) = found.filter(|(_, (holder, _))| holder == node) {
                     tx.rehome_volume(HostVolume { host_path: path, ..(*volume).clone() }, *node);
                 }
@@ -214,10 +217,13 @@ fn failed_users(tx: &Tx<'_>, volumes: &[Arc<HostVolume>]) -> Vec<Arc<Allocation>
     let Some(first) = volumes.first().filter(|_| tx.rules >= crate::RULES_WITH_SUCCESSION) else { return Vec::new() };
     let may_run_again = |alloc: &Allocation| {
         let policy = alloc.task_group().and_then(|group| alloc.job.reschedule_policy_of(group));
-        alloc.client_status == ClientStatus::Failed && !alloc.job.is_batch() && policy.is_some_and(|it| it.is_enabled())
+        alloc.client_status == ClientStatus::Failed
+            && !alloc.job.is_batch()
+            && policy.is_some_and(|policy| policy.is_enabled())
     };
-    let is_user =
-        |alloc: &Allocation| tx.state.volumes_of_alloc(alloc).any(|own| volumes.iter().any(|it| it.id == own.id));
+    let is_user = |alloc: &Allocation| {
+        tx.state.volumes_of_alloc(alloc).any(|own| volumes.iter().any(|volume| volume.id == own.id))
+    };
     tx.state.allocs_of_node(&first.node_id).filter(|alloc| may_run_again(alloc) && is_user(alloc)).cloned().collect()
 }
 

@@ -52,7 +52,7 @@ impl Reap {
             }
         }
         for id in &self.deployments {
-            if tx.state.deployment(id).is_some_and(|it| tx.state.may_collect(Garbage::Deployment(it))) {
+            if tx.state.deployment(id).is_some_and(|deployment| tx.state.may_collect(Garbage::Deployment(deployment))) {
                 tx.remove_deployment(id);
             }
         }

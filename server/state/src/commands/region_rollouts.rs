@@ -43,7 +43,8 @@ impl ChangeRollout {
     }
 
     pub(crate) fn apply(&self, tx: &mut Tx<'_>) -> Reply {
-        let stored = self.job_key().and_then(|job| tx.state.region_rollout(job)).map(|it| RegionRollout::clone(it));
+        let stored =
+            self.job_key().and_then(|job| tx.state.region_rollout(job)).map(|rollout| RegionRollout::clone(rollout));
         match (self, stored) {
             (Self::Begin { rollout, enforce_index }, _) => return begin(tx, rollout, *enforce_index),
             (Self::Unblock { deployment }, _) => return unblock(tx, *deployment),
@@ -185,7 +186,7 @@ fn report(tx: &mut Tx<'_>, mut rollout: RegionRollout, region: &str, phase: &Reg
 fn unblock(tx: &mut Tx<'_>, id: DeploymentId) -> Reply {
     let Some(deployment) = tx.state.deployment(&id).cloned() else { return Reply::not_found("deployment not found") };
     let rollout = tx.state.region_rollout(deployment.job_key());
-    let Some(rollout) = rollout.filter(|it| it.deployment(tx.state).is_some_and(|own| own.id == id)) else {
+    let Some(rollout) = rollout.filter(|rollout| rollout.deployment(tx.state).is_some_and(|own| own.id == id)) else {
         return Reply::invalid("the deployment is not part of the job's newest rollout over regions");
     };
     let mut rollout = RegionRollout::clone(rollout);

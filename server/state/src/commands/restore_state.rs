@@ -200,7 +200,8 @@ fn evaluate_waiting_jobs(tx: &mut Tx<'_>, restore: Uuid) {
 
 /// Restarts the deadlines of deployments that were in progress when the backup was `made`.
 fn restart_deadlines(tx: &mut Tx<'_>, made: Timestamp) {
-    let active: Vec<_> = tx.state.deployments().filter(|deployment| deployment.is_active()).map(|it| it.id).collect();
+    let active: Vec<_> =
+        tx.state.deployments().filter(|deployment| deployment.is_active()).map(|deployment| deployment.id).collect();
     let now = tx.now;
     for id in active {
         tx.update_deployment(id, |deployment| {

@@ -33,7 +33,10 @@ impl StopAlloc {
         let mut alloc = (*old).clone();
         let may_run = !alloc.desired.is_stop() || alloc.may_stand_in() && tx.rules >= RULES_WITH_FLEETS;
         // Its group may be complete already. Then nothing would replace it, and the deployment would wait for ever.
-        let is_deployed = alloc.deployment_id.and_then(|id| tx.state.deployment(&id)).is_some_and(|it| it.is_active());
+        let is_deployed = alloc
+            .deployment_id
+            .and_then(|id| tx.state.deployment(&id))
+            .is_some_and(|deployment| deployment.is_active());
         let stays_finished = tx.rules >= crate::RULES_WITH_SUCCESSION && is_deployed && alloc.has_finished();
         if may_run && !stays_finished {
             alloc.desired = DesiredStatus::Stop;

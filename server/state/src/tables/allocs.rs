@@ -143,8 +143,8 @@ impl Tx<'_> {
     fn return_resources(&mut self, ended: &Allocation) {
         let handed_over_to = |old: &Allocation| {
             let preemptor = old.preempted_by().and_then(|id| self.state.alloc(&id));
-            let is_with_preemptor =
-                self.rules >= crate::RULES_WITH_SUCCESSION && preemptor.is_some_and(|it| !it.is_client_terminal());
+            let is_with_preemptor = self.rules >= crate::RULES_WITH_SUCCESSION
+                && preemptor.is_some_and(|preemptor| !preemptor.is_client_terminal());
             let is_successor = old.next == Some(ended.id) && !is_with_preemptor || old.preempted_by() == Some(ended.id);
             old.handed_over && is_successor && !old.is_client_terminal()
         };

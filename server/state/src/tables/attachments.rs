@@ -114,7 +114,8 @@ impl Tx<'_> {
 
     /// Releases the attachments of a volume that have no users, and attaches it for the users that wait, oldest first.
     pub(super) fn settle_attachments(&mut self, volume: &CsiVolume) {
-        let mut users: Vec<_> = self.state.csi_users(&volume.key).map(|(it, usage)| (Arc::clone(it), usage)).collect();
+        let mut users: Vec<_> =
+            self.state.csi_users(&volume.key).map(|(alloc, usage)| (Arc::clone(alloc), usage)).collect();
         let mut by_node: BTreeMap<NodeId, Vec<VolumeUse>> = BTreeMap::new();
         users.iter().for_each(|(alloc, usage)| by_node.entry(alloc.node_id).or_default().push(*usage));
         let mut uses = BTreeSet::new();

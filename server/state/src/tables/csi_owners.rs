@@ -19,8 +19,8 @@ impl State {
         // Volumes that were registered before rules 10 have no record.
         let first_registered = || {
             let volumes = self.csi_volumes().filter(|_| key.kind == ExternalKind::Volume);
-            let same = volumes.filter(|it| it.external_id == key.id && it.plugin_id == key.plugin_id);
-            same.min_by_key(|it| it.create_index).map(|it| Arc::new(it.ownership()))
+            let same = volumes.filter(|volume| volume.external_id == key.id && volume.plugin_id == key.plugin_id);
+            same.min_by_key(|volume| volume.create_index).map(|volume| Arc::new(volume.ownership()))
         };
         self.csi_owners.get(key).cloned().or_else(first_registered)
     }

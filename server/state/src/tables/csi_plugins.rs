@@ -46,7 +46,7 @@ impl State {
     /// What the jobs of a plugin say in `fences`: `true` if one of them does, `None` if none has the key. Visits all jobs.
     pub fn csi_plugin_fences(&self, plugin: &str) -> Option<bool> {
         let tasks = self.csi_plugin_jobs().filter(|job| !job.is_stopped()).flat_map(|job| job.csi_plugins());
-        tasks.filter(|it| it.id == plugin).filter_map(|it| it.fences).max()
+        tasks.filter(|block| block.id == plugin).filter_map(|block| block.fences).max()
     }
 
     /// Whether the servers have placed this plugin on the node. Otherwise any node could get the secrets of volumes, as
@@ -68,7 +68,7 @@ impl State {
 
     /// The namespace that a plugin's ID belongs to, while a job or a volume has it.
     pub fn csi_plugin_namespace(&self, plugin: &str) -> Option<&Namespace> {
-        let job = self.csi_plugin_jobs().find(|job| job.csi_plugins().any(|it| it.id == plugin));
+        let job = self.csi_plugin_jobs().find(|job| job.csi_plugins().any(|block| block.id == plugin));
         let volume = || self.csi_volumes().find(|volume| volume.plugin_id == plugin);
         job.map(|job| &job.namespace).or_else(|| Some(&volume()?.plugin_namespace))
     }
@@ -87,7 +87,7 @@ fn place_of<'n>(node: &'n Node, plugin: &str) -> Option<&'n Topology> {
 }
 
 pub(super) fn controllers_on(node: &Node) -> impl Iterator<Item = (String, NodeId)> {
-    node.described.csi_plugins.iter().filter(|it| it.role.controls()).map(|it| (it.id.clone(), node.id))
+    node.described.csi_plugins.iter().filter(|plugin| plugin.role.controls()).map(|plugin| (plugin.id.clone(), node.id))
 }
 
 impl Tx<'_> {

@@ -77,7 +77,8 @@ impl Tx<'_> {
 
     /// Updates the index of users for an allocation that was added, changed or removed.
     pub(super) fn index_volume_user(&mut self, old: Option<&Allocation>, new: Option<&Allocation>) {
-        let Some(alloc) = new.or(old).filter(|alloc| alloc.task_group().is_some_and(|it| it.has_csi_volumes())) else {
+        let Some(alloc) = new.or(old).filter(|alloc| alloc.task_group().is_some_and(|group| group.has_csi_volumes()))
+        else {
             return;
         };
         let standing = |alloc: &Allocation| (alloc.is_terminal(), alloc.client_status, alloc.job.version);

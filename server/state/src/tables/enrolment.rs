@@ -89,7 +89,7 @@ impl Tx<'_> {
     pub(crate) fn retire_other_authorities(&mut self, kept: StateIndex) {
         self.digest.number(DigestTag::Enrolment, &[kept.0]);
         self.state.authorities =
-            self.state.authorities.get(&kept).map(|it| (kept, Arc::clone(it))).into_iter().collect();
+            self.state.authorities.get(&kept).map(|authority| (kept, Arc::clone(authority))).into_iter().collect();
         self.touch(Table::Enrolment, None);
     }
 
@@ -103,7 +103,9 @@ impl Tx<'_> {
     }
 
     pub(super) fn reseal_authority(&mut self, index: StateIndex, former: u64, key: Sealed) {
-        if let Some(authority) = self.state.authorities.get_mut(&index).filter(|it| it.key.nonce() == former) {
+        if let Some(authority) =
+            self.state.authorities.get_mut(&index).filter(|authority| authority.key.nonce() == former)
+        {
             self.digest.number(DigestTag::Enrolment, &[index.0, key.nonce()]);
             Arc::make_mut(authority).key = key;
         }
@@ -112,7 +114,7 @@ impl Tx<'_> {
     pub(super) fn reseal_former_authority(&mut self, successor: StateIndex, position: usize, former: u64, key: Sealed) {
         let Some(authority) = self.state.authorities.get_mut(&successor) else { return };
         let predecessor = Arc::make_mut(authority).predecessors.get_mut(position);
-        if let Some(predecessor) = predecessor.filter(|it| it.key.nonce() == former) {
+        if let Some(predecessor) = predecessor.filter(|predecessor| predecessor.key.nonce() == former) {
             self.digest.number(DigestTag::Enrolment, &[successor.0, key.nonce()]);
             predecessor.key = key;
         }

@@ -59,7 +59,8 @@ impl State {
     /// The dynamic volumes of an allocation on its node.
     pub fn volumes_of_alloc<'a>(&'a self, alloc: &'a Allocation) -> impl Iterator<Item = &'a Arc<HostVolume>> {
         alloc.host_volumes().filter_map(|ask| {
-            self.host_volumes_of_node(&alloc.node_id).find(|it| it.name == ask.source && it.namespace == ask.namespace)
+            self.host_volumes_of_node(&alloc.node_id)
+                .find(|volume| volume.name == ask.source && volume.namespace == ask.namespace)
         })
     }
 
@@ -138,7 +139,7 @@ impl Tx<'_> {
         let former = self.state.host_volumes.insert(volume.id, Arc::clone(&volume));
         self.count_volume_in_quota(former.as_deref(), Some(&volume));
         self.touch_volume(&volume);
-        let is_open = |it: &HostVolume| it.state == VolumeState::Ready && !it.mobility.is_closed();
+        let is_open = |volume: &HostVolume| volume.state == VolumeState::Ready && !volume.mobility.is_closed();
         let was_open = former.is_some_and(|former| is_open(&former) && former.node_id == volume.node_id);
         if is_open(&volume) && !was_open && self.rules >= RULES_WITH_VOLUME_MOVES {
             self.evaluate_system_users(&volume);

@@ -76,8 +76,11 @@ impl Tx<'_> {
     }
 
     pub(super) fn reseal_former_items(&mut self, key: Key, former: u64, items: Sealed) {
-        let named =
-            self.state.named_items.get(&key).filter(|it| it.items.as_ref().is_some_and(|it| it.nonce() == former));
+        let named = self
+            .state
+            .named_items
+            .get(&key)
+            .filter(|named| named.items.as_ref().is_some_and(|items| items.nonce() == former));
         if let Some(named) = named.map(|named| NamedItems::clone(named)) {
             self.put_named(key, NamedItems { items: Some(items), ..named });
         }

@@ -55,7 +55,7 @@ pub(super) fn for_allocs(state: &State, garbage: Garbage<'_>) -> bool {
                 || state.heir_of_disk(alloc).is_some() || state.job_that_needs_data(alloc).is_some_and(|job| !job.stop);
             !alloc.is_client_terminal() || state.rules() >= crate::RULES_WITH_SUCCESSION && has_needed_data()
         }
-        Garbage::Deployment(deployment) => state.allocs_of_deployment(&deployment.id).any(|it| !it.is_terminal()),
+        Garbage::Deployment(deployment) => state.allocs_of_deployment(&deployment.id).any(|alloc| !alloc.is_terminal()),
         Garbage::Job(key) => state.allocs_of_job(key).any(|alloc| !alloc.is_terminal()),
         Garbage::Node(node) => state.allocs_of_node(&node.id).any(|alloc| !alloc.is_client_terminal()),
         Garbage::Eval(_) => false,

@@ -107,7 +107,9 @@ impl Tx<'_> {
         }
         let (before, after) = (old.map(ServiceInputs::of), new.as_deref().map(ServiceInputs::of));
         // Changes that the catalogue does not show must not raise its index, which would wake every reader.
-        if before == after || !before.is_some_and(|it| it.is_listed) && !after.is_some_and(|it| it.is_listed) {
+        if before == after
+            || !before.is_some_and(|instance| instance.is_listed) && !after.is_some_and(|instance| instance.is_listed)
+        {
             return;
         }
         let Some((id, namespace)) = old.or(new.as_deref()).map(|alloc| (alloc.id, alloc.job.namespace.clone())) else {

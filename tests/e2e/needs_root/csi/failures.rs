@@ -170,7 +170,9 @@ fn the_writer_of_a_killed_agent_has_ended_before_stop_on_client_after_moves_its_
     let place = site.place_of(&first);
     let silent = &mut site.cluster.clients[place];
     orch_tests::wait_for("the watchdog runs", crate::SOON, || {
-        anyhow::ensure!(processes::of_directory(&silent.dir).iter().any(|it| it.command.contains("__watchdog")));
+        anyhow::ensure!(
+            processes::of_directory(&silent.dir).iter().any(|process| process.command.contains("__watchdog"))
+        );
         Ok(())
     });
     silent.kill();
@@ -236,7 +238,7 @@ fn a_fuse_mount_that_has_died_with_its_plugin_is_made_again_for_all_its_users() 
     site.cluster.run_job(&shared(storage::user("db", "data", script, "count = 2")));
     let users = site.api().wait_running("db", 2, crate::SOON);
     let wait_starts =
-        |count: &str| users.iter().for_each(|it| site.cli().wait_shown(&["alloc", "logs", &it.id], &[count]));
+        |count: &str| users.iter().for_each(|user| site.cli().wait_shown(&["alloc", "logs", &user.id], &[count]));
     wait_starts("starts: 1");
     site.cli().ok(["alloc", "signal", "-s", "SIGKILL", &site.api().allocs("plugin").unwrap()[0].id]);
     wait_starts("starts: 2");

@@ -66,7 +66,7 @@ impl Site {
 
     /// The position of an allocation's node among the clients.
     fn place_of(&self, alloc: &Alloc) -> usize {
-        self.cluster.clients.iter().position(|it: &Agent| it.node_id(&self.api()) == alloc.node_id).unwrap()
+        self.cluster.clients.iter().position(|client: &Agent| client.node_id(&self.api()) == alloc.node_id).unwrap()
     }
 
     /// Purges `db`, and asserts that nothing of its volume is left.

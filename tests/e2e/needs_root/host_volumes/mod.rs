@@ -70,7 +70,9 @@ impl Site {
         wait_for("db writes on the node", SOON, || {
             let (allocs, log) =
                 (self.cluster.api().allocs("db")?, std::fs::read_to_string(self.path("data").join("log"))?);
-            let writer = allocs.iter().find(|it| it.runs() && it.node_id == node && log.lines().last() == Some(&it.id));
+            let writer = allocs
+                .iter()
+                .find(|alloc| alloc.runs() && alloc.node_id == node && log.lines().last() == Some(&alloc.id));
             writer
                 .cloned()
                 .ok_or_else(|| anyhow::anyhow!("{allocs:?}\n{}", self.cli().run(["job", "why", "db"]).stdout))

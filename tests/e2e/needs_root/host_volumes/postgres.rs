@@ -22,8 +22,12 @@ fn postgres_keeps_each_acknowledged_row_through_moves_kills_and_a_silent_node() 
         let _stop = rows.stop.set_on_drop();
         scope.spawn(|| rows.write());
         let first = rows.follow(&site.cluster, None);
-        let source =
-            site.cluster.clients.iter().position(|it| it.node_id(&site.cluster.api()) == first.node_id).unwrap();
+        let source = site
+            .cluster
+            .clients
+            .iter()
+            .position(|client| client.node_id(&site.cluster.api()) == first.node_id)
+            .unwrap();
         let target = 1 - source;
 
         // The frozen target holds the move in its first round, in which all three are killed.

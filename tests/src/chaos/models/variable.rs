@@ -39,7 +39,7 @@ pub(crate) enum VariableOutput {
 
 impl Variable {
     fn is_at(&self, revision: Option<Revision>) -> bool {
-        self.value == revision.map(|it| it.value)
+        self.value == revision.map(|revision| revision.value)
             && self.index.zip(revision).is_none_or(|(index, revision)| index == revision.index)
     }
 }
@@ -64,7 +64,7 @@ impl Model for Variable {
         };
         match output {
             Some(VariableOutput::Stored(shown)) => {
-                next.is_at(shown).then(|| Self { index: shown.map(|it| it.index), ..next })
+                next.is_at(shown).then(|| Self { index: shown.map(|revision| revision.index), ..next })
             }
             Some(VariableOutput::Conflict) => None,
             None => Some(next),
@@ -96,7 +96,7 @@ impl Model for Variable {
             VariableInput::Delete => Request { method: "DELETE", path, body: None },
             VariableInput::Put(value) => Request { method: "PUT", path, body: body(value) },
             VariableInput::CheckAndSet(expected, value) => {
-                let index = expected.map_or(0, |it| it.index);
+                let index = expected.map_or(0, |revision| revision.index);
                 Request { method: "PUT", path: format!("{path}?cas={index}"), body: body(value) }
             }
         }

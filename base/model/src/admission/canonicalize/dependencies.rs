@@ -15,13 +15,13 @@ pub(super) fn fill(job: &mut Job) {
         if dependency.job == job.id.as_str() && !dependency.group.is_empty() {
             dependency.job.clear();
         }
-        fill_condition(dependency, |it| it.job.is_empty() && ending.contains(&it.group));
+        fill_condition(dependency, |dependency| dependency.job.is_empty() && ending.contains(&dependency.group));
     }
     for group in &mut job.task_groups {
         let ending = group.tasks.iter().filter(|task| task.is_main() && task.ends_on_success());
         let ending: BTreeSet<_> = ending.map(|task| task.name.clone()).collect();
         for dependency in group.tasks.iter_mut().flat_map(|task| &mut task.depends_on) {
-            fill_condition(dependency, |it| ending.contains(&it.task));
+            fill_condition(dependency, |dependency| ending.contains(&dependency.task));
         }
     }
 }

@@ -71,7 +71,8 @@ fn rolled_out_variables(template: &Template, namespace: &Namespace) -> BTreeMap<
         // Templates fall back to the path without slashes at its ends.
         [path, path.trim_matches('/')].map(|path| (format!("{path}@{namespace}"), 0))
     };
-    let of_key = |path: String| [bounded(namespace.as_str()), Namespace::DEFAULT].map(|it| (format!("{path}@{it}"), 0));
+    let of_key =
+        |path: String| [bounded(namespace.as_str()), Namespace::DEFAULT].map(|suffix| (format!("{path}@{suffix}"), 0));
     let keys = read_keys(template).unwrap_or_default().into_iter().flat_map(of_key);
     read_variables(template).unwrap_or_default().into_iter().flat_map(names).chain(keys).collect()
 }

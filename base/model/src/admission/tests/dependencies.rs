@@ -74,7 +74,10 @@ fn groups_that_need_a_newer_client_are_kept_off_older_ones() {
     ] {
         let job = canonical(with("service", &[setting]));
         assert_eq!(validate(&job, None, &ctx()).errors, []);
-        assert_eq!(job.task_groups[0].constraints.iter().any(|it| it.l_target == "${attr.orch.features}"), is_new);
+        assert_eq!(
+            job.task_groups[0].constraints.iter().any(|constraint| constraint.l_target == "${attr.orch.features}"),
+            is_new
+        );
     }
 }
 
@@ -87,6 +90,9 @@ fn a_target_that_can_complete_is_awaited_to_its_end_by_default() {
             {"Name": "a", "Tasks": [task("t")], "DependsOn": [{"Group": "b"}, {"Job": "other", "Group": "b"}]},
             {"Name": "b", "Tasks": [task("t")], "RestartPolicy": {"On": on}},
         ]}));
-        assert_eq!(job.dependencies().map(|it| &*it.condition).collect::<Vec<_>>(), [expected, "healthy"]);
+        assert_eq!(
+            job.dependencies().map(|dependency| &*dependency.condition).collect::<Vec<_>>(),
+            [expected, "healthy"]
+        );
     }
 }

@@ -22,7 +22,7 @@ fn with_everything(constraints: Value) -> Job {
 }
 
 fn listed(constraints: &[Constraint]) -> Vec<String> {
-    constraints.iter().map(|it| format!("{} {}", it.l_target, it.r_target)).collect()
+    constraints.iter().map(|constraint| format!("{} {}", constraint.l_target, constraint.r_target)).collect()
 }
 
 #[test]

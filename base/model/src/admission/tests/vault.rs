@@ -19,7 +19,8 @@ fn a_task_logs_in_to_an_enabled_vault_with_an_identity_of_its_own() {
         let mut job: Job = serde_json::from_value(with("service", &settings)).unwrap();
         canonicalize(&mut job, &enabled);
         let identities = &job.task_groups[0].tasks[0].identities;
-        let shown: Vec<_> = identities.iter().map(|it| format!("{}={}", it.name, it.audience.join(","))).collect();
+        let shown: Vec<_> =
+            identities.iter().map(|identity| format!("{}={}", identity.name, identity.audience.join(","))).collect();
         assert_eq!(shown, [expected]);
         assert_eq!(validate(&job, None, &enabled).errors, []);
         let refused = validate(&job, None, &ctx()).errors;

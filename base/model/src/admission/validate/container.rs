@@ -90,7 +90,11 @@ fn volume(checks: &mut Checks<'_>, task: &Task, mount: &str) {
     let Some((source, target)) = mount.split_once(':').filter(|(source, _)| !source.starts_with('/')) else { return };
     let path = source.strip_prefix("./").filter(|path| !path.is_empty()).unwrap_or(source).trim_end_matches('/');
     let first = path.split('/').next().unwrap_or_default();
-    let files = task.templates.iter().map(|it| &it.dest_path).chain(task.artifacts.iter().map(|it| &it.relative_dest));
+    let files = task
+        .templates
+        .iter()
+        .map(|template| &template.dest_path)
+        .chain(task.artifacts.iter().map(|artifact| &artifact.relative_dest));
     let mut filled = files.map(|file| file.trim_start_matches("./").split('/').next().unwrap_or_default());
     if TASK_DIRS.contains(&first) || filled.any(|filled| filled == first || filled == ".") {
         return;

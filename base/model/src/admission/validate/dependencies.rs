@@ -81,7 +81,7 @@ fn check_task_dependencies(checks: &mut Checks<'_>, group: &TaskGroup) {
     }
     // `None` stands for the group, which leads to each of its tasks.
     let mut successors = |node: Option<&str>| match node.and_then(|name| tasks.get(name)) {
-        Some(task) => task.depends_on.iter().map(|it| Some(it.task.as_str())).collect(),
+        Some(task) => task.depends_on.iter().map(|dependency| Some(dependency.task.as_str())).collect(),
         None => tasks.keys().copied().map(Some).collect(),
     };
     if checks.report.errors.len() == earlier

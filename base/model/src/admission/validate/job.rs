@@ -52,10 +52,10 @@ fn inherited_rules(checks: &mut Checks<'_>, job: &Job) {
     const BYTES_PER_RULE: usize = 200;
     const BYTES_PER_STATE: usize = 8;
     let targets = job.spreads.iter().flat_map(|spread| &spread.spread_target);
-    let lengths = (job.constraints.iter().map(|it| it.l_target.len() + it.r_target.len()))
-        .chain(job.affinities.iter().map(|it| it.l_target.len() + it.r_target.len()))
-        .chain(job.spreads.iter().map(|it| it.attribute.len()))
-        .chain(targets.map(|it| it.value.len()))
+    let lengths = (job.constraints.iter().map(|constraint| constraint.l_target.len() + constraint.r_target.len()))
+        .chain(job.affinities.iter().map(|affinity| affinity.l_target.len() + affinity.r_target.len()))
+        .chain(job.spreads.iter().map(|spread| spread.attribute.len()))
+        .chain(targets.map(|target| target.value.len()))
         .chain(job.datacenters.iter().map(String::len));
     let size = lengths.map(|length| length + BYTES_PER_RULE).sum::<usize>() + checks.pattern_size * BYTES_PER_STATE;
     if size.saturating_mul(job.task_groups.len().saturating_sub(1)) > MAX_INHERITED_BYTES {

@@ -16,7 +16,9 @@ pub(super) fn policy(checks: &mut Checks<'_>, scaling: &ScalingPolicy, group: &T
 }
 
 pub(super) fn sizing_policy(checks: &mut Checks<'_>, scaling: &ScalingPolicy, task: &Task) {
-    let Some(resource) = Resource::ALL.into_iter().find(|it| it.policy_type() == scaling.r#type) else { return };
+    let Some(resource) = Resource::ALL.into_iter().find(|resource| resource.policy_type() == scaling.r#type) else {
+        return;
+    };
     if resource == Resource::Cpu && resource.reserved_by(task).is_none() {
         checks.warn_of("policy", "has no effect: the task reserves `cores`");
     }

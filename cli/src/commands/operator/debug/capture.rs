@@ -145,7 +145,8 @@ impl<'a> Capture<'a> {
             ensure!(response.status.is_success(), "{}: {}", response.status, String::from_utf8_lossy(&response.body));
             Ok(self.create(&target.file("cpu.pprof"))?.write_all(&response.body)?)
         };
-        let (servers, clients): (Vec<_>, Vec<_>) = targets.iter().partition(|it| matches!(it, Target::Server(_)));
+        let (servers, clients): (Vec<_>, Vec<_>) =
+            targets.iter().partition(|target| matches!(target, Target::Server(_)));
         for kind in [servers, clients] {
             for (target, result) in kind.iter().zip(join_all(kind.iter().map(|target| record(target))).await) {
                 result.unwrap_or_else(|error| self.note(&target.file("cpu.pprof"), &error));

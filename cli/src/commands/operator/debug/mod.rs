@@ -67,7 +67,7 @@ pub(crate) struct OperatorDebugArgs {
 
 fn parse_duration(text: &str) -> Result<Duration, &'static str> {
     let nanos = orch_hcl::duration::parse(text).ok().and_then(|nanos| u64::try_from(nanos).ok());
-    nanos.map(Duration::from_nanos).filter(|it| it.as_secs() > 0).ok_or("must be a duration of at least 1s")
+    nanos.map(Duration::from_nanos).filter(|duration| duration.as_secs() > 0).ok_or("must be a duration of at least 1s")
 }
 
 pub(crate) async fn run(context: &Context, args: OperatorDebugArgs) -> CommandResult {
@@ -128,8 +128,9 @@ impl OperatorDebugArgs {
             }
             Ok(())
         };
-        let profiles =
-            OptionFuture::from(self.pprof_duration.map(|it| capture.profiles(targets, it.min(self.duration))));
+        let profiles = OptionFuture::from(
+            self.pprof_duration.map(|duration| capture.profiles(targets, duration.min(self.duration))),
+        );
         let (logs, states, _) = tokio::join!(logs, states, profiles);
         logs.into_iter().chain([states]).collect()
     }

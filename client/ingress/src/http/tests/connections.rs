@@ -149,7 +149,7 @@ async fn large_bodies_flow_in_both_directions_at_once() {
     let data = Bytes::from((0..=250).collect::<Vec<u8>>().repeat(100_000));
     for is_http2 in [false, true] {
         let client = Client::builder(TokioExecutor::new()).http2_only(is_http2).build_http();
-        let frames = [data.slice(..5), Bytes::new(), data.slice(5..)].map(|it| Ok(http_body::Frame::data(it)));
+        let frames = [data.slice(..5), Bytes::new(), data.slice(5..)].map(|piece| Ok(http_body::Frame::data(piece)));
         for body in [Full::new(data.clone()).boxed(), StreamBody::new(futures::stream::iter(frames)).boxed()] {
             let request = Request::post(format!("http://{}/", proxy.address)).body(body).unwrap();
             let echoed = client.request(request).await.unwrap().into_body().collect().await.unwrap().to_bytes();

@@ -161,7 +161,8 @@ pub(crate) fn plan_services(inputs: &PlanInputs<'_>) -> Option<ServicePlan> {
         let inserted_by_others = &Cell::new(0);
         let planner =
             Planner { inputs, group, ports: &ports, variables: &variables, tasks: &tasks, inserted_by_others };
-        let asks_driver = [&service.address_mode].into_iter().chain(service.checks.iter().map(|it| &it.address_mode));
+        let asks_driver =
+            [&service.address_mode].into_iter().chain(service.checks.iter().map(|check| &check.address_mode));
         if asks_driver.into_iter().any(|mode| mode == "driver") {
             plan.asks_driver.extend(tasks.first());
         }
@@ -199,7 +200,8 @@ fn used_variables(service: &Service, variables: &Variables) -> (BTreeMap<String,
     for text in public_texts(service) {
         replace_variables(text, |name| {
             match variables.get(name) {
-                Some(value) => found.extend(variables.inserted.count(value).map(|it| (name.to_owned(), it.to_owned()))),
+                Some(value) => found
+                    .extend(variables.inserted.count(value).map(|value_name| (name.to_owned(), value_name.to_owned()))),
                 None => unknown.push(name.to_owned()),
             }
             None
@@ -266,7 +268,8 @@ impl Planner<'_> {
         if checks.is_empty() && !host.is_empty() && port > 0 && !is_external {
             checks.push(implied_check(self.readiness(&label, &host, port)));
         }
-        let sleeps = self.group.is_autoscaled() && self.group.scaling.as_ref().is_some_and(|it| it.min == Some(0));
+        let sleeps =
+            self.group.is_autoscaled() && self.group.scaling.as_ref().is_some_and(|scaling| scaling.min == Some(0));
         checks.iter_mut().for_each(|check| check.is_awaited = sleeps);
         PlannedService {
             key: ServiceKey::of(Some(task.as_str()).filter(|task| !task.is_empty()), service),
@@ -276,7 +279,11 @@ impl Planner<'_> {
             tasks: self.tasks.to_vec(),
             address: if own_address.is_empty() { host } else { own_address },
             port,
-            tagged_addresses: service.tagged_addresses.iter().map(|(tag, it)| (tag.clone(), self.text(it))).collect(),
+            tagged_addresses: service
+                .tagged_addresses
+                .iter()
+                .map(|(tag, tagged)| (tag.clone(), self.text(tagged)))
+                .collect(),
             variables: BTreeMap::new(),
             checks,
         }
@@ -293,7 +300,7 @@ impl Planner<'_> {
                     .inputs
                     .own_addresses
                     .iter()
-                    .find(|it| it.is_ipv6() == host.contains(':'))
+                    .find(|address| address.is_ipv6() == host.contains(':'))
                     .unwrap_or(first)
                     .to_string(),
                 port: found.map_or(port, |found| found.task_port),
@@ -338,9 +345,10 @@ impl Planner<'_> {
 
     fn check(&self, task: &str, service_name: &str, service: &Service, check: &ServiceCheck) -> PlannedCheck {
         // A sidecar proxy would pass these on to the service.
-        let mut exposed = service.sidecar_proxy().into_iter().flat_map(|proxy| &proxy.expose).flat_map(|it| &it.paths);
+        let mut exposed =
+            service.sidecar_proxy().into_iter().flat_map(|proxy| &proxy.expose).flat_map(|expose| &expose.paths);
         let is_exposed =
-            service.has_sidecar() && check.expose || exposed.any(|it| it.listener_port == check.port_label);
+            service.has_sidecar() && check.expose || exposed.any(|path| path.listener_port == check.port_label);
         let is_of_service = is_exposed || check.port_label.is_empty() || check.port_label == service.port_label;
         let label = &if is_of_service { service.published_label() } else { check.port_label.clone() };
         let has_own_address = !service.address.is_empty() && check.address_mode.is_empty();

@@ -143,7 +143,8 @@ fn the_catalogue_has_the_metadata_of_an_instance_and_the_weight_of_its_status() 
 #[test]
 fn a_check_begins_with_its_initial_status_and_warns_after_so_many_failures() {
     let status = |monitor: ServiceMonitor| monitor.report().services[0].status;
-    let initial = ["", "warning", "passing"].map(|it| status(started(&json!({}), &json!({"InitialStatus": it})).1));
+    let initial =
+        ["", "warning", "passing"].map(|initial| status(started(&json!({}), &json!({"InitialStatus": initial})).1));
     assert_eq!(initial, [ServiceStatus::Starting, ServiceStatus::Warning, ServiceStatus::Passing]);
     let after_one_failure = [1, 2].map(|count| {
         let check = json!({"InitialStatus": "passing", "FailuresBeforeWarning": count, "FailuresBeforeCritical": 3});

@@ -65,7 +65,8 @@ pub(super) async fn fetch(
         }
         Ok::<_, orch_fetch::Error>(())
     };
-    let fetches = requests.into_iter().map(|(number, request)| fetch(number, request).map(move |it| (number, it)));
+    let fetches =
+        requests.into_iter().map(|(number, request)| fetch(number, request).map(move |result| (number, result)));
     let mut outcomes = futures::stream::iter(fetches).buffer_unordered(PARALLEL);
     let (mut failures, mut permanent) = (Vec::new(), false);
     while let Some((number, outcome)) = outcomes.next().await {

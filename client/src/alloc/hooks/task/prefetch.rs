@@ -37,7 +37,7 @@ pub(crate) struct Prefetched {
 pub(crate) fn has_downloads(context: &Context, alloc: &Allocation) -> bool {
     let mut tasks = alloc.task_group().into_iter().flat_map(|group| &group.tasks);
     tasks.any(|task| {
-        !task.artifacts.is_empty() || context.node.drivers.get(&task.driver).is_some_and(|it| it.downloads())
+        !task.artifacts.is_empty() || context.node.drivers.get(&task.driver).is_some_and(|driver| driver.downloads())
     })
 }
 

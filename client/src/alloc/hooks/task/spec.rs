@@ -128,7 +128,12 @@ fn host_resolver(setup: &TaskSetup, task: &Task) -> Result<Option<DnsConfig>, Pr
         FsIsolation::Chroot => true,
         FsIsolation::Image => !ip.is_loopback(),
     };
-    let usable = setup.context.config.dns_addresses.iter().filter(|it| it.port() == 53 && !it.ip().is_unspecified());
+    let usable = setup
+        .context
+        .config
+        .dns_addresses
+        .iter()
+        .filter(|address| address.port() == 53 && !address.ip().is_unspecified());
     let found = usable.map(SocketAddr::ip).find(|ip| is_reachable(*ip));
     Ok(found.map(|ip| DnsConfig { servers: vec![ip.to_string()], ..DnsConfig::default() }))
 }

@@ -85,15 +85,18 @@ impl AllocMachine {
         let unmet: Vec<_> = self.unmet(member).collect();
         let Some(first) = unmet.first() else { return Some((TaskGate::Open, TaskInput::PermitStart)) };
         let fail = |reason| Some((TaskGate::Open, TaskInput::DependencyFailed(reason)));
-        if let Some(dead) = unmet.iter().find(|it| self.target(it).is_some_and(|(_, task)| task.machine.is_dead())) {
+        if let Some(dead) =
+            unmet.iter().find(|dependency| self.target(dependency).is_some_and(|(_, task)| task.machine.is_dead()))
+        {
             return fail(format!("The {} that it depends on has failed", dead.target()));
         }
         let TaskGate::Waiting(since) = member.gate else {
             let event = EventKind::TaskSetup(format!("Waiting for {first}").into());
             return Some((TaskGate::Waiting(now), TaskInput::Note(event)));
         };
-        let (late, timeout) =
-            unmet.iter().find_map(|it| Some((it, it.timeout.filter(|timeout| since.plus(*timeout) <= now)?)))?;
+        let (late, timeout) = unmet.iter().find_map(|dependency| {
+            Some((dependency, dependency.timeout.filter(|timeout| since.plus(*timeout) <= now)?))
+        })?;
         fail(format!("It has waited {timeout} for {late}"))
     }
 

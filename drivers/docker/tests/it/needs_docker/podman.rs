@@ -37,7 +37,8 @@ async fn podman_applies_the_options_of_task_and_plugin_and_leaves_containers_to_
         |label: &str, host| TaskPort { label: label.to_owned(), host_ip: [127, 0, 0, 1].into(), host, inside: 81 };
     spec.ports = vec![port("a", 20_001), port("b", 20_002)];
     let handle = driver.start(spec.clone()).await.unwrap();
-    let output = eventually("the output", async || Some(stdout(&spec.logs)).filter(|it| it.ends_with("end\n"))).await;
+    let output =
+        eventually("the output", async || Some(stdout(&spec.logs)).filter(|output| output.ends_with("end\n"))).await;
     assert_eq!(output, "900\nNoNewPrivs:\t1\nsize=3072k\nnameserver 10.9.8.7\n10.88.0.77\nend\n");
     assert_eq!(driver.address(&handle.id).await.unwrap(), Some([10, 88, 0, 77].into()));
     assert!(driver.stats(&handle.id).await.unwrap().memory_rss > 0);

@@ -100,7 +100,8 @@ fn secrets_of(call: &Call, volume: &CsiVolume) -> Result<VolumeSecrets, Error> {
 /// The secrets in the header of a request: `key=value,key=value`.
 fn given_secrets(call: &Call) -> BTreeMap<String, String> {
     call.inspect_request(|request| {
-        let given = request.headers().get("x-nomad-csi-secrets").map(|it| String::from_utf8_lossy(it.as_bytes()));
+        let given =
+            request.headers().get("x-nomad-csi-secrets").map(|header| String::from_utf8_lossy(header.as_bytes()));
         let pairs = given.iter().flat_map(|text| text.split(',')).filter_map(|pair| pair.split_once('='));
         pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
     })

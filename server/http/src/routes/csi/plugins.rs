@@ -25,7 +25,8 @@ pub(super) const SCOPES: [Scope; 2] = [Scope::Table(Table::CsiPlugins), Scope::T
 /// The plugins that a job runs or a volume needs.
 pub(crate) fn ids(state: &State) -> Vec<String> {
     let of_jobs = state.csi_plugin_jobs().filter(|job| !job.is_stopped()).flat_map(|job| job.csi_plugins());
-    let ids: BTreeSet<_> = of_jobs.map(|it| &it.id).chain(state.csi_volumes().map(|it| &it.plugin_id)).collect();
+    let ids: BTreeSet<_> =
+        of_jobs.map(|plugin| &plugin.id).chain(state.csi_volumes().map(|volume| &volume.plugin_id)).collect();
     ids.into_iter().cloned().collect()
 }
 
@@ -49,19 +50,23 @@ pub(crate) fn describe(state: &State, id: &str) -> CsiPlugin {
         plugin.controllers.extend(node.described.csi_controller(id).map(CsiInfo::of_controller).map(entry));
         plugin.nodes.extend(node.described.csi_node_plugin(id).map(CsiInfo::of_node).map(entry));
     }
-    if let Some(info) = plugin.controllers.values().chain(plugin.nodes.values()).find(|it| !it.provider.is_empty()) {
+    if let Some(info) =
+        plugin.controllers.values().chain(plugin.nodes.values()).find(|report| !report.provider.is_empty())
+    {
         (plugin.provider, plugin.version) = (info.provider.clone(), info.provider_version.clone());
     }
     let healthy = |tasks: &BTreeMap<String, CsiInfo>| tasks.values().filter(|info| info.healthy).count() as u64;
     (plugin.controllers_healthy, plugin.nodes_healthy) = (healthy(&plugin.controllers), healthy(&plugin.nodes));
-    let jobs = || state.csi_plugin_jobs().filter(|job| !job.is_stopped() && job.csi_plugins().any(|it| it.id == id));
+    let jobs =
+        || state.csi_plugin_jobs().filter(|job| !job.is_stopped() && job.csi_plugins().any(|plugin| plugin.id == id));
     for job in jobs() {
         let roles: [(_, _, HasRole); 2] = [
             (&mut plugin.controller_jobs, &mut plugin.controllers_expected, PluginRole::controls),
             (&mut plugin.node_jobs, &mut plugin.nodes_expected, PluginRole::mounts),
         ];
         for (described, total, has_role) in roles {
-            let runs_it = |group: &TaskGroup| group.csi_plugins().any(|it| it.id == id && has_role(it.role()));
+            let runs_it =
+                |group: &TaskGroup| group.csi_plugins().any(|plugin| plugin.id == id && has_role(plugin.role()));
             if job.task_groups.iter().any(runs_it) {
                 let (namespace, expected) = (job.namespace.to_string(), expected(state, job, &runs_it));
                 *total += expected;
@@ -131,9 +136,10 @@ pub(super) async fn one(call: Call, id: String) -> Result<Response, Error> {
         let (mut plugin, acl) = (describe(view, &id), call.acl());
         let jobs = view.csi_plugin_jobs().filter(|job| acl.allows(job.namespace.as_str(), &[Capability::ReadJob]));
         for key in jobs.map(|job| job.key()) {
-            let runs_it = |group: &TaskGroup| group.csi_plugins().any(|it| it.id == id);
-            let allocs =
-                view.allocs_of_job(&key).filter(|it| !it.is_client_terminal() && it.task_group().is_some_and(runs_it));
+            let runs_it = |group: &TaskGroup| group.csi_plugins().any(|plugin| plugin.id == id);
+            let allocs = view
+                .allocs_of_job(&key)
+                .filter(|alloc| !alloc.is_client_terminal() && alloc.task_group().is_some_and(runs_it));
             plugin.allocations.extend(allocs.map(|alloc| alloc_stub(view, alloc)));
         }
         Ok(plugin)

@@ -31,8 +31,9 @@ pub(crate) async fn list(call: Call) -> Result<Response, Error> {
     let read = call.read()?;
     let visible = read.visible.with(LIST);
     let volumes = view.csi_volumes().filter(|volume| {
-        let is_on =
-            |(first, last)| view.attachments_of(&volume.key).any(|it| (first..=last).contains(&it.node_id.as_uuid()));
+        let is_on = |(first, last)| {
+            view.attachments_of(&volume.key).any(|attachment| (first..=last).contains(&attachment.node_id.as_uuid()))
+        };
         read.is_in(&volume.key.namespace)
             && visible.includes(&volume.key.namespace)
             && volume.key.id.starts_with(&read.prefix)
@@ -75,7 +76,7 @@ pub(super) fn full(view: &View, volume: &CsiVolume) -> VolumeShape {
     let users: BTreeMap<_, _> = view.csi_users(&volume.key).map(|(alloc, _)| (alloc.id, alloc)).collect();
     VolumeShape {
         allocations: users.into_values().map(|alloc| plugins::alloc_stub(view, alloc)).collect(),
-        attachments: view.attachments_of(&volume.key).map(|it| attachment(view, it)).collect(),
+        attachments: view.attachments_of(&volume.key).map(|attached| attachment(view, attached)).collect(),
         ..alone(view, volume)
     }
 }

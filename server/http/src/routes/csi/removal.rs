@@ -112,8 +112,9 @@ pub(super) async fn detach(call: Call, id: String) -> Result<Response, Error> {
 fn unrecorded(state: &State, volume: &CsiVolume, node_id: NodeId) -> Option<Attachment> {
     let external_node_id = state.node(&node_id)?.described.csi_node_plugin(&volume.plugin_id)?.node.id.clone();
     // A machine that was set up anew is another node with the same external ID.
-    let is_recorded =
-        state.attachments_of(&volume.key).any(|it| it.node_id == node_id || it.external_node_id == external_node_id);
+    let is_recorded = state
+        .attachments_of(&volume.key)
+        .any(|attachment| attachment.node_id == node_id || attachment.external_node_id == external_node_id);
     // Without a node, the call would detach the volume from all.
     let is_possible = volume.needs_attaching && !external_node_id.is_empty() && !is_recorded;
     let volume = volume.key.clone();

@@ -35,12 +35,12 @@ pub(super) async fn external_volumes(call: Call) -> Result<Response, Error> {
     let mut reply = ask_controller(&call, ControllerFeature::ListVolumes, "list volumes", &[], request).await?;
     let plugin = call.params.get("plugin_id");
     let view = call.agent.control()?.view(Consistency::Stale).await?;
-    reply.volumes.retain(|it| {
+    reply.volumes.retain(|volume| {
         owners::is_visible(
             &call,
             &view,
-            &ExternalKey::volume(plugin, &it.id),
-            owners::source_of_volume(plugin, it).as_ref(),
+            &ExternalKey::volume(plugin, &volume.id),
+            owners::source_of_volume(plugin, volume).as_ref(),
         )
     });
     let shape = |volume: ExternalVolume| CsiExternalVolume {
@@ -62,15 +62,15 @@ pub(super) async fn list(call: Call) -> Result<Response, Error> {
     let mut reply = ask_controller(&call, ControllerFeature::ListSnapshots, "list snapshots", &[], request).await?;
     let plugin = call.params.get("plugin_id");
     let view = call.agent.control()?.view(Consistency::Stale).await?;
-    reply.snapshots.retain(|it| {
+    reply.snapshots.retain(|snapshot| {
         owners::is_visible(
             &call,
             &view,
-            &ExternalKey::snapshot(plugin, &it.id),
-            owners::source_of_snapshot(plugin, it).as_ref(),
+            &ExternalKey::snapshot(plugin, &snapshot.id),
+            owners::source_of_snapshot(plugin, snapshot).as_ref(),
         )
     });
-    let snapshots = reply.snapshots.into_iter().map(|it| shape(it, plugin)).collect();
+    let snapshots = reply.snapshots.into_iter().map(|snapshot| shape(snapshot, plugin)).collect();
     call.answer(&CsiSnapshots { snapshots, next_token: reply.next_token, ..CsiSnapshots::default() })
 }
 

@@ -71,7 +71,7 @@ fn checked(call: &Call, given: VolumeShape, origin: Origin) -> Result<(CsiVolume
     problems.extend(capabilities.as_ref().err().cloned());
     let range = CapacityRange { min: given.requested_capacity_min, max: given.requested_capacity_max };
     let is_large =
-        orch_go_json::to_vec(&given, orch_go_json::Layout::Compact).is_ok_and(|it| it.len() > MAX_VOLUME_BYTES);
+        orch_go_json::to_vec(&given, orch_go_json::Layout::Compact).is_ok_and(|json| json.len() > MAX_VOLUME_BYTES);
     let rules = [
         (given.requested_capabilities.is_empty(), "must include at least one capability block"),
         (
@@ -130,7 +130,7 @@ fn locate_share(
         Origin::Registered => Share::parse(protocol, &volume.context, "").map_err(|why| format!("context: {why}")),
     }?;
     share.options(secrets)?;
-    let has_device = volume.capabilities.iter().any(|it| it.attachment == AttachmentMode::BlockDevice);
+    let has_device = volume.capabilities.iter().any(|capability| capability.attachment == AttachmentMode::BlockDevice);
     if has_device
         || !volume.snapshot_id.is_empty()
         || !volume.clone_id.is_empty()
@@ -215,7 +215,8 @@ fn take_plugin(view: &View, volume: &mut CsiVolume) -> Result<(), Error> {
     let owner = view.csi_plugin_namespace(&volume.plugin_id).filter(|_| plugins::exists(view, &volume.plugin_id));
     volume.plugin_namespace = owner.ok_or_else(|| plugins::missing(&volume.plugin_id))?.clone();
     let controller = view.csi_controller(&volume.plugin_id);
-    volume.needs_attaching = controller.is_some_and(|(_, it)| it.controller.contains(&ControllerFeature::AttachDetach));
+    volume.needs_attaching =
+        controller.is_some_and(|(_, report)| report.controller.contains(&ControllerFeature::AttachDetach));
     Ok(())
 }
 
@@ -337,7 +338,7 @@ async fn expand(call: &Call, volume: &mut CsiVolume, secrets: &VolumeSecrets) ->
 async fn grow(call: &Call, volume: &CsiVolume, secrets: &VolumeSecrets) -> Result<(), Error> {
     let control = call.agent.control()?;
     let view = control.view(Consistency::Linearizable).await?;
-    let attached = view.attachments_of(&volume.key).filter(|it| it.state == AttachmentState::Attached);
+    let attached = view.attachments_of(&volume.key).filter(|attachment| attachment.state == AttachmentState::Attached);
     let nodes: Vec<_> = attached.map(|attachment| attachment.node_id).collect();
     drop(view);
     let grow = CsiCall::Grow(Box::new(volume.clone()));

@@ -288,10 +288,11 @@ fn csi_plugins(old: &State, new: &State, _: &Acl, found: &mut Collector<'_>) -> 
         let index = difference.new.map_or(new.table_index(Table::CsiPlugins), |node| node.modify_index);
         let [before, after] = [difference.old, difference.new].map(|node| {
             let reports =
-                node.into_iter().flat_map(|node| node.described.csi_plugins.iter().map(|it| (it, node.status)));
+                node.into_iter().flat_map(|node| node.described.csi_plugins.iter().map(|plugin| (plugin, node.status)));
             reports.collect::<Vec<_>>()
         });
-        for (report, _) in before.iter().chain(&after).filter(|it| !before.contains(it) || !after.contains(it)) {
+        for (report, _) in before.iter().chain(&after).filter(|entry| !before.contains(entry) || !after.contains(entry))
+        {
             changed.entry(&report.id).and_modify(|newest| *newest = index.max(*newest)).or_insert(index);
         }
     }

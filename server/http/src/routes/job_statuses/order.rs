@@ -109,7 +109,7 @@ impl Token {
 
     /// Whether `position` is before, at or after the token.
     fn compare(&self, (rank, names): &Position<'_>) -> Ordering {
-        let by_names = || names.iter().copied().take(self.names.len()).cmp(self.names.iter().map(|it| Natural(it)));
+        let by_names = || names.iter().copied().take(self.names.len()).cmp(self.names.iter().map(|name| Natural(name)));
         rank.cmp(&Reverse(self.rank)).then_with(by_names)
     }
 }

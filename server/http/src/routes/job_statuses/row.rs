@@ -42,7 +42,11 @@ impl<'s> ListedJob<'s> {
     /// Its allocations, without those of a purged job with the same ID.
     fn allocs<'a>(&self, state: &'a State) -> Vec<&'a Allocation> {
         let job = &self.row.job;
-        state.allocs_of_job(&job.key()).map(|it| &**it).filter(|it| it.job.create_index == job.create_index).collect()
+        state
+            .allocs_of_job(&job.key())
+            .map(|alloc| &**alloc)
+            .filter(|alloc| alloc.job.create_index == job.create_index)
+            .collect()
     }
 
     /// The row with health and counts instead of allocations. The job must have been explained.
@@ -149,7 +153,10 @@ fn alloc_row(alloc: &Allocation) -> JobStatusAlloc {
         group: alloc.group_name().to_owned(),
         client_status: alloc.client_status,
         node_id: alloc.node_id.to_string(),
-        deployment_status: JobStatusAllocHealth { canary: alloc.canary, healthy: alloc.health.map(|it| it.healthy) },
+        deployment_status: JobStatusAllocHealth {
+            canary: alloc.canary,
+            healthy: alloc.health.map(|health| health.healthy),
+        },
         job_version: alloc.job.version,
         followup_eval_id: alloc.followup_eval.map(|id| id.to_string()).unwrap_or_default(),
         has_paused_task: alloc.tasks.iter().any(|task| task.paused.is_paused()),

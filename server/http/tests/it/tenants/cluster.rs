@@ -109,8 +109,9 @@ impl Cluster {
         // A record may consist of nothing but names that the request had.
         let record = format!(r#""Namespace":"{}""#, self.victim.names["namespace"]);
         effects.extend((body.contains(&record)).then_some(Effect::Shown(record)));
-        effects
-            .extend(self.nodes.selected.lock().drain(..).filter(|it| self.traces.is_match(it)).map(Effect::Forwarded));
+        effects.extend(
+            self.nodes.selected.lock().drain(..).filter(|line| self.traces.is_match(line)).map(Effect::Forwarded),
+        );
         let state = self.servers.state();
         let has_written = !Arc::ptr_eq(&state, &self.initial);
         if has_written {

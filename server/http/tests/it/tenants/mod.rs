@@ -126,7 +126,9 @@ async fn changed_answers(
     // Answers that need `node:read` are about nodes, which tenants share.
     let is_private =
         |route: &Route| route.is_blocking_read && is_namespaced(route) && !route.requires.contains("node:");
-    for Baseline { template, outcome, .. } in baselines.iter().filter(|it| it.has_effect() && is_private(it.route)) {
+    for Baseline { template, outcome, .. } in
+        baselines.iter().filter(|baseline| baseline.has_effect() && is_private(baseline.route))
+    {
         let read = template.of(&cluster.victim);
         let (_, _, body) = cluster.send(&read, &cluster.victim.token).await;
         changed.extend((body != outcome.body).then(|| format!("{read}\n  from {}\n  to {body}", outcome.body)));

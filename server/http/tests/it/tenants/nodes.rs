@@ -68,7 +68,8 @@ impl Nodes {
             host_path: String::new(),
             ..HostVolume::new(&testing::host_volume(1, "data"), Vec::new())
         });
-        let wanted = volumes.filter(|it| query.namespaces.contains(&it.namespace) && it.id.starts_with(&query.volume));
+        let wanted = volumes
+            .filter(|volume| query.namespaces.contains(&volume.namespace) && volume.id.starts_with(&query.volume));
         let entry = |volume| TrashEntry { volume, origin: TrashEntry::DELETED.into(), ..TrashEntry::default() };
         TrashListing { entries: wanted.map(entry).collect(), ..TrashListing::default() }
     }
@@ -91,9 +92,13 @@ impl Nodes {
                     reply.snapshots.push(snapshot(name, volume.external_id));
                 }
             }
-            CsiCall::ListVolumes(_) => reply.volumes.extend(tenants.map(|it| external(it.fill("<external_volume>")))),
+            CsiCall::ListVolumes(_) => {
+                reply.volumes.extend(tenants.map(|tenant| external(tenant.fill("<external_volume>"))))
+            }
             CsiCall::ListSnapshots(_) => {
-                reply.snapshots.extend(tenants.map(|it| snapshot(it.fill("<snapshot>"), it.fill("<external_volume>"))));
+                reply.snapshots.extend(
+                    tenants.map(|tenant| snapshot(tenant.fill("<snapshot>"), tenant.fill("<external_volume>"))),
+                );
             }
             CsiCall::DeleteSnapshot { id } => self.select(&id),
             CsiCall::Grow(volume) => self.select(&volume.external_id),
@@ -101,7 +106,7 @@ impl Nodes {
         }
         // Other names of a tenant mean nothing to the storage.
         let exists = |id: &String| {
-            self.tenants.iter().any(|it| *id == it.names["external_volume"] || *id == it.names["snapshot"])
+            self.tenants.iter().any(|tenant| *id == tenant.names["external_volume"] || *id == tenant.names["snapshot"])
         };
         self.selected.lock().retain(exists);
         reply

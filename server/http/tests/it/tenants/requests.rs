@@ -104,11 +104,11 @@ impl Route {
         let namespaces =
             [json!(victim.names["namespace"]), json!(neighbour.names["namespace"]), json!("*"), Value::Null];
         for base in [&foreign, &own] {
-            for request in namespaces.iter().map(|it| base.with(&["query", "namespace"], it.clone())) {
+            for request in namespaces.iter().map(|namespace| base.with(&["query", "namespace"], namespace.clone())) {
                 for slot in
                     self.slots.iter().filter(|slot| slot.last().unwrap() == "Namespace" && depth(slot) <= SHALLOW)
                 {
-                    requests.extend(namespaces.iter().map(|it| request.with(slot, it.clone())));
+                    requests.extend(namespaces.iter().map(|namespace| request.with(slot, namespace.clone())));
                 }
                 requests.extend(self.flags.iter().map(|flag| request.with(&["query", flag], json!("true"))));
                 requests.push(request);
@@ -229,7 +229,11 @@ impl fmt::Display for Request {
 /// The lines of a file beside this one, with their continuations and without comments.
 pub fn lines(file: &str) -> Vec<String> {
     let text = std::fs::read_to_string(format!("{}/tests/it/tenants/{file}", env!("CARGO_MANIFEST_DIR"))).unwrap();
-    text.replace("\n    ", " ").lines().filter(|it| !it.is_empty() && !it.starts_with('#')).map(str::to_owned).collect()
+    text.replace("\n    ", " ")
+        .lines()
+        .filter(|line| !line.is_empty() && !line.starts_with('#'))
+        .map(str::to_owned)
+        .collect()
 }
 
 /// Method, path, query and body.

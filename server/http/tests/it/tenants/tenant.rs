@@ -50,8 +50,8 @@ impl Tenant {
 
     /// Its policy: all capabilities in its namespace, and reading what tenants share.
     pub fn rules(&self) -> String {
-        let all = NamespaceCapability::ALL.iter().filter(|it| **it != NamespaceCapability::Deny);
-        let capabilities: Vec<_> = all.map(|it| it.name()).collect();
+        let all = NamespaceCapability::ALL.iter().filter(|capability| **capability != NamespaceCapability::Deny);
+        let capabilities: Vec<_> = all.map(|capability| capability.name()).collect();
         self.fill(&format!(
             r#"namespace "<namespace>" {{
                  capabilities = {capabilities:?}

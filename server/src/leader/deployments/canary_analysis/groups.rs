@@ -32,7 +32,8 @@ impl CanaryAnalyses {
         let mut known = std::mem::take(&mut self.0);
         for row in state.metered_jobs() {
             let Some(deployment) = row.active_deployment.and_then(|id| state.deployment(&id)) else { continue };
-            let analysed = deployment.groups.iter().filter(|(_, it)| it.needs_promotion() && it.analysis.is_some());
+            let analysed =
+                deployment.groups.iter().filter(|(_, group)| group.needs_promotion() && group.analysis.is_some());
             for group in analysed.filter_map(|(name, _)| row.job.group(name)) {
                 let new = || {
                     let services = fixed_services(&row.job, group);
@@ -40,7 +41,9 @@ impl CanaryAnalyses {
                     let key = row.job.key();
                     let mut stable = state.job_versions(&key).filter(|version| version.stable);
                     Analysis {
-                        is_proven: stable.any(|it| update_kind(it, &row.job, &group.name) != UpdateKind::Destructive),
+                        is_proven: stable.any(|stable_job| {
+                            update_kind(stable_job, &row.job, &group.name) != UpdateKind::Destructive
+                        }),
                         job: row.job.id.clone(),
                         version: row.job.version,
                         services: services.collect(),
@@ -64,7 +67,7 @@ impl CanaryAnalyses {
                 let Load::Traffic(_, all) = &report.load else { continue };
                 all.iter()
                     .filter(|traffic| services.contains(&traffic.service) && traffic.counts_for(job.as_str(), group))
-                    .for_each(|it| judge.record(it, *version));
+                    .for_each(|requests| judge.record(requests, *version));
             }
         }
     }

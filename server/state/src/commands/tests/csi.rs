@@ -79,7 +79,7 @@ impl Log {
 
     /// The states of the attachments on both nodes.
     fn states(&self) -> [Option<AttachmentState>; 2] {
-        [1, 2].map(|node| self.state.attachment(&data(), node_id(node)).map(|it| it.state))
+        [1, 2].map(|node| self.state.attachment(&data(), node_id(node)).map(|attachment| attachment.state))
     }
 
     fn answer(&mut self, asked: &Attachment, outcome: StepOutcome) {

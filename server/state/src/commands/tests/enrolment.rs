@@ -135,7 +135,9 @@ fn an_authority_is_replaced_once_and_valid_until_it_is_retired() {
     let second = log.apply(replace("b", first)).index;
     assert_eq!(log.apply(replace("b", first)).reply, Reply::Done, "a repeated request");
     assert!(matches!(log.apply(replace("c", first)).reply, Reply::Rejected(_)), "another server was faster");
-    let valid = |log: &Log| log.state.certificate_authorities().map(|it| it.certificate.clone()).collect::<Vec<_>>();
+    let valid = |log: &Log| {
+        log.state.certificate_authorities().map(|authority| authority.certificate.clone()).collect::<Vec<_>>()
+    };
     assert_eq!(valid(&log), ["a", "b"]);
     let retire = |authority| Command::ChangeAuthority(ChangeAuthority::RetireOthers { authority });
     log.apply(retire(first));

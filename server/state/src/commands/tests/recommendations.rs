@@ -40,7 +40,13 @@ fn a_submitted_recommendation_replaces_an_automatic_one_but_not_the_reverse() {
     assert_eq!(put(&mut log, Recommendation { value: 90, ..submitted("b") }), None);
     assert_eq!(put(&mut log, automatic("c")), Some(RejectionKind::Conflict));
     log.apply(Command::ChangeRecommendations(ChangeRecommendations::Withdraw { job: key("web"), id: "a".into() }));
-    assert_eq!(log.state.recommendations().map(|it| (&*it.id, it.value)).collect::<Vec<_>>(), [("a", 90)]);
+    assert_eq!(
+        log.state
+            .recommendations()
+            .map(|recommendation| (&*recommendation.id, recommendation.value))
+            .collect::<Vec<_>>(),
+        [("a", 90)]
+    );
 }
 
 #[test]

@@ -178,6 +178,7 @@ fn a_derived_version_keeps_the_source_and_has_its_own_submitter() {
     log.apply(Command::DeregisterJob(stop));
     let web = key("web");
     let submissions = log.state.job_versions(&web).map(|job| log.state.submission(&job.version_key()).unwrap());
-    let found: Vec<_> = submissions.map(|it| (it.source.as_str(), it.submitter.clone())).collect();
+    let found: Vec<_> =
+        submissions.map(|submission| (submission.source.as_str(), submission.submitter.clone())).collect();
     assert_eq!(found, [("text", by("ana")), ("text", None), ("text", by("bo"))]);
 }

@@ -283,7 +283,8 @@ fn a_move_fails_if_its_target_has_got_a_volume_of_that_name() {
 /// Lets node 1 register with this volume, or with none.
 fn report(log: &mut Log, volume: Option<&HostVolume>) {
     let mut description = testing::node(1).description();
-    let listed = |it: &HostVolume| (it.name.clone(), NodeVolume { id: Some(it.id), ..NodeVolume::default() });
+    let listed =
+        |volume: &HostVolume| (volume.name.clone(), NodeVolume { id: Some(volume.id), ..NodeVolume::default() });
     description.host_volumes.extend(volume.map(listed));
     log.apply(register_node(1, description));
 }

@@ -19,8 +19,9 @@ use crate::tx::Tx;
 pub(crate) fn nodes(tx: &mut Tx<'_>, present: &Present) {
     let Some(later) = present.later() else { return };
     let moves = later.host_volumes().map(|volume| &volume.mobility);
-    let with_copy: BTreeSet<_> =
-        moves.flat_map(|it| it.leftovers.iter().copied().chain(it.moving.map(|moving| moving.target))).collect();
+    let with_copy: BTreeSet<_> = moves
+        .flat_map(|mobility| mobility.leftovers.iter().copied().chain(mobility.moving.map(|moving| moving.target)))
+        .collect();
     for node in later.nodes() {
         let has_volume = later.host_volumes_of_node(&node.id).next().is_some() || with_copy.contains(&node.id);
         let has_attachment = later.attachments_on(node.id).next().is_some();
@@ -55,7 +56,8 @@ pub(crate) fn namespaces(tx: &mut Tx<'_>, present: &Present) {
 /// Host volumes stay where they are, and so do the claims of jobs on them.
 pub(crate) fn host_volumes(tx: &mut Tx<'_>, present: &Present) {
     let Some(later) = present.later() else { return };
-    let has_left = |saved: &&Arc<HostVolume>| later.host_volume(&saved.id).is_none_or(|it| it.node_id != saved.node_id);
+    let has_left =
+        |saved: &&Arc<HostVolume>| later.host_volume(&saved.id).is_none_or(|volume| volume.node_id != saved.node_id);
     let left: Vec<_> = tx.state.host_volumes().filter(has_left).cloned().collect();
     for user in tx.state.users_of_volumes(&left) {
         if !user.is_terminal() && later.alloc(&user.id).is_none_or(|own| own.is_terminal()) {

@@ -94,7 +94,9 @@ fn keep_later_allocs(tx: &mut Tx<'_>, later: &State) {
             }
             // The records that it names may be missing in the backup, whose deployment may still wait for this instance.
             let deployment = tx.state.active_deployment(&job.key());
-            let deployment_id = deployment.filter(|it| it.groups.contains_key(alloc.group_name())).map(|it| it.id);
+            let deployment_id = deployment
+                .filter(|deployment| deployment.groups.contains_key(alloc.group_name()))
+                .map(|deployment| deployment.id);
             tx.put_alloc(Allocation { job, previous: None, next: None, deployment_id, ..Allocation::clone(alloc) });
         }
     }

@@ -95,7 +95,9 @@ impl CurrentResponse {
         };
         let renewed = match lease.subject {
             LeaseSubject::Secret(id) => client.renew_lease(id, &self.token).await,
-            LeaseSubject::Token(token) => client.renew_token(&Secret::new(token.to_owned())).await.map(|it| it.lease),
+            LeaseSubject::Token(token) => {
+                client.renew_token(&Secret::new(token.to_owned())).await.map(|renewed| renewed.lease)
+            }
         };
         match renewed {
             // A shrinking lease says that the secret nears its longest life.
