@@ -114,14 +114,16 @@ fn features_of(selection: &[&str]) -> BTreeMap<String, BTreeSet<String>> {
 #[test]
 fn every_command_compiles_dependencies_with_the_same_features() {
     for package in metadata().packages.iter().filter(|package| package.name.starts_with("orch")) {
-        let (name, features) = (package.name.as_str(), &package.features);
+        let name = package.name.as_str();
+        let features = &package.features;
         let is_edition = name == "orch" && features.values().flatten().all(|enabled| features.contains_key(enabled));
         assert!(features.is_empty() || is_edition, "{name} has features, so it would be compiled for each set");
         let selects_features = package.dependencies.iter().any(|dependency| dependency.name == "orch-features");
         assert!(selects_features || name.ends_with("-features"), "{name} lacks the dev-dependency orch-features");
     }
     // Any selection of crates has at least the first set, and at most the second.
-    let (least, most) = (features_of(&["-p", "orch-features"]), features_of(&["--workspace"]));
+    let least = features_of(&["-p", "orch-features"]);
+    let most = features_of(&["--workspace"]);
     for package in features_of(&["-p", "orch", "--edges=normal,build"]).keys() {
         assert_eq!(least.get(package), most.get(package), "tests/features/all must ask for all features of {package}");
     }
@@ -195,7 +197,8 @@ fn names_library(code: &str, library: &str) -> bool {
     let is_name = |char: char| char.is_alphanumeric() || char == '_';
     code.lines().filter(|line| !line.trim_start().starts_with("//")).any(|line| {
         line.match_indices(library).any(|(at, _)| {
-            let (before, after) = (&line[..at], &line[at + library.len()..]);
+            let before = &line[..at];
+            let after = &line[at + library.len()..];
             let is_word = !before.ends_with(is_name) && !after.starts_with(is_name);
             is_word && (after.starts_with("::") || before.ends_with("use "))
         })
@@ -204,7 +207,9 @@ fn names_library(code: &str, library: &str) -> bool {
 
 #[test]
 fn every_declared_dependency_is_used() {
-    let (root, sources, packages) = (root(), sources(), metadata().packages);
+    let root = root();
+    let sources = sources();
+    let packages = metadata().packages;
     let directory = |package: &Package| package.manifest_path.parent().unwrap().as_std_path().to_owned();
     let mut code: BTreeMap<&str, String> = BTreeMap::new();
     for (path, text) in &sources {

@@ -121,7 +121,8 @@ impl ConsulLink {
 
     fn advertise(&mut self, services: Vec<Registration>) {
         let Some(first) = services.first().filter(|_| self.config.auto_advertise) else { return };
-        let (mut registrar, stop) = (Registrar::new(self.client.clone(), first.id.clone()), self.stop.clone());
+        let mut registrar = Registrar::new(self.client.clone(), first.id.clone());
+        let stop = self.stop.clone();
         self.tasks.spawn(async move {
             while !stop.is_cancelled() {
                 registrar.repair(&services).await;
@@ -136,8 +137,9 @@ impl ConsulLink {
     where
         F: Future<Output = bool> + Send,
     {
-        let (client, name, region) =
-            (self.client.clone(), self.config.server_service_name.clone(), self.region.clone());
+        let client = self.client.clone();
+        let name = self.config.server_service_name.clone();
+        let region = self.region.clone();
         let stop = self.stop.clone();
         self.tasks.spawn(async move {
             let mut outage = orch_failure::OutageLog::default();

@@ -37,7 +37,8 @@ pub(crate) async fn load(
     for program in programs {
         let id = orch_client::node_id(&client.state_dir).map(|id| id.to_string()).unwrap_or_default();
         let node = NodeFacts { id, name: client.name.clone(), cores: orch_client::core_speeds(client) };
-        let (path, dir) = (program.path.clone(), program.dir.clone());
+        let path = program.path.clone();
+        let dir = program.dir.clone();
         info!(path = %path.display(), "loading driver plugin");
         match ExternalDriver::load(program, node, supervisor.clone()).await {
             Ok(driver) if is_allowed(driver.name()) => drivers.push(driver),
@@ -53,7 +54,8 @@ pub(crate) async fn load(
 
 /// Without its plugin a task would count as failed, and its replacement would run beside it.
 fn ensure_no_tasks(plugin_dir: &Path, problem: &str) -> anyhow::Result<()> {
-    let (name, count) = (plugin_dir.file_name().unwrap_or_default().display(), count_unfinished_tasks(plugin_dir));
+    let name = plugin_dir.file_name().unwrap_or_default().display();
+    let count = count_unfinished_tasks(plugin_dir);
     ensure!(
         count == 0,
         "the plugin {name} may still run {count} of this node's tasks, but {problem}; mend that, or end those tasks and delete {}",

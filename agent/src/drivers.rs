@@ -75,7 +75,8 @@ impl Drivers {
             ));
         }
         if let Some(upgrade) = upgrade_config(config)? {
-            let (slots, binary) = (Slots::new(&config.data_dir), process.launch.binary.clone());
+            let slots = Slots::new(&config.data_dir);
+            let binary = process.launch.binary.clone();
             drivers.add(UpgradeDriver::new(upgrade, slots, binary, drivers.upgrade_is_due.clone()));
         }
         drivers.add_supervised(config, client, exe, node_id, process).await?;
@@ -92,7 +93,8 @@ impl Drivers {
         process: &Process,
     ) -> anyhow::Result<()> {
         let (raw_exec, exec, wasm) = supervised_configs(config)?;
-        let (java, qemu) = (unless_invalid(java_config(config, client)), unless_invalid(qemu_config(config, client)));
+        let java = unless_invalid(java_config(config, client));
+        let qemu = unless_invalid(qemu_config(config, client));
         let socket = client.state_dir.join("supervisor.sock");
         // A driver that is no longer enabled may have tasks from before the restart.
         let has_supervisor = lock_file(&socket).exists();
@@ -171,7 +173,8 @@ fn podman_config(config: &orch_config::Agent) -> anyhow::Result<Option<orch_driv
 
 fn java_config(config: &orch_config::Agent, client: &orch_client::Config) -> anyhow::Result<Option<JavaConfig>> {
     let read = || {
-        let (java, exec) = (settings(config, "java"), settings(config, "exec"));
+        let java = settings(config, "java");
+        let exec = settings(config, "exec");
         JavaConfig::read(&java, &exec, &config.chroot_env, host_programs(client, "java")).context(invalid("java"))
     };
     is_requested(config, "java").then(read).transpose()

@@ -172,7 +172,8 @@ async fn serve(
             continue;
         };
         // Each poll of a token takes its lock, so connections do not share one.
-        let (service, shutdown) = (service.clone(), shutdown.child_token());
+        let service = service.clone();
+        let shutdown = shutdown.child_token();
         connections.spawn(async move {
             metrics::connection_opened();
             if let Err(error) = service.serve(stream, &shutdown).await {

@@ -131,7 +131,8 @@ mod tests {
         let request =
             AuthorityRequest { subject: Subject::default(), valid_for: 100 * DAY, permitted_domains: Vec::new() };
         let created = authority(&request, SystemTime::now()).unwrap();
-        let (certificate, key) = (dir.join("cert.pem"), dir.join("key.pem"));
+        let certificate = dir.join("cert.pem");
+        let key = dir.join("key.pem");
         std::fs::write(&certificate, &created.certificate).unwrap();
         std::fs::write(&key, created.key.as_str()).unwrap();
         let files = HttpsFiles { source: CertificateSource::Files { certificate, key }, ..HttpsFiles::default() };

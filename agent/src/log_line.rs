@@ -23,7 +23,8 @@ pub(super) struct LogLine {
 
 impl LogLine {
     pub(super) fn new(level: Level, module: &str, message: String) -> Self {
-        let (time, module) = (Timestamp::now(), module.to_owned());
+        let time = Timestamp::now();
+        let module = module.to_owned();
         Self { time, level, module, location: String::new(), message, fields: Vec::new() }
     }
 

@@ -54,7 +54,8 @@ impl Logging {
         };
         let configured = filter(config.level, LevelFilter::OFF);
         let (filter, emitted) = reload::Layer::new(configured.clone());
-        let (written, monitors) = (Arc::new(RwLock::new(configured)), Monitors::default());
+        let written = Arc::new(RwLock::new(configured));
+        let monitors = Monitors::default();
         let targets = Arc::clone(&written);
         let is_written = move |message: &Metadata<'_>| targets.read().would_enable(message.target(), message.level());
         let to_file = file.clone().map(|file| layer(config, WithFilter::new(file, is_written.clone())));
@@ -160,7 +161,8 @@ mod tests {
             (LogLevel::Info, LogFormat::Json, false, [true, true, false]),
             (LogLevel::Info, LogFormat::Text, true, [true, false, true]),
         ] {
-            let (config, written) = (LoggingConfig { level, format, with_location, file: None }, Arc::default());
+            let config = LoggingConfig { level, format, with_location, file: None };
+            let written = Arc::default();
             let output = Arc::clone(&written);
             let (_, subscriber) = Logging::new(&config, move || Output(Arc::clone(&output))).unwrap();
             tracing::subscriber::with_default(subscriber, || tracing::info!("hello"));

@@ -73,7 +73,8 @@ impl AgentParts {
     ) -> anyhow::Result<Self> {
         create_data_dir(config)?;
         let (https, rpc_certificate) = load_certificates(config)?;
-        let (https, rpc_certificate) = (https.map(Arc::new), rpc_certificate.map(Arc::new));
+        let https = https.map(Arc::new);
+        let rpc_certificate = rpc_certificate.map(Arc::new);
         let operator_certificate = rpc_certificate.as_ref().map(|rpc| Arc::clone(&rpc.certificate));
         let api_certificate = https.as_deref().and_then(Https::issued);
         // First, because a port in use is the most likely error, and the other parts advertise the address.
@@ -125,7 +126,8 @@ impl AgentParts {
         if let (Some(client), Some(settings)) = (&client, &config.client)
             && let Some(supervisor) = &client.supervisor
         {
-            let (handle, supervisor) = (client.handle.clone(), supervisor.handle.clone());
+            let handle = client.handle.clone();
+            let supervisor = supervisor.handle.clone();
             upkeep.spawn(proxies::keep_relay(handle.clone(), supervisor.clone(), settings.state_dir.clone()));
             upkeep.spawn(proxies::keep_ingress(config.ingress.clone(), handle, supervisor, settings.state_dir.clone()));
         }

@@ -68,7 +68,8 @@ impl RpcCertificate {
     }
 
     fn check_dates(&self) {
-        let (now, info) = (Timestamp::now(), self.certificate.info());
+        let now = Timestamp::now();
+        let info = self.certificate.info();
         metrics::rpc_certificate_end(info.not_after);
         self.expiry.check(&info, self.certificate.check_validity(now), now);
     }

@@ -89,9 +89,11 @@ impl Telemetry {
             self.spawn(pusher.run(Box::new(move || sources.read(summaries))));
         }
         self.spawn(run_upkeep(self.recorded.clone()));
-        let (recorded, host) = (self.recorded.clone(), settings.host.clone());
-        let (is_scraped, may_name_jobs, has_acl) =
-            (config.http.prometheus, settings.names_jobs, config.http.acl.enabled);
+        let recorded = self.recorded.clone();
+        let host = settings.host.clone();
+        let is_scraped = config.http.prometheus;
+        let may_name_jobs = settings.names_jobs;
+        let has_acl = config.http.acl.enabled;
         Arc::new(move || {
             // The route needs no token, so a closed cluster names its jobs only if the operator has said so.
             let is_closed = has_acl || sources.server.as_ref().is_some_and(|(_, control)| control.is_closed());

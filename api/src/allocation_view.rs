@@ -411,7 +411,8 @@ impl AllocMetric {
             };
             let exhausted = |task: &Task| {
                 let asked = task.resources.as_ref()?;
-                let (cpu, memory_mb) = (part("cpu", asked.cpu), part("memory", asked.memory_mb));
+                let cpu = part("cpu", asked.cpu);
+                let memory_mb = part("memory", asked.memory_mb);
                 Some((task.name.clone(), Resources { cpu, memory_mb, ..Resources::default() }))
             };
             metric.resources_exhausted = group.tasks.iter().filter_map(exhausted).collect();

@@ -143,7 +143,8 @@ pub struct LoggedAllocation {
 
 impl From<&orch_model::Allocation> for LoggedAllocation {
     fn from(alloc: &orch_model::Allocation) -> Self {
-        let (job, group) = (&alloc.job, alloc.task_group());
+        let job = &alloc.job;
+        let group = alloc.task_group();
         Self {
             id: alloc.id.to_string(),
             job: LoggedJob {

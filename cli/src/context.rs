@@ -103,7 +103,8 @@ impl Context {
 
     /// This context with the namespace and the region that a job file names.
     pub(crate) async fn for_job(&self, job: &orch_model::Job) -> Self {
-        let (context, chosen) = (self.in_namespace(job.namespace.as_str()), &self.client.config().region);
+        let context = self.in_namespace(job.namespace.as_str());
+        let chosen = &self.client.config().region;
         if job.multiregion.is_some() || ["", chosen].contains(&job.region.as_str()) {
             return context;
         }
@@ -131,7 +132,8 @@ mod tests {
 
     #[test]
     fn a_token_may_end_with_a_line_break() {
-        let (address, token) = (Some("http://127.0.0.1:1".into()), Some("s3cret\r\n".into()));
+        let address = Some("http://127.0.0.1:1".into());
+        let token = Some("s3cret\r\n".into());
         let context = Context::new(&GeneralOptions { address, token, ..GeneralOptions::default() }).unwrap();
         assert_eq!(context.client.config().token, "s3cret");
     }

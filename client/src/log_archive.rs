@@ -73,7 +73,8 @@ impl LogArchive {
     /// Copies the end of announced logs, unless they are archived already. Failures are logged.
     pub(crate) fn keep(&self, logs: &EndedLogs, now: Timestamp) {
         let mut contents = self.contents();
-        let (id, target) = (&logs.alloc.id, self.dir.join(&logs.alloc.id));
+        let id = &logs.alloc.id;
+        let target = self.dir.join(&logs.alloc.id);
         if self.retention.max_bytes > 0 && !self.is_expired(logs, now) && !target.exists() {
             let unfinished = target.with_extension("new");
             match copy(logs, &unfinished, target) {

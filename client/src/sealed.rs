@@ -66,7 +66,8 @@ mod tests {
         let path = |name| dir.path().join(name);
         let sealer = |key: &[u8]| fs::write(path("key"), key).and_then(|()| Sealer::open(&path("key")));
         assert!(sealer(b"short").is_err());
-        let (own, other) = (sealer(&[1; 32]).unwrap(), sealer(&[2; 32]).unwrap());
+        let own = sealer(&[1; 32]).unwrap();
+        let other = sealer(&[2; 32]).unwrap();
         own.write(&path("a"), b"hunter2").unwrap();
         let sealed = fs::read(path("a")).unwrap();
         assert!(!sealed.windows(7).any(|part| part == b"hunter2"));

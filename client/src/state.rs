@@ -196,11 +196,13 @@ impl LocalState {
         }
         let (stored, jobs) = read_all(&journal);
         if stored.meta.format > FORMAT {
-            let (path, found) = (config.state_dir.clone(), stored.meta.format);
+            let path = config.state_dir.clone();
+            let found = stored.meta.format;
             return Err(Error::NewerState { path, found, known: FORMAT });
         }
         let unused = journal.keys().into_iter().filter(|key| jobs.is_unused(key)).collect::<Vec<_>>();
-        let (journal, jobs) = (Arc::new(journal), Arc::new(Mutex::new(jobs)));
+        let journal = Arc::new(journal);
+        let jobs = Arc::new(Mutex::new(jobs));
         let state = Self { journal, jobs, written: Arc::default(), sync: !config.dev };
         unused.iter().for_each(|key| state.delete(key));
         Ok((state, stored))
@@ -215,7 +217,8 @@ impl LocalState {
     }
 
     pub(crate) fn put_alloc(&self, stored: &StoredAlloc) {
-        let (id, mut jobs) = (stored.alloc.id, self.jobs.lock());
+        let id = stored.alloc.id;
+        let mut jobs = self.jobs.lock();
         // The job's record is written before the allocation's, and the old one deleted after it, in case of a crash.
         let Assignment { key, is_new, released } = jobs.assign(id, &stored.alloc.job);
         match key {
@@ -437,7 +440,8 @@ impl RecordKey {
 }
 
 fn read_all(journal: &Journal) -> (StoredState, SharedJobs) {
-    let (mut stored, mut jobs) = (StoredState::default(), SharedJobs::default());
+    let mut stored = StoredState::default();
+    let mut jobs = SharedJobs::default();
     for (key, value) in journal.iter() {
         let read = value
             .map_err(|error| ErrorChain(&error).to_string())

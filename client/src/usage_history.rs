@@ -99,7 +99,8 @@ impl UsageHistory {
     }
 
     fn change(&self, alloc: &Allocation, task: &str, now: Timestamp, change: &mut dyn FnMut(&mut TaskHistory)) {
-        let (key, create_index) = (owner(&alloc.job), alloc.job.create_index);
+        let key = owner(&alloc.job);
+        let create_index = alloc.job.create_index;
         let empty = JobHistory {
             namespace: key.namespace.clone(),
             job_id: key.job_id.clone(),

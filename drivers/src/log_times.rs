@@ -83,9 +83,11 @@ impl TimeIndex {
 
     /// The number of entries with a lower offset.
     fn count_below(&self, offset: u64) -> io::Result<u64> {
-        let (mut low, mut high) = (0, self.count);
+        let mut low = 0;
+        let mut high = self.count;
         while low < high {
-            let (middle, mut bytes) = (low.midpoint(high), [0; 16]);
+            let middle = low.midpoint(high);
+            let mut bytes = [0; 16];
             self.file.read_exact_at(&mut bytes, middle * ENTRY_BYTES)?;
             if TimeEntry::from_bytes(&bytes).offset < offset {
                 low = middle + 1;
@@ -186,7 +188,8 @@ mod tests {
 
         /// Marks a file, an offset and a time with a new writer.
         fn writer(&self) -> impl FnMut(u64, u64, Timestamp) {
-            let (logs, mut writer) = (self.0.path().join("alloc/logs"), TimeWriter::default());
+            let logs = self.0.path().join("alloc/logs");
+            let mut writer = TimeWriter::default();
             move |file, offset, time| {
                 let target = LoggedStream { logs: &logs, task: "web", stream: Stream::Stdout, max_files: 2 };
                 writer.mark(target, file, offset, time);

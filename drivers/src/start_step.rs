@@ -38,11 +38,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_burst_of_steps_gets_a_limited_number_of_threads() {
-        let (gate, (sender, ran)) = (Arc::new(RwLock::new(true)), mpsc::channel());
+        let gate = Arc::new(RwLock::new(true));
+        let (sender, ran) = mpsc::channel();
         let closed = gate.write().await;
         let mut steps = Vec::new();
         for _ in 0..CONCURRENT_STEPS + 4 {
-            let (gate, sender) = (Arc::clone(&gate), sender.clone());
+            let gate = Arc::clone(&gate);
+            let sender = sender.clone();
             let mut step = Box::pin(start_step(move || sender.send(*gate.blocking_read())));
             assert!(step.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
             steps.push(step);

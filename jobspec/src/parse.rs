@@ -104,7 +104,8 @@ fn read(
     let document = keep(orch_hcl::parse(source));
     let files: Option<Vec<Document>> =
         options.variables.files.iter().map(|file| keep(orch_hcl::parse(file.clone()))).collect();
-    let (document, files) = (document?, files?);
+    let document = document?;
+    let files = files?;
     let Variables { environment, files: _, flags, allow_undeclared } = options.variables.clone();
     let inputs = VariableInputs { environment, files, flags, allow_undeclared };
 
@@ -119,7 +120,8 @@ fn read(
     let scope = resolve_variables(&mut top, &inputs);
     let block = job_block(&mut top, diagnostics);
     top.finish();
-    let (scope, block) = (scope?, block?);
+    let scope = scope?;
+    let block = block?;
     let places = RefCell::new(new_places(Arc::clone(document.source())));
     let job = blocks::read_job(&block, scope, &places);
     Some((job, places.into_inner()))
@@ -147,7 +149,8 @@ fn job_block<'d>(top: &mut BodyReader<'d>, diagnostics: &Diagnostics) -> Option<
 
 /// Separates errors and warnings.
 fn split(diagnostics: Diagnostics) -> (Diagnostics, Diagnostics) {
-    let (errors, warnings) = (Diagnostics::new(), Diagnostics::new());
+    let errors = Diagnostics::new();
+    let warnings = Diagnostics::new();
     for diagnostic in diagnostics.into_vec() {
         match diagnostic.severity {
             Severity::Error => errors.push(diagnostic),

@@ -103,7 +103,8 @@ impl Places {
 
     /// Copies the locations of the fields in the block `from` to those fields of the block `to` that have none.
     pub(crate) fn inherit(&mut self, from: &FieldPath, to: &FieldPath) {
-        let (from, to) = (normalized(from), normalized(to));
+        let from = normalized(from);
+        let to = normalized(to);
         let moved = |path: &FieldPath| FieldPath([to.0.as_slice(), &path.0[from.0.len()..]].concat());
         let spans = self.spans.range(&from..).take_while(|(path, _)| path.0.starts_with(&from.0));
         let spans: Vec<_> = spans.map(|(path, span)| (moved(path), *span)).collect();

@@ -133,7 +133,9 @@ pub fn read(archive: impl Read, dir: &Path) -> Result<(Manifest, File), BackupEr
         BackupError::Damaged(if is_archive { error.to_string() } else { "its archive is damaged".to_owned() })
     };
     let mut tar = tar::Archive::new(GzDecoder::new(archive));
-    let (mut manifest, mut state, mut sums) = (None, None, None);
+    let mut manifest = None;
+    let mut state = None;
+    let mut sums = None;
     let mut found = BTreeMap::new();
     for entry in tar.entries().map_err(damaged)? {
         let mut entry = entry.map_err(damaged)?;

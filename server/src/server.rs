@@ -220,13 +220,16 @@ impl Server {
             tasks: self.tasks.clone(),
             shutdown: self.serving.clone(),
         });
-        let (node, running) = (Arc::clone(&self.node), self.running.clone());
+        let node = Arc::clone(&self.node);
+        let running = self.running.clone();
         self.tasks.spawn(async move { node.run(running).await });
         self.tasks.spawn(update_batcher.run(self.running.clone()));
-        let (sessions, store, serving) =
-            (Arc::clone(&self.sessions), Arc::clone(self.node.store()), self.serving.clone());
+        let sessions = Arc::clone(&self.sessions);
+        let store = Arc::clone(self.node.store());
+        let serving = self.serving.clone();
         self.tasks.spawn(async move { sessions.follow_changes(&store, serving).await });
-        let (context, serving) = (Arc::clone(&session_context), self.serving.clone());
+        let context = Arc::clone(&session_context);
+        let serving = self.serving.clone();
         self.tasks.spawn(async move { serving.run_until_cancelled(context.services.run(&context.store)).await });
         self.spawn_metering(Arc::clone(&session_context));
         let membership = ClusterMembership {
@@ -253,7 +256,8 @@ impl Server {
             autoscaler: Arc::clone(&self.control_plane.autoscaler),
         };
         self.tasks.spawn(Arc::clone(&self.control_plane.keyring).use_services(self.serving.clone()));
-        let (nodes, federation) = (Arc::clone(&self.control_plane) as _, Arc::clone(&self.control_plane.federation));
+        let nodes = Arc::clone(&self.control_plane) as _;
+        let federation = Arc::clone(&self.control_plane.federation);
         self.tasks.spawn(leader::run(leader_context, nodes, federation, self.serving.clone()));
         self.tasks.spawn(purge_log(Arc::clone(&self.node), self.running.clone()));
         let divergence = DivergenceWatcher {
@@ -263,7 +267,8 @@ impl Server {
             failed: self.failed.clone(),
         };
         self.tasks.spawn(divergence.run(self.running.clone()));
-        let (access, open) = (self.access_control(), Arc::new(OpenConnections::default()));
+        let access = self.access_control();
+        let open = Arc::new(OpenConnections::default());
         let enrolment = self.enrolment_service(consensus);
         let certificate = OwnCertificate {
             config: Arc::clone(&self.config),
@@ -292,7 +297,9 @@ impl Server {
 
     /// Tells proxies what to meter, and passes their reports on.
     fn spawn_metering(&self, context: Arc<SessionContext>) {
-        let (node, channels, config) = (Arc::clone(&self.node), Arc::clone(&self.channels), Arc::clone(&self.config));
+        let node = Arc::clone(&self.node);
+        let channels = Arc::clone(&self.channels);
+        let config = Arc::clone(&self.config);
         self.tasks.spawn(self.serving.clone().run_until_cancelled_owned(async move {
             let SessionContext { metered, load, store, identity, .. } = &*context;
             tokio::join!(metered.run(store, &config.autoscaler), load.forward(identity, &node, &channels));
@@ -483,8 +490,11 @@ fn own_member(config: &Config) -> Member {
 
 /// Reads this server's key and certificate.
 async fn open_tls(config: &Config) -> Result<Arc<AgentTls>, StartError> {
-    let (dir, region, secret) = (config.data_dir.join("tls"), config.region.clone(), config.secret.clone());
-    let (operator, api) = (config.operator_certificate.clone(), config.api_certificate.clone());
+    let dir = config.data_dir.join("tls");
+    let region = config.region.clone();
+    let secret = config.secret.clone();
+    let operator = config.operator_certificate.clone();
+    let api = config.api_certificate.clone();
     let opened = tokio::task::spawn_blocking(move || {
         let secret = secret.as_ref().map(|secret| secret.reveal().as_slice());
         AgentTls::open(Some(&dir), Role::Server, &region, secret)?
@@ -514,7 +524,9 @@ async fn open_node(
 }
 
 async fn open_keyring(config: &Config, store: &Arc<Store>) -> Result<Arc<Keyring>, StartError> {
-    let (dir, store, config) = (config.data_dir.clone(), Arc::clone(store), config.keyring.clone());
+    let dir = config.data_dir.clone();
+    let store = Arc::clone(store);
+    let config = config.keyring.clone();
     let opened = tokio::task::spawn_blocking(move || Keyring::open(&dir, store, &config)).await;
     opened.map_err(|_| StartError::Interrupted)?.map(Arc::new).map_err(StartError::Keyring)
 }

@@ -69,7 +69,8 @@ fn resident(what: &str, agent: &Agent, most_mib: u64) -> Result<()> {
     let mib = |kib: Option<u64>| -> Result<f64> {
         Ok(f64::from(u32::try_from(kib.context("the agent has exited")?)?) / 1024.0)
     };
-    let (resident, anonymous) = (processes::resident_kib(agent.pid()), processes::anonymous_kib(agent.pid()));
+    let resident = processes::resident_kib(agent.pid());
+    let anonymous = processes::anonymous_kib(agent.pid());
     let measured = format!("{:.1} MiB, {:.1} MiB of them anonymous", mib(resident)?, mib(anonymous)?);
     report::figure(what, &measured, &format!("≤ {most_mib} MiB"));
     Ok(())

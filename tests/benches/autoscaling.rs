@@ -149,7 +149,8 @@ fn cost() -> Result<()> {
         (0..POLICIES).for_each(|number| drop(api.wait_running(&format!("job-{number}"), 1, SOON)));
         sleep(Duration::from_secs(10));
         let cpu = |agent: &Agent| processes::cpu_time(agent.pid()).context("the agent has ended");
-        let (agents, period) = ([&cluster.servers[0], &cluster.clients[0]], Duration::from_secs(60));
+        let agents = [&cluster.servers[0], &cluster.clients[0]];
+        let period = Duration::from_secs(60);
         let before = [cpu(agents[0])?, cpu(agents[1])?];
         sleep(period);
         let percent =

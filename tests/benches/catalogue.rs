@@ -64,7 +64,8 @@ impl Observed {
 }
 
 fn instance(observed: Observed) -> Result<(u16, Arc<Mutex<Observed>>)> {
-    let (listener, observed) = (TcpListener::bind("127.0.0.1:0")?, Arc::new(Mutex::new(observed)));
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let observed = Arc::new(Mutex::new(observed));
     let result = (listener.local_addr()?.port(), Arc::clone(&observed));
     thread::spawn(move || {
         for stream in listener.incoming().flatten() {
@@ -77,7 +78,9 @@ fn instance(observed: Observed) -> Result<(u16, Arc<Mutex<Observed>>)> {
 
 fn answer(mut stream: &TcpStream, observed: &Mutex<Observed>) -> Result<()> {
     for line in BufReader::new(stream).lines().map_while(Result::ok).filter(|line| line.starts_with("GET ")) {
-        let (mut seen, now, mut status) = (observed.lock(), Some(Instant::now()), 200);
+        let mut seen = observed.lock();
+        let now = Some(Instant::now());
+        let mut status = 200;
         if !line.contains("/health") {
             (seen.first_request, seen.last_request) = (seen.first_request.or(now), now);
         } else if !seen.passes_check() {
@@ -102,7 +105,8 @@ fn service(name: &str, tag: &str, port: u16, kind: &str, interval: u64) -> Value
 }
 
 fn figure(what: &str, times: Vec<Duration>, target: &str) {
-    let (count, times) = (times.len(), Times::new(times));
+    let count = times.len();
+    let times = Times::new(times);
     let measured =
         format!("median {}, p99 {} of {count}", report::ms(times.median()), report::ms(times.percentile(99)));
     report::figure(what, &measured, target);
@@ -116,8 +120,10 @@ fn to_a_proxy() -> Result<()> {
     let client = |name, server: &Agent, hcl| {
         cluster.agent(name, address::claim(), Role::Client { servers: vec![server.ip] }, hcl)
     };
-    let (worker, proxy) = (client("c1", first, ""), client("c2", second, "default_ineligible = true"));
-    let (api, edge) = (first.api(), SocketAddr::from((proxy.ip, 8081)));
+    let worker = client("c1", first, "");
+    let proxy = client("c2", second, "default_ineligible = true");
+    let api = first.api();
+    let edge = SocketAddr::from((proxy.ip, 8081));
     proxy.configure(&format!("ingress {{\n  entrypoint \"web\" {{ address = \"{edge}\" }}\n}}\n"));
     cluster.clients.extend([worker, proxy]);
     cluster.clients.iter_mut().for_each(Agent::start);
@@ -125,9 +131,11 @@ fn to_a_proxy() -> Result<()> {
     register("steady", instance(Observed::default())?.0)?;
     wait_for("the proxy answers", SOON, || http::get(edge, "/", SOON));
     let load = SteadyLoad::start(edge, "/", 3000, 30);
-    let (mut passing, mut stopping) = (Vec::new(), Vec::new());
+    let mut passing = Vec::new();
+    let mut stopping = Vec::new();
     for round in 0..ROUNDS {
-        let (id, (port, observed)) = (format!("round{round}"), instance(Observed::default())?);
+        let id = format!("round{round}");
+        let (port, observed) = instance(Observed::default())?;
         register(&id, port)?;
         let first = wait_for("it gets a request", SOON, || observed.lock().first_request.context("none yet"));
         passing.push(first - observed.lock().passed.context("a request came before the first check")?);
@@ -139,7 +147,8 @@ fn to_a_proxy() -> Result<()> {
     figure("check passes → first request", passing, "p99 ≤ 50 ms");
     figure("job stop → last request", stopping, "p99 ≤ 50 ms");
 
-    let (begun, mut flapping) = (Instant::now(), Vec::new());
+    let begun = Instant::now();
+    let mut flapping = Vec::new();
     for number in 0..FLAPPING {
         // So the checks of each second are about 100 ms apart, and half of the instances pass at any time.
         let due = begun + Duration::from_millis(300) * u32::try_from(number)?;
@@ -165,7 +174,8 @@ fn to_many_nodes() -> Result<()> {
         .clients(NODES)
         .client_hcl(&format!("node_max_allocs = {}", INSTANCES + 1))
         .start();
-    let (api, listener) = (cluster.api().with_timeout(SOON), TcpListener::bind("127.0.0.1:0")?);
+    let api = cluster.api().with_timeout(SOON);
+    let listener = TcpListener::bind("127.0.0.1:0")?;
     let port = listener.local_addr()?.port();
     thread::spawn(move || listener.incoming().for_each(drop));
     for name in (0..SERVICES).map(|number| format!("s{number}")) {
@@ -203,7 +213,9 @@ fn to_many_nodes() -> Result<()> {
 
 fn wait_until_all_resolve(cluster: &Cluster, name: &str) -> Result<()> {
     let question = Message::query().add_query(Query::query(name.parse()?, RecordType::A)).to_vec()?;
-    let (socket, mut answer, deadline) = (UdpSocket::bind("127.0.0.1:0")?, [0; 512], Instant::now() + SOON);
+    let socket = UdpSocket::bind("127.0.0.1:0")?;
+    let mut answer = [0; 512];
+    let deadline = Instant::now() + SOON;
     socket.set_read_timeout(Some(SOON))?;
     for agent in &cluster.clients {
         loop {

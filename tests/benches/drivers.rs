@@ -149,8 +149,11 @@ async fn create_and_start(docker: &Docker) -> Result<Duration> {
 fn spec(root: &Path, config: &Value) -> Result<TaskSpec> {
     let id = TaskId { alloc_id: AllocId::from_uuid(Uuid::new_v4()), task: "task".to_owned(), run: 0 };
     let alloc = root.join(id.alloc_id.to_string());
-    let (task, shared) = (alloc.join("task"), alloc.join("alloc"));
-    let (local, secrets, logs) = (task.join("local"), task.join("secrets"), shared.join("logs"));
+    let task = alloc.join("task");
+    let shared = alloc.join("alloc");
+    let local = task.join("local");
+    let secrets = task.join("secrets");
+    let logs = shared.join("logs");
     for directory in [&local, &secrets, &logs] {
         std::fs::create_dir_all(directory)?;
     }

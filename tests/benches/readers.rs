@@ -28,7 +28,8 @@ async fn main() -> Result<()> {
     let (_, most_files) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, most_files, most_files)?;
     let cluster = Cluster::builder().servers(1).start();
-    let (api, server) = (cluster.api(), cluster.servers[0].pid());
+    let api = cluster.api();
+    let server = cluster.servers[0].pid();
     let mib = || processes::resident_kib(server).unwrap_or(0) / 1024;
     write(api, JOBS, jobs::unplaceable).await?;
     let empty = mib();
@@ -71,9 +72,11 @@ async fn measure(
     queries: &mut [TcpStream],
     subscribers: &mut [TcpStream],
 ) -> Result<()> {
-    let (mut of_queries, mut of_subscribers) = (Vec::new(), Vec::new());
+    let mut of_queries = Vec::new();
+    let mut of_subscribers = Vec::new();
     for (job, queries) in (first_job..).zip(queries.chunks_mut(QUERIES)).take(CHANGES) {
-        let (mut changed, marker) = (jobs::unplaceable(&format!("job-{job}")), format!("change {job}."));
+        let mut changed = jobs::unplaceable(&format!("job-{job}"));
+        let marker = format!("change {job}.");
         changed["Meta"] = json!({ "marker": marker });
         let start = Instant::now();
         api.register(&changed)?;

@@ -11,7 +11,8 @@ fn main() -> Result<()> {
     let total = |cost: &Cost| cost.agent + cost.proxy;
     let mut few = (0..RUNS).map(|_| routes::serve(300)).collect::<Result<Vec<_>>>()?;
     few.sort_by_key(total);
-    let (few, many) = (few[RUNS / 2], routes::serve(3000)?);
+    let few = few[RUNS / 2];
+    let many = routes::serve(3000)?;
     for (count, Cost { agent, proxy }) in [(300, few), (3000, many)] {
         report::line(format!("CPU time for {count} jobs with a route each: agent {agent:.2?}, proxy {proxy:.2?}"));
     }

@@ -29,7 +29,8 @@ fn main() -> Result<()> {
     wait_until(&mut fleet, |counts| counts["connected"] == NODES)?;
     report::figure(&format!("server killed → {NODES} nodes connected again"), &seconds(killed), "≤ 10 s");
 
-    let (api, start) = (cluster.api().with_timeout(DEADLINE), Instant::now());
+    let api = cluster.api().with_timeout(DEADLINE);
+    let start = Instant::now();
     for number in 0..JOBS {
         api.register(&fleet::job(&format!("scale-{number}"), usize::try_from(COUNT)?, 0))?;
     }

@@ -143,7 +143,8 @@ fn single(nodes: u32) {
     const JOBS: u32 = 2000;
     let mut cluster = Cluster::of(nodes);
     let mut memo = Memo::new();
-    let (mut scheduling, mut committing) = (Duration::ZERO, Duration::ZERO);
+    let mut scheduling = Duration::ZERO;
+    let mut committing = Duration::ZERO;
     for _ in 0..JOBS {
         let eval = cluster.register(sized(1));
         let start = Instant::now();
@@ -228,7 +229,8 @@ fn with_volumes() -> Result<()> {
             }
         }
         for count in [1, 100, COUNT] {
-            let (mut job, request) = (sized(count.into()), csi_request("data", CsiAccess::SingleNodeWriter));
+            let mut job = sized(count.into());
+            let request = csi_request("data", CsiAccess::SingleNodeWriter);
             let request = VolumeRequest { r#type: kind.into(), per_alloc: true, ..request };
             job.task_groups[0].volumes.extend((kind != "no").then(|| ("data".into(), request)));
             let eval = cluster.register(job);
@@ -397,7 +399,8 @@ impl Cluster {
 
     fn decide(&self, eval: &Evaluation, memo: &mut Memo) -> Decision {
         let overlay = Overlay::default();
-        let (now, seed) = (self.state.now(), Seed::of(eval.id.as_uuid(), 0));
+        let now = self.state.now();
+        let seed = Seed::of(eval.id.as_uuid(), 0);
         schedule(Request { state: &self.state, overlay: &overlay, eval, now, seed, memo })
     }
 

@@ -141,7 +141,8 @@ fn updates(cluster: &mut Cluster, edge: SocketAddr, checked: &Firsts) -> Result<
     let [near, far] = [0, 1].map(|client| cluster.clients[client].node_id(&cluster.api()));
     // The proxy learns of its own node's instances directly, and of the others through the server.
     for (what, node) in [("local instance", &near), ("remote instance", &far)] {
-        let (mut to_event, mut to_request) = (Vec::new(), Vec::new());
+        let mut to_event = Vec::new();
+        let mut to_request = Vec::new();
         for instance in (1..=DEPLOYMENTS).map(|version| format!("{version} {node}")) {
             let passed = checked.of(&instance).context("no check")?;
             to_event.push(passing.of(&instance).context("no event")?.saturating_duration_since(passed));
@@ -204,7 +205,8 @@ impl Firsts {
 
 /// Receives the log of the checks that nginx answers. Returns where it is to be sent.
 fn follow_checks() -> Result<(SocketAddr, Firsts)> {
-    let (socket, found) = (UdpSocket::bind("127.0.0.1:0")?, Firsts::default());
+    let socket = UdpSocket::bind("127.0.0.1:0")?;
+    let found = Firsts::default();
     let result = (socket.local_addr()?, found.clone());
     thread::spawn(move || {
         let mut line = [0; 512];
@@ -276,7 +278,8 @@ fn proxies(cluster: &Cluster, edge: SocketAddr) -> Result<()> {
     wait_for("nginx answers", SOON, || http::get(other, "/", SOON));
     let master = i32::try_from(nginx.id())?;
     let worker = fs::read_to_string(format!("/proc/{master}/task/{master}/children"))?.trim().parse()?;
-    let (mut own, mut theirs) = (Vec::new(), Vec::new());
+    let mut own = Vec::new();
+    let mut theirs = Vec::new();
     for _ in 0..ROUNDS {
         own.push(cost(proxy.pid, edge)?);
         theirs.push(cost(worker, other)?);
@@ -287,7 +290,8 @@ fn proxies(cluster: &Cluster, edge: SocketAddr) -> Result<()> {
     let mut ratios: Vec<_> = own.iter().zip(&theirs).map(|(own, theirs)| own.div_duration_f64(*theirs)).collect();
     ratios.sort_by(f64::total_cmp);
     let [low, median, high] = [1, 2, 3].map(|quartile| ratios[ROUNDS * quartile / 4]);
-    let (own, theirs) = (Times::new(own).median(), Times::new(theirs).median());
+    let own = Times::new(own).median();
+    let theirs = Times::new(theirs).median();
     let measured = format!("{own:.1?}, {median:.2} × nginx, quartiles {low:.2} and {high:.2}");
     report::figure("CPU time of the proxy for a request", &measured, "≤ 1.3 × nginx");
     report::floor("CPU time of nginx for a request", &format!("{theirs:.1?}"));

@@ -54,7 +54,8 @@ fn wait_until_healthy(api: &Api) -> Result<()> {
 
 /// The times until the whole response has arrived, and its size.
 fn measure(connection: &mut Connection, path: &str) -> Result<(Times, usize)> {
-    let (mut times, mut bytes) = (Vec::with_capacity(REQUESTS), 0);
+    let mut times = Vec::with_capacity(REQUESTS);
+    let mut bytes = 0;
     for _ in 0..REQUESTS {
         let begun = Instant::now();
         let response = connection.send("GET", path, &[])?;

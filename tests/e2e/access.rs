@@ -100,7 +100,8 @@ fn open_routes(agent: &Agent) -> Vec<String> {
 fn every_agent_asks_for_tokens() {
     let cluster = cluster();
     let leader = cluster.wait_leader();
-    let (first, second) = (&cluster.servers[leader], &cluster.servers[1 - leader]);
+    let first = &cluster.servers[leader];
+    let second = &cluster.servers[1 - leader];
     let client = &cluster.clients[0];
     let agents = [first, second, client];
     // Its secret is lost, as an operator's may be.
@@ -140,7 +141,8 @@ fn every_agent_asks_for_tokens() {
     let made =
         ok(client, manager, &["acl", "token", "create", "-name", "ci", "-policy", "deploy", "-ttl", "1h", "-json"]);
     let made: Value = serde_json::from_str(&made).unwrap();
-    let (accessor, token) = (made["AccessorID"].as_str().unwrap(), made["SecretID"].as_str().unwrap());
+    let accessor = made["AccessorID"].as_str().unwrap();
+    let token = made["SecretID"].as_str().unwrap();
     assert!(ok(first, manager, &["acl", "token", "list"]).contains(accessor));
 
     let job = cluster.write_job(JOB);

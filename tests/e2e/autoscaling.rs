@@ -175,7 +175,8 @@ impl Drop for Prometheus {
 }
 
 fn start_prometheus(cluster: &Cluster, address: SocketAddr) -> Prometheus {
-    let (config, data) = (cluster.dir().join("prometheus.yml"), cluster.dir().join("prometheus"));
+    let config = cluster.dir().join("prometheus.yml");
+    let data = cluster.dir().join("prometheus");
     std::fs::write(&config, "").unwrap();
     let mut command = Command::new("prometheus");
     command.arg(format!("--config.file={}", config.display())).arg(format!("--storage.tsdb.path={}", data.display()));
@@ -184,7 +185,8 @@ fn start_prometheus(cluster: &Cluster, address: SocketAddr) -> Prometheus {
 
 #[test]
 fn policies_of_nomad_autoscaler_follow_prometheus_and_usage_and_name_their_problems() {
-    let (cluster, address) = (Cluster::empty(), SocketAddr::from((address::claim(), 9090)));
+    let cluster = Cluster::empty();
+    let address = SocketAddr::from((address::claim(), 9090));
     let prometheus = start_prometheus(&cluster, address);
     let mut agent = cluster.agent("both", address::claim(), Role::Both, "");
     agent.configure(&format!(

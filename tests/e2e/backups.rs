@@ -40,7 +40,8 @@ fn a_scheduled_backup_is_restored_as_the_dry_run_says() {
     let example = include_str!("../../examples/agent/backup.hcl");
     agent.configure(&example.replace("/var/backups/orch", directory.to_str().unwrap()));
     agent.start();
-    let (api, cli) = (agent.api(), agent.cli());
+    let api = agent.api();
+    let cli = agent.cli();
     wait_for("the first backup is verified, and lacks a recovery key", SOON, || {
         metric(&agent, "nomad_backup_last_verified")?;
         ensure!(metric(&agent, "nomad_backup_needs_recovery_key")? > 0.0 && agent.log().contains("no recovery key"));
@@ -159,7 +160,8 @@ impl Drop for Moto {
 #[test]
 fn backups_rotate_in_a_bucket_and_go_on_after_it_was_away() {
     let cluster = Cluster::empty();
-    let (certificate, key) = (cluster.dir().join("s3.pem"), cluster.dir().join("s3.key"));
+    let certificate = cluster.dir().join("s3.pem");
+    let key = cluster.dir().join("s3.key");
     let signed = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     fs::write(&certificate, signed.cert.pem()).unwrap();
     fs::write(&key, signed.signing_key.serialize_pem()).unwrap();

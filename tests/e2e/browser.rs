@@ -133,7 +133,8 @@ fn serve(ip: Ipv4Addr, agent: SocketAddr, page: String, outcomes: Sender<Vec<u8>
     let page = Arc::new(page);
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
-            let (page, outcomes) = (page.clone(), outcomes.clone());
+            let page = page.clone();
+            let outcomes = outcomes.clone();
             // The browser closes connections when it likes.
             std::thread::spawn(move || drop(answer(stream, agent, &page, &outcomes)));
         }

@@ -76,7 +76,8 @@ fn status_and_why_name_the_problem_of_a_task_and_the_next_command() {
     assert!(status.contains("= failing\n") && status.contains("orch alloc checks "), "{status}");
     let deployment = dev.api().get("/v1/job/shop/deployment").unwrap();
     wait_shown(&cli, &["deployment", "status", deployment["ID"].as_str().unwrap()], unready);
-    let (alloc, check) = (dev.api().allocs("shop").unwrap().remove(0).id, "check GET /helth: 404");
+    let alloc = dev.api().allocs("shop").unwrap().remove(0).id;
+    let check = "check GET /helth: 404";
     for command in ["why", "status", "checks"] {
         let shown = wait_shown(&cli, &["alloc", command, &alloc], check);
         assert_eq!(shown.contains("Next: orch alloc checks "), command != "checks", "{shown}");
@@ -155,7 +156,8 @@ fn drain_until_explained(agent: &Agent) -> String {
 fn the_causes_of_a_failed_deployment_and_of_a_failed_launch_outlast_garbage_collection() {
     let cluster = Cluster::empty();
     let dev = cluster.dev();
-    let (api, cli) = (dev.api(), dev.cli());
+    let api = dev.api();
+    let cli = dev.cli();
     let failing = |id: &str, extra: &str| {
         jobs::shell(id, 1, "exit 7", extra).replace("attempts = 10", "attempts = 0").replace("\"delay\"", "\"fail\"")
     };

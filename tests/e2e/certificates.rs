@@ -167,7 +167,8 @@ fn a_new_authority_reaches_all_agents_and_those_that_were_away_return() {
     let running = api.wait_running("steady", 2, SOON);
     let former = authorities(&api);
     let shown = cluster.cli().ok(["tls", "ca", "show"]);
-    let (follower, leader) = ((cluster.wait_leader() + 1) % 3, cluster.wait_leader());
+    let follower = (cluster.wait_leader() + 1) % 3;
+    let leader = cluster.wait_leader();
     cluster.servers[follower].kill();
     cluster.clients[0].kill();
 
@@ -237,7 +238,8 @@ fn a_closed_cluster_asks_requests_and_new_agents_for_tokens() {
     });
     cluster.run_job(&jobs::shell("steady", 1, "exec sleep 100000", ""));
     let running = api.wait_running("steady", 1, SOON);
-    let (former, node) = (authorities(&api), cluster.clients[0].node_id(&api));
+    let former = authorities(&api);
+    let node = cluster.clients[0].node_id(&api);
 
     let closed = cluster.cli().ok(["operator", "secure"]);
     assert!(closed.contains(&node), "{closed}");

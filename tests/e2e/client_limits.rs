@@ -56,7 +56,8 @@ fn a_client_that_lost_its_servers_stops_what_must_not_run_offline() {
     cluster.run_job(&jobs::shell("single", 1, "exec sleep 100000", disconnect));
     cluster.run_job(&jobs::shell("other", 1, "exec sleep 100000", ""));
     let api = cluster.api();
-    let (single, other) = (api.wait_running("single", 1, SOON), api.wait_running("other", 1, SOON));
+    let single = api.wait_running("single", 1, SOON);
+    let other = api.wait_running("other", 1, SOON);
     cluster.servers[0].kill();
     wait_no_processes(&single);
     assert!(!processes::of_alloc(&other[0].id).is_empty(), "the other job may run offline");
@@ -149,7 +150,8 @@ fn an_interrupted_client_that_leaves_stops_batch_jobs_at_the_deadline_or_by_forc
 #[test]
 fn a_task_runs_in_its_windows_unless_a_user_overrides_the_schedule() {
     let cluster = Cluster::builder().servers(1).clients(1).start();
-    let (api, cli) = (cluster.api(), cluster.cli());
+    let api = cluster.api();
+    let cli = cluster.cli();
     // An hour that is far away, whatever the time is.
     let hour = (SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() / 3600 + 12) % 24;
     let mut job = jobs::sleeper("office");

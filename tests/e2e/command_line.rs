@@ -59,7 +59,8 @@ fn an_unreachable_agent_is_reported_with_its_address() {
 #[test]
 fn a_short_name_means_its_node_although_the_id_of_another_begins_with_it() {
     let mut cluster = Cluster::builder().servers(1).clients(1).start();
-    let (api, cli) = (cluster.api(), cluster.cli());
+    let api = cluster.api();
+    let cli = cluster.cli();
     let other = cluster.clients[0].node_id(&api);
     let name = &other[..6];
     let role = Role::Client { servers: vec![cluster.servers[0].ip] };

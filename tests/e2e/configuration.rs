@@ -64,7 +64,8 @@ tls {
 
 #[test]
 fn an_agent_listens_and_stores_where_its_configuration_says_and_has_the_drivers_that_it_allows() {
-    let (cluster, other) = (Cluster::empty(), address::claim());
+    let cluster = Cluster::empty();
+    let other = address::claim();
     let mut agent = cluster.agent("both", address::claim(), Role::Both, "");
     agent.configure(&KEYS.replace("DIR", agent.dir.to_str().unwrap()).replace("OTHER", &other.to_string()));
     agent.spawn();
@@ -80,7 +81,8 @@ fn an_agent_listens_and_stores_where_its_configuration_says_and_has_the_drivers_
         }
         Ok(())
     });
-    let (mut connection, mut response) = (TcpStream::connect(api).unwrap(), String::new());
+    let mut connection = TcpStream::connect(api).unwrap();
+    let mut response = String::new();
     write!(connection, "GET /v1/jobs HTTP/1.1\r\nhost: {api}\r\nconnection: close\r\n\r\n").unwrap();
     connection.read_to_string(&mut response).unwrap();
     assert!(response.contains("x-own: yes"), "{response}");
@@ -93,7 +95,8 @@ fn an_agent_listens_and_stores_where_its_configuration_says_and_has_the_drivers_
 /// The connections to Vault, Consul and key management services share this code. An agent stands in for them.
 #[test]
 fn each_tls_setting_for_other_programs_decides_whether_a_connection_succeeds() {
-    let (cluster, ip) = (Cluster::empty(), address::claim());
+    let cluster = Cluster::empty();
+    let ip = address::claim();
     let mut agent = cluster.agent("server", ip, Role::Server { expect: 1, join: Vec::new() }, "");
     for command in ["ca create", "cert create -server", "cert create -cli"] {
         let made = output(Command::new(binary()).arg("tls").args(command.split(' ')).current_dir(&agent.dir));
@@ -159,7 +162,8 @@ fn the_default_scheduler_config_counts_only_for_a_new_cluster() {
 #[test]
 fn a_client_is_told_where_its_servers_are_and_remembers_them() {
     let cluster = Cluster::builder().servers(1).clients(0).start();
-    let (nowhere, server) = (address::claim(), cluster.servers[0].ip);
+    let nowhere = address::claim();
+    let server = cluster.servers[0].ip;
     let mut client = cluster.agent("moved", address::claim(), Role::Client { servers: vec![nowhere] }, "");
     client.start();
     for wrong in ["http://a", "a:b", "a:70000", "user@a:1", ":1", "a,b"] {

@@ -67,7 +67,8 @@ fn claims(consul: &ConsulDouble, token: &str) -> Value {
 
 #[test]
 fn agents_find_each_other_in_consul_and_register_services_with_their_own_tokens() {
-    let (consul, mut cluster) = (ConsulDouble::start(), Cluster::empty());
+    let consul = ConsulDouble::start();
+    let mut cluster = Cluster::empty();
     for name in ["s1", "s2", "s3"] {
         let server = cluster.agent(name, address::claim(), Role::Server { expect: 3, join: Vec::new() }, "");
         cluster.servers.push(server);
@@ -146,7 +147,8 @@ fn agents_find_each_other_in_consul_and_register_services_with_their_own_tokens(
 #[test]
 fn the_consul_block_decides_whether_an_agent_registers_itself_and_looks_for_servers() {
     let cluster = Cluster::empty();
-    let (server, client) = (Role::Server { expect: 3, join: Vec::new() }, Role::Client { servers: Vec::new() });
+    let server = Role::Server { expect: 3, join: Vec::new() };
+    let client = Role::Client { servers: Vec::new() };
     // The port of the agent's check, if it registers itself; otherwise it looks for servers.
     for (name, role, keys, checked_port) in [
         ("s1", &server, "server_auto_join = false", Some(HTTP_PORT)),
@@ -154,7 +156,8 @@ fn the_consul_block_decides_whether_an_agent_registers_itself_and_looks_for_serv
         ("c1", &client, "client_auto_join = false\n checks_use_advertise = true", Some(7777)),
         ("c2", &client, "server_auto_join = false\n auto_advertise = false", None),
     ] {
-        let (consul, ip) = (ConsulDouble::start(), address::claim());
+        let consul = ConsulDouble::start();
+        let ip = address::claim();
         let mut agent = cluster.agent(name, ip, role.clone(), "");
         agent.configure(&format!("advertise {{ http = \"{ip}:7777\" }}\n"));
         agent.configure(&format!("consul {{\n address = {:?}\n {keys}\n}}\n", consul.address()));
@@ -174,7 +177,8 @@ fn the_consul_block_decides_whether_an_agent_registers_itself_and_looks_for_serv
 
 #[test]
 fn tokens_past_half_of_their_life_are_replaced() {
-    let (consul, cluster) = (ConsulDouble::start(), Cluster::empty());
+    let consul = ConsulDouble::start();
+    let cluster = Cluster::empty();
     let mut agent = cluster.agent("both", address::claim(), Role::Both, "");
     agent.configure(&format!("consul {{\n address = {:?}\n service_identity {{}}\n}}\n", consul.address()));
     agent.start();
@@ -204,7 +208,8 @@ fn tokens_past_half_of_their_life_are_replaced() {
 
 #[test]
 fn a_promoted_canary_loses_its_canary_tags_in_consul() {
-    let (consul, cluster) = (ConsulDouble::start(), Cluster::empty());
+    let consul = ConsulDouble::start();
+    let cluster = Cluster::empty();
     let mut agent = cluster.agent("both", address::claim(), Role::Both, "");
     agent.configure(&format!("consul {{\n address = {:?}\n}}\n", consul.address()));
     agent.start();
@@ -233,7 +238,8 @@ fn a_promoted_canary_loses_its_canary_tags_in_consul() {
 /// The names, selectors and claims are those of `nomad setup consul` 1.11.3.
 #[test]
 fn setup_creates_what_logins_need_once_and_removes_it() {
-    let (consul, cli) = (ConsulDouble::start(), orch_tests::Cli::new("http://192.0.2.1:4646"));
+    let consul = ConsulDouble::start();
+    let cli = orch_tests::Cli::new("http://192.0.2.1:4646");
     let setup = |flag: &str| {
         let output =
             cli.command(["setup", "consul", "-y", flag]).env("CONSUL_HTTP_ADDR", consul.address()).output().unwrap();

@@ -23,7 +23,8 @@ fn a_thousand_tasks_run_log_and_stop_without_leftovers() {
     let supervisor = client.supervisor().unwrap();
     let private = || [client.pid(), supervisor].map(|pid| processes::private_kib(pid).unwrap());
     let groups = || processes::cgroups(cluster.cgroup_parent()).len();
-    let (memory_before, groups_before) = (private(), groups());
+    let memory_before = private();
+    let groups_before = groups();
 
     let mut many = jobs::sleepers("many", TASKS);
     let script = "echo instance $NOMAD_ALLOC_INDEX; exec sleep 100000";

@@ -31,7 +31,8 @@ fn wait_for_allocs(api: &Api, job: &str, expected: &[&str]) {
 #[test]
 fn a_migration_precedes_its_rollout_and_a_graph_outlives_its_leader() {
     let mut cluster = Cluster::builder().servers(3).clients(1).start();
-    let (api, cli) = (cluster.clients[0].api(), cluster.clients[0].cli());
+    let api = cluster.clients[0].api();
+    let cli = cluster.clients[0].cli();
     let file = cluster.write_job(MIGRATION).display().to_string();
     let plan = cli.run(["job", "plan", &file]);
     assert!(plan.stdout.contains("\"web\" starts after waiting for group \"migrate\" to complete"), "{plan:?}");
@@ -68,7 +69,8 @@ fn a_migration_precedes_its_rollout_and_a_graph_outlives_its_leader() {
 fn a_task_waits_until_the_exec_check_of_another_passes() {
     let cluster = Cluster::empty();
     let agent = cluster.dev();
-    let (api, ready) = (agent.api(), cluster.dir().join("ready"));
+    let api = agent.api();
+    let ready = cluster.dir().join("ready");
     let job = r#"job "pair" {
       group "pair" {
         task "db" {

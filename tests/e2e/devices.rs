@@ -65,7 +65,8 @@ fn each_task_gets_a_device_of_its_own() {
         "  device \"acme/board/B1\" {{\n    paths = [\"{first}\", \"{second}\"]\n    attributes {{\n      speed = \"2000 kB/s\"\n    }}\n  }}\n"
     );
     let cluster = Cluster::builder().servers(1).clients(1).client_hcl(&device).start();
-    let (api, cli) = (cluster.api(), cluster.cli());
+    let api = cluster.api();
+    let cli = cluster.cli();
     cluster.run_job(&job("boards", &[task("plain", "raw_exec", "board"), task("isolated", "exec", "acme/board")]));
     let alloc = api.wait_running("boards", 1, SOON).remove(0);
     // Only the isolated task sees no other device.

@@ -46,7 +46,8 @@ fn the_past_log_comes_from_the_file_or_the_journal() {
     client.configure(&format!("log_file = {:?}\n", client.dir.join("own.log")));
     client.start();
     cluster.api().wait_nodes(1, SOON);
-    let (cli, node) = (cluster.cli(), format!("-node-id={}", client.node_id(&cluster.api())));
+    let cli = cluster.cli();
+    let node = format!("-node-id={}", client.node_id(&cluster.api()));
 
     assert!(cli.ok(["monitor", "export", "-on-disk", &node]).contains("certificate issued"));
     let journal = cli.ok(["monitor", "export", "-service-name=orch", "-logs-since=2m", &node]);

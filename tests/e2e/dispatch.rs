@@ -37,7 +37,8 @@ job "convert" {
 #[test]
 fn a_parameterized_job_runs_once_for_each_dispatch() {
     let cluster = Cluster::builder().servers(1).clients(1).start();
-    let (api, cli) = (cluster.api(), cluster.cli());
+    let api = cluster.api();
+    let cli = cluster.cli();
     cluster.run_job(JOB);
     assert!(api.allocs("convert").unwrap().is_empty(), "the template itself must not run");
 
@@ -49,7 +50,8 @@ fn a_parameterized_job_runs_once_for_each_dispatch() {
         let output = cli.ok(["job", "dispatch", "-detach", "-meta", "name=a.png", &token, "convert", payload]);
         output.lines().find_map(|line| line.strip_prefix("Dispatched Job ID = ")).unwrap().to_owned()
     };
-    let (first, second) = (dispatch("one"), dispatch("two"));
+    let first = dispatch("one");
+    let second = dispatch("two");
     assert_ne!(first, second);
     for child in [&first, &second] {
         let alloc = wait_for("the dispatched job completes", SOON, || {

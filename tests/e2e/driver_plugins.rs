@@ -10,7 +10,9 @@ use crate::SOON;
 fn a_configured_program_is_a_driver_whose_tasks_outlive_the_agent() {
     let mut cluster = Cluster::builder().servers(1).clients(1).start();
     let examples = repository().join("examples/driver");
-    let (api, cli, job) = (cluster.api(), cluster.cli(), examples.join("job.hcl").display().to_string());
+    let api = cluster.api();
+    let cli = cluster.cli();
+    let job = examples.join("job.hcl").display().to_string();
     let restart = |cluster: &mut Cluster, hcl: &str| {
         cluster.clients[0].kill();
         cluster.clients[0].configure(hcl);

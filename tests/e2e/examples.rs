@@ -71,7 +71,8 @@ fn every_example_file_is_tested() {
 fn every_example_job_runs() {
     let cluster = Cluster::empty();
     let dev = cluster.dev();
-    let (api, cli) = (dev.api(), dev.cli());
+    let api = dev.api();
+    let cli = dev.cli();
     let path = |name: &str| directory().join(name).to_string_lossy().into_owned();
 
     cli.ok(["var", "put", "nomad/jobs/secret", "password=hunter2"]);

@@ -107,7 +107,8 @@ fn the_built_in_ca_issues_the_certificates_of_a_running_server_and_a_new_client(
     let mut cluster = Cluster::builder().servers(1).start();
     let authority = cluster.dir().join("ca.pem");
     fs::write(&authority, cluster.cli().ok(["tls", "ca", "show"])).unwrap();
-    let (mut client, server) = (cluster.next_client(""), &mut cluster.servers[0]);
+    let mut client = cluster.next_client("");
+    let server = &mut cluster.servers[0];
     server.terminate();
     for agent in [&mut *server, &mut client] {
         agent.configure("tls { http = true }\n");
@@ -203,7 +204,8 @@ fn a_reload_can_demand_client_certificates() {
 fn a_hundred_reloads_under_load_fail_no_request() {
     let cluster = Cluster::empty();
     let agent = agent(&cluster);
-    let (certificate, key) = ("global-server-nomad.pem", "global-server-nomad-key.pem");
+    let certificate = "global-server-nomad.pem";
+    let key = "global-server-nomad-key.pem";
     let pairs: Vec<(String, Vec<u8>, Vec<u8>)> = (0..2)
         .map(|_| {
             let read = |name: &str| fs::read(agent.dir.join(name)).unwrap();

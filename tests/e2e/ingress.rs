@@ -63,10 +63,13 @@ struct Load {
 
 impl Load {
     fn start(proxy: SocketAddr) -> Self {
-        let (stop, answered) = (Arc::<AtomicBool>::default(), Arc::<AtomicUsize>::default());
+        let stop = Arc::<AtomicBool>::default();
+        let answered = Arc::<AtomicUsize>::default();
         let failures = Arc::<Mutex<Vec<String>>>::default();
         let threads = (0..4).map(|_| {
-            let (stop, answered, failures) = (Arc::clone(&stop), Arc::clone(&answered), Arc::clone(&failures));
+            let stop = Arc::clone(&stop);
+            let answered = Arc::clone(&answered);
+            let failures = Arc::clone(&failures);
             thread::spawn(move || {
                 while !stop.load(Ordering::Relaxed) {
                     match http::get(proxy, "/version", SOON) {

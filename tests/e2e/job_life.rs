@@ -42,7 +42,8 @@ job "web" {{
 #[test]
 fn a_job_is_tagged_restarted_stopped_and_started_again() {
     let cluster = Cluster::builder().servers(1).clients(1).start();
-    let (api, cli) = (cluster.api(), cluster.cli());
+    let api = cluster.api();
+    let cli = cluster.cli();
     cluster.run_job(&job(1));
     let first = api.wait_running("web", 2, SOON);
     let printed = wait_for("the task has printed its port", SOON, || {

@@ -9,7 +9,8 @@ use super::SOON;
 #[test]
 fn logs_are_searched_after_garbage_collection_and_go_with_a_purge_that_their_node_missed() {
     let mut cluster = Cluster::builder().servers(1).clients(1).start();
-    let (api, cli) = (cluster.api(), cluster.cli());
+    let api = cluster.api();
+    let cli = cluster.cli();
     let script = "echo started; echo warning $NOMAD_ALLOC_INDEX >&2; exec sleep 100000";
     cluster.run_job(&jobs::shell("collected", 2, script, ""));
     cluster.run_job(&jobs::shell("purged", 1, script, ""));

@@ -43,7 +43,8 @@ fn wait_rendered(api: Api, version: u64, expected: &str) {
 fn the_example_waits_for_its_key_and_restarts_with_another() {
     let cluster = Cluster::empty();
     let agent = cluster.dev();
-    let (cli, api) = (agent.cli(), agent.api());
+    let cli = agent.cli();
+    let api = agent.api();
     cli.ok(["job", "run", "-detach", concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/settings.hcl")]);
     wait_for("the cause is named", SOON, || {
         let why = cli.run(["job", "why", "settings"]);
@@ -136,7 +137,8 @@ fn a_changed_key_is_rolled_out_and_a_revert_brings_its_value_back() {
 
 #[test]
 fn with_consul_keys_come_from_there_by_the_token_of_the_task() {
-    let (cluster, consul) = (Cluster::empty(), ConsulDouble::start());
+    let cluster = Cluster::empty();
+    let consul = ConsulDouble::start();
     let agent = start(&cluster, &format!("consul {{\n address = {:?}\n task_identity {{}}\n}}", consul.address()));
     agent.cli().ok(["kv", "put", "a/b", "of orch"]);
     let mut job = job(r#"{{ keyOrDefault "a/b" "none" }}"#, "noop");
@@ -150,7 +152,8 @@ fn with_consul_keys_come_from_there_by_the_token_of_the_task() {
 #[test]
 fn the_commands_touch_neither_other_variables_nor_other_folders() {
     let cluster = Cluster::empty();
-    let (agent, file) = (cluster.dev(), cluster.dir().join("export.json"));
+    let agent = cluster.dev();
+    let file = cluster.dir().join("export.json");
     let cli = agent.cli();
     let import = |keys: &[&str]| {
         let entry = |key: &&str| json!({"key": key, "flags": 0, "value": if key.ends_with('/') { "" } else { "eA==" }});

@@ -83,7 +83,8 @@ fn a_write_that_was_forwarded_to_a_silent_leader_goes_to_its_successor() {
     // One of them becomes the leader, and the other forwards again.
     std::thread::scope(|scope| {
         for follower in followers {
-            let (api, job) = (follower.api().with_timeout(SOON), jobs::unplaceable(&follower.name));
+            let api = follower.api().with_timeout(SOON);
+            let job = jobs::unplaceable(&follower.name);
             scope.spawn(move || api.register(&job).unwrap());
         }
     });

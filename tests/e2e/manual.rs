@@ -123,7 +123,8 @@ struct Run {
 }
 
 fn parse(page: &str) -> Vec<Step> {
-    let (mut steps, mut next) = (Vec::new(), Run::default());
+    let mut steps = Vec::new();
+    let mut next = Run::default();
     let mut lines = page.lines();
     while let Some(line) = lines.next() {
         match line.strip_prefix("<!-- test: ").and_then(|rest| rest.strip_suffix(" -->")) {

@@ -97,7 +97,8 @@ fn allocations_with_lost_after_keep_running_when_their_client_returns() {
 
     paused.signal(Signal::SIGSTOP);
     wait_for("one job has a replacement, the other waits for its client", REPLACEMENT_TIMEOUT + TASK_START, || {
-        let (waiting, replaced) = (api.allocs("waiting")?, api.allocs("replaced")?);
+        let waiting = api.allocs("waiting")?;
+        let replaced = api.allocs("replaced")?;
         let unknown = |allocs: &[Alloc]| allocs.iter().filter(|alloc| alloc.client == "unknown").count();
         let running = |allocs: &[Alloc]| allocs.iter().filter(|alloc| alloc.runs()).count();
         let counts = (unknown(&waiting), running(&waiting), unknown(&replaced), running(&replaced));

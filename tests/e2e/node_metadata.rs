@@ -11,7 +11,8 @@ use super::SOON;
 #[test]
 fn a_waiting_job_runs_once_a_node_gets_its_metadata_which_outlasts_a_restart() {
     let mut cluster = Cluster::builder().servers(1).clients(1).start();
-    let (api, cli) = (cluster.api(), cluster.cli());
+    let api = cluster.api();
+    let cli = cluster.cli();
     let node = cluster.clients[0].node_id(&api);
     let mut job = jobs::sleeper("picky");
     job["Constraints"] = json!([{ "LTarget": "${meta.gpu}", "RTarget": "t4", "Operand": "=" }]);

@@ -21,7 +21,8 @@ fn wait_for_nodes(api: &Api, count: usize) {
 
 #[test]
 fn the_example_starts_and_stops_agents_with_the_work() {
-    let (cluster, ip) = (Cluster::empty(), address::claim());
+    let cluster = Cluster::empty();
+    let ip = address::claim();
     let cgroups = cluster.dir().join("cgroups.hcl");
     std::fs::write(&cgroups, format!("client {{\n cgroup_parent = {:?}\n}}\n", cluster.cgroup_parent())).unwrap();
     let config = include_str!("../../examples/pool/server.hcl")
@@ -35,7 +36,8 @@ fn the_example_starts_and_stops_agents_with_the_work() {
     let mut server = cluster.agent("server", ip, Role::Both, "");
     server.configure(&config);
     server.start();
-    let (api, cli) = (server.api(), server.cli());
+    let api = server.api();
+    let cli = server.cli();
     api.wait_nodes(1, SOON);
     cli.ok(["node", "pool", "apply", &format!("{EXAMPLE}/workers.hcl")]);
     cli.ok(["job", "run", "-detach", &format!("{EXAMPLE}/job.hcl")]);
@@ -58,7 +60,8 @@ fn the_example_starts_and_stops_agents_with_the_work() {
 
 #[test]
 fn a_webhook_gets_the_size_and_one_that_hangs_is_named() {
-    let (cluster, ip) = (Cluster::empty(), address::claim());
+    let cluster = Cluster::empty();
+    let ip = address::claim();
     let webhook = TcpListener::bind((ip, 0)).unwrap();
     let url = format!("http://{}/size", webhook.local_addr().unwrap());
     let target =

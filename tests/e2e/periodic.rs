@@ -36,7 +36,8 @@ job "report" {{
 #[test]
 fn a_periodic_job_is_launched_by_its_schedule_and_by_hand() {
     let cluster = Cluster::builder().servers(1).clients(1).start();
-    let (api, cli) = (cluster.api(), cluster.cli());
+    let api = cluster.api();
+    let cli = cluster.cli();
     let children = || -> Vec<String> {
         let jobs = api.get("/v1/jobs?prefix=report/").unwrap();
         let dead = jobs.as_array().unwrap().iter().filter(|job| job["Status"] == "dead");

@@ -50,7 +50,8 @@ fn a_job_that_waits_for_memory_runs_when_another_job_stops() {
 #[test]
 fn the_deployment_of_a_service_without_room_waits_and_lets_it_be_scaled() {
     let cluster = Cluster::builder().servers(1).clients(1).start();
-    let (api, cli) = (cluster.api(), cluster.cli());
+    let api = cluster.api();
+    let cli = cluster.cli();
     let update = "update {\n  min_healthy_time = \"1ms\"\n  health_check = \"task_states\"\n}\n";
     let big = |id: &str| jobs::shell(id, 1, "exec sleep 100000", update).replace("memory = 16", "memory = 6000");
     cluster.run_job(&big("first"));

@@ -32,7 +32,8 @@ job "{id}" {{
 #[test]
 fn an_important_job_takes_the_place_of_another_until_there_is_room_for_both() {
     let cluster = Cluster::builder().servers(1).clients(1).start();
-    let (api, cli) = (cluster.api(), cluster.cli());
+    let api = cluster.api();
+    let cli = cluster.cli();
     cli.ok(["operator", "scheduler", "set-config", "-preempt-service-scheduler"]);
     let node = api.get("/v1/nodes?resources=true").unwrap()[0].clone();
     let total = node["NodeResources"]["Memory"]["MemoryMB"].as_u64().unwrap();

@@ -18,7 +18,8 @@ fn run_in(cluster: &Cluster, args: &[&str]) -> Output {
 fn templates_print_fields_of_each_page() {
     let cluster = Cluster::empty();
     let agent = cluster.dev();
-    let (cli, names) = (agent.cli(), "{{range .}}{{upper .Name}}{{end}}");
+    let cli = agent.cli();
+    let names = "{{range .}}{{upper .Name}}{{end}}";
     let first = cli.run(["node", "pool", "list", "-t", names, "-per-page=1"]);
     assert_eq!(first.stdout, "ALL\n");
     assert!(first.stderr.ends_with(&format!("list -t '{names}' -per-page=1 -page-token default\n")), "{first:?}");
@@ -54,7 +55,8 @@ fn a_dispatch_that_waits_exits_with_the_outcome_of_the_work() {
 #[test]
 fn job_init_writes_a_template_of_the_cluster() {
     let cluster = Cluster::empty();
-    let (agent, file) = (cluster.dev(), cluster.dir().join("shop.hcl"));
+    let agent = cluster.dev();
+    let file = cluster.dir().join("shop.hcl");
     agent.cli().ok(["var", "put", "nomad/job-templates/web", "template=job {}"]);
     assert_eq!(agent.cli().ok(["job", "init", "-list-templates"]), "web\n");
     agent.cli().ok(["job", "init", "-template=web", file.to_str().unwrap()]);
@@ -152,7 +154,8 @@ fn a_request_with_a_header_is_sent_or_printed_for_curl() {
 fn a_deleted_evaluation_is_never_processed() {
     let cluster = Cluster::empty();
     let dev = cluster.dev();
-    let (api, cli) = (dev.api(), dev.cli());
+    let api = dev.api();
+    let cli = dev.cli();
     cli.ok(["operator", "scheduler", "set-config", "-pause-eval-broker=true"]);
     let [first, ..] = ["by-id", "by-filter", "kept"].map(|id| api.register(&jobs::sleeper(id)).unwrap());
     assert_eq!(cli.ok(["eval", "delete", &first[..8]]), "Successfully deleted 1 evaluation\n");

@@ -116,7 +116,8 @@ fn streamed(agent: &Agent, token: &str, uri: &str) -> Vec<u8> {
     let mut stream = TcpStream::connect(agent.api().address()).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(1))).unwrap();
     write!(stream, "GET {uri} HTTP/1.1\r\nHost: {}\r\nX-Nomad-Token: {token}\r\n\r\n", agent.ip).unwrap();
-    let (mut all, mut buffer) = (Vec::new(), vec![0; 65_536]);
+    let mut all = Vec::new();
+    let mut buffer = vec![0; 65_536];
     while let Ok(length @ 1..) = stream.read(&mut buffer) {
         all.extend_from_slice(&buffer[..length]);
     }
@@ -165,7 +166,8 @@ fn secrets_are_in_no_log_answer_command_line_or_raft_log() {
     });
 
     let data = agent.data_dir();
-    let (state, server) = (data.join("client"), data.join("server"));
+    let state = data.join("client");
+    let server = data.join("server");
     let secrets = [
         ("the first token", manager.to_owned()),
         ("a token", token["SecretID"].as_str().unwrap().to_owned()),

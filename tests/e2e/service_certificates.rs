@@ -68,7 +68,8 @@ fn start_authority(dir: &Path, ip: Ipv4Addr, needs_binding: bool) -> (Processes,
         command.args(args).env("PEBBLE_VA_NOSLEEP", "1").stdin(Stdio::null());
         command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap()
     };
-    let (dns, management) = (format!("{ip}:8053"), format!("{ip}:8055"));
+    let dns = format!("{ip}:8053");
+    let management = format!("{ip}:8055");
     let names = ["-defaultIPv4", &ip.to_string(), "-defaultIPv6", "", "-dns01", &dns, "-management", &management];
     let names = [&names[..], &["-http01", "", "-https01", "", "-tlsalpn01", ""]].concat();
     let names = run("pebble-challtestsrv", &names);
@@ -111,7 +112,8 @@ ingress {
 
 #[test]
 fn an_entry_point_has_tls_and_a_certificate_as_its_block_says() {
-    let (cluster, ip) = (Cluster::empty(), address::claim());
+    let cluster = Cluster::empty();
+    let ip = address::claim();
     let mut agent = cluster.agent("both", ip, Role::Both, "");
     let own = rcgen::generate_simple_self_signed(["other.example".to_owned()]).unwrap();
     fs::write(agent.dir.join("own.pem"), own.cert.pem()).unwrap();

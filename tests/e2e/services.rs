@@ -144,7 +144,8 @@ fn a_service_is_found_by_api_templates_and_dns_while_it_answers() {
     }
     cluster.run_job(&shop(CHECK));
     let shop = wait_passing(&api);
-    let (address, port) = (text(&shop["Address"]), shop["Port"].as_u64().unwrap());
+    let address = text(&shop["Address"]);
+    let port = shop["Port"].as_u64().unwrap();
     printed(&format!("none\n{address}:{port} v1\n"));
     for client in &cluster.clients {
         wait_for("all clients answer the same", SOON, || {

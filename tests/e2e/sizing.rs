@@ -25,9 +25,11 @@ fn recommended(api: &Api, resource: &str, least: u64) -> (String, u64) {
 #[test]
 fn usage_on_a_node_becomes_recommendations_that_outlast_restarts() {
     let mut cluster = Cluster::builder().servers(3).clients(1).start();
-    let (api, cli) = (cluster.clients[0].api().with_timeout(SOON), cluster.clients[0].cli());
+    let api = cluster.clients[0].api().with_timeout(SOON);
+    let cli = cluster.clients[0].cli();
     cluster.run_job(EXAMPLE);
-    let ((memory, _), (cpu, _)) = (recommended(&api, "MemoryMB", 46), recommended(&api, "CPU", 50));
+    let (memory, _) = recommended(&api, "MemoryMB", 46);
+    let (cpu, _) = recommended(&api, "CPU", 50);
     assert!(
         cli.ok(["job", "status", "cache"]).contains(&format!("not 1024: orch recommendation apply {}", &memory[..8]))
     );

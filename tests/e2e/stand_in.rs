@@ -23,7 +23,8 @@ struct StandIn(Child, Api);
 
 impl StandIn {
     fn start(cluster: &Cluster, flags: &[&str]) -> Self {
-        let (ip, file) = (address::claim(), cluster.dir().join("config"));
+        let ip = address::claim();
+        let file = cluster.dir().join("config");
         let config = json!({
             "name": "", "bind_addr": ip, "data_dir": cluster.dir().join("data"), "ports": {"http": 0, "rpc": 0},
             "server": {"enabled": false, "bootstrap_expect": 0, "heartbeat_grace": "", "job_max_priority": 0},

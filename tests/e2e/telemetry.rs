@@ -28,7 +28,8 @@ struct Collector {
 
 impl Collector {
     fn start(cluster: &Cluster) -> Result<Self> {
-        let (ip, ca_file) = (address::claim(), cluster.dir().join("collector.pem"));
+        let ip = address::claim();
+        let ca_file = cluster.dir().join("collector.pem");
         let signed = rcgen::generate_simple_self_signed([ip.to_string()])?;
         fs::write(&ca_file, signed.cert.pem())?;
         let key = PrivatePkcs8KeyDer::from(signed.signing_key.serialize_der());
@@ -59,7 +60,8 @@ impl Collector {
 }
 
 fn receive(stream: impl Read + Write) -> Result<Vec<Value>> {
-    let (mut stream, mut head) = (BufReader::new(stream), String::new());
+    let mut stream = BufReader::new(stream);
+    let mut head = String::new();
     while stream.read_line(&mut head)? > "\r\n".len() {}
     ensure!(head.starts_with("POST /v1/traces ") && head.contains("x-team: hunter2\r\n"));
     let mut body =

@@ -39,7 +39,8 @@ fn log_shell_and_restart_are_a_key_away() {
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
-    let (mut keyboard, mut screen) = (top.stdin.take().unwrap(), top.stdout.take().unwrap());
+    let mut keyboard = top.stdin.take().unwrap();
+    let mut screen = top.stdout.take().unwrap();
     let (sender, output) = channel();
     std::thread::spawn(move || {
         let mut buffer = [0; 4096];

@@ -107,7 +107,8 @@ fn a_restored_backup_opens_with_the_key_of_the_old_cluster_only() {
         });
         agent
     };
-    let (old, new) = (start("old"), start("new"));
+    let old = start("old");
+    let new = start("new");
     old.cli().ok(["var", "put", "app/db", "password=hunter2"]);
     let backup = cluster.dir().join("state.snap");
     let backup = backup.to_str().unwrap();
@@ -127,7 +128,8 @@ fn a_restored_backup_opens_with_the_key_of_the_old_cluster_only() {
 fn a_lock_lets_one_command_run_at_a_time() {
     let cluster = Cluster::builder().servers(1).start();
     let cli = cluster.cli();
-    let (started, done) = (cluster.dir().join("started"), cluster.dir().join("done"));
+    let started = cluster.dir().join("started");
+    let done = cluster.dir().join("done");
     // Ends when this test has created the second file.
     let script = format!("touch {}; until [ -e {} ]; do sleep 0.05; done", started.display(), done.display());
     let mut holder = cli.command(["var", "lock", "jobs/migrate", &script]).spawn().unwrap();

@@ -123,7 +123,8 @@ fn volumes_keep_their_data_and_every_agent_gives_access_to_tasks() {
         ensure!(volumes[0]["State"] == "ready", "{volumes}");
         Ok(volumes)
     });
-    let (id, node) = (volumes[0]["ID"].as_str().unwrap(), volumes[0]["NodeID"].as_str().unwrap());
+    let id = volumes[0]["ID"].as_str().unwrap();
+    let node = volumes[0]["NodeID"].as_str().unwrap();
 
     let job = counting("ledger", &serve_file("fetched\n"));
     for starts in 1..=2 {
@@ -153,7 +154,8 @@ fn volumes_keep_their_data_and_every_agent_gives_access_to_tasks() {
 /// Runs a command and an action in a task, and forwards a port to it, through each agent.
 fn assert_access_through_all_agents(cluster: &Cluster, alloc: &str) {
     for agent in cluster.servers.iter().chain(&cluster.clients) {
-        let (name, cli) = (&agent.name, agent.cli());
+        let name = &agent.name;
+        let cli = agent.cli();
         let run = cli.run([
             "alloc",
             "exec",

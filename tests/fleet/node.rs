@@ -285,7 +285,8 @@ impl Node {
 impl Session {
     /// Starts heartbeats over a separate connection, which is reopened when it fails.
     fn start_heartbeats(&mut self, preamble: Preamble, interval: Duration) {
-        let (server, tls) = (self.server.clone(), Arc::clone(&self.tls));
+        let server = self.server.clone();
+        let tls = Arc::clone(&self.tls);
         let is_working = Arc::clone(&self.has_heartbeat_connection);
         self.heartbeats.spawn(async move {
             while send_heartbeats(&server, &tls, preamble, interval, &is_working).await.is_err() {

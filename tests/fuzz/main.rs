@@ -33,12 +33,14 @@ fn fuzz(target: fn(&str), corpus: &[String], words: &[&'static str]) {
     report::line(format!("FUZZ_SEED={first_seed}"));
     let inputs = (proptest::arbitrary::any::<Index>(), mutation::edits(words));
     let input = |(at, edits): (Index, Vec<_>)| mutation::apply(&corpus[at.index(corpus.len())], &edits, corpus);
-    let (started, slowest) = (Instant::now(), RefCell::new((Duration::ZERO, String::new())));
+    let started = Instant::now();
+    let slowest = RefCell::new((Duration::ZERO, String::new()));
     for (batches, seed) in (1..).zip(first_seed..) {
         let config =
             Config { cases: BATCH, rng_seed: RngSeed::Fixed(seed), failure_persistence: None, ..Config::default() };
         let outcome = TestRunner::new(config).run(&inputs, |case| {
-            let (text, began) = (input(case), Instant::now());
+            let text = input(case);
+            let began = Instant::now();
             target(&text);
             if began.elapsed() > slowest.borrow().0 {
                 slowest.replace((began.elapsed(), text));

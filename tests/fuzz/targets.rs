@@ -61,7 +61,8 @@ pub(crate) fn cron(text: &str) {
 pub(crate) fn route_tags(text: &str) {
     let tags: Vec<_> = text.lines().map(str::to_owned).collect();
     drop(orch_ingress_tags::check("web", &tags));
-    let (headers, client) = (Default::default(), Ipv4Addr::LOCALHOST.into());
+    let headers = Default::default();
+    let client = Ipv4Addr::LOCALHOST.into();
     let request =
         Subject { host: "a.test", path: "/a%20b/é", query: "x=%&y", method: "GET", headers: &headers, client };
     for router in orch_ingress_tags::read("web", &tags, &Operator::default()).routers {

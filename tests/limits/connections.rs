@@ -49,7 +49,8 @@ pub(crate) fn idle(target: &Target, pause: usize) -> Result<Outcome> {
 }
 
 pub(crate) fn stalled_body(target: &Target, pause: usize) -> Result<Outcome> {
-    let (mut stream, rest) = (target.connect()?, r#""Job": {}}"#);
+    let mut stream = target.connect()?;
+    let rest = r#""Job": {}}"#;
     stream.write_all((target.head("PUT", "/v1/validate/job", 1 + rest.len(), "") + "{").as_bytes())?;
     pause_then_send(stream, pause, rest)
 }
@@ -70,7 +71,8 @@ pub(crate) fn vanished(target: &Target, pause: usize) -> Result<Outcome> {
 pub(crate) fn from_one_address(target: &Target, count: usize) -> Result<Outcome> {
     let machine = target.lan.machine(2)?;
     machine.within(|| {
-        let (mut open, mut last) = (Vec::new(), Outcome::Accepted);
+        let mut open = Vec::new();
+        let mut last = Outcome::Accepted;
         for _ in 0..count {
             let mut stream = target.connect()?;
             stream.write_all(format!("GET {LEADER} HTTP/1.1\r\nHost: {}\r\n\r\n", target.agent.ip).as_bytes())?;
@@ -144,7 +146,9 @@ fn flood(
 ) -> Result<Outcome> {
     // An agent allows 200 at a time.
     const PER_CONNECTION: usize = 190;
-    let (mut connections, mut unsent, mut result) = (vec![(Connection::open(target)?, 0)], count, Outcome::Accepted);
+    let mut connections = vec![(Connection::open(target)?, 0)];
+    let mut unsent = count;
+    let mut result = Outcome::Accepted;
     let mut judge = |text: String| {
         if text.contains(refusal) {
             result = Outcome::Refused(text);

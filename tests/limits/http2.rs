@@ -60,7 +60,8 @@ impl Connection {
             push_text(&mut block, name);
             push_text(&mut block, value);
         }
-        let (id, count) = (self.next_id, block.len().div_ceil(MAX_FRAME));
+        let id = self.next_id;
+        let count = block.len().div_ceil(MAX_FRAME);
         for (position, piece) in block.chunks(MAX_FRAME).enumerate() {
             let (kind, flags) = if position == 0 { (HEADERS, END_STREAM) } else { (CONTINUATION, 0) };
             self.frame(kind, if position + 1 == count { flags | END_HEADERS } else { flags }, id, piece);

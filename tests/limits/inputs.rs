@@ -51,7 +51,8 @@ pub(crate) fn constrained(patterns: impl IntoIterator<Item = String>) -> Value {
 
 /// A pattern with so many states, which matches any text. Patterns with different `number`s mostly differ.
 pub(crate) fn pattern(states: usize, number: usize) -> String {
-    let (letter, rest) = (('b'..='z').cycle().nth(number).unwrap_or('b'), states - 3);
+    let letter = ('b'..='z').cycle().nth(number).unwrap_or('b');
+    let rest = states - 3;
     format!("|{}{}", "a{1000}".repeat(rest / 2000), letter.to_string().repeat(rest % 2000))
 }
 

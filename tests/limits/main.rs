@@ -23,7 +23,8 @@ use self::target::{Outcome, Target};
 #[test]
 fn each_row_of_the_table_has_a_case() {
     let page = include_str!("../../docs/limits.md");
-    let (mut input, mut documented) = ("", BTreeSet::new());
+    let mut input = "";
+    let mut documented = BTreeSet::new();
     let first_table = page.lines().skip_while(|line| !line.starts_with('|')).take_while(|line| line.starts_with('|'));
     for line in first_table.skip(2) {
         let cells: Vec<_> = line.split('|').map(str::trim).collect();
@@ -32,7 +33,8 @@ fn each_row_of_the_table_has_a_case() {
     }
     let rows = TABLE.iter().filter(|row| !row.cases.is_empty());
     let tested: BTreeSet<_> = rows.map(|row| (row.input, row.limit, row.value)).collect();
-    let (untested, undocumented) = (&documented - &tested, &tested - &documented);
+    let untested = &documented - &tested;
+    let undocumented = &tested - &documented;
     assert!(untested.is_empty(), "tests/limits/cases.rs has no case for {untested:#?}");
     assert!(undocumented.is_empty(), "docs/limits.md has no row for {undocumented:#?}");
 }
@@ -60,9 +62,11 @@ fn each_limit_holds_within_a_gibibyte() {
 fn attempt(case: &Case, size: usize) -> Result<()> {
     let target = Target::start(case.setup)?;
     let pid = target.agent.pid();
-    let (cpu_before, began) = (processes::cpu_time(pid).unwrap_or_default(), Instant::now());
+    let cpu_before = processes::cpu_time(pid).unwrap_or_default();
+    let began = Instant::now();
     let outcome = (case.probe)(&target, size);
-    let (cpu, wall) = (processes::cpu_time(pid).unwrap_or_default().saturating_sub(cpu_before), began.elapsed());
+    let cpu = processes::cpu_time(pid).unwrap_or_default().saturating_sub(cpu_before);
+    let wall = began.elapsed();
     let peak = processes::peak_resident_kib(pid).unwrap_or_default() >> 10;
     let shown = match &outcome {
         Ok(Outcome::Accepted) => "accepted".to_owned(),

@@ -52,11 +52,10 @@ pub(crate) struct Target {
 impl Target {
     /// Moves this thread into the agent's network.
     pub(crate) fn start(setup: Setup) -> Result<Self> {
-        let (lan, cluster) = (Lan::enter()?, Cluster::empty());
-        let (own, other) = (
-            if matches!(setup, Setup::Public | Setup::Proxy) { Lan::ADDRESS } else { Ipv4Addr::LOCALHOST },
-            [127, 0, 0, 2].into(),
-        );
+        let lan = Lan::enter()?;
+        let cluster = Cluster::empty();
+        let own = if matches!(setup, Setup::Public | Setup::Proxy) { Lan::ADDRESS } else { Ipv4Addr::LOCALHOST };
+        let other = [127, 0, 0, 2].into();
         let role = match setup {
             Setup::Server | Setup::Public | Setup::Secured => Role::Server { expect: 1, join: vec![own] },
             Setup::Pair => Role::Server { expect: 2, join: vec![own, other] },
@@ -140,7 +139,8 @@ impl Target {
     pub(crate) fn put_filled(&self, path: &str, body: &Value, bytes: usize) -> Result<Outcome> {
         let body = body.to_string();
         let (before, after) = body.split_once("FILL").context("the body has no FILL")?;
-        let (count, letters) = (bytes - before.len() - after.len(), [b'a'; 1 << 16]);
+        let count = bytes - before.len() - after.len();
+        let letters = [b'a'; 1 << 16];
         let fill = (0..count).step_by(letters.len()).map(|sent| &letters[..letters.len().min(count - sent)]);
         let head = self.head("PUT", path, bytes, "");
         self.exchange([head.as_bytes(), before.as_bytes()].into_iter().chain(fill).chain([after.as_bytes()]))

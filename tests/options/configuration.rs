@@ -118,7 +118,9 @@ fn keys_of_the_configuration_are_warned_of_or_refused_as_listed() {
 #[test]
 fn every_supported_key_changes_the_loaded_configuration_or_is_checked() {
     let settings = |agent: Agent| {
-        let (shown, files, warnings) = (serde_json::Value::Null, Vec::new(), Vec::new());
+        let shown = serde_json::Value::Null;
+        let files = Vec::new();
+        let warnings = Vec::new();
         format!("{:?}", Agent { shown, files, warnings, ..agent })
     };
     let usual = load_with("", None).unwrap_or_else(|error| panic!("{error}"));

@@ -52,7 +52,8 @@ pub(crate) const PLUGINS: [(&str, Parser); 9] = [
 pub(crate) fn keys(parsers: &[(&str, Parser)]) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     for (prefix, parse) in parsers {
-        let (mut pending, mut seen) = (vec![Vec::new()], BTreeSet::new());
+        let mut pending = vec![Vec::new()];
+        let mut seen = BTreeSet::new();
         while let Some(path) = pending.pop() {
             match keys_of_block(*parse, &path).filter(|keys| seen.insert(keys.clone())) {
                 Some(keys) => pending.extend(keys.into_iter().rev().map(|key| [path.clone(), vec![key]].concat())),

@@ -44,7 +44,8 @@ fn add_keys(list: &List, headers: &[String], seen: &mut BTreeSet<Vec<&'static st
 
 #[tokio::test]
 async fn every_key_of_a_job_is_listed() {
-    let (list, mut keys) = (List::read("jobs.txt"), drivers::keys(&TASKS));
+    let list = List::read("jobs.txt");
+    let mut keys = drivers::keys(&TASKS);
     add_keys(&list, &["job \"j\"".to_owned()], &mut BTreeSet::new(), &mut keys);
     list.assert_has_exactly(&keys);
 }
@@ -61,7 +62,8 @@ fn diagnostics(text: &str) -> Vec<(Severity, String)> {
 
 #[tokio::test]
 async fn keys_of_a_job_are_warned_of_or_refused_as_listed() {
-    let (list, usual) = (List::read("jobs.txt"), diagnostics(JOB));
+    let list = List::read("jobs.txt");
+    let usual = diagnostics(JOB);
     assert!(usual.iter().all(|(severity, _)| *severity == Severity::Warning), "{usual:#?}");
     for (status, expected) in [(Status::Warned, Severity::Warning), (Status::Refused, Severity::Error)] {
         for (key, value) in list.section(status) {

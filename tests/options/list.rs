@@ -25,7 +25,8 @@ pub(crate) struct List {
 impl List {
     pub(crate) fn read(file: &'static str) -> Self {
         let text = fs::read_to_string(format!("{ROOT}/tests/options/{file}")).unwrap();
-        let (mut status, mut lines) = (None, BTreeMap::new());
+        let mut status = None;
+        let mut lines = BTreeMap::new();
         for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
             status = Some(match line {
                 "[tested]" => Status::Tested,
@@ -68,7 +69,8 @@ impl List {
 /// Adds the names of the tests that run by default, and those of the scheduler's scenario files.
 fn find_tests(directory: &Path, found: &mut BTreeSet<String>) {
     for entry in fs::read_dir(directory).unwrap().map(Result::unwrap) {
-        let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
+        let path = entry.path();
+        let name = entry.file_name().to_string_lossy().into_owned();
         if entry.file_type().unwrap().is_dir() {
             if !name.starts_with('.') && !["target", "node_modules"].contains(&name.as_str()) {
                 find_tests(&path, found);

@@ -111,7 +111,8 @@ fn random_update_strategy(seed: &mut Seed) -> UpdateStrategy {
         let secs = least + seed.below(most - least + 1);
         Some(Nanos::from_secs(i64::try_from(secs).unwrap()))
     };
-    let (min_healthy_time, healthy_deadline) = (secs(2, 5), secs(10, 20));
+    let min_healthy_time = secs(2, 5);
+    let healthy_deadline = secs(10, 20);
     UpdateStrategy {
         min_healthy_time,
         healthy_deadline,

@@ -361,7 +361,8 @@ impl Drop for Engine {
 fn write_registry_config(dir: &Path) {
     let htpasswd = Command::new("htpasswd").args(["-Bbn", USER, PASSWORD]).output().expect("htpasswd is installed");
     std::fs::write(dir.join("htpasswd"), htpasswd.stdout).unwrap();
-    let (storage, users) = (dir.join("registry"), dir.join("htpasswd"));
+    let storage = dir.join("registry");
+    let users = dir.join("htpasswd");
     let config = format!(
         "version: 0.1\nstorage: {{filesystem: {{rootdirectory: {}}}}}\nhttp: {{addr: {REGISTRY}}}\n\
          auth: {{htpasswd: {{realm: orch, path: {}}}}}\n",

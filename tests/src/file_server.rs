@@ -41,7 +41,8 @@ impl FileServer {
             |line: String| line.to_lowercase().strip_prefix("range: bytes=")?.strip_suffix('-')?.parse().ok();
         let offset: usize = lines.filter_map(offset_in).last().unwrap_or(0);
         self.offsets.lock().push(offset);
-        let (rest, total) = (self.content.get(offset..).unwrap_or_default(), self.content.len());
+        let rest = self.content.get(offset..).unwrap_or_default();
+        let total = self.content.len();
         let status = match offset {
             0 => "200 OK".to_owned(),
             _ => format!("206 Partial Content\r\nContent-Range: bytes {offset}-{}/{total}", total - 1),

@@ -36,7 +36,8 @@ struct LinkState {
 impl Link {
     /// Relays connections to `listen` on to `target`, until the process ends.
     pub fn carry(&self, listen: SocketAddr, target: SocketAddr) -> Result<()> {
-        let (listener, link) = (TcpListener::bind(listen).with_context(|| listen.to_string())?, self.clone());
+        let listener = TcpListener::bind(listen).with_context(|| listen.to_string())?;
+        let link = self.clone();
         // A connection that cannot be relayed is closed, which its client notices.
         thread::spawn(move || listener.incoming().flatten().for_each(|near| drop(link.relay(near, target))));
         Ok(())
@@ -74,7 +75,8 @@ impl Link {
 
     fn pump(&self, mut from: TcpStream, mut to: TcpStream, direction: usize) -> Result<()> {
         to.set_nodelay(true)?;
-        let (link, (sent, in_flight)) = (self.clone(), mpsc::channel());
+        let link = self.clone();
+        let (sent, in_flight) = mpsc::channel();
         thread::spawn(move || {
             let mut packet = [0; PACKET_BYTES];
             while let Ok(length @ 1..) = from.read(&mut packet) {
@@ -99,7 +101,8 @@ impl Link {
 
     /// When a packet has been sent, and when it arrives.
     fn schedule(&self, direction: usize, length: usize) -> (Instant, Instant) {
-        let (mut state, now) = (self.0.lock(), Instant::now());
+        let mut state = self.0.lock();
+        let now = Instant::now();
         let Speed { bytes_per_second, round_trip } = state.speed;
         let sending = Duration::from_secs(length as u64).checked_div(bytes_per_second).unwrap_or_default();
         let Some(free_at) = state.free_at.get_mut(direction) else { return (now, now) };

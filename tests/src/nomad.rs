@@ -48,7 +48,8 @@ impl Nomad {
 
     /// Starts an agent without waiting for it, if the peers are to be asked.
     pub fn start(cluster: &Cluster, name: &str, flags: &[&str], extra: &str) -> Option<Self> {
-        let (program, ip) = (peer("nomad")?, address::claim());
+        let program = peer("nomad")?;
+        let ip = address::claim();
         let directory = cluster.dir().join(format!("nomad-{name}"));
         let config = format!(
             r#"

@@ -28,8 +28,10 @@ impl Outpost {
 
     /// `of_server` is HCL for the `server` block.
     pub fn with_server(of_server: &str, extra: &str) -> Result<Self> {
-        let (mut cluster, link) = (Cluster::empty(), Link::default());
-        let (ip, gateway) = (address::claim(), address::claim());
+        let mut cluster = Cluster::empty();
+        let link = Link::default();
+        let ip = address::claim();
+        let gateway = address::claim();
         link.carry((gateway, RPC_PORT).into(), (ip, RPC_PORT).into())?;
         let mut server = cluster.agent("s1", ip, Role::Server { expect: 1, join: vec![ip] }, of_server);
         // Clients connect to the addresses that servers announce.

@@ -67,7 +67,9 @@ impl Image {
         let after_name: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
         // Numbered as in proc_pid_stat(5).
         let field = |number: usize| after_name.get(number - 3)?.parse::<u64>().ok();
-        let (size, code, stack) = (field(23)?, field(26)?, field(28)?);
+        let size = field(23)?;
+        let code = field(26)?;
+        let stack = field(28)?;
         (size > 0).then_some(Self { code, stack })
     }
 

@@ -30,13 +30,16 @@ pub fn serve(count: usize) -> Result<Cost> {
     let edge = SocketAddr::from((agent.ip, 8081));
     agent.configure(&format!("ingress {{\n  entrypoint \"web\" {{ address = \"{edge}\" }}\n}}\n"));
     agent.start();
-    let (api, pid, dir) = (agent.api(), agent.pid(), agent.dir.clone());
+    let api = agent.api();
+    let pid = agent.pid();
+    let dir = agent.dir.clone();
     // So that a failure prints its log.
     cluster.servers.push(agent);
     api.wait_nodes(1, SOON);
     let proxy = try_wait_for(SOON, || processes::proxy_of(&dir).context("the proxy does not run"))?;
     let cpu_time = |pid| processes::cpu_time(pid).context("a process has ended");
-    let (port, before) = (instance()?, Cost { agent: cpu_time(pid)?, proxy: cpu_time(proxy.pid)? });
+    let port = instance()?;
+    let before = Cost { agent: cpu_time(pid)?, proxy: cpu_time(proxy.pid)? };
 
     let mut connection = api.connect()?;
     for number in 0..count {

@@ -52,10 +52,12 @@ impl fmt::Display for Period {
 impl SteadyLoad {
     /// Sends `rate` requests a second for `path`, by `clients` connections.
     pub fn start(address: SocketAddr, path: &'static str, rate: u32, clients: u32) -> Self {
-        let (results, stop) = (Arc::<Mutex<Results>>::default(), Arc::<StopFlag>::default());
+        let results = Arc::<Mutex<Results>>::default();
+        let stop = Arc::<StopFlag>::default();
         let pause = Duration::from_secs(1) * clients / rate;
         let threads = (0..clients).map(|number| {
-            let (results, stop) = (Arc::clone(&results), Arc::clone(&stop));
+            let results = Arc::clone(&results);
+            let stop = Arc::clone(&stop);
             thread::spawn(move || {
                 let mut due = Instant::now() + pause * number / clients;
                 let mut connection = None;

@@ -116,7 +116,8 @@ impl Storage {
 
     /// The system job `plugin`, with `extra` in its `csi_plugin` block.
     pub fn plugin_job(&self, flags: &[&str], extra: &str) -> String {
-        let (python, arguments) = (python(), self.arguments(flags));
+        let python = python();
+        let arguments = self.arguments(flags);
         format!(
             r#"
 job "plugin" {{
@@ -154,7 +155,9 @@ job "plugin" {{
         let own = [repository(), &self.dir].map(|path| path.to_str().unwrap());
         let paths = prefixes.chain(own).chain(["/usr", "/lib", "/lib64"]).filter(|path| Path::new(path).exists());
         let volumes: std::collections::BTreeSet<_> = paths.map(|path| format!("{path}:{path}")).collect();
-        let (python, arguments, volumes) = (python(), self.arguments(flags), Vec::from_iter(volumes));
+        let python = python();
+        let arguments = self.arguments(flags);
+        let volumes = Vec::from_iter(volumes);
         let group = |role: &str| {
             format!(
                 r#"

@@ -53,7 +53,9 @@ impl JobWriter {
             let jobs = server.api().get("/v1/jobs").expect("the servers respond");
             let stored: BTreeSet<String> = jobs.as_array().into_iter().flatten().map(|job| text(&job["ID"])).collect();
             let lost: Vec<&String> = acknowledged.iter().filter(|id| !stored.contains(*id)).collect();
-            let (name, lost_count, count) = (&server.name, lost.len(), acknowledged.len());
+            let name = &server.name;
+            let lost_count = lost.len();
+            let count = acknowledged.len();
             assert!(lost.is_empty(), "{name} lacks {lost_count} of {count} acknowledged jobs: {lost:?}");
         }
     }

@@ -37,7 +37,9 @@ pub fn send_all(
     runtime.block_on(async {
         let mut running = JoinSet::new();
         for api in apis.iter().cycle().take(clients) {
-            let (address, next, token) = (api.address(), Arc::clone(&next), token.to_owned());
+            let address = api.address();
+            let next = Arc::clone(&next);
+            let token = token.to_owned();
             running.spawn(async move { send_some(address, &next, count, &token, write).await });
         }
         let mut all = Vec::with_capacity(count);

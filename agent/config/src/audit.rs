@@ -61,7 +61,8 @@ impl BlockSettings<'_> {
 }
 
 pub(crate) fn build(merged: &mut MergedSettings, data_dir: &Path) -> Option<AuditConfig> {
-    let (sinks, filters) = (std::mem::take(&mut merged.audit_sinks), std::mem::take(&mut merged.audit_filters));
+    let sinks = std::mem::take(&mut merged.audit_sinks);
+    let filters = std::mem::take(&mut merged.audit_filters);
     let is_enabled = merged.bool("audit.enabled").unwrap_or(false);
     let problems = &mut merged.problems;
     if sinks.len() > 1 {
@@ -107,7 +108,8 @@ fn file(mut sink: BlockSettings<'_>, data_dir: &Path) -> AuditFile {
 
 fn filter(mut block: BlockSettings<'_>) -> AuditFilter {
     block.must_be("type", "HTTPEvent");
-    let (endpoints, operations) = (block.list("endpoints"), block.list("operations"));
+    let endpoints = block.list("endpoints");
+    let operations = block.list("operations");
     let mut stages = Vec::new();
     for name in block.list("stages").into_iter().filter(|name| name != "*") {
         match AuditStage::ALL.into_iter().find(|stage| stage.name() == name) {

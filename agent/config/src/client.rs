@@ -203,7 +203,8 @@ fn cores(merged: &mut MergedSettings, path: &str) -> Option<BTreeSet<u16>> {
     let text = merged.text(path)?.to_owned();
     let range = |part: &str| {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
-        let (first, last) = (first.trim().parse::<u16>().ok()?, last.trim().parse::<u16>().ok()?);
+        let first = first.trim().parse::<u16>().ok()?;
+        let last = last.trim().parse::<u16>().ok()?;
         (first <= last).then_some(first..=last)
     };
     let ranges: Option<Vec<_>> = text.split(',').map(range).collect();

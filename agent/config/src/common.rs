@@ -23,7 +23,9 @@ impl<'h> CommonSettings<'h> {
     pub(crate) fn read(merged: &mut MergedSettings, host: &'h Host, dev: bool, scratch: Option<&Path>) -> Self {
         check_names(merged);
         let or = |path, usual: &str| merged.text(path).unwrap_or(usual).to_owned();
-        let (name, region, datacenter) = (or("name", &host.hostname), or("region", "global"), or("datacenter", "dc1"));
+        let name = or("name", &host.hostname);
+        let region = or("region", "global");
+        let datacenter = or("datacenter", "dc1");
         let data_dir = data_dir(merged, scratch);
         Self { name, region, datacenter, data_dir, addresses: addresses(merged, host, dev), host, dev }
     }

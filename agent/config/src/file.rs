@@ -126,8 +126,8 @@ impl FileReader<'_> {
                         self.merged.scaled_pools.entry(block.label(0).to_owned()).or_default();
                     }
                     if section.path == "autoscaler.pool.target" {
-                        let (value, origin) =
-                            (SettingValue::Text(block.label(0).to_owned()), origin(body, block.span().start));
+                        let value = SettingValue::Text(block.label(0).to_owned());
+                        let origin = origin(body, block.span().start);
                         self.merged.set(section.path, parent, Setting { value, origin });
                         label = parent.map(str::to_owned);
                     }

@@ -190,7 +190,8 @@ mod tests {
     fn a_node_whose_interface_is_lo_serves_instances_on_loopback() {
         let mut agent =
             ConfigFiles::new().with("a.hcl", "data_dir = \"/d\"\nclient { enabled = true }").load().unwrap();
-        let (client, mut host) = (agent.client.as_mut().unwrap(), host());
+        let client = agent.client.as_mut().unwrap();
+        let mut host = host();
         for (interface, expected) in [(Some("lo"), true), (Some("eth0"), false), (None, false)] {
             client.network_interface = interface.map(str::to_owned);
             assert_eq!(is_on_loopback(client, &host), expected, "{interface:?}");

@@ -14,12 +14,14 @@ const FILES: &str = "aead";
 
 pub(crate) fn build(merged: &mut MergedSettings, host: &Host) -> KeyringConfig {
     let defaults = KeyringConfig::default();
-    let (mut uses_files, mut services) = (false, Vec::new());
+    let mut uses_files = false;
+    let mut services = Vec::new();
     for (label, settings) in std::mem::take(&mut merged.keyrings) {
         let kind = label.split('.').next().unwrap_or_default();
         let origin = settings.values().next().map(|setting| format!("{}: ", setting.origin)).unwrap_or_default();
         let mut refuse = |problem: &str| merged.problems.push(format!("{origin}keyring \"{kind}\" {problem}"));
-        let (mut is_active, mut values) = (true, BTreeMap::new());
+        let mut is_active = true;
+        let mut values = BTreeMap::new();
         for (key, Setting { value, .. }) in settings {
             match value {
                 SettingValue::Bool(active) if key == "active" => is_active = active,

@@ -61,7 +61,8 @@ fn policy(name: &str, mut settings: PoolSettings) -> Result<PoolPolicy, String> 
     if limits.max < limits.min {
         return Err("`max` must not be less than `min`".to_owned());
     }
-    let (timeout, target) = (settings.duration("target.timeout", 1)?, Arc::new(target(&mut settings)?));
+    let timeout = settings.duration("target.timeout", 1)?;
+    let target = Arc::new(target(&mut settings)?);
     match settings.0.keys().next() {
         Some(key) => Err(format!("`{key}` belongs to the other kind of target")),
         None => Ok(PoolPolicy { limits, target, timeout }),

@@ -77,7 +77,8 @@ pub fn validate(requested: HostVolumeShape, origin: VolumeOrigin) -> Result<PutH
 
 /// The record of a volume that exists on its node.
 pub(crate) fn reported(mut reported: HostVolumeShape) -> Result<HostVolume, Error> {
-    let (host_path, capacity) = (reported.host_path.clone(), reported.capacity_bytes);
+    let host_path = reported.host_path.clone();
+    let capacity = reported.capacity_bytes;
     let origin = if reported.plugin_id.is_empty() { VolumeOrigin::Registered } else { VolumeOrigin::Created };
     if origin == VolumeOrigin::Created {
         reported.host_path.clear();

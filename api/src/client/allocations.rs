@@ -106,7 +106,8 @@ impl Client {
     /// At most `limit` bytes of a file from `offset` on.
     pub async fn read_file_at(&self, alloc: &str, file: &str, offset: u64, limit: u64) -> Result<Bytes, Error> {
         let path = path(["client", "fs", "readat", alloc]);
-        let (offset, limit) = (offset.to_string(), limit.to_string());
+        let offset = offset.to_string();
+        let limit = limit.to_string();
         let params = [("path", file), ("offset", &offset), ("limit", &limit)];
         self.get_bytes(&path, &QueryOptions::default(), &params).await.map(|(bytes, _)| bytes)
     }

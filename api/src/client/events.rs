@@ -61,7 +61,8 @@ mod tests {
         let address = listener.local_addr().unwrap().to_string().parse().unwrap();
         let client = Client::new(Config { address, ..Config::default() });
         let agent = async {
-            let (mut socket, mut request) = (BufReader::new(listener.accept().await.unwrap().0), String::new());
+            let mut socket = BufReader::new(listener.accept().await.unwrap().0);
+            let mut request = String::new();
             socket.read_line(&mut request).await.unwrap();
             let response = "HTTP/1.1 200 OK\r\n\r\n{}\n{\"Index\":8,\"Events\":[{\"Key\":\"web\"}]}\n{}\n";
             socket.write_all(response.as_bytes()).await.unwrap();

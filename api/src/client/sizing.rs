@@ -33,7 +33,8 @@ impl Client {
 
     /// Only the sizes with a hint or a recommendation. Fewer nodes are asked, and slow nodes are left out.
     pub async fn job_size_hints(&self, id: &str) -> Result<Vec<TaskSize>, Error> {
-        let (path, options) = (path(["orch", "job", id, "sizes"]), QueryOptions::default());
+        let path = path(["orch", "job", id, "sizes"]);
+        let options = QueryOptions::default();
         self.get_with(&path, &options, &[("hints", "true")]).await.map(|(sizes, _)| sizes)
     }
 }

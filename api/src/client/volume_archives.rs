@@ -35,7 +35,8 @@ impl Client {
         id: &str,
         archive: Archive<io::Error>,
     ) -> Result<HostVolumeImportResponse, Error> {
-        let (path, query) = (path(["volume", "host", id, "import"]), Query::default().add_defaults(&self.config));
+        let path = path(["volume", "host", id, "import"]);
+        let query = Query::default().add_defaults(&self.config);
         let body = Either::Right(StreamBody::new(archive.map_ok(Frame::data)).boxed_unsync());
         let mut request = self.request(Method::PUT, &path, &query, Bytes::new())?.map(|_| body);
         request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));

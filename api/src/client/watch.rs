@@ -91,7 +91,9 @@ mod tests {
     ///
     /// Returns the items, and the index and virtual time of each request.
     async fn watch(answers: &[Result<u64, u16>]) -> (Vec<Result<u64, ErrorKind>>, Vec<(u64, Duration)>) {
-        let (mut answers, mut requests, start) = (answers.iter().copied(), Vec::new(), Instant::now());
+        let mut answers = answers.iter().copied();
+        let mut requests = Vec::new();
+        let start = Instant::now();
         let results = Client::new(Config::default()).watch(QueryOptions::default(), |_, options| {
             requests.push((options.index, start.elapsed()));
             std::future::ready(match answers.next().unwrap_or(Err(403)) {

@@ -48,7 +48,8 @@ struct Entry {
 impl AuditLog {
     /// Opens or creates the file. Blocks.
     pub fn open(config: AuditFile) -> Result<Self, AuditError> {
-        let (path, guarantee) = (config.path.clone(), config.guarantee);
+        let path = config.path.clone();
+        let guarantee = config.guarantee;
         let failed = |error: io::Error| AuditError { path: path.clone(), reason: error.to_string() };
         let file = OpenFile::open(&config).map_err(failed)?;
         let (queue, entries) = sync_channel(QUEUE);
@@ -133,7 +134,8 @@ impl Writer {
             file::rotate(&self.config)?;
             file = OpenFile::open(&self.config)?;
         }
-        let (mut lines, mut last) = (Vec::new(), file.last.clone());
+        let mut lines = Vec::new();
+        let mut last = file.last.clone();
         for record in records {
             let line = last.line(record);
             last = crate::chain::Link::of(&line);

@@ -40,7 +40,8 @@ pub fn verify(path: &Path) -> Result<Verified, Damage> {
     let mut files = file::rotated(path).map_err(|source| unreadable(path, source))?;
     files.push(path.to_owned());
     let mut verified = Verified { files: files.len(), ..Verified::default() };
-    let (mut previous, mut damage) = (None, None);
+    let mut previous = None;
+    let mut damage = None;
     for path in &files {
         let checked = file::lines(path, |line, bytes| {
             if damage.is_none()

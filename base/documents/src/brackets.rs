@@ -78,7 +78,9 @@ pub(crate) fn are_too_deep(text: &str) -> bool {
     if opened.saturating_sub(MAX_DEPTH).saturating_mul(text.len()) <= MAX_WORK {
         return false;
     }
-    let (mut depths, mut work, mut follows_space) = ([0_usize; Token::ALL.len()], 0, false);
+    let mut depths = [0_usize; Token::ALL.len()];
+    let mut work = 0;
+    let mut follows_space = false;
     for letter in text.chars() {
         let mut next = [0; Token::ALL.len()];
         next[Token::None as usize] = usize::from(matches!(letter, '[' | '{'));

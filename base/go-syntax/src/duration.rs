@@ -84,7 +84,8 @@ fn multiply(number: &str, unit: i128) -> Option<i128> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let whole: i128 = if whole.is_empty() { 0 } else { whole.parse().ok()? };
     // 18 digits of an hour are far below a nanosecond, and the product fits into 128 bits.
-    let (mut numerator, mut denominator) = (0_i128, 1_i128);
+    let mut numerator = 0_i128;
+    let mut denominator = 1_i128;
     for digit in fraction.bytes().take(18) {
         numerator = numerator * 10 + i128::from(digit - b'0');
         denominator *= 10;
@@ -102,7 +103,8 @@ pub fn format(nanoseconds: i64) -> String {
         1_000..1_000_000 => format!("{sign}{}µs", decimal(total, 3)),
         1_000_000..1_000_000_000 => format!("{sign}{}ms", decimal(total, 6)),
         _ => {
-            let (minutes, seconds) = (total / 60_000_000_000, decimal(total % 60_000_000_000, 9));
+            let minutes = total / 60_000_000_000;
+            let seconds = decimal(total % 60_000_000_000, 9);
             match (minutes / 60, minutes % 60) {
                 (0, 0) => format!("{sign}{seconds}s"),
                 (0, minutes) => format!("{sign}{minutes}m{seconds}s"),

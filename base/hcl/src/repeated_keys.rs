@@ -37,7 +37,8 @@ fn overridden_line(text: &str, at: usize) -> Option<Range<usize>> {
         Some(quoted) => &rest[..quoted.find('"')? + 2],
         None => &rest[..rest.find(['=', ':', ' ', '\t'])?],
     };
-    let (mut end, mut depth) = (before.rfind('\n')?, 0_usize);
+    let mut end = before.rfind('\n')?;
+    let mut depth = 0_usize;
     loop {
         let start = before[..end].rfind('\n')? + 1;
         let line = &before[start..end];

@@ -120,7 +120,8 @@ mod tests {
     #[test]
     fn an_ordinary_file_has_the_permissions_of_any_new_file() {
         let dir = tempfile::tempdir().unwrap();
-        let (replaced, written) = (dir.path().join("replaced"), dir.path().join("written"));
+        let replaced = dir.path().join("replaced");
+        let written = dir.path().join("written");
         replace(&replaced, b"", Mode::Ordinary, Durability::Unsynced).unwrap();
         fs::write(&written, "").unwrap();
         assert_eq!(permissions(&replaced), permissions(&written));

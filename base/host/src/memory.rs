@@ -79,7 +79,8 @@ mod tests {
                 let [small, large] = [size, 3 * size].map(|size| Layout::from_size_align(size, align).unwrap());
                 // SAFETY: each block is used within its size, and freed once with its layout.
                 unsafe {
-                    let (used, zeroed) = (Allocator.alloc(small), Allocator.alloc_zeroed(small));
+                    let used = Allocator.alloc(small);
+                    let zeroed = Allocator.alloc_zeroed(small);
                     assert_eq!([used.addr() % align, zeroed.addr() % align], [0, 0], "{small:?}");
                     assert_eq!(std::slice::from_raw_parts(zeroed, size), vec![0; size], "{small:?}");
                     used.write_bytes(7, size);

@@ -40,7 +40,8 @@ mod tests {
     #[test]
     fn a_download_becomes_executable_but_not_the_target_of_a_link() {
         let root = tempfile::tempdir().unwrap();
-        let (task, host) = (root.path().join("task"), root.path().join("host"));
+        let task = root.path().join("task");
+        let host = root.path().join("host");
         fs::create_dir_all(task.join("local")).unwrap();
         for file in [&host, &task.join("local/tool")] {
             fs::write(file, "#!/bin/sh\n").unwrap();

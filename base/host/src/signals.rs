@@ -39,7 +39,8 @@ pub fn name(number: i32) -> Option<String> {
     if let Ok(signal) = Signal::try_from(number) {
         return Some(signal.as_str().to_owned());
     }
-    let (first, last) = (libc::SIGRTMIN(), libc::SIGRTMAX());
+    let first = libc::SIGRTMIN();
+    let last = libc::SIGRTMAX();
     match number {
         _ if number == first => Some("SIGRTMIN".to_owned()),
         _ if number == last => Some("SIGRTMAX".to_owned()),

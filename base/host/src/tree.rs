@@ -163,7 +163,8 @@ mod tests {
     /// `tree/inside` and `outside/file`.
     fn site() -> (tempfile::TempDir, PathBuf, PathBuf) {
         let dir = tempfile::tempdir().unwrap();
-        let (tree, outside) = (dir.path().join("tree"), dir.path().join("outside"));
+        let tree = dir.path().join("tree");
+        let outside = dir.path().join("outside");
         fs::create_dir_all(tree.join("inside")).unwrap();
         fs::create_dir(&outside).unwrap();
         fs::write(outside.join("file"), vec![1; 1 << 20]).unwrap();

@@ -58,7 +58,8 @@ impl ServerSocket {
     }
 
     fn receive_with_destination(&self, buffer: &mut [u8]) -> io::Result<(usize, Peer)> {
-        let (mut parts, mut control) = ([IoSliceMut::new(buffer)], nix::cmsg_space!(in6_pktinfo));
+        let mut parts = [IoSliceMut::new(buffer)];
+        let mut control = nix::cmsg_space!(in6_pktinfo);
         let received =
             recvmsg::<SockaddrStorage>(self.socket.as_raw_fd(), &mut parts, Some(&mut control), MsgFlags::empty())?;
         let local = received.cmsgs()?.find_map(|message| match message {
@@ -85,7 +86,8 @@ impl ServerSocket {
     }
 
     fn send_from(&self, local: IpAddr, datagram: &[u8], to: SocketAddr) -> io::Result<usize> {
-        let (parts, to) = ([IoSlice::new(datagram)], SockaddrStorage::from(to));
+        let parts = [IoSlice::new(datagram)];
+        let to = SockaddrStorage::from(to);
         let send = |source: ControlMessage<'_>| {
             sendmsg(self.socket.as_raw_fd(), &parts, &[source], MsgFlags::empty(), Some(&to))
         };

@@ -25,7 +25,8 @@ pub struct UserIds {
 impl UserIds {
     /// Makes them the owner of a pipe or terminal, if this process may. Only the owner can open `/dev/stdout`.
     pub fn give(&self, file: impl AsFd) {
-        let (uid, gid) = (Uid::from_raw(self.uid), Gid::from_raw(self.gid));
+        let uid = Uid::from_raw(self.uid);
+        let gid = Gid::from_raw(self.gid);
         let _kept = nix::unistd::fchown(file, Some(uid), Some(gid));
     }
 }
@@ -284,7 +285,8 @@ mod tests {
 
     #[test]
     fn every_group_of_a_user_is_checked_against_the_denied_ones() {
-        let (uids, gids): (IdRanges, IdRanges) = ("0, 10-20".parse().unwrap(), "105".parse().unwrap());
+        let uids: IdRanges = "0, 10-20".parse().unwrap();
+        let gids: IdRanges = "105".parse().unwrap();
         let denied = Denied { uids: &uids, gids: &gids };
         denied.check(&ids(21, 21, &[21])).unwrap();
         assert!(denied.check(&ids(15, 21, &[])).is_err());

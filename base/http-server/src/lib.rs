@@ -116,7 +116,8 @@ mod tests {
 
     /// Sends `text`. Returns the answer, and the time until the server has closed the connection.
     async fn until_closed(mut client: DuplexStream, text: &str) -> (String, Duration) {
-        let (began, mut answer) = (Instant::now(), Vec::new());
+        let began = Instant::now();
+        let mut answer = Vec::new();
         client.write_all(text.as_bytes()).await.unwrap();
         timeout(2 * HOUR, client.read_to_end(&mut answer)).await.unwrap().unwrap();
         (String::from_utf8_lossy(&answer).into_owned(), began.elapsed())

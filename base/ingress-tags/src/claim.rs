@@ -70,7 +70,8 @@ impl Claim {
 
     /// Whether both claim the same requests, so that only one gets them.
     pub fn collides_with(&self, other: &Self) -> bool {
-        let (own, others) = (&self.entry_points, &other.entry_points);
+        let own = &self.entry_points;
+        let others = &other.entry_points;
         let share_entry_point = own.is_empty() || others.is_empty() || own.iter().any(|name| others.contains(name));
         self.fingerprint.is_some() && self.fingerprint == other.fingerprint && share_entry_point
     }

@@ -67,7 +67,8 @@ fn network(text: &str) -> Result<IpNet, &str> {
 
 fn with_path(name: &str, host: &str, path: &str, budget: &Budget) -> Result<Router, String> {
     let (host, port) = host.rsplit_once(':').map_or((host, None), |(host, port)| (host, Some(port)));
-    let (host, path) = (host.to_ascii_lowercase(), format!("/{path}"));
+    let host = host.to_ascii_lowercase();
+    let path = format!("/{path}");
     // The more exact host comes first, then the longer path.
     let (matcher, rank) = if host.contains('*') {
         let pattern = format!("^{}$", regex::escape(&host).replace(r"\*", ".*"));

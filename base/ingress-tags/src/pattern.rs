@@ -50,7 +50,9 @@ impl Pattern {
     /// # Errors
     /// The searches could take long, or the result is too long.
     pub fn replace_all<'t>(&self, text: &'t str, replacement: &str) -> Result<Cow<'t, str>, TooLong> {
-        let (mut replaced, mut copied, mut searched) = (None, 0, text.len());
+        let mut replaced = None;
+        let mut copied = 0;
+        let mut searched = text.len();
         let groups = replacement.matches('$').count();
         for found in self.for_length(searched)?.captures_iter(text) {
             let Some(whole) = found.get(0) else { continue };

@@ -407,7 +407,8 @@ mod tests {
 
     #[test]
     fn a_request_that_is_too_long_for_a_pattern_is_taken_to_be_refused() {
-        let (headers, long) = (HeaderMap::new(), "a".repeat(1_000));
+        let headers = HeaderMap::new();
+        let long = "a".repeat(1_000);
         let outcome = |rule: &str, host, path| {
             let subject = Subject { host, path, query: "", method: "GET", headers: &headers, client: [0; 4].into() };
             let rule = Rule::parse(rule, &Budget::default()).unwrap();

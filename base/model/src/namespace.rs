@@ -84,7 +84,8 @@ impl NamespaceSpec {
         let mut refusals = Vec::new();
         for group in &job.task_groups {
             for task in group.tasks.iter().filter(|task| !self.task_drivers.permits(&task.driver)) {
-                let (name, driver) = (&self.name, &task.driver);
+                let name = &self.name;
+                let driver = &task.driver;
                 refusals.push(format!("task {:?}: driver {driver:?} is not allowed in namespace {name:?}", task.name));
             }
             for network in &group.networks {

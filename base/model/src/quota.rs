@@ -193,7 +193,8 @@ impl Quota {
             (name, device.count.maximum(), used.devices_like(name), asked.devices_like(name))
         });
         let exceeded = plain.into_iter().chain(devices).filter_map(|(name, limit, used, asked)| {
-            let (limit, needed) = (limit?, used.saturating_add(asked));
+            let limit = limit?;
+            let needed = used.saturating_add(asked);
             (asked > 0 && needed > limit).then(|| format!("{name} exhausted ({needed} needed > {limit} limit)"))
         });
         exceeded.collect()

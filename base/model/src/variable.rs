@@ -180,7 +180,8 @@ mod tests {
     #[test]
     fn the_times_of_a_lock_are_bounded() {
         let lock = |ttl, delay| {
-            let (ttl, delay) = (Nanos::from_secs(ttl), Nanos::from_secs(delay));
+            let ttl = Nanos::from_secs(ttl);
+            let delay = Nanos::from_secs(delay);
             VariableLock { id: Uuid::nil(), ttl, delay, renewed: Timestamp(0) }.check()
         };
         assert_eq!((lock(10, 0), lock(24 * 3600, 15)), (Ok(()), Ok(())));

@@ -174,7 +174,8 @@ impl AgentTls {
     /// The roots stay if the damage is in another file, so that the agent still recognises its cluster.
     pub fn discard_damaged(dir: &Path) -> Result<(), TlsError> {
         let parsed = |file| Ok::<_, TlsError>(certificates(&read(&dir.join(file))?.unwrap_or_default()).ok());
-        let (chain, roots) = (parsed(CERTIFICATE)?.unwrap_or_default(), parsed(ROOTS)?.unwrap_or_default());
+        let chain = parsed(CERTIFICATE)?.unwrap_or_default();
+        let roots = parsed(ROOTS)?.unwrap_or_default();
         let is_chain_torn = chain.first().is_none_or(|leaf| validity(leaf).is_none());
         let keeps_roots = root_store(roots).is_ok_and(|roots| is_chain_torn || check_chain(&chain, &roots).is_ok());
         // The certificate last: without it, roots count as intact.
@@ -273,7 +274,8 @@ impl AgentTls {
     }
 
     fn apply(&self, membership: Membership) -> Result<(), TlsError> {
-        let (chain, roots) = (certificates(&membership.chain)?, certificates(&membership.roots)?);
+        let chain = certificates(&membership.chain)?;
+        let roots = certificates(&membership.roots)?;
         let retired = chain.iter().skip(1).filter(|other| !roots.contains(other)).filter_map(own_subject).collect();
         // Sessions and tickets belong to a configuration, so a revoked certificate cannot resume an old session.
         let credentials = Credentials { retired, ..credentials(chain, self.key.private_key(), roots, &[MEMBERS])? };

@@ -264,7 +264,8 @@ pub fn is_unreachable(error: &io::Error) -> bool {
 
 fn member(certificate: &[u8]) -> Option<Member> {
     let name = AgentName::of(&certificate.into())?;
-    let (key, issuer) = (key_hash(&public_key(certificate)?), issuer(certificate)?);
+    let key = key_hash(&public_key(certificate)?);
+    let issuer = issuer(certificate)?;
     Some(Member { name, key, issuer, until: validity(certificate)?.1 })
 }
 

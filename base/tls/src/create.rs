@@ -184,7 +184,8 @@ fn name_of(subject: &Subject, serial: u128) -> DistinguishedName {
         name => name.to_owned(),
     };
     // RFC 5280 gives these two no short name in rcgen.
-    let (postal_code, street) = (DnType::CustomDnType(vec![2, 5, 4, 17]), DnType::CustomDnType(vec![2, 5, 4, 9]));
+    let postal_code = DnType::CustomDnType(vec![2, 5, 4, 17]);
+    let street = DnType::CustomDnType(vec![2, 5, 4, 9]);
     let mut name = DistinguishedName::new();
     for (kind, value) in [
         (DnType::CountryName, &subject.country),

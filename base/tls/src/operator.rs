@@ -120,7 +120,8 @@ impl Loaded {
         let identity = CertifiedIdentity::load(&files.certificate, &files.key)?;
         let roots = Arc::new(files::authorities(&files.authorities)?);
         if has_unknown_issuer(&identity.key.cert, &roots) {
-            let (certificate, authorities) = (files.certificate.clone(), files.authorities.clone());
+            let certificate = files.certificate.clone();
+            let authorities = files.authorities.clone();
             return Err(FileError::UnknownIssuer { certificate, authorities });
         }
         let malformed = |path: &PathBuf, reason: String| FileError::Malformed { path: path.clone(), reason };

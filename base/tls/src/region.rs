@@ -65,7 +65,8 @@ fn hash_of(certificate: &CertificateDer<'_>) -> Option<[u8; 32]> {
 
 /// Whether `leaf` is valid now, and `root` has signed it directly or through `others`.
 fn leads_to(root: &CertificateDer<'static>, leaf: &CertificateDer<'_>, others: &[CertificateDer<'_>]) -> bool {
-    let (mut roots, algorithms) = (RootCertStore::empty(), crate::provider().signature_verification_algorithms.all);
+    let mut roots = RootCertStore::empty();
+    let algorithms = crate::provider().signature_verification_algorithms.all;
     let verify =
         |leaf, roots| verify_server_cert_signed_by_trust_anchor(&leaf, roots, others, UnixTime::now(), algorithms);
     roots.add(root.clone()).is_ok() && ParsedCertificate::try_from(leaf).is_ok_and(|leaf| verify(leaf, &roots).is_ok())

@@ -140,7 +140,8 @@ fn check_dates(certificate: &[u8], now: UnixTime) -> Result<(), Error> {
     let info = CertificateInfo::of(certificate).map_err(|_| CertificateError::BadEncoding)?;
     let unix =
         |time: Timestamp| UnixTime::since_unix_epoch(Duration::from_secs(u64::try_from(time.as_second()).unwrap_or(0)));
-    let (not_before, not_after) = (unix(info.not_before), unix(info.not_after));
+    let not_before = unix(info.not_before);
+    let not_after = unix(info.not_after);
     if now > not_after {
         return Err(CertificateError::ExpiredContext { time: now, not_after }.into());
     }

@@ -46,8 +46,9 @@ mod tests {
             chain: String::new(),
             roots: roots.iter().map(|authority| authority.root()).collect(),
         };
-        let (before, during, after) =
-            (known(&[&first], &[]), known(&[&first, &second], &[&first]), known(&[&second], &[&first]));
+        let before = known(&[&first], &[]);
+        let during = known(&[&first, &second], &[&first]);
+        let after = known(&[&second], &[&first]);
         for (roots, known, is_outdated) in [
             (&[&first][..], &before, false),
             (&[&first], &during, true),

@@ -56,7 +56,8 @@ async fn meet(server: AgentTls, client: &AgentTls) -> (io::Result<Peer>, io::Res
 #[tokio::test]
 async fn members_of_a_cluster_know_each_others_role_and_id() {
     let authority = Authority::generate("a").unwrap();
-    let (server, client) = (member(&authority, Role::Server, "1"), member(&authority, Role::Client, "n1"));
+    let server = member(&authority, Role::Server, "1");
+    let client = member(&authority, Role::Client, "n1");
     let key = client.key_hash();
     let (peer, read) = meet(server, &client).await;
     assert_eq!(read.unwrap(), 7);
@@ -66,7 +67,8 @@ async fn members_of_a_cluster_know_each_others_role_and_id() {
 
 #[tokio::test]
 async fn strangers_and_clients_that_pose_as_servers_are_refused() {
-    let (ours, theirs) = (Authority::generate("a").unwrap(), Authority::generate("b").unwrap());
+    let ours = Authority::generate("a").unwrap();
+    let theirs = Authority::generate("b").unwrap();
     let (peer, read) = meet(member(&ours, Role::Server, "1"), &member(&theirs, Role::Server, "2")).await;
     assert!(peer.is_err() && read.is_err(), "another authority");
     let (_, read) = meet(member(&ours, Role::Client, "1"), &member(&ours, Role::Server, "2")).await;
@@ -161,7 +163,8 @@ fn key_and_certificate_survive_a_restart_and_are_private() {
 
 #[test]
 fn the_roots_outlast_damage_to_the_other_files() {
-    let (authority, stranger) = (Authority::generate("a").unwrap(), Authority::generate("b").unwrap());
+    let authority = Authority::generate("a").unwrap();
+    let stranger = Authority::generate("b").unwrap();
     let cases = [
         ("certificate.pem", "", true),
         ("key.pem", "-----BEGIN", true),
@@ -195,7 +198,8 @@ fn an_authority_is_restored_from_its_certificate_and_key() {
 
 #[tokio::test]
 async fn an_agent_that_was_away_accepts_the_next_authority_but_not_the_other_way_round() {
-    let (former, next) = (Authority::generate("a").unwrap(), Authority::generate("b").unwrap());
+    let former = Authority::generate("a").unwrap();
+    let next = Authority::generate("b").unwrap();
     let server = agent(Role::Server, None);
     let issued = membership(&next, &server, Role::Server, "1");
     let vouching = former.cross_sign(next.root()).unwrap() + former.root();
@@ -210,7 +214,9 @@ async fn an_agent_that_was_away_accepts_the_next_authority_but_not_the_other_way
 /// Files of an external CA: its root, and a certificate with the DNS name `name`.
 fn operator_files(dir: &std::path::Path, name: &str, accepts_cluster_certificates: bool) -> RpcFiles {
     let now = SystemTime::now();
-    let (authority, certificate, key) = (dir.join("ca.pem"), dir.join(format!("{name}.pem")), dir.join("ca-key.pem"));
+    let authority = dir.join("ca.pem");
+    let certificate = dir.join(format!("{name}.pem"));
+    let key = dir.join("ca-key.pem");
     if !authority.exists() {
         let request = AuthorityRequest {
             subject: Subject::default(),
@@ -286,7 +292,8 @@ async fn agents_that_are_changing_accept_and_use_both_kinds_of_certificates() {
         |role, id: &str, name: &str| with_files(member(&authority, role, id), &operator_files(dir.path(), name, true));
     let changed = with_files(agent(Role::Server, None), &operator_files(dir.path(), "server.global.nomad", false));
     for server in [member(&authority, Role::Server, "1"), changing(Role::Server, "1", "server.global.nomad"), changed] {
-        let (server, client) = (Arc::new(server), changing(Role::Client, "n1", "client.global.nomad"));
+        let server = Arc::new(server);
+        let client = changing(Role::Client, "n1", "client.global.nomad");
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         tokio::spawn(async move {

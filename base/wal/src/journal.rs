@@ -496,7 +496,9 @@ fn decode_record_at(bytes: &[u8], offset: u64) -> Option<JournalRecord<'_>> {
     if bytes.len() < RECORD_HEADER || bytes[..4] != RECORD_MAGIC {
         return None;
     }
-    let (flag, key_length, value_length) = (u32_at(bytes, 12), u32_at(bytes, 16), u32_at(bytes, 20));
+    let flag = u32_at(bytes, 12);
+    let key_length = u32_at(bytes, 16);
+    let value_length = u32_at(bytes, 20);
     let value_at = RECORD_HEADER.checked_add(to_usize(u64::from(key_length)))?;
     let end = value_at.checked_add(to_usize(u64::from(value_length)))?;
     let value = bytes.get(value_at..end)?;

@@ -48,7 +48,9 @@ impl Log {
     pub fn open(disk: Arc<dyn LogDisk>, options: Options) -> Result<(Log, Recovery), Error> {
         let options = Options { segment_bytes: options.segment_bytes.clamp(4096, MAX_SEGMENT_BYTES), ..options };
         let [vote, meta, newest] = [VOTE_FILE, META_FILE, NEWEST_FILE].map(|name| read_slot_file(&*disk, name));
-        let (vote, meta, newest) = (vote?, meta?, newest?);
+        let vote = vote?;
+        let meta = meta?;
+        let newest = newest?;
         let value = |stored: &Option<StoredSlots>| stored.as_ref().and_then(|stored| stored.value().cloned());
         let number = value(&newest).and_then(|value| value.first_chunk().copied()).map(u64::from_le_bytes);
         // An unreadable file counts as absent: it is written without a sync, so a power failure can tear both of its

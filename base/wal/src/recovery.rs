@@ -314,7 +314,8 @@ impl Replay {
             return Err(file.damaged(offset as u64, detail));
         }
         if let Some(synced) = synced.filter(|synced| synced.log_id == self.log_id && synced.seq > self.seq) {
-            let (last, lost) = (self.seq - 1, synced.seq - self.seq);
+            let last = self.seq - 1;
+            let lost = synced.seq - self.seq;
             return Err(
                 file.damaged(offset as u64, format!("the log ends at batch {last}, but {lost} more were stored"))
             );

@@ -15,7 +15,8 @@ pub(super) const MODE: &str = "__complete";
 pub(super) fn candidates(root: &Command, words: &[OsString]) -> Vec<String> {
     let words: Vec<_> = words.iter().map(|word| word.to_string_lossy()).collect();
     let Some((unfinished, before)) = words.split_last() else { return Vec::new() };
-    let (mut command, mut awaits_value): (_, Option<&Arg>) = (root, None);
+    let mut command = root;
+    let mut awaits_value: Option<&Arg> = None;
     for word in before {
         if awaits_value.take().is_some() {
             continue;

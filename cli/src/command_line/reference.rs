@@ -37,7 +37,8 @@ fn page() -> String {
     root.build();
     let mut page = format!("{INTRODUCTION}\n| command | purpose |\n| --- | --- |\n");
     for command in subcommands(&root) {
-        let (name, about) = (command.get_name(), about(command));
+        let name = command.get_name();
+        let about = about(command);
         let shown = if is_alias(command) { format!("`{name}`") } else { format!("[`{name}`](#orch-{name})") };
         writeln!(page, "| {shown} | {} |", escape(&about)).unwrap();
     }

@@ -80,7 +80,8 @@ fn files(address: SocketAddr) -> [(&'static str, String); 2] {
 
 /// The same for other resolvers.
 fn others(address: SocketAddr) -> String {
-    let (ip, port) = (address.ip(), address.port());
+    let ip = address.ip();
+    let port = address.port();
     let for_zones = |text: &dyn Fn(&str) -> String| ZONES.map(text).concat();
     format!(
         "dnsmasq:\n{}\nunbound:\n  server:\n    do-not-query-localhost: no\n{}{}\nBIND:\n{}",

@@ -71,7 +71,8 @@ impl FmtArgs {
     fn format(&self, path: &Path) -> CommandResult {
         let source = spec_file::read(path)?;
         let formatted = orch_hcl::format(&source).map_err(|diagnostics| anyhow!("{diagnostics}"))?;
-        let (is_stdin, differs) = (path == Path::new("-"), formatted != source.text());
+        let is_stdin = path == Path::new("-");
+        let differs = formatted != source.text();
         if differs && self.list && !is_stdin {
             terminal::line(source.name());
         }

@@ -154,7 +154,8 @@ async fn write_all(context: &Context, pairs: Vec<(String, Vec<u8>)>) -> anyhow::
 async fn variable_of(context: &Context, key: &str, value: Vec<u8>) -> anyhow::Result<Variable> {
     ensure!(!key.is_empty() && !key.ends_with('/'), "it names a folder");
     let value = String::from_utf8(value).map_err(|_| anyhow!("its value is not UTF-8 text: store it as Base64"))?;
-    let (path, items) = (kv::path_of(key), kv::items_of(value));
+    let path = kv::path_of(key);
+    let items = kv::items_of(value);
     ensure!(
         path.len() <= MAX_PATH,
         "it is too long: the path of its variable has {} characters, at most {MAX_PATH} are allowed. Each byte other than an \

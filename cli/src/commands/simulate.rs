@@ -118,8 +118,8 @@ fn failure(group: &SimulatedGroup) -> String {
 
 fn load_row(name: &str, load: &ClusterLoad) -> [String; 4] {
     let share = |part: u64, all: u64, unit| format!("{}% of {all} {unit}", (part * 100).checked_div(all).unwrap_or(0));
-    let (cpu, memory) =
-        (share(load.reserved_cpu, load.cpu, "MHz"), share(load.reserved_memory_mb, load.memory_mb, "MiB"));
+    let cpu = share(load.reserved_cpu, load.cpu, "MHz");
+    let memory = share(load.reserved_memory_mb, load.memory_mb, "MiB");
     [name.to_owned(), load.nodes.to_string(), cpu, memory]
 }
 

@@ -21,7 +21,8 @@ pub(crate) struct StatusArgs {
 }
 
 pub(crate) async fn run(context: &Context, args: StatusArgs) -> CommandResult {
-    let (verbose, ui) = (args.verbose, args.ui);
+    let verbose = args.verbose;
+    let ui = args.ui;
     let Some(id) = args.id else {
         return job::status::run(context, job::status::JobStatusArgs::list(verbose, ui)).await;
     };

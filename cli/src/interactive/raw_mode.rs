@@ -42,6 +42,7 @@ impl Drop for RawMode {
 /// The size of the terminal; `None` without a terminal.
 pub(crate) fn size() -> Option<TtySize> {
     let size = tcgetwinsize(io::stdout()).or_else(|_| tcgetwinsize(io::stdin())).ok()?;
-    let (height, width) = (i64::from(size.ws_row), i64::from(size.ws_col));
+    let height = i64::from(size.ws_row);
+    let width = i64::from(size.ws_col);
     (height > 0 && width > 0).then_some(TtySize { height, width })
 }

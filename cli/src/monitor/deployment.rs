@@ -57,7 +57,9 @@ async fn follow(
     heading(&format!("Monitoring deployment \"{}\"", verbose.id(id)));
     let mut options = QueryOptions { wait: Some(wait), ..QueryOptions::default() };
     let mut progress = Progress::for_stdout();
-    let (mut problem, mut last_problem, mut asked) = (None, None, None::<Instant>);
+    let mut problem = None;
+    let mut last_problem = None;
+    let mut asked = None::<Instant>;
     loop {
         let (deployment, meta) = retry::read(async || context.client.deployment(id, &options).await).await?;
         let has_ended = deployment.status.is_terminal();
@@ -67,7 +69,9 @@ async fn follow(
             last_problem = problem.clone().or(last_problem);
             asked = Some(Instant::now());
         }
-        let (time, style, screen) = (now(), context.style, Screen::of_stdout());
+        let time = now();
+        let style = context.style;
+        let screen = Screen::of_stdout();
         let shown =
             Snapshot { time: &time, deployment: &deployment, problem: problem.as_ref(), verbose, style, screen };
         terminal::raw(progress.render(&shown));

@@ -26,8 +26,11 @@ pub(crate) async fn drain(context: &Context, node: &str, was_started: bool) -> C
     let mut options = QueryOptions { wait: Some(WAIT), ..QueryOptions::default() };
     let mut node_options = options.clone();
     let mut seen: BTreeMap<String, Seen> = BTreeMap::new();
-    let (mut held, mut unmoved, mut running) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
-    let (mut was_draining, mut index) = (false, 0);
+    let mut held = BTreeMap::new();
+    let mut unmoved = BTreeMap::new();
+    let mut running = BTreeSet::new();
+    let mut was_draining = false;
+    let mut index = 0;
     loop {
         let (found, node_meta) = retry::read(async || context.client.node(node, &node_options).await).await?;
         let (allocs, meta) = retry::read(async || context.client.node_allocations(node, &options).await).await?;
@@ -91,7 +94,8 @@ async fn explain(
 
 /// Prints why volumes without users have not left the node. `unmoved` has the last such sentence of each.
 async fn explain_volumes(context: &Context, node: &str, unmoved: &mut BTreeMap<String, String>, say: &impl Fn(String)) {
-    let (everywhere, options) = (context.in_namespace("*"), QueryOptions::default());
+    let everywhere = context.in_namespace("*");
+    let options = QueryOptions::default();
     // The token may not read volumes.
     let Ok((volumes, _)) = everywhere.client.host_volumes(&options, &[("node_id", node)]).await else { return };
     for stub in volumes.into_iter().take(MAX_EXPLAINED_VOLUMES) {
@@ -127,7 +131,8 @@ async fn warn_of_unhealthy_jobs(
 fn warning(job: &str, why: &JobReasons) -> String {
     let has_problem = why.cause.is_some() || why.groups.iter().any(|group| group.unplaced > 0);
     let Some(health) = why.health.filter(|_| has_problem) else { return String::new() };
-    let (reason, next) = (reasons::sentence(&why.summary), reasons::next_step(&why.summary.command));
+    let reason = reasons::sentence(&why.summary);
+    let next = reasons::next_step(&why.summary.command);
     format!("Warning: job {job:?} is {health}: {reason}\n{next}")
 }
 

@@ -160,7 +160,8 @@ impl Monitor<'_> {
             "created"
         };
         let AllocListStub { id, node_id, task_group, client_status, .. } = alloc;
-        let (id, node) = (self.verbose.id(id), self.verbose.id(node_id));
+        let id = self.verbose.id(id);
+        let node = self.verbose.id(node_id);
         step(&format!("Allocation \"{id}\" {verb}: node \"{node}\", group \"{task_group}\""));
         if *client_status != ClientStatus::Pending {
             self.print_change(alloc, ClientStatus::Pending);

@@ -124,7 +124,8 @@ async fn last_output(context: &Context, cause: &Cause) -> Vec<String> {
 }
 
 async fn end_of_log(context: &Context, cause: &Cause, kind: &str) -> anyhow::Result<Vec<u8>> {
-    let (task, kind) = (cause.task.clone(), kind.to_owned());
+    let task = cause.task.clone();
+    let kind = kind.to_owned();
     let options = LogOptions { task, kind, origin: "end".to_owned(), offset: LOG_BYTES, follow: false };
     let mut frames = context.client.logs(&cause.allocation, &options).await?;
     let mut bytes = Vec::new();

@@ -119,7 +119,8 @@ fn block(shown: &Snapshot<'_>, max_groups: usize) -> String {
 fn bar(group: &DeploymentState, style: Style) -> String {
     let cells =
         |allocs: u64| usize::try_from((allocs * BAR_WIDTH / group.desired_total.max(1)).min(BAR_WIDTH)).unwrap_or(0);
-    let (healthy, placed) = (cells(group.healthy_allocs), cells(group.placed_allocs.max(group.healthy_allocs)));
+    let healthy = cells(group.healthy_allocs);
+    let placed = cells(group.placed_allocs.max(group.healthy_allocs));
     let pending = "▒".repeat(placed - healthy);
     let pending = if group.unhealthy_allocs > 0 { style.red(&pending) } else { style.yellow(&pending) };
     format!("{}{pending}{}", style.green(&"█".repeat(healthy)), "░".repeat(cells(group.desired_total.max(1)) - placed))

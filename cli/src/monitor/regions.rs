@@ -40,7 +40,8 @@ pub(crate) async fn region_changes(context: &Context, job: &str) -> CommandResul
 
 /// Follows `rollout`, or else the present one.
 async fn follow(context: &Context, job: &str, mut rollout: Option<String>) -> CommandResult {
-    let (mut shown, mut options) = (Vec::new(), QueryOptions::default());
+    let mut shown = Vec::new();
+    let mut options = QueryOptions::default();
     loop {
         let (regions, meta) = retry::read(async || context.client.job_regions(job, &options).await).await?;
         if regions.first().is_some_and(|first| *rollout.get_or_insert_with(|| first.rollout.clone()) != first.rollout) {

@@ -43,7 +43,9 @@ impl Screen {
     /// The rows of a line. It breaks between words, and inside a word that is longer than a row.
     fn wrap(self, line: &str) -> Vec<String> {
         let indent = " ".repeat((line.len() - line.trim_start_matches(' ').len() + 2).min(self.columns / 2));
-        let (mut rows, mut row, mut used) = (Vec::new(), String::new(), 0);
+        let mut rows = Vec::new();
+        let mut row = String::new();
+        let mut used = 0;
         for word in line.split_inclusive(' ') {
             let length: usize = widths(word.trim_end_matches(' ')).map(|(_, width)| width).sum();
             let mut moves = used + length > self.columns && indent.len() + length <= self.columns && length > 0;

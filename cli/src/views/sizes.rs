@@ -47,7 +47,8 @@ pub(crate) async fn render_job(context: &Context, job: &str, is_shown: &dyn Fn(&
 fn remarks(sizes: &[TaskSize]) -> String {
     let mut lines = Vec::new();
     for size in sizes {
-        let (task, key) = (format!("Task {:?} of group {:?}", size.task, size.group), size.resource.key());
+        let task = format!("Task {:?} of group {:?}", size.task, size.group);
+        let key = size.resource.key();
         lines.extend((!size.hint.is_empty()).then(|| format!("{task} {}\n", size.hint)));
         lines.extend((!size.decision.is_empty()).then(|| format!("{task}, policy for {key}: {}\n", size.decision)));
         lines.extend(size.recommendation.as_ref().map(|recommendation| {

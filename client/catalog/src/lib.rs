@@ -82,7 +82,8 @@ impl Drop for Interest {
 impl Catalog {
     /// The instances of a service in all namespaces; `None` until the servers have answered for the first time.
     pub fn look_up(&self, name: &str) -> Option<Instances> {
-        let (name, mut known) = (lower_case(name), self.known.lock());
+        let name = lower_case(name);
+        let mut known = self.known.lock();
         if let Some(entry) = known.names.get_mut(&*name) {
             entry.looked_up = Instant::now();
             let listed = entry.instances.clone()?;
@@ -160,7 +161,8 @@ impl Catalog {
 
     /// The services to ask the servers for. Forgets services that were not looked up for a long time.
     pub fn followed(&self) -> FollowedServices {
-        let (mut known, now) = (self.known.lock(), Instant::now());
+        let mut known = self.known.lock();
+        let now = Instant::now();
         known.names.retain(|_, entry| entry.interests > 0 || now - entry.looked_up < FOLLOWED);
         let names = known.names.iter().map(|(name, entry)| (name.clone(), entry.version)).collect();
         FollowedServices { names, list: known.follows_list }
@@ -210,7 +212,8 @@ impl Catalog {
 
     /// Adds or updates an instance of this node that cannot be reported to the servers now.
     pub fn put_unlisted(&self, instance: ServiceRegistration) {
-        let (name, mut known) = (instance.service_name.to_ascii_lowercase(), self.known.lock());
+        let name = instance.service_name.to_ascii_lowercase();
+        let mut known = self.known.lock();
         if !known.names.get(&name).is_some_and(|entry| entry.lists(&instance.id)) {
             known.unlisted.put(&name, instance);
             self.changes.send_modify(|count| *count += 1);
@@ -232,7 +235,8 @@ impl Catalog {
             .names
             .iter()
             .filter_map(|(name, followed)| Some((name.clone(), followed.instances.clone()?, followed.is_withdrawn)));
-        let (answered, list): (Vec<_>, _) = (answered.collect(), known.list.clone());
+        let answered: Vec<_> = answered.collect();
+        let list = known.list.clone();
         // Lookups must not wait for the copies.
         drop(known);
         let service = |(name, instances, is_withdrawn): (String, Instances, bool)| {
@@ -328,7 +332,8 @@ mod tests {
     #[test]
     fn only_an_instance_that_ends_or_fails_is_a_loss() {
         let catalog = Arc::new(Catalog::default());
-        let (_interest, mut losses) = (catalog.follow("db"), catalog.losses());
+        let _interest = catalog.follow("db");
+        let mut losses = catalog.losses();
         let mut is_loss = |change: &dyn Fn()| {
             change();
             losses.borrow_and_update().has_changed()

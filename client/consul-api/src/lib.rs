@@ -64,7 +64,8 @@ fn values<'a>(query: &'a QueryPairs, name: &'a str) -> impl Iterator<Item = &'a 
 
 /// Answers until the future is dropped.
 pub async fn serve(listener: TcpListener, catalog: Arc<Catalog>, node: NodeFacts) {
-    let (router, mut connections) = (router(catalog, node), JoinSet::new());
+    let router = router(catalog, node);
+    let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
             Some(_ended) = connections.join_next() => continue,

@@ -39,7 +39,8 @@ impl FuseProbe {
             return false;
         }
         let (sender, answer) = tokio::sync::oneshot::channel();
-        let (unanswered, own) = (Arc::clone(&self.unanswered), path.to_owned());
+        let unanswered = Arc::clone(&self.unanswered);
+        let own = path.to_owned();
         let asking = std::thread::Builder::new().name("fuse-probe".into()).spawn(move || {
             let is_dead = matches!(nix::sys::statfs::statfs(&own), Err(Errno::ENOTCONN | Errno::ECONNABORTED));
             unanswered.lock().remove(&own);

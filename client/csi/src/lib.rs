@@ -46,7 +46,8 @@ impl Csi {
 
     /// Carries out the request of a server, to its end even if the server stops waiting: the next call must not overtake it.
     pub async fn answer(self: &Arc<Self>, request: CsiRequest) -> Result<CsiReply, CsiFailure> {
-        let (this, secrets) = (Arc::clone(self), request.secrets.clone());
+        let this = Arc::clone(self);
+        let secrets = request.secrets.clone();
         let answer = turns::uninterrupted(async move { this.carry_out(request).await }).await;
         answer.map_err(|failure| secrecy::without_secrets(failure, &secrets))
     }

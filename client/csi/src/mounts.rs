@@ -107,8 +107,9 @@ impl Mounts {
         order: MountOrder,
     ) -> Result<PathBuf, CsiFailure> {
         self.users.send_if_modified(|users| users.insert(alloc));
-        let (this, target, secrets) =
-            (Arc::clone(self), Target { alloc, usage, is_complete: false }, order.secrets.clone());
+        let this = Arc::clone(self);
+        let target = Target { alloc, usage, is_complete: false };
+        let secrets = order.secrets.clone();
         let mounted = uninterrupted(async move { this.mount_now(target, &order).await }).await;
         mounted.map_err(|failure| without_secrets(failure, &secrets))
     }
@@ -125,7 +126,8 @@ impl Mounts {
 
     /// Unmounts what is no longer used or has died, also without a server. Never returns.
     pub async fn tidy(&self) {
-        let (mut users, mut failing) = (self.users.subscribe(), BTreeSet::new());
+        let mut users = self.users.subscribe();
+        let mut failing = BTreeSet::new();
         loop {
             let records = self.records.all();
             let dead = self.fuse.dead(records.iter().flat_map(|record| self.paths(record)).collect()).await;
@@ -248,7 +250,8 @@ impl Mounts {
         target: &Target,
         order: &MountOrder,
     ) -> Result<MountRecord, CsiFailure> {
-        let (key, epoch) = (&order.volume.key, order.attachment.epoch);
+        let key = &order.volume.key;
+        let epoch = order.attachment.epoch;
         let known = self.records.get(key);
         let is_released = self.released.lock().get(key).is_some_and(|released| *released >= epoch);
         if is_released || known.as_ref().is_some_and(|record| record.epoch > epoch) || !self.is_used(target) {

@@ -154,7 +154,8 @@ impl Plugins {
 
     /// Calls `publish` with the reports of all plugins, whenever they have changed. Never returns.
     pub async fn follow(&self, publish: impl Fn(Vec<PluginReport>)) {
-        let (mut changes, built_in) = (self.running.subscribe(), Self::built_in());
+        let mut changes = self.running.subscribe();
+        let built_in = Self::built_in();
         loop {
             let reports =
                 changes.borrow_and_update().iter().map(|plugin| &plugin.report).chain(&built_in).cloned().collect();

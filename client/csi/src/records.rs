@@ -109,7 +109,8 @@ impl Records {
 
     async fn save(&self) -> Result<(), CsiFailure> {
         let _turn = self.writing.lock().await;
-        let (file, records) = (self.file.clone(), self.all());
+        let file = self.file.clone();
+        let records = self.all();
         let write = move || {
             // A node that only mounts shares has no plugin that has created the directory.
             file.parent().map_or(Ok(()), std::fs::create_dir_all)?;

@@ -112,7 +112,8 @@ fn mount_privately(share: &Share, options: &[String], scratch: &Path) -> Result<
 }
 
 fn mount_share(share: &Share, options: &[String], target: &Path) -> Result<(), String> {
-    let (server, source) = (&share.server, share.source());
+    let server = &share.server;
+    let source = share.source();
     let found = (server.as_str(), 0).to_socket_addrs().map_err(|error| format!("cannot resolve {server}: {error}"))?;
     std::fs::create_dir_all(target).map_err(|error| format!("cannot create {}: {error}", target.display()))?;
     let mut addresses: Vec<_> = found.map(|found| found.ip()).collect();

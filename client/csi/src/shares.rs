@@ -17,7 +17,8 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The plugins whose file system the kernel has, or can load. Blocks.
 pub(crate) fn reports() -> Vec<PluginReport> {
     let read = |path| std::fs::read_to_string(path).unwrap_or_default();
-    let (loaded, release) = (read("/proc/filesystems"), read("/proc/sys/kernel/osrelease"));
+    let loaded = read("/proc/filesystems");
+    let release = read("/proc/sys/kernel/osrelease");
     let modules = Path::new("/lib/modules").join(release.trim()).join("kernel/fs");
     let is_possible = |protocol: &Protocol| {
         let dirs: &[_] = if *protocol == Protocol::Nfs { &["nfs"] } else { &["cifs", "smb/client"] };
@@ -48,7 +49,8 @@ pub(crate) async fn act(
     let keys = if action == VolumeAction::Create { &volume.parameters } else { &volume.context };
     let subdir = if action == VolumeAction::Create { volume.name.as_str() } else { "" };
     let share = Share::parse(protocol, keys, subdir).map_err(CsiFailure::refused)?;
-    let (options, scratch) = (share.options(secrets).map_err(CsiFailure::refused)?, scratch.to_owned());
+    let options = share.options(secrets).map_err(CsiFailure::refused)?;
+    let scratch = scratch.to_owned();
     let created = ExternalVolume { id: share.source(), context: share.context(), ..ExternalVolume::default() };
     match action {
         VolumeAction::Create | VolumeAction::Delete if share.subdir.is_empty() => {

@@ -128,7 +128,8 @@ mod tests {
         std::os::unix::fs::symlink("/dev/zero", &link).unwrap();
         let link = link.to_str().unwrap();
         let plugin = configured(&[&["/dev/null", "/dev/full"], &[link, "/dev/full"]]);
-        let (first, second) = (assigned("/dev/null"), assigned(link));
+        let first = assigned("/dev/null");
+        let second = assigned(link);
         let reservation = plugin.reserve(&[&first, &second]).unwrap();
         assert_eq!(reservation.env["ORCH_DEVICE_SERIAL_PORT"], format!("/dev/full,/dev/null,{link}"));
         let device = |host: &str, task: &str| TaskDevice { host_path: host.into(), task_path: task.into() };

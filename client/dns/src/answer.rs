@@ -108,7 +108,8 @@ fn service(instance: &ServiceRegistration) -> Option<Data> {
 
 fn addresses(kind: RecordType, instances: &[&ServiceRegistration]) -> Vec<Data> {
     // Several instances can have one address.
-    let (mut records, mut seen) = (Vec::with_capacity(instances.len()), HashSet::with_capacity(instances.len()));
+    let mut records = Vec::with_capacity(instances.len());
+    let mut seen = HashSet::with_capacity(instances.len());
     for host in instances.iter().copied().filter_map(Host::of) {
         match host {
             Host::Address(address) if is_asked(kind, address) && seen.insert(address) => {

@@ -67,7 +67,8 @@ fn in_consul(labels: &[String]) -> Option<Subject> {
         let is_kind = kinds.contains(&labels.get(at)?.as_str());
         is_kind.then(|| Some((at, place(labels.get(at + 1..)?)?)))?
     })?;
-    let (before, kind) = (labels.get(..at)?, labels.get(at)?);
+    let before = labels.get(..at)?;
+    let kind = labels.get(at)?;
     match kind.as_str() {
         _ if before.is_empty() || matches!(before, [label] if is_protocol(label)) => Some(Subject::Branch),
         "node" => Some(Subject::Node(before.join("."))),

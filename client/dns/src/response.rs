@@ -55,7 +55,8 @@ pub(crate) fn respond(request: &Message, answer: &Answer, by_udp: bool) -> Optio
     let zone = answer.records.is_empty().then(|| authority(&query.name().trim_to(1)));
     let authorities = writer.section(zone, |writer, record| record.emit(&mut writer.encoder));
     // Clients can ask for addresses that do not fit, so these do not count as truncation (RFC 2181, section 9).
-    let (mut targets, mut seen) = (std::mem::take(&mut writer.targets), HashSet::new());
+    let mut targets = std::mem::take(&mut writer.targets);
+    let mut seen = HashSet::new();
     targets.retain(|(address, _)| !is_truncated && seen.insert(*address));
     let additionals = writer.section(targets, |writer, (address, offset)| writer.write_target(address, offset));
     writer.encoder.emit_vec(edns).ok()?;
@@ -192,7 +193,8 @@ mod tests {
 
     #[test]
     fn records_have_the_asked_name_and_targets_their_addresses() {
-        let (v4, v6) = ("10.0.0.7".parse().unwrap(), "fd00::8".parse().unwrap());
+        let v4 = "10.0.0.7".parse().unwrap();
+        let v6 = "fd00::8".parse().unwrap();
         let host = || Box::new(Name::from_ascii("db.example.").unwrap());
         let named = Data::Service { weight: 1, port: 5, target: Host::Name(host()) };
         let records = vec![
@@ -205,8 +207,10 @@ mod tests {
             Data::Alias(host()),
         ];
         let (_, response) = response(&Answer { exists: true, records }, Some(4096), BY_UDP);
-        let (of_v4, of_v6) = ("0a000007.addr.consul.", "fd000000000000000000000000000008.addr.consul.");
-        let (to_v4, to_v6) = (format!("1 3 80 {of_v4}"), format!("1 3 80 {of_v6}"));
+        let of_v4 = "0a000007.addr.consul.";
+        let of_v6 = "fd000000000000000000000000000008.addr.consul.";
+        let to_v4 = format!("1 3 80 {of_v4}");
+        let to_v6 = format!("1 3 80 {of_v6}");
         let expected = ["10.0.0.7", "fd00::8", &to_v4, "1 1 5 db.example.", &to_v6, &to_v4, "db.example."];
         assert_eq!(texts(&response.answers), expected.map(|data| format!("Web.service.consul. 0 {data}")));
         assert_eq!(texts(&response.additionals), [format!("{of_v4} 0 10.0.0.7"), format!("{of_v6} 0 fd00::8")]);

@@ -65,7 +65,8 @@ struct ServerState {
 impl Server {
     /// Listens on the addresses that are free. Returns the other addresses, each with its error.
     pub async fn bind(addresses: &[SocketAddr], sources: Sources) -> (Self, Vec<BindError>) {
-        let (mut sockets, mut failed) = (Vec::new(), Vec::new());
+        let mut sockets = Vec::new();
+        let mut failed = Vec::new();
         for address in addresses {
             match bind(*address).await {
                 Ok(bound) => sockets.push(bound),
@@ -146,7 +147,9 @@ impl ServerState {
                 }
                 step => {
                     let Ok(permit) = Arc::clone(&self.waiting).try_acquire_owned() else { continue };
-                    let (shared, socket, question) = (Arc::clone(&self), Arc::clone(&socket), question.to_vec());
+                    let shared = Arc::clone(&self);
+                    let socket = Arc::clone(&socket);
+                    let question = question.to_vec();
                     tokio::spawn(async move {
                         if let Some(answer) =
                             shared.finish(step, &question, asker.address.ip(), true, MAX_ALIASES).await

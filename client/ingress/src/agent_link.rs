@@ -51,7 +51,8 @@ pub(crate) async fn follow(
     let control = UnixListener::from_std(listener)?;
     // The agent that has connected last.
     let mut agent = Some(Link::<Update>::new(UnixStream::from_std(first)?, READ_AHEAD));
-    let (mut secrets, mut certificate_problems) = (IngressSecrets::default(), Vec::new());
+    let mut secrets = IngressSecrets::default();
+    let mut certificate_problems = Vec::new();
     let mut reported: Option<BTreeSet<String>> = None;
     let mut meters = Meters::default();
     let mut next_report = Instant::now() + REPORT_INTERVAL;

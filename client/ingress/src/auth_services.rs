@@ -69,7 +69,8 @@ mod tests {
     #[test]
     fn a_name_means_the_own_namespace_or_default_but_no_other() {
         let all = [("a", "10.0.0.1"), ("b", "127.0.0.1"), ("default", "10.0.0.3")].map(|(namespace, address)| {
-            let (namespace, address) = (namespace.to_owned(), address.to_owned());
+            let namespace = namespace.to_owned();
+            let address = address.to_owned();
             ServiceRegistration { namespace, address, status: ServiceStatus::Passing, ..Default::default() }
         });
         for (instances, url, namespace, expected) in [
@@ -92,7 +93,8 @@ mod tests {
             ["forwardAuth.address = http://v2.login.service.consul:1/", "forwardauth.address=http://a.example/"];
         let config =
             Config { middlewares: [("m".to_owned(), options.map(String::from).into())].into(), ..Config::default() };
-        let (catalog, mut followed) = (Arc::<Catalog>::default(), FollowedAuthServices::default());
+        let catalog = Arc::<Catalog>::default();
+        let mut followed = FollowedAuthServices::default();
         assert!(followed.update(&catalog, &config).is_empty());
         catalog.apply(ChangedServices::of("login", 1, Vec::new()));
         assert_eq!(Vec::from_iter(followed.update(&catalog, &config).into_keys()), ["login"]);

@@ -33,7 +33,8 @@ pub(crate) struct TableBuilder {
 
 impl TableBuilder {
     pub(crate) fn new(config: Arc<Config>) -> Self {
-        let (metered, remetered) = (BTreeMap::new(), BTreeSet::new());
+        let metered = BTreeMap::new();
+        let remetered = BTreeSet::new();
         Self {
             operators: BTreeMap::new(),
             config,
@@ -61,7 +62,8 @@ impl TableBuilder {
             .flatten()
             .filter(|service| service.is_on_demand())
         {
-            let (name, namespace) = (metered.service.name.clone(), metered.service.namespace.clone());
+            let name = metered.service.name.clone();
+            let namespace = metered.service.namespace.clone();
             self.services.entry(ServiceKey { name, namespace, is_separate: false }).or_insert_with(KnownService::gone);
         }
         if !remetered.is_empty() {
@@ -186,7 +188,9 @@ fn duplicates(routes: &[Route]) -> Vec<String> {
         if (&other.name.namespace, &other.name.service) != (&route.name.namespace, &route.name.service) {
             let is_older = other.service.create_index <= route.service.create_index;
             let (first, second) = if is_older { (other, route) } else { (route, other) };
-            let (name, rule, owner) = (&second.name.service, &second.router.rule_text, &first.name.service);
+            let name = &second.name.service;
+            let rule = &second.router.rule_text;
+            let owner = &first.name.service;
             warnings.push(format!(
                 "service {name:?}: gets no requests for {rule}, because the older service {owner:?} has the same rule"
             ));

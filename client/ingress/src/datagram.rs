@@ -221,8 +221,8 @@ mod tests {
         let entry_point = EntryPoint { name: "dns".into(), address, is_udp: true, is_tls: false, certificate: None };
         let mut builder = TableBuilder::new(Arc::new(Config { entry_points: vec![entry_point], ..Config::default() }));
         let tags = vec!["traefik.enable=true".to_owned(), "traefik.udp.routers.d.entrypoints=dns".to_owned()];
-        let (mut meters, on_demand) =
-            (orch_proxy::meter::Meters::default(), Some(OnDemand { tags, ..OnDemand::default() }));
+        let mut meters = orch_proxy::meter::Meters::default();
+        let on_demand = Some(OnDemand { tags, ..OnDemand::default() });
         meters.configure(vec![MeteredService { name: "dns".into(), on_demand, ..MeteredService::default() }]);
         builder.set_metered(meters.services());
         builder.update([].into(), false);

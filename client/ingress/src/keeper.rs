@@ -146,7 +146,8 @@ impl Keeper {
         metrics::describe();
         let mut followed = BTreeMap::new();
         let mut reported = BTreeSet::new();
-        let (mut changes, mut losses) = (self.catalog.changes(), self.catalog.losses());
+        let mut changes = self.catalog.changes();
+        let mut losses = self.catalog.losses();
         let mut certificates = self.certificates().await;
         let mut next_reading = Instant::now() + CERTIFICATE_INTERVAL;
         let mut proxy: Option<ProxySession> = None;
@@ -265,7 +266,8 @@ impl Keeper {
             match read.await {
                 Ok(certificate) => drop(entry_points.insert(entry_point.name.clone(), certificate)),
                 Err(error) => {
-                    let (certificate, key) = (certificate.display(), key.display());
+                    let certificate = certificate.display();
+                    let key = key.display();
                     warn!(%error, %certificate, %key, "cannot read a certificate for ingress");
                 }
             }
@@ -299,7 +301,8 @@ async fn end_handover(child: &ChildKeeper<'_>, proxy: Option<ProxySession>) -> O
 }
 
 fn pause(work: Duration, services: usize) -> Duration {
-    let ((shortest, longest), services) = (PAUSE_PER_SERVICE, u32::try_from(services).unwrap_or(u32::MAX));
+    let (shortest, longest) = PAUSE_PER_SERVICE;
+    let services = u32::try_from(services).unwrap_or(u32::MAX);
     (work * PAUSE_FACTOR).clamp(shortest * services, longest * services)
 }
 
@@ -325,7 +328,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_new_instance_waits_for_the_end_of_the_pause_and_a_lost_one_does_not() {
         let catalog = Arc::new(Catalog::default());
-        let (_interest, mut changes, mut losses) = (catalog.follow("shop"), catalog.changes(), catalog.losses());
+        let _interest = catalog.follow("shop");
+        let mut changes = catalog.changes();
+        let mut losses = catalog.losses();
         for (instances, waits) in [(vec![ServiceRegistration::default()], true), (Vec::new(), false)] {
             let end = Instant::now() + Duration::from_secs(1);
             catalog.apply(ChangedServices::of("shop", 1, instances));

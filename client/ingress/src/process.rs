@@ -102,7 +102,8 @@ async fn serve(config: Config, sockets: Vec<Socket>, control: AgentPort) -> std:
     let traffic = Arc::new(Traffic::new(config.access_log.then(AccessLog::start).transpose()?));
     let mut terminate = signal(SignalKind::terminate())?;
     let mut datagrams = JoinSet::new();
-    let (mut listeners, mut tls) = (Vec::new(), Vec::new());
+    let mut listeners = Vec::new();
+    let mut tls = Vec::new();
     for (position, (entry_point, socket)) in config.entry_points.iter().zip(sockets).enumerate() {
         info!(name = entry_point.name, address = %entry_point.address, "listening");
         match socket {
@@ -236,7 +237,9 @@ impl Listener {
         // The listener's address may be a wildcard.
         let own = stream.local_addr().unwrap_or(self.own);
         let from = Connection { entry_point: self.position, is_tls: tls.is_some(), client, own };
-        let (table, proxy, stop) = (self.table.clone(), Arc::clone(&self.proxy), stop.clone());
+        let table = self.table.clone();
+        let proxy = Arc::clone(&self.proxy);
+        let stop = stop.clone();
         if !self.config.trusts(client.ip()) {
             connections.spawn(serve_connection(stream, from, tls, table, proxy, stop));
             return;

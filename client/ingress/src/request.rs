@@ -128,7 +128,8 @@ impl ClientRequest {
 
     /// Tells the instance about the client. The client's own forwarding headers are dropped, unless it is a trusted proxy.
     fn set_forwarded(&mut self, connection: &HttpConnection, config: &Config) {
-        let (mut path, mut client) = (connection.sender.clone(), connection.sender.clone());
+        let mut path = connection.sender.clone();
+        let mut client = connection.sender.clone();
         let host = self.headers.get(HOST).cloned().unwrap_or_else(|| HeaderValue::from_static(""));
         if config.trusts(self.client) {
             if let Some(claimed) = self.believe_forwarded(config) {

@@ -275,14 +275,16 @@ fn declare(key: &ServiceKey, tags: &[String], config: &Config, operator: &Operat
         }
         let entry_points = config.named_entry_points(&router);
         if entry_points == EntryPoints(0) {
-            let (route, names) = (&router.name, router.entry_points.join(", "));
+            let route = &router.name;
+            let names = router.entry_points.join(", ");
             warnings.push(format!("the route {route:?} is not served here: no entry point is named {names}"));
         }
         let with_tls = config.entry_points_where(|entry_point| entry_point.is_tls);
         if router.is_tls && entry_points.0 & with_tls.0 == 0 && entry_points != EntryPoints(0) {
             warnings.push(format!("the route {:?} is not served here: none of its entry points has TLS", router.name));
         }
-        let (namespace, service) = (key.namespace.clone(), key.name.clone());
+        let namespace = key.namespace.clone();
+        let service = key.name.clone();
         let name =
             Arc::new(RouteName { namespace, service, route: router.name.clone(), rule: router.rule_text.clone() });
         routes.push(DeclaredRoute { router: Arc::new(router), name, entry_points });

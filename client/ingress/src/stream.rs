@@ -266,13 +266,15 @@ mod tests {
     async fn a_client_of_postgresql_is_routed_by_name_and_the_instance_is_asked_for_tls_too() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let table = table_with(&["rule=HostSNI(`db.test`)", "tls.passthrough=true"], listener.local_addr().unwrap());
-        let (tls, handshake) = (postgres::TLS_REQUEST.to_be_bytes(), client_hello("db.test", &[]));
+        let tls = postgres::TLS_REQUEST.to_be_bytes();
+        let handshake = client_hello("db.test", &[]);
         let sent = [&postgres::KERBEROS_REQUEST.to_be_bytes()[..], &tls, &handshake].concat();
         let (mut client, mut accepted, from) = connection(&sent).await;
         let (kind, hello) = classify(&table, &from, &mut accepted).await.unwrap();
         assert_eq!(kind, ConnectionKind::Stream { passthrough: true });
         let instance = tokio::spawn(async move {
-            let (mut stream, mut received) = (listener.accept().await.unwrap().0, Vec::new());
+            let mut stream = listener.accept().await.unwrap().0;
+            let mut received = Vec::new();
             stream.write_all(b"S, encrypted").await.unwrap();
             stream.read_to_end(&mut received).await.unwrap();
             received
@@ -311,7 +313,8 @@ mod tests {
         let own = listener.local_addr().unwrap();
         tokio::spawn(async move { listener.accept().await.unwrap().0.write_all(b"hello").await });
         let (_tables, table) = watch::channel(table_with(&["rule=HostSNI(`*`)"], own));
-        let (traffic, (mut client, accepted)) = (Arc::new(Traffic::new(None)), tokio::io::duplex(64));
+        let traffic = Arc::new(Traffic::new(None));
+        let (mut client, accepted) = tokio::io::duplex(64);
         client.shutdown().await.unwrap();
         let from = Connection { entry_point: 0, is_tls: false, client: own, own };
         pass_on(table, &traffic, &from, &Hello::default(), accepted).await;

@@ -180,7 +180,8 @@ impl Table {
             }
             None => (&[][..], &self.any_host[..]),
         };
-        let (mut by_host, mut any_host) = (by_host.iter().copied().peekable(), any_host.iter().copied().peekable());
+        let mut by_host = by_host.iter().copied().peekable();
+        let mut any_host = any_host.iter().copied().peekable();
         let in_order = std::iter::from_fn(move || match (by_host.peek(), any_host.peek()) {
             (Some(first), Some(second)) if first < second => by_host.next(),
             (Some(_), None) => by_host.next(),

@@ -166,8 +166,8 @@ mod tests {
 
     #[test]
     fn an_expired_certificate_does_not_hide_a_valid_one() {
-        let (mut parameters, key) =
-            (CertificateParams::new(["a.example".to_owned()]).unwrap(), KeyPair::generate().unwrap());
+        let mut parameters = CertificateParams::new(["a.example".to_owned()]).unwrap();
+        let key = KeyPair::generate().unwrap();
         parameters.not_after = rcgen::date_time_ymd(2001, 1, 1);
         let expired =
             Certificate { certificate: parameters.self_signed(&key).unwrap().pem(), key: key.serialize_pem() };

@@ -36,7 +36,8 @@ pub fn read_networks(dir: &Path) -> (BTreeMap<String, Network>, Vec<Error>) {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let mut files: Vec<_> = entries.map(|entry| entry.path()).filter(is_config).collect();
     files.sort();
-    let (mut networks, mut errors) = (BTreeMap::new(), Vec::new());
+    let mut networks = BTreeMap::new();
+    let mut errors = Vec::new();
     for file in files {
         match read_network(&file) {
             Ok(network) => drop(networks.entry(network.name.clone()).or_insert(network)),
@@ -221,8 +222,8 @@ mod tests {
         const RESULT: &str = r#"echo '{"interfaces":[{"name":"br"},{"name":"eth0","sandbox":"/ns"}],
             "ips":[{"address":"10.0.0.1/24","interface":0},{"address":"10.0.0.9/24","interface":1}]}'"#;
         let dir = tempfile::tempdir().unwrap();
-        let (mut member, path) =
-            (network_of(dir.path(), &[("link", RESULT), ("ports", RESULT)]), dir.path().to_str().unwrap());
+        let mut member = network_of(dir.path(), &[("link", RESULT), ("ports", RESULT)]);
+        let path = dir.path().to_str().unwrap();
         member.add(path, Path::new("/ns")).await.unwrap();
         assert_eq!(member.addresses(), [IpAddr::from([10, 0, 0, 9])]);
         member.delete(path, Path::new("/ns")).await.unwrap();

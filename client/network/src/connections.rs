@@ -104,7 +104,8 @@ fn delete(like: IpAddr, listing: ConntrackMessage, is_chosen: impl Fn(&[Tuple], 
     let mut found = Vec::new();
     netlink.list(message(listing), |answer| {
         let NetfilterMessageInner::Conntrack(ConntrackMessage::New(attributes)) = answer.inner else { return };
-        let (mut original, mut reply) = (Vec::new(), Vec::new());
+        let mut original = Vec::new();
+        let mut reply = Vec::new();
         for attribute in attributes {
             match attribute {
                 ConntrackAttribute::CtaTupleOrig(tuple) => original = tuple,

@@ -56,7 +56,9 @@ fn base_chains() -> io::Result<Vec<BaseChain>> {
 
 impl BaseChain {
     fn read(family: NetfilterProtoFamily, attributes: &[ChainAttribute]) -> Option<Self> {
-        let (mut table, mut name, mut hook) = (None, None, &[][..]);
+        let mut table = None;
+        let mut name = None;
+        let mut hook = &[][..];
         for attribute in attributes {
             match attribute {
                 ChainAttribute::Table(text) => table = Some(text.clone()),
@@ -66,7 +68,9 @@ impl BaseChain {
             }
         }
         let is_at = |number: InetHookNumber| hook.contains(&Hook::Number(number.into()));
-        let (table, name, is_input) = (table?, name?, is_at(InetHookNumber::LocalIn));
+        let table = table?;
+        let name = name?;
+        let is_input = is_at(InetHookNumber::LocalIn);
         let is_of_iptables = family == NetfilterProtoFamily::IPv4 && ["INPUT", "FORWARD"].contains(&name.as_str());
         let has_policy_drop = attributes.contains(&ChainAttribute::Policy(POLICY_DROP));
         let is_base = !is_of_iptables && (is_input || is_at(InetHookNumber::Forward));

@@ -197,7 +197,8 @@ impl Bridge {
 
     /// The IPv6 address with the same position in its network as `address`.
     fn ipv6_of(&self, address: Ipv4Addr) -> Option<Ipv6Net> {
-        let (subnet, number) = (self.subnet_ipv6?, address.to_bits() & !self.subnet.mask());
+        let subnet = self.subnet_ipv6?;
+        let number = address.to_bits() & !self.subnet.mask();
         Ipv6Net::new(Ipv6Addr::from_bits(subnet.network().to_bits() | u128::from(number)), subnet.prefix_len()).ok()
     }
 

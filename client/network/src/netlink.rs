@@ -57,7 +57,8 @@ impl Netlink {
         T: NetlinkSerializable + NetlinkDeserializable,
     {
         let mut bytes = Vec::new();
-        let (first, mut awaited) = (self.sequence + 1, 0);
+        let first = self.sequence + 1;
+        let mut awaited = 0;
         for (position, (message, flags)) in messages.into_iter().enumerate() {
             self.sequence += 1;
             let mut header = NetlinkHeader::default();

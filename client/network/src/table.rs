@@ -236,7 +236,8 @@ impl<'a> Table<'a> {
 
     /// A map from addresses and ports of the host to addresses and ports of allocations.
     fn map(&self, family: &Family, name: &str) -> Message {
-        let (kind, length) = (family.address_type << 6 | TYPE_PORT, family.address_length + 4);
+        let kind = family.address_type << 6 | TYPE_PORT;
+        let length = family.address_length + 4;
         let attributes = vec![
             SetAttribute::Table(self.name.to_owned()),
             SetAttribute::Name(name.to_owned()),
@@ -335,7 +336,8 @@ impl<'a> Table<'a> {
 
 /// A number that changes with each change to any table, also by `iptables` unless that is the legacy version.
 pub(crate) fn generation() -> Option<u32> {
-    let (question, mut found) = (message(NfTablesMessage::GetGen(GenMessage { attributes: Vec::new() }), 0).0, None);
+    let question = message(NfTablesMessage::GetGen(GenMessage { attributes: Vec::new() }), 0).0;
+    let mut found = None;
     let listed = Netlink::netfilter().ok()?.list(question, |answer| {
         if let NetfilterMessageInner::NfTables(NfTablesMessage::NewGen(answer)) = answer.inner {
             found = answer

@@ -141,7 +141,8 @@ pub fn choose(backends: &[Arc<Backend>], tried: &[String]) -> Option<Arc<Backend
         }
     };
     let load = |backend: &Arc<Backend>| backend.open.load(Ordering::Relaxed);
-    let (first, second) = (usable.get(first)?, usable.get(second)?);
+    let first = usable.get(first)?;
+    let second = usable.get(second)?;
     Some(Arc::clone(if load(second) < load(first) { second } else { first }))
 }
 

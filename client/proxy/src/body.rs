@@ -100,7 +100,8 @@ impl RequestBody {
         if body.is_end_stream() {
             return Self { shared: None };
         }
-        let (hint, left) = (body.size_hint(), AtomicU64::new(u64::MAX));
+        let hint = body.size_hint();
+        let left = AtomicU64::new(u64::MAX);
         Self {
             shared: Some(Arc::new(SharedBody {
                 incoming: Mutex::new(Some(body)),

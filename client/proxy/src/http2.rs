@@ -91,7 +91,9 @@ impl Pool {
         builder.max_local_error_reset_streams(None);
         let (sender, connection) = builder.handshake(TokioIo::new(stream)).await?;
         // Weak, because the connection ends when its last sender is dropped.
-        let (pool, address, slot) = (Arc::clone(self), address.to_owned(), Arc::downgrade(slot));
+        let pool = Arc::clone(self);
+        let address = address.to_owned();
+        let slot = Arc::downgrade(slot);
         tokio::spawn(async move {
             // Its requests get the error.
             drop(connection.await);

@@ -176,7 +176,8 @@ mod tests {
         let mut meters = Meters::default();
         meters.configure(vec![MeteredService::default()]);
         assert_eq!(meters.next_report().await, []);
-        let (metered, began) = (meters.services()[&ServiceName::default()][0].clone(), Instant::now());
+        let metered = meters.services()[&ServiceName::default()][0].clone();
+        let began = Instant::now();
         let mut held = MeteredRequest::default();
         held.hold(Some(&metered));
         let mut other = MeteredRequest::default();

@@ -44,7 +44,8 @@ fn run(addresses: AddressPolicy, control: std::os::unix::net::UnixListener) -> R
     child::drop_privileges()?;
     tokio::runtime::Runtime::new()?.block_on(async {
         let (lookups, wanted_nodes) = mpsc::channel(LOOKUPS);
-        let (owners, answers) = (watch::Sender::default(), broadcast::Sender::new(LOOKUPS));
+        let owners = watch::Sender::default();
+        let answers = broadcast::Sender::new(LOOKUPS);
         let mut relay = Relay {
             addresses,
             catalog: Arc::default(),
@@ -148,7 +149,8 @@ impl Relay {
         let mut next = || sockets.next().ok_or_else(|| io::Error::other("its socket is missing: too many open files?"));
         let tcp = TcpListener::from_std(next()?.into())?;
         let connections = self.listeners.get(id).map(|replaced| replaced.connections.clone()).unwrap_or_default();
-        let (catalog, accepting) = (Arc::clone(&self.catalog), CancellationToken::new());
+        let catalog = Arc::clone(&self.catalog);
+        let accepting = CancellationToken::new();
         match purpose {
             Purpose::Dns { namespace } => {
                 let nodes = Arc::new(AgentDirectory { namespace, ..self.directory.clone() });
@@ -158,7 +160,8 @@ impl Relay {
             Purpose::Upstream(destination) => {
                 let upstream =
                     Arc::new(Upstream::new(destination, catalog, self.addresses.clone(), self.metered.subscribe()));
-                let (tasks, connections) = (self.tasks.clone(), connections.clone());
+                let tasks = self.tasks.clone();
+                let connections = connections.clone();
                 self.tasks.spawn(accept(tcp, accepting.clone(), move |client| {
                     tasks.spawn(connections.clone().run_until_cancelled_owned(Arc::clone(&upstream).pass_on(client)));
                 }));

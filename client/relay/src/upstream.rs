@@ -66,7 +66,8 @@ impl Upstream {
 
     /// The metered groups that offer the upstream's service. A service without instances counts if it sleeps.
     fn metered(&self) -> Vec<Metered> {
-        let (all, Destination { service, namespace, is_exact, .. }) = (self.metered.borrow(), &self.destination);
+        let all = self.metered.borrow();
+        let Destination { service, namespace, is_exact, .. } = &self.destination;
         let groups_in = |namespace: &str| all.get(&ServiceName::new(namespace, service)).cloned();
         if all.is_empty() {
             return Vec::new();
@@ -180,7 +181,8 @@ mod tests {
             }]);
             meters.services().clone()
         };
-        let (catalog, mut meters) = (Arc::<Catalog>::default(), Meters::default());
+        let catalog = Arc::<Catalog>::default();
+        let mut meters = Meters::default();
         let metered = watch::Sender::new(configure(&mut meters, Some("it has failed".into())));
         let destination = Destination { service: "db".into(), namespace: "default".into(), ..Destination::default() };
         let addresses = AddressPolicy { serves_loopback: true, denied_ports: Vec::new() };

@@ -18,7 +18,8 @@ const CONCURRENT_ALLOCS: usize = 8;
 
 /// Runs until the future is dropped. A node without such allocations neither measures nor sends anything.
 pub(crate) async fn report_usage(context: Arc<Context>, registry: Registry) {
-    let (meter, mut changes) = (TaskMeter::new(Arc::clone(&context), registry.clone()), registry.subscribe());
+    let meter = TaskMeter::new(Arc::clone(&context), registry.clone());
+    let mut changes = registry.subscribe();
     let mut ticks = tokio::time::interval(REPORT_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut measured = BTreeSet::new();

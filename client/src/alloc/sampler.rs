@@ -109,7 +109,8 @@ pub(crate) async fn run(context: Arc<Context>, registry: Registry) {
 
 /// While no such task runs, it waits for a change of the allocations.
 async fn repeat(context: &Context, registry: &Registry, sampled: Sampled) {
-    let (mut changes, mut baselines) = (registry.subscribe(), BTreeMap::new());
+    let mut changes = registry.subscribe();
+    let mut baselines = BTreeMap::new();
     let mut spent = Duration::ZERO;
     loop {
         tokio::time::sleep(sampled.interval().saturating_sub(spent)).await;
@@ -135,7 +136,8 @@ async fn sample_all(
     mut previous: BTreeMap<TaskId, Baseline>,
 ) -> BTreeMap<TaskId, Baseline> {
     let mhz_per_core = core_capacity(&context.node.description.borrow());
-    let (mut baselines, mut samples) = (BTreeMap::new(), Vec::new());
+    let mut baselines = BTreeMap::new();
+    let mut samples = Vec::new();
     for view in views {
         tokio::time::sleep(pacing::gap(sampled.interval(), views.len())).await;
         for RunningTask { id, driver } in view.running_tasks().await.unwrap_or_default() {

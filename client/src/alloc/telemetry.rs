@@ -82,7 +82,8 @@ pub(crate) async fn publish(meter: TaskMeter, registry: Registry, period: Durati
 }
 
 fn add_task(readings: &mut Readings, alloc: &Allocation, task: &Task, used: &ResourceUsage, stats: &TaskStats) {
-    let (job, id) = (&alloc.job, alloc.id.to_string());
+    let job = &alloc.job;
+    let id = alloc.id.to_string();
     let values = [job.id.as_str(), alloc.group_name(), &id, &task.name, job.namespace.as_str()];
     let labels = Labels::of_job(job, LABELS.into_iter().zip(values));
     for (name, value) in metrics(task, used, stats) {
@@ -94,7 +95,8 @@ fn add_task(readings: &mut Readings, alloc: &Allocation, task: &Task, used: &Res
 fn metrics(task: &Task, used: &ResourceUsage, stats: &TaskStats) -> [(&'static str, f64); METRICS] {
     let ask = task.ask().unwrap_or_default();
     let mib = |size: orch_model::MebiBytes| float(size.0.saturating_mul(1 << 20));
-    let (cpu, memory) = (&used.cpu_stats, &used.memory_stats);
+    let cpu = &used.cpu_stats;
+    let memory = &used.memory_stats;
     [
         ("nomad.client.allocs.cpu.allocated", f64::from(ask.cpu.0)),
         ("nomad.client.allocs.cpu.system", cpu.system_mode),

@@ -176,7 +176,9 @@ impl TaskSamples {
 }
 
 fn add(sum: &mut ResourceUsage, one: &ResourceUsage) {
-    let (memory, cpu, io) = (&mut sum.memory_stats, &mut sum.cpu_stats, &mut sum.io_stats);
+    let memory = &mut sum.memory_stats;
+    let cpu = &mut sum.cpu_stats;
+    let io = &mut sum.io_stats;
     io.read_bytes += one.io_stats.read_bytes;
     io.write_bytes += one.io_stats.write_bytes;
     io.network_received_bytes += one.io_stats.network_received_bytes;

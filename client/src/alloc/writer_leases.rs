@@ -25,7 +25,8 @@ type WriterLease = (Timestamp, Duration, Vec<TaskId>);
 
 /// Never returns.
 pub(crate) async fn renew(watchdog: Watchdog, registry: Registry, contact: Arc<ServerContact>) {
-    let (mut changes, mut leases) = (registry.subscribe(), BTreeMap::<AllocId, WriterLease>::new());
+    let mut changes = registry.subscribe();
+    let mut leases = BTreeMap::<AllocId, WriterLease>::new();
     loop {
         let former = std::mem::take(&mut leases);
         let is_limited = |view: &AllocView| view.alloc.task_group().and_then(TaskGroup::offline_limit).is_some();

@@ -107,7 +107,8 @@ struct AllocEntry {
 
 impl AllocEntry {
     fn new(alloc: Arc<Allocation>, collected: bool) -> Self {
-        let (received_at, stopping_since) = (None, None);
+        let received_at = None;
+        let stopping_since = None;
         Self { alloc, collected, runner: None, update: None, health: None, removed: false, received_at, stopping_since }
     }
 

@@ -66,10 +66,12 @@ impl EventLoop {
             }
         }
         // The first update after a restart of the agent repeats what has happened before.
-        let (had_failed, was_held) = (entry.update.is_none() || entry.has_failed(), entry.is_held());
+        let had_failed = entry.update.is_none() || entry.has_failed();
+        let was_held = entry.is_held();
         entry.health = update.health.or(entry.health);
         entry.update = Some(update.clone());
-        let (fails, begins_hold) = (!had_failed && entry.has_failed(), !was_held && entry.is_held());
+        let fails = !had_failed && entry.has_failed();
+        let begins_hold = !was_held && entry.is_held();
         if !entry.removed {
             self.outbox.put(update);
         }
@@ -134,7 +136,8 @@ impl EventLoop {
         if let Some(end) = self.outbox.collects_until(now) {
             return Some(end);
         }
-        let (allocs, stand_ins) = (&self.allocs, &self.stand_ins);
+        let allocs = &self.allocs;
+        let stand_ins = &self.stand_ins;
         let may_send = |update: &AllocUpdate| {
             let is_given_up = allocs.get(&update.id).is_some_and(|entry| reports::is_given_up(&entry.alloc));
             !is_given_up || update.client_status.is_terminal() || stand_ins.contains_key(&update.id)
@@ -171,7 +174,8 @@ impl EventLoop {
         };
         queues.publish();
         let node = self.context.node.description.borrow();
-        let (resources, reserved) = (&node.resources, &node.reserved);
+        let resources = &node.resources;
+        let reserved = &node.reserved;
         let total = Usage { cpu: resources.cpu, memory: resources.memory, disk: resources.disk };
         let reserved = Usage { cpu: reserved.cpu, memory: reserved.memory, disk: reserved.disk };
         counts.unallocated = total.saturating_sub(reserved).saturating_sub(counts.allocated);
@@ -186,7 +190,8 @@ impl EventLoop {
 
 /// Adds an allocation to the figures. `is_waiting` says whether it waits for its predecessor.
 fn count(counts: &mut AllocFigures, entry: &AllocEntry, is_waiting: bool) {
-    let (alloc, group) = (&entry.alloc, entry.alloc.task_group());
+    let alloc = &entry.alloc;
+    let group = entry.alloc.task_group();
     if !entry.status().is_terminal() {
         counts.allocated = counts.allocated.saturating_add(alloc.usage);
         let limit = group.filter(|_| alloc.oversubscribed).and_then(|group| group.ask().ok()?.memory_max);

@@ -40,7 +40,8 @@ impl EventLoop {
         if entry.runner.is_some() && !self.waiting.contains(&id) || entry.collected || self.stopped {
             return;
         }
-        let (alloc, removed) = (Arc::clone(&entry.alloc), entry.removed);
+        let alloc = Arc::clone(&entry.alloc);
+        let removed = entry.removed;
         // After a restart of the agent, tasks that had started already don't wait again.
         let may_wait = !removed && !self.earlier_tasks.has_started(id);
         let waits = may_wait && self.waits_for_previous(&alloc);

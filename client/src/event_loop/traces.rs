@@ -12,7 +12,8 @@ use crate::clock::Clock;
 pub(super) fn record_starts(entry: &AllocEntry, update: &AllocUpdate, clock: Clock) {
     let alloc = &entry.alloc;
     let Some(tracer) = tracer_for(alloc.placing_eval()) else { return };
-    let (now, status) = (clock.now(), update.client_status);
+    let now = clock.now();
+    let status = update.client_status;
     if let Some(received) = entry.received_at
         && entry.status() != status
         && (status == ClientStatus::Running || status.is_terminal())

@@ -109,8 +109,10 @@ impl Follower {
         filter: &LineFilter,
         lines: &mut Vec<NodeLogLine>,
     ) -> io::Result<u64> {
-        let (start, end) = (self.position.offset, file.size.min(self.position.offset + CHUNK));
-        let (bytes, times) = (file.read(start, end)?, file.times(start, end));
+        let start = self.position.offset;
+        let end = file.size.min(self.position.offset + CHUNK);
+        let bytes = file.read(start, end)?;
+        let times = file.times(start, end);
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
             let (text, next) = match piece.strip_suffix(b"\n") {
                 Some(text) => (text, LineRest::NewLine),

@@ -135,7 +135,8 @@ impl JobLog {
         let mut archived = self.node.archive.select(|alloc| self.query.includes(alloc));
         archived.sort_by_key(|logs| Reverse(logs.ended));
         let archived_ids: BTreeSet<&str> = archived.iter().map(|logs| logs.alloc.id.as_str()).collect();
-        let (mut search, mut errors) = (Search::new(&self.query, &self.filter), Vec::new());
+        let mut search = Search::new(&self.query, &self.filter);
+        let mut errors = Vec::new();
         for (view, alloc) in present.iter().filter(|(_, alloc)| !archived_ids.contains(alloc.id.as_str())) {
             let sources = self.sources(alloc, &AllocDir::new(&self.node.alloc_dir, view.alloc.id).logs());
             let is_wanted = self.query.follow && !has_ended(view);

@@ -28,10 +28,12 @@ struct CheckedJobs {
 
 /// Checks the archive periodically and with each new session, until the future is dropped.
 pub(crate) async fn enforce(context: Arc<Context>) {
-    let (mut connected, mut checked) = (context.servers.connected.clone(), CheckedJobs::default());
+    let mut connected = context.servers.connected.clone();
+    let mut checked = CheckedJobs::default();
     loop {
         let is_connected = connected.borrow_and_update().is_some();
-        let (archive, now) = (Arc::clone(&context.log_archive), context.clock.now());
+        let archive = Arc::clone(&context.log_archive);
+        let now = context.clock.now();
         let jobs = spawn_blocking(move || {
             archive.enforce_budget(now);
             archive.jobs()
@@ -78,7 +80,8 @@ impl CheckedJobs {
 }
 
 fn batches(jobs: Vec<LoggedJob>) -> Vec<Vec<LoggedJob>> {
-    let (mut batches, mut room) = (Vec::<Vec<LoggedJob>>::new(), 0);
+    let mut batches = Vec::<Vec<LoggedJob>>::new();
+    let mut room = 0;
     for job in jobs {
         let bytes = serde_json::to_vec(&job).map_or(0, |json| json.len());
         if bytes >= room {

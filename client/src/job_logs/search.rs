@@ -71,14 +71,16 @@ impl<'a> Search<'a> {
     /// Searches the first `size` bytes of a file. Breaks if older lines do not matter.
     fn scan_file(&mut self, source: &LogSource, file: &LogFile, size: u64) -> io::Result<ControlFlow<()>> {
         // The bytes from `end` on of a line that begins before it.
-        let (mut end, mut rest) = (size, Vec::new());
+        let mut end = size;
+        let mut rest = Vec::new();
         while end > 0 {
             if Instant::now() >= self.deadline {
                 self.is_timed_out = true;
                 return Ok(ControlFlow::Break(()));
             }
             let start = end.saturating_sub(CHUNK);
-            let (mut bytes, times) = (file.read(start, end)?, file.times(start, end));
+            let mut bytes = file.read(start, end)?;
+            let times = file.times(start, end);
             if end == size && bytes.ends_with(b"\n") {
                 bytes.pop();
             }

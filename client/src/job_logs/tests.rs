@@ -35,7 +35,8 @@ impl Node {
         let alloc = Allocation { create_index: StateIndex(50), ..crate::testing::alloc(number, &Arc::new(job)) };
         std::fs::create_dir_all(self.dir(&alloc).logs()).unwrap();
         std::fs::create_dir_all(self.dir(&alloc).root().join("app/private")).unwrap();
-        let (status, tasks) = (ClientStatus::Running, [].into());
+        let status = ClientStatus::Running;
+        let tasks = [].into();
         let view = AllocView { alloc: Arc::new(alloc.clone()), runner: None, status, tasks, collected: false };
         self.logs.registry.set(alloc.id, view);
         alloc
@@ -104,7 +105,8 @@ fn shown(lines: Vec<NodeLogLine>) -> Vec<String> {
 #[test]
 fn lines_of_allocations_streams_and_files_are_merged_by_time_and_filtered() {
     let node = Node::new();
-    let (one, two) = (node.run(1, web()), node.run(2, web()));
+    let one = node.run(1, web());
+    let two = node.run(2, web());
     node.write(&one, OUT, Some(1), "a1\n\na2\r\n");
     node.write(&two, OUT, Some(2), "b\n");
     node.write(&one, ERR, Some(3), b"c\xff\n");

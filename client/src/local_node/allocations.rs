@@ -46,7 +46,8 @@ impl AllocControl for Handle {
         if orch_host::signals::number(signal).is_none() {
             return Err(RequestError::InvalidSignal(signal.to_owned()).into());
         }
-        let (task, signal) = (task.map(str::to_owned), signal.to_owned());
+        let task = task.map(str::to_owned);
+        let signal = signal.to_owned();
         Ok(view.request(|reply| AllocCommand::Signal { task, signal, reply }).await??)
     }
 
@@ -56,7 +57,8 @@ impl AllocControl for Handle {
         task: &str,
         wanted: Option<ScheduleOverride>,
     ) -> Result<SchedulePause, Error> {
-        let (view, task) = (self.view(alloc)?, task.to_owned());
+        let view = self.view(alloc)?;
+        let task = task.to_owned();
         if let Some(wanted) = wanted {
             return Ok(view.request(|reply| AllocCommand::OverrideSchedule { task, wanted, reply }).await??);
         }

@@ -175,7 +175,8 @@ impl AllocFiles {
         let path_of = |fd: i32| {
             std::fs::read_link(format!("/proc/self/fd/{fd}")).map_err(|error| RequestError::file(path, error))
         };
-        let (root, opened) = (path_of(root.as_raw_fd())?, path_of(file.as_raw_fd())?);
+        let root = path_of(root.as_raw_fd())?;
+        let opened = path_of(file.as_raw_fd())?;
         let real = opened.strip_prefix(&root).map_err(|_| RequestError::PathEscapes(path.to_owned()))?.to_owned();
         Ok((file, real))
     }
@@ -263,7 +264,8 @@ fn relative(path: &str) -> Result<PathBuf, RequestError> {
 /// Whether a path below the root is in a task's `secrets` or `private` directory.
 fn is_secret(real: &Path) -> bool {
     let mut parts = real.components().map(Component::as_os_str);
-    let (task, below) = (parts.next(), parts.next());
+    let task = parts.next();
+    let below = parts.next();
     task.is_some_and(|task| task != "alloc") && below.is_some_and(|below| below == "secrets" || below == "private")
 }
 

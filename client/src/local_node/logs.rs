@@ -95,7 +95,9 @@ const WATCHED_POLL_INTERVAL: Duration = Duration::from_secs(5);
 impl LogReader {
     /// Lists the log files in order, with their sizes.
     async fn sizes(&self) -> Result<Vec<(u64, u64)>, RequestError> {
-        let (dir, task, stream) = (self.dir.clone(), self.task.clone(), self.stream);
+        let dir = self.dir.clone();
+        let task = self.task.clone();
+        let stream = self.stream;
         blocking(move || {
             let failed = |error| RequestError::file("alloc/logs", error);
             let dir = match LogDir::open(&dir) {

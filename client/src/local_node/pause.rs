@@ -56,11 +56,14 @@ impl PausedTasks {
             }
         }
         let arm = {
-            let (watchdog, name, groups) = (watchdog.clone(), name.clone(), groups.clone());
+            let watchdog = watchdog.clone();
+            let name = name.clone();
+            let groups = groups.clone();
             move || watchdog.arm(&name, LEASE, Action::Thaw, groups.clone())
         };
         arm().map_err(|error| refused(&format!("the watchdog does not start: {error}")))?;
-        let (ids, frozen) = (users.iter().map(|user| user.alloc.id).collect(), groups.clone());
+        let ids = users.iter().map(|user| user.alloc.id).collect();
+        let frozen = groups.clone();
         let renewal = tokio::spawn(async move {
             let renewing = async {
                 loop {

@@ -78,7 +78,8 @@ impl Handle {
         self.session().await.ok_or(RequestError::NoSession)?;
         let mut channel = connected.borrow_and_update().clone().ok_or(RequestError::NoSession)?;
         loop {
-            let (is_read, copy) = (request.method().is_safe(), repeatable(&request));
+            let is_read = request.method().is_safe();
+            let copy = repeatable(&request);
             let mut response = std::pin::pin!(tunnel(channel.clone(), request, &self.context.servers.streams));
             let (result, session_lost) = tokio::select! {
                 result = &mut response => (result, false),

@@ -52,7 +52,8 @@ impl VolumeArchives for Handle {
         let name = self.context.storage.volumes.get(id)?.name;
         let closed = self.close_volume(&name, VolumeWork::Import)?;
         self.require_unused(&name, "an import needs an empty volume that nothing uses")?;
-        let (this, own) = (self.clone(), name.clone());
+        let this = self.clone();
+        let own = name.clone();
         let unpacked = pipes::read_by(input, move |input| {
             let _closed = closed;
             Ok(this.context.storage.volumes.import(id, input, &|| !this.users_of(&own).is_empty())?)
@@ -74,7 +75,8 @@ impl Handle {
 
     pub(super) fn require_unused(&self, name: &str, remedy: &str) -> Result<(), HostVolumeError> {
         let Some(user) = self.users_of(name).pop() else { return Ok(()) };
-        let (alloc, job) = (user.alloc.id.short(), user.alloc.job.id.as_str());
+        let alloc = user.alloc.id.short();
+        let job = user.alloc.job.id.as_str();
         Err(HostVolumeError::Conflict(format!(
             "volume {name} is in use by allocation {alloc} of job {job:?}: {remedy}"
         )))

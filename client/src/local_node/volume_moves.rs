@@ -36,7 +36,8 @@ impl VolumeMoves for Handle {
             self.context.storage.volumes.gate.opened(&volume.name).await;
         }
         // Another name or a mount would stay behind, with files that differ from then on.
-        let (volumes, checked) = (Arc::clone(&self.context.storage.volumes), volume.clone());
+        let volumes = Arc::clone(&self.context.storage.volumes);
+        let checked = volume.clone();
         blocking(move || Ok(volumes.require_sole_owner(id, &checked)?)).await?;
         let writers = if round.is_last { Writers::Stopped } else { Writers::Running };
         Ok(pipes::written_by(pipes::READER_STALL, move |out| {
@@ -51,7 +52,8 @@ impl VolumeMoves for Handle {
         changes: ByteStream,
         round: CopyRound,
     ) -> Result<HostVolumeInfo, Error> {
-        let (context, description) = (Arc::clone(&self.context), self.channels.description.clone());
+        let context = Arc::clone(&self.context);
+        let description = self.channels.description.clone();
         let interrupt = context.storage.volumes.copy_interrupt(id);
         let changes = changes.take_until(interrupt.clone().cancelled_owned());
         let taken_over =

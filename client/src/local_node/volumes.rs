@@ -87,7 +87,8 @@ impl Handle {
         &self,
         change: impl FnOnce(&HostVolumes) -> Result<T, HostVolumeError> + Send + 'static,
     ) -> Result<T, RequestError> {
-        let (context, description) = (Arc::clone(&self.context), self.channels.description.clone());
+        let context = Arc::clone(&self.context);
+        let description = self.channels.description.clone();
         blocking(move || {
             let changed = change(&context.storage.volumes);
             // Also after an error: a failed change may have had effects.

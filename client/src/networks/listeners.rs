@@ -45,7 +45,8 @@ impl Listeners {
 
     /// Adds a client to the DNS server on the bridge, which is opened for the first.
     fn share_dns(&self, network: &StoredNetwork) -> Result<(), String> {
-        let (address, mut result) = (SocketAddr::new(self.gateway, DNS_PORT), Ok(()));
+        let address = SocketAddr::new(self.gateway, DNS_PORT);
+        let mut result = Ok(());
         self.duties.send_modify(|duties| {
             duties.owners.extend(network.addresses().into_iter().map(|address| (address, network.owner.clone())));
             if !duties.listeners.contains_key(SHARED_DNS) {
@@ -69,7 +70,8 @@ impl Listeners {
     }
 
     pub(super) fn close(&self, alloc: AllocId, network: &StoredNetwork) {
-        let (prefix, addresses) = (alloc.to_string(), network.addresses());
+        let prefix = alloc.to_string();
+        let addresses = network.addresses();
         self.duties.send_modify(|duties| {
             duties.owners.retain(|address, _| !addresses.contains(address));
             duties.listeners.retain(|id, _| !id.starts_with(&prefix));

@@ -132,7 +132,8 @@ impl Networks {
 
     /// A path of an allocation's network namespace for other processes. It stays valid as long as the network.
     fn shared_path(&self, alloc: AllocId) -> PathBuf {
-        let (mut open, path) = (self.open.lock(), self.namespace(alloc));
+        let mut open = self.open.lock();
+        let path = self.namespace(alloc);
         let Ok(file) = open.remove(&alloc).map_or_else(|| File::open(&path), Ok) else { return path };
         format!("/proc/{}/fd/{}", std::process::id(), open.entry(alloc).or_insert(file).as_raw_fd()).into()
     }

@@ -54,7 +54,9 @@ impl Networks {
         match &ask.mode {
             NetworkMode::Host | NetworkMode::None => return Ok(()),
             NetworkMode::Bridge => {
-                let (bridge, path, mut ports) = (Arc::clone(&self.bridge), self.namespace(alloc), ask.ports.clone());
+                let bridge = Arc::clone(&self.bridge);
+                let path = self.namespace(alloc);
+                let mut ports = ask.ports.clone();
                 ports.extend(ask.further_ports.iter().map(|(host, inside)| (SocketAddr::new(FURTHER, *host), *inside)));
                 record.bridge = Some(blocking(move || bridge.attach(&alloc.to_string(), &path, ports)).await?);
             }
@@ -90,7 +92,8 @@ impl Networks {
     }
 
     async fn join(&self, name: &str, ask: &NetworkAsk) -> Result<cni::Membership, String> {
-        let (dir, name) = (self.cni.config_dir.clone(), name.to_owned());
+        let dir = self.cni.config_dir.clone();
+        let name = name.to_owned();
         let network = blocking(move || {
             let (mut networks, _) = cni::read_networks(&dir);
             networks
@@ -118,7 +121,9 @@ impl Networks {
         let mut redirected: Vec<_> =
             record.addresses().into_iter().filter(IpAddr::is_ipv4).flat_map(of_address).collect();
         redirected.extend(Some(PRIVATE_DNS).filter(|dns| record.name_server == Some(dns.from.ip())));
-        let (listeners, alloc, path) = (self.listeners.clone(), ask.alloc, self.namespace(ask.alloc));
+        let listeners = self.listeners.clone();
+        let alloc = ask.alloc;
+        let path = self.namespace(ask.alloc);
         blocking(move || {
             if !redirected.is_empty() {
                 namespace::redirect(&path, redirected).map_err(|error| format!("cannot redirect ports: {error}"))?;

@@ -100,7 +100,8 @@ impl ConsulWorkloads {
 
     /// The tokens of allocations that have ended.
     pub(crate) fn unused_tokens(&self) -> Vec<(AllocId, Vec<Token>)> {
-        let (wanted, tokens) = (self.wanted.borrow(), self.tokens.lock());
+        let wanted = self.wanted.borrow();
+        let tokens = self.tokens.lock();
         let ended = tokens.iter().filter(|(alloc, _)| !wanted.contains_key(alloc));
         ended.map(|(alloc, tokens)| (*alloc, tokens.values().flatten().cloned().collect())).collect()
     }

@@ -58,7 +58,8 @@ pub(crate) struct Instance {
 impl Instance {
     pub(crate) fn new(state_dir: &Path) -> Result<Self, Error> {
         let serials: Vec<u8> = SERIAL_NUMBERS.iter().flat_map(|path| fs::read(path).unwrap_or_default()).collect();
-        let (hardware, path) = (hex::encode(Sha256::digest(serials)), state_dir.join(HARDWARE_FILE));
+        let hardware = hex::encode(Sha256::digest(serials));
+        let path = state_dir.join(HARDWARE_FILE);
         let first = fs::read_to_string(&path).unwrap_or_default();
         if first.is_empty() {
             write(&path, hardware.as_bytes())?;

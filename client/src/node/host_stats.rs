@@ -122,7 +122,8 @@ fn core_stats(name: &str, now: CpuTimes, previous: CpuTimes, mhz_per_core: f64) 
     let percent = |now: u64, previous: u64| {
         if total > 0 { 100.0 * float(now.saturating_sub(previous)) / float(total) } else { 0.0 }
     };
-    let (user, system) = (percent(now.user, previous.user), percent(now.system, previous.system));
+    let user = percent(now.user, previous.user);
+    let system = percent(now.system, previous.system);
     HostCpuStats {
         cpu: name.to_owned(),
         user,

@@ -41,7 +41,8 @@ impl Identity {
     /// Reads the identity from `state_dir`, or generates one.
     pub(crate) fn load(state_dir: &Path) -> Result<Self, Error> {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(state_dir).map_err(Error::io("create", state_dir))?;
-        let (id_path, secret_path) = (state_dir.join("client-id"), state_dir.join("secret-id"));
+        let id_path = state_dir.join("client-id");
+        let secret_path = state_dir.join("secret-id");
         let (node_id, secret) = match load_uuid(&id_path)?.zip(load_uuid(&secret_path)?) {
             Some(both) => both,
             // Replace both: the servers reject a known node ID with another secret.

@@ -119,7 +119,8 @@ mod tests {
 
     #[test]
     fn dynamic_metadata_overlays_the_configuration_and_survives_a_restart() {
-        let (dir, description) = (tempfile::tempdir().unwrap(), DescriptionSender::default());
+        let dir = tempfile::tempdir().unwrap();
+        let description = DescriptionSender::default();
         let metadata = open(dir.path());
         let first = changes(&[("rack", Some("r2")), ("gpu.kind", Some("t4")), ("old", Some("1"))]);
         metadata.apply(first, &description).unwrap();
@@ -133,8 +134,10 @@ mod tests {
 
     #[test]
     fn a_refused_request_changes_nothing() {
-        let (dir, description) = (tempfile::tempdir().unwrap(), DescriptionSender::default());
-        let (metadata, long) = (open(dir.path()), "x".repeat(MAX_BYTES));
+        let dir = tempfile::tempdir().unwrap();
+        let description = DescriptionSender::default();
+        let metadata = open(dir.path());
+        let long = "x".repeat(MAX_BYTES);
         for (key, value) in [("", "1"), ("1a", "1"), ("a b", "1"), ("a..b", "1"), ("a", long.as_str())] {
             assert!(
                 metadata.apply(changes(&[("good", Some("1")), (key, Some(value))]), &description).is_err(),

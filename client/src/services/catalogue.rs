@@ -24,7 +24,8 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Saves the catalogue when it changes, for an agent that starts while no server answers. Never returns.
 pub(super) async fn keep_on_disk(services: Arc<NodeServices>, file: PathBuf) {
-    let (mut changes, mut connected) = (services.catalog.changes(), services.servers.connected.clone());
+    let mut changes = services.catalog.changes();
+    let mut connected = services.servers.connected.clone();
     let is_offline = tokio::time::timeout(OFFLINE_AFTER, connected.wait_for(Option::is_some)).await.is_err();
     if is_offline
         && let Some(saved) = tokio::fs::read(&file).await.ok().and_then(|bytes| serde_json::from_slice(&bytes).ok())
@@ -37,7 +38,8 @@ pub(super) async fn keep_on_disk(services: Arc<NodeServices>, file: PathBuf) {
         // First, so that passing a change on does not compete with saving it.
         tokio::time::sleep(SAVE_INTERVAL).await;
         changes.mark_unchanged();
-        let (catalog, file) = (Arc::clone(&services.catalog), file.clone());
+        let catalog = Arc::clone(&services.catalog);
+        let file = file.clone();
         let saved = tokio::task::spawn_blocking(move || {
             let content = serde_json::to_vec(&catalog.snapshot())?;
             if std::fs::read(&file).is_ok_and(|saved| saved == content) {

@@ -109,7 +109,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_broken_connection_is_given_up_soon_after_a_long_interval() {
-        let (start, mut beats) = (Instant::now(), Beats::long(Duration::from_secs(270)));
+        let start = Instant::now();
+        let mut beats = Beats::long(Duration::from_secs(270));
         let mut timeline = Vec::new();
         for is_answered in [true, false, false, false] {
             beats.tick().await;
@@ -136,7 +137,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_probe_does_not_wait_for_the_long_interval_and_further_ones_do_not_shorten_its_timeout() {
-        let (start, mut beats) = (Instant::now(), Beats::long(Duration::from_secs(270)));
+        let start = Instant::now();
+        let mut beats = Beats::long(Duration::from_secs(270));
         beats.tick().await;
         let mut timeline = Vec::new();
         for _ in 0..3 {

@@ -67,9 +67,11 @@ impl Heartbeat {
     /// Starts sending heartbeats to the server; `None` if no thread can be created.
     pub(super) fn start(server: HeartbeatServer, every: Duration, contact: Arc<ServerContact>) -> Option<Self> {
         let status = HeartbeatStatus { unanswered: None, is_quick: false, session_alive: Instant::now() };
-        let (status, hung) = (Arc::new(Mutex::new(status)), Arc::new(Notify::new()));
+        let status = Arc::new(Mutex::new(status));
+        let hung = Arc::new(Notify::new());
         let (stop, stopped) = channel();
-        let (thread_status, thread_hung) = (Arc::clone(&status), Arc::clone(&hung));
+        let thread_status = Arc::clone(&status);
+        let thread_hung = Arc::clone(&hung);
         let thread = std::thread::Builder::new().name("heartbeat".into()).stack_size(STACK);
         let spawned = thread.spawn(move || run(&server, every, &stopped, &thread_status, &contact, &thread_hung));
         match spawned {
@@ -177,10 +179,12 @@ fn run(
     contact: &ServerContact,
     hung: &Notify,
 ) {
-    let (mut connection, mut is_near) = (None, false);
+    let mut connection = None;
+    let mut is_near = false;
     let mut pace = Pace::new(every, false);
     loop {
-        let (began, sent) = (Instant::now(), SentAt::now());
+        let began = Instant::now();
+        let sent = SentAt::now();
         if status.lock().session_alive.elapsed() < STUCK {
             if let Some(unanswered) = &mut status.lock().unanswered {
                 *unanswered = unanswered.saturating_add(1);

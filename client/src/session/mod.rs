@@ -176,7 +176,8 @@ impl Session {
         let longest = self.link.heartbeat_interval.unwrap_or_default() / 9;
         let mut backoff =
             Backoff::new(FIRST_RECONNECT_DELAY, longest.clamp(LONGEST_RECONNECT_DELAY, FAR_RECONNECT_DELAY));
-        let (mut disconnected_since, mut last_server) = (Instant::now(), None);
+        let mut disconnected_since = Instant::now();
+        let mut last_server = None;
         // The outage that was logged last.
         let mut told = None;
         let mut short_sessions = 0;
@@ -482,8 +483,10 @@ impl Session {
     fn heartbeat(&self, address: &str, welcome: &v1::Welcome, every: Duration) -> Option<Heartbeat> {
         let token = welcome.heartbeat_token.as_slice().try_into().ok()?;
         let preamble = Preamble { node_id: *self.link.node_id.as_uuid().as_bytes(), token };
-        let (tls, servers) = (Arc::clone(self.transport.tls()), self.servers.clone());
-        let (address, traffic) = (address.to_owned(), Arc::clone(&self.transport.traffic));
+        let tls = Arc::clone(self.transport.tls());
+        let servers = self.servers.clone();
+        let address = address.to_owned();
+        let traffic = Arc::clone(&self.transport.traffic);
         let server = HeartbeatServer { address, preamble, tls, servers, near: heartbeat::NEAR, traffic };
         Heartbeat::start(server, every, Arc::clone(&self.contact))
     }

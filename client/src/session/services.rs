@@ -33,7 +33,8 @@ pub(super) struct Subscription {
 
 impl Subscription {
     pub(super) fn new(catalog: Arc<Catalog>, filter: LocalAddressFilter) -> Self {
-        let (names, received) = (BTreeSet::new(), ChangedServices::default());
+        let names = BTreeSet::new();
+        let received = ChangedServices::default();
         Self { catalog, filter, names, list: false, metered: false, next_comparison: Instant::now(), received }
     }
 

@@ -297,7 +297,8 @@ mod tests {
     use super::*;
 
     fn member(cluster: &str, role: Role) -> AgentTls {
-        let (ca, tls) = (Authority::generate(cluster).unwrap(), AgentTls::open(None, role, "global", None).unwrap());
+        let ca = Authority::generate(cluster).unwrap();
+        let tls = AgentTls::open(None, role, "global", None).unwrap();
         let name = AgentName { role, region: "global".into(), id: Some("1".into()) };
         let chain = ca.issue(&name, &tls.public_key()).unwrap();
         tls.install(Membership { chain, roots: ca.root().into() }).unwrap();
@@ -308,7 +309,8 @@ mod tests {
     async fn a_server_of_another_cluster_is_told_from_one_that_hangs_up() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = Endpoint::from_shared(format!("http://{}", listener.local_addr().unwrap())).unwrap();
-        let (server, client) = (member("a", Role::Server), Arc::new(member("b", Role::Client)));
+        let server = member("a", Role::Server);
+        let client = Arc::new(member("b", Role::Client));
         let connect = async || {
             let connected = endpoint.connect_with_connector(AgentConnector(Arc::clone(&client))).await;
             ConnectError::from(connected.unwrap_err())

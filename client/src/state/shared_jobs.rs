@@ -123,7 +123,8 @@ mod tests {
                 removed: false,
             });
         };
-        let (first, single) = (Arc::new(testing::job("web", 3)), Arc::new(testing::job("once", 1)));
+        let first = Arc::new(testing::job("web", 3));
+        let single = Arc::new(testing::job("once", 1));
         let same_version = Arc::new(Job { priority: 70, ..(*first).clone() });
         let (state, _) = LocalState::open(&config).unwrap();
         for (number, job) in [(1, &first), (2, &first), (2, &first), (3, &same_version), (4, &single)] {

@@ -67,7 +67,8 @@ fn unquoted(value: &str) -> &str {
 
 /// Joins the quoted and unquoted parts of a value, up to its comment.
 fn quoted(value: &str) -> Result<String, String> {
-    let (mut out, mut unquoted_part) = (String::new(), String::new());
+    let mut out = String::new();
+    let mut unquoted_part = String::new();
     let mut chars = value.chars().peekable();
     while let Some(c) = chars.next() {
         match c {

@@ -258,8 +258,10 @@ impl Manager {
     /// Renders a template and writes its file, unless dependencies are missing. Returns whether the file has changed.
     async fn render(&mut self, index: usize, shutdown: &CancellationToken) -> Result<bool, Error> {
         let managed = &self.templates[index];
-        let (template, parsed) = (managed.template.clone(), managed.parsed.clone());
-        let (data, mut config) = (self.data.clone(), self.config.clone());
+        let template = managed.template.clone();
+        let parsed = managed.parsed.clone();
+        let data = self.data.clone();
+        let mut config = self.config.clone();
         config.begins_with_last &= !managed.written;
         let name = template.name().to_owned();
         // A blocking thread cannot be aborted. If this future is dropped, the token keeps the thread from writing the

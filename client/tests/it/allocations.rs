@@ -18,7 +18,8 @@ fn event_types(server: &Server, number: u128, task: usize) -> Vec<&'static str> 
 
 #[tokio::test]
 async fn an_allocation_runs_and_stops_with_status_updates() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = machine.start(&server).await;
     server.put(alloc(1, &job("web", &[json!({})]))).await;
     server.wait_status(alloc_id(1), ClientStatus::Running).await;
@@ -39,7 +40,8 @@ async fn an_allocation_runs_and_stops_with_status_updates() {
 /// With several threads, runners work while the agent is still applying the frame.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn allocations_that_stop_never_ask_to_have_their_services_listed_again() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = machine.start(&server).await;
     let mut web = job("web", &[json!({})]);
     web.task_groups[0].services = vec![Service { name: "web".into(), ..Service::default() }];
@@ -60,7 +62,8 @@ async fn allocations_that_stop_never_ask_to_have_their_services_listed_again() {
 
 #[tokio::test]
 async fn a_removed_allocation_leaves_nothing_behind() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = machine.start(&server).await;
     server.put(alloc(1, &job("web", &[json!({})]))).await;
     server.wait_status(alloc_id(1), ClientStatus::Running).await;
@@ -77,7 +80,8 @@ async fn a_removed_allocation_leaves_nothing_behind() {
 
 #[tokio::test]
 async fn a_failing_task_is_restarted_and_then_stops_its_siblings() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = machine.start(&server).await;
     let failing = json!({"run_for": "1ms", "exit_code": 3});
     server.put(alloc(1, &job("web", &[failing, json!({})]))).await;
@@ -91,7 +95,8 @@ async fn a_failing_task_is_restarted_and_then_stops_its_siblings() {
 
 #[tokio::test]
 async fn a_task_with_an_invalid_configuration_fails_with_the_reason() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = machine.start(&server).await;
     server.put(alloc(1, &job("web", &[json!({"stdout_string": "${unknown.variable}"})]))).await;
     server.wait_status(alloc_id(1), ClientStatus::Failed).await;
@@ -102,7 +107,8 @@ async fn a_task_with_an_invalid_configuration_fails_with_the_reason() {
 
 #[tokio::test]
 async fn a_replacement_starts_once_the_previous_allocation_has_ended() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = machine.start(&server).await;
     let job: Job = job("web", &[json!({})]);
     server.put(alloc(1, &job)).await;
@@ -126,7 +132,8 @@ async fn a_replacement_starts_once_the_previous_allocation_has_ended() {
 
 #[tokio::test]
 async fn an_instance_starts_beside_its_namesake_that_finishes_its_requests() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = machine.start(&server).await;
     let job: Job = job("web", &[json!({})]);
     let removed = alloc(1, &job);
@@ -150,7 +157,8 @@ async fn an_instance_starts_beside_its_namesake_that_finishes_its_requests() {
 
 #[tokio::test]
 async fn a_full_disk_is_noticed_at_the_configured_interval() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let mut config = machine.config(&[server.address.to_string()]);
     (config.gc.interval, config.gc.disk_usage_threshold) = (Duration::from_millis(20), -1.0);
     let node = machine.start_with(config).await;
@@ -170,7 +178,8 @@ async fn a_full_disk_is_noticed_at_the_configured_interval() {
 #[tokio::test]
 async fn tasks_are_measured_at_the_configured_interval() {
     let start = async |interval| {
-        let (server, machine) = (Server::start().await, Machine::new());
+        let server = Server::start().await;
+        let machine = Machine::new();
         let mut config = machine.config(&[server.address.to_string()]);
         (config.telemetry.allocations, config.telemetry.interval) = (true, interval);
         let node = machine.start_with(config).await;

@@ -12,12 +12,14 @@ use crate::server::{Server, ServerState};
 /// The default period is longer than the deadline of the test.
 #[tokio::test]
 async fn changes_of_devices_are_found_within_the_fingerprint_period() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let file = machine.dir.path().join("serial");
     let mut config = machine.config(&[server.address.to_string()]);
     let plugin = serde_json::from_value(json!({"enabled": false, "fingerprint_period": "1s"})).unwrap();
     config.devices.nvidia = NvidiaConfig::read(&plugin).unwrap();
-    let (model, devices) = ("acme/serial/S1".parse().unwrap(), vec![vec![file.clone()]]);
+    let model = "acme/serial/S1".parse().unwrap();
+    let devices = vec![vec![file.clone()]];
     config.devices.configured = vec![ConfiguredModel { model, attributes: BTreeMap::new(), devices }];
     let node = machine.start_with(config).await;
     let health = |state: &ServerState| Some(state.description.resources.devices.first()?.instances[0].healthy);

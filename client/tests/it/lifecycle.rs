@@ -43,7 +43,8 @@ fn has_event(task: &TaskState, wanted: &str) -> bool {
 
 #[tokio::test]
 async fn tasks_run_in_lifecycle_order() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = machine.start(&server).await;
     let tasks = [
         ("init", "prestart", brief()),
@@ -66,7 +67,8 @@ async fn tasks_run_in_lifecycle_order() {
 
 #[tokio::test]
 async fn main_tasks_never_start_if_a_prestart_task_fails() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = machine.start(&server).await;
     let failing = json!({"run_for": "1ms", "exit_code": 7});
     let tasks = [("init", "prestart", failing), ("app", "", lasting()), ("bye", "poststop", brief())];
@@ -82,7 +84,8 @@ async fn main_tasks_never_start_if_a_prestart_task_fails() {
 
 #[tokio::test]
 async fn the_end_of_the_leader_stops_the_other_tasks() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = machine.start(&server).await;
     let mut job = group("batch", &[("lead", "", brief()), ("other", "", lasting())]);
     job.task_groups[0].tasks[0].leader = true;
@@ -95,7 +98,8 @@ async fn the_end_of_the_leader_stops_the_other_tasks() {
 
 #[tokio::test]
 async fn stopping_waits_for_the_shutdown_delay_and_runs_poststop_tasks() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = machine.start(&server).await;
     let mut job = group("service", &[("app", "", lasting()), ("bye", "poststop", brief())]);
     job.task_groups[0].shutdown_delay = Some(Nanos::from_millis(200));
@@ -113,7 +117,8 @@ async fn stopping_waits_for_the_shutdown_delay_and_runs_poststop_tasks() {
 
 #[tokio::test]
 async fn a_whole_allocation_can_be_restarted() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = machine.start(&server).await;
     let tasks = [("init", "prestart", brief()), ("app", "", lasting())];
     server.put(alloc(1, &group("service", &tasks))).await;
@@ -135,7 +140,8 @@ async fn a_whole_allocation_can_be_restarted() {
 
 /// Kills and restarts the agent when `reached`. All tasks must still succeed, and run only once.
 async fn restart_agent_when(what: &str, reached: impl Fn(&AllocUpdate) -> bool) {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = machine.start(&server).await;
     let long = json!({"run_for": "400ms"});
     let tasks = [
@@ -193,7 +199,8 @@ fn deployed(mut job: Job, min_healthy: Nanos) -> orch_model::Allocation {
 
 #[tokio::test]
 async fn the_health_of_an_allocation_is_reported_again_after_a_restart() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = machine.start(&server).await;
     server.put(deployed(job("web", &[lasting()]), Nanos::from_millis(50))).await;
     server.wait("a health report", |state| state.updates.iter().any(|update| update.health == Some(true))).await;
@@ -209,7 +216,8 @@ async fn the_health_of_an_allocation_is_reported_again_after_a_restart() {
 
 #[tokio::test]
 async fn an_allocation_that_fails_early_is_reported_unhealthy() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = machine.start(&server).await;
     let failing = json!({"run_for": "1ms", "exit_code": 1});
     server.put(deployed(job("web", &[failing]), Nanos::from_secs(5))).await;

@@ -50,7 +50,8 @@ fn found(machine: &Machine) -> (String, String, bool) {
 #[tokio::test]
 async fn only_a_sticky_disk_moves_to_the_replacement_on_the_same_node() {
     for (sticky, shared, own) in [(true, "shared", "own"), (false, "", "")] {
-        let (server, machine) = (Server::start().await, Machine::new());
+        let server = Server::start().await;
+        let machine = Machine::new();
         let node = machine.start(&server).await;
         let job = keeping(sticky, false);
         run_and_write(&server, &machine, &job).await;
@@ -64,7 +65,8 @@ async fn only_a_sticky_disk_moves_to_the_replacement_on_the_same_node() {
 
 #[tokio::test]
 async fn a_migrating_disk_is_downloaded_once_the_previous_allocation_has_ended() {
-    let (far_server, far) = (Server::start().await, Machine::new());
+    let far_server = Server::start().await;
+    let far = Machine::new();
     let far_node = far.start(&far_server).await;
     let job = keeping(true, true);
     run_and_write(&far_server, &far, &job).await;
@@ -88,7 +90,8 @@ async fn a_migrating_disk_is_downloaded_once_the_previous_allocation_has_ended()
     // At first, the server responds that the previous allocation has not ended, and then that its node is away.
     let requests = Arc::new(AtomicU32::new(0));
     let answer = move |uri: axum::http::Uri| {
-        let (archive, requests) = (archive.clone(), Arc::clone(&requests));
+        let archive = archive.clone();
+        let requests = Arc::clone(&requests);
         async move {
             assert_eq!(uri.path(), format!("/v1/client/allocation/{}/snapshot", alloc_id(1)));
             match requests.fetch_add(1, Ordering::Relaxed) {
@@ -98,7 +101,8 @@ async fn a_migrating_disk_is_downloaded_once_the_previous_allocation_has_ended()
             }
         }
     };
-    let (server, machine) = (Server::with(Router::new().fallback(answer)).await, Machine::new());
+    let server = Server::with(Router::new().fallback(answer)).await;
+    let machine = Machine::new();
     let node = machine.start(&server).await;
     server.put(replacement(&job)).await;
     server.wait_status(alloc_id(2), ClientStatus::Running).await;
@@ -112,7 +116,8 @@ async fn a_migrating_disk_is_downloaded_once_the_previous_allocation_has_ended()
 
 #[tokio::test]
 async fn an_allocation_starts_without_missing_data_and_has_an_event() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = machine.start(&server).await;
     server.put(replacement(&keeping(false, true))).await;
     server.wait_status(alloc_id(2), ClientStatus::Running).await;

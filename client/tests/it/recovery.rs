@@ -26,7 +26,8 @@ async fn running(server: &Server, machine: &Machine) -> crate::node::Node {
 
 #[tokio::test]
 async fn a_restarted_agent_recovers_its_tasks() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     running(&server, &machine).await.stop().await;
     server.wait("the agent's end", |state| state.restarting == 1).await;
     let before = server.state().last(alloc_id(1)).unwrap().clone();
@@ -46,7 +47,8 @@ async fn a_restarted_agent_recovers_its_tasks() {
 
 #[tokio::test]
 async fn a_reconnected_agent_reports_unknown_allocations_again() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = running(&server, &machine).await;
     let reported = server.state().updates.len();
     server.disconnect().await;
@@ -58,7 +60,8 @@ async fn a_reconnected_agent_reports_unknown_allocations_again() {
 
 #[tokio::test]
 async fn a_killed_agent_recovers_its_tasks() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     running(&server, &machine).await.kill().await;
     let reported = server.state().updates.len();
     let node = machine.start(&server).await;
@@ -70,7 +73,8 @@ async fn a_killed_agent_recovers_its_tasks() {
 
 #[tokio::test]
 async fn an_allocation_that_was_given_up_is_stopped_and_not_reported_as_running() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     running(&server, &machine).await.kill().await;
     server
         .modify(alloc_id(1), |alloc| {
@@ -93,7 +97,8 @@ async fn an_allocation_that_was_given_up_is_stopped_and_not_reported_as_running(
 
 #[tokio::test]
 async fn a_replacement_that_overtakes_the_stop_of_a_lost_allocation_waits_for_its_port() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     // Below the ports that the kernel gives to other tests.
     let value = 19_871;
     let mut job = job("web", &[serde_json::json!({})]);
@@ -121,7 +126,8 @@ async fn a_replacement_that_overtakes_the_stop_of_a_lost_allocation_waits_for_it
 
 #[tokio::test]
 async fn a_running_replacement_is_recovered_while_the_previous_allocation_is_stopping() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = machine.start(&server).await;
     let job = job("web", &[json!({"kill_after": "1m"})]);
     let successor = Allocation { previous: Some(alloc_id(1)), ..alloc(2, &job) };
@@ -147,7 +153,8 @@ async fn a_running_replacement_is_recovered_while_the_previous_allocation_is_sto
 #[tokio::test]
 async fn damaged_local_state_neither_prevents_a_start_nor_duplicates_tasks() {
     for offset in [0, 40, 300, 2000] {
-        let (server, machine) = (Server::start().await, Machine::new());
+        let server = Server::start().await;
+        let machine = Machine::new();
         running(&server, &machine).await.kill().await;
         let path = machine.state_dir().join("state");
         let mut bytes = std::fs::read(&path).unwrap();
@@ -167,7 +174,8 @@ async fn damaged_local_state_neither_prevents_a_start_nor_duplicates_tasks() {
 
 #[tokio::test]
 async fn a_lost_task_is_restarted() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     running(&server, &machine).await.kill().await;
     let handle = machine.tasks().await.remove(0);
     machine.driver.destroy(&handle.id).await.unwrap();
@@ -189,7 +197,8 @@ async fn orphan(machine: &Machine) {
 
 #[tokio::test]
 async fn leftovers_of_unknown_allocations_are_removed_only_after_an_inventory() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     running(&server, &machine).await.stop().await;
     orphan(&machine).await;
     // Without a server, the known allocation continues, and nothing is removed.
@@ -227,7 +236,8 @@ pub(crate) fn pretend_reboot(machine: &Machine) {
 
 #[tokio::test]
 async fn after_a_reboot_services_start_without_a_server_after_a_delay() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = running(&server, &machine).await;
     let mut batch = job("batch", &[json!({})]);
     batch.r#type = "batch".into();
@@ -249,7 +259,8 @@ async fn after_a_reboot_services_start_without_a_server_after_a_delay() {
 
 #[tokio::test]
 async fn all_tasks_can_be_stopped() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = running(&server, &machine).await;
     assert!(node.handle.stop_all_tasks(Duration::from_secs(10)).await);
     assert!(machine.tasks().await.is_empty());
@@ -266,7 +277,8 @@ fn online_only() -> Job {
 
 #[tokio::test]
 async fn an_agent_without_servers_stops_allocations_that_must_not_run_offline() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = running(&server, &machine).await;
     server.put(alloc(2, &online_only())).await;
     server.wait_status(alloc_id(2), ClientStatus::Running).await;
@@ -286,7 +298,8 @@ async fn an_agent_without_servers_stops_allocations_that_must_not_run_offline() 
 
 #[tokio::test]
 async fn a_leaving_agent_stops_allocations_that_must_not_run_without_it() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = running(&server, &machine).await;
     server.put(alloc(2, &online_only())).await;
     server.wait_status(alloc_id(2), ClientStatus::Running).await;
@@ -298,7 +311,8 @@ async fn a_leaving_agent_stops_allocations_that_must_not_run_without_it() {
 
 #[tokio::test]
 async fn a_leaving_agent_waits_until_its_node_is_drained() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let mut config = machine.config(&[server.address.to_string()]);
     let deadline = DrainDeadline::After(Nanos::from_secs(3600));
     config.drain_on_shutdown = Some(ShutdownDrain { deadline, ignore_system_jobs: true });

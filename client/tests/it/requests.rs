@@ -22,7 +22,8 @@ use crate::server::Server;
 
 #[tokio::test]
 async fn a_log_is_followed_until_its_task_ends() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = machine.start(&server).await;
     let mut talking = job("web", &[json!({"stdout_string": "hello\n", "run_for": "300ms"})]);
     talking.r#type = "batch".into();
@@ -39,7 +40,8 @@ async fn a_log_is_followed_until_its_task_ends() {
 
 #[tokio::test]
 async fn tasks_can_be_signalled_restarted_and_measured() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = machine.start(&server).await;
     server.put(alloc(1, &job("web", &[json!({})]))).await;
     server.wait_status(alloc_id(1), ClientStatus::Running).await;
@@ -61,7 +63,8 @@ async fn tasks_can_be_signalled_restarted_and_measured() {
 
 #[tokio::test]
 async fn a_restart_ends_the_delay_of_a_failed_task() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = machine.start(&server).await;
     let mut failing = job("web", &[json!({"run_for": "1ms", "exit_code": 1})]);
     let policy = failing.task_groups[0].restart_policy.as_mut().unwrap();
@@ -76,7 +79,8 @@ async fn a_restart_ends_the_delay_of_a_failed_task() {
 
 #[tokio::test]
 async fn a_terminal_allocation_can_be_garbage_collected() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = machine.start(&server).await;
     let mut quick = job("quick", &[json!({"run_for": "1ms"})]);
     quick.r#type = "batch".into();
@@ -95,7 +99,8 @@ async fn a_terminal_allocation_can_be_garbage_collected() {
 
 #[tokio::test]
 async fn http_requests_pass_through_the_session_in_both_directions() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = machine.start(&server).await;
     let long = "long ".repeat(100_000);
     let closing = ([(header::CONNECTION, "close")], long.clone());
@@ -126,7 +131,8 @@ async fn a_read_is_repeated_on_the_next_session() {
         }
         "the jobs"
     });
-    let (server, machine) = (Server::with(Router::new().route("/v1/jobs", jobs)).await, Machine::new());
+    let server = Server::with(Router::new().route("/v1/jobs", jobs)).await;
+    let machine = Machine::new();
     let node = machine.start(&server).await;
     assert!(node.handle.wait_connected().await);
     let request = http::Request::get("/v1/jobs?index=7").header("host", "x").body(Body::empty()).unwrap();
@@ -141,14 +147,17 @@ async fn a_read_is_repeated_on_the_next_session() {
 
 #[tokio::test]
 async fn a_write_gets_its_response_although_the_session_ended() {
-    let (taken, go) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
-    let (tell, wait) = (Arc::clone(&taken), Arc::clone(&go));
+    let taken = Arc::new(Notify::new());
+    let go = Arc::new(Notify::new());
+    let tell = Arc::clone(&taken);
+    let wait = Arc::clone(&go);
     let restore = put(async move || {
         tell.notify_one();
         wait.notified().await;
         "restored"
     });
-    let (server, machine) = (Server::with(Router::new().route("/v1/operator/snapshot", restore)).await, Machine::new());
+    let server = Server::with(Router::new().route("/v1/operator/snapshot", restore)).await;
+    let machine = Machine::new();
     let node = machine.start(&server).await;
     // The request waits for the client's first session.
     let request = http::Request::put("/v1/operator/snapshot").header("host", "x").body(Body::empty()).unwrap();

@@ -37,7 +37,8 @@ fn with_attempts(mut job: Job, attempts: i64) -> Job {
 
 /// A machine whose agent has stopped after an allocation of each job has ended.
 async fn after_their_end(jobs: &[Job]) -> (Server, Machine) {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = machine.start(&server).await;
     for (number, job) in (1..).zip(jobs) {
         server.put(alloc(number, job)).await;
@@ -80,7 +81,8 @@ async fn after_a_reboot_a_failed_system_job_starts_without_its_delay_and_complet
 
 #[tokio::test]
 async fn a_retry_ends_if_the_servers_know_of_the_failure() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = machine.start(&server).await;
     let mut web = with_attempts(job("web", &[json!({})]), 1);
     web.task_groups[0].restart_policy.as_mut().unwrap().attempts = Some(0);

@@ -33,7 +33,8 @@ fn stopped(alloc: Allocation) -> Allocation {
 
 /// Allocation 1 runs, and has written to its disk.
 async fn writing() -> (Server, Machine, Node) {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = machine.start(&server).await;
     server.put(instance(1, None)).await;
     server.wait_status(alloc_id(1), ClientStatus::Running).await;
@@ -105,7 +106,8 @@ async fn a_job_that_was_collected_is_told_that_its_disk_is_in_the_trash() {
 
 #[tokio::test]
 async fn an_allocation_whose_data_stays_on_another_node_says_so() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = machine.start(&server).await;
     server.put(instance(2, Some(1))).await;
     server.wait_status(alloc_id(2), ClientStatus::Running).await;
@@ -153,7 +155,8 @@ async fn a_restored_allocation_of_which_nothing_is_left_is_lost_and_does_not_run
 
 #[tokio::test]
 async fn stopped_batch_work_and_a_failed_service_whose_end_a_restore_has_forgotten_are_lost() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = machine.start(&server).await;
     let work = alloc(1, &Job { r#type: "batch".into(), ..job("import", &[json!({})]) });
     let service = alloc(2, &job("web", &[json!({"start_error": "broken"})]));

@@ -128,7 +128,8 @@ fn volume_request(number: u128, name: &str) -> HostVolumeRequest {
 
 #[tokio::test]
 async fn a_new_client_can_have_its_directory_of_allocations_as_a_host_volume() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let mut config = machine.config(&[server.address.to_string()]);
     assert!(!config.alloc_dir.exists());
     config.host_volumes.insert("logs".into(), HostVolume { path: config.alloc_dir.clone(), read_only: true });
@@ -139,7 +140,8 @@ async fn a_new_client_can_have_its_directory_of_allocations_as_a_host_volume() {
 
 #[tokio::test]
 async fn static_and_dynamic_host_volumes_are_mounted() {
-    let (server, machine) = (Server::start().await, Machine::with(MockDriver::isolated(FsIsolation::Image)));
+    let server = Server::start().await;
+    let machine = Machine::with(MockDriver::isolated(FsIsolation::Image));
     let mut config = machine.config(&[server.address.to_string()]);
     let certs = machine.dir.path().join("certs");
     std::fs::create_dir(&certs).unwrap();
@@ -193,7 +195,8 @@ async fn static_and_dynamic_host_volumes_are_mounted() {
 
 #[tokio::test]
 async fn volumes_need_a_driver_that_supports_mounts() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = machine.start(&server).await;
     let mut job = job("web", &[json!({})]);
     let mount = VolumeMount { volume: "data".into(), destination: "/srv".into(), ..VolumeMount::default() };
@@ -206,7 +209,8 @@ async fn volumes_need_a_driver_that_supports_mounts() {
 
 #[tokio::test]
 async fn commands_run_inside_tasks_unless_the_node_disables_them() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let mut config = machine.config(&[server.address.to_string()]);
     config.telemetry.allocations = true;
     config.telemetry.interval = Duration::from_millis(20);
@@ -235,7 +239,8 @@ async fn commands_run_inside_tasks_unless_the_node_disables_them() {
 
 #[tokio::test]
 async fn connections_are_limited_to_ports_of_the_allocation() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = machine.start(&server).await;
     let free = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
     let value = free.port();
@@ -270,7 +275,8 @@ async fn connections_are_limited_to_ports_of_the_allocation() {
 
 #[tokio::test]
 async fn an_allocation_fails_if_another_program_has_its_port() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = machine.start(&server).await;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let value = listener.local_addr().unwrap().port();
@@ -288,7 +294,8 @@ async fn an_allocation_fails_if_another_program_has_its_port() {
 
 #[tokio::test]
 async fn an_allocation_that_exceeds_its_disk_limit_gets_an_event_and_fails_if_the_limit_is_enforced() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let mut config = machine.config(&[server.address.to_string()]);
     config.disk_watch_interval = Duration::from_millis(20);
     let node = machine.start_with(config.clone()).await;

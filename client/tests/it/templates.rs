@@ -64,7 +64,8 @@ fn runs_as(run: u32) -> impl Fn(&AllocUpdate) -> bool {
 
 #[tokio::test]
 async fn a_task_starts_with_its_rendered_templates_and_their_variables() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = machine.start(&server).await;
     let env = Template {
         embedded_tmpl: "GREETING=\"hello {{ env \"NOMAD_TASK_NAME\" }} {{ file \"/alloc/data/input\" }}\"".into(),
@@ -83,7 +84,8 @@ async fn a_task_starts_with_its_rendered_templates_and_their_variables() {
 
 #[tokio::test]
 async fn a_task_that_waits_for_its_templates_can_be_stopped() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let node = machine.start(&server).await;
     server.put(with(template("restart"), json!({}))).await;
     server.wait_status(alloc_id(1), ClientStatus::Pending).await;
@@ -96,7 +98,8 @@ async fn a_task_that_waits_for_its_templates_can_be_stopped() {
 #[tokio::test]
 async fn a_change_restarts_or_signals_the_task_or_does_nothing() {
     for (mode, event, run) in [("restart", "Restart Signaled", 1), ("signal", "Signaling", 0), ("noop", "Started", 0)] {
-        let (server, machine) = (Server::start().await, Machine::new());
+        let server = Server::start().await;
+        let machine = Machine::new();
         let files = Files::new(&machine, "one");
         let node = machine.start(&server).await;
         let template = Template { change_signal: "SIGHUP".into(), ..template(mode) };
@@ -113,7 +116,8 @@ async fn a_change_restarts_or_signals_the_task_or_does_nothing() {
 #[tokio::test]
 async fn a_failed_change_script_fails_its_task_with_fail_on_error() {
     for fail_on_error in [true, false] {
-        let (server, machine) = (Server::start().await, Machine::new());
+        let server = Server::start().await;
+        let machine = Machine::new();
         let files = Files::new(&machine, "one");
         let node = machine.start(&server).await;
         let script = ChangeScript { command: "reload".into(), fail_on_error, ..ChangeScript::default() };
@@ -138,7 +142,8 @@ async fn an_invalid_template_fails_immediately_with_its_position() {
     let outside =
         Template { embedded_tmpl: String::new(), source_path: "../other/secrets/key".into(), ..template("restart") };
     for (broken, cause) in [(syntax, "local/out line 2"), (outside, "local/out: ../other/secrets/key is outside")] {
-        let (server, machine) = (Server::start().await, Machine::new());
+        let server = Server::start().await;
+        let machine = Machine::new();
         let node = machine.start(&server).await;
         server.put(with(broken, json!({}))).await;
         server.wait_status(alloc_id(1), ClientStatus::Failed).await;
@@ -151,7 +156,8 @@ async fn an_invalid_template_fails_immediately_with_its_position() {
 
 #[tokio::test]
 async fn changes_while_the_agent_was_stopped_take_effect_after_its_restart() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let files = Files::new(&machine, "one");
     let node = machine.start(&server).await;
     server.put(with(template("restart"), json!({}))).await;
@@ -169,7 +175,8 @@ async fn changes_while_the_agent_was_stopped_take_effect_after_its_restart() {
 
 #[tokio::test]
 async fn a_restart_that_waits_for_its_splay_survives_the_agent() {
-    let (server, machine) = (Server::start().await, Machine::new());
+    let server = Server::start().await;
+    let machine = Machine::new();
     let files = Files::new(&machine, "one");
     let node = machine.start(&server).await;
     let marker = files.0.join("app/private/template-0.changed");
@@ -189,7 +196,8 @@ async fn a_restart_that_waits_for_its_splay_survives_the_agent() {
 #[tokio::test]
 async fn a_restarted_task_gets_new_templates_only_with_render_templates() {
     for (render_templates, expected) in [(true, "it says one"), (false, "changed by the task")] {
-        let (server, machine) = (Server::start().await, Machine::new());
+        let server = Server::start().await;
+        let machine = Machine::new();
         let files = Files::new(&machine, "one");
         let node = machine.start(&server).await;
         let mut alloc = with(template("restart"), json!({}));

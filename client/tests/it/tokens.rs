@@ -19,7 +19,8 @@ use crate::server::{Server, ServerState};
 /// It has every variable, whose item `key` names the variable's namespace.
 async fn signing_server() -> Server {
     let sign = async |Query(query): Query<HashMap<String, String>>| {
-        let (issued, expires) = ("2030-01-01T00:00:00Z", "2030-01-01T00:00:01Z");
+        let issued = "2030-01-01T00:00:00Z";
+        let expires = "2030-01-01T00:00:01Z";
         let token = |name| json!({"Name": name, "Token": name, "IssueTime": issued, "ExpirationTime": expires});
         json!(query["names"].split(',').map(token).collect::<Vec<_>>()).to_string()
     };
@@ -81,7 +82,8 @@ async fn start_with_vault(machine: &Machine, server: &Server) -> Node {
 
 #[tokio::test]
 async fn an_identity_block_decides_where_its_token_is_and_what_follows_a_new_one() {
-    let (server, machine) = (signing_server().await, Machine::new());
+    let server = signing_server().await;
+    let machine = Machine::new();
     let node = machine.start(&server).await;
     let cases = [
         (json!({"Name": "a", "Env": true, "ChangeMode": "signal", "ChangeSignal": "SIGUSR1"}), ["a", "", ""]),
@@ -100,13 +102,16 @@ async fn an_identity_block_decides_where_its_token_is_and_what_follows_a_new_one
 
 #[tokio::test]
 async fn the_vault_blocks_of_task_and_client_decide_the_login_and_where_its_token_is() {
-    let (server, machine, address) = (signing_server().await, Machine::new(), echoing_vault().await);
+    let server = signing_server().await;
+    let machine = Machine::new();
+    let address = echoing_vault().await;
     let mut config = machine.config(&[server.address.to_string()]);
     let plain = VaultSettings { address, ..VaultSettings::default() };
     let eu = VaultSettings { auth_path: "oidc".into(), namespace: "ops".into(), role: "any".into(), ..plain.clone() };
     config.vaults = [("default".to_owned(), plain), ("eu".to_owned(), eu)].into();
     let node = machine.start_with(config).await;
-    let (plain, eu) = ("/v1/auth/jwt-nomad/login   vault_default", "/v1/auth/oidc/login ops any vault_eu");
+    let plain = "/v1/auth/jwt-nomad/login   vault_default";
+    let eu = "/v1/auth/oidc/login ops any vault_eu";
     let own = "/v1/auth/oidc/login shop web vault_eu";
     let cases = [
         (json!({"Cluster": "default", "ChangeMode": "signal", "ChangeSignal": "SIGUSR2"}), [plain, plain]),
@@ -128,7 +133,8 @@ async fn the_vault_blocks_of_task_and_client_decide_the_login_and_where_its_toke
 
 #[tokio::test]
 async fn a_vault_token_that_may_expire_is_not_replaced() {
-    let (server, machine) = (signing_server().await, Machine::new());
+    let server = signing_server().await;
+    let machine = Machine::new();
     let node = start_with_vault(&machine, &server).await;
     for (number, may_expire) in [(1, true), (2, false)] {
         let vault = json!({
@@ -146,7 +152,8 @@ async fn a_vault_token_that_may_expire_is_not_replaced() {
 
 #[tokio::test]
 async fn the_config_of_a_secret_chooses_the_namespace_of_a_variable_or_the_engine_of_vault() {
-    let (server, machine) = (signing_server().await, Machine::new());
+    let server = signing_server().await;
+    let machine = Machine::new();
     let node = start_with_vault(&machine, &server).await;
     let cases = [
         ("nomad", json!({}), "default"),

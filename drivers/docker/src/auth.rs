@@ -284,7 +284,8 @@ mod tests {
             (sent.serveraddress.unwrap(), sent.email)
         };
         assert_eq!(sent(TaskAuth::default()), ("r.io".into(), None));
-        let (server_address, email) = (Some("login.r.io".into()), Some("a@r.io".to_owned()));
+        let server_address = Some("login.r.io".into());
+        let email = Some("a@r.io".to_owned());
         assert_eq!(
             sent(TaskAuth { server_address, email: email.clone(), ..TaskAuth::default() }),
             ("login.r.io".into(), email)

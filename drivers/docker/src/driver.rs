@@ -288,8 +288,9 @@ impl Driver for DockerDriver {
 
     async fn fingerprint(&self) -> Fingerprint {
         let DriverCore { engine, config, was_available, fingerprinter, .. } = &*self.0;
-        let (engine, config, is_known) =
-            (Arc::clone(engine), Arc::clone(config), was_available.load(Ordering::Relaxed));
+        let engine = Arc::clone(engine);
+        let config = Arc::clone(config);
+        let is_known = was_available.load(Ordering::Relaxed);
         let query = async move { fingerprint::collect(&engine, &config, is_known).await };
         let fingerprint = fingerprinter.current(self.0.config.dialect, query).await;
         if fingerprint.health == Health::Healthy {
@@ -397,7 +398,8 @@ impl Driver for DockerDriver {
             return Ok(());
         }
         let docker = self.0.docker("changing the cpuset of a container")?;
-        let (container, cpus) = (&task.container.id, plan::cpuset(cores));
+        let container = &task.container.id;
+        let cpus = plan::cpuset(cores);
         let updated = match self.0.config.dialect {
             Dialect::Docker => {
                 let update = ContainerUpdateBody { cpuset_cpus: Some(cpus), ..ContainerUpdateBody::default() };
@@ -525,7 +527,8 @@ impl Driver for DockerDriver {
         // dangling, too.
         self.0.sweeper.get_or_init(|| {
             // Weak, because the driver owns this task: a strong reference would keep both alive for ever.
-            let (driver, period) = (Arc::downgrade(&self.0), self.0.config.gc.dangling_period);
+            let driver = Arc::downgrade(&self.0);
+            let period = self.0.config.gc.dangling_period;
             AbortOnDropHandle::new(tokio::spawn(sweep_periodically(driver, period)))
         });
         Ok(removed)

@@ -84,7 +84,8 @@ async fn split_output(
     stdout: DuplexStream,
     stderr: DuplexStream,
 ) {
-    let (mut stdout, mut stderr) = (Some(stdout), Some(stderr));
+    let mut stdout = Some(stdout);
+    let mut stderr = Some(stderr);
     while let Some(Ok(chunk)) = output.next().await {
         let (stream, bytes) = match chunk {
             LogOutput::StdErr { message } => (&mut stderr, message),
@@ -174,7 +175,9 @@ impl Drop for DockerExec {
             return;
         }
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        let (docker, id, container) = (self.docker.clone(), self.id.clone(), self.container.clone());
+        let docker = self.docker.clone();
+        let id = self.id.clone();
+        let container = self.container.clone();
         // Detached: it ends after `KILL_ATTEMPTS`.
         drop(runtime.spawn(async move {
             for _ in 0..KILL_ATTEMPTS {

@@ -268,7 +268,8 @@ fn prefetch_id(task: &TaskId) -> TaskId {
 /// Resolves the links in `path`. Fails if it leads out of `directory`.
 async fn within(directory: &Path, path: PathBuf) -> Result<PathBuf, String> {
     let real = |path: PathBuf| async move { tokio::fs::canonicalize(&path).await.map_err(|error| error.to_string()) };
-    let (directory, path) = (real(directory.to_owned()).await?, real(path).await?);
+    let directory = real(directory.to_owned()).await?;
+    let path = real(path).await?;
     if path.starts_with(&directory) { Ok(path) } else { Err("it is not in the task's directory".to_owned()) }
 }
 

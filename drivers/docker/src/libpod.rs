@@ -45,7 +45,8 @@ pub(crate) fn insecure_puller(docker: Docker, platform: &str) -> Docker {
 }
 
 fn redirect(request: &mut BollardRequest, path: &str) {
-    let (scheme, host) = (request.uri().scheme_str().unwrap_or("http"), request.uri().authority());
+    let scheme = request.uri().scheme_str().unwrap_or("http");
+    let host = request.uri().authority();
     if let Some(uri) = host.and_then(|host| format!("{scheme}://{host}{path}").parse().ok()) {
         *request.uri_mut() = uri;
     }

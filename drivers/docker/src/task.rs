@@ -196,7 +196,9 @@ mod tests {
     #[test]
     fn stored_handles_keep_their_field_names() {
         let label = TaskLabel { id: TaskId::default(), logs: LogSpec::default(), pinned: false };
-        let (id, image, started_at) = ("c1".to_owned(), "i1".to_owned(), Timestamp(1));
+        let id = "c1".to_owned();
+        let image = "i1".to_owned();
+        let started_at = Timestamp(1);
         let container = TaskContainer { id, image, label: label.clone(), started_at };
         let stored = json!({"container": "c1", "image": "i1", "note": label});
         assert_eq!(serde_json::to_value(container).unwrap(), stored);

@@ -286,7 +286,8 @@ pub(crate) fn ulimits(reader: &mut ConfigReader<'_>) -> Vec<ResourcesUlimits> {
     let mut ulimits = Vec::new();
     for (name, value) in reader.text_map("ulimit") {
         let (soft, hard) = value.split_once(':').unwrap_or((&value, &value));
-        let (soft, hard) = (soft.trim().parse::<i64>(), hard.trim().parse::<i64>());
+        let soft = soft.trim().parse::<i64>();
+        let hard = hard.trim().parse::<i64>();
         match (soft, hard) {
             (Ok(soft), Ok(hard)) if hard == -1 || (soft <= hard && soft != -1) => {
                 ulimits.push(ResourcesUlimits { name: Some(name), soft: Some(soft), hard: Some(hard) });
@@ -456,7 +457,8 @@ fn tmpfs(reader: &mut ConfigReader<'_>) -> MountKind {
 
 fn logging(reader: &mut ConfigReader<'_>) -> Option<Logging> {
     reader.block("logging", &["type", "driver", "config"], |logging| {
-        let (kind, driver) = (text(logging, "type"), text(logging, "driver"));
+        let kind = text(logging, "type");
+        let driver = text(logging, "driver");
         if kind.is_some() && driver.is_some() && kind != driver {
             logging.refuse("driver", "and type are the same option: set only one of them");
         }

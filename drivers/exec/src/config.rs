@@ -161,7 +161,8 @@ impl TaskConfig {
 
     pub(crate) fn read(config: &BTreeMap<String, Value>, node: &Config) -> Result<Self, Error> {
         let mut reader = ConfigReader::new(config, OPTIONS);
-        let (add, drop) = (capabilities(&mut reader, "cap_add"), capabilities(&mut reader, "cap_drop"));
+        let add = capabilities(&mut reader, "cap_add");
+        let drop = capabilities(&mut reader, "cap_drop");
         // `all` requests everything that the node allows.
         let requested = if add == CapabilitySet::ALL { node.allow_caps } else { add };
         let denied = requested - node.allow_caps;

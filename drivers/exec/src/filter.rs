@@ -151,7 +151,8 @@ fn fail_with(errno: i32) -> u64 {
 /// Encodes a `sock_filter`. The jumps skip so many instructions.
 fn instruction(code: u32, if_true: u8, if_false: u8, value: u32) -> u64 {
     let code = u16::try_from(code).unwrap_or(u16::MAX);
-    let ([a, b], [e, f, g, h]) = (code.to_ne_bytes(), value.to_ne_bytes());
+    let [a, b] = code.to_ne_bytes();
+    let [e, f, g, h] = value.to_ne_bytes();
     u64::from_ne_bytes([a, b, if_true, if_false, e, f, g, h])
 }
 
@@ -169,7 +170,8 @@ mod tests {
 
     /// Interprets a program for one call, as the kernel does.
     fn run(program: &[u64], architecture: u32, call: libc::c_long, first_argument: u32) -> u32 {
-        let (mut at, mut loaded) = (0, 0);
+        let mut at = 0;
+        let mut loaded = 0;
         loop {
             let [a, b, if_true, if_false, e, f, g, h] = program[at].to_ne_bytes();
             let value = u32::from_ne_bytes([e, f, g, h]);

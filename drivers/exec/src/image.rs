@@ -56,7 +56,8 @@ pub(crate) fn layers(named: &str, task_dir: &Path, image_dirs: &[PathBuf]) -> Re
         }
     }
     let own = task_dir.join("private/image");
-    let (changes, work) = (own.join("changes"), own.join("work"));
+    let changes = own.join("changes");
+    let work = own.join("work");
     if let Some(path) = [&image, &own].into_iter().find(|path| path.to_string_lossy().contains([':', ',', '\\'])) {
         return Err(ImageError::Name(path.clone()));
     }
@@ -84,7 +85,8 @@ mod tests {
     #[test]
     fn an_image_is_accepted_only_where_no_task_can_create_a_link() {
         let root = tempfile::tempdir().unwrap();
-        let (task, store) = (root.path().join("task"), root.path().join("store"));
+        let task = root.path().join("task");
+        let store = root.path().join("store");
         for path in
             ["task/x", "task/x,lowerdir=/etc", "task/rootfs/bin", "task/local/rootfs", "store/debian", "elsewhere"]
         {

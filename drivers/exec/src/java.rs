@@ -149,7 +149,8 @@ mod tests {
     fn the_plugin_of_java_keeps_the_restrictions_of_exec_that_it_does_not_replace() {
         let exec = json!({"allow_caps": ["kill"], "denied_host_uids": "0", "default_ipc_mode": "host"});
         let read = |java: Value| {
-            let (java, exec) = (from_value(java).unwrap(), from_value(exec.clone()).unwrap());
+            let java = from_value(java).unwrap();
+            let exec = from_value(exec.clone()).unwrap();
             JavaConfig::read(&java, &exec, &BTreeMap::new(), HostPrograms::default()).map(|config| config.sandbox)
         };
         let inherited = read(json!({})).unwrap();

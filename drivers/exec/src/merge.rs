@@ -92,7 +92,8 @@ fn find_with_host_mounts(
     for (number, upper) in uppers.iter().enumerate() {
         let below = host.iter().filter_map(|path| Some((path, path.strip_prefix(&upper.lower).ok()?)));
         for (path, inside) in below.filter(|(_, inside)| *inside != Path::new("")) {
-            let (target, is_dir) = (upper.target.join(inside), path.is_dir());
+            let target = upper.target.join(inside);
+            let is_dir = path.is_dir();
             search.of_host.push(HostPath { source: path.clone(), target, is_dir });
         }
         let own = dirs.task.join(upper.target.strip_prefix("/").unwrap_or(&upper.target));
@@ -130,7 +131,8 @@ impl Search<'_> {
         };
         for entry in entries {
             let entry = entry?;
-            let (own, inside) = (entry.path(), inside.join(entry.file_name()));
+            let own = entry.path();
+            let inside = inside.join(entry.file_name());
             let target = upper.target.join(&inside);
             if self.hidden.contains(&target) {
                 continue;
@@ -178,8 +180,8 @@ mod tests {
     #[test]
     fn a_directory_of_the_host_gets_an_overlay_only_if_it_needs_one() {
         let root = tempfile::tempdir().unwrap();
-        let (host, dirs) =
-            (root.path().join("host"), TaskDirs { task: root.path().join("task"), ..TaskDirs::default() });
+        let host = root.path().join("host");
+        let dirs = TaskDirs { task: root.path().join("task"), ..TaskDirs::default() };
         std::fs::create_dir_all(host.join("ssl")).unwrap();
         std::fs::write(host.join("hosts"), "").unwrap();
         std::os::unix::fs::symlink("hosts", host.join("resolv.conf")).unwrap();
@@ -204,7 +206,8 @@ mod tests {
     #[test]
     fn files_of_the_task_are_linked_and_its_directories_mounted() {
         let root = tempfile::tempdir().unwrap();
-        let (host, task) = (root.path().join("host"), root.path().join("task"));
+        let host = root.path().join("host");
+        let task = root.path().join("task");
         std::fs::create_dir_all(host.join("nginx")).unwrap();
         std::fs::create_dir_all(host.join("pki/certs")).unwrap();
         std::os::unix::fs::symlink("pki/certs", host.join("certs")).unwrap();
@@ -216,7 +219,8 @@ mod tests {
             std::fs::write(task.join("etc").join(file), "").unwrap();
         }
         std::os::unix::fs::symlink("a", task.join("etc/nginx/link")).unwrap();
-        let (dir, dirs) = (root.path().join("upper"), TaskDirs { task: task.clone(), ..TaskDirs::default() });
+        let dir = root.path().join("upper");
+        let dirs = TaskDirs { task: task.clone(), ..TaskDirs::default() };
         let upper = UpperLayer { target: "/etc".into(), dir, lower: host, root: root.path().into() };
         let mut found = find(&[upper], &dirs, None, &[mounted("/etc/nginx/mounted", false)]).unwrap();
         found.links.sort_by(|a, b| a.inside.cmp(&b.inside));
@@ -236,7 +240,8 @@ mod tests {
     #[test]
     fn files_of_the_task_cover_mounts_of_the_host() {
         let root = tempfile::tempdir().unwrap();
-        let (host, task) = (root.path().join("host"), root.path().join("task"));
+        let host = root.path().join("host");
+        let task = root.path().join("task");
         for directory in [host.join("nginx"), task.join("etc/nginx")] {
             std::fs::create_dir_all(directory).unwrap();
         }

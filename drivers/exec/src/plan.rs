@@ -41,7 +41,8 @@ pub(crate) fn make(mut spec: TaskSpec, node: &Config) -> Result<PlannedTask, Err
     if (has_hostname || !spec.dirs.task.join("etc/hosts").exists())
         && let Some(host_path) = orch_driver::resolver::write_hosts(&spec)?
     {
-        let (task_path, propagation) = (orch_driver::resolver::HOSTS.into(), orch_driver::Propagation::Private);
+        let task_path = orch_driver::resolver::HOSTS.into();
+        let propagation = orch_driver::Propagation::Private;
         // First, so that a volume of the job at the same path covers this mount.
         spec.mounts.insert(0, TaskMount { host_path, task_path, read_only: true, propagation });
     }
@@ -172,7 +173,8 @@ fn programs(command: &str, env: &BTreeMap<String, String>) -> Vec<PathBuf> {
 /// Makes the program executable if it is a file of the task, for example an artifact. A program of the host with that
 /// name takes precedence.
 fn own_program(command: &str, spec: &TaskSpec) -> Result<(), Error> {
-    let (dirs, searched) = (&spec.dirs, programs(command, &spec.env));
+    let dirs = &spec.dirs;
+    let searched = programs(command, &spec.env);
     // The first two paths are the task's own directories, and the rest are from `PATH`.
     if !command.contains('/') && searched.iter().skip(2).any(|path| path.is_file()) {
         return Ok(());

@@ -201,7 +201,8 @@ fn binds(input: &SandboxInput<'_>) -> Result<Vec<BindMount>, PlanError> {
         });
     }
     let mut own = |source: &Path, target: &str, is_dir, read_only| {
-        let (source, target) = (source.to_owned(), target.into());
+        let source = source.to_owned();
+        let target = target.into();
         binds.push(BindMount {
             source,
             target,

@@ -70,7 +70,9 @@ pub(crate) fn layers_for_task(dirs: &TaskDirs, layers: Option<&Layers>, merged: 
 fn follow(root: &Path, path: &Path) -> Result<PathBuf, Errno> {
     let reversed =
         |path: &Path| path.components().rev().map(|part| part.as_os_str().to_owned()).collect::<Vec<OsString>>();
-    let (mut ahead, mut behind, mut links) = (reversed(path), PathBuf::new(), 0);
+    let mut ahead = reversed(path);
+    let mut behind = PathBuf::new();
+    let mut links = 0;
     while let Some(name) = ahead.pop() {
         match Path::new(&name).components().next() {
             Some(Component::Normal(name)) => match root.join(&behind).join(name).read_link() {
@@ -121,7 +123,8 @@ mod tests {
     #[test]
     fn an_upper_layer_is_empty_and_has_the_mode_of_the_lower_one() {
         let root = tempfile::tempdir().unwrap();
-        let (lower, dir) = (root.path().join("lower"), root.path().join("private/upper"));
+        let lower = root.path().join("lower");
+        let dir = root.path().join("private/upper");
         std::fs::create_dir(&lower).unwrap();
         std::fs::set_permissions(&lower, PermissionsExt::from_mode(0o750)).unwrap();
         std::fs::create_dir_all(dir.join("stale")).unwrap();

@@ -56,7 +56,8 @@ impl ExternalDriver {
             program.forget_ended(&supervisor).await;
         }
         let (plugin, entry) = Plugin::load(program, node, supervisor).await?;
-        let (name, plugin) = (plugin.description.name.clone().leak(), Arc::new(plugin));
+        let name = plugin.description.name.clone().leak();
+        let plugin = Arc::new(plugin);
         let kept = Arc::clone(&plugin);
         let keeper = AbortOnDropHandle::new(tokio::spawn(async move { kept.keep(entry).await }));
         let driver = Self { name, plugin, records, tasks: Mutex::default(), _keeper: keeper };
@@ -167,7 +168,8 @@ impl Driver for ExternalDriver {
     }
 
     async fn start(&self, spec: TaskSpec) -> Result<TaskHandle, Error> {
-        let (task, id) = (request::task(&self.plugin, &spec)?, &spec.id);
+        let task = request::task(&self.plugin, &spec)?;
+        let id = &spec.id;
         if self.task(id).is_ok() {
             return Err(Error::permanent(format!("task {id} has been started already")));
         }

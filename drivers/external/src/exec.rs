@@ -16,8 +16,9 @@ const BUFFER_BYTES: usize = 32 << 10;
 
 /// The protocol has no environment for the command, so the command gets its task's environment.
 pub(crate) fn start(connection: Connection, task: &TaskId, spec: ExecSpec) -> ExecSession {
-    let ((stdin, input), (stdout, output), (stderr, errors)) =
-        (duplex(BUFFER_BYTES), duplex(BUFFER_BYTES), duplex(BUFFER_BYTES));
+    let (stdin, input) = duplex(BUFFER_BYTES);
+    let (stdout, output) = duplex(BUFFER_BYTES);
+    let (stderr, errors) = duplex(BUFFER_BYTES);
     let (requests, mut queue) = mpsc::channel(4);
     let setup = exec_input::Setup { id: task.to_string(), command: spec.command, terminal: spec.terminal.is_some() };
     let first = [Some(ExecInput { setup: Some(setup), ..ExecInput::default() }), spec.terminal.map(resize)];

@@ -30,7 +30,8 @@ impl Output {
             return Ok((Self::default(), ["/dev/null"; 2].map(str::to_owned)));
         }
         // The pipes are not in the log directory, where tasks could put links in their place.
-        let (dir, TaskId { task, run, .. }) = (spec.dirs.task.parent().unwrap_or(&spec.dirs.task), &spec.id);
+        let dir = spec.dirs.task.parent().unwrap_or(&spec.dirs.task);
+        let TaskId { task, run, .. } = &spec.id;
         let paths = ["stdout", "stderr"].map(|stream| dir.join(format!(".{task}.{run}.{stream}")));
         let mut output = Self::default();
         for path in &paths {

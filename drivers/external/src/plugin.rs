@@ -65,7 +65,8 @@ impl Plugin {
         supervisor: Handle,
     ) -> Result<(Self, TaskEntry), String> {
         let (entry, connection, description) = connect(&program, &node, &supervisor).await?;
-        let (connection, fingerprint) = (watch::Sender::new(Some(connection)), watch::Sender::default());
+        let connection = watch::Sender::new(Some(connection));
+        let fingerprint = watch::Sender::default();
         Ok((
             Self { program, node, supervisor, description, connection, fingerprint, listeners: Mutex::default() },
             entry,
@@ -74,7 +75,8 @@ impl Plugin {
 
     /// Follows the process, and replaces it when it ends. Never returns.
     pub(crate) async fn keep(&self, mut entry: TaskEntry) {
-        let (driver, mut pauses) = (&self.description.name, RESTARTS);
+        let driver = &self.description.name;
+        let mut pauses = RESTARTS;
         loop {
             let began = tokio::time::Instant::now();
             let mut error = self.follow(&entry).await;

@@ -66,7 +66,8 @@ impl PluginProgram {
 
     /// Connects to the running process if it is current. Otherwise replaces that process.
     pub(crate) async fn ensure_running(&self, supervisor: &Handle) -> Result<(TaskEntry, Connection), String> {
-        let (known, current) = (self.processes(supervisor).await?, self.current_prefix());
+        let known = self.processes(supervisor).await?;
+        let current = self.current_prefix();
         let (wanted, outdated): (Vec<_>, Vec<_>) = known
             .iter()
             .filter(|entry| entry.exit.is_none())
@@ -97,8 +98,8 @@ impl PluginProgram {
     }
 
     async fn processes(&self, supervisor: &Handle) -> Result<Vec<TaskEntry>, String> {
-        let (all, prefix) =
-            (supervisor.list().await.map_err(|error| ErrorChain(&error).to_string())?, self.key_prefix());
+        let all = supervisor.list().await.map_err(|error| ErrorChain(&error).to_string())?;
+        let prefix = self.key_prefix();
         Ok(all.into_iter().filter(|entry| entry.key.as_str().starts_with(&prefix)).collect())
     }
 
@@ -136,7 +137,8 @@ impl PluginProgram {
 
     /// The socket that the first line of the process names. The path is saved, because that line may be rotated away.
     async fn handshake(&self, entry: &TaskEntry) -> Result<PathBuf, String> {
-        let (note, began) = (self.dir.join("socket"), tokio::time::Instant::now());
+        let note = self.dir.join("socket");
+        let began = tokio::time::Instant::now();
         if let Ok(socket) = std::fs::read_link(&note) {
             return Ok(socket);
         }
@@ -182,7 +184,8 @@ pub(crate) fn kill(entry: &TaskEntry) {
 
 /// A process with the rights of the agent and no limits, which works in the directory of its logs.
 pub(crate) fn plain_process(key: TaskKey, command: PathBuf, args: Vec<String>, logs: LogSpec) -> SpawnSpec {
-    let (env, work_dir) = (vec![("PATH".to_owned(), orch_host::programs::DEFAULT_PATH.to_owned())], logs.dir.clone());
+    let env = vec![("PATH".to_owned(), orch_host::programs::DEFAULT_PATH.to_owned())];
+    let work_dir = logs.dir.clone();
     SpawnSpec {
         key,
         command,

@@ -13,7 +13,8 @@ const GROUP_NETWORK: i32 = 1;
 
 /// The task's configuration for the plugin, without the paths of stdout and stderr.
 pub(crate) fn task(plugin: &Plugin, spec: &TaskSpec) -> Result<Task, Error> {
-    let (name, capabilities) = (&plugin.description.name, &plugin.description.capabilities);
+    let name = &plugin.description.name;
+    let capabilities = &plugin.description.capabilities;
     let config = schema::encode(&plugin.description.task_schema, &spec.config)
         .map_err(|message| Error::InvalidConfig { message })?;
     if spec.network.is_some() && !capabilities.network_modes.contains(&GROUP_NETWORK) {
@@ -72,8 +73,9 @@ pub(crate) fn task(plugin: &Plugin, spec: &TaskSpec) -> Result<Task, Error> {
 
 fn resources(limits: &TaskLimits) -> task::Resources {
     let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
-    let (mhz, mib, max_mib) =
-        (i64::from(limits.cpu.0), signed(limits.memory.0), limits.memory_max.map_or(0, |max| signed(max.0)));
+    let mhz = i64::from(limits.cpu.0);
+    let mib = signed(limits.memory.0);
+    let max_mib = limits.memory_max.map_or(0, |max| signed(max.0));
     let linux = task::Linux {
         cpu_shares: mhz,
         memory_limit_bytes: mib.max(max_mib).saturating_mul(1 << 20),
@@ -90,7 +92,8 @@ fn mount(mount: &TaskMount) -> task::Mount {
         Propagation::HostToTask => "host-to-task",
         Propagation::Bidirectional => "bidirectional",
     };
-    let (task_path, host_path) = (text(&mount.task_path), text(&mount.host_path));
+    let task_path = text(&mount.task_path);
+    let host_path = text(&mount.host_path);
     task::Mount { task_path, host_path, read_only: mount.read_only, propagation: propagation.into() }
 }
 

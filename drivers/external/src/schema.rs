@@ -150,10 +150,8 @@ mod tests {
 
     fn shaped(config: Value) -> Result<Value, String> {
         let size = || spec(Kind::Attribute(attribute("size", "number", true)));
-        let (primary, otherwise) = (
-            spec(Kind::Attribute(attribute("pull", "bool", false))),
-            spec(Kind::Literal(Literal { value: "true".into() })),
-        );
+        let primary = spec(Kind::Attribute(attribute("pull", "bool", false)));
+        let otherwise = spec(Kind::Literal(Literal { value: "true".into() }));
         let fields = [
             ("image", Kind::Attribute(attribute("image", "string", true))),
             ("labels", Kind::Attribute(attribute("labels", "list(map(string))", false))),

@@ -215,7 +215,8 @@ fn unknown(status: &Status) -> ExitStatus {
 
 fn add(total: &mut TaskStats, m::Stats { usage, processes }: m::Stats, elapsed: Duration) {
     let usage = usage.unwrap_or_default();
-    let (cpu, memory) = (usage.cpu.unwrap_or_default(), usage.memory.unwrap_or_default());
+    let cpu = usage.cpu.unwrap_or_default();
+    let memory = usage.memory.unwrap_or_default();
     let nanos = |percent: f64| {
         Duration::try_from_secs_f64(elapsed.as_secs_f64() * percent / 100.0)
             .ok()

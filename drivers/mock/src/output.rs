@@ -25,7 +25,9 @@ impl LogWriter {
 
     /// Writes the output once.
     pub(crate) async fn write(&self) -> Result<(), Error> {
-        let (dir, name, text) = (self.dir.clone(), self.name.clone(), self.output.text.clone());
+        let dir = self.dir.clone();
+        let name = self.name.clone();
+        let text = self.output.text.clone();
         let append = move || {
             let mut log = orch_host::logs::LogDir::open(&dir)?.file_or_new(
                 &name,

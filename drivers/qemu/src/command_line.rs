@@ -19,7 +19,8 @@ const MIN_MEMORY: MebiBytes = MebiBytes(128);
 pub(crate) fn arguments(spec: &TaskSpec, task: &TaskConfig, image: &Path, sockets: &str) -> Result<Vec<String>, Error> {
     let memory = spec.limits.memory;
     if memory < MIN_MEMORY {
-        let (least, found) = (MIN_MEMORY.0, memory.0);
+        let least = MIN_MEMORY.0;
+        let found = memory.0;
         let message = format!("QEMU memory assignment out of bounds: a guest needs {least} MiB or more, not {found}");
         return Err(Error::permanent(message));
     }
@@ -121,13 +122,15 @@ mod tests {
 
     #[test]
     fn ports_are_forwarded_from_where_the_emulator_gets_their_traffic() {
-        let (mut spec, config) = (spec(), json!({"port_map": {"ssh": 22}}));
+        let mut spec = spec();
+        let config = json!({"port_map": {"ssh": 22}});
         assert!(line(&spec, config.clone()).unwrap().contains(",hostfwd=tcp:10.0.0.7:20000-:22 "));
         let own = line(&spec, json!({"port_map": {"ssh": 22}, "args": ["-nic", "user,hostfwd=::1-:2"]})).unwrap();
         assert!(!own.contains("-netdev"), "{own}");
         spec.ports[0].host_ip = "::1".parse().unwrap();
         assert!(line(&spec, config.clone()).unwrap_err().to_string().contains("only forwards IPv4"));
-        let (namespace, task_names) = ("/ns".into(), Vec::new());
+        let namespace = "/ns".into();
+        let task_names = Vec::new();
         spec.network = Some(TaskNetwork { namespace, address: None, gateway: None, hostname: None, task_names });
         assert!(line(&spec, config).unwrap().contains(",hostfwd=udp::2222-:22,hostfwd=tcp::2222-:22 "));
     }

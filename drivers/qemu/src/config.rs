@@ -95,7 +95,8 @@ impl TaskConfig {
             args: reader.texts("args"),
         };
         if !DRIVE_INTERFACES.contains(&read.drive_interface.as_str()) {
-            let (known, found) = (DRIVE_INTERFACES.join(", "), &read.drive_interface);
+            let known = DRIVE_INTERFACES.join(", ");
+            let found = &read.drive_interface;
             reader.refuse("drive_interface", format_args!("must be one of {known}, not {found:?}"));
         }
         if read.emulator.contains('/') {

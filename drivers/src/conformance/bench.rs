@@ -102,8 +102,10 @@ impl<'f> Bench<'f> {
         let id = TaskId { alloc_id: AllocId::from_uuid(Uuid::new_v4()), task: "checked".to_owned(), run: 0 };
         let alloc = self.fixture.root().join(id.alloc_id.to_string());
         let task = alloc.join(&id.task);
-        let (local, secrets) = (task.join("local"), task.join("secrets"));
-        let (shared, logs) = (alloc.join("alloc"), alloc.join("alloc/logs"));
+        let local = task.join("local");
+        let secrets = task.join("secrets");
+        let shared = alloc.join("alloc");
+        let logs = alloc.join("alloc/logs");
         for directory in [&local, &secrets, &logs] {
             std::fs::create_dir_all(directory)
                 .map_err(|error| EarlyExit::Broken(format!("cannot create {}: {error}", directory.display())))?;

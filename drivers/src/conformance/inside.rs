@@ -41,8 +41,11 @@ pub(super) async fn a_command_has_stdio_and_an_exit_code(bench: &mut Bench<'_>) 
     let input = "a line\n".repeat(20_000);
     for code in [0, 9] {
         let mut session = exec(bench, &spec, &Command::Copies(code), None, &[]).await?;
-        let (mut stdin, mut stdout, mut stderr) = (session.stdin, session.stdout, session.stderr);
-        let (mut output, mut errors) = (String::new(), String::new());
+        let mut stdin = session.stdin;
+        let mut stdout = session.stdout;
+        let mut stderr = session.stderr;
+        let mut output = String::new();
+        let mut errors = String::new();
         let text = input.clone();
         let write = async move {
             let written = stdin.write_all(text.as_bytes()).await;

@@ -43,7 +43,9 @@ pub(super) async fn every_waiter_gets_the_same_status(bench: &mut Bench<'_>) -> 
         bench.stop(&spec.id, Duration::from_secs(5)),
     );
     stopped?;
-    let (first, second, late) = (first?, second?, bench.wait(&spec.id).await?);
+    let first = first?;
+    let second = second?;
+    let late = bench.wait(&spec.id).await?;
     ensure!(first == second, "two waiters got {first:?} and {second:?}");
     ensure!(first == late, "a waiter got {first:?}, and a later call {late:?}");
     Ok(())

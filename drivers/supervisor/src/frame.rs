@@ -161,7 +161,8 @@ mod tests {
         let (left, right) = UnixStream::pair().unwrap();
         let (mut keep, given) = UnixStream::pair().unwrap();
         let bodies = [vec![1u8; 1 << 20], Vec::new(), vec![3u8; 10]];
-        let (mut writer, mut reader) = (FrameWriter::default(), FrameReader::default());
+        let mut writer = FrameWriter::default();
+        let mut reader = FrameReader::default();
         writer.push(&bodies[0], Vec::new()).unwrap();
         writer.push(&bodies[1], vec![given.into()]).unwrap();
         writer.push(&bodies[2], Vec::new()).unwrap();

@@ -79,7 +79,8 @@ pub(crate) fn set_capabilities(set: u64, inheritable: u64) -> Result<(), i32> {
         let [a, b, c, d, e, f, g, h] = set.to_le_bytes();
         (u32::from_le_bytes([a, b, c, d]), u32::from_le_bytes([e, f, g, h]))
     };
-    let ((low, high), (inheritable_low, inheritable_high)) = (halves(set), halves(inheritable));
+    let (low, high) = halves(set);
+    let (inheritable_low, inheritable_high) = halves(inheritable);
     let data: [u32; 6] = [low, low, inheritable_low, high, high, inheritable_high];
     // SAFETY: version 3 reads a header and two times three numbers, all of which outlive the call.
     checked(unsafe { libc::syscall(libc::SYS_capset, &raw const header, data.as_ptr()) }).map(drop)

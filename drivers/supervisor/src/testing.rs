@@ -87,8 +87,11 @@ impl TestNode {
     pub fn spec(&self, config: Value) -> TaskSpec {
         let id = TaskId { alloc_id: AllocId::from_uuid(Uuid::new_v4()), task: "web".to_owned(), run: 0 };
         let alloc = self.root.path().join(id.alloc_id.to_string());
-        let (task, shared) = (alloc.join("web"), alloc.join("alloc"));
-        let (local, secrets, logs) = (task.join("local"), task.join("secrets"), shared.join("logs"));
+        let task = alloc.join("web");
+        let shared = alloc.join("alloc");
+        let local = task.join("local");
+        let secrets = task.join("secrets");
+        let logs = shared.join("logs");
         for (directory, mode) in [
             (&local, 0o777),
             (&secrets, 0o700),

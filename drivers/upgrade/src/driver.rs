@@ -74,7 +74,8 @@ impl UpgradeDriver {
     /// Returns when the release is confirmed. Before that, it stops the agent, whose successor calls this function
     /// again.
     async fn install(&self, Upgrade { release, min_uptime }: Upgrade, spec: &TaskSpec) -> Result<(), Error> {
-        let (alloc, download) = (spec.id.alloc_id, spec.dirs.local.join("orch"));
+        let alloc = spec.id.alloc_id;
+        let download = spec.dirs.local.join("orch");
         if self.slots.load().finished.contains(&alloc) {
             return Ok(());
         }
@@ -122,7 +123,8 @@ impl UpgradeDriver {
         let is_older =
             Version::parse(&self.binary.version).is_ok_and(|own| release.version.cmp_precedence(&own).is_lt());
         if is_older && !release.allows_downgrade {
-            let (own, new) = (&self.binary.version, &release.version);
+            let own = &self.binary.version;
+            let new = &release.version;
             return Err(Error::permanent(format_args!("the agent has version {own}: {new} needs -allow-downgrade")));
         }
         Ok(())

@@ -125,9 +125,11 @@ mod tests {
 
     #[test]
     fn a_signature_covers_version_digest_and_direction() {
-        let (key, digest) = (key(), "a".repeat(64));
+        let key = key();
+        let digest = "a".repeat(64);
         let release = Release::new("1.2.3", &digest, false).unwrap();
-        let (public, signature) = (PublicKey::parse(&key.public_key()).unwrap(), key.sign(&release));
+        let public = PublicKey::parse(&key.public_key()).unwrap();
+        let signature = key.sign(&release);
         assert!(public.has_signed(&release, &signature));
         for other in [("1.2.4", digest.as_str(), false), ("1.2.3", &"b".repeat(64), false), ("1.2.3", &digest, true)] {
             assert!(!public.has_signed(&Release::new(other.0, other.1, other.2).unwrap(), &signature), "{other:?}");

@@ -198,7 +198,8 @@ mod tests {
     #[test]
     fn a_new_binary_never_replaces_the_active_one() {
         let dir = tempfile::tempdir().unwrap();
-        let (slots, mut record) = (Slots::new(dir.path()), SlotRecord::default());
+        let slots = Slots::new(dir.path());
+        let mut record = SlotRecord::default();
         for (content, result, active) in
             [("1", Ok(()), "1"), ("2", Err(TrialFailure::Hung), "1"), ("3", Ok(()), "3"), ("4", Ok(()), "4")]
         {
@@ -222,7 +223,8 @@ mod tests {
     #[test]
     fn a_withdrawn_binary_gives_way_to_the_former_one_and_that_to_the_installed_one() {
         let dir = tempfile::tempdir().unwrap();
-        let (slots, mut record) = (Slots::new(dir.path()), SlotRecord::default());
+        let slots = Slots::new(dir.path());
+        let mut record = SlotRecord::default();
         for content in ["1", "2"] {
             record.trial = Some(filled(&slots, &record, content));
             record.conclude(Ok(()));

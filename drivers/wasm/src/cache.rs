@@ -137,7 +137,8 @@ impl ModuleCache {
 
     /// Removes an entry.
     pub(crate) async fn discard(&self, key: &str) -> Result<(), Error> {
-        let (dir, key) = (self.dir.clone(), key.to_owned());
+        let dir = self.dir.clone();
+        let key = key.to_owned();
         blocking(move || remove(&dir, &key))
             .await?
             .map_err(|error| Error::failed("removing a compiled module failed", error))
@@ -166,7 +167,9 @@ impl ModuleCache {
     }
 
     async fn find(&self, key: &str) -> Result<Option<CompiledModule>, Error> {
-        let (dir, key, verified) = (self.dir.clone(), key.to_owned(), Arc::clone(&self.verified));
+        let dir = self.dir.clone();
+        let key = key.to_owned();
+        let verified = Arc::clone(&self.verified);
         blocking(move || find(&dir, key, &verified)).await
     }
 
@@ -197,7 +200,8 @@ impl ModuleCache {
     }
 
     async fn evict(&self, newest: String) -> Result<(), Error> {
-        let (dir, max_bytes) = (self.dir.clone(), self.max_bytes);
+        let dir = self.dir.clone();
+        let max_bytes = self.max_bytes;
         blocking(move || {
             if let Err(error) = evict(&dir, max_bytes, &newest) {
                 warn!(%error, cache = %dir.display(), "cannot evict compiled modules from the cache");

@@ -95,7 +95,8 @@ impl WasmDriver {
     }
 
     async fn prepare(&self, spec: &TaskSpec) -> Result<PreparedTask, Error> {
-        let (core, spec) = (Arc::clone(&self.core), spec.clone());
+        let core = Arc::clone(&self.core);
+        let spec = spec.clone();
         let prepared = tokio::task::spawn_blocking(move || plan::prepare(&spec, &core.config)).await;
         prepared.unwrap_or_else(|error| Err(Error::failed("preparing the task failed", error)))
     }

@@ -112,7 +112,8 @@ pub(crate) fn prepare(spec: &TaskSpec, node: &Config) -> Result<PreparedTask, Er
         ports: ports(spec).map(|(_, address)| address.port()).collect(),
         user,
     };
-    let (limits, network) = (limits::cgroup(&spec.limits, task.cpu_hard_limit), NetworkSpec::of_task(spec)?);
+    let limits = limits::cgroup(&spec.limits, task.cpu_hard_limit);
+    let network = NetworkSpec::of_task(spec)?;
     Ok(PreparedTask { module, codegen, plan, limits, network, warnings })
 }
 

@@ -23,7 +23,8 @@ impl Coverage {
             GeneralName::DNSName(name) => Some((*name).to_owned()),
             _ => None,
         });
-        let (names, validity) = (names.collect(), certificate.validity());
+        let names = names.collect();
+        let validity = certificate.validity();
         Some(Self { names, not_before: validity.not_before.timestamp(), not_after: validity.not_after.timestamp() })
     }
 

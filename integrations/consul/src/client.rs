@@ -149,7 +149,8 @@ impl ConsulClient {
             request = request.header(http::header::CONTENT_TYPE, "application/json").body(body.to_string());
         }
         let response = request.send().await.map_err(|error| self.unreachable(cause(&error)))?;
-        let (status, path) = (response.status(), response.url().path().to_owned());
+        let status = response.status();
+        let path = response.url().path().to_owned();
         let text = response.text().await.map_err(|error| self.unreachable(cause(&error)))?;
         if !status.is_success() {
             return Err(ConsulError::refused(&path, status, &text));

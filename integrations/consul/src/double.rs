@@ -39,7 +39,8 @@ struct Records {
 
 impl ConsulDouble {
     pub fn start() -> Self {
-        let (listener, records) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::default());
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let records = Arc::default();
         let address = listener.local_addr().unwrap();
         listener.set_nonblocking(true).unwrap();
         let router = Router::new()
@@ -101,7 +102,8 @@ async fn answer(
     headers: HeaderMap,
     body: String,
 ) -> Result<Json<Value>, (StatusCode, &'static str)> {
-    let (mut records, mut body) = (records.lock(), serde_json::from_str::<Value>(&body).unwrap_or_default());
+    let mut records = records.lock();
+    let mut body = serde_json::from_str::<Value>(&body).unwrap_or_default();
     records.paths.insert(path.clone());
     let token = headers.get("x-consul-token").map_or("", |token| token.to_str().unwrap());
     if !token.is_empty() && !records.logins.contains_key(token) {
@@ -116,7 +118,9 @@ async fn answer(
         }
         ("GET", ["catalog", "service", name]) => {
             let entry = |listed: &Value| {
-                let (address, port, meta) = (&listed["Address"], &listed["Port"], &listed["Meta"]);
+                let address = &listed["Address"];
+                let port = &listed["Port"];
+                let meta = &listed["Meta"];
                 json!({ "ServiceAddress": address, "ServicePort": port, "ServiceMeta": meta })
             };
             records.services.values().filter(|service| service["Name"] == *name).map(entry).collect()
@@ -168,7 +172,8 @@ async fn answer(
 
 /// Unlike Consul, it never waits for a change.
 async fn read_key(State(records): State<Arc<Mutex<Records>>>, Path(key): Path<String>, headers: HeaderMap) -> Response {
-    let (records, index) = (records.lock(), [("x-consul-index", "1")]);
+    let records = records.lock();
+    let index = [("x-consul-index", "1")];
     if !headers.get("x-consul-token").is_some_and(|token| records.logins.contains_key(token.to_str().unwrap())) {
         return StatusCode::FORBIDDEN.into_response();
     }

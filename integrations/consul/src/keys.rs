@@ -83,7 +83,8 @@ impl KeyWatches {
         running.retain(|_, watch| watch.strong_count() > 0);
         let slot = running.entry((query.clone(), token.reveal().clone())).or_default();
         let watch = slot.upgrade().unwrap_or_else(|| {
-            let ((sender, values), mut task) = (watch::channel(None), JoinSet::new());
+            let (sender, values) = watch::channel(None);
+            let mut task = JoinSet::new();
             task.spawn(repeat(client.clone(), query.clone(), token.clone(), Arc::clone(&self.permits), sender));
             Arc::new(KeyWatch { values, _task: task })
         });
@@ -99,7 +100,8 @@ async fn repeat(
     permits: Arc<RequestPermits>,
     sender: watch::Sender<Option<Arc<KeyValues>>>,
 ) {
-    let (mut index, mut retries) = (0, None);
+    let mut index = 0;
+    let mut retries = None;
     loop {
         let blocking = if index > 0 { tokio::time::timeout(POLL, permits.blocking.acquire()).await.ok() } else { None };
         // Tasks start without Consul's leader. Only the first value may be stale, so that a file never goes back.
@@ -191,7 +193,9 @@ mod tests {
 
     #[tokio::test]
     async fn readers_with_one_token_share_a_query_whose_values_outlast_a_failure() {
-        let (consul, watches, query) = (ConsulDouble::start(), KeyWatches::default(), KeyQuery::key("a b"));
+        let consul = ConsulDouble::start();
+        let watches = KeyWatches::default();
+        let query = KeyQuery::key("a b");
         consul.put_key("a b", "1");
         let settings = ConsulSettings { address: consul.address(), timeout: WAIT, ..Default::default() };
         let client = ConsulClient::open(settings).unwrap();

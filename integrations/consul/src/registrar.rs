@@ -125,24 +125,23 @@ impl Registrar {
         if !known.is_some_and(|known| known.sent.is_like(service)) {
             let mut body = json!(service);
             body["Meta"][OWNER] = self.owner.as_str().into();
-            let (path, query) = (["agent", "service", "register"], Some("replace-existing-checks=true"));
+            let path = ["agent", "service", "register"];
+            let query = Some("replace-existing-checks=true");
             self.client.call(Method::PUT, &path, query, service.token.as_ref(), Some(body)).await?;
         }
         let was_ready = service.is_ready() || known.is_some_and(|known| known.was_ready);
         self.registered.insert(service.id.clone(), Registered { sent: service.clone(), was_ready, is_due: false });
         for check in service.checks.iter().filter(|check| check.ttl.is_some()) {
-            let (path, body) =
-                (["agent", "check", "update", &check.id], json!({ "Status": check.status, "Output": check.output }));
+            let path = ["agent", "check", "update", &check.id];
+            let body = json!({ "Status": check.status, "Output": check.output });
             self.client.call(Method::PUT, &path, None, service.token.as_ref(), Some(body)).await?;
         }
         Ok(())
     }
 
     async fn deregister(&mut self, id: &str) -> Result<(), ConsulError> {
-        let (path, token) = (
-            ["agent", "service", "deregister", id],
-            self.registered.get(id).and_then(|registration| registration.sent.token.as_ref()),
-        );
+        let path = ["agent", "service", "deregister", id];
+        let token = self.registered.get(id).and_then(|registration| registration.sent.token.as_ref());
         let answer = self.client.call(Method::PUT, &path, None, token, None).await;
         if !matches!(answer, Err(ConsulError::Unreachable { .. })) {
             // After a refusal, the next repair finds it if it is still there, and uses the agent's token.
@@ -179,7 +178,8 @@ mod tests {
         let consul = ConsulDouble::start();
         registrar(&consul, "other").update(&[service("foreign", vec![])]).await;
         registrar(&consul, "node").update(&[service("ended/a?b", vec![]), service("runs", vec![])]).await;
-        let (mut restarted, wanted) = (registrar(&consul, "node"), [service("runs", vec![])]);
+        let mut restarted = registrar(&consul, "node");
+        let wanted = [service("runs", vec![])];
         restarted.repair(&wanted).await;
         assert_eq!(ids(&consul), ["foreign", "runs"]);
         consul.lose_services();

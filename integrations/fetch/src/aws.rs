@@ -23,7 +23,8 @@ impl AwsProfile {
     ///
     /// `None` if neither is set, or if `AWS_ACCESS_KEY_ID` is: keys in the environment take precedence.
     pub(crate) fn configured(variable: impl Fn(&str) -> Option<String>, home: Option<&str>) -> Option<Self> {
-        let (file, profile) = (variable("AWS_SHARED_CREDENTIALS_FILE"), variable("AWS_PROFILE"));
+        let file = variable("AWS_SHARED_CREDENTIALS_FILE");
+        let profile = variable("AWS_PROFILE");
         if variable("AWS_ACCESS_KEY_ID").is_some() || (file.is_none() && profile.is_none()) {
             return None;
         }
@@ -34,7 +35,9 @@ impl AwsProfile {
     /// Finds the profile's keys in the content of its file.
     pub(crate) fn find(&self, text: &str) -> Option<AwsKeys> {
         let mut inside = false;
-        let (mut id, mut secret, mut token) = (None, None, None);
+        let mut id = None;
+        let mut secret = None;
+        let mut token = None;
         for line in text.lines().map(str::trim) {
             if let Some(name) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
                 inside = name.0.trim() == self.name;

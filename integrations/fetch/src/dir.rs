@@ -129,7 +129,8 @@ impl Dir {
 
     /// Changes the owner of an entry; of a link itself, not of its target.
     pub(crate) fn chown(&self, name: &OsStr, (user, group): (u32, u32)) -> io::Result<()> {
-        let (user, group) = (Some(Uid::from_raw(user)), Some(Gid::from_raw(group)));
+        let user = Some(Uid::from_raw(user));
+        let group = Some(Gid::from_raw(group));
         Ok(fchownat(&self.0, single_name(name)?, user, group, AtFlags::AT_SYMLINK_NOFOLLOW)?)
     }
 

@@ -273,11 +273,9 @@ fn resume_key(spec: &FetchSpec) -> String {
 /// Stdin stays open until then: the child takes its end as the death of the agent, and exits.
 async fn exchange(child: &mut Child, spec: &[u8]) -> io::Result<(Vec<u8>, Vec<u8>, std::process::ExitStatus)> {
     let missing = || io::Error::other("the child has no pipes");
-    let (mut stdin, mut stdout, mut stderr) = (
-        child.stdin.take().ok_or_else(missing)?,
-        child.stdout.take().ok_or_else(missing)?,
-        child.stderr.take().ok_or_else(missing)?,
-    );
+    let mut stdin = child.stdin.take().ok_or_else(missing)?;
+    let mut stdout = child.stdout.take().ok_or_else(missing)?;
+    let mut stderr = child.stderr.take().ok_or_else(missing)?;
     let send = async {
         // A child that crashed at once explains it on stderr, which tells more than the broken pipe.
         match stdin.write_all(spec).await {
@@ -306,7 +304,8 @@ async fn read_capped(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>>
 }
 
 fn to_error(failure: Failure, shown_source: &str) -> Error {
-    let (source_text, reason) = (shown_source.to_owned(), failure.reason);
+    let source_text = shown_source.to_owned();
+    let reason = failure.reason;
     match failure.kind {
         FailureKind::Malformed => Error::Malformed { source_text, reason },
         FailureKind::Transient | FailureKind::Fetch => Error::Fetch { source_text, reason },

@@ -13,7 +13,8 @@ pub(crate) struct Login {
 pub(crate) fn find(text: &str, host: &str) -> Option<Login> {
     let mut words = without_macros(text);
     let mut wanted = false;
-    let (mut user, mut password) = (None, None);
+    let mut user = None;
+    let mut password = None;
     while let Some(word) = words.next() {
         match word {
             "machine" | "default" => {

@@ -98,7 +98,8 @@ mod tests {
 
     #[test]
     fn destinations_outside_the_allocation_are_rejected() {
-        let (task, alloc) = (Path::new("/data/alloc/1/web"), Path::new("/data/alloc/1"));
+        let task = Path::new("/data/alloc/1/web");
+        let alloc = Path::new("/data/alloc/1");
         let at = |relative: &str| destination(task, alloc, relative).map(|path| path.display().to_string()).ok();
         assert_eq!(at("local/"), Some("/data/alloc/1/web/local".into()));
         assert_eq!(at("/local/x/./y"), Some("/data/alloc/1/web/local/x/y".into()));

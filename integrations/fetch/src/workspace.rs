@@ -105,7 +105,8 @@ impl Drop for Workspace {
 fn remove_stale(scratch: &Path) {
     let Ok(entries) = fs::read_dir(scratch) else { return };
     for entry in entries.flatten() {
-        let (name, path) = (entry.file_name().to_string_lossy().into_owned(), entry.path());
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let path = entry.path();
         // Held while a directory is removed, so that no download begins in it.
         let in_use = IN_USE.lock();
         let is_stale = if name.starts_with(RESUMABLE) {

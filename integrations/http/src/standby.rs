@@ -63,7 +63,9 @@ impl StandbyRedirects {
         if let Some((_, endpoint)) = active.as_ref().filter(|(known, _)| known == origin) {
             return Ok(Arc::clone(endpoint));
         }
-        let (address, tls, timeout) = (origin.to_owned(), self.tls.clone(), self.timeout);
+        let address = origin.to_owned();
+        let tls = self.tls.clone();
+        let timeout = self.timeout;
         let opened = tokio::task::spawn_blocking(move || connect(&address, &tls, timeout)).await;
         let endpoint = Arc::new(opened.map_err(|error| error.to_string())?.map_err(|error| error.0)?);
         *active = Some((origin.to_owned(), Arc::clone(&endpoint)));

@@ -135,7 +135,8 @@ mod tests {
         let field = |name: &str| {
             request.header("authorization").split([' ', ',']).find_map(|part| part.strip_prefix(name)).unwrap()
         };
-        let (scope, names) = (field("Credential=AKID/"), field("SignedHeaders="));
+        let scope = field("Credential=AKID/");
+        let names = field("SignedHeaders=");
         let headers: Vec<_> = names.split(';').map(|name| format!("{name}:{}\n", request.header(name))).collect();
         let canonical = format!("POST\n{}\n\n{}\n{names}\n{}", request.path, headers.concat(), hash(&request.body));
         let text =

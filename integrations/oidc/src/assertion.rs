@@ -40,7 +40,8 @@ impl<'a> AssertionClaims<'a> {
             [] => vec![config.discovery_url.as_str()],
             named => named.iter().map(String::as_str).collect(),
         };
-        let (iss, jti) = (config.client_id.as_str(), crate::code_flow::random_text()?);
+        let iss = config.client_id.as_str();
+        let jti = crate::code_flow::random_text()?;
         Ok(Self { iss, sub: iss, aud: audiences, jti, iat: now, nbf: now, exp: now + TTL })
     }
 }

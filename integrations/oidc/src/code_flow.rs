@@ -69,7 +69,9 @@ pub(crate) fn random_text() -> Result<String, LoginError> {
 
 impl PendingLogin {
     pub fn new(method: &str, redirect_uri: &str, nonce: &str, expires: i64) -> Result<Self, LoginError> {
-        let (method, redirect_uri, nonce) = (method.to_owned(), redirect_uri.to_owned(), nonce.to_owned());
+        let method = method.to_owned();
+        let redirect_uri = redirect_uri.to_owned();
+        let nonce = nonce.to_owned();
         Ok(Self { method, redirect_uri, nonce, verifier: random_text()?, expires })
     }
 }
@@ -147,7 +149,8 @@ impl CodeFlow<'_> {
             |form: String| http.post(endpoint).header("content-type", "application/x-www-form-urlencoded").body(form);
         let ClientProof::Secret(secret) = &self.proof else { return document(WHAT, post(form).send().await).await };
         let encode = |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>();
-        let (id, secret) = (encode(&self.config.client_id), encode(secret));
+        let id = encode(&self.config.client_id);
+        let secret = encode(secret);
         let first = match document(WHAT, post(form.clone()).basic_auth(&id, Some(&secret)).send().await).await {
             Err(LoginError::Refused(reason)) => reason,
             answer => return answer,

@@ -124,7 +124,8 @@ async fn discover(config: &AuthMethodConfig) -> Result<Discovery, LoginError> {
     let url = format!("{}/.well-known/openid-configuration", config.discovery_url.trim_end_matches('/'));
     let found: Discovery = public_document("its configuration", &url, &config.discovery_ca).await?;
     if found.issuer.trim_end_matches('/') != config.discovery_url.trim_end_matches('/') {
-        let (given, named) = (&config.discovery_url, &found.issuer);
+        let given = &config.discovery_url;
+        let named = &found.issuer;
         return Err(LoginError::Refused(format!("the provider at {given} names another issuer: {named}")));
     }
     Ok(found)

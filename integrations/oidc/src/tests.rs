@@ -181,7 +181,8 @@ async fn a_person_logs_in_with_a_code() {
 
 #[tokio::test]
 async fn a_token_without_exp_is_valid_for_the_leeway_after_its_issue() {
-    let (provider, providers) = (Provider::start().await, Providers::default());
+    let provider = Provider::start().await;
+    let providers = Providers::default();
     for (mut claims, refusal) in [
         (json!({"iat": now()}), None),
         (json!({"iat": now() - 1000, "nbf": now()}), None),
@@ -197,13 +198,15 @@ async fn a_token_without_exp_is_valid_for_the_leeway_after_its_issue() {
 
 #[tokio::test]
 async fn keys_may_be_behind_a_few_redirects_that_keep_https() {
-    let (provider, providers) = (Provider::start().await, Providers::default());
+    let provider = Provider::start().await;
+    let providers = Providers::default();
     let at = |path: &str| AuthMethodConfig { jwks_url: format!("{}/{path}", provider.url), ..provider.config() };
     let token = provider.sign(json!({"aud": "orch"}));
     providers.verify(&at("moved"), &token).await.unwrap();
     let error = providers.verify(&at("loop"), &token).await.unwrap_err().to_string();
     assert!(error.contains("too many redirects"), "{error}");
-    let (secure, plain) = ("https://a.example".parse().unwrap(), "http://a.example".parse().unwrap());
+    let secure = "https://a.example".parse().unwrap();
+    let plain = "http://a.example".parse().unwrap();
     assert!(crate::provider::refusal_of_redirect(&[secure], &plain).is_some());
 }
 
@@ -221,7 +224,8 @@ async fn a_secret_goes_into_the_form_only_if_the_provider_refuses_it_in_the_head
 
 #[tokio::test]
 async fn signed_user_info_is_verified() {
-    let (provider, foreign) = (Provider::start().await, Provider::start().await);
+    let provider = Provider::start().await;
+    let foreign = Provider::start().await;
     let log_in = async |token: String| {
         *provider.signed_user_info.lock() = Some(token);
         provider.log_in(ClientProof::None).await

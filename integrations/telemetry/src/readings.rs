@@ -64,7 +64,8 @@ impl Readings {
 
     /// The text format of Prometheus. With `host`, each series has that label, too.
     pub fn to_prometheus(&self, host: Option<&str>) -> String {
-        let (mut text, mut sorted) = (String::new(), Vec::new());
+        let mut text = String::new();
+        let mut sorted = Vec::new();
         // Writing to a string never fails.
         for (name, Family { help, series }) in self.0.iter().filter(|(_, family)| !family.series.is_empty()) {
             let name = name.replace('.', "_");

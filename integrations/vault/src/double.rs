@@ -170,7 +170,8 @@ impl Contents {
             _ if is_short(path) => refused(StatusCode::FORBIDDEN, "permission denied"),
             _ if path.starts_with("database/creds/") => {
                 self.issued += 1;
-                let (id, data) = (json!(format!("{path}/{}", self.issued)), json!({ "password": self.issued }));
+                let id = json!(format!("{path}/{}", self.issued));
+                let data = json!({ "password": self.issued });
                 (StatusCode::OK, leased(&id, Duration::from_secs(USUAL_LEASE), &data))
             }
             _ if path.starts_with("pki/issue/") => self.certificate(&body),
@@ -258,7 +259,8 @@ impl Contents {
             format!("-----BEGIN {label}-----\n{}\n-----END {label}-----", STANDARD.encode(text))
         };
         let mut certificate = pem("CERTIFICATE", &format!("{} for {}", self.issued, body["common_name"]));
-        let (key, ca) = (pem("EC PRIVATE KEY", "key"), pem("CERTIFICATE", "authority"));
+        let key = pem("EC PRIVATE KEY", "key");
+        let ca = pem("CERTIFICATE", "authority");
         if body["format"] == "pem_bundle" {
             certificate = format!("{key}\n{certificate}\n{ca}");
         }

@@ -95,7 +95,8 @@ async fn the_404_of_a_load_balancer_is_an_outage_and_no_empty_list() {
 #[tokio::test]
 async fn only_values_of_versioned_secrets_are_wrapped() {
     let (_vault, client) = start().await;
-    let (root, values) = (secret("root"), json!({ "x": "1" }));
+    let root = secret("root");
+    let values = json!({ "x": "1" });
     for path in ["secret/data/a", "secret/b"] {
         assert_eq!(client.write(path, &values, &root).await.unwrap()["data"]["version"], 1, "{path}");
         assert_eq!(client.read(path, &root).await.unwrap()["data"]["data"], values, "{path}");
@@ -108,7 +109,8 @@ async fn only_values_of_versioned_secrets_are_wrapped() {
 
 #[tokio::test]
 async fn one_redirect_of_a_standby_is_followed_with_token_body_and_query() {
-    let ((active, _), (standby, client)) = (start().await, start().await);
+    let (active, _) = start().await;
+    let (standby, client) = start().await;
     standby.redirect_to(&active);
     let token = client.login("web", &identity("vault.io")).await.unwrap().text;
     client.write("secret/a/b", &json!({ "x": "1" }), &token).await.unwrap();

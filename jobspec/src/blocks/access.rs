@@ -101,7 +101,8 @@ pub(super) fn identities(body: &mut Body<'_, '_>) -> (Option<WorkloadIdentity>, 
             block.warn("aud", "`aud` has no effect in the default identity: give the identity a `name`");
         }
         block.finish();
-        let (from, to) = (Step::Nth("identity", i), Step::block("identity", name));
+        let from = Step::Nth("identity", i);
+        let to = Step::block("identity", name);
         body.inherit(&body.path_of(from), &body.path_of(to));
         if name == "default" && default.is_none() {
             default = Some(identity);

@@ -63,7 +63,8 @@ fn scaling(body: &mut Body<'_, '_>) -> Vec<ScalingPolicy> {
     let mut seen = BTreeSet::new();
     for policy in body.labelled("scaling", "resource") {
         let label = policy.label().to_owned();
-        let (from, to) = (Step::block("scaling", &label), Step::Nth("scaling", policies.len()));
+        let from = Step::block("scaling", &label);
+        let to = Step::Nth("scaling", policies.len());
         if seen.insert(label.clone()) {
             policies.extend(vertical_scaling(policy));
             body.inherit(&body.path_of(from), &body.path_of(to));

@@ -77,7 +77,8 @@ impl Glob {
 
     /// Whether `name` has the form of the pattern.
     pub fn matches(&self, name: &str) -> bool {
-        let (pattern, name) = (self.text.as_bytes(), name.as_bytes());
+        let pattern = self.text.as_bytes();
+        let name = name.as_bytes();
         // Most globs differ here already, and most have one star.
         let fits = name.len() >= self.prefix + self.suffix
             && name.starts_with(&pattern[..self.prefix])
@@ -85,7 +86,8 @@ impl Glob {
         if !fits || self.stars == 1 {
             return fits;
         }
-        let (mut at, mut read) = (0, 0);
+        let mut at = 0;
+        let mut read = 0;
         // Where to resume after a mismatch: behind the last star, which then stands for one more character.
         let mut resume = None;
         while read < name.len() {

@@ -9,7 +9,8 @@ use orch_model::job::Task;
 pub fn workloads(job: &Job) -> impl Iterator<Item = (Workload, &Task)> {
     job.task_groups.iter().flat_map(move |group| {
         group.tasks.iter().map(move |task| {
-            let (namespace, job_id) = (job.namespace.to_string(), job.submitted_id().to_owned());
+            let namespace = job.namespace.to_string();
+            let job_id = job.submitted_id().to_owned();
             (Workload { namespace, job_id, group: group.name.clone(), task: task.name.clone() }, task)
         })
     })

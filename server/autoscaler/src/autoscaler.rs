@@ -361,7 +361,8 @@ impl ManagedGroup {
             meta.insert("nomad_autoscaler.count.capped".to_owned(), true.into());
             meta.insert("nomad_autoscaler.count.original".to_owned(), unbounded.into());
         }
-        let (group, eval_id) = (key.group.clone(), EvalId::from_uuid(seed.uuid()));
+        let group = key.group.clone();
+        let eval_id = EvalId::from_uuid(seed.uuid());
         let command = if is_dry_run {
             meta.insert("nomad_autoscaler.dry_run".to_owned(), true.into());
             meta.insert("nomad_autoscaler.dry_run.count".to_owned(), count.into());

@@ -164,7 +164,8 @@ fn query_text(check: &Check) -> String {
 
 /// Why a check wants its count, for a scaling event.
 pub(crate) fn reason(check: &Check, result: &CheckResult, count: u32) -> String {
-    let (name, value) = (&check.name, rounded(result.reading.unwrap_or_default()));
+    let name = &check.name;
+    let value = rounded(result.reading.unwrap_or_default());
     match check.strategy {
         Strategy::TargetValue { target, .. } => format!("check {name:?} reads {value}, its target is {target}"),
         Strategy::Threshold { .. } if result.wanted == Some(count) => {

@@ -119,7 +119,8 @@ fn start_time(state: &State, row: &JobRow, group: &TaskGroup) -> Option<Nanos> {
 
 impl Rollout {
     fn of(state: &State, row: &JobRow, group: &TaskGroup) -> Self {
-        let (job, gate) = (&row.job, row.progress.gate(&group.name));
+        let job = &row.job;
+        let gate = row.progress.gate(&group.name);
         let Some(deployment) =
             state.latest_deployment(&job.key()).filter(|deployment| deployment.job == job.version_key())
         else {

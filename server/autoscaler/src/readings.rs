@@ -88,7 +88,8 @@ pub(crate) struct Sample<'a> {
 impl Sample<'_> {
     /// The reading if there is one, and why it is incomplete.
     pub(crate) fn read(&self, query: Query) -> (Option<Reading>, Option<String>) {
-        let (now, group) = (self.now, self.group);
+        let now = self.now;
+        let group = self.group;
         let reading = match query {
             Query::Usage(operation, metric) => return self.usage(operation, metric),
             Query::Latency => Reading::of_ready(now, self.totals.p95_ms, group),

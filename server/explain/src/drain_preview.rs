@@ -47,7 +47,8 @@ const fn position(effect: &DrainEffect) -> u8 {
 
 impl SameEffect<'_> {
     fn explain(&self, state: &State, deadline: DrainDeadline) -> Option<DrainMove> {
-        let (job, number) = (&self.first.job, self.effects.len());
+        let job = &self.first.job;
+        let number = self.effects.len();
         let (nodes, preempts) = self.destinations(state);
         let word = |one, several| verb(number, one, several);
         let meanwhile = match deadline {
@@ -98,7 +99,8 @@ impl SameEffect<'_> {
 
     /// The sorted names of the nodes that take the allocations, and whether others are evicted there.
     fn destinations(&self, state: &State) -> (Vec<String>, bool) {
-        let (mut ids, mut any_preempts) = (BTreeSet::new(), false);
+        let mut ids = BTreeSet::new();
+        let mut any_preempts = false;
         for effect in &self.effects {
             if let DrainEffect::Moves { node, preempts } = effect {
                 ids.insert(node);

@@ -31,7 +31,8 @@ pub(crate) fn excluded(
     let elsewhere = (elsewhere > 0).then_some((Unplaced::OTHER_DATACENTER, None, elsewhere));
     let unavailable = unavailable.iter().map(|(reason, nodes)| (*reason, None, *nodes));
     let all = exhausted.chain(filtered).chain(elsewhere).chain(unavailable).map(|(reason, reworded, nodes)| {
-        let (examples, nodes) = (examples(reason), u64::from(nodes));
+        let examples = examples(reason);
+        let nodes = u64::from(nodes);
         ExcludedNodes { reason: reworded.unwrap_or_else(|| reason.to_owned()), nodes, examples }
     });
     let mut excluded: Vec<_> = all.collect();

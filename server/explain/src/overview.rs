@@ -155,7 +155,8 @@ fn lost_node(node: &Node, status: &str, has: &str, allocs: usize) -> (Severity, 
 
 /// The resource that a node has run out of, if it would take allocations otherwise.
 fn shortage(node: &Node, load: NodeLoad) -> Option<String> {
-    let (capacity, reserved) = (node.capacity(), load.reserved);
+    let capacity = node.capacity();
+    let reserved = load.reserved;
     let is_full = |used: u64, all: u64| used > 0 && used.saturating_mul(100) >= all.saturating_mul(FULL_PERCENT);
     let max_allocs = node.described.max_allocs as usize;
     if !node.is_ready() {

@@ -47,7 +47,9 @@ impl LaunchCalendar {
     fn update(&mut self, state: &State, now: Timestamp) {
         let mut known = std::mem::take(&mut self.jobs);
         for row in state.periodic_jobs() {
-            let (key, version, last) = (row.job.key(), row.job.version_key(), row.last_launch);
+            let key = row.job.key();
+            let version = row.job.version_key();
+            let last = row.last_launch;
             let next = match known.remove(&key).filter(|next| next.version == version && next.last == last) {
                 Some(next) => next,
                 None => {

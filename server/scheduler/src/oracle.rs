@@ -263,7 +263,8 @@ impl<'a> Cluster<'a> {
         let others = || holders.iter().filter(|holder| Some(holder.id) != handing_over);
         let held = || others().flat_map(|holder| &*holder.devices);
         let is_free = |model: &DeviceModel, id: &str| !held().any(|device| device.model == *model && device.id == id);
-        let (rules, groups) = (&query.rules.devices, &node.described.resources.devices);
+        let rules = &query.rules.devices;
+        let groups = &node.described.resources.devices;
         let choice = DeviceChoice::find(rules, groups, is_free)?;
         Some((choice.devices(rules, groups, is_free), choice.affinity))
     }

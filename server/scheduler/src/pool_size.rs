@@ -23,12 +23,14 @@ pub fn lacking_nodes(state: &State, model: &Arc<NodeDescription>, limit: u32, se
         simulate(state, scenario, seed).map_or(0, |outcome| placed(&outcome))
     };
     // Some allocations may fit already, on a node that has only just joined.
-    let (most, anyway) = (started(limit), started(0));
+    let most = started(limit);
+    let anyway = started(0);
     if most <= anyway {
         return 0;
     }
     // Counting the nodes in use would overestimate for jobs that spread.
-    let (mut too_few, mut enough) = (0, limit.min(most - anyway));
+    let mut too_few = 0;
+    let mut enough = limit.min(most - anyway);
     while enough - too_few > 1 {
         let middle = too_few.midpoint(enough);
         if started(middle) >= most { enough = middle } else { too_few = middle }
@@ -92,7 +94,8 @@ pub fn spare_nodes<'n>(
     let mut candidates = candidates.to_vec();
     let reserved = |node: &Node| work(state, node).map(|alloc| alloc.usage.memory.0 + 1).sum::<u64>();
     candidates.sort_by_cached_key(|node| (reserved(node), std::cmp::Reverse(node.create_index)));
-    let (mut found, mut trials) = (SpareNodes::default(), 0);
+    let mut found = SpareNodes::default();
+    let mut trials = 0;
     for node in candidates {
         if found.spare.len() >= limit || trials >= MAX_TRIALS {
             break;

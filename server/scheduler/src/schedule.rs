@@ -439,8 +439,8 @@ impl<'a> DecisionBuilder<'a> {
 
     /// Delayed evaluations that reschedule failed allocations and declare disconnected ones lost.
     fn follow_ups(&mut self) -> Vec<Evaluation> {
-        let (delayed_reschedules, disconnect_timeouts) =
-            (std::mem::take(&mut self.delayed_reschedules), std::mem::take(&mut self.disconnect_timeouts));
+        let delayed_reschedules = std::mem::take(&mut self.delayed_reschedules);
+        let disconnect_timeouts = std::mem::take(&mut self.disconnect_timeouts);
         let mut follow_ups =
             self.follow_ups_for(delayed_reschedules, Trigger::AllocReschedule, "created for delayed rescheduling");
         follow_ups.extend(self.follow_ups_for(

@@ -18,7 +18,8 @@ pub fn unplaced(state: &State, job: &JobKey, now: Timestamp, mut seed: Seed, mem
     let Some(kind) = stored.kind() else { return Vec::new() };
     let id = EvalId::from_uuid(seed.uuid());
     let eval = Evaluation::new(id, job, stored.priority.try_into().unwrap_or_default(), kind, Trigger::JobRegister);
-    let (overlay, mut diagnoses) = (Overlay::default(), Diagnoses::new());
+    let overlay = Overlay::default();
+    let mut diagnoses = Diagnoses::new();
     let request = Request { state, overlay: &overlay, eval: &eval, now, seed, memo };
     let decision = decide(request, Some(&mut diagnoses));
     let outcome = decision.eval.outcome.unwrap_or_default();

@@ -43,7 +43,8 @@ pub fn companions(state: &State, volume: &Arc<HostVolume>) -> Vec<Arc<HostVolume
 
 /// The sets of volumes that a drain of `node` has to move.
 pub fn drained_volumes(state: &State, node: NodeId) -> Vec<Vec<Arc<HostVolume>>> {
-    let (mut sets, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut sets = Vec::new();
+    let mut seen = BTreeSet::new();
     for volume in
         state.host_volumes_of_node(&node).filter(|volume| volume.mobility.migrate && volume.mobility.moving.is_none())
     {
@@ -127,7 +128,9 @@ fn rival(state: &State, volume: &HostVolume, users: &[Arc<Allocation>]) -> Optio
         })
     };
     let other = state.nodes().find(|node| node.described.host_volumes.get(&volume.name).is_some_and(is_rival))?;
-    let (job, name, node) = (user.job.id.as_str(), &volume.name, &other.described.name);
+    let job = user.job.id.as_str();
+    let name = &volume.name;
+    let node = &other.described.name;
     Some(format!(
         "job {job:?} could start on the other volume {name}, of node {node:?}, as it will at a drain's deadline: set \
          `sticky = true` in its `volume` block"
@@ -178,7 +181,8 @@ fn relocate(state: &mut State, volumes: &[Arc<HostVolume>], node: &Node, seed: &
     }
     let id = state.last_index();
     let end = |user: Arc<Allocation>| {
-        let (id, tasks) = (user.id, Arc::clone(&user.tasks));
+        let id = user.id;
+        let tasks = Arc::clone(&user.tasks);
         (user.node_id, AllocUpdate { id, client_status: ClientStatus::Complete, tasks, health: None, services: None })
     };
     let updates = state.users_of_volumes(volumes).into_iter().map(end).collect();

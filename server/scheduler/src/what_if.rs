@@ -25,7 +25,8 @@ pub fn commit(state: &mut State, command: Command) -> Reply {
 /// Schedules a job; `None` if it does not exist.
 pub(crate) fn evaluate(state: &State, key: &JobKey, mut seed: Seed, memo: &mut Memo) -> Option<Decision> {
     let job = state.job(key)?;
-    let (id, priority) = (EvalId::from_uuid(seed.uuid()), job.priority.try_into().unwrap_or_default());
+    let id = EvalId::from_uuid(seed.uuid());
+    let priority = job.priority.try_into().unwrap_or_default();
     let eval = Evaluation::new(id, key, priority, job.kind()?, Trigger::NodeUpdate);
     Some(schedule(Request { state, overlay: &Overlay::default(), eval: &eval, now: state.now(), seed, memo }))
 }
@@ -37,7 +38,9 @@ pub fn open_gates(state: &mut State, key: &JobKey, eval_id: EvalId) -> BTreeMap<
     let Some(row) = state.job_row(key).filter(|row| row.progress.is_waiting()).cloned() else {
         return BTreeMap::new();
     };
-    let (mut targets, mut gates, mut unmet) = (Targets::new(state), BTreeMap::new(), BTreeMap::new());
+    let mut targets = Targets::new(state);
+    let mut gates = BTreeMap::new();
+    let mut unmet = BTreeMap::new();
     for group in row.job.task_groups.iter().filter(|group| *row.progress.gate(&group.name) == Gate::Waiting) {
         let mut dependencies = row.job.dependencies_of(group);
         if !row.job.is_batch()
@@ -55,7 +58,8 @@ pub fn open_gates(state: &mut State, key: &JobKey, eval_id: EvalId) -> BTreeMap<
             unmet.insert(group.name.clone(), listed);
         }
     }
-    let (job, attempt) = (row.job.version_key(), row.progress.attempt);
+    let job = row.job.version_key();
+    let attempt = row.progress.attempt;
     commit(state, Command::AdvanceJob(Box::new(AdvanceJob { job, attempt, gates, completed: Vec::new(), eval_id })));
     unmet
 }

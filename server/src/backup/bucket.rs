@@ -117,7 +117,8 @@ impl BackupStore for Bucket {
         // A listing of the whole folder would fail on foreign keys that the library takes for invalid paths.
         let start = format!("{}{prefix}", self.prefix);
         self.within(REQUEST_TIMEOUT, "list", async {
-            let (mut names, mut page_token) = (Vec::new(), None);
+            let mut names = Vec::new();
+            let mut page_token = None;
             loop {
                 let options = PaginatedListOptions { page_token, ..PaginatedListOptions::default() };
                 let page = self.client.list_paginated(Some(&start), options).await?;

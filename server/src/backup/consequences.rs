@@ -48,7 +48,8 @@ impl Findings<'_> {
     fn launches(&mut self, backup: &State) {
         // A restore since the backup may have removed the record of a success.
         let has_gap = self.current.meta().index_base != backup.meta().index_base;
-        let (current, restored) = (self.current, self.restored);
+        let current = self.current;
+        let restored = self.restored;
         for (job, _) in LaunchCalendar::default().due(restored, restored.now()) {
             self.add("launch", job, "is launched at once, because a launch is due");
         }
@@ -66,7 +67,8 @@ impl Findings<'_> {
     }
 
     fn interrupted_launches(&mut self) {
-        let (current, restored) = (self.current, self.restored);
+        let current = self.current;
+        let restored = self.restored;
         let running = current.jobs().filter(|row| !row.job.parent_id.is_empty() && row.status != JobStatus::Dead);
         for key in running.map(|row| row.job.key()).filter(|key| restored.job(key).is_none()) {
             self.add("launch", key, "was launched since the backup and is unfinished: it is stopped, and not repeated");
@@ -75,7 +77,8 @@ impl Findings<'_> {
 
     /// Allocations that ran in the backup, and were collected since.
     fn revived_allocs(&mut self) {
-        let (current, restored) = (self.current, self.restored);
+        let current = self.current;
+        let restored = self.restored;
         // A new cluster knows no node, and the tasks there go on.
         let is_collected =
             |alloc: &Allocation| current.alloc(&alloc.id).is_none() && current.node(&alloc.node_id).is_some();
@@ -100,7 +103,8 @@ impl Findings<'_> {
     }
 
     fn silent_nodes(&mut self) {
-        let (current, restored) = (self.current, self.restored);
+        let current = self.current;
+        let restored = self.restored;
         for node in current.nodes().filter(|node| node.status == NodeStatus::Disconnected) {
             for alloc in current
                 .allocs_of_node(&node.id)
@@ -118,7 +122,8 @@ impl Findings<'_> {
 
     /// `operator secure` has attached policies only to the jobs of its time.
     fn jobs_from_before_tokens(&mut self, backup: &State) {
-        let (current, restored) = (self.current, self.restored);
+        let current = self.current;
+        let restored = self.restored;
         if !current.meta().is_closed || backup.meta().is_closed {
             return;
         }
@@ -136,7 +141,8 @@ impl Findings<'_> {
     }
 
     fn sticky_disks(&mut self) {
-        let (current, restored) = (self.current, self.restored);
+        let current = self.current;
+        let restored = self.restored;
         let is_left = |alloc: &Allocation| match restored.alloc(&alloc.id) {
             Some(saved) => saved.is_terminal() && !alloc.is_terminal(),
             // The last allocation of a stopped or failed instance has data, too.
@@ -167,7 +173,8 @@ impl Findings<'_> {
     }
 
     fn volumes(&mut self, backup: &State) {
-        let (current, restored) = (self.current, self.restored);
+        let current = self.current;
+        let restored = self.restored;
         for volume in current.host_volumes().filter(|volume| restored.host_volume(&volume.id).is_none()) {
             let name = format!("{}/{}", volume.namespace, volume.name);
             self.add("volume", name, "is not in the backup, and is listed again when its node reports it");
@@ -194,7 +201,8 @@ impl Findings<'_> {
     }
 
     fn regions(&mut self) {
-        let (current, restored) = (self.current, self.restored);
+        let current = self.current;
+        let restored = self.restored;
         let was_superseded = |job: &JobKey| {
             current.region_rollout(job).is_some_and(|rollout| *rollout.own_phase() == RegionPhase::Superseded)
         };
@@ -219,7 +227,8 @@ impl Findings<'_> {
     }
 
     fn access(&mut self) {
-        let (current, restored) = (self.current, self.restored);
+        let current = self.current;
+        let restored = self.restored;
         for change in restored.changed_acl_policies(current) {
             let is_same = change
                 .old
@@ -236,7 +245,8 @@ impl Findings<'_> {
             }
         }
         for method in current.auth_methods().chain(restored.auth_methods()) {
-            let (old, new) = (current.auth_method(&method.name), restored.auth_method(&method.name));
+            let old = current.auth_method(&method.name);
+            let new = restored.auth_method(&method.name);
             if old.map(|old| old.modify_index) != new.map(|new| new.modify_index) {
                 self.add("auth method", &method.name, effect_on_record(old, new));
             }

@@ -131,7 +131,8 @@ impl Rotation {
     async fn save(&mut self, state: Arc<State>, cluster: ClusterId, now: Timestamp) -> Result<BackupName, String> {
         let time = jiff::Timestamp::from_second(now.0 / 1_000_000_000).map_err(|error| error.to_string())?;
         let name = BackupName { time, index: state.last_index(), cluster };
-        let (version, dir) = (self.version.clone(), self.store.scratch_dir().to_owned());
+        let version = self.version.clone();
+        let dir = self.store.scratch_dir().to_owned();
         let written = spawn_blocking(move || super::write(&state, &version, &dir)).await;
         let archive = written.map_err(|error| error.to_string())?.map_err(|error| self.scratch_error(&error))?;
         self.store.put(&name.to_string(), archive.file).await?;
@@ -147,7 +148,8 @@ impl Rotation {
 
     /// Reads a backup from the store, and builds the state from it as a restore would.
     async fn verify(&mut self, name: BackupName) -> Result<Verification, String> {
-        let (file, dir) = (self.store.get(&name.to_string()).await?, self.store.scratch_dir().to_owned());
+        let file = self.store.get(&name.to_string()).await?;
+        let dir = self.store.scratch_dir().to_owned();
         let restored = spawn_blocking(move || {
             let size = file.metadata()?.len();
             let (_, state) = super::read(BufReader::new(file), &dir)?;

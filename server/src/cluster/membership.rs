@@ -155,7 +155,8 @@ impl ClusterMembership {
                 return retry;
             }
         }
-        let (mut leadership, applied) = (self.node.leadership(), self.node.store().applied());
+        let mut leadership = self.node.leadership();
+        let applied = self.node.store().applied();
         let leads = leadership.borrow_and_update().is_self;
         let is_formed = self.node.store().snapshot().meta().cluster_id.is_some();
         if leads && !is_formed {

@@ -78,7 +78,8 @@ fn apply_batch(store: &Store, entries: Vec<IndexedEntry>) -> Vec<EntryResult> {
             results.push(EntryResult { index, reply: None });
             continue;
         };
-        let (name, began) = (entry.command.name(), Instant::now());
+        let name = entry.command.name();
+        let began = Instant::now();
         match catch_unwind(AssertUnwindSafe(|| apply(&mut state, index, entry))) {
             Ok(applied) => {
                 trace!(raft.index = index, command = name, "applied log entry");

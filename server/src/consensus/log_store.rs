@@ -227,7 +227,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             .map(|entry| Ok((entry.index(), document::encode(entry).map_err(io::Error::other)?)))
             .collect::<Result<Vec<_>, io::Error>>()?;
         self.recent.push(&entries);
-        let (count, began) = (entries.len(), Instant::now());
+        let count = entries.len();
+        let began = Instant::now();
         let done = move |result: io::Result<()>| {
             if result.is_ok() {
                 metrics::log_synced(count, began.elapsed());

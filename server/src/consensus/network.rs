@@ -159,7 +159,8 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             let Some(first) = input.next().await else {
                 return Ok(Box::pin(futures::stream::empty()) as BoxStream<'s, _>);
             };
-            let (id, identity) = (self.id, Arc::clone(&self.network.identity));
+            let id = self.id;
+            let identity = Arc::clone(&self.network.identity);
             let (input, session) = end_with_session(input);
             let requests = futures::stream::iter([first]).chain(input).filter_map(move |request| {
                 // A request that cannot be encoded is skipped. The follower then reports a conflict, and openraft

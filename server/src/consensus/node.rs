@@ -116,7 +116,8 @@ impl RaftNode {
             error!(%error, "raft log failed: stopping this server");
             log_failed.cancel();
         });
-        let (dir, owner) = (dir.to_owned(), Arc::clone(&identity));
+        let dir = dir.to_owned();
+        let owner = Arc::clone(&identity);
         let Storage { log, machine, store, snapshots } =
             tokio::task::spawn_blocking(move || Storage::open(disk, &dir, &owner, on_fatal))
                 .await
@@ -124,7 +125,8 @@ impl RaftNode {
                 .map_err(ConsensusError::Stopped)?;
         let addresses = Arc::new(MemberAddresses::default());
         let network = Network::new(Arc::clone(&channels), Arc::clone(&identity), Arc::clone(&addresses));
-        let (own_id, config) = (identity.raft_id().0, Arc::new(raft_config(options)?));
+        let own_id = identity.raft_id().0;
+        let config = Arc::new(raft_config(options)?);
         let raft = Raft::new(own_id, config, network, LogStore::new(log.clone()), machine)
             .await
             .map_err(|error| stopped(&error))?;
@@ -317,14 +319,16 @@ fn raft_config(options: &RaftOptions) -> Result<Config, ConsensusError> {
 #[async_trait]
 impl Consensus for RaftNode {
     async fn propose(&self, command: Command) -> Result<Committed, ConsensusError> {
-        let (name, began) = (command.name(), Instant::now());
+        let name = command.name();
+        let began = Instant::now();
         let result = self.propose_until(began + LEADER_TIMEOUT, command).await;
         metrics::proposed(name, began.elapsed(), result.is_err());
         result
     }
 
     async fn propose_in_term(&self, term: u64, command: Command) -> Result<Committed, ConsensusError> {
-        let (name, began) = (command.name(), Instant::now());
+        let name = command.name();
+        let began = Instant::now();
         let result = self.propose_once(term, began + LEADER_TIMEOUT, command).await;
         metrics::proposed(name, began.elapsed(), result.is_err());
         result

@@ -101,7 +101,9 @@ fn append(log: &LogStore, last: LogIdOf<TypeConfig>, members: RaftMembership) ->
 fn parse(text: &str, own: RaftId, known: &RaftMembership) -> Result<RaftMembership, String> {
     let peers: Vec<PeerEntry> = serde_json::from_str(text.trim_start_matches('\u{feff}'))
         .map_err(|error| format!("expected a list of {{\"id\", \"address\", \"non_voter\"}}: {error}"))?;
-    let (mut nodes, mut voters, mut addresses) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
+    let mut nodes = BTreeMap::new();
+    let mut voters = BTreeSet::new();
+    let mut addresses = BTreeSet::new();
     for PeerEntry { id, address, non_voter } in peers {
         let number = parse_raft_id(&id).ok_or_else(|| format!("{id:?} is not a server ID of 16 hexadecimal digits"))?.0;
         let Some(member) = known.get_node(&number) else {
@@ -161,7 +163,8 @@ mod tests {
     #[test]
     fn an_invalid_file_is_refused_with_a_reason() {
         let peer = |id: u64, address: &str| format!(r#"{{"id": "{id:016x}", "address": "{address}"}}"#);
-        let (one, two) = (peer(1, "10.0.0.1:4647"), peer(2, "10.0.0.2:4647"));
+        let one = peer(1, "10.0.0.1:4647");
+        let two = peer(2, "10.0.0.2:4647");
         for (text, reason) in [
             ("[]".to_owned(), "this server, 0000000000000001, is not listed"),
             (r#"["10.0.0.1:4647"]"#.to_owned(), "expected a list of"),

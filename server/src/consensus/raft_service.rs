@@ -79,7 +79,8 @@ impl Raft for RaftService {
     }
 
     async fn stream_append(&self, request: Request<Streaming<Envelope>>) -> Result<Response<EnvelopeStream>, Status> {
-        let (node, identity) = (Arc::clone(&self.node), Arc::clone(&self.identity));
+        let node = Arc::clone(&self.node);
+        let identity = Arc::clone(&self.identity);
         let leader = Arc::new(AtomicU64::new(0));
         let sender = Arc::clone(&leader);
         let requests = request.into_inner().filter_map(move |request| {

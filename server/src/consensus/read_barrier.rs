@@ -75,7 +75,9 @@ mod tests {
         let rounds = Arc::new(AtomicU64::new(0));
         let gate = Arc::new(Semaphore::new(0));
         let read = || {
-            let (barriers, rounds, gate) = (Arc::clone(&barriers), Arc::clone(&rounds), Arc::clone(&gate));
+            let barriers = Arc::clone(&barriers);
+            let rounds = Arc::clone(&rounds);
+            let gate = Arc::clone(&gate);
             tokio::spawn(async move {
                 barriers
                     .read_index(|| async {

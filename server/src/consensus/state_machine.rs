@@ -185,7 +185,9 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     ///
     /// openraft ignores a snapshot that is not newer than its last one, and requests another after further entries.
     async fn build_snapshot(&mut self) -> Result<SnapshotOf<TypeConfig, SnapshotFile>, io::Error> {
-        let (state, meta, snapshots) = (Arc::clone(&self.state), self.meta.clone(), self.snapshots.clone());
+        let state = Arc::clone(&self.state);
+        let meta = self.meta.clone();
+        let snapshots = self.snapshots.clone();
         let written = tokio::task::spawn_blocking(move || snapshots.write(&meta, &state).ok().map(|path| (meta, path)));
         let (meta, path) = written.await.map_err(io::Error::other)?.unwrap_or_default();
         Ok(openraft::Snapshot { meta, snapshot: SnapshotFile { path, state: None } })

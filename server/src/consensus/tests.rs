@@ -49,7 +49,8 @@ async fn log_and_state_machine_pass_the_storage_suite() {
 async fn single_server(dir: &TempDir) -> (Arc<RaftNode>, u64) {
     let identity = Arc::new(Identity::open(dir.path()).unwrap());
     let disk = Arc::new(RealDisk::open(dir.path().join("raft")).unwrap());
-    let (options, id) = (RaftOptions::default(), identity.raft_id().0);
+    let options = RaftOptions::default();
+    let id = identity.raft_id().0;
     let tls = Arc::new(orch_tls::AgentTls::open(None, orch_tls::Role::Server, "global", None).unwrap());
     let channels = Arc::new(Channels::new(tls));
     let node = RaftNode::start(disk, dir.path(), &options, identity, channels, CancellationToken::new()).await;

@@ -29,7 +29,8 @@ impl Backups for ServerControlPlane {
         if consistency == Consistency::Linearizable {
             self.node.read_barrier().await.map_err(to_http_error)?;
         }
-        let (state, config) = (self.node.store().snapshot(), Arc::clone(&self.config));
+        let state = self.node.store().snapshot();
+        let config = Arc::clone(&self.config);
         let index = state.last_index();
         let written = spawn_blocking(move || backup::write(&state, &config.version, &config.data_dir)).await;
         let archive = written.map_err(internal)?.map_err(backup_error)?;
@@ -42,7 +43,8 @@ impl Backups for ServerControlPlane {
         // Fail now without a leader, not after minutes of retrying the first part.
         self.node.read_barrier().await.map_err(to_http_error)?;
         let archive = self.receive(body).await?;
-        let (dir, rules) = (self.config.data_dir.clone(), self.node.store().snapshot().rules());
+        let dir = self.config.data_dir.clone();
+        let rules = self.node.store().snapshot().rules();
         let checked = spawn_blocking(move || {
             let (manifest, mut state) = backup::read(BufReader::new(archive), &dir)?;
             snapshot::read(&mut BufReader::new(&state))?;

@@ -108,7 +108,8 @@ impl KeyManagement for ServerControlPlane {
         let state = if publish_at.is_some() { RootKeyState::Prepublished } else { RootKeyState::Active };
         let fresh = if rekey { self.new_key_encryption_key().await? } else { None };
         let key = self.keyring.new_root_key(state, fresh.as_ref()).await.map_err(to_http_error)?;
-        let (id, key) = (key.id, RootKey { publish_at, ..key });
+        let id = key.id;
+        let key = RootKey { publish_at, ..key };
         let committed = self.propose(Command::ChangeRootKeys(ChangeRootKeys::Add { key, former })).await?;
         Ok((id, committed.index))
     }
@@ -123,7 +124,8 @@ impl ServerControlPlane {
             return Ok(None);
         }
         let key = KeyEncryptionKey::generate().map_err(to_http_error)?;
-        let (keyring, own) = (Arc::clone(&self.keyring), key.clone());
+        let keyring = Arc::clone(&self.keyring);
+        let own = key.clone();
         let stored = spawn_blocking(move || keyring.add_key_encryption_key(own)).await;
         stored.map_err(internal)?.map_err(to_http_error)?;
         let deadline = Instant::now() + MAJORITY_TIMEOUT;

@@ -47,8 +47,9 @@ impl ServerControlPlane {
     /// Adds the gauges of this server. Only the leader has those of the cluster, so that sums count each job once.
     pub fn read_metrics(&self, summaries: JobSummaries, readings: &mut Readings) {
         readings.describe(&GAUGES);
-        let (state, applied, members) =
-            (self.node.store().snapshot(), self.node.store().applied(), self.node.members());
+        let state = self.node.store().snapshot();
+        let applied = self.node.store().applied();
+        let members = self.node.members();
         let mut add = |name, value: u64| {
             #[expect(clippy::cast_precision_loss, reason = "indexes and counts stay far below 2^52")]
             readings.add(name, &Labels::default(), value as f64);
@@ -86,7 +87,8 @@ fn add_summaries(state: &State, summaries: JobSummaries, readings: &mut Readings
     let rows = state.jobs().filter(|row| !is_child(row)).chain(children);
     let groups = rows.flat_map(|row| row.job.task_groups.iter().map(move |group| (row, group.name.as_str())));
     for (row, group) in groups.take(MAX_SUMMARIES) {
-        let (job, counts) = (&row.job, row.summary.get(group).copied().unwrap_or_default());
+        let job = &row.job;
+        let counts = row.summary.get(group).copied().unwrap_or_default();
         let labels = Labels::of_job(
             job,
             [("job", job.id.as_str()), ("task_group", group), ("namespace", job.namespace.as_str())],

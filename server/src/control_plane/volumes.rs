@@ -182,7 +182,9 @@ fn resolve(state: &State, request: PutHostVolume) -> HttpResult<HostVolume> {
         if (node_id, &volume.name, &volume.namespace, &volume.plugin_id)
             != (old.node_id, &old.name, &old.namespace, &old.plugin_id)
         {
-            let (id, name, node) = (old.id, &old.name, old.node_id);
+            let id = old.id;
+            let name = &old.name;
+            let node = old.node_id;
             let message = format!(
                 "volume {id} is {name:?} of node {node}: its name, namespace, plugin and node cannot be changed"
             );

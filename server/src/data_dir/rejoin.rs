@@ -89,7 +89,8 @@ pub fn prepare(dir: &Path) -> Result<Option<RejoinRecord>, DataDirError> {
 
 /// Records that the cluster has removed this server, so that the next [`prepare`] sets its log and state aside. Blocks.
 pub fn record_removal(dir: &Path, servers: Vec<String>) -> Result<(), DataDirError> {
-    let (cause, stage) = (RejoinCause::Removed, RejoinStage::Left);
+    let cause = RejoinCause::Removed;
+    let stage = RejoinStage::Left;
     store(dir, &RejoinRecord { cause, index: StateIndex(0), found: file_time(), servers, stage })
 }
 

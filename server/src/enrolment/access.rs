@@ -105,7 +105,8 @@ impl AccessControl {
     /// Closes connections as soon as their agents may no longer connect, until `shutdown`.
     pub async fn close_refused(self: Arc<Self>, open: Arc<OpenConnections>, shutdown: CancellationToken) {
         let mut changes = self.store.subscribe();
-        let (mut last, mut required) = (StateIndex(0), CertificatesRequired::None);
+        let mut last = StateIndex(0);
+        let mut required = CertificatesRequired::None;
         // Certificates end without a change of the state.
         let mut expiry = tokio::time::interval(EXPIRY_INTERVAL);
         loop {

@@ -41,7 +41,8 @@ impl SecurityAnnouncement {
 
     /// Keeps the announcement up to date, until `shutdown`.
     pub async fn follow(self: Arc<Self>, store: Arc<Store>, shutdown: CancellationToken) {
-        let (mut changes, mut seen) = (store.subscribe(), StateIndex(0));
+        let mut changes = store.subscribe();
+        let mut seen = StateIndex(0);
         loop {
             let state = store.snapshot();
             let index = state.table_index(Table::Enrolment);

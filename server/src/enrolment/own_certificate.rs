@@ -59,7 +59,9 @@ impl OwnCertificate {
 
     /// Asks the other servers for key-encryption keys that this one lacks.
     async fn collect_keys(&self, shutdown: &CancellationToken) {
-        let (mut last_refusal, mut missing, mut backoff) = (String::new(), None, KEY_RETRIES);
+        let mut last_refusal = String::new();
+        let mut missing = None;
+        let mut backoff = KEY_RETRIES;
         loop {
             tokio::select! {
                 () = shutdown.cancelled() => return,

@@ -95,7 +95,8 @@ async fn secrets_of_earlier_root_keys_open_until_their_key_is_removed() {
 #[tokio::test]
 async fn a_server_without_the_key_encryption_key_names_its_file_and_takes_it_without_a_restart() {
     let store = store();
-    let (first, second) = (Server::new(&store), Server::new(&store));
+    let first = Server::new(&store);
+    let second = Server::new(&store);
     rotate(&first).await;
     let sealed = first.keyring.seal(b"", b"secret").unwrap();
     assert!(first.keyring.is_usable() && !second.keyring.is_usable());
@@ -116,7 +117,8 @@ async fn a_server_without_the_key_encryption_key_names_its_file_and_takes_it_wit
 #[tokio::test]
 async fn a_key_encryption_key_can_be_handed_to_another_server_and_outlives_a_restart() {
     let store = store();
-    let (first, second) = (Server::new(&store), Server::new(&store));
+    let first = Server::new(&store);
+    let second = Server::new(&store);
     // From before it joined this cluster.
     second.keyring.files.any_or_new().unwrap();
     rotate(&first).await;
@@ -180,8 +182,9 @@ async fn rewrap(keyring: &Arc<Keyring>) -> Wrapping {
 
 #[tokio::test]
 async fn any_one_of_several_services_opens_a_root_key() {
-    let (store, first, second) =
-        (store(), TransitDouble::start().await.unwrap(), TransitDouble::start().await.unwrap());
+    let store = store();
+    let first = TransitDouble::start().await.unwrap();
+    let second = TransitDouble::start().await.unwrap();
     let server = Server::with(&store, &by(&[(&first, "a"), (&second, "b")]));
     rotate(&server).await;
     assert_eq!(forms(&store), ["transit:transit/a", "transit:transit/b"]);
@@ -195,7 +198,8 @@ async fn any_one_of_several_services_opens_a_root_key() {
 
 #[tokio::test]
 async fn a_service_that_is_away_stops_only_servers_that_start_and_these_keep_trying() {
-    let (store, service) = (store(), TransitDouble::start().await.unwrap());
+    let store = store();
+    let service = TransitDouble::start().await.unwrap();
     let server = Server::with(&store, &by(&[(&service, "a")]));
     rotate(&server).await;
     service.seal(true);
@@ -217,10 +221,12 @@ async fn a_service_that_is_away_stops_only_servers_that_start_and_these_keep_try
 
 #[tokio::test]
 async fn a_switch_to_another_provider_encrypts_the_root_keys_anew() {
-    let (store, service) = (store(), TransitDouble::start().await.unwrap());
+    let store = store();
+    let service = TransitDouble::start().await.unwrap();
     let server = Server::new(&store);
     rotate(&server).await;
-    let (file, sealed) = (forms(&store), server.keyring.seal(b"", b"secret").unwrap());
+    let file = forms(&store);
+    let sealed = server.keyring.seal(b"", b"secret").unwrap();
     let to_service = server.again(&store, &by(&[(&service, "a")]));
     service.seal(true);
     assert!(rewrap(&to_service).await.failure.is_some());

@@ -59,7 +59,8 @@ pub(super) async fn run(context: LeaderContext, nodes: Arc<dyn NodeTransport>, t
     let driver =
         Arc::new(StepDriver { force_after: context.config.detection.force_detach.into(), context, nodes, term });
     let mut running: BTreeMap<(VolumeKey, NodeId), (AttachmentStep, AbortOnDropHandle<()>)> = BTreeMap::new();
-    let (store, scopes) = (&driver.context.store, [Table::CsiVolumes, Table::CsiPlugins].map(Scope::Table));
+    let store = &driver.context.store;
+    let scopes = [Table::CsiVolumes, Table::CsiPlugins].map(Scope::Table);
     loop {
         let state = store.snapshot();
         let mut former = std::mem::take(&mut running);
@@ -70,7 +71,8 @@ pub(super) async fn run(context: LeaderContext, nodes: Arc<dyn NodeTransport>, t
             let task = former.remove(&key).filter(|(known, _)| *known == step).unwrap_or_else(begin);
             running.insert(key, task);
         }
-        let (seen, is_moving) = (state.highest_scope_index(), state.moving_attachments().next().is_some());
+        let seen = state.highest_scope_index();
+        let is_moving = state.moving_attachments().next().is_some();
         drop((former, state));
         tokio::select! {
             () = store.changed(&scopes, seen) => {}
@@ -142,7 +144,8 @@ impl StepDriver {
         step: AttachmentStep,
     ) -> Result<Option<(NodeId, CsiRequest)>, CsiFailure> {
         let volume = state.csi_volume(&attachment.volume).ok_or_else(|| CsiFailure::undecided("the volume is gone"))?;
-        let (record, seen) = (Box::new(attachment.clone()), state.last_index());
+        let record = Box::new(attachment.clone());
+        let seen = state.last_index();
         let action = match step.duty {
             Duty::Fence => return Ok(None),
             Duty::Release => {

@@ -65,7 +65,8 @@ pub(super) async fn run(context: LeaderContext, term: u64, ended: CancellationTo
     if !context.config.autoscaler.is_off {
         let seed = Seed::of(Uuid::new_v4(), term);
         *context.autoscaler.groups.lock() = Some(Autoscaler::new(context.config.autoscaler.job_limit, seed));
-        let (pending, queries) = (JoinSet::new(), Arc::new(Semaphore::new(MAX_QUERIES)));
+        let pending = JoinSet::new();
+        let queries = Arc::new(Semaphore::new(MAX_QUERIES));
         ended.run_until_cancelled(AutoscalerService { context: context.clone(), term, pending, queries }.run()).await;
         *context.autoscaler.groups.lock() = None;
         metrics::autoscaler_policies(0);
@@ -85,7 +86,8 @@ impl AutoscalerService {
         let store = Arc::clone(&self.context.store);
         store.wait_rules(RULES_WITH_AUTOSCALING).await;
         let mut load = self.context.load.subscribe();
-        let (mut next_tick, mut idle_since) = (Instant::now(), None);
+        let mut next_tick = Instant::now();
+        let mut idle_since = None;
         loop {
             let tick = async {
                 sleep_until(next_tick).await;
@@ -111,7 +113,8 @@ impl AutoscalerService {
     }
 
     fn step<'e>(&mut self, state: &State, events: impl IntoIterator<Item = Event<'e>>) {
-        let (now, mut actions) = (wall_clock(), Vec::new());
+        let now = wall_clock();
+        let mut actions = Vec::new();
         if let Some(autoscaler) = &mut *self.context.autoscaler.groups.lock() {
             actions.extend(events.into_iter().flat_map(|event| autoscaler.step(state, now, event)));
             metrics::autoscaler_policies(autoscaler.policies());
@@ -163,7 +166,9 @@ async fn answer(
 
 async fn propose(context: LeaderContext, term: u64, key: GroupKey, command: Command) -> Event<'static> {
     if let Command::Autoscale(change) = &command {
-        let (from, to, reason) = (change.from, change.to, &change.message);
+        let from = change.from;
+        let to = change.to;
+        let reason = &change.message;
         info!(job_id = %key.job.job_id, group = key.group, from, to, reason, "scaling group");
     }
     let failure = context.consensus.propose_in_term(term, command).await.err().map(|error| error.to_string());

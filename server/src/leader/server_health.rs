@@ -36,7 +36,8 @@ impl HealthHistory {
         let mut servers = Vec::new();
         for status in members {
             let silence = if status.leader { Some(Duration::ZERO) } else { status.last_heard.map(|at| at.elapsed()) };
-            let (is_alive, index) = (silence.is_some_and(|silence| silence <= SILENCE), status.matched.unwrap_or(0));
+            let is_alive = silence.is_some_and(|silence| silence <= SILENCE);
+            let index = status.matched.unwrap_or(0);
             let is_healthy = is_alive && newest - index <= MAX_LAG;
             let same = former.get(&status.id).filter(|former| former.term == term && former.is_healthy == is_healthy);
             let since = same.map_or(now, |former| former.since);

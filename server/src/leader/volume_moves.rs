@@ -73,7 +73,8 @@ struct Mover {
 impl Mover {
     /// It is dropped when the move has ended.
     async fn run(self) {
-        let (mut pauses, mut failing_since) = (RETRIES, None);
+        let mut pauses = RETRIES;
+        let mut failing_since = None;
         loop {
             let Some((volumes, moving)) = self.current() else { return };
             let began = Instant::now();
@@ -180,7 +181,8 @@ impl Mover {
                 return found;
             }
             let source = state.volumes_of_move(self.id).next().map(|volume| Scope::Node(Table::Allocs, volume.node_id));
-            let (scopes, seen) = (Vec::from_iter(source), state.highest_scope_index());
+            let scopes = Vec::from_iter(source);
+            let seen = state.highest_scope_index();
             drop(state);
             let _either = tokio::time::timeout(RECHECK, store.changed(&scopes, seen)).await.is_ok();
         }

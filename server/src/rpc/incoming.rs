@@ -56,7 +56,8 @@ impl IncomingConnections {
             }
             _ => {
                 let reason = "it has no certificate: either it is waiting for one, or it needs a newer orch";
-                let (refusals, address) = (&self.enrolment.refusals, socket.address.ip());
+                let refusals = &self.enrolment.refusals;
+                let address = socket.address.ip();
                 if refusals.insists_on_plain_text(address, std::time::Instant::now())
                     && refusals.is_news(address, reason)
                 {

@@ -83,8 +83,9 @@ impl RegionAdmission for RegionsService {
         if !server.is_of(&description.name, &description.roots) {
             return Err(Status::permission_denied("the server's certificate is not one of the region that it names"));
         }
-        let (state, secret, name) =
-            (self.current_state().await?, secret_hash(secret.reveal()), description.name.clone());
+        let state = self.current_state().await?;
+        let secret = secret_hash(secret.reveal());
+        let name = description.name.clone();
         if state.rules() < RULES_WITH_REGIONS {
             return Err(Status::failed_precondition(
                 "some servers of the other region are too old: upgrade them first",

@@ -25,7 +25,8 @@ pub async fn serve(
     mut connections: BoxStream<'static, io::Result<RpcConnection>>,
     shutdown: CancellationToken,
 ) {
-    let ((clients, of_clients), (others, of_others)) = (mpsc::channel(1), mpsc::channel(1));
+    let (clients, of_clients) = mpsc::channel(1);
+    let (others, of_others) = mpsc::channel(1);
     let sort = shutdown.run_until_cancelled(async move {
         while let Some(connection) = connections.next().await {
             let queue = if connection.as_ref().is_ok_and(RpcConnection::is_of_client) { &clients } else { &others };

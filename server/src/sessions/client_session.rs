@@ -104,7 +104,8 @@ impl ServedSession<'_> {
     }
 
     async fn process_frames(&mut self) {
-        let (session, store) = (Arc::clone(&self.session), &self.context.store);
+        let session = Arc::clone(&self.session);
+        let store = &self.context.store;
         loop {
             let is_open = tokio::select! {
                 frame = next_frame(&mut self.next, &mut self.frames) => match frame {
@@ -285,7 +286,8 @@ impl ServedSession<'_> {
                 return self.session.send(Frame::Inventory(inventory(&state, &self.session.node_id))).await;
             }
         };
-        let (mut changed, mut removed) = (Vec::new(), Vec::new());
+        let mut changed = Vec::new();
+        let mut removed = Vec::new();
         for id in ids {
             match state.alloc(&id) {
                 Some(alloc) if alloc.alloc_modify_index > self.inventory_index => changed.push(Arc::clone(alloc)),

@@ -51,7 +51,8 @@ impl HeartbeatReceiver {
                     connection = queue.recv() => connection,
                 };
                 let Some(connection) = connection else { return };
-                let (sessions, tls) = (Arc::clone(&sessions), Arc::clone(&tls));
+                let sessions = Arc::clone(&sessions);
+                let tls = Arc::clone(&tls);
                 tokio::spawn(async move {
                     if let Err(error) = receive_heartbeats(connection, &sessions, &tls).await {
                         debug!(%error, "heartbeat connection failed");

@@ -50,7 +50,8 @@ impl MeteredFeed {
                 self.subscribed.notified().await;
                 continue;
             }
-            let (state, began) = (store.snapshot(), Instant::now());
+            let state = store.snapshot();
+            let began = Instant::now();
             let mut former = std::mem::take(&mut known);
             let mut is_changed = self.list.borrow().is_none();
             for row in state.metered_jobs() {
@@ -88,7 +89,8 @@ impl MeteredFeed {
 }
 
 fn services_of(state: &State, row: &JobRow, autoscaler: &AutoscalerConfig) -> Vec<MeteredService> {
-    let (job, mut found) = (&row.job, Vec::new());
+    let job = &row.job;
+    let mut found = Vec::new();
     for group in &job.task_groups {
         let scaling = group.scaling.as_ref().filter(|scaling| !autoscaler.is_off && scaling.is_automatic());
         // Also if it reads no traffic: an instance that it removes finishes its requests.

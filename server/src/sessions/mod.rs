@@ -217,7 +217,8 @@ impl Sessions {
 
     /// Measures the silence of sessions as of now.
     fn silence(&self) -> impl Fn(&Arc<Session>) -> SilentSession + use<> {
-        let (heartbeat_now, frame_now) = (self.heartbeat_clock.now(), self.frame_clock.now());
+        let heartbeat_now = self.heartbeat_clock.now();
+        let frame_now = self.frame_clock.now();
         let since =
             |now: Duration, heard: &AtomicU64| now.saturating_sub(Duration::from_millis(heard.load(Ordering::Relaxed)));
         move |session| SilentSession {

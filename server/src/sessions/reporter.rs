@@ -143,7 +143,8 @@ impl SilenceReporter {
     }
 
     fn update_missing(&mut self, state: &State) {
-        let (own, now) = (self.identity.raft_id(), self.sessions.heartbeat_clock.now());
+        let own = self.identity.raft_id();
+        let now = self.sessions.heartbeat_clock.now();
         let epochs = self.sessions.epochs();
         let missing = state
             .nodes()

@@ -24,7 +24,8 @@ impl OpenConnections {
     pub fn register(self: &Arc<Self>, peer: Peer) -> OpenConnection {
         let mut open = self.open.lock();
         open.next_id += 1;
-        let (id, closing) = (open.next_id, CancellationToken::new());
+        let id = open.next_id;
+        let closing = CancellationToken::new();
         open.connections.insert(id, (peer, closing.clone()));
         OpenConnection { registry: Arc::clone(self), id, closing }
     }

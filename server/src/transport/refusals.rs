@@ -62,7 +62,8 @@ mod tests {
 
     #[test]
     fn plain_text_is_tolerated_while_an_agent_may_be_joining() {
-        let (refusals, start) = (Refusals::default(), Instant::now());
+        let refusals = Refusals::default();
+        let start = Instant::now();
         let insists =
             |seconds| refusals.insists_on_plain_text([10, 0, 0, 1].into(), start + Duration::from_secs(seconds));
         assert_eq!([0, 9, 10, 86_400].map(insists), [false, false, true, false]);

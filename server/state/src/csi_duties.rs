@@ -74,7 +74,8 @@ impl State {
     /// The time after which an allocation of a silent node has stopped, also if its agent is dead. The node's watchdog
     /// cannot kill the tasks of a driver plugin.
     pub(crate) fn enforced_stop(&self, alloc: &Allocation) -> Option<Nanos> {
-        let (group, node) = (alloc.task_group()?, self.node(&alloc.node_id)?);
+        let group = alloc.task_group()?;
+        let node = self.node(&alloc.node_id)?;
         group
             .stopped_after_loss()
             .filter(|_| !group.tasks.iter().any(|task| node.described.has_driver_plugin(&task.driver)))

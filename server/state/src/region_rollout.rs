@@ -71,7 +71,8 @@ pub enum RolloutStep {
 impl RegionRollout {
     /// A rollout that has not started in this region.
     pub fn new(order: RolloutOrder, region: String, change: RegionalChange) -> Self {
-        let (order, phases) = (Arc::new(order), BTreeMap::new());
+        let order = Arc::new(order);
+        let phases = BTreeMap::new();
         Self {
             order,
             region,

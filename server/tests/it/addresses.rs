@@ -15,14 +15,16 @@ fn set_address(member: &mut Member, addr: SocketAddr) {
 async fn no_write_is_lost_when_restarted_servers_swap_addresses() {
     let mut members = servers(3).await;
     let leader = leader_of(&members).await;
-    let (behind, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let behind = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     members[behind].stop().await;
     for number in 0..20 {
         register(&members[leader].plane(), &format!("job-{number}"), 0).await.unwrap();
     }
     members[other].stop().await;
     members[leader].stop().await;
-    let (one, two) = (members[behind].config.rpc_bind, members[other].config.rpc_bind);
+    let one = members[behind].config.rpc_bind;
+    let two = members[other].config.rpc_bind;
     set_address(&mut members[behind], two);
     set_address(&mut members[other], one);
     // The server with the shortest log starts first, at the address of another one.
@@ -40,13 +42,15 @@ async fn no_write_is_lost_when_restarted_servers_swap_addresses() {
 async fn a_server_with_a_new_address_counts_towards_the_quorum() {
     let mut members = servers(3).await;
     let leader = leader_of(&members).await;
-    let (moved, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    let moved = (leader + 1) % 3;
+    let other = (leader + 2) % 3;
     members[moved].stop().await;
     set_address(&mut members[moved], own_address());
     members[moved].restart().await;
     let new_address = members[moved].config.rpc_advertise.clone();
     wait_for("the new address is in the membership", || {
-        let (plane, new_address) = (members[leader].plane(), new_address.clone());
+        let plane = members[leader].plane();
+        let new_address = new_address.clone();
         async move { plane.peers().await.unwrap().contains(&new_address) }
     })
     .await;

@@ -67,7 +67,8 @@ async fn a_running_cluster_can_restore_its_backup() {
     let jobs = Scope::Table(Table::Jobs);
     let seen = stale(&plane).await.scope_index(&jobs);
     let waiter = {
-        let (plane, jobs) = (Arc::clone(&plane), jobs.clone());
+        let plane = Arc::clone(&plane);
+        let jobs = jobs.clone();
         tokio::spawn(async move { plane.wait(&[jobs], seen, Instant::now() + Duration::from_secs(60)).await })
     };
     restore(&plane, &backup).await;

@@ -32,7 +32,8 @@ async fn a_server_that_was_away_while_the_authority_was_replaced_returns() {
     members[away].stop().await;
     let plane = members[leader].plane();
     let index = plane.rotate_authority().await.unwrap();
-    let (view, first) = (stale(&plane).await, register(&plane, "during", 1));
+    let view = stale(&plane).await;
+    let first = register(&plane, "during", 1);
     assert_eq!(view.certificate_authorities().count(), 2);
     first.await.unwrap();
     wait_for("the former authority is retired", || async {
@@ -54,7 +55,8 @@ async fn a_removed_server_loses_its_certificate_and_gets_another_when_it_joins_a
     let mut members = servers(3).await;
     let leader = leader_of(&members).await;
     wait_for_certificates(&members).await;
-    let (plane, removed) = (members[leader].plane(), (leader + 1) % 3);
+    let plane = members[leader].plane();
+    let removed = (leader + 1) % 3;
     let address = members[removed].config.rpc_advertise.clone();
     let peers = plane.raft_configuration(orch_http::Consistency::Linearizable).await.unwrap().servers;
     let id = peers.into_iter().find(|peer| peer.address == address).unwrap().id;

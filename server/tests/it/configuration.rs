@@ -36,8 +36,10 @@ async fn a_server_advertises_the_configured_host_with_the_port_that_it_has_got()
 
 /// Starts a server that tries to join a port which closes all connections. Counts its attempts.
 async fn joining_in_vain(retry_interval: Duration) -> (Vec<Member>, Arc<AtomicUsize>) {
-    let (address, attempts) = (own_address(), Arc::new(AtomicUsize::new(0)));
-    let (listener, counted) = (TcpListener::bind(address).await.unwrap(), Arc::clone(&attempts));
+    let address = own_address();
+    let attempts = Arc::new(AtomicUsize::new(0));
+    let listener = TcpListener::bind(address).await.unwrap();
+    let counted = Arc::clone(&attempts);
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             // Requests for a certificate have a pause of their own.
@@ -89,7 +91,8 @@ async fn only_nodes_of_the_ingress_pools_get_the_certificates_for_services() {
     });
     for (number, pool, status) in [(1, "edge", 200), (2, "default", 403)] {
         let node = testing::node(number);
-        let (node_id, secret_id) = (node.clone().build().id, Secret::new("secret".to_owned()));
+        let node_id = node.clone().build().id;
+        let secret_id = Secret::new("secret".to_owned());
         let description = Arc::new(NodeDescription { node_pool: pool.into(), secret_id, ..node.description() });
         let register = RegisterNode { node_id, description, server: RaftId(1), seed: 1 };
         plane.propose(Command::RegisterNode(register)).await.unwrap();

@@ -61,9 +61,11 @@ async fn send_heartbeat(addr: &str, preamble: Preamble) -> (TcpStream, usize) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn heartbeats_on_their_own_connection_keep_a_node_alive() {
     let members = servers_with(1, |config| config.detection.silence = Duration::from_secs(1)).await;
-    let (plane, addr) = (members[0].plane(), &members[0].config.rpc_advertise);
+    let plane = members[0].plane();
+    let addr = &members[0].config.rpc_advertise;
     wait_for_leader(&plane).await;
-    let (beating, silent) = (SilentClient::open(1, addr).await, SilentClient::open(2, addr).await);
+    let beating = SilentClient::open(1, addr).await;
+    let silent = SilentClient::open(2, addr).await;
     let every = Duration::from_millis(beating.welcome.beat_interval_ms.into());
     assert!(every <= Duration::from_secs(1) / 3, "{every:?}");
     let (mut stream, reply_bytes) = send_heartbeat(addr, beating.preamble()).await;

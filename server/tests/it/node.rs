@@ -52,7 +52,8 @@ pub(crate) async fn channel(number: u32, addr: &str) -> Channel {
 /// Asks a server for the certificate of node `number`, without a token. The error is the reason of its refusal.
 pub(crate) async fn enrol(number: u32, addr: &str) -> Result<Arc<AgentTls>, String> {
     let node = orch_model::testing::node(number);
-    let (id, description) = (node.clone().build().id, node.description());
+    let id = node.clone().build().id;
+    let description = node.description();
     let request = EnrolmentRequest {
         role: Role::Client,
         region: "global".into(),

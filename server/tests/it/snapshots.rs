@@ -69,7 +69,8 @@ async fn a_snapshot_transfer_survives_broken_connections() {
         // At full speed, the entries between two snapshots can exceed the size by themselves.
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    let (bind, advertise) = (own_address(), own_address());
+    let bind = own_address();
+    let advertise = own_address();
     let broken = Arc::new(AtomicUsize::new(0));
     tokio::spawn(proxy(TcpListener::bind(advertise).await.unwrap(), bind, Arc::clone(&broken)));
     let dir = Arc::new(TempDir::new().unwrap());

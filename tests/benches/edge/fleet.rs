@@ -28,7 +28,8 @@ pub(crate) fn run() -> Result<()> {
     let cluster = Cluster::builder().servers(1).server_hcl(COLLECTION).start();
     let server = cluster.servers.first().context("there is no server")?.pid();
     lan::shell(&format!("taskset --all-tasks --pid --cpu-list 0 {server}"))?;
-    let (api, begun) = (cluster.api().with_timeout(Duration::from_secs(60)), Instant::now());
+    let api = cluster.api().with_timeout(Duration::from_secs(60));
+    let begun = Instant::now();
     let mut fleet = Fleet::start_with(Path::new(env!("CARGO_BIN_EXE_orch-fleet")), &cluster, NODES, &["-interval=30"])?;
     report::figure(&format!("{NODES} nodes enrol and connect"), &format!("{} s", begun.elapsed().as_secs()), "none");
     // Before any node leaves. A node that returns without an allocation is less work than one with an outdated
@@ -58,7 +59,8 @@ pub(crate) fn run() -> Result<()> {
                 report::line(format!("so far: {}", api.get("/v1/job/app/deployment")?["TaskGroups"]["main"]));
             }
         }
-        let (seconds, during) = (begun.elapsed().as_secs(), percent_since(rollout)?);
+        let seconds = begun.elapsed().as_secs();
+        let during = percent_since(rollout)?;
         let quiet = (Instant::now(), cpu()?);
         (0..QUIET_SECONDS).try_for_each(|_| second())?;
         let after = percent_since(quiet)?;

@@ -18,7 +18,9 @@ const DURATION: Duration = Duration::from_secs(4 * 270);
 const ETHERNET_HEADER_BYTES: u64 = 14;
 
 pub(crate) fn run() -> Result<()> {
-    let (lan, link, mut cluster) = (Lan::enter()?, Link::default(), Cluster::empty());
+    let lan = Lan::enter()?;
+    let link = Link::default();
+    let mut cluster = Cluster::empty();
     let ip = Ipv4Addr::LOCALHOST;
     // Far for the client. With more, the relay would send an acknowledgement of its own before each answer.
     link.set_speed(Speed { bytes_per_second: 0, round_trip: Duration::from_millis(16) });
@@ -52,7 +54,8 @@ pub(crate) fn run() -> Result<()> {
 
     let counters =
         || clients.iter().map(|(machine, client)| Counters::read(machine, client)).collect::<Result<Vec<_>>>();
-    let (begun, before) = (Instant::now(), counters()?);
+    let begun = Instant::now();
+    let before = counters()?;
     std::thread::sleep(DURATION);
     let megabytes_a_day = |bytes: u64| orch_model::units::float(bytes) / begun.elapsed().as_secs_f64() * 0.0864;
     for (((_, client), before), after) in clients.iter().zip(before).zip(counters()?) {

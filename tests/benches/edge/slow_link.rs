@@ -14,7 +14,9 @@ const TIMEOUT: Duration = Duration::from_secs(3600);
 
 pub(crate) fn run() -> Result<()> {
     let outpost = Outpost::start("heartbeat_interval = \"270s\"")?;
-    let (api, cli, link) = (outpost.cluster.api(), outpost.cluster.cli(), outpost.link.clone());
+    let api = outpost.cluster.api();
+    let cli = outpost.cluster.cli();
+    let link = outpost.link.clone();
     link.set_speed(SPEED);
     std::thread::spawn(move || {
         loop {

@@ -124,7 +124,8 @@ fn requests_are_answered_as_nomad_answers_them() {
     let mut agent = cluster.agent("c1", address::claim(), Role::Dev, "");
     agent.configure(CONFIG);
     agent.spawn();
-    let (of_nomad, mut of_orch) = (read_answers("api/answers.txt"), Script::run(agent.api().with_timeout(SOON)));
+    let of_nomad = read_answers("api/answers.txt");
+    let mut of_orch = Script::run(agent.api().with_timeout(SOON));
     for (case, answer) in &mut of_orch {
         *answer = as_far_as(of_nomad.get(case).unwrap_or(answer), answer);
     }

@@ -101,7 +101,8 @@ fn the_tests_of_python_nomad_pass_as_they_do_on_nomad() {
     let orch = start_orch(&cluster);
     wait_healthy(orch.api());
     let on_orch = run_python_nomad(&cluster.dir().join("on-orch"), orch.ip.into(), &DIFFERENT);
-    let (on_nomad, passed) = (read_answers(OUTCOMES), on_orch["passed"].lines().collect::<BTreeSet<_>>());
+    let on_nomad = read_answers(OUTCOMES);
+    let passed = on_orch["passed"].lines().collect::<BTreeSet<_>>();
     let missing: Vec<_> = on_nomad["passed"].lines().filter(|test| !passed.contains(test)).collect();
     assert_eq!(missing, DIFFERENT, "tests that pass on Nomad only");
     assert!(missing.len() * 100 <= on_nomad["passed"].lines().count(), "less than 99 % pass");

@@ -157,7 +157,8 @@ fn compare_keys_of(consul: &Consul, cluster: &Cluster, cases: &Cases) {
 
 #[test]
 fn services_and_keys_in_templates_are_rendered_as_nomad_renders_those_of_consul() {
-    let (cluster, cases) = (Cluster::empty(), read_toml::<Cases>("consul/cases.toml"));
+    let cluster = Cluster::empty();
+    let cases = read_toml::<Cases>("consul/cases.toml");
     if let (Some(program), Some(nomad)) = (peer("consul"), Nomad::dev(&cluster, "")) {
         let consul = Consul::start(&program, nomad.api().address().ip());
         cases.services.iter().for_each(|(label, service)| consul.register(label, service));

@@ -67,7 +67,9 @@ impl Orchestrator<'_> {
         let user = storage::user("db", "data", "sleep 1000 & trap exit INT; wait", "");
         let volume = storage::volume("data", VOLUME);
         let existing = format!("{volume}external_id = \"vol-data\"");
-        let (mut answers, mut seen, mut alloc) = (Answers::new(), 0, "none".to_owned());
+        let mut answers = Answers::new();
+        let mut seen = 0;
+        let mut alloc = "none".to_owned();
         for (case, words, file, last_call) in [
             ("1 create", "volume create", Some(volume.clone()), None),
             ("2 register", "volume register", Some(existing), None),
@@ -108,7 +110,8 @@ fn assert_same_calls(cluster: &Cluster, drivers: &str, mounts: Option<&Path>) {
     agent.configure(drivers);
     agent.start();
     agent.api().wait_nodes(1, SOON);
-    let (program, of_host) = (cli::binary(), agent.data_dir().join("client/csi/volumes/strict"));
+    let program = cli::binary();
+    let of_host = agent.data_dir().join("client/csi/volumes/strict");
     let own = Orchestrator { cluster, api: agent.api(), program: &program, mounts: mounts.unwrap_or(&of_host) };
     differences::assert_only_listed("csi", own.answers(&Storage::new(cluster, "of-orch")));
 }

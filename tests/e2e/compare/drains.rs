@@ -102,7 +102,8 @@ impl TwoNodes {
 
     /// The answers have the keys `DRAIN/JOB` and `DRAIN/c1`.
     fn answers(&self, expected: &Answers) -> Answers {
-        let (cases, files) = (read_toml::<Cases>("drains/cases.toml"), tempfile::tempdir().unwrap());
+        let cases = read_toml::<Cases>("drains/cases.toml");
+        let files = tempfile::tempdir().unwrap();
         let mut answers = Answers::new();
         for (name, drain) in &cases.drains {
             let release = files.path().join(name);

@@ -42,7 +42,8 @@ struct Case {
 
 impl Case {
     fn job(self, name: &str, port: usize, root: &str) -> Value {
-        let (driver, mut config) = (name.split('-').next().unwrap(), self.config);
+        let driver = name.split('-').next().unwrap();
+        let mut config = self.config;
         if driver == "podman" {
             let program = json!({"image": IMAGE, "command": "sh", "args": ["-c", self.script]});
             config.extend(program.as_object().unwrap().clone());
@@ -126,7 +127,8 @@ fn prepare(root: &Path, engine: &Engine) -> (String, String) {
         fs::write(&path, STAND_IN).unwrap();
         fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
     }
-    let (bin, images) = (root.join("bin"), root.join("images"));
+    let bin = root.join("bin");
+    let images = root.join("images");
     let client = format!(
         r#"
   network_interface = "lo"
@@ -158,7 +160,8 @@ plugin "qemu" {{
 #[test]
 fn java_qemu_and_podman_run_tasks_as_in_nomad() {
     let cluster = Cluster::empty();
-    let (root, engine) = (cluster.dir(), Engine::podman());
+    let root = cluster.dir();
+    let engine = Engine::podman();
     engine.enter_network();
     let (client, plugins) = prepare(root, &engine);
     if let Some(plugin) = peer("nomad-driver-podman") {

@@ -87,7 +87,8 @@ pub(super) fn start_for_datagrams(ip: Ipv4Addr) -> SocketAddr {
     let socket = UdpSocket::bind((ip, 0)).unwrap();
     let address = socket.local_addr().unwrap();
     thread::spawn(move || {
-        let (mut buffer, mut senders) = ([0; 512], Vec::new());
+        let mut buffer = [0; 512];
+        let mut senders = Vec::new();
         while let Ok((length, sender)) = socket.recv_from(&mut buffer) {
             senders.push(sender);
             let count = senders.iter().filter(|earlier| **earlier == sender).count();
@@ -120,7 +121,8 @@ fn answer_http2(stream: &mut TcpStream) -> io::Result<()> {
     const COMPLETE: u8 = 5;
     /// An entry of HPACK's static table.
     const STATUS_204: u8 = 0x89;
-    let (mut preface, mut head) = ([0; 24], [0; 9]);
+    let mut preface = [0; 24];
+    let mut head = [0; 9];
     stream.read_exact(&mut preface)?;
     stream.write_all(&EMPTY_SETTINGS)?;
     loop {

@@ -71,7 +71,8 @@ impl Recorder {
     fn relay(mut client: TcpStream, upstream: SocketAddr, requests: &Mutex<Vec<u8>>) -> io::Result<()> {
         let mut server = TcpStream::connect(upstream)?;
         client.set_nodelay(true).and_then(|()| server.set_nodelay(true))?;
-        let (mut from, mut to) = (server.try_clone()?, client.try_clone()?);
+        let mut from = server.try_clone()?;
+        let mut to = client.try_clone()?;
         thread::spawn(move || io::copy(&mut from, &mut to));
         let mut buffer = [0; 8192];
         while let length @ 1.. = client.read(&mut buffer)? {
@@ -203,11 +204,13 @@ fn assert_outcomes(output: &Output, expected: &[&str]) {
 
 fn move_in(cluster: &Cluster, target_name: &str, source: Api) {
     let agent = start_orch(cluster, target_name, ACL);
-    let (source, target) = (bootstrap(source, SOURCE_TOKEN), bootstrap(agent.api(), TARGET_TOKEN));
+    let source = bootstrap(source, SOURCE_TOKEN);
+    let target = bootstrap(agent.api(), TARGET_TOKEN);
     let child = fill(source);
     put_variable(target, "default", "nomad/jobs/guarded", "mine");
     register(target, "taken", &json!({"Stop": true}));
-    let (to_source, to_target) = (Recorder::start(source.address()), Recorder::start(target.address()));
+    let to_source = Recorder::start(source.address());
+    let to_target = Recorder::start(target.address());
     let run =
         |flags: &[&str]| migrate(&format!("http://{}", to_source.address), SOURCE_TOKEN, to_target.address, flags);
 
@@ -254,7 +257,8 @@ fn move_in(cluster: &Cluster, target_name: &str, source: Api) {
     );
     assert_eq!(run(&["-namespace=apps"]).status, Some(0));
 
-    let (at_source, at_target) = (to_source.requests(), to_target.requests());
+    let at_source = to_source.requests();
+    let at_target = to_target.requests();
     assert_eq!(at_source.split_terminator("\r\n\r\n").find(|request| !request.starts_with("GET ")), None);
     let tokens_in = |requests: &str| [SOURCE_TOKEN, TARGET_TOKEN, AMBIENT_TOKEN].map(|token| requests.contains(token));
     assert_eq!([tokens_in(&at_source), tokens_in(&at_target)], [[true, false, false], [false, true, false]]);
@@ -336,7 +340,8 @@ fn a_target_that_is_not_orch_gets_no_token() {
 
 #[test]
 fn each_side_has_its_own_tls_settings() {
-    let (cluster, ip) = (Cluster::empty(), address::claim());
+    let cluster = Cluster::empty();
+    let ip = address::claim();
     for arguments in ["tls ca create", "tls cert create -server"] {
         assert_eq!(cli::output(Cli::new("").command(arguments.split(' ')).current_dir(cluster.dir())).status, Some(0));
     }

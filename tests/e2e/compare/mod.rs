@@ -63,7 +63,8 @@ fn is_updating() -> bool {
 /// Nothing is expected while answers are recorded: then it waits until they no longer change.
 #[track_caller]
 fn settle(is_expected: &dyn Fn(&Answers) -> bool, observe: &dyn Fn() -> Result<Answers>) -> Answers {
-    let (mut last, mut since) = (None, Instant::now());
+    let mut last = None;
+    let mut since = Instant::now();
     let settled = try_wait_for(SOON, || {
         let answers = observe()?;
         if last.as_ref() != Some(&answers) {

@@ -132,7 +132,8 @@ fn group(name: usize, templates: &[&str], vault: &Value) -> Value {
 
 #[test]
 fn templates_are_rendered_as_nomad_renders_them() {
-    let (cluster, cases) = (Cluster::empty(), read_toml::<Cases>("nomad/cases.toml"));
+    let cluster = Cluster::empty();
+    let cases = read_toml::<Cases>("nomad/cases.toml");
     if let Some(nomad) = Nomad::dev(&cluster, "") {
         assert_recorded("nomad/answers.txt", &cases.answers(nomad.api()));
     }

@@ -53,7 +53,8 @@ impl<'a> Request<'a> {
         lines.extend((!self.body.is_empty()).then(|| format!("Content-Length: {}", self.body.len())));
         lines.extend(self.headers.iter().map(|header| (*header).to_owned()));
         let mut stream = connect(self.source(), address).unwrap();
-        let (request, mut response) = (format!("{}\r\n\r\n{}", lines.join("\r\n"), self.body), Vec::new());
+        let request = format!("{}\r\n\r\n{}", lines.join("\r\n"), self.body);
+        let mut response = Vec::new();
         // A proxy that refuses a request may reset the connection, before or after its response.
         drop(stream.write_all(request.as_bytes()).and_then(|()| stream.read_to_end(&mut response)));
         String::from_utf8_lossy(&response).into_owned()

@@ -32,7 +32,8 @@ impl Drop for Running {
 #[test]
 fn prometheus_scrapes_the_metrics_of_server_node_and_task() {
     let cluster = Cluster::empty();
-    let (dev, address) = (cluster.dev(), SocketAddr::from((address::claim(), 9090)));
+    let dev = cluster.dev();
+    let address = SocketAddr::from((address::claim(), 9090));
     dev.api().register(&jobs::sleeper("sleep")).unwrap();
     let scrape = json!({
         "job_name": "orch", "scrape_interval": "1s", "metrics_path": "/v1/metrics", "params": {"format": ["prometheus"]},
@@ -58,7 +59,8 @@ fn prometheus_scrapes_the_metrics_of_server_node_and_task() {
 #[test]
 fn the_nomad_provider_of_traefik_serves_a_job_until_it_stops() {
     const TOKEN: &str = "00000000-0000-0000-0000-0000000071af";
-    let (cluster, ip) = (Cluster::empty(), address::claim());
+    let cluster = Cluster::empty();
+    let ip = address::claim();
     let mut agent = cluster.agent("dev", ip, Role::Dev, "");
     agent.configure("acl { enabled = true }\n");
     agent.start();
@@ -69,7 +71,8 @@ fn the_nomad_provider_of_traefik_serves_a_job_until_it_stops() {
     assert_eq!(api.send("PUT", "/v1/acl/policy/traefik", &policy).unwrap().status, 200);
     let reader = api.put("/v1/acl/token", &json!({"Type": "client", "Policies": ["traefik"]})).unwrap();
 
-    let (proxy, instance) = (SocketAddr::from((ip, 8000)), instance::start(ip));
+    let proxy = SocketAddr::from((ip, 8000));
+    let instance = instance::start(ip);
     let _traefik = Running::start(Command::new(installed("traefik/bin").join("traefik")).args([
         "--global.checknewversion=false",
         "--global.sendanonymoususage=false",

@@ -60,7 +60,8 @@ impl Placed {
         let placed = Self { ports: PORTS.map(|label| api.port(&alloc.id, label).unwrap()), requests: Arc::default() };
         let ignored = differences::ignored_headers(SUITE);
         for (label, address) in PORTS.into_iter().zip(placed.ports).filter(|_| group.contains("check {")) {
-            let (requests, ignored) = (Arc::clone(&placed.requests), ignored.clone());
+            let requests = Arc::clone(&placed.requests);
+            let ignored = ignored.clone();
             instance::start_for_checks(address, move |request| {
                 requests.lock().insert(format!("port {label}: {}", comparable(request, &ignored)));
                 200

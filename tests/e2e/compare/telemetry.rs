@@ -113,7 +113,8 @@ fn metrics_have_the_names_labels_and_lines_of_nomad() {
     let cluster = Cluster::empty();
     let sinks = Sinks::start().unwrap();
     if let Some(nomad) = Nomad::dev(&cluster, &sinks.configuration()) {
-        let (ids, recorded) = (prepare(nomad.api()), read_answers("telemetry/answers.txt"));
+        let ids = prepare(nomad.api());
+        let recorded = read_answers("telemetry/answers.txt");
         let answers = settle(&|answers| *answers == recorded, &|| observe(nomad.api(), &sinks, &ids));
         assert_recorded("telemetry/answers.txt", &answers);
     }
@@ -123,7 +124,8 @@ fn metrics_have_the_names_labels_and_lines_of_nomad() {
     agent.start();
     let api = agent.api().with_timeout(SOON);
     api.wait_nodes(1, SOON);
-    let (ids, expected) = (prepare(api), differences::expected_of_orch("telemetry"));
+    let ids = prepare(api);
+    let expected = differences::expected_of_orch("telemetry");
     let answers = settle(&|answers| *answers == expected, &|| observe(api, &sinks, &ids));
     differences::assert_only_listed("telemetry", answers);
 }

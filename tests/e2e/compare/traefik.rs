@@ -72,7 +72,8 @@ fn cases() -> BTreeMap<String, Case> {
     let Cases { case: mut cases, pairs } = read_toml("traefik/cases.toml");
     for (first, before) in &pairs.middlewares {
         for (second, after) in pairs.middlewares.iter().filter(|(second, _)| *second != first) {
-            let (middlewares, requests) = (vec![before.clone(), after.clone()], pairs.requests.clone());
+            let middlewares = vec![before.clone(), after.clone()];
+            let requests = pairs.requests.clone();
             cases.insert(format!("{first}-then-{second}"), Case { middlewares, requests, ..Case::default() });
         }
     }
@@ -104,7 +105,8 @@ impl Case {
             Protocol::Tcp => ("tcp", "HostSNI", "PORT"),
             Protocol::Udp => ("udp", "", "UDP_PORT"),
         };
-        let (mut router, mut balancer) = (vec!["service=NAME".to_owned()], vec![format!("server.port={port}")]);
+        let mut router = vec!["service=NAME".to_owned()];
+        let mut balancer = vec![format!("server.port={port}")];
         let rule = self.rule.as_deref().unwrap_or("HOST").replace("HOST", &format!("{matcher}(`NAME.test`)"));
         router.extend((self.protocol != Protocol::Udp).then(|| format!("rule={rule}")));
         router.extend((self.protocol != Protocol::Http).then(|| "entrypoints=NAME".to_owned()));
@@ -282,7 +284,8 @@ const USUAL: [&str; 6] = [
 
 /// The same transports as blocks of `ingress`, and as Traefik's dynamic configuration. `ca` has the instance's certificate.
 fn transports(ca: &Path) -> (String, Value) {
-    let (mut blocks, mut transports) = (String::new(), json!({"insecure": {"insecureSkipVerify": true}}));
+    let mut blocks = String::new();
+    let mut transports = json!({"insecure": {"insecureSkipVerify": true}});
     blocks += "servers_transport \"insecure\" { insecure_skip_verify = true }\n";
     for (name, server_name, ca) in
         [("verified", "inner.test", Some(ca)), ("other-name", "other.test", Some(ca)), ("other-ca", "inner.test", None)]
@@ -326,13 +329,19 @@ impl Drop for Traefik {
 
 #[test]
 fn the_ingress_answers_as_traefik_does() {
-    let (cluster, cases, ip) = (Cluster::empty(), cases(), address::claim());
-    let (entry_points, ca) = (entry_points(&cases), cluster.dir().join("instance.pem"));
-    let (plain, tls, udp) = (instance::start(ip), instance::start_with_tls(ip, &ca), instance::start_for_datagrams(ip));
+    let cluster = Cluster::empty();
+    let cases = cases();
+    let ip = address::claim();
+    let entry_points = entry_points(&cases);
+    let ca = cluster.dir().join("instance.pem");
+    let plain = instance::start(ip);
+    let tls = instance::start_with_tls(ip, &ca);
+    let udp = instance::start_for_datagrams(ip);
     let ingress = Proxy { ip, entry_points: &entry_points, instance: plain };
     let (mut blocks, configuration) = transports(&ca);
     for (name, entry_point) in &entry_points {
-        let (address, is_tls) = (entry_point.address(ip), entry_point.is_tls);
+        let address = entry_point.address(ip);
+        let is_tls = entry_point.is_tls;
         blocks += &format!("entrypoint {name:?} {{\n address = {address:?}\n tls = {is_tls}\n}}\n");
     }
     let mut agent = cluster.agent("both", ip, Role::Both, "");

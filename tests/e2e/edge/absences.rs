@@ -20,7 +20,8 @@ fn cut_off(outpost: &Outpost) {
 #[test]
 fn old_versions_that_stand_in_are_served_again_after_an_absence() {
     let outpost = Outpost::start("downloads {\n rate = \"2KB\"\n}").unwrap();
-    let (api, cli) = (outpost.cluster.api(), outpost.cluster.cli());
+    let api = outpost.cluster.api();
+    let cli = outpost.cluster.cli();
     let long = outpost.serve(&content()).unwrap().0;
     let damaged = format!("{}?checksum=sha256:{}", outpost.serve(b"damaged").unwrap().0, "0".repeat(64));
     let jobs = [("failed", "system", "", &damaged), ("every", "system", "", &long), ("kept", "service", KEEP, &long)];
@@ -146,7 +147,8 @@ fn two_versions(outpost: &Outpost, update: &str, group: &str, old_task: &str) ->
 #[test]
 fn the_old_version_runs_while_a_revert_downloads() {
     let outpost = Outpost::start("heartbeat_interval = \"270s\"").unwrap();
-    let (api, (url, _)) = (outpost.cluster.api(), outpost.serve(&content()).unwrap());
+    let api = outpost.cluster.api();
+    let (url, _) = outpost.serve(&content()).unwrap();
     let (old, new) = two_versions(&outpost, "auto_revert = true", "", &artifact(&url));
     outpost.link.set_speed(SLOW);
     kill(&new);

@@ -18,7 +18,8 @@ fn start_at(agent: &mut Agent, time: &str) {
 fn a_node_returns_with_an_expired_certificate_and_its_state_unless_it_was_revoked() {
     const LATER: &str = "+400d";
     let mut cluster = Cluster::builder().servers(1).clients(2).client_hcl("node_pool = \"shops\"").start();
-    let (api, cli) = (cluster.api(), cluster.cli());
+    let api = cluster.api();
+    let cli = cluster.cli();
     let pool = cluster.write_job("node_pool \"shops\" {\n node_gc_threshold = \"17520h\"\n}\n");
     cli.ok(["node", "pool", "apply", pool.to_str().unwrap()]);
     let [kept, stolen] = [0, 1].map(|at| cluster.clients[at].node_id(&api));

@@ -53,7 +53,8 @@ fn assert_told_apart(api: &Api, copy: &Agent, node: &str, alloc: &str) {
 #[test]
 fn the_original_gets_its_identity_back_from_a_copy_that_came_first() {
     let (mut cluster, node, alloc) = imaged();
-    let (api, mut copy) = (cluster.api(), copy_of(&cluster, &cluster.clients[0]));
+    let api = cluster.api();
+    let mut copy = copy_of(&cluster, &cluster.clients[0]);
     fs::write(copy.data_dir().join("client/hardware-id"), "of the original").unwrap();
     let sales = format!("{alloc}/alloc/data/sales");
     fs::write(copy.data_dir().join("alloc").join(&sales), "12").unwrap();

@@ -36,7 +36,8 @@ pub(super) fn wait_checkpoint(outpost: &Outpost) {
 #[test]
 fn the_old_version_runs_until_an_interrupted_download_is_complete() {
     let outpost = Outpost::start("").unwrap();
-    let (api, (url, files)) = (outpost.cluster.api(), outpost.serve(&content()).unwrap());
+    let api = outpost.cluster.api();
+    let (url, files) = outpost.serve(&content()).unwrap();
     outpost.cluster.run_job(&system_job(0, UPDATE, ""));
     wait_deployment(&api, "app", 0, "successful");
     let old = api.wait_running("app", 1, SOON).remove(0).id;
@@ -66,7 +67,8 @@ fn the_old_version_runs_until_an_interrupted_download_is_complete() {
 #[test]
 fn the_old_version_runs_on_if_the_download_has_another_checksum() {
     let outpost = Outpost::start("").unwrap();
-    let (api, (url, _)) = (outpost.cluster.api(), outpost.serve(b"damaged").unwrap());
+    let api = outpost.cluster.api();
+    let (url, _) = outpost.serve(b"damaged").unwrap();
     outpost.cluster.run_job(&system_job(0, UPDATE, ""));
     wait_deployment(&api, "app", 0, "successful");
     let old = api.wait_running("app", 1, SOON).remove(0).id;
@@ -86,7 +88,8 @@ fn the_old_version_runs_on_if_the_download_has_another_checksum() {
 #[test]
 fn a_revert_leaves_the_old_version_alone_if_it_has_never_stopped() {
     let outpost = Outpost::start("").unwrap();
-    let (api, (url, _)) = (outpost.cluster.api(), outpost.serve(&content()).unwrap());
+    let api = outpost.cluster.api();
+    let (url, _) = outpost.serve(&content()).unwrap();
     outpost.cluster.run_job(&system_job(0, UPDATE, ""));
     wait_deployment(&api, "app", 0, "successful");
     let old = api.wait_running("app", 1, SOON).remove(0).id;

@@ -9,7 +9,8 @@ use super::{SOON, job, pids};
 #[test]
 fn a_quiet_node_stays_ready_and_beats_as_often_as_its_groups_need() {
     let outpost = Outpost::start("heartbeat_interval = \"270s\"").unwrap();
-    let (api, cluster) = (outpost.cluster.api(), &outpost.cluster);
+    let api = outpost.cluster.api();
+    let cluster = &outpost.cluster;
     // By the time that this node is given up, the quiet one has been silent for as long.
     let mut near = cluster.next_client("");
     near.start();

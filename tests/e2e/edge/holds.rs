@@ -15,7 +15,8 @@ const REQUEST: &str = "template {\n data = jsonencode({ Reason = \"milling\", Du
 #[test]
 fn an_update_waits_for_a_task_that_holds_also_across_a_restart_of_the_agent() {
     let mut cluster = Cluster::builder().servers(1).clients(1).start();
-    let (api, cli) = (cluster.api(), cluster.cli());
+    let api = cluster.api();
+    let cli = cluster.cli();
     cluster.run_job(&job("mill", "system", 0, WORK, UPDATE, REQUEST));
     wait_deployment(&api, "mill", 0, "successful");
     let old = api.wait_running("mill", 1, SOON).remove(0).id;
@@ -43,7 +44,8 @@ fn an_update_waits_for_a_task_that_holds_also_across_a_restart_of_the_agent() {
 #[test]
 fn a_held_task_outlasts_the_promotion_of_its_canary_but_not_a_drain() {
     let cluster = Cluster::builder().servers(1).clients(1).start();
-    let (api, cli) = (cluster.api(), cluster.cli());
+    let api = cluster.api();
+    let cli = cluster.cli();
     let update = "update {\n canary = 1\n auto_promote = true\n min_healthy_time = \"1s\"\n}\n";
     cluster.run_job(&job("till", "service", 0, "exec sleep 3600", update, ""));
     wait_deployment(&api, "till", 0, "successful");
@@ -64,7 +66,8 @@ fn a_held_task_outlasts_the_promotion_of_its_canary_but_not_a_drain() {
 #[test]
 fn a_hold_ends_by_itself_at_its_latest_end() {
     let cluster = Cluster::builder().servers(1).clients(1).start();
-    let (api, cli) = (cluster.api(), cluster.cli());
+    let api = cluster.api();
+    let cli = cluster.cli();
     let version = |number| job("till", "service", number, "exec sleep 3600", UPDATE, "");
     cluster.run_job(&version(0));
     let old = api.wait_running("till", 1, SOON).remove(0).id;
@@ -78,7 +81,8 @@ fn a_hold_ends_by_itself_at_its_latest_end() {
 #[test]
 fn alloc_stop_ends_a_held_task_for_which_an_update_waits() {
     let cluster = Cluster::builder().servers(1).clients(1).start();
-    let (api, cli) = (cluster.api(), cluster.cli());
+    let api = cluster.api();
+    let cli = cluster.cli();
     let version = |number| job("till", "service", number, "exec sleep 3600", UPDATE, "");
     cluster.run_job(&version(0));
     let old = api.wait_running("till", 1, SOON).remove(0).id;
@@ -94,7 +98,8 @@ fn alloc_stop_ends_a_held_task_for_which_an_update_waits() {
 #[test]
 fn after_its_hold_a_task_runs_on_while_its_successor_could_not_read_a_variable() {
     let mut cluster = Cluster::builder().servers(1).clients(1).client_hcl("heartbeat_interval = \"270s\"").start();
-    let (api, cli) = (cluster.api(), cluster.cli());
+    let api = cluster.api();
+    let cli = cluster.cli();
     cli.ok(["var", "put", "nomad/jobs/till", "a=b"]);
     let reads = "template {\n data = \"{{ nomadVar `nomad/jobs/till` }}\"\n destination = \"local/a\"\n}\n";
     let [till, mill] = [("till", reads), ("mill", "")].map(|(name, template)| {

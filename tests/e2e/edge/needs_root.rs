@@ -44,7 +44,8 @@ fn after_a_power_cut_without_a_link_those_allocations_start_that_no_other_node_t
     fs::OpenOptions::new().append(true).open(data.join("client/state")).unwrap().write_all(&[0xa5; 100]).unwrap();
     outpost.boot().unwrap();
 
-    let (own, cli) = (outpost.client.api(), outpost.client.cli());
+    let own = outpost.client.api();
+    let cli = outpost.client.cli();
     wait_for("the allocations run, and the task has its secret again", SOON, || {
         let running = allocs.each_ref().map(|alloc| !pids(alloc).is_empty());
         ensure!(running == jobs.map(|(.., starts)| starts), "{running:?}");
@@ -73,7 +74,8 @@ fn after_a_power_cut_without_a_link_those_allocations_start_that_no_other_node_t
 #[test]
 fn a_download_goes_on_after_a_reboot() {
     let mut outpost = Outpost::start("").unwrap();
-    let (api, (url, files)) = (outpost.cluster.api(), outpost.serve(&content()).unwrap());
+    let api = outpost.cluster.api();
+    let (url, files) = outpost.serve(&content()).unwrap();
     outpost.link.set_speed(SLOW);
     outpost.cluster.run_job(&system_job(0, UPDATE, &artifact(&url)));
     wait_checkpoint(&outpost);

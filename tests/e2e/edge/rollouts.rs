@@ -122,7 +122,8 @@ pub(super) fn wait_process(alloc: &str) -> Vec<i32> {
 #[test]
 fn a_node_whose_new_version_fails_while_it_is_cut_off_goes_back_by_itself() {
     let Outpost { cluster, link, client } = &Outpost::start("").unwrap();
-    let (api, cli) = (cluster.api(), cluster.cli());
+    let api = cluster.api();
+    let cli = cluster.cli();
     cluster.run_job(&server(0, UPDATE));
     wait_deployment(&api, "app", 0, "successful");
     let old = api.wait_running("app", 1, SOON).remove(0).id;

@@ -23,7 +23,8 @@ struct Device {
 impl Device {
     fn start() -> Self {
         let mut cluster = Cluster::builder().servers(1).start();
-        let (key, mut client) = (cluster.dir().join("upgrade.key"), cluster.next_client(""));
+        let key = cluster.dir().join("upgrade.key");
+        let mut client = cluster.next_client("");
         let public = cluster.cli().ok(["node", "upgrade-key", key.to_str().unwrap()]);
         let config = format!("public_keys = [\"{}\"]\n trial_timeout = \"5s\"", public.trim());
         client.configure(&format!("plugin \"agent_upgrade\" {{\n config {{\n {config}\n }}\n}}\n"));
@@ -37,9 +38,11 @@ impl Device {
     /// `version` may be followed by further options. Returns the command.
     fn upgrade(&self, version: &str, script: &str, key: &std::path::Path) -> Vec<String> {
         let build = format!("#!/bin/sh\n{}\n", script.replace("ORCH", &binary().display().to_string()));
-        let (path, files) = (self.cluster.dir().join("build"), FileServer::start(build.as_bytes()).unwrap());
+        let path = self.cluster.dir().join("build");
+        let files = FileServer::start(build.as_bytes()).unwrap();
         fs::write(&path, build).unwrap();
-        let (url, key) = (format!("-url=http://{}/orch", files.address), format!("-key={}", key.display()));
+        let url = format!("-url=http://{}/orch", files.address);
+        let key = format!("-key={}", key.display());
         let command = ["node", "upgrade", "-detach", &url, &key, "-version"].into_iter();
         let command: Vec<_> = command.chain(version.split(' ')).chain(path.to_str()).map(str::to_owned).collect();
         self.cluster.cli().ok(&command);
@@ -65,7 +68,8 @@ impl Device {
 #[test]
 fn builds_that_fail_are_rolled_back_and_tasks_are_untouched() {
     let device = Device::start();
-    let (api, other_key) = (device.cluster.api(), device.cluster.dir().join("other.key"));
+    let api = device.cluster.api();
+    let other_key = device.cluster.dir().join("other.key");
     device.cluster.cli().ok(["node", "upgrade-key", other_key.to_str().unwrap()]);
     let cases = [
         ("90.0.0", "exec ORCH \"$@\"", &other_key, "from none of this node's public_keys"),
@@ -112,7 +116,8 @@ fn a_good_build_is_confirmed_although_the_agent_was_killed_during_its_trial() {
 #[test]
 fn a_confirmed_build_that_keeps_crashing_is_withdrawn_and_the_same_command_tries_it_again() {
     let mut device = Device::start();
-    let (api, cli) = (device.cluster.api(), device.cluster.cli());
+    let api = device.cluster.api();
+    let cli = device.cluster.cli();
     let command = device.upgrade("90.0.0 -min-healthy-time=1h", "exec ORCH \"$@\"", &device.key);
     wait_event(&api, JOB, "is confirmed");
     cli.ok(&command);

@@ -16,7 +16,8 @@ pub(super) fn differences(text: &str, metrics: &BTreeMap<String, Metric>) -> Vec
         let samples = text.lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix('{'));
         let labels: BTreeSet<String> =
             samples.flat_map(label_names).filter(|label| label != "quantile" && label != "host").collect();
-        let (exposed, described) = ((kind, &labels, help), (metric.kind, &metric.labels, metric.help.as_str()));
+        let exposed = (kind, &labels, help);
+        let described = (metric.kind, &metric.labels, metric.help.as_str());
         if exposed != described {
             differences.push(format!("{name} is exposed as {exposed:?}, but described as {described:?}"));
         }

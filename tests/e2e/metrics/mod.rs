@@ -20,7 +20,8 @@ fn root() -> &'static Path {
 
 #[test]
 fn the_page_is_up_to_date() {
-    let (path, page) = (root().join("docs/metrics.md"), page::render(&sources::metrics(root())));
+    let path = root().join("docs/metrics.md");
+    let page = page::render(&sources::metrics(root()));
     if env::var_os("UPDATE_GOLDEN").is_some() {
         fs::write(&path, &page).unwrap();
     }

@@ -32,7 +32,8 @@ pub(super) struct Metric {
 pub(super) fn metrics(root: &Path) -> BTreeMap<String, Metric> {
     let mut metrics = BTreeMap::new();
     for entry in fs::read_dir(root).unwrap().map(Result::unwrap) {
-        let (path, name) = (entry.path(), entry.file_name().into_string().unwrap());
+        let path = entry.path();
+        let name = entry.file_name().into_string().unwrap();
         if name.starts_with('.') || ["target", "tests", "tests.rs", "benches"].contains(&name.as_str()) {
             continue;
         }

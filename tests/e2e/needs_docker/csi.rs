@@ -22,11 +22,13 @@ fn a_csi_plugin_under_podman_does_the_same() {
 
 fn assert_mounts_for_another(driver: &str, start_engine: fn(&Path) -> Engine, option: &str) {
     let cluster = Cluster::empty();
-    let (engine, storage) = (start_engine(cluster.dir()), Storage::new(&cluster, "storage"));
+    let engine = start_engine(cluster.dir());
+    let storage = Storage::new(&cluster, "storage");
     let mut agent = cluster.agent("both", address::claim(), Role::Both, "");
     agent.configure(&storage::engine_hcl(&engine, option));
     agent.start();
-    let (api, cli) = (agent.api(), agent.cli());
+    let api = agent.api();
+    let cli = agent.cli();
     api.wait_nodes(1, SOON);
     cluster.run_job_on(&agent, &storage.container_job(driver, &[]));
     Storage::wait_healthy(&api, 1);

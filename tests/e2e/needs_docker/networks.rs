@@ -93,7 +93,8 @@ fn tasks_of_a_group_share_a_network_and_reach_others_by_name() {
     cluster.run_job_on(&agent, &job());
     let allocs = api.wait_running("shop", 2, SOON);
     let of = |group: &str| allocs.iter().find(|alloc| alloc.name.contains(group)).unwrap().id.clone();
-    let (front, customer) = (of("front"), of("customer"));
+    let front = of("front");
+    let customer = of("customer");
     wait_for("all tasks run", SOON, || {
         let states = api.get(&format!("/v1/allocation/{front}"))?["TaskStates"].take();
         ensure!(["page", "beside", "isolated"].iter().all(|task| states[task]["State"] == "running"), "{states}");
@@ -149,7 +150,8 @@ fn tasks_of_a_group_share_a_network_and_reach_others_by_name() {
 
     agent.cli().ok(["job", "stop", "-purge", "shop"]);
     wait_for("nothing is left of the networks", SOON, || {
-        let (left, mounts) = (containers(&engine), processes::mounts(&agent.data_dir()));
+        let left = containers(&engine);
+        let mounts = processes::mounts(&agent.data_dir());
         let links = engine.in_network(&["ip", "-o", "link"]).unwrap_or_default();
         ensure!(left.is_empty() && mounts.is_empty() && !links.contains("orch"), "{left} {mounts:?} {links}");
         Ok(())

@@ -190,7 +190,8 @@ impl Shop {
     }
 
     fn run(&self, program: &str, args: &[&str], at: SocketAddr) -> cli::Output {
-        let (ip, port) = (at.ip().to_string(), at.port().to_string());
+        let ip = at.ip().to_string();
+        let port = at.port().to_string();
         cli::output(Command::new(program).args(["-h", &ip, "-p", &port]).args(args))
     }
 

@@ -104,7 +104,8 @@ fn disk() -> Vec<u8> {
 
 #[test]
 fn a_guest_survives_the_agent_and_is_shut_down_by_its_power_button() {
-    let (cluster, server) = (Cluster::empty(), FileServer::start(&disk()).unwrap());
+    let cluster = Cluster::empty();
+    let server = FileServer::start(&disk()).unwrap();
     let mut agent = start(&cluster, "plugin \"qemu\" {}\n");
     let api = agent.api().with_timeout(SOON);
     let example = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/qemu.hcl");

@@ -34,7 +34,8 @@ service {{
 
 #[test]
 fn a_second_machine_does_not_route_to_its_own_bridge_for_an_instance_of_the_first() {
-    let (lan, mut cluster) = (Lan::enter().unwrap(), Cluster::empty());
+    let lan = Lan::enter().unwrap();
+    let mut cluster = Cluster::empty();
     let mut first = cluster.agent("first", Lan::ADDRESS, Role::Both, "network_interface = \"lo\"");
     first.start();
     cluster.servers.push(first);
@@ -57,7 +58,8 @@ fn a_second_machine_does_not_route_to_its_own_bridge_for_an_instance_of_the_firs
 
 #[test]
 fn an_agent_waits_for_its_interface_and_then_for_its_address() {
-    let (_lan, cluster) = (Lan::enter().unwrap(), Cluster::empty());
+    let _lan = Lan::enter().unwrap();
+    let cluster = Cluster::empty();
     let mut agent = cluster.agent("late", Ipv4Addr::new(10, 78, 0, 1), Role::Both, "network_interface = \"vpn\"");
     agent.spawn();
     for (reason, remedy) in [

@@ -60,7 +60,8 @@ fn an_edge_node_serves_on_without_its_server_and_without_another_machine() {
     let near = site.run("near", "c2", ":: 8000", SHOP);
     let far = site.run("far", "c3", ":: 8000", SHOP);
     wait_for_addresses(&site, "10.77.0.2 10.77.0.3");
-    let (edge, data) = ((site.machines[0].ip, 80).into(), site.cluster.clients[0].data_dir());
+    let edge = (site.machines[0].ip, 80).into();
+    let data = site.cluster.clients[0].data_dir();
     wait_for("the proxy answers", SOON, || http::get(edge, "/", SOON));
     wait_for_output("2", || {
         Ok(fs::read_to_string(data.join("client/services.json"))?.matches("passing").count().to_string())

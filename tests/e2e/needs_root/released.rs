@@ -50,7 +50,8 @@ fn wait_shop_serves() {
 
 #[test]
 fn a_rebooted_client_runs_its_allocations_and_completes_the_deployment() {
-    let (_lan, mut cluster) = (Lan::enter().unwrap(), Cluster::empty());
+    let _lan = Lan::enter().unwrap();
+    let mut cluster = Cluster::empty();
     let mut server = SECURED.server(&cluster, SERVER);
     server.start();
     let api = add_agents(&mut cluster, server);
@@ -71,7 +72,8 @@ fn a_rebooted_client_runs_its_allocations_and_completes_the_deployment() {
 
 #[test]
 fn a_client_returns_to_a_new_server_with_the_backup() {
-    let (_lan, mut cluster) = (Lan::enter().unwrap(), Cluster::empty());
+    let _lan = Lan::enter().unwrap();
+    let mut cluster = Cluster::empty();
     let mut server = Release::empty_server(&cluster, SERVER);
     SECURED.restore_backup(&mut server);
     SECURED.recover_keys(&server);
@@ -85,7 +87,8 @@ fn a_client_returns_to_a_new_server_with_the_backup() {
 
 #[test]
 fn without_a_reboot_the_bridge_is_restored_from_its_record() {
-    let (_lan, mut cluster) = (Lan::enter().unwrap(), Cluster::empty());
+    let _lan = Lan::enter().unwrap();
+    let mut cluster = Cluster::empty();
     let mut server = SECURED.server(&cluster, SERVER);
     server.start();
     let api = add_agents(&mut cluster, server);

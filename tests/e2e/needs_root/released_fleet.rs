@@ -119,7 +119,8 @@ fn check_data(api: &Api) {
 
 #[test]
 fn rebooted_clients_find_their_volumes_and_jobs_go_on_changing() {
-    let (_lan, mut cluster) = (enter_machine(), Cluster::empty());
+    let _lan = enter_machine();
+    let mut cluster = Cluster::empty();
     let server = start_server(&cluster, SERVER);
     let api = start_clients(&mut cluster, server);
     check_data(&api);
@@ -153,14 +154,16 @@ fn rebooted_clients_find_their_volumes_and_jobs_go_on_changing() {
 
 #[test]
 fn clients_return_with_their_volumes_to_a_new_server_with_the_backup() {
-    let (_lan, mut cluster) = (enter_machine(), Cluster::empty());
+    let _lan = enter_machine();
+    let mut cluster = Cluster::empty();
     let server = start_from_backup(&cluster, SERVER);
     check_data(&start_clients(&mut cluster, server));
 }
 
 #[test]
 fn an_edge_node_starts_its_task_with_its_secret_while_no_server_answers() {
-    let (_lan, mut cluster) = (enter_machine(), Cluster::empty());
+    let _lan = enter_machine();
+    let mut cluster = Cluster::empty();
     cluster.clients.push(edge_node(&cluster));
     cluster.clients[0].start();
     let logs = format!("cat {EDGE_ALLOCS}/*/alloc/logs/main.stdout.0 | grep of-the");
@@ -169,7 +172,8 @@ fn an_edge_node_starts_its_task_with_its_secret_while_no_server_answers() {
 
 #[test]
 fn joined_regions_trust_each_other_replicate_and_end_their_rollout() {
-    let (_lan, mut cluster) = (Lan::enter().unwrap(), Cluster::empty());
+    let _lan = Lan::enter().unwrap();
+    let mut cluster = Cluster::empty();
     cluster.servers.push(start_server(&cluster, SERVER));
     let hcl = format!("{}authoritative_region = \"west\"", released::SERVER);
     let mut east = cluster.agent("east1", EAST, Role::Server { expect: 1, join: Vec::new() }, &hcl);

@@ -16,7 +16,8 @@ use crate::SOON;
 const PACE: std::time::Duration = std::time::Duration::from_millis(20);
 
 fn query(address: SocketAddr, sql: &str) -> Result<String> {
-    let (host, port) = (address.ip(), address.port());
+    let host = address.ip();
+    let port = address.port();
     shell(&format!("PGPASSWORD=secret PGCONNECT_TIMEOUT=5 psql -h {host} -p {port} -U postgres -Atc '{sql}'"))
 }
 

@@ -39,7 +39,8 @@ pub(super) struct Site {
 impl Site {
     /// Starts the server, on the machine of the test.
     pub(super) fn start() -> Self {
-        let (lan, mut cluster) = (Lan::enter().unwrap(), Cluster::empty());
+        let lan = Lan::enter().unwrap();
+        let mut cluster = Cluster::empty();
         fs::write(cluster.dir().join("server.py"), SERVER).unwrap();
         let mut server = cluster.agent("s1", Lan::ADDRESS, Role::Server { expect: 1, join: Vec::new() }, "");
         server.start();

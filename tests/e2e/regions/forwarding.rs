@@ -11,7 +11,9 @@ use super::*;
 #[test]
 fn any_agent_passes_requests_on_to_a_joined_region() {
     let cluster = two_regions("");
-    let (west, east, cli) = (cluster.clients[0].api(), cluster.servers[1].api(), cluster.clients[0].cli());
+    let west = cluster.clients[0].api();
+    let east = cluster.servers[1].api();
+    let cli = cluster.clients[0].cli();
     assert_eq!(west.get("/v1/regions").unwrap(), json!(["east", "west"]));
     let members = ok(&cli, "server members");
     for name in ["s-west.west", "s-east.east"] {
@@ -44,8 +46,11 @@ fn any_agent_passes_requests_on_to_a_joined_region() {
 fn a_token_admits_only_its_region_and_trust_outlasts_new_authorities_until_the_removal() {
     let mut cluster = Cluster::empty();
     let [west, east, north] = ["west", "east", "north"].map(|region| start_server(&mut cluster, region, "", ""));
-    let (west, east, north) = (&cluster.servers[west], &cluster.servers[east], &cluster.servers[north]);
-    let (token, of_north) = (token_for(west, "east", ""), token_for(north, "east", ""));
+    let west = &cluster.servers[west];
+    let east = &cluster.servers[east];
+    let north = &cluster.servers[north];
+    let token = token_for(west, "east", "");
+    let of_north = token_for(north, "east", "");
     token_for(east, "unused", "");
     let joining = |token: &str| format!("server join -region-token={token} {}", west.ip);
     assert!(refused(&north.cli(), &joining(&token)).contains("not for region \"north\""));
@@ -88,7 +93,8 @@ fn regions_with_certificates_of_one_external_authority_are_joined() {
         );
         start_server(&mut cluster, region, "", &format!("tls {{\nrpc = true\n{files}\n}}"));
     }
-    let (west, east) = (&cluster.servers[0], &cluster.servers[1]);
+    let west = &cluster.servers[0];
+    let east = &cluster.servers[1];
     join(east, "east", "", west, "");
     assert_eq!(west.api().get("/v1/status/leader?region=east").unwrap(), east.api().leader().unwrap());
 }

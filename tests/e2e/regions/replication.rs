@@ -33,7 +33,8 @@ fn a_region_replicates_the_authoritative_one_and_passes_such_writes_on() {
     start_server(&mut cluster, "west", "", ACL);
     let acl = format!("acl {{\nenabled = true\nreplication_token = \"{WEST}\"\n}}");
     start_server(&mut cluster, "east", "authoritative_region = \"west\"", &acl);
-    let (west, east_alone) = (bootstrap(&cluster.servers[0], WEST), bootstrap(&cluster.servers[1], EAST));
+    let west = bootstrap(&cluster.servers[0], WEST);
+    let east_alone = bootstrap(&cluster.servers[1], EAST);
     assert_eq!(status(&east_alone, "PUT", "/v1/acl/policy/own", &policy("own", "node { policy = \"read\" }")).0, 200);
     join(&cluster.servers[1], "east", &format!("-token={EAST}"), &cluster.servers[0], &format!("-token={WEST}"));
 
@@ -105,7 +106,8 @@ fn a_joined_region_opens_nothing_to_callers_without_its_tokens() {
         "authoritative_region = \"west\"",
         &format!("acl {{ replication_token = \"{EAST}\" }}"),
     );
-    let (secured, open) = (&cluster.servers[0], &cluster.servers[1]);
+    let secured = &cluster.servers[0];
+    let open = &cluster.servers[1];
     let west = bootstrap(secured, WEST);
     join(open, "east", "", secured, &format!("-token={WEST}"));
 

@@ -106,7 +106,8 @@ fn promote(server: &Agent) {
 #[test]
 fn a_job_goes_from_region_to_region_and_stops_and_starts_in_all() {
     let cluster = two_regions("");
-    let (west, east) = (&cluster.servers[0], &cluster.servers[1]);
+    let west = &cluster.servers[0];
+    let east = &cluster.servers[1];
     let (code, output) = Shop::default().run(&cluster, 0, "");
     assert!(code == 0 && output.contains("Region \"east\" is successful"), "{output}");
     assert_eq!([job_at(west), job_at(east)], [json!(["0", 1]), json!(["0", 2])]);
@@ -139,7 +140,8 @@ fn a_job_goes_from_region_to_region_and_stops_and_starts_in_all() {
 #[test]
 fn a_failure_halts_later_regions_until_it_is_unblocked_or_reverts_all() {
     let cluster = two_regions("");
-    let (west, east) = (&cluster.servers[0], &cluster.servers[1]);
+    let west = &cluster.servers[0];
+    let east = &cluster.servers[1];
     assert_eq!(Shop::default().run(&cluster, 0, "").0, 0);
 
     let (code, output) =
@@ -200,7 +202,8 @@ fn a_region_that_is_lost_in_a_rollout_holds_up_only_itself_and_catches_up_from_i
 
     let ip = cluster.servers[0].ip;
     restore(&mut cluster, "s-west-2", ip);
-    let (east, west) = (&cluster.servers[1], &cluster.servers[2]);
+    let east = &cluster.servers[1];
+    let west = &cluster.servers[2];
     promote(west);
     wait_for_regions(east, ["successful", "successful"]);
     assert_eq!(job_at(west), json!(["1", 1]));
@@ -208,7 +211,8 @@ fn a_region_that_is_lost_in_a_rollout_holds_up_only_itself_and_catches_up_from_i
 
     cluster.servers[2].kill();
     restore(&mut cluster, "s-west-3", address::claim());
-    let (east, west) = (&cluster.servers[1], &cluster.servers[3]);
+    let east = &cluster.servers[1];
+    let west = &cluster.servers[3];
     wait_for_list(&east.api(), "/v1/orch/regions", "Status", &["away"]);
     join(west, "west", "", east, "");
     wait_for("at another address, the west catches up after a new join", SOON, || {

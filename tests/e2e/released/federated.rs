@@ -71,7 +71,8 @@ fn check_contents(api: &Api) {
 }
 
 fn check_volumes(get: &dyn Fn(&str) -> Value) {
-    let (id, client) = (FEDERATED.known("volume"), FEDERATED.known("client"));
+    let id = FEDERATED.known("volume");
+    let client = FEDERATED.known("client");
     let moved = get(&format!("/v1/volume/host/{id}"));
     assert_eq!(json!([moved["Name"], moved["NodeID"], moved["Migrate"]]), json!(["pgdata", client, true]));
     let claim = &get("/v1/volumes/claims")[0];

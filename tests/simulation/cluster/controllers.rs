@@ -119,7 +119,8 @@ impl Cluster {
     }
 
     fn analyse_canaries(&mut self, reports: &[LoadReport]) {
-        let (now, analyses) = (self.now().wall, &mut self.leader.controllers.analyses);
+        let now = self.now().wall;
+        let analyses = &mut self.leader.controllers.analyses;
         analyses.sync(&self.state);
         analyses.record(reports);
         for (id, change) in analyses.verdicts(&self.state, now) {
@@ -144,7 +145,8 @@ impl Cluster {
 
     /// The controller waits for its commands before its next step, so they are committed or lost at once.
     fn scale_pool(&mut self) {
-        let (now, seed) = (self.now().wall, Seed::new(self.seed.next_u64()));
+        let now = self.now().wall;
+        let seed = Seed::new(self.seed.next_u64());
         let Some(action) = self.leader.controllers.pool.step(&self.state, now, seed) else { return };
         action.commands(seed).into_iter().for_each(|command| self.commit(None, command, Proposer::Controller));
         let PoolAction::Request(request) = action else { return };
@@ -178,7 +180,8 @@ impl Cluster {
 
     /// Tasks use as many MiB as their service has requests.
     fn recommend_sizes(&mut self) {
-        let (state, hour) = (self.state.clone(), Nanos::from_secs(3600));
+        let state = self.state.clone();
+        let hour = Nanos::from_secs(3600);
         for job in state.sized_jobs() {
             let mut history = JobHistory { create_index: job.create_index, ..JobHistory::default() };
             let task = history.task_mut("web", "app");

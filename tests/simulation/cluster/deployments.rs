@@ -160,7 +160,8 @@ impl Cluster {
             RolloutAction::SetAllocHealth => {
                 let deployment = self.random_deployment()?;
                 let allocs: Vec<_> = self.state.allocs_of_deployment(&deployment).map(|alloc| alloc.id).collect();
-                let (mut healthy, mut unhealthy) = (Vec::new(), Vec::new());
+                let mut healthy = Vec::new();
+                let mut unhealthy = Vec::new();
                 for alloc in allocs {
                     match self.seed.below(8) {
                         0 => unhealthy.push(alloc),
@@ -198,7 +199,8 @@ impl Cluster {
                 let key = self.random_job_key()?;
                 let is_failed = |alloc: &&Arc<Allocation>| alloc.client_status == ClientStatus::Failed;
                 let allocs = self.state.allocs_of_job(&key).filter(is_failed).map(|alloc| alloc.id).collect();
-                let (evals_seed, trigger) = (self.seed.next_u64(), Trigger::JobRegister);
+                let evals_seed = self.seed.next_u64();
+                let trigger = Trigger::JobRegister;
                 Command::RescheduleAllocs(RescheduleAllocs { allocs, evals_seed, trigger })
             }
         })

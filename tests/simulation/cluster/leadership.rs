@@ -42,7 +42,8 @@ impl Cluster {
     /// well.
     pub(super) fn commit_plans(&mut self) {
         let queued = std::mem::take(&mut self.plans);
-        let (mut plans, mut workers) = (Vec::new(), Vec::new());
+        let mut plans = Vec::new();
+        let mut workers = Vec::new();
         for (term, token, plan) in queued {
             if term < self.leader.term && self.chance(40) {
                 continue;

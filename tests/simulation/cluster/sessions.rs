@@ -92,7 +92,8 @@ impl Cluster {
         client.is_connecting = true;
         client.session = None;
         let description = Arc::new(client.description());
-        let (node_id, seed) = (client.node_id, self.seed.next_u64());
+        let node_id = client.node_id;
+        let seed = self.seed.next_u64();
         let command = RegisterNode { node_id, description, server: RaftId(server as u64), seed };
         self.propose(Command::RegisterNode(command), Proposer::Session { client: position, server });
     }

@@ -5,7 +5,8 @@ use orch_state::State;
 
 pub(crate) fn check(state: &State) {
     for deployment in state.deployments().filter(|deployment| deployment.is_active()) {
-        let (id, key) = (deployment.id, deployment.job_key());
+        let id = deployment.id;
+        let key = deployment.job_key();
         let waits = deployment.lacks_room && state.evals_of_job(key).any(|eval| eval.status == EvalStatus::Blocked);
         assert!(waits, "deployment {id} of {key} is still active: {deployment:#?}");
     }

@@ -13,7 +13,8 @@ impl SucceededSteps {
     /// Compares the states before and after a log entry.
     pub(crate) fn check(&mut self, before: &State, after: &State) {
         for alloc in after.allocs().filter(|alloc| alloc.job.dependencies().next().is_some()) {
-            let (version, name) = (alloc.job.version_key(), alloc.name());
+            let version = alloc.job.version_key();
+            let name = alloc.name();
             let step = (version.clone(), alloc.group_name().to_owned(), alloc.index);
             if before.alloc(&alloc.id).is_none() {
                 assert!(!self.0.contains(&step), "{name} runs again in {version:?}");

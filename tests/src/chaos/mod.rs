@@ -70,7 +70,8 @@ pub fn run(faults: usize) {
         let _stop = writer.stop_on_drop();
         let _stop_users = workload.start(scope);
         for (number, fault) in FAULTS.into_iter().cycle().take(faults).enumerate() {
-            let (begun, acknowledged) = (Instant::now(), writer.count());
+            let begun = Instant::now();
+            let acknowledged = writer.count();
             site.inject(fault, number);
             let (count, time) = totals.entry(fault).or_default();
             *count += writer.count() - acknowledged;

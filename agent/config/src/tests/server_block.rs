@@ -27,7 +27,8 @@ server {
 }
 "#;
     let server = agent(text).server.unwrap();
-    let (gc, keyring) = (&server.gc, &server.keyring);
+    let gc = &server.gc;
+    let keyring = &server.keyring;
     let durations = [gc.interval, gc.deployments, gc.acl_tokens, keyring.keep_unused, keyring.rotation_age];
     assert_eq!(durations.map(|duration| duration.as_secs() / 60), [1, 2, 3, 4, 5]);
     assert_eq!((server.rpc_advertise.as_str(), server.autopilot.max_trailing_logs), ("s1.example.org:0", 7));

@@ -72,7 +72,8 @@ impl VolumeOnNode<'_> {
         let silent =
             |why: &str| Error::new(Kind::Unavailable, format!("node {} does not respond: {why}", node.short()));
         let response = nodes.node_http(node, request).await.map_err(|error| silent(&error.to_string()))?;
-        let (status, body) = (response.status(), response.into_body());
+        let status = response.status();
+        let body = response.into_body();
         if status.is_success() {
             return Ok(body);
         }

@@ -94,7 +94,9 @@ fn parse_fields(input: &DeriveInput) -> syn::Result<Vec<JsonField<'_>>> {
 
 fn expand(input: &DeriveInput) -> syn::Result<TokenStream> {
     let fields = parse_fields(input)?;
-    let (ident, name, description) = (&input.ident, input.ident.to_string(), description(&input.attrs));
+    let ident = &input.ident;
+    let name = input.ident.to_string();
+    let description = description(&input.attrs);
     let idents: Vec<_> = fields.iter().map(|field| field.ident).collect();
     let names: Vec<_> = fields.iter().map(|field| &field.name).collect();
     let defaults = fields.iter().map(|field| &field.default);

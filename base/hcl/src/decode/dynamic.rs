@@ -117,7 +117,8 @@ impl<'c, 'd> DynamicBlock<'c, 'd> {
         let scope = self.context.scope.with(self.iterator.as_str(), element);
         let context = Context { scope, ..self.context.clone() };
         let labels = self.labels(&context)?;
-        let (kind, body) = (self.kind.to_owned(), self.content.clone());
+        let kind = self.kind.to_owned();
+        let body = self.content.clone();
         Ok(Block { context, kind, labels, span: self.span, body })
     }
 

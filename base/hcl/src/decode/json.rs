@@ -69,7 +69,8 @@ impl<'d> BodyReader<'d> {
     }
 
     fn json_property(&self, property: &'d Property, labels: Labels<'_>, collector: &mut BlockCollector<'d>) {
-        let (node, span) = (&property.value, property.name_span);
+        let node = &property.value;
+        let span = property.name_span;
         if let Some(labels) = &property.labels {
             return self.json_block(node, span, 0, labels, collector);
         }

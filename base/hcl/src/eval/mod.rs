@@ -186,7 +186,8 @@ impl<'a> Evaluator<'a> {
 
     /// Values and locations of the arguments. A final argument with `...` is expanded into its elements.
     fn arguments(&self, call: &FuncCall, scope: &Scope) -> EvalResult<(Vec<Value>, Vec<Span>)> {
-        let (mut values, mut spans) = (Vec::new(), Vec::new());
+        let mut values = Vec::new();
+        let mut spans = Vec::new();
         let last = call.args.len().saturating_sub(1);
         for (index, argument) in call.args.iter().enumerate() {
             let span = self.span_of(argument);

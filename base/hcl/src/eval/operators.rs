@@ -23,7 +23,8 @@ impl Evaluator<'_> {
     pub(super) fn binary(&self, operation: &BinaryOp, scope: &Scope) -> EvalResult<Value> {
         let operator = *operation.operator.value();
         let sign = operator.as_str();
-        let (left, right) = (&operation.lhs_expr, &operation.rhs_expr);
+        let left = &operation.lhs_expr;
+        let right = &operation.rhs_expr;
         match operator {
             BinaryOperator::And => {
                 Ok(Value::Bool(self.bool_operand(left, scope, sign)? && self.bool_operand(right, scope, sign)?))

@@ -84,7 +84,8 @@ impl Evaluator<'_> {
 
     /// Renders a heredoc. One that begins with `<<-` loses the indentation that its lines share.
     pub(super) fn heredoc(&self, expression: &Expression, template: &Template, scope: &Scope) -> EvalResult<String> {
-        let (whole, source) = (TemplatePart::whole(template), self.slice(expression.span()));
+        let whole = TemplatePart::whole(template);
+        let source = self.slice(expression.span());
         let mut indent = 0;
         if source.starts_with("<<-") && matches!(template.get(0), Some(Element::Literal(_))) {
             self.charge(scope, source.len(), self.span_of(expression))?;
@@ -129,7 +130,8 @@ impl Evaluator<'_> {
     /// They are taken from the source: the parser's own removal of indentation cuts characters off unindented lines.
     fn heredoc_lines(&self, literal: Literal<'_>) -> Vec<(&str, bool)> {
         let mut lines = self.slice(literal.text.span()).split_inclusive('\n').enumerate().peekable();
-        let (mut trimmed, mut begins_line) = (Vec::new(), literal.begins_line);
+        let mut trimmed = Vec::new();
+        let mut begins_line = literal.begins_line;
         while let Some((number, line)) = lines.next() {
             let trim =
                 Trim { start: literal.trim.start && number == 0, end: literal.trim.end && lines.peek().is_none() };
@@ -224,7 +226,8 @@ impl Evaluator<'_> {
 
 /// The body of an `if` for this value of its condition.
 fn branch(directive: &IfDirective, holds: bool) -> Option<TemplatePart<'_>> {
-    let (otherwise, closing) = (directive.else_expr.as_ref(), directive.endif_expr.strip);
+    let otherwise = directive.else_expr.as_ref();
+    let closing = directive.endif_expr.strip;
     if holds {
         let next = otherwise.map_or(closing, |otherwise| otherwise.strip);
         return Some(TemplatePart::between(&directive.if_expr.template, directive.if_expr.strip, next));

@@ -137,7 +137,8 @@ impl<'t> Lexer<'t> {
 
     /// Takes the text of a template up to its end or into its next sequence, which is not before `at`.
     fn template(&mut self, mut at: usize, end: TemplateEnd<'t>) {
-        let (rest, kind) = (self.rest, TokenKind::Template);
+        let rest = self.rest;
+        let kind = TokenKind::Template;
         loop {
             at += match (&rest.as_bytes()[at..], end) {
                 ([], _) => return self.take(kind, at),

@@ -140,7 +140,9 @@ fn length(call: &mut Call<'_>) -> Outcome {
 
 fn lookup(call: &mut Call<'_>) -> Outcome {
     let has_default = call.count() == 3;
-    let (mut entries, key, default) = (call.map(0)?, call.string(1)?, call.take(2));
+    let mut entries = call.map(0)?;
+    let key = call.string(1)?;
+    let default = call.take(2);
     match entries.remove(&key) {
         Some(value) => Ok(value),
         None if has_default => Ok(default),
@@ -187,7 +189,8 @@ fn range(call: &mut Call<'_>) -> Outcome {
 }
 
 fn slice(call: &mut Call<'_>) -> Outcome {
-    let (start, end) = (call.int(1)?, call.int(2)?);
+    let start = call.int(1)?;
+    let end = call.int(2)?;
     let list = call.list(0)?;
     let (Ok(start), Ok(end)) = (usize::try_from(start), usize::try_from(end)) else {
         return Err(call.fault(1, "positions must not be negative"));
@@ -205,7 +208,8 @@ fn sort(call: &mut Call<'_>) -> Outcome {
 }
 
 fn zipmap(call: &mut Call<'_>) -> Outcome {
-    let (keys, values) = (call.strings(0)?, call.list(1)?);
+    let keys = call.strings(0)?;
+    let values = call.list(1)?;
     if keys.len() != values.len() {
         return Err(call.fault(1, format!("there are {} keys but {} values", keys.len(), values.len())));
     }

@@ -29,7 +29,8 @@ fn digest<D: Digest>(call: &mut Call<'_>) -> Outcome {
 
 /// The namespace argument is `dns`, `url`, `oid`, `x500` or a UUID.
 fn uuidv5(call: &mut Call<'_>) -> Outcome {
-    let (namespace, name) = (call.string(0)?, call.string(1)?);
+    let namespace = call.string(0)?;
+    let name = call.string(1)?;
     let namespace = match namespace.as_str() {
         "dns" => Uuid::NAMESPACE_DNS,
         "url" => Uuid::NAMESPACE_URL,

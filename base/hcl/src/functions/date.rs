@@ -32,7 +32,8 @@ fn parse(text: &str) -> Option<OffsetTime> {
                 None => (1, offset.strip_prefix('+')?),
             };
             let (hours, minutes) = offset.split_once(':')?;
-            let (hours, minutes): (i32, i32) = (hours.parse().ok()?, minutes.parse().ok()?);
+            let hours: i32 = hours.parse().ok()?;
+            let minutes: i32 = minutes.parse().ok()?;
             ((hours < 24 && minutes < 60).then_some(local)?, sign * (hours * 60 + minutes))
         }
     };

@@ -104,7 +104,8 @@ fn cidrnetmask(call: &mut Call<'_>) -> Outcome {
 }
 
 fn cidrsubnet(call: &mut Call<'_>) -> Outcome {
-    let (new_bits, number) = (bits(call, 1)?, whole(call, 2)?);
+    let new_bits = bits(call, 1)?;
+    let number = whole(call, 2)?;
     let range = AddressRange::argument(call)?;
     let prefix = range.narrower(new_bits)?;
     let number = u128::try_from(number)

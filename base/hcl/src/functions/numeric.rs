@@ -33,7 +33,8 @@ fn rounded(call: &Call<'_>, round: fn(f64) -> f64) -> Outcome {
 }
 
 fn log(call: &mut Call<'_>) -> Outcome {
-    let (number, base) = (call.number(0)?.as_f64(), call.number(1)?.as_f64());
+    let number = call.number(0)?.as_f64();
+    let base = call.number(1)?.as_f64();
     finite(number.ln() / base.ln())
 }
 
@@ -80,7 +81,8 @@ fn parseint(call: &mut Call<'_>) -> Outcome {
 }
 
 fn pow(call: &mut Call<'_>) -> Outcome {
-    let (base, exponent) = (call.number(0)?, call.number(1)?);
+    let base = call.number(0)?;
+    let exponent = call.number(1)?;
     if let (Number::Int(base), Number::Int(exponent)) = (base, exponent)
         && let Ok(exponent) = u32::try_from(exponent)
     {

@@ -49,7 +49,9 @@ fn join(call: &mut Call<'_>) -> Outcome {
 }
 
 fn replace(call: &mut Call<'_>) -> Outcome {
-    let (text, from, to) = (call.string(0)?, call.string(1)?, call.string(2)?);
+    let text = call.string(0)?;
+    let from = call.string(1)?;
+    let to = call.string(2)?;
     call.charge(to.len().saturating_mul(text.matches(from.as_str()).count()))?;
     Ok(text.replace(&from, &to).into())
 }
@@ -63,7 +65,9 @@ const STEPS_PER_UNIT: usize = 8;
 const NANOS_PER_UNIT: u128 = 12;
 
 fn regex_replace(call: &mut Call<'_>) -> Outcome {
-    let (text, pattern, replacement) = (call.string(0)?, call.string(1)?, call.string(2)?);
+    let text = call.string(0)?;
+    let pattern = call.string(1)?;
+    let replacement = call.string(2)?;
     call.charge(REGEX_COST.saturating_add(pattern.len().saturating_mul(PATTERN_BYTE_COST)))?;
     let invalid = || call.fault(1, format!("`{pattern}` is not a valid regular expression"));
     let checked = match regexp::check(&pattern) {
@@ -98,7 +102,8 @@ fn reverse(call: &mut Call<'_>) -> Outcome {
 }
 
 fn split(call: &mut Call<'_>) -> Outcome {
-    let (separator, text) = (call.string(0)?, call.string(1)?);
+    let separator = call.string(0)?;
+    let text = call.string(1)?;
     let pieces = if separator.is_empty() { text.chars().count() } else { text.matches(separator.as_str()).count() + 1 };
     call.charge(pieces.saturating_mul(32))?;
     Ok(Value::List(if separator.is_empty() {
@@ -110,7 +115,8 @@ fn split(call: &mut Call<'_>) -> Outcome {
 
 /// A negative offset counts from the end. A length of -1 is the rest of the string.
 fn substr(call: &mut Call<'_>) -> Outcome {
-    let (offset, length) = (call.int(1)?, call.int(2)?);
+    let offset = call.int(1)?;
+    let length = call.int(2)?;
     let characters: Vec<char> = call.string(0)?.chars().collect();
     let start = match usize::try_from(offset) {
         Ok(start) => start.min(characters.len()),
@@ -148,11 +154,13 @@ fn trim(call: &mut Call<'_>) -> Outcome {
 }
 
 fn trimprefix(call: &mut Call<'_>) -> Outcome {
-    let (text, prefix) = (call.string(0)?, call.string(1)?);
+    let text = call.string(0)?;
+    let prefix = call.string(1)?;
     Ok(text.strip_prefix(prefix.as_str()).unwrap_or(&text).into())
 }
 
 fn trimsuffix(call: &mut Call<'_>) -> Result<Value, CallFault> {
-    let (text, suffix) = (call.string(0)?, call.string(1)?);
+    let text = call.string(0)?;
+    let suffix = call.string(1)?;
     Ok(text.strip_suffix(suffix.as_str()).unwrap_or(&text).into())
 }

@@ -132,7 +132,8 @@ impl Writer<'_, '_> {
     fn quoted(&mut self, text: &str, indent: Option<usize>) -> Result<(), CallFault> {
         self.text.push('"');
         let mut column = self.text.get(self.line_start..).map_or(0, |line| line.chars().count());
-        let (mut characters, mut is_after_word) = (text.chars().peekable(), false);
+        let mut characters = text.chars().peekable();
+        let mut is_after_word = false;
         while let Some(character) = characters.next() {
             let may_fold = character == ' ' && is_after_word && column > WIDTH && characters.peek().is_some();
             is_after_word = character != ' ';

@@ -117,7 +117,8 @@ fn each_round_of_a_loop_pays_for_all_that_it_creates() {
     let content = vec!["{}"; 100].join(",");
     let dynamic = format!(r#"{{"a": {{"for_each": "${{range(1000)}}", "content": {{"b": [{content}]}}}}}}"#);
     let document = parse(Source::new("t.json", format!(r#"{{"dynamic": {dynamic}}}"#))).unwrap();
-    let (scope, diagnostics) = (Scope::new(UnknownRoots::Error, FileAccess::Disabled), Diagnostics::new());
+    let scope = Scope::new(UnknownRoots::Error, FileAccess::Disabled);
+    let diagnostics = Diagnostics::new();
     assert!(document.reader(&scope, &diagnostics).with_dynamic_blocks().blocks("a").is_empty());
     assert!(diagnostics.to_string().contains("too much"), "{diagnostics}");
 }

@@ -137,7 +137,8 @@ fn a_host_without_usable_control_groups_gives_an_empty_group_and_warnings() {
 fn all_layers_of_mounts_are_unmounted_whatever_the_number_of_files() {
     use orch_host::mounts::{list, unmount_below};
     let own = tempfile::tempdir().unwrap();
-    let (inside, beside) = (own.path().join("inside"), own.path().join("beside"));
+    let inside = own.path().join("inside");
+    let beside = own.path().join("beside");
     let mount = |target: &Path| {
         std::fs::create_dir_all(target).unwrap();
         assert!(Command::new("mount").args(["-t", "tmpfs", "none"]).arg(target).status().unwrap().success());

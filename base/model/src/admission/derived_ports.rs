@@ -75,7 +75,8 @@ fn has_all(group: &TaskGroup, ports: &[TaskPort]) -> bool {
 
 /// The port at which a sidecar proxy would make the service reachable.
 fn sidecar_port(service: &Service) -> Option<Port> {
-    let (to, host_network) = (service.unpublished_port()?.into(), DEFAULT_HOST_NETWORK.to_owned());
+    let to = service.unpublished_port()?.into();
+    let host_network = DEFAULT_HOST_NETWORK.to_owned();
     Some(Port { label: service.published_label(), to, host_network, ..Port::default() })
 }
 

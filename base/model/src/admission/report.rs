@@ -100,7 +100,8 @@ fn shortened(message: String) -> String {
     if message.len() <= MAX_MESSAGE {
         return message;
     }
-    let (end, start) = (MAX_MESSAGE / 2, message.len() - MAX_MESSAGE / 2);
+    let end = MAX_MESSAGE / 2;
+    let start = message.len() - MAX_MESSAGE / 2;
     format!("{}…{}", &message[..message.floor_char_boundary(end)], &message[message.ceil_char_boundary(start)..])
 }
 

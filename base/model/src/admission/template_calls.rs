@@ -54,7 +54,8 @@ pub(super) fn literal(text: &str) -> Option<&str> {
 
 /// The called functions, each with the text behind its name.
 pub(super) fn calls(template: &Template) -> impl Iterator<Item = (&str, &str)> {
-    let (left, right) = (delimiter(&template.left_delim, "{{"), delimiter(&template.right_delim, "}}"));
+    let left = delimiter(&template.left_delim, "{{");
+    let right = delimiter(&template.right_delim, "}}");
     let mut rest = template.embedded_tmpl.as_str();
     let mut inside = false;
     std::iter::from_fn(move || {

@@ -437,7 +437,8 @@ fn defaults_follow_the_type_of_the_job() {
     for kind in ["service", "batch", "system", "sysbatch"] {
         let job = serde_json::to_value(canonical(minimal(kind))).unwrap();
         let group = &job["TaskGroups"][0];
-        let (lasting, rescheduled) = (["service", "system"].contains(&kind), ["service", "batch"].contains(&kind));
+        let lasting = ["service", "system"].contains(&kind);
+        let rescheduled = ["service", "batch"].contains(&kind);
         let expect = |value: &Value, expected: Value| assert_eq!(*value, expected, "{kind}");
         expect(&json!([job["Region"], job["Namespace"], job["NodePool"]]), json!(["global", "default", "default"]));
         expect(&json!([job["Priority"], job["Datacenters"], job["AllAtOnce"]]), json!([50, ["*"], false]));

@@ -107,7 +107,8 @@ impl Share {
                 "`server` must be a host name or an address, not {server:?}; a port is the mount flag `port=`"
             ));
         }
-        let (share, subdir) = (path("share", required("share")?)?, path("subDir", get("subDir").unwrap_or(subdir))?);
+        let share = path("share", required("share")?)?;
+        let subdir = path("subDir", get("subDir").unwrap_or(subdir))?;
         if protocol == Protocol::Smb && share.is_empty() {
             return Err("`share` must be the name of a share".into());
         }

@@ -116,7 +116,8 @@ impl VolumeRequest {
         if self.r#type != "csi" {
             return None;
         }
-        let (access, attachment) = (CsiAccess::parse(&self.access_mode)?, self.attachment_mode.parse().ok()?);
+        let access = CsiAccess::parse(&self.access_mode)?;
+        let attachment = self.attachment_mode.parse().ok()?;
         Some(VolumeUse { capability: CsiCapability { access, attachment }, writes: !self.read_only })
     }
 

@@ -14,7 +14,8 @@ use crate::job::{Job, Task, TaskGroup};
 /// The diff contains all groups and tasks. Of the job, a group or a task it has the changed fields, of a changed block
 /// all fields.
 pub fn diff(old: Option<&Job>, new: &Job) -> JobDiff {
-    let (before, after) = (old.map(tree), tree(new));
+    let before = old.map(tree);
+    let after = tree(new);
     let fields = changed(&JOB, before.as_ref(), Some(&after));
     let objects = objects(&JOB, before.as_ref(), Some(&after));
     let task_groups: Vec<_> = pairs(old.map_or(&[][..], |job| &job.task_groups), &new.task_groups, |group| &group.name)
@@ -31,11 +32,13 @@ pub fn diff(old: Option<&Job>, new: &Job) -> JobDiff {
 }
 
 fn group(old: Option<&TaskGroup>, new: Option<&TaskGroup>) -> TaskGroupDiff {
-    let (before, after) = (old.map(tree), new.map(tree));
+    let before = old.map(tree);
+    let after = new.map(tree);
     let fields = changed(&GROUP, before.as_ref(), after.as_ref());
     let objects = objects(&GROUP, before.as_ref(), after.as_ref());
     let tasks_of = |group: Option<&TaskGroup>| group.map_or(Vec::new(), |group| group.tasks.clone());
-    let (old_tasks, new_tasks) = (tasks_of(old), tasks_of(new));
+    let old_tasks = tasks_of(old);
+    let new_tasks = tasks_of(new);
     let tasks: Vec<_> = pairs(&old_tasks, &new_tasks, |task| &task.name).map(|(old, new)| task(old, new)).collect();
     let edited = !fields.is_empty() || !objects.is_empty() || tasks.iter().any(|task| task.r#type != DiffType::None);
     let name = new.or(old).map(|group| group.name.clone()).unwrap_or_default();
@@ -43,7 +46,8 @@ fn group(old: Option<&TaskGroup>, new: Option<&TaskGroup>) -> TaskGroupDiff {
 }
 
 fn task(old: Option<&Task>, new: Option<&Task>) -> TaskDiff {
-    let (before, after) = (old.map(tree), new.map(tree));
+    let before = old.map(tree);
+    let after = new.map(tree);
     TaskDiff {
         r#type: presence(old, new, old != new),
         name: new.or(old).map(|task| task.name.clone()).unwrap_or_default(),
@@ -187,7 +191,8 @@ fn child_diffs(child: &Child, old: Option<&Value>, new: Option<&Value>) -> Vec<O
             by_key(list(old), list(new), |value| value[field].to_string()).filter_map(one).collect()
         }
         Matching::MapKey => {
-            let (old, new) = (old.and_then(Value::as_object), new.and_then(Value::as_object));
+            let old = old.and_then(Value::as_object);
+            let new = new.and_then(Value::as_object);
             let keys: BTreeSet<_> = old.into_iter().chain(new).flat_map(Map::keys).collect();
             keys.into_iter()
                 .filter_map(|key| one((old.and_then(|map| map.get(key)), new.and_then(|map| map.get(key)))))
@@ -232,8 +237,8 @@ fn by_score<'a>(old: &'a [Value], new: &'a [Value], criteria: &[&str]) -> Vec<Pa
     }
     scored.retain(|(score, _, _)| *score > 2);
     scored.sort_by_key(|(score, i, j)| (std::cmp::Reverse(*score), *i, *j));
-    let (mut old_left, mut new_left): (Vec<_>, Vec<_>) =
-        (old.iter().map(Some).collect(), new.iter().map(Some).collect());
+    let mut old_left: Vec<_> = old.iter().map(Some).collect();
+    let mut new_left: Vec<_> = new.iter().map(Some).collect();
     let mut paired = Vec::new();
     for (_, i, j) in scored {
         if old_left[i].is_some() && new_left[j].is_some() {
@@ -248,8 +253,10 @@ fn by_score<'a>(old: &'a [Value], new: &'a [Value], criteria: &[&str]) -> Vec<Pa
 /// The difference of two sets of strings, as one object. All its fields have the name of the set.
 fn set(name: &str, old: Option<&Value>, new: Option<&Value>) -> Option<ObjectDiff> {
     let texts = |value| list(value).iter().filter_map(plain).collect::<BTreeSet<_>>();
-    let (old, new) = (texts(old), texts(new));
-    let (removed, added) = (old.difference(&new).next().is_some(), new.difference(&old).next().is_some());
+    let old = texts(old);
+    let new = texts(new);
+    let removed = old.difference(&new).next().is_some();
+    let added = new.difference(&old).next().is_some();
     let r#type = match (removed, added) {
         (false, false) => return None,
         (true, true) => DiffType::Edited,
@@ -293,7 +300,8 @@ fn subtrees(old: Option<&Value>, new: Option<&Value>) -> Vec<ObjectDiff> {
         [old, new].into_iter().flatten().filter_map(Value::as_object).flat_map(Map::keys).collect();
     let mut found = Vec::new();
     for name in names {
-        let (old, new) = (get(old, name), get(new, name));
+        let old = get(old, name);
+        let new = get(new, name);
         if old == new {
             continue;
         }

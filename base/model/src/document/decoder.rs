@@ -214,17 +214,20 @@ impl<'de> VariantAccess<'de> for Variant<'_, 'de> {
     }
 
     fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value> {
-        let (name, reader) = (self.name, self.enter()?);
+        let name = self.name;
+        let reader = self.enter()?;
         leave_variant(name, seed.deserialize(&mut *reader), reader)
     }
 
     fn tuple_variant<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value> {
-        let (name, reader) = (self.name, self.enter()?);
+        let name = self.name;
+        let reader = self.enter()?;
         leave_variant(name, reader.deserialize_seq(visitor), reader)
     }
 
     fn struct_variant<V: Visitor<'de>>(self, _: &'static [&'static str], visitor: V) -> Result<V::Value> {
-        let (name, reader) = (self.name, self.enter()?);
+        let name = self.name;
+        let reader = self.enter()?;
         leave_variant(name, reader.deserialize_map(visitor), reader)
     }
 }

@@ -216,7 +216,8 @@ impl Default for Sum {
 
 impl Sum {
     fn plus(self, other: Self) -> Option<Self> {
-        let (a, b) = (self.0, other.0);
+        let a = self.0;
+        let b = other.0;
         let memory_max = match (a.memory_max, b.memory_max) {
             (Some(a), Some(b)) => Some(a.checked_add(b)?),
             (None, _) | (_, None) => None,
@@ -230,7 +231,8 @@ impl Sum {
     }
 
     fn max(self, other: Self) -> Self {
-        let (a, b) = (self.0, other.0);
+        let a = self.0;
+        let b = other.0;
         Self(TaskAsk {
             cpu: a.cpu.max(b.cpu),
             memory: a.memory.max(b.memory),

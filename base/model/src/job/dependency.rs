@@ -186,7 +186,8 @@ impl<'j> JobGraph<'j> {
 /// The nodes of a cycle that is reachable from `start`, in order. Without recursion, because users choose the depth.
 pub(crate) fn find_cycle<N: Ord + Copy>(start: N, successors: &mut dyn FnMut(N) -> Vec<N>) -> Option<Vec<N>> {
     let mut path = vec![(start, successors(start).into_iter())];
-    let (mut on_path, mut visited) = (BTreeSet::from([start]), BTreeSet::from([start]));
+    let mut on_path = BTreeSet::from([start]);
+    let mut visited = BTreeSet::from([start]);
     while let Some((node, rest)) = path.last_mut() {
         match rest.next() {
             Some(next) if on_path.contains(&next) => {

@@ -156,7 +156,8 @@ impl CronSchedule {
     /// Whether the clock skipped a launch at the start of `period`.
     fn has_skipped(&self, period: &Period) -> bool {
         let shift = period.shift();
-        let (mut clock, end) = (period.before.to_datetime(period.start), period.offset.to_datetime(period.start));
+        let mut clock = period.before.to_datetime(period.start);
+        let end = period.offset.to_datetime(period.start);
         while let Some(skipped) = self.next_match(clock).filter(|next| *next < end) {
             let shown_instead = skipped.checked_add(shift);
             if !shown_instead.is_ok_and(|shown| self.cron.is_time_matching(&shown).unwrap_or_default()) {

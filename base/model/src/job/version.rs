@@ -74,7 +74,8 @@ fn compare_prerelease(a: &str, b: &str) -> Ordering {
         (false, true) => return Ordering::Less,
         (false, false) => {}
     }
-    let (mut a, mut b) = (a.split('.'), b.split('.'));
+    let mut a = a.split('.');
+    let mut b = b.split('.');
     loop {
         let order = match (a.next(), b.next()) {
             (None, None) => return Ordering::Equal,

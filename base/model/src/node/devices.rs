@@ -104,7 +104,8 @@ impl<'a> DeviceValue<'a> {
             (Self::Text(own), Self::Text(other)) => Some(own.cmp(other)),
             (Self::Int(own, unit), Self::Int(other, same)) if unit == same => Some(own.cmp(&other)),
             _ => {
-                let ((own, dimension), (other, same)) = (self.amount()?, other.amount()?);
+                let (own, dimension) = self.amount()?;
+                let (other, same) = other.amount()?;
                 if dimension == same { own.partial_cmp(&other) } else { None }
             }
         }

@@ -15,7 +15,8 @@ const MIN_INTERVAL: Nanos = Nanos::from_secs(1);
 impl Policy {
     /// Reads the policy of a group. `None` if it has no checks, so that it only bounds the count.
     pub fn parse(scaling: &ScalingPolicy) -> Result<Option<Self>, PolicyError> {
-        let (mut block, mut warnings) = (Block::root(&scaling.policy), Vec::new());
+        let mut block = Block::root(&scaling.policy);
+        let mut warnings = Vec::new();
         let given = block.labelled("check", MAX_CHECKS)?;
         if given.is_empty() {
             return Ok(None);
@@ -148,7 +149,8 @@ fn most_points(check: &Check) -> Option<usize> {
 }
 
 fn source(block: &mut Block<'_>, strategy: Strategy, scaling: &ScalingPolicy) -> Result<Source, PolicyError> {
-    let (name, text) = (block.text("source")?.unwrap_or_default(), block.text("query")?.unwrap_or_default());
+    let name = block.text("source")?.unwrap_or_default();
+    let text = block.text("query")?.unwrap_or_default();
     if matches!(strategy, Strategy::FixedValue(_)) {
         return Ok(Source::None);
     }
@@ -193,7 +195,8 @@ fn strategy(kind: &str, mut block: Block<'_>, warnings: &mut Vec<String>) -> Res
                     text.parse().ok().filter(|number: &f64| number.is_finite() && *number >= 0.0)
                 })
             };
-            let (target, tolerance) = (positive("target")?, positive("threshold")?);
+            let target = positive("target")?;
+            let tolerance = positive("threshold")?;
             let target = target.ok_or_else(|| block.error("target", "is required"))?;
             Strategy::TargetValue { target, tolerance, limits: step_limits(&mut block)? }
         }

@@ -74,8 +74,10 @@ impl SizingPolicy {
     }
 
     pub fn parse(scaling: &ScalingPolicy, resource: Resource) -> Result<Self, PolicyError> {
-        let (mut block, default) = (Block::root(&scaling.policy), Self::default_for(resource));
-        let (mut statistics, mut warnings) = (Vec::new(), Vec::new());
+        let mut block = Block::root(&scaling.policy);
+        let default = Self::default_for(resource);
+        let mut statistics = Vec::new();
+        let mut warnings = Vec::new();
         for (_, check) in block.labelled("check", MAX_CHECKS)? {
             statistics.push(statistic(check, &mut warnings)?);
         }

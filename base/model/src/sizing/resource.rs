@@ -70,7 +70,8 @@ impl Resource {
 
     /// Changes the reservation of a task. A `memory_max` below the new memory rises with it.
     pub fn reserve(self, task: &mut Task, value: u32) {
-        let (resources, value) = (task.resources.get_or_insert_default(), i64::from(value));
+        let resources = task.resources.get_or_insert_default();
+        let value = i64::from(value);
         match self {
             Self::Cpu => resources.cpu = value,
             Self::Memory => {

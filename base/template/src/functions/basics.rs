@@ -135,7 +135,8 @@ fn slice(args: &[Value]) -> Result<Value, EvalError> {
                 .ok_or_else(|| EvalError(format!("index {number} is out of range")))
         }
     };
-    let (from, to) = (bound(0, 0)?, bound(1, whole)?);
+    let from = bound(0, 0)?;
+    let to = bound(1, whole)?;
     let capacity = bound(2, whole)?;
     if bounds.len() > 3 || from > to || to > capacity {
         return Err(EvalError(format!("invalid slice from {from} to {to}")));

@@ -54,7 +54,8 @@ fn is_connector(c: char) -> bool {
 
 /// Lower case with `separator` between words: `HTTPServer2nd` becomes `http_server_2nd`.
 pub(super) fn separated(s: &str, separator: char) -> String {
-    let (mut out, mut before) = (String::new(), ' ');
+    let mut out = String::new();
+    let mut before = ' ';
     for (at, c) in s.char_indices() {
         let mut after = s[at + c.len_utf8()..].chars();
         let starts_word = if c.is_uppercase() {
@@ -73,7 +74,8 @@ pub(super) fn separated(s: &str, separator: char) -> String {
 
 /// Joins capitalised words: `http_server` becomes `HttpServer`. Only one connector between two words is dropped.
 pub(super) fn camel(s: &str) -> String {
-    let (mut out, mut has_word) = (String::new(), false);
+    let mut out = String::new();
+    let mut has_word = false;
     for part in s.split_inclusive(is_connector) {
         let word = part.trim_end_matches(is_connector);
         let mut letters = word.chars();

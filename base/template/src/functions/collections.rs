@@ -32,7 +32,8 @@ pub(super) const TABLE: FunctionList = &[
         let [pairs] = exactly(args)?;
         let mut groups = BTreeMap::<Arc<str>, Entries>::new();
         for pair in list(pairs)? {
-            let (key, entries) = (text(field(pair, "Key")?)?, map(pair)?);
+            let key = text(field(pair, "Key")?)?;
+            let entries = map(pair)?;
             let Some((top, rest)) = key.split_once('/') else { continue };
             let mut entries = entries.clone();
             entries.insert("Key".into(), Value::text(rest));
@@ -111,7 +112,8 @@ fn compare_contained(
     holds: fn(usize, usize) -> bool,
 ) -> Result<Value, EvalError> {
     let [wanted, all] = exactly(args)?;
-    let (wanted, all) = (list(wanted)?, list(all)?);
+    let wanted = list(wanted)?;
+    let all = list(all)?;
     let mut found = 0;
     for wanted in wanted {
         ctx.count_step()?;
@@ -173,7 +175,8 @@ fn merged(ctx: &mut RenderContext, args: &[Value], over: bool) -> Result<Value, 
 ///
 /// Of a key in both, nested maps are merged. Other values stay unless they are empty or `over` is set.
 pub(super) fn merge(ctx: &mut RenderContext, into: &Value, from: &Value, over: bool) -> Result<Value, EvalError> {
-    let (mut entries, from) = (map(into)?.clone(), map(from)?);
+    let mut entries = map(into)?.clone();
+    let from = map(from)?;
     ctx.allocate(entries.len().saturating_add(from.len()).saturating_mul(64))?;
     for (key, theirs) in from {
         let value = match entries.get(key) {

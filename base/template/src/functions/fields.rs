@@ -88,7 +88,8 @@ fn scratch(ctx: &mut RenderContext, method: &str, args: &[Value]) -> Result<Valu
         }
         "MapSet" | "MapSetX" => {
             let [name, inner, value] = exactly(args)?;
-            let (name, inner) = (key(name)?, key(inner)?);
+            let name = key(name)?;
+            let inner = key(inner)?;
             let mut entries = match ctx.scratch.get(&name) {
                 None => Entries::new(),
                 Some(value) => map(value)?.clone(),

@@ -40,8 +40,11 @@ fn format_in_advance(
     format: &str,
     values: &[Value],
 ) -> Result<(String, Vec<Value>), EvalError> {
-    let (mut done, mut rest, mut values) = (String::new(), format, values.to_vec());
-    let (mut slots, mut size) = (values.iter_mut(), 0_usize);
+    let mut done = String::new();
+    let mut rest = format;
+    let mut values = values.to_vec();
+    let mut slots = values.iter_mut();
+    let mut size = 0_usize;
     while let Some((before, directive)) = rest.split_once('%') {
         let from_verb = directive.trim_start_matches(|c: char| c.is_ascii_digit() || "+-# .".contains(c));
         let Some(verb) = from_verb.chars().next().filter(|verb| !matches!(verb, '[' | '*')) else { break };

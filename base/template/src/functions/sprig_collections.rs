@@ -65,7 +65,8 @@ pub(super) const TABLE: FunctionList = &[
             None => Ok(default),
             Some(bound) => int(bound).map(|bound| usize::try_from(bound).unwrap_or(usize::MAX)),
         };
-        let (from, to) = (bound(0, 0)?, bound(1, items.len())?);
+        let from = bound(0, 0)?;
+        let to = bound(1, items.len())?;
         let part = items.get(from..to).ok_or_else(|| EvalError(format!("invalid slice from {from} to {to}")))?;
         Value::list(part.to_vec())
     }),

@@ -20,7 +20,8 @@ pub(super) const TABLE: FunctionList = &[
     ("initials", |_, args| map_text(args, |s| s.split_whitespace().filter_map(|word| word.chars().next()).collect())),
     ("abbrev", |_, args| {
         let [width, s] = exactly(args)?;
-        let (width, s) = (usize::try_from(int(width)?).unwrap_or(0), text(s)?);
+        let width = usize::try_from(int(width)?).unwrap_or(0);
+        let s = text(s)?;
         if width < 4 || s.chars().count() <= width {
             return Ok(Value::text(s));
         }
@@ -52,19 +53,23 @@ pub(super) const TABLE: FunctionList = &[
     ("hasSuffix", |_, args| test_text(args, |part, s| s.ends_with(part))),
     ("repeat", |ctx, args| {
         let [count, s] = exactly(args)?;
-        let (count, s) = (usize::try_from(int(count)?).unwrap_or(0), text(s)?);
+        let count = usize::try_from(int(count)?).unwrap_or(0);
+        let s = text(s)?;
         ctx.check_text_size(s.len().saturating_mul(count))?;
         Ok(Value::text(s.repeat(count)))
     }),
     ("substr", |_, args| {
         let [from, to, s] = exactly(args)?;
-        let (from, to, s) = (usize::try_from(int(from)?).unwrap_or(0), int(to)?, text(s)?);
+        let from = usize::try_from(int(from)?).unwrap_or(0);
+        let to = int(to)?;
+        let s = text(s)?;
         let to = usize::try_from(to).unwrap_or(s.len()).min(s.len());
         s.get(from..to).map(Value::text).ok_or_else(|| EvalError(format!("invalid substring from {from} to {to}")))
     }),
     ("trunc", |_, args| {
         let [count, s] = exactly(args)?;
-        let (count, s) = (int(count)?, text(s)?);
+        let count = int(count)?;
+        let s = text(s)?;
         let length = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX).min(s.len());
         let part = if count < 0 { s.get(s.len() - length..) } else { s.get(..length) };
         part.map(Value::text).ok_or_else(|| EvalError(format!("truncating to {count} splits a character")))
@@ -197,7 +202,8 @@ enum LongWords {
 fn wrapped(ctx: &RenderContext, width: i64, between: &str, s: &str, long: LongWords) -> Result<Value, EvalError> {
     ctx.check_text_size(s.len().saturating_mul(between.len().max(1) + 1))?;
     let width = usize::try_from(width).unwrap_or(0).max(1);
-    let (mut out, mut rest) = (String::new(), s);
+    let mut out = String::new();
+    let mut rest = s;
     while let Some((limit, next)) = rest.char_indices().nth(width) {
         ctx.check_time()?;
         if rest.starts_with(' ') {

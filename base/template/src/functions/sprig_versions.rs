@@ -27,7 +27,8 @@ pub(super) const TABLE: FunctionList = &[
     }),
     ("semverCompare", |_, args| {
         let [wanted, given] = exactly(args)?;
-        let (wanted, given) = (text(wanted)?, version(text(given)?)?);
+        let wanted = text(wanted)?;
+        let given = version(text(given)?)?;
         let met = wanted.split("||").map(|one| meets(&given, one, wanted)).collect::<Result<Vec<bool>, _>>()?;
         Ok(Value::Bool(met.contains(&true)))
     }),

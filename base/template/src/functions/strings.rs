@@ -38,7 +38,8 @@ pub(super) const TABLE: FunctionList = &[
     }),
     ("splitToMap", |_, args| {
         let [separator, between, s] = exactly(args)?;
-        let (between, s) = (text(between)?, text(s)?.trim());
+        let between = text(between)?;
+        let s = text(s)?.trim();
         let pairs = split(s, text(separator)?).into_iter().filter_map(|pair| pair.split_once(between));
         Value::map(pairs.map(|(key, value)| (key.into(), Value::text(value))).collect::<Entries>())
     }),

@@ -78,7 +78,8 @@ fn time(value: &Value) -> Result<Zoned, EvalError> {
 
 fn add_duration(args: &[Value]) -> Result<Value, EvalError> {
     let [by, at] = exactly(args)?;
-    let (by, at) = (text(by)?, time(at)?);
+    let by = text(by)?;
+    let at = time(at)?;
     let result = duration::parse(by).ok().and_then(|by| at.checked_add(SignedDuration::from_nanos(by)).ok());
     result
         .map(|at| Value::Time(at.into()))

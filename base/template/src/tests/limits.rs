@@ -211,7 +211,8 @@ fn random_templates_never_panic() {
     ];
     let limits = Limits { steps: 2000, output: 1 << 16, values: 1 << 20, ..untimed() };
     let mut random = Random(7);
-    let (mut fine, mut failed) = (0, 0);
+    let mut fine = 0;
+    let mut failed = 0;
     for _ in 0..6000 {
         let balanced = random.below(3) > 0;
         let mut text = String::from(if balanced { "{{ " } else { "" });

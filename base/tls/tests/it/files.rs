@@ -117,7 +117,8 @@ fn an_authority_signs_only_for_its_domains_and_not_beyond_its_end() {
 #[test]
 fn a_strict_verifier_accepts_an_agent_by_the_present_and_by_a_former_authority() {
     let dir = tempfile::tempdir().unwrap();
-    let (former, next) = (Authority::generate("a").unwrap(), Authority::generate("b").unwrap());
+    let former = Authority::generate("a").unwrap();
+    let next = Authority::generate("b").unwrap();
     let former = Authority::restore(former.root(), &former.key()).unwrap();
     run(dir.path(), "ecparam -name prime256v1 -genkey -out key.pem");
     run(dir.path(), "pkey -in key.pem -pubout -outform der -out key.der");

@@ -181,7 +181,8 @@ fn a_name_that_a_client_asks_for_does_not_enter_the_certificate() {
     let (ca, signer) = new_authority(dir.path(), "ca", &[]);
     let files = port(new_certificate(dir.path(), "agent", &signer, SystemTime::now()));
     let certificate = ReloadableCertificate::load(&files).unwrap();
-    let (client, before) = (client(trusting(&ca)), certificate.info());
+    let client = client(trusting(&ca));
+    let before = certificate.info();
     for _ in 0..2 {
         let refused = connect(&certificate, &client, "stranger.example").unwrap_err();
         assert!(refused.contains("BadCertificate"), "{refused}");

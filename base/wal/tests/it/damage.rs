@@ -155,7 +155,8 @@ fn the_loss_of_synced_records_is_an_error() {
     let newest = segments.last().unwrap();
     let whole = disk.content(newest).unwrap();
     let middle = usize::try_from(end_of_batches(&disk, newest)).unwrap() * 2 / 3;
-    let (cut, mut zeroed) = (whole[..middle].to_vec(), whole.clone());
+    let cut = whole[..middle].to_vec();
+    let mut zeroed = whole.clone();
     zeroed[middle..].fill(0);
     for content in [cut, zeroed] {
         disk.put(newest, content);

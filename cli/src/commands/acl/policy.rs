@@ -126,7 +126,8 @@ fn policy(context: &Context, args: PolicyApplyArgs) -> anyhow::Result<AclPolicy>
         group: args.group.unwrap_or_default(),
         task: args.task.unwrap_or_default(),
     });
-    let (name, description) = (args.name, args.description);
+    let name = args.name;
+    let description = args.description;
     Ok(AclPolicy { name, description, rules: source.text().to_owned(), job_acl, ..AclPolicy::default() })
 }
 

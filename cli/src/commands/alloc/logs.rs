@@ -96,7 +96,8 @@ pub(crate) struct TaskLogs<'a> {
 impl TaskLogs<'_> {
     /// `None` if the log cannot be read.
     async fn is_empty(&self, kind: &str) -> Option<bool> {
-        let (task, kind) = (self.task.to_owned(), kind.to_owned());
+        let task = self.task.to_owned();
+        let kind = kind.to_owned();
         let options = LogOptions { task, kind, origin: "end".to_owned(), offset: 1, follow: false };
         let mut frames = self.context.client.logs(&self.alloc.id, &options).await.ok()?;
         while let Some(frame) = frames.next().await.ok()? {

@@ -149,7 +149,8 @@ impl JobFileArgs {
 
 /// HCL variables from the environment: `ORCH_VAR_name`, else `NOMAD_VAR_name`.
 fn hcl_variables(vars: impl Iterator<Item = (String, String)>) -> Vec<(String, String)> {
-    let (mut ours, mut nomads) = (BTreeMap::new(), BTreeMap::new());
+    let mut ours = BTreeMap::new();
+    let mut nomads = BTreeMap::new();
     for (name, value) in vars {
         if let Some(name) = name.strip_prefix("ORCH_VAR_") {
             ours.insert(name.to_owned(), value);

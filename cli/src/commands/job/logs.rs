@@ -140,7 +140,8 @@ async fn show_one(context: &Context, job: &str, args: &JobLogsArgs) -> anyhow::R
     let show = async |task: &String| {
         terminal::err(format!("==> Allocation \"{}\", task {task:?}", short_id(&alloc.id)));
         let logs = TaskLogs { context: &context, alloc: &alloc, task, tail, follow: args.follow };
-        let (stdout, stderr) = (logs.copy("stdout", Destination::Stdout), logs.copy("stderr", Destination::Stdout));
+        let stdout = logs.copy("stdout", Destination::Stdout);
+        let stderr = logs.copy("stderr", Destination::Stdout);
         if args.follow { tokio::try_join!(stdout, stderr).map(drop) } else { stdout.await.and(stderr.await) }
     };
     if args.follow {

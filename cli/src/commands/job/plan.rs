@@ -51,7 +51,8 @@ pub(crate) async fn run(context: &Context, args: JobPlanArgs) -> CommandResult {
     terminal::out(preemptions(&plan, args.verbose, context.style));
     if !plan.next_periodic_launch.0.is_none() {
         let next = plan.next_periodic_launch.0.0;
-        let (time, left) = (time_nanos(next), from_now(next));
+        let time = time_nanos(next);
+        let left = from_now(next);
         terminal::line(format!("- If submitted now, next periodic launch would be at {time} ({left}).\n"));
     }
     print_warnings(context.style, &plan.warnings);

@@ -205,7 +205,8 @@ async fn deployment_in_the_way(context: &Context, job: &str) -> anyhow::Result<O
 }
 
 async fn restart(context: &Context, args: &JobRestartArgs, alloc: &AllocListStub) -> anyhow::Result<()> {
-    let (id, name) = (args.verbose.id(&alloc.id), &alloc.name);
+    let id = args.verbose.id(&alloc.id);
+    let name = &alloc.name;
     if args.reschedule {
         terminal::line(format!("    Rescheduling allocation {id} ({name})"));
         context.client.stop_allocation(&alloc.id, args.no_shutdown_delay).await?;

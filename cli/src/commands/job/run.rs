@@ -84,7 +84,8 @@ pub(crate) async fn run(context: &Context, args: JobRunArgs) -> CommandResult {
     if args.detach || job.is_periodic() || job.is_parameterized() {
         terminal::line("Job registration successful");
         if let Some(next) = job.next_launch(now()) {
-            let (time, left) = (time_nanos(next.0), from_now(next.0));
+            let time = time_nanos(next.0);
+            let left = from_now(next.0);
             terminal::line(format!("Approximate next launch time: {time} ({left})"));
         }
         return follow(&context, &response.eval_id, true, args.verbose).await;

@@ -164,7 +164,8 @@ struct JobDetails {
 }
 
 fn sections(context: &Context, args: &JobStatusArgs, details: &JobDetails) -> String {
-    let (style, verbose) = (context.style, args.verbose);
+    let style = context.style;
+    let verbose = args.verbose;
     let section = |title: &str, body: &str| format!("\n{}\n{body}", style.bold(title));
     let mut text = section("Summary", &summary_table(&details.summary).render(style));
     let mut evals: Vec<&Evaluation> = details.evals.iter().collect();
@@ -257,7 +258,9 @@ fn reschedules(details: &JobDetails, verbose: Verbose) -> Table {
 
 /// A reschedule policy as text.
 fn describe_policy(policy: &ReschedulePolicy) -> String {
-    let (function, delay, max) = (&policy.delay_function, policy.delay(), policy.max_delay());
+    let function = &policy.delay_function;
+    let delay = policy.delay();
+    let max = policy.max_delay();
     if policy.unlimited() {
         format!("unlimited with {function} delay of {delay}, at most {max}")
     } else {

@@ -175,7 +175,8 @@ impl Migration<'_> {
 
     /// The reason why the job counts as running in Nomad, if it does.
     async fn activity_in_nomad(&self, job: &Job) -> Result<Option<&'static str>, SourceError> {
-        let (namespace, id) = (job.namespace.as_str(), job.id.as_str());
+        let namespace = job.namespace.as_str();
+        let id = job.id.as_str();
         // Any other job without allocations can get some: by a launch, a dispatch, scaling or a new node.
         let has_finished = runs_once(job) && job.status == JobStatus::Dead;
         if !job.stop && !has_finished {

@@ -149,7 +149,8 @@ impl Migration<'_> {
 
 /// Compares Nomad's record with the one that orch has under its name.
 fn compare<T: Serialize>(of_nomad: &T, of_orch: &T) -> Finding {
-    let (of_nomad, of_orch) = (json!(of_nomad), json!(of_orch));
+    let of_nomad = json!(of_nomad);
+    let of_orch = json!(of_orch);
     // Empty fields may be left out on either side.
     let fields =
         [&of_nomad, &of_orch].into_iter().filter_map(|record| record.as_object()).flat_map(|record| record.keys());

@@ -52,7 +52,8 @@ mod tests {
         let version = |(number, kind): (usize, &str)| {
             let update = json!({"MaxParallel": u8::from(kind != "at-once"), "Canary": u8::from(kind == "canary")});
             let groups = json!([{"Count": 2, "Update": update}]);
-            let (stop, stable) = (kind == "stop", kind == "stable");
+            let stop = kind == "stop";
+            let stable = kind == "stable";
             let job =
                 json!({"Type": "service", "Version": number, "Stop": stop, "Stable": stable, "TaskGroups": groups});
             serde_json::from_value::<Job>(job).unwrap()

@@ -236,7 +236,8 @@ async fn all_pages<T>(
     read: impl AsyncFn(&QueryOptions) -> Result<(Vec<T>, QueryMeta), Error>,
 ) -> Result<Vec<T>, SourceError> {
     page.per_page = PER_PAGE;
-    let (mut all, mut tokens) = (Vec::new(), BTreeSet::new());
+    let mut all = Vec::new();
+    let mut tokens = BTreeSet::new();
     while tokens.len() < MAX_PAGES && tokens.insert(page.next_token.clone()) {
         let (items, meta) = read(&page).await?;
         all.extend(items);

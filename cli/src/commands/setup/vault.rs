@@ -123,7 +123,8 @@ pub(super) async fn run(context: &Context, args: SetupVaultArgs) -> CommandResul
 }
 
 async fn create(context: &Context, vault: &Administration, args: SetupVaultArgs) -> CommandResult {
-    let (jwks_url, authority) = (args.keys.url(context)?, args.keys.authority()?);
+    let jwks_url = args.keys.url(context)?;
+    let authority = args.keys.authority()?;
     let kv = args.kv_path.trim_matches('/');
     if vault.accessor().await?.is_none() {
         let method = json!({ "type": "jwt", "description": "Tasks of orch and Nomad" });

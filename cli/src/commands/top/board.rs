@@ -24,7 +24,8 @@ pub(super) enum Key {
 impl Key {
     /// The keys in one read from a terminal. Unknown escape sequences are skipped.
     pub(super) fn parse(input: &str) -> Vec<Self> {
-        let (mut keys, mut letters) = (Vec::new(), input.chars().peekable());
+        let mut keys = Vec::new();
+        let mut letters = input.chars().peekable();
         while let Some(letter) = letters.next() {
             keys.extend(match letter {
                 '\u{1b}' if letters.next_if(|next| matches!(next, '[' | 'O')).is_some() => {
@@ -161,7 +162,8 @@ impl Board {
 
     /// Exactly `height` lines, if that is more than the fixed lines. The terminal cuts lines that are too wide.
     pub(super) fn render(&self, height: usize, width: usize, style: Style) -> Vec<String> {
-        let (shown, position) = (self.shown(), self.position());
+        let shown = self.shown();
+        let position = self.position();
         let hidden = if width < WIDE { self.view.minor_columns() } else { &[] };
         let is_shown = |column: &&str| !hidden.contains(column);
         let heading = self.view.heading();

@@ -197,10 +197,8 @@ mod tests {
             std::fs::write(&path, text).unwrap();
             path.display().to_string()
         };
-        let (secret, spec) = (
-            path("secret", "\u{feff}line 1\nline 2"),
-            path("v.hcl", "path = \"a\"\nitems {\n  x = \"1\"\n  y = \"2\"\n}\n"),
-        );
+        let secret = path("secret", "\u{feff}line 1\nline 2");
+        let spec = path("v.hcl", "path = \"a\"\nitems {\n  x = \"1\"\n  y = \"2\"\n}\n");
         let variable = parsed("prod.app/db", &["user=app=1", &format!("key=@{secret}"), "mail=\\@b"]).unwrap();
         assert_eq!((variable.namespace.as_str(), variable.path.as_str()), ("prod", "app/db"));
         assert_eq!(variable.items["user"], "app=1");

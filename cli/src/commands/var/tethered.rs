@@ -43,7 +43,9 @@ pub(super) async fn run(args: VarTetheredArgs) -> CommandResult {
     }
     let (name, rest) = args.command.split_first().context("there is no command")?;
     let mut child = Command::new(name).args(rest).spawn().with_context(|| format!("cannot run {name:?}"))?;
-    let (mut ended, mut is_stopping, mut kill_at) = (None, false, None);
+    let mut ended = None;
+    let mut is_stopping = false;
+    let mut kill_at = None;
     loop {
         // Processes that a command leaves behind on purpose keep running, unless the command is stopped.
         if let Some(code) = ended

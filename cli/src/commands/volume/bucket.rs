@@ -71,7 +71,8 @@ impl Object {
             None => builder.with_virtual_hosted_style_request(!bucket.contains('.')),
         };
         let unusable = || format!("cannot use {url}");
-        let (client, key) = (builder.build().with_context(unusable)?, Key::parse(key).with_context(unusable)?);
+        let client = builder.build().with_context(unusable)?;
+        let key = Key::parse(key).with_context(unusable)?;
         Ok(Some(Self { client, key, url: url.to_owned(), endpoint }))
     }
 
@@ -98,7 +99,9 @@ impl Object {
     }
 
     async fn send(&self, mut archive: Archive<anyhow::Error>, upload: &mut dyn MultipartUpload) -> anyhow::Result<u64> {
-        let (mut buffer, mut parts, mut bytes) = (BytesMut::new(), 0, 0);
+        let mut buffer = BytesMut::new();
+        let mut parts = 0;
+        let mut bytes = 0;
         let failed = |error| self.failed("write", &error);
         while let Some(chunk) = archive.try_next().await? {
             buffer.extend_from_slice(&chunk);

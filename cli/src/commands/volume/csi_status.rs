@@ -8,7 +8,8 @@ use crate::views::allocations;
 pub(super) fn table(volumes: Vec<CsiVolumeStub>) -> Table {
     let mut table = Table::new(["ID", "Name", "Namespace", "Plugin ID", "Schedulable", "Access Mode"]);
     for volume in volumes {
-        let (name, mode) = (or_none(&volume.name), or_none(&volume.access_mode));
+        let name = or_none(&volume.name);
+        let mode = or_none(&volume.access_mode);
         table.row([&volume.id, name, &volume.namespace, &volume.plugin_id, &volume.schedulable.to_string(), mode]);
     }
     table

@@ -34,12 +34,14 @@ pub(super) async fn run(context: &Context, args: VolumeMoveArgs) -> CommandResul
         None => String::new(),
     };
     let begun = context.client.move_host_volume(&found.id, &node).await?;
-    let (names, node) = (begun.volumes.join(" and "), &begun.node_name);
+    let names = begun.volumes.join(" and ");
+    let node = &begun.node_name;
     terminal::line(format!("Copying {names} to node {node}"));
     if args.detach {
         return Ok(SUCCESS);
     }
-    let (mut index, mut is_switching) = (begun.index.saturating_sub(1), false);
+    let mut index = begun.index.saturating_sub(1);
+    let mut is_switching = false;
     loop {
         let (volume, meta) = context.client.host_volume(&found.id, &QueryOptions::after(index)).await?;
         match volume.moving {

@@ -54,7 +54,8 @@ pub(crate) enum VolumeSnapshotCommand {
 pub(super) async fn run(context: &Context, command: VolumeSnapshotCommand) -> CommandResult {
     let snapshots = match command {
         VolumeSnapshotCommand::Create { volume, name, parameters, secrets } => {
-            let (parameters, secrets) = (parameters.into_iter().collect(), secrets.into_map());
+            let parameters = parameters.into_iter().collect();
+            let secrets = secrets.into_map();
             let snapshot =
                 CsiSnapshot { source_volume_id: volume, name, parameters, secrets, ..CsiSnapshot::default() };
             context.client.create_csi_snapshot(snapshot).await?.snapshots
@@ -89,7 +90,8 @@ async fn list(
     mut options: QueryOptions,
     secrets: Secrets,
 ) -> anyhow::Result<Vec<CsiSnapshot>> {
-    let (secrets, mut all) = (secrets.into_map(), Vec::new());
+    let secrets = secrets.into_map();
+    let mut all = Vec::new();
     loop {
         let (page, _) = context.client.csi_snapshots(plugin, &secrets, &options).await?;
         all.extend(page.snapshots);

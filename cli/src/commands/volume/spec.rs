@@ -49,7 +49,9 @@ fn fields(body: &mut BodyReader<'_>) -> HostVolume {
     for block in body.blocks("constraint") {
         let mut inside = block.reader();
         let mut text = |key: &str| inside.opt_string(key).unwrap_or_default();
-        let (l_target, operand, r_target) = (text("attribute"), text("operator"), text("value"));
+        let l_target = text("attribute");
+        let operand = text("operator");
+        let r_target = text("value");
         volume.constraints.push(Constraint { l_target, r_target, operand });
         inside.finish();
     }

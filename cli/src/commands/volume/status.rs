@@ -42,7 +42,8 @@ pub(super) async fn run(context: &Context, args: VolumeStatusArgs) -> CommandRes
 }
 
 async fn render_volume(context: &Context, args: &VolumeStatusArgs, found: FoundVolume) -> anyhow::Result<String> {
-    let (options, is_data) = (QueryOptions::default(), args.format.is_requested());
+    let options = QueryOptions::default();
+    let is_data = args.format.is_requested();
     match found {
         FoundVolume::Host(found) => {
             let (mut volume, _) =
@@ -71,7 +72,9 @@ async fn render_list(context: &Context, args: &VolumeStatusArgs) -> anyhow::Resu
     if args.format.is_requested() {
         return if is_csi { args.format.render(&csi) } else { args.format.render(&host) };
     }
-    let (host, csi, style) = (table(host, args.verbose), csi_status::table(csi), context.style);
+    let host = table(host, args.verbose);
+    let csi = csi_status::table(csi);
+    let style = context.style;
     Ok(match (host.is_empty(), csi.is_empty()) {
         (true, true) if is_csi => "No CSI volumes\n".to_owned(),
         (true, true) => "No host volumes\n".to_owned(),
@@ -92,7 +95,8 @@ async fn render_list(context: &Context, args: &VolumeStatusArgs) -> anyhow::Resu
 pub(super) fn table(volumes: Vec<HostVolumeStub>, verbose: Verbose) -> Table {
     let mut table = Table::new(["ID", "Name", "Namespace", "Plugin ID", "Node ID", "Node Pool", "State"]);
     for volume in volumes {
-        let (id, node) = (verbose.id(&volume.id), verbose.id(&volume.node_id));
+        let id = verbose.id(&volume.id);
+        let node = verbose.id(&volume.node_id);
         table.row([id, volume.name, volume.namespace, volume.plugin_id, node, volume.node_pool, volume.state]);
     }
     table

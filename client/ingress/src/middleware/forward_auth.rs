@@ -142,7 +142,8 @@ impl AuthClient {
 
 /// A copy of a request that goes to `address`, and keeps the name in its `Host` header.
 fn addressed_to(request: &Request<Empty<Bytes>>, address: SocketAddr) -> Option<Request<Empty<Bytes>>> {
-    let (mut copy, mut uri) = (request.clone(), request.uri().clone().into_parts());
+    let mut copy = request.clone();
+    let mut uri = request.uri().clone().into_parts();
     let name = uri.authority.replace(Authority::try_from(address.to_string()).ok()?)?;
     copy.headers_mut().insert(HOST, HeaderValue::from_str(name.as_str()).ok()?);
     *copy.uri_mut() = Uri::from_parts(uri).ok()?;
@@ -177,7 +178,8 @@ impl tower_service::Service<Name> for CheckedResolver {
     }
 
     fn call(&mut self, name: Name) -> Self::Future {
-        let (config, found): (_, GaiFuture) = (Arc::clone(&self.config), self.names.call(name));
+        let config = Arc::clone(&self.config);
+        let found: GaiFuture = self.names.call(name);
         Box::pin(async move {
             let is_allowed = |address: &SocketAddr| config.addresses.address_of(&address.ip().to_string(), 80).is_ok();
             let found: Vec<_> = found.await?.filter(is_allowed).collect();

@@ -71,7 +71,8 @@ fn apr1(password: &[u8], salt: &[u8]) -> String {
     }
     let mut result: [u8; 16] = first.finalize().into();
     for round in 0..1000 {
-        let (own, other) = (password, result);
+        let own = password;
+        let other = result;
         let mut next = Md5::new();
         next.update(if round % 2 == 1 { own } else { &other[..] });
         next.update(if round % 3 == 0 { &[][..] } else { salt });

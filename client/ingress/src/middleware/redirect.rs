@@ -48,7 +48,8 @@ pub(super) fn as_fabio(
         Some((before, after)) => {
             // A query in the template replaces that of the request.
             let query = outgoing.path.query().filter(|_| !template.contains('?'));
-            let (before, path) = (with_host(before.strip_suffix('/').unwrap_or(before)), outgoing.path.path());
+            let before = with_host(before.strip_suffix('/').unwrap_or(before));
+            let path = outgoing.path.path();
             format!("{before}{path}{after}{}", query.map(|query| format!("?{query}")).unwrap_or_default())
         }
         None => with_host(template),

@@ -252,7 +252,8 @@ fn a_firewall_with_its_own_table_is_named_with_the_command_that_opens_it() {
 #[test]
 fn a_udp_flow_that_began_before_its_port_was_forwarded_reaches_the_allocation() {
     let machine = Machine::new();
-    let (port, statsd): (SocketAddr, _) = ("10.8.0.1:8125".parse().unwrap(), machine.dir.path().join("statsd"));
+    let port: SocketAddr = "10.8.0.1:8125".parse().unwrap();
+    let statsd = machine.dir.path().join("statsd");
     let bind = |path: &Path| inside(path, || UdpSocket::bind("0.0.0.0:8125").unwrap()).join().unwrap();
     let sender = bind(&machine.neighbour);
     let arrives_at = |receiver: UdpSocket| {

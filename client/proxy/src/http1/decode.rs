@@ -204,7 +204,9 @@ mod tests {
     /// Decodes a response that arrives in pieces of `step` bytes. Returns its data followed by the
     /// trailers, the decoder's last state, and whether the connection stays.
     fn decode_in_steps(text: &str, method: &Method, step: usize) -> io::Result<(String, BodyDecoder, bool)> {
-        let (mut unread, mut found, mut content) = (Bytes::new(), None, String::new());
+        let mut unread = Bytes::new();
+        let mut found = None;
+        let mut content = String::new();
         for piece in text.as_bytes().chunks(step) {
             unread = [&unread, piece].concat().into();
             if found.is_none() {

@@ -35,7 +35,8 @@ impl InstanceRequest<'_> {
         let separator = if self.path.as_str().starts_with('?') { " /" } else { " " };
         append([self.method.as_str(), separator, self.path.as_str(), " HTTP/1.1\r\n"].map(str::as_bytes));
         let mut field = |name: &str, value: &[u8]| append([name.as_bytes(), b": ", value, b"\r\n"]);
-        let (mut has_host, mut has_length) = (false, false);
+        let mut has_host = false;
+        let mut has_length = false;
         for (name, value) in self.headers {
             has_host |= name == HOST;
             has_length |= name == CONTENT_LENGTH;

@@ -22,7 +22,9 @@ pub struct Replayed {
 ///
 /// The response is malformed or exceeds a limit. The proxy would answer 502, or abort the body.
 pub fn replay_response(bytes: &[u8], piece: usize) -> io::Result<Replayed> {
-    let (mut replayed, mut body_decoder, mut unread) = (Replayed::default(), None, Bytes::new());
+    let mut replayed = Replayed::default();
+    let mut body_decoder = None;
+    let mut unread = Bytes::new();
     for piece in bytes.chunks(piece) {
         unread = [&unread, piece].concat().into();
         if body_decoder.is_none()

@@ -175,7 +175,8 @@ impl ServiceMonitor {
     pub(crate) fn finish(&mut self, now: Timestamp, run: CheckRun, outcome: Outcome) {
         let service = self.services.get_mut(run.service).filter(|service| service.generation == run.generation);
         let Some(service) = service else { return };
-        let (changed, was_ready) = (service.changed, service.is_ready());
+        let changed = service.changed;
+        let was_ready = service.is_ready();
         let Some(check) = service.checks.get_mut(run.check) else { return };
         check.is_running = false;
         check.apply(now, outcome);
@@ -246,7 +247,9 @@ impl ServiceMonitor {
 
     /// Whether a deployment can be satisfied with the checks.
     pub(crate) fn health(&self) -> ChecksState {
-        let (mut since, mut names, mut provider) = (Timestamp::NONE, Vec::new(), None);
+        let mut since = Timestamp::NONE;
+        let mut names = Vec::new();
+        let mut provider = None;
         for service in &self.services {
             for check in &service.checks {
                 match check.accepted_since.filter(|_| service.is_up()) {
@@ -317,7 +320,8 @@ impl MonitoredService {
     }
 
     fn tasks_changed(&mut self, now: Timestamp, runs: Vec<TaskRun>) {
-        let (is_first, was_up) = (self.runs.is_empty(), self.is_up());
+        let is_first = self.runs.is_empty();
+        let was_up = self.is_up();
         self.runs = runs;
         if is_first && self.is_up() {
             // The agent has restarted, and its tasks run on: the checks go on as they were.
@@ -374,7 +378,8 @@ impl MonitoredCheck {
     }
 
     fn apply(&mut self, now: Timestamp, mut outcome: Outcome) {
-        let (plan, was_critical) = (&self.plan, self.verdict == CheckVerdict::Critical);
+        let plan = &self.plan;
+        let was_critical = self.verdict == CheckVerdict::Critical;
         if plan.warns_if_busy && outcome.status_code == 429 {
             outcome.verdict = CheckVerdict::Warning;
         }

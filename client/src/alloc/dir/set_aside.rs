@@ -22,7 +22,8 @@ pub fn set_data_aside(alloc_dir: &Path) -> Result<(), Error> {
     let kept = alloc_dir.join(SET_ASIDE_DIR);
     for id in list(alloc_dir).map_err(Error::io("list", alloc_dir))? {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&kept).map_err(Error::io("create", &kept))?;
-        let (from, to) = (AllocDir::new(alloc_dir, id), AllocDir::new(&kept, id));
+        let from = AllocDir::new(alloc_dir, id);
+        let to = AllocDir::new(&kept, id);
         to.take_data(&from, &from.subdirectories()?)?;
         warn!(alloc_id = %id, path = %to.root().display(), "keeping the data of an allocation of the former identity");
     }

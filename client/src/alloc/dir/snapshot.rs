@@ -251,7 +251,8 @@ mod tests {
     #[tokio::test]
     async fn a_snapshot_has_data_with_modes_links_and_attributes_and_nothing_else() {
         let parent = tempfile::tempdir().unwrap();
-        let (from, to) = (dir(parent.path(), 1), dir(parent.path(), 2));
+        let from = dir(parent.path(), 1);
+        let to = dir(parent.path(), 2);
         let root = from.root();
         fs::write(root.join("alloc/data/rows"), vec![7; 3 * CHUNK + 5]).unwrap();
         fs::create_dir(root.join("app/local/sealed")).unwrap();

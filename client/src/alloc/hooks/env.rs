@@ -182,7 +182,8 @@ fn ports(env: &mut BTreeMap<String, String>, inputs: &EnvInputs<'_>) {
 ///
 /// Releases up to 0.2.0 did not store which task has which port, so a `network` block without any gets all labels.
 fn ports_of_other_tasks(env: &mut BTreeMap<String, String>, inputs: &EnvInputs<'_>) {
-    let (tasks, assigned) = (&inputs.group.tasks, ports_of(inputs.alloc));
+    let tasks = &inputs.group.tasks;
+    let assigned = ports_of(inputs.alloc);
     let assigned: BTreeMap<_, _> = assigned.map(|port| (port.label.clone(), port)).collect();
     let declared = inputs.group.task_ports().into_iter().filter_map(|own| {
         let port = assigned.get(&own.in_group.label)?.clone();

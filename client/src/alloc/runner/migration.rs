@@ -112,7 +112,8 @@ impl Migration {
                 if !source.shared().join("data").exists() && !self.dir.has_data(&self.tasks) {
                     return Err(unavailable(id));
                 }
-                let (dir, tasks) = (self.dir.clone(), self.tasks.clone());
+                let dir = self.dir.clone();
+                let tasks = self.tasks.clone();
                 let moved = spawn_blocking(move || dir.take_data(&source, &tasks)).await;
                 moved
                     .map_err(|error| error.to_string())
@@ -163,7 +164,8 @@ impl Migration {
         let body = body.take_until(Box::pin(cancelled.cancelled_owned()));
         // Only a truncated archive is read this far.
         let body = body.chain(stream::iter([Err(ErrorKind::UnexpectedEof.into())]));
-        let (dir, tasks) = (self.dir.clone(), self.tasks.clone());
+        let dir = self.dir.clone();
+        let tasks = self.tasks.clone();
         let archive = SyncIoBridge::new(StreamReader::new(body));
         match spawn_blocking(move || snapshot::unpack(&dir, &tasks, archive)).await {
             Ok(Ok(())) => Ok(()),
@@ -199,7 +201,8 @@ pub(crate) async fn request_snapshot(
     let response = tunnel(channel.ok_or_else(no_session)?, request, &context.servers.streams)
         .await
         .map_err(|error| DownloadError::Temporary(error.to_string()))?;
-    let (status, mut body) = (response.status(), response.into_body().into_data_stream());
+    let status = response.status();
+    let mut body = response.into_body().into_data_stream();
     if !status.is_success() {
         let message = body.try_next().await.ok().flatten().unwrap_or_default();
         let error = format!("{status}: {}", String::from_utf8_lossy(&message).trim());

@@ -147,13 +147,15 @@ impl AllocRunner {
         let serves_offline = !self.context.servers.is_connected() && !self.machine.is_stopping();
         let mut gone = std::mem::take(&mut self.services.shared);
         for instance in self.alloc.instances_in(reported) {
-            let (name, id) = (instance.name(), instance.id());
+            let name = instance.name();
+            let id = instance.id();
             // A critical instance would still be used as the last resort.
             let status = if instance.report.is_restarting { ServiceStatus::Starting } else { instance.report.status };
             catalog.set_own(&name, &id, Some(status));
             if serves_offline {
                 let node = Arc::clone(&self.context.node.description.borrow());
-                let (node_name, datacenter) = (node.name.clone(), node.datacenter.clone());
+                let node_name = node.name.clone();
+                let datacenter = node.datacenter.clone();
                 catalog.put_unlisted(ServiceRegistration {
                     status,
                     node_name,
@@ -265,7 +267,8 @@ impl AllocRunner {
             TaskRun { is_up: runs, is_draining: is_leaving || machine.is_restarting(), run: machine.run() }
         });
         monitor.observe(now, &tasks.collect::<Vec<_>>());
-        let (unhealthy, due) = (monitor.unhealthy(now), monitor.due(now));
+        let unhealthy = monitor.unhealthy(now);
+        let due = monitor.due(now);
         let runs: Vec<_> = due.into_iter().filter_map(|run| Some((run, monitor.probe(run)?))).collect();
         for (run, (probe, timeout)) in runs {
             self.run_check(run, probe, timeout);
@@ -284,7 +287,8 @@ impl AllocRunner {
         let timeout = timeout.to_std();
         if let Probe::Script { task, command, may_warn } = &*probe {
             let target = self.running_task(*task).map(|running| (self.setup(*task, running.id.run), running));
-            let (command, may_warn) = (command.clone(), *may_warn);
+            let command = command.clone();
+            let may_warn = *may_warn;
             self.services.probes.push(Box::pin(async move {
                 let outcome = match target {
                     None => Outcome::critical("the task is not running"),

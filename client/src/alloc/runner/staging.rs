@@ -29,7 +29,8 @@ impl AllocRunner {
         self.step_tasks(&TaskInput::Staging(true));
         let setups: Vec<_> = (0..self.queues.len()).map(|index| self.setup(index, 0)).collect();
         let mut downloads = Box::pin(try_join_all(setups.into_iter().map(hooks::task::prefetch)));
-        let (mut desired, mut is_complete) = (self.desired.clone(), false);
+        let mut desired = self.desired.clone();
+        let mut is_complete = false;
         let staged = loop {
             let (is_stopped, gate) = {
                 let desired = desired.borrow_and_update();

@@ -94,7 +94,8 @@ impl AllocRunner {
                 })
             }
             TaskAction::Confine { run } => {
-                let (id, cores) = (self.task_id(index, run), self.context.node.cores.shared());
+                let id = self.task_id(index, run);
+                let cores = self.context.node.cores.shared();
                 Box::pin(async move {
                     let input = match driver.confine(&id, &cores).await {
                         Ok(()) | Err(orch_driver::Error::UnknownTask(_)) => None,
@@ -215,7 +216,8 @@ impl AllocRunner {
         let Some(task) = self.task(index) else { return };
         let Ok(driver) = hooks::driver(&self.context, task).map(Arc::clone) else { return };
         let id = self.task_id(index, run);
-        let (context, alloc) = (Arc::clone(&self.context), Arc::clone(&self.alloc));
+        let context = Arc::clone(&self.context);
+        let alloc = Arc::clone(&self.alloc);
         let plugin =
             task.csi_plugin_config.is_some().then(|| Box::pin(hooks::task::supervise_plugin(self.setup(index, run))));
         let has_csi = !task.volume_mounts.is_empty() && alloc.csi_volumes().next().is_some();
@@ -249,7 +251,8 @@ pub(super) async fn run_in_task(
         let mut session = running.driver.exec(&running.id, spec).await?;
         drop(session.stdin);
         // All output is read, so that the command never blocks on a full pipe.
-        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut err = Vec::new();
         let read_out = keep_beginning(&mut session.stdout, &mut out);
         let read_err = keep_beginning(&mut session.stderr, &mut err);
         let (_, _, code) = tokio::join!(read_out, read_err, session.control.wait());

@@ -84,7 +84,8 @@ pub(crate) fn describe(config: &Config, identity: &Identity) -> NodeDescription 
             let plugins = ["bridge", "firewall", "host-local", "loopback", "portmap"];
             let version = |plugin| (format!("plugins.cni.version.{plugin}"), BRIDGE_VERSION.to_owned());
             node.attributes.extend(plugins.map(version));
-            let (mode, device) = ("bridge".to_owned(), config.bridge.name.clone());
+            let mode = "bridge".to_owned();
+            let device = config.bridge.name.clone();
             node.resources.networks.push(NodeNetwork { mode, device, ..NodeNetwork::default() });
             network::describe_cni(config, &mut node);
         }
@@ -178,7 +179,8 @@ fn unhealthy(drivers: &Drivers, node: &NodeDescription) -> Drivers {
 
 fn fingerprint_all(drivers: &Drivers) -> FuturesUnordered<impl Future<Output = (String, Fingerprint)> + use<>> {
     let fingerprint = |(name, driver): (&String, &Arc<dyn Driver>)| {
-        let (name, driver) = (name.clone(), Arc::clone(driver));
+        let name = name.clone();
+        let driver = Arc::clone(driver);
         async move {
             let result = tokio::time::timeout(DRIVER_TIMEOUT, driver.fingerprint()).await;
             let fingerprint = result.unwrap_or_else(|_elapsed| Fingerprint {
@@ -349,7 +351,8 @@ mod tests {
             ("no-interface", "absent", "127.0.0.1/32"),
             ("no-range", "lo", "0.0.0.0/32"),
         ] {
-            let (name, reserved_ports) = (name.to_owned(), "53".parse().unwrap());
+            let name = name.to_owned();
+            let reserved_ports = "53".parse().unwrap();
             let network =
                 HostNetwork { name: name.clone(), interface: interface.into(), cidr: cidr.into(), reserved_ports };
             config.host_networks.insert(name, network);

@@ -221,7 +221,8 @@ impl HostVolumes {
         let path = self.plugins.path(order);
         if !self.dynamic.lock().values().any(|volume| volume.made && volume.path == path) {
             let id = order.id.parse().map_err(|_| HostVolumeError::InvalidId(order.id.clone()))?;
-            let (name, namespace) = (order.name.clone(), order.namespace.clone());
+            let name = order.name.clone();
+            let namespace = order.namespace.clone();
             let copy = StoredVolume {
                 name,
                 namespace,

@@ -178,7 +178,8 @@ impl HostVolumes {
     }
 
     fn usable(&self) -> BTreeMap<HostVolumeId, StoredVolume> {
-        let (mut volumes, unrestored) = (self.dynamic.lock().clone(), self.unrestored.lock());
+        let mut volumes = self.dynamic.lock().clone();
+        let unrestored = self.unrestored.lock();
         volumes.retain(|id, _| !unrestored.contains_key(id));
         volumes
     }
@@ -285,7 +286,8 @@ impl HostVolumes {
             let message = format!("{} is in the trash: use `orch volume trash restore`", path.display());
             return Err(HostVolumeError::Conflict(message));
         }
-        let (name, namespace) = (request.name.clone(), request.namespace.clone());
+        let name = request.name.clone();
+        let namespace = request.namespace.clone();
         Ok(StoredVolume { name, namespace, path, ..StoredVolume::default() })
     }
 
@@ -306,7 +308,8 @@ impl HostVolumes {
             self.make_room((bytes - present_bytes).saturating_add(2 << 20));
         }
         let Created { path, bytes } = self.plugins.create(&order, usage)?;
-        let (name, namespace) = (order.name.clone(), order.namespace.clone());
+        let name = order.name.clone();
+        let namespace = order.namespace.clone();
         Ok(StoredVolume { name, namespace, path, made: true, bytes, order: Some(order), ..StoredVolume::default() })
     }
 

@@ -59,7 +59,8 @@ impl HostVolumes {
     }
 
     fn bring_back(&self, entry: &Trashed, request: &HostVolumeRequest) -> Result<HostVolumeInfo, HostVolumeError> {
-        let (id, before) = (entry.id, &entry.record.volume);
+        let id = entry.id;
+        let before = &entry.record.volume;
         // The former path, for programs that know it.
         let former = before.order.clone().filter(|_| entry.record.origin == Origin::Deleted);
         let is_free = |order: &VolumeOrder| !self.plugins.storage(order).exists() && !self.plugins.home(order).exists();

@@ -132,7 +132,8 @@ fn a_volume_that_has_left_is_removed_a_day_later_and_one_that_has_returned_never
     first.drop_copy(id(1), StateIndex(11)).unwrap();
     drop(first);
 
-    let (first, now) = (nodes[0].volumes(), crate::clock::wall_clock());
+    let first = nodes[0].volumes();
+    let now = crate::clock::wall_clock();
     for (hours, is_kept) in [(23, true), (25, false)] {
         first.trash.tidy(now.plus(Nanos::from_secs(hours * 3600)), &|_| None);
         let kept =

@@ -24,7 +24,8 @@ pub(super) const TABLE: TaskFunctions = &[
     }),
     ("keyOrDefault", |ctx, args| {
         let [name, default] = exactly(args)?;
-        let (found, default) = (value(ctx, &KeyQuery::key(text(name)?))?, text(default)?);
+        let found = value(ctx, &KeyQuery::key(text(name)?))?;
+        let default = text(default)?;
         Ok(found.filter(|value| !value.is_empty()).map_or_else(|| Value::text(default), Value::bytes))
     }),
     ("ls", |ctx, args| pairs(ctx, args, is_child, IfEmpty::Render)),

@@ -32,7 +32,8 @@ pub(super) struct Attributes {
 impl Attributes {
     /// Without extended attributes.
     pub(super) fn of(facts: &Metadata) -> Self {
-        let (mode, mtime) = (facts.mode() & 0o7777, (facts.mtime(), facts.mtime_nsec()));
+        let mode = facts.mode() & 0o7777;
+        let mtime = (facts.mtime(), facts.mtime_nsec());
         Self { mode, uid: facts.uid(), gid: facts.gid(), mtime, xattrs: BTreeMap::new() }
     }
 

@@ -40,7 +40,8 @@ impl InputState {
 
     /// Accepts a tar archive that is plain, or compressed with zstd or gzip.
     pub(super) fn open<'a>(&'a self, stream: &'a mut dyn Read) -> io::Result<impl Read + 'a> {
-        let (mut stream, mut magic) = (Stream(stream, self), Vec::new());
+        let mut stream = Stream(stream, self);
+        let mut magic = Vec::new();
         stream.by_ref().take(4).read_to_end(&mut magic)?;
         let whole = BufReader::with_capacity(BUFFER_BYTES, io::Cursor::new(magic.clone()).chain(stream));
         let plain: Box<dyn Read> = match magic[..] {

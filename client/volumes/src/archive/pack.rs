@@ -112,7 +112,8 @@ impl<'a> Packer<'a> {
     fn add(&mut self, found: WalkEntry<'_>, round: Option<&Round<'_>>) -> Result<(), Error> {
         let WalkEntry { handle, facts, path, shown } = found;
         let Some(kind) = entry_type(facts) else { return Ok(()) };
-        let (mut attributes, none) = (Attributes::of(facts), CopyNote::default());
+        let mut attributes = Attributes::of(facts);
+        let none = CopyNote::default();
         let name = path.as_os_str().as_bytes();
         let has_links = !facts.is_dir() && facts.nlink() > 1;
         if has_links && let Some(first) = self.linked.get(&FileId::of(facts)).cloned() {

@@ -156,11 +156,14 @@ pub(super) fn read(entry: &mut Entry<'_, &mut dyn Read>) -> io::Result<(Attribut
     let header = entry.header();
     let id = |id: io::Result<u64>| u32::try_from(id?).map_err(|_| io::Error::other("an owner's ID is too large"));
     let mtime = (header.mtime().ok().and_then(|seconds| seconds.try_into().ok()).unwrap_or(0), 0);
-    let (mode, uid, gid) = (header.mode()? & 0o7777, id(header.uid())?, id(header.gid())?);
-    let (mut attributes, mut note) =
-        (Attributes { mode, uid, gid, mtime, ..Attributes::default() }, CopyNote::default());
+    let mode = header.mode()? & 0o7777;
+    let uid = id(header.uid())?;
+    let gid = id(header.gid())?;
+    let mut attributes = Attributes { mode, uid, gid, mtime, ..Attributes::default() };
+    let mut note = CopyNote::default();
     for record in entry.pax_extensions()?.into_iter().flatten().flatten() {
-        let (key, value) = (record.key().unwrap_or_default(), record.value_bytes());
+        let key = record.key().unwrap_or_default();
+        let value = record.value_bytes();
         match key {
             "mtime" => attributes.mtime = record.value().ok().and_then(parse_time).unwrap_or(mtime),
             STAMP => note.stamp = hex::decode(value).ok().and_then(|bytes| bytes.try_into().ok()),

@@ -61,7 +61,8 @@ fn round(from: &Path, to: &Path, copy: &mut Manifest) -> u64 {
 
 #[test]
 fn an_import_restores_owners_times_links_holes_and_attributes() {
-    let (from, to) = (varied_volume(), tempdir().unwrap());
+    let from = varied_volume();
+    let to = tempdir().unwrap();
     let done = import(to.path(), &mut exported(from.path()).as_slice()).unwrap();
     assert_eq!(listing(to.path()), listing(from.path()));
     assert_eq!(done.warnings.into_values().collect::<Vec<_>>(), [Path::new("out")]);
@@ -73,7 +74,9 @@ fn an_import_restores_owners_times_links_holes_and_attributes() {
 
 #[test]
 fn gnu_tar_reads_our_archives_and_we_read_its() {
-    let (from, by_tar, by_us) = (varied_volume(), tempdir().unwrap(), tempdir().unwrap());
+    let from = varied_volume();
+    let by_tar = tempdir().unwrap();
+    let by_us = tempdir().unwrap();
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, zstd::decode_all(exported(from.path()).as_slice()).unwrap()).unwrap();
     shell(by_tar.path(), &format!("tar xpf {}", file.path().display()));
@@ -85,7 +88,9 @@ fn gnu_tar_reads_our_archives_and_we_read_its() {
 
 #[test]
 fn a_later_round_sends_only_changes_and_follows_each_kind_of_them() {
-    let (from, to, mut copy) = (varied_volume(), tempdir().unwrap(), Manifest::default());
+    let from = varied_volume();
+    let to = tempdir().unwrap();
+    let mut copy = Manifest::default();
     round(from.path(), to.path(), &mut copy);
     assert_eq!(round(from.path(), to.path(), &mut copy), 0);
     for (change, bytes) in [
@@ -103,7 +108,9 @@ fn a_later_round_sends_only_changes_and_follows_each_kind_of_them() {
 /// As after a write to a mapped page that was dirty already.
 #[test]
 fn a_recent_file_is_sent_again_if_only_its_digest_differs() {
-    let (from, to, mut copy) = (tempdir().unwrap(), tempdir().unwrap(), Manifest::default());
+    let from = tempdir().unwrap();
+    let to = tempdir().unwrap();
+    let mut copy = Manifest::default();
     // Each text ends with its own CRC-32, so both have the same.
     fs::write(from.path().join("table"), b"a\x43\xbe\xb7\xe8").unwrap();
     round(from.path(), to.path(), &mut copy);
@@ -121,7 +128,9 @@ fn an_interrupted_round_goes_on_with_the_files_that_are_missing() {
             Err(io::ErrorKind::ConnectionReset.into())
         }
     }
-    let (from, to, mut copy) = (tempdir().unwrap(), tempdir().unwrap(), Manifest::default());
+    let from = tempdir().unwrap();
+    let to = tempdir().unwrap();
+    let mut copy = Manifest::default();
     shell(from.path(), "for name in a b c; do head -c 1000000 /dev/urandom > $name; done");
     let archive = changes(from.path(), &copy);
     let error = apply_changes(to.path(), &mut copy, &mut archive[..2_500_000].chain(Broken), &|_| {}).unwrap_err();
@@ -131,7 +140,9 @@ fn an_interrupted_round_goes_on_with_the_files_that_are_missing() {
 
 #[test]
 fn the_copy_hears_why_the_volume_cannot_be_read() {
-    let (from, to, mut copy) = (tempdir().unwrap(), tempdir().unwrap(), Manifest::default());
+    let from = tempdir().unwrap();
+    let to = tempdir().unwrap();
+    let mut copy = Manifest::default();
     fs::create_dir_all(from.path().join("d/".repeat(300))).unwrap();
     let archive = changes(from.path(), &copy);
     let error = apply_changes(to.path(), &mut copy, &mut archive.as_slice(), &|_| {}).unwrap_err();
@@ -141,7 +152,9 @@ fn the_copy_hears_why_the_volume_cannot_be_read() {
 
 #[test]
 fn a_round_frees_the_room_of_a_renamed_file_before_it_writes() {
-    let (from, to, mut copy) = (tempdir().unwrap(), tempdir().unwrap(), Manifest::default());
+    let from = tempdir().unwrap();
+    let to = tempdir().unwrap();
+    let mut copy = Manifest::default();
     shell(from.path(), "mkdir z; head -c 1M /dev/urandom > z/table; ln z/table z/link; echo 1 > kept");
     round(from.path(), to.path(), &mut copy);
     shell(from.path(), "mv z a");
@@ -166,7 +179,9 @@ fn what_a_task_adds_during_a_round_waits_for_the_next() {
             Ok(())
         }
     }
-    let (from, to, mut copy) = (tempdir().unwrap(), tempdir().unwrap(), Manifest::default());
+    let from = tempdir().unwrap();
+    let to = tempdir().unwrap();
+    let mut copy = Manifest::default();
     shell(from.path(), "mkdir old; head -c 1M /dev/urandom > old/table");
     round(from.path(), to.path(), &mut copy);
     shell(from.path(), "echo 1 > log");
@@ -180,7 +195,8 @@ fn what_a_task_adds_during_a_round_waits_for_the_next() {
 
 #[test]
 fn a_copy_on_one_node_keeps_everything() {
-    let (from, to) = (varied_volume(), tempdir().unwrap());
+    let from = varied_volume();
+    let to = tempdir().unwrap();
     copy(from.path(), to.path()).unwrap();
     assert_eq!(listing(to.path()), listing(from.path()));
 }
@@ -188,7 +204,8 @@ fn a_copy_on_one_node_keeps_everything() {
 /// The headers of an entry without content.
 fn entry(kind: EntryType, path: &str, link: &str, attributes: &attributes::Attributes, is_unsure: bool) -> Vec<u8> {
     let note = &records::CopyNote { is_unsure, ..Default::default() };
-    let (path, link) = (path.as_bytes(), link.as_bytes());
+    let path = path.as_bytes();
+    let link = link.as_bytes();
     let mut bytes = Vec::new();
     records::Record { kind, path, attributes, note, link, device: 0, size: 0, extents: &[] }.write(&mut bytes).unwrap();
     bytes
@@ -235,9 +252,11 @@ fn a_wrong_archive_is_refused_with_its_cause_and_touches_nothing_outside() {
     use EntryType::{Directory, Link, Regular, Symlink};
     let outside = tempdir().unwrap();
     shell(outside.path(), "mkdir volume; echo secret > key");
-    let (root, out) = (outside.path().join("volume"), outside.path().to_str().unwrap());
+    let root = outside.path().join("volume");
+    let out = outside.path().to_str().unwrap();
     let untouched = || shell(outside.path(), "stat -c '%n %a %h %s' . key; ls");
-    let (before, whole) = (untouched(), exported(varied_volume().path()));
+    let before = untouched();
+    let whole = exported(varied_volume().path());
     let mut endless_name = Header::new_gnu();
     endless_name.set_entry_type(EntryType::GNULongName);
     endless_name.set_size(1 << 40);

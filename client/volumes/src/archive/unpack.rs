@@ -183,7 +183,8 @@ impl<'a> Unpacker<'a> {
             return Err(Error::Failed(format!("the volume's node has failed: {failure:.1000}")));
         }
         let path = confined_path(&entry.path().map_err(malformed)?)?;
-        let (full, kind) = (self.root.join(&path), entry.header().entry_type());
+        let full = self.root.join(&path);
+        let kind = entry.header().entry_type();
         let is_dir = kind.is_dir() || entry.path_bytes().ends_with(b"/");
         if self.copy.is_none() && attributes.drop_privileges(is_dir) {
             self.warn("set-ID bits and privileged attributes were dropped", &path);
@@ -217,7 +218,8 @@ impl<'a> Unpacker<'a> {
         path: &Path,
         note: &CopyNote,
     ) -> Result<Option<Digest>, Error> {
-        let (full, header) = (self.root.join(path), entry.header());
+        let full = self.root.join(path);
+        let header = entry.header();
         let special = |kind| {
             let [major, minor] =
                 [header.device_major(), header.device_minor()].map(|number| number.ok().flatten().unwrap_or(0));
@@ -287,7 +289,8 @@ impl<'a> Unpacker<'a> {
     }
 
     fn add_hard_link(&mut self, path: PathBuf, target: &Path) -> Result<(), Error> {
-        let (full, first) = (self.root.join(&path), confined_path(target).ok());
+        let full = self.root.join(&path);
+        let first = confined_path(target).ok();
         if first.as_ref() == Some(&path) {
             return Ok(());
         }

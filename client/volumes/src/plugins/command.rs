@@ -24,9 +24,11 @@ pub(super) struct Output {
 pub(super) fn run(command: &mut Command, limit: Duration) -> io::Result<Output> {
     // Files instead of pipes: a daemon that the program starts, as for a FUSE mount, would keep them open.
     let buffer = || memfd_create("output", MemfdFlags::CLOEXEC).map(File::from);
-    let (stdout, stderr) = (buffer()?, buffer()?);
+    let stdout = buffer()?;
+    let stderr = buffer()?;
     command.stdin(Stdio::null()).stdout(stdout.try_clone()?).stderr(stderr.try_clone()?).process_group(0);
-    let (mut child, began) = (command.spawn()?, Instant::now());
+    let mut child = command.spawn()?;
+    let began = Instant::now();
     let is_long = |file: &File| file.metadata().is_ok_and(|facts| facts.len() > 16 * MAX_OUTPUT_BYTES);
     loop {
         if let Some(status) = child.try_wait()? {

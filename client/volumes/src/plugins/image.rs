@@ -136,7 +136,8 @@ impl Image {
             file.read_exact_at(&mut bytes, 1024 + offset).map_err(cannot("read", &path))?;
             Ok::<_, Error>(u64::from(u32::from_le_bytes(bytes)))
         };
-        let (blocks, block_size) = (field(0x150)? << 32 | field(0x4)?, 1024 << field(0x18)?.min(6));
+        let blocks = field(0x150)? << 32 | field(0x4)?;
+        let block_size = 1024 << field(0x18)?.min(6);
         Ok(blocks.saturating_mul(block_size))
     }
 

@@ -44,7 +44,8 @@ impl Plugins {
     }
 
     pub(super) fn create_by_program(&self, order: &VolumeOrder) -> Result<Created, Error> {
-        let (plugin, mut command) = (&order.plugin, self.command_for(order)?);
+        let plugin = &order.plugin;
+        let mut command = self.command_for(order)?;
         command.env("DHV_CAPACITY_MIN_BYTES", order.min_bytes.to_string());
         command.env("DHV_CAPACITY_MAX_BYTES", order.max_bytes.to_string());
         let output = run(plugin, "create", &mut command, TIMEOUT)?;
@@ -121,7 +122,8 @@ mod tests {
 
     fn with_program(script: &str) -> (tempfile::TempDir, Plugins, VolumeOrder) {
         let dir = tempfile::tempdir().unwrap();
-        let (volumes_dir, programs_dir) = (dir.path().join("volumes"), dir.path().to_owned());
+        let volumes_dir = dir.path().join("volumes");
+        let programs_dir = dir.path().to_owned();
         std::fs::write(dir.path().join("probe"), format!("#!/bin/sh\n{script}")).unwrap();
         std::fs::set_permissions(dir.path().join("probe"), std::fs::Permissions::from_mode(0o755)).unwrap();
         let plugins = Plugins { volumes_dir, programs_dir, node_id: "node".into(), node_pool: "pool".into() };

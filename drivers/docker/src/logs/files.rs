@@ -134,7 +134,8 @@ impl LogFileWatcher {
         let inotify = Arc::new(inotify::init(CreateFlags::NONBLOCK | CreateFlags::CLOEXEC)?);
         let logs = WatchedLogs::default();
         let (stopped, stop) = std::io::pipe()?;
-        let (events, watched) = (Arc::clone(&inotify), Arc::clone(&logs));
+        let events = Arc::clone(&inotify);
+        let watched = Arc::clone(&logs);
         // A thread and not a task: a new file must be opened before the engine removes it, even if the runtime is busy.
         let run = move || handle_events(&events, &stopped, &watched);
         std::thread::Builder::new().name("docker-logs".to_owned()).spawn(run)?;

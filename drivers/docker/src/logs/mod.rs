@@ -242,7 +242,8 @@ impl LogCollector {
             sink.rewind();
             return Ok(());
         }
-        let (TaskLabel { id, logs, .. }, container) = (self.label.clone(), self.container.clone());
+        let TaskLabel { id, logs, .. } = self.label.clone();
+        let container = self.container.clone();
         self.sink = Some(blocking(WRITING, move || LogSink::open(logs, id.task, container)).await?);
         Ok(())
     }
@@ -357,7 +358,8 @@ mod tests {
             Ok(LogOutput::StdOut { message: format!("{TIME} {line}\n").into() })
         });
         let mut lines = Box::pin(lines);
-        let (mut batches, mut records) = (0, 0);
+        let mut batches = 0;
+        let mut records = 0;
         loop {
             let batch = next_batch(&mut lines, IDLE, None).await;
             (batches, records) = (batches + 1, records + batch.records.len());

@@ -93,7 +93,8 @@ impl LogSink {
         position_file
             .try_lock()
             .map_err(|error| io::Error::other(format!("another collector still writes the log files: {error}")))?;
-        let (stdout, stderr) = (StreamSink::default(), StreamSink::default());
+        let stdout = StreamSink::default();
+        let stderr = StreamSink::default();
         let mut sink = Self { spec, task, container, stdout, stderr, position_file, is_saved: true };
         let mut saved = sink.load()?;
         for stream in Stream::BOTH {
@@ -135,7 +136,8 @@ impl LogSink {
     pub(super) fn write(&mut self, records: &[LogRecord]) -> io::Result<()> {
         for stream in Stream::BOTH {
             let sink = self.stream(stream);
-            let (mut text, mut times) = (Vec::new(), Vec::new());
+            let mut text = Vec::new();
+            let mut times = Vec::new();
             for record in records.iter().filter(|record| record.stream == stream) {
                 let start = text.len();
                 match sink.check(record) {
@@ -209,7 +211,8 @@ impl LogSink {
 
     /// Cuts off everything behind `position`. Returns the new end, which is earlier if files were pruned since.
     fn truncate(&self, stream: Stream, position: StreamPosition) -> io::Result<StreamPosition> {
-        let (dir, mut size) = (LogDir::open(&self.spec.dir)?, 0);
+        let dir = LogDir::open(&self.spec.dir)?;
+        let mut size = 0;
         for index in dir.indexes(&self.task, stream)? {
             let name = logs::name(&self.task, stream, index);
             if index > position.index {
@@ -234,7 +237,8 @@ impl LogSink {
 
     /// Appends `bytes`, and starts new files as they fill up. `times` date them, by ascending position in `bytes`.
     fn append(&mut self, stream: Stream, mut bytes: &[u8], times: &[(usize, Timestamp)]) -> io::Result<()> {
-        let (limit, mut written) = (self.spec.max_file_bytes.max(1), 0);
+        let limit = self.spec.max_file_bytes.max(1);
+        let mut written = 0;
         while !bytes.is_empty() {
             let StreamPosition { index, size, .. } = self.stream(stream).position;
             if size >= limit {
@@ -474,7 +478,8 @@ mod tests {
             let logs = LogDir(tempfile::tempdir().unwrap());
             let mut sink = LogSink::open(spec(&logs), "web".to_owned(), "c1".to_owned()).unwrap();
             let lines = |range: std::ops::Range<i64>| range.map(|time| out(time, &format!("{time}\n")));
-            let (rotated, end) = (100, 100 + length);
+            let rotated = 100;
+            let end = 100 + length;
             let again = || lines(rotated..end);
             let delivered: Vec<LogRecord> =
                 lines(1..end).chain(again()).chain(again()).chain(lines(end..end + 9)).collect();
@@ -498,7 +503,8 @@ mod tests {
     #[test]
     fn lines_are_dated_by_the_engine_in_each_file() {
         let root = tempfile::tempdir().unwrap();
-        let (dir, private) = (root.path().join("alloc/logs"), root.path().join("web/private"));
+        let dir = root.path().join("alloc/logs");
+        let private = root.path().join("web/private");
         [&dir, &private].into_iter().for_each(|dir| std::fs::create_dir_all(dir).unwrap());
         let spec = LogSpec { dir, max_files: 3, max_file_bytes: 10, disabled: false };
         let mut sink = LogSink::open(spec, "web".to_owned(), "c1".to_owned()).unwrap();

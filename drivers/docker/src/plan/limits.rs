@@ -16,7 +16,8 @@ pub(super) fn apply(
     node: NodeContext<'_>,
 ) -> Result<(), String> {
     memory(container, spec, task)?;
-    let (cpu, node_cpu) = (u64::from(spec.limits.cpu.0), u64::from(spec.limits.node_cpu.0));
+    let cpu = u64::from(spec.limits.cpu.0);
+    let node_cpu = u64::from(spec.limits.node_cpu.0);
     if cpu > 0 {
         container.cpu_shares = i64::try_from(shares(cpu, node_cpu)).ok();
     }

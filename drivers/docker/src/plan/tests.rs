@@ -414,7 +414,8 @@ fn rare_options_of_the_plugin_decide_what_containers_get() {
     assert!(task_label(uncollected.as_ref(), "node-1").unwrap().logs.disabled);
     let kinds = ["pid", "ipc", "userns", "uts"];
     for (allowed, asked) in kinds.iter().flat_map(|allowed| kinds.map(|asked| (*allowed, asked))) {
-        let (plugin, option) = (json!({"allowed_modes": {allowed: ["host"]}}), format!("{asked}_mode"));
+        let plugin = json!({"allowed_modes": {allowed: ["host"]}});
+        let option = format!("{asked}_mode");
         assert_eq!(planned(&plugin, json!({"image": "i", option: "host"})).is_ok(), allowed == asked, "{plugin}");
     }
 }

@@ -130,7 +130,8 @@ fn complete_network(spec: &TaskSpec, task: &mut TaskConfig, node: &Config) -> Re
 }
 
 fn memory(host: &mut HostConfig, task: &TaskConfig) -> Result<(), String> {
-    let (options, limit) = (&task.podman, host.memory.unwrap_or(0));
+    let options = &task.podman;
+    let limit = host.memory.unwrap_or(0);
     if options.memory_swap.is_some_and(|total| total < limit) {
         return Err(format!("memory_swap counts memory and swap, so it must be at least {} MiB", limit >> 20));
     }

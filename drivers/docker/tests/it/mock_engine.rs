@@ -25,7 +25,8 @@ pub(crate) struct MockEngine {
 
 impl MockEngine {
     pub(crate) fn start() -> Self {
-        let (dir, requests) = (tempfile::tempdir().unwrap(), Requests::default());
+        let dir = tempfile::tempdir().unwrap();
+        let requests = Requests::default();
         let listener = UnixListener::bind(dir.path().join(SOCKET)).unwrap();
         let router = Router::new().fallback(answer).with_state(Arc::clone(&requests));
         tokio::spawn(async move { axum::serve(listener, router).await });
@@ -45,7 +46,8 @@ impl MockEngine {
     pub(crate) async fn listen_with_tls(&self, config: ServerConfig) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let (acceptor, socket) = (TlsAcceptor::from(Arc::new(config)), self.dir().join(SOCKET));
+        let acceptor = TlsAcceptor::from(Arc::new(config));
+        let socket = self.dir().join(SOCKET);
         tokio::spawn(async move {
             loop {
                 let handshake = acceptor.accept(listener.accept().await.unwrap().0);

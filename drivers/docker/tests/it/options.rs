@@ -28,7 +28,8 @@ async fn start_error(engine: &MockEngine, driver: &DockerDriver, task: Value) ->
 #[tokio::test]
 async fn a_pull_has_the_timeouts_of_task_and_plugin() {
     let engine = MockEngine::start();
-    let (plain, with_timeout) = (json!({"image": "app"}), |time| json!({"image": "app", "image_pull_timeout": time}));
+    let plain = json!({"image": "app"});
+    let with_timeout = |time| json!({"image": "app", "image_pull_timeout": time});
     for (plugin, task, expected) in [
         (json!({"image_pull_timeout": "10ms"}), plain.clone(), "timed out"),
         (json!({}), with_timeout("10ms"), "timed out"),

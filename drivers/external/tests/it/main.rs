@@ -112,7 +112,8 @@ impl Fixture for PluginNode {
             return read(stream);
         }
         // Podman writes both streams to stdout, as `TIME STREAM F TEXT`.
-        let (all, mark) = (read("stdout")?, format!(" {stream} F "));
+        let all = read("stdout")?;
+        let mark = format!(" {stream} F ");
         Ok(all.split_inclusive('\n').filter_map(|line| Some(line.split_once(&mark)?.1)).collect())
     }
 
@@ -151,7 +152,8 @@ async fn a_task_of_the_example_outlives_its_agent_and_its_plugin() {
 #[tokio::test]
 async fn a_killed_task_has_not_succeeded_although_its_plugin_says_so() {
     let mut node = PluginNode::example();
-    let (root, example) = (node.node.root.path(), std::fs::read_to_string(&node.program.path).unwrap());
+    let root = node.node.root.path();
+    let example = std::fs::read_to_string(&node.program.path).unwrap();
     let changed = example
         .replace(r#"exit={"code": max(code, 0), "signal": max(-code, 0)}"#, "exit={}")
         .replace("Path(__file__)", &format!("Path({:?})", node.program.path.to_str().unwrap()));

@@ -121,7 +121,8 @@ async fn a_command_behaves_as_configured_and_ends_with_its_task() {
     let spec = ExecSpec { command: vec!["any".to_owned()], terminal: None, env: Vec::new() };
     let began = Instant::now();
     let mut session = driver.exec(&task, spec.clone()).await.unwrap();
-    let (mut out, mut err) = (String::new(), String::new());
+    let mut out = String::new();
+    let mut err = String::new();
     session.stdout.read_to_string(&mut out).await.unwrap();
     session.stderr.read_to_string(&mut err).await.unwrap();
     assert_eq!((out.as_str(), err.as_str()), ("out out ", "err"));
@@ -135,7 +136,8 @@ async fn a_command_behaves_as_configured_and_ends_with_its_task() {
 
 #[tokio::test(start_paused = true)]
 async fn both_streams_of_task_and_command_repeat_at_their_own_pace() {
-    let (logs, driver) = (tempfile::tempdir().unwrap(), MockDriver::new());
+    let logs = tempfile::tempdir().unwrap();
+    let driver = MockDriver::new();
     let config = json!({
         "run_for": "1m", "stdout_string": "o", "stdout_repeat": 9, "stdout_repeat_duration": "25s",
         "stderr_string": "e", "stderr_repeat": 1,
@@ -157,7 +159,8 @@ async fn both_streams_of_task_and_command_repeat_at_their_own_pace() {
             Err("no".into()),
         ),
     ] {
-        let (task, began) = (started(&driver, json!({"exec_command": command})).await, Instant::now());
+        let task = started(&driver, json!({"exec_command": command})).await;
+        let began = Instant::now();
         let spec = ExecSpec { command: vec!["any".into()], terminal: None, env: Vec::new() };
         let mut session = driver.exec(&task, spec).await.unwrap();
         assert_eq!(session.control.wait().await.map_err(|error| error.to_string()), end);

@@ -191,7 +191,8 @@ impl Service {
     }
 
     fn attach(&mut self, entry: TaskEntry, pipes: Vec<OwnedFd>) {
-        let (key, exit) = (entry.key.clone(), entry.exit);
+        let key = entry.key.clone();
+        let exit = entry.exit;
         match self.tasks.get_mut(&key) {
             Some(task) => {
                 if !pipes.is_empty() {

@@ -134,7 +134,9 @@ async fn start(program: &HelperProgram, request: &ExecRequest) -> Result<Started
 /// Creates the pipes of a command. Returns our ends, which do not block, and the command's.
 fn make_pipes() -> io::Result<([OwnedFd; 3], Vec<OwnedFd>)> {
     let pipe = || nix::unistd::pipe2(OFlag::O_CLOEXEC);
-    let (stdin, stdout, stderr) = (pipe()?, pipe()?, pipe()?);
+    let stdin = pipe()?;
+    let stdout = pipe()?;
+    let stderr = pipe()?;
     let ours = [stdin.1, stdout.0, stderr.0];
     for end in &ours {
         nix::fcntl::fcntl(end.as_fd(), nix::fcntl::FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;

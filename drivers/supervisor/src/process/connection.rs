@@ -22,7 +22,8 @@ pub(super) struct AgentConnection {
 
 impl AgentConnection {
     pub(super) fn new(stream: UnixStream, token: u64) -> Self {
-        let (reader, writer) = (FrameReader::default(), FrameWriter::default());
+        let reader = FrameReader::default();
+        let writer = FrameWriter::default();
         Self { stream, reader, writer, greeted: false, attached: false, token, waits_to_write: false }
     }
 

@@ -147,7 +147,8 @@ fn detach(notify: &File) -> Result<(), RunError> {
     }
     let kept = notify.as_raw_fd();
     // Closes what the agent left open without close-on-exec. `null` is open too, but its owner closes it.
-    let (low, high) = (kept.min(null.as_raw_fd()), kept.max(null.as_raw_fd()));
+    let low = kept.min(null.as_raw_fd());
+    let high = kept.max(null.as_raw_fd());
     for (first, last) in [(3, low - 1), (low + 1, high - 1), (high + 1, i32::MAX)] {
         if first <= last {
             // SAFETY: nothing in this process owns these descriptors: it was forked before anything was opened.
@@ -159,7 +160,8 @@ fn detach(notify: &File) -> Result<(), RunError> {
 
 /// Whether `path` still refers to this open file.
 fn holds_name(file: &File, path: &Path) -> io::Result<bool> {
-    let (held, named) = (file.metadata()?, std::fs::metadata(path)?);
+    let held = file.metadata()?;
+    let named = std::fs::metadata(path)?;
     Ok((held.dev(), held.ino()) == (named.dev(), named.ino()))
 }
 

@@ -464,7 +464,8 @@ mod tests {
         };
         let output = Arc::new(OutputPipe { pipe, id: 1, dropped: AtomicU64::new(0) });
         let mut stream = LogStream { output, log: LogFile::new(spec.into(), Stream::Stdout), copies: false };
-        let (mut scratch, peek) = (vec![0; CHUNK], PipePeek::new().unwrap());
+        let mut scratch = vec![0; CHUNK];
+        let peek = PipePeek::new().unwrap();
         end.write_all(b"spliced;").unwrap();
         assert_eq!(stream.move_once(&mut scratch, &peek), Transfer::Moved);
         assert!(!stream.copies);
@@ -494,7 +495,8 @@ mod tests {
                 LogSpec { dir: dir.clone(), task: "t".to_owned(), max_files: 9, max_file_bytes: 40, disabled: false };
             let output = Arc::new(OutputPipe { pipe, id: 1, dropped: AtomicU64::new(0) });
             let mut stream = LogStream { output, log: LogFile::new(spec.into(), Stream::Stdout), copies: false };
-            let (mut scratch, peek) = (vec![0; CHUNK], PipePeek::new().unwrap());
+            let mut scratch = vec![0; CHUNK];
+            let peek = PipePeek::new().unwrap();
             for text in writes {
                 end.write_all(text.as_bytes()).unwrap();
                 while stream.move_once(&mut scratch, &peek) == Transfer::Moved {}

@@ -43,7 +43,8 @@ impl SpareMemory {
 
     fn of(maps: &str, used: [usize; 2]) -> Self {
         let mut found: Vec<(usize, usize)> = Vec::new();
-        let (mut end_of_file, mut stack) = (0, None);
+        let mut end_of_file = 0;
+        let mut stack = None;
         for line in maps.lines() {
             let mut words = line.split_ascii_whitespace();
             let range = words.next().and_then(|range| range.split_once('-'));
@@ -94,7 +95,8 @@ impl CommandLine {
     fn of(stat: &str) -> Option<Self> {
         // The second field is the program's name, which may contain anything. The range is in fields 48 and 49.
         let mut fields = stat.rsplit_once(')')?.1.split_ascii_whitespace().skip(45);
-        let (start, end) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
+        let start = fields.next()?.parse().ok()?;
+        let end = fields.next()?.parse().ok()?;
         (start != 0 && end > start).then_some(Self { start, end })
     }
 
@@ -200,7 +202,8 @@ unsafe fn wait_for(task: i32, status: RawFd, bottom: usize, top: usize, page_siz
 
 /// Replaces the whole pages between `start` and `end` with zeros, which take no memory.
 unsafe fn free_pages(start: usize, end: usize, page_size: usize) {
-    let (first, last) = (start.div_ceil(page_size), end / page_size);
+    let first = start.div_ceil(page_size);
+    let last = end / page_size;
     if first < last {
         // SAFETY: the caller vouches for the range.
         unsafe { libc::syscall(libc::SYS_madvise, first * page_size, (last - first) * page_size, libc::MADV_DONTNEED) };

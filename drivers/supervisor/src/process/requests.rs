@@ -237,7 +237,8 @@ impl Supervisor {
         let Some(task) = self.tasks.get_mut(key) else { return };
         let Phase::Starting(starting) = std::mem::replace(&mut task.phase, Phase::Running) else { return };
         let Starting { report, token, connection, request, work_dir, steps, warnings, failure, ended } = *starting;
-        let (entry, pipes) = (Box::new(task.entry.clone()), task.pipes());
+        let entry = Box::new(task.entry.clone());
+        let pipes = task.pipes();
         self.unwatch(token, &report);
         match failure {
             None => {

@@ -204,7 +204,8 @@ fn ignore_missing(result: Result<(), i32>) -> Result<(), i32> {
 }
 
 fn mount(kind: &CStr, target: &CStr, data: &CStr, flags: libc::c_ulong) -> Result<(), i32> {
-    let (kind, data) = (kind.as_ptr(), data.as_ptr().cast());
+    let kind = kind.as_ptr();
+    let data = data.as_ptr().cast();
     // SAFETY: all strings end with a zero byte and outlive the call.
     check(unsafe { libc::mount(kind, target.as_ptr(), kind, flags, data) }.into())
 }

@@ -426,7 +426,8 @@ impl ChildSetup<'_> {
         let [s0, s1, s2, s3] = (stage as u32).to_ne_bytes();
         let [e0, e1, e2, e3] = errno.to_ne_bytes();
         let [low, high] = step.unwrap_or(0).to_ne_bytes();
-        let (fatal, has_step) = (u8::from(fatal), u8::from(step.is_some()));
+        let fatal = u8::from(fatal);
+        let has_step = u8::from(step.is_some());
         let bytes: [u8; ChildReport::SIZE] = [s0, s1, s2, s3, e0, e1, e2, e3, fatal, has_step, low, high];
         // SAFETY: writes from an array on the stack. A pipe takes so few bytes atomically.
         unsafe { libc::write(self.report, bytes.as_ptr().cast(), bytes.len()) };

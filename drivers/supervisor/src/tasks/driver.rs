@@ -97,7 +97,8 @@ impl<P: TaskPlanner> Driver for SupervisedDriver<P> {
     }
 
     async fn start(&self, spec: TaskSpec) -> Result<TaskHandle, Error> {
-        let (id, planner) = (spec.id.clone(), Arc::clone(&self.planner));
+        let id = spec.id.clone();
+        let planner = Arc::clone(&self.planner);
         let planned = start_step(move || planner.plan(spec)).await;
         let PlannedTask { spawn, warnings } =
             planned.unwrap_or_else(|error| Err(Error::failed("preparing the task failed", error)))?;

@@ -198,7 +198,8 @@ mod tests {
 
     /// Asks until the answer is another one than `earlier`.
     fn next_answer(programs: &HostPrograms, earlier: &Result<String, Fingerprint>) -> Result<String, Fingerprint> {
-        let (program, began) = (programs.find("tool").unwrap(), Instant::now());
+        let program = programs.find("tool").unwrap();
+        let began = Instant::now();
         let mut answers = std::iter::repeat_with(|| programs.version(&program, "-v"));
         answers.find(|answer| answer != earlier || began.elapsed() > DEADLINE).unwrap()
     }

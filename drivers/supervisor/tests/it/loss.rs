@@ -147,7 +147,8 @@ async fn tasks_and_directory_of_a_development_agent_are_removed_after_its_death(
     let remove = tempfile::tempdir().unwrap();
     std::fs::write(remove.path().join("file"), "").unwrap();
     let mut fixture = Fixture::with(|options| {
-        let (grace, remove_dir) = (Duration::from_millis(300), Some(remove.path().to_owned()));
+        let grace = Duration::from_millis(300);
+        let remove_dir = Some(remove.path().to_owned());
         options.lifetime = Lifetime::StopsWithAgent { grace, remove_dir };
     })
     .await;
@@ -185,7 +186,8 @@ async fn an_orphaned_supervisor_does_not_remove_the_socket_of_its_successor() {
             std::fs::remove_dir_all(&dir).unwrap();
         }
         std::fs::create_dir(&dir).unwrap();
-        let (socket, lifetime) = (dir.join("supervisor.sock"), stops.clone());
+        let socket = dir.join("supervisor.sock");
+        let lifetime = stops.clone();
         fixtures.push(Fixture::with(|options| (options.socket, options.lifetime) = (socket, lifetime)).await);
     }
     let mut second = fixtures.remove(1);

@@ -173,7 +173,8 @@ async fn a_full_disk_blocks_no_task_and_dropped_output_is_counted() {
 #[tokio::test]
 async fn a_stalled_disk_blocks_no_other_task() {
     let fixture = Fixture::new().await;
-    let (image, frozen) = (fixture.path().join("image"), fixture.path().join("frozen"));
+    let image = fixture.path().join("image");
+    let frozen = fixture.path().join("frozen");
     std::fs::create_dir(&frozen).unwrap();
     std::fs::File::create(&image).unwrap().set_len(16 << 20).unwrap();
     let run = |program: &str, args: &[&std::ffi::OsStr]| {
@@ -244,7 +245,8 @@ async fn three_hundred_tasks_start_and_stop() {
     let kills: Vec<_> = keys
         .iter()
         .map(|key| {
-            let (handle, key): (_, TaskKey) = (fixture.handle.clone(), key.clone());
+            let handle = fixture.handle.clone();
+            let key: TaskKey = key.clone();
             tokio::spawn(async move {
                 handle.kill(&key).await.unwrap();
                 handle.forget(&key).await.unwrap();

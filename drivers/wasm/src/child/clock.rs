@@ -21,7 +21,8 @@ impl EpochTicker {
     /// Starts the ticking thread, which runs until the process exits.
     pub(super) fn start(engine: &Engine) -> std::io::Result<Self> {
         let running: Arc<(Mutex<usize>, Condvar)> = Arc::default();
-        let (shared, engine) = (Arc::clone(&running), engine.clone());
+        let shared = Arc::clone(&running);
+        let engine = engine.clone();
         std::thread::Builder::new().name("ticker".to_owned()).stack_size(64 << 10).spawn(move || {
             let (count, started) = &*shared;
             loop {

@@ -96,7 +96,8 @@ mod tests {
     #[test]
     fn instances_share_a_limit_and_release_their_memory_on_drop() {
         let budget = MemoryBudget::new(Some(100));
-        let (mut first, mut second) = (MemoryMeter::new(&budget), MemoryMeter::new(&budget));
+        let mut first = MemoryMeter::new(&budget);
+        let mut second = MemoryMeter::new(&budget);
         assert!(first.memory_growing(0, 60, None).unwrap());
         assert!(!second.memory_growing(0, 60, Some(50)).unwrap(), "growing beyond the module's own maximum only fails");
         let error = second.memory_growing(0, 60, None).unwrap_err();

@@ -141,7 +141,8 @@ fn check_memory(code: &CompiledCode, limit: Option<u64>) -> Result<(), ChildStat
     let bytes = pages.saturating_mul(PAGE_BYTES);
     match limit {
         Some(limit) if bytes > limit => {
-            let (bytes, limit) = (bytes.div_ceil(1 << 20), limit >> 20);
+            let bytes = bytes.div_ceil(1 << 20);
+            let limit = limit >> 20;
             Err(failed(format!("the module needs {bytes} MiB of memory to start, but its resources allow {limit} MiB")))
         }
         Some(_) | None => Ok(()),

@@ -64,7 +64,8 @@ fn build_once(name: &str, source: &str, build: impl FnOnce(&Path, &Path)) -> Pat
     if !path.exists() {
         // Other tests may build the same program at this time. Renaming replaces the file atomically.
         let temporary = tempfile::tempdir_in(dir()).unwrap();
-        let (input, output) = (temporary.path().join("in.c"), temporary.path().join("out.wasm"));
+        let input = temporary.path().join("in.c");
+        let output = temporary.path().join("out.wasm");
         std::fs::write(&input, source).unwrap();
         build(&input, &output);
         std::fs::rename(output, &path).unwrap();

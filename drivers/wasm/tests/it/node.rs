@@ -79,8 +79,10 @@ impl Node {
         let id = TaskId { alloc_id: AllocId::from_uuid(Uuid::new_v4()), task: "web".to_owned(), run: 0 };
         let alloc = self.root.path().join(id.alloc_id.to_string());
         let task = alloc.join("web");
-        let (local, secrets) = (task.join("local"), task.join("secrets"));
-        let (shared, logs) = (alloc.join("alloc"), alloc.join("alloc/logs"));
+        let local = task.join("local");
+        let secrets = task.join("secrets");
+        let shared = alloc.join("alloc");
+        let logs = alloc.join("alloc/logs");
         for directory in [&local, &secrets, &logs] {
             std::fs::create_dir_all(directory).unwrap();
         }
@@ -99,7 +101,8 @@ impl Node {
 
     /// Runs a task until it exits.
     pub(crate) async fn run(&self, driver: &WasmDriver, spec: TaskSpec) -> FinishedTask {
-        let (stdout, stderr) = (log(&spec, "stdout"), log(&spec, "stderr"));
+        let stdout = log(&spec, "stdout");
+        let stderr = log(&spec, "stderr");
         let handle = driver.start(spec).await.unwrap();
         let status = tokio::time::timeout(DEADLINE, driver.wait(&handle.id)).await.unwrap().unwrap();
         driver.destroy(&handle.id).await.unwrap();

@@ -77,7 +77,8 @@ pub(super) fn confine(spec: &FetchSpec, gaps: &mut Vec<ConfinementGap>) -> Resul
     umask(Mode::from_bits_truncate(0o022));
     set_limit(Resource::RLIMIT_CORE, 0, gaps);
     set_limit(Resource::RLIMIT_DATA, MAX_MEMORY_BYTES, gaps);
-    let (downloaded, unpacked) = (spec.limits.download_bytes, spec.limits.unpacked_bytes);
+    let downloaded = spec.limits.download_bytes;
+    let unpacked = spec.limits.unpacked_bytes;
     if downloaded > 0 && unpacked > 0 {
         // For git. This process counts its own bytes.
         set_limit(Resource::RLIMIT_FSIZE, downloaded.max(unpacked).saturating_add(1 << 20), gaps);

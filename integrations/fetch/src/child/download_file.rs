@@ -49,7 +49,8 @@ impl DownloadFile {
         }
         let file = OpenOptions::new().append(true).create(true).open(DOWNLOAD);
         let file = file.and_then(|file| file.set_len(length).map(|()| file));
-        let (file, now) = (file.map_err(Failure::local("cannot create a file"))?, Instant::now());
+        let file = file.map_err(Failure::local("cannot create a file"))?;
+        let now = Instant::now();
         Ok(Self { file, length, validator, saved_at: now, rate: spec.limits.rate, next_at: now })
     }
 

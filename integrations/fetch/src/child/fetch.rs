@@ -92,7 +92,8 @@ fn tree_output(spec: &FetchSpec) -> Result<FetchOutput, Failure> {
 fn resolve_subdirectory(out: Dir, wanted: &str) -> Result<(String, FileKind), Failure> {
     let missing = |part: &str| Failure::fetch(format!("it has no {wanted:?}: {part:?} does not exist"));
     let local = |error| Failure::local("cannot read the output directory")(error);
-    let (mut at, mut found) = (out, Vec::new());
+    let mut at = out;
+    let mut found = Vec::new();
     let mut kind = FileKind::Dir;
     for part in wanted.split('/') {
         if kind != FileKind::Dir {

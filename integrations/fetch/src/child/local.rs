@@ -37,7 +37,8 @@ fn copy(root: &Path, below: &Path, tree: &mut TreeWriter<'_>) -> Result<(), Fail
     let from = root.join(below);
     for entry in fs::read_dir(&from).map_err(|error| read_error(&from, error))? {
         let entry = entry.map_err(|error| read_error(&from, error))?;
-        let (path, name) = (entry.path(), below.join(entry.file_name()));
+        let path = entry.path();
+        let name = below.join(entry.file_name());
         let data = entry.metadata().map_err(|error| read_error(&path, error))?;
         let mode = data.permissions().mode();
         if data.is_dir() {

@@ -163,7 +163,8 @@ fn service_error(text: &str) -> Option<String> {
         let (_, rest) = text.split_once(&format!("<{tag}>"))?;
         rest.split_once(&format!("</{tag}>")).map(|(inner, _)| inner)
     };
-    let (code, message) = (part("Code")?, part("Message")?);
+    let code = part("Code")?;
+    let message = part("Message")?;
     Some(format!("the service answered {code}: {message}").chars().filter(|c| !c.is_control()).take(500).collect())
 }
 

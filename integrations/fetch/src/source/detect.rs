@@ -92,8 +92,8 @@ fn code_host(text: &str) -> Option<Detected> {
     let (path, query) = text.split_at(text.find('?').unwrap_or(text.len()));
     let mut parts = path.split('/');
     let host = parts.next().filter(|host| CODE_HOSTS.contains(host))?;
-    let (owner, project) =
-        (parts.next().filter(|part| !part.is_empty())?, parts.next().filter(|part| !part.is_empty())?);
+    let owner = parts.next().filter(|part| !part.is_empty())?;
+    let project = parts.next().filter(|part| !part.is_empty())?;
     let project = project.strip_suffix(".git").unwrap_or(project);
     let rest: Vec<&str> = parts.collect();
     Some(Detected {

@@ -70,7 +70,8 @@ impl S3Location {
             return Err("the key must not have . or .. components".into());
         }
         let mut option = |name: &str| options.take(name).filter(|value| !value.is_empty());
-        let (id, secret) = (option("aws_access_key_id"), option("aws_access_key_secret"));
+        let id = option("aws_access_key_id");
+        let secret = option("aws_access_key_secret");
         let token = option("aws_access_token");
         let credentials = match (id, secret) {
             (Some(id), Some(secret)) => Some(AwsKeys { id, secret, token }),

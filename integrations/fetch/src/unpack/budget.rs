@@ -17,7 +17,8 @@ pub(crate) struct UnpackBudget {
 
 impl UnpackBudget {
     pub(crate) fn new(limits: &Limits) -> Self {
-        let (entry_limit, byte_limit) = (limits.unpacked_entries, limits.unpacked_bytes);
+        let entry_limit = limits.unpacked_entries;
+        let byte_limit = limits.unpacked_bytes;
         let some = |limit: u64| (limit > 0).then_some(limit);
         Self { entries: some(entry_limit), bytes: some(byte_limit), entry_limit, byte_limit }
     }

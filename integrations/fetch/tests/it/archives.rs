@@ -131,7 +131,8 @@ async fn a_single_compressed_file_is_decompressed() {
 
 #[tokio::test]
 async fn the_option_archive_overrides_the_file_name() {
-    let (alloc, server) = (TestAlloc::new(), server());
+    let alloc = TestAlloc::new();
+    let server = server();
     let with = |name: &str, archive: &str| Request {
         options: options(&[("archive", archive)]),
         ..alloc.request(server.url(name))
@@ -148,7 +149,8 @@ async fn the_option_archive_overrides_the_file_name() {
 
 #[tokio::test]
 async fn only_the_subdirectory_is_placed() {
-    let (alloc, server) = (TestAlloc::new(), server());
+    let alloc = TestAlloc::new();
+    let server = server();
     let dir = |source: &str| Request {
         mode: Mode::Dir,
         destination: alloc.at("local/new/dir"),
@@ -173,7 +175,8 @@ async fn only_the_subdirectory_is_placed() {
 
 #[tokio::test]
 async fn the_checksum_is_that_of_the_compressed_file() {
-    let (alloc, server) = (TestAlloc::new(), server());
+    let alloc = TestAlloc::new();
+    let server = server();
     let request = |checksum: &str| Request {
         options: options(&[("checksum", checksum)]),
         ..alloc.request(server.url("hello.xz"))

@@ -70,7 +70,8 @@ async fn dropping_a_fetch_kills_its_process() {
 
 #[tokio::test]
 async fn a_destination_behind_a_link_is_rejected() {
-    let (alloc, server) = (TestAlloc::new(), MockServer::of("hello\n"));
+    let alloc = TestAlloc::new();
+    let server = MockServer::of("hello\n");
     fs::create_dir(alloc.path("outside")).unwrap();
     fs::write(alloc.path("outside/x"), "untouched").unwrap();
     symlink(alloc.path("outside"), alloc.local("link")).unwrap();

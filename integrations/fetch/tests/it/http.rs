@@ -15,7 +15,8 @@ const HELLO_SHA512: &str = "e7c22b994c59d9cf2b48e549b1e24666636045930d3da7c1acb2
 
 #[tokio::test]
 async fn a_file_keeps_its_name_in_the_destination_directory() {
-    let (alloc, server) = (TestAlloc::new(), MockServer::of("hello\n"));
+    let alloc = TestAlloc::new();
+    let server = MockServer::of("hello\n");
     alloc.fetch(alloc.request(server.url("dir/hello%20world?version=1"))).await.unwrap();
     assert_eq!(fs::read_to_string(alloc.local("hello world")).unwrap(), "hello\n");
     assert_eq!(server.requests()[0].query, "version=1");
@@ -27,7 +28,8 @@ async fn a_file_keeps_its_name_in_the_destination_directory() {
 
 #[tokio::test]
 async fn with_mode_file_the_destination_is_the_file() {
-    let (alloc, server) = (TestAlloc::new(), MockServer::of("hello\n"));
+    let alloc = TestAlloc::new();
+    let server = MockServer::of("hello\n");
     fs::create_dir(alloc.local("there")).unwrap();
     fs::write(alloc.local("there/config"), "old").unwrap();
     alloc.fetch(as_file(&alloc, server.url(""), "local/there/config")).await.unwrap();
@@ -39,21 +41,23 @@ async fn with_mode_file_the_destination_is_the_file() {
 
 #[tokio::test]
 async fn mode_dir_rejects_a_single_file() {
-    let (alloc, server) = (TestAlloc::new(), MockServer::of("hello\n"));
+    let alloc = TestAlloc::new();
+    let server = MockServer::of("hello\n");
     let error = alloc.fetch_error(Request { mode: Mode::Dir, ..alloc.request(server.url("x")) }).await;
     assert!(!error.is_recoverable() && error.to_string().contains("archive"), "{error}");
 }
 
 #[tokio::test]
 async fn checksums_of_all_forms_are_verified() {
-    let (alloc, server) = (TestAlloc::new(), {
+    let alloc = TestAlloc::new();
+    let server = {
         MockServer::start(|request| match request.path.as_str() {
             "/SHA256SUMS" => {
                 MockResponse::ok(format!("{HELLO_SHA256}  hello\n{}  other\n", HELLO_SHA256.replace('5', "6")))
             }
             _ => MockResponse::ok("hello\n"),
         })
-    });
+    };
     let listed = format!("file:{}", server.url("SHA256SUMS"));
     let sum =
         |checksum: &str| Request { options: options(&[("checksum", checksum)]), ..alloc.request(server.url("hello")) };

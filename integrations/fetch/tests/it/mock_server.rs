@@ -69,16 +69,20 @@ impl MockServer {
     pub(crate) fn start(handler: impl Fn(&RecordedRequest) -> MockResponse + Send + Sync + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
-        let (requests, stop) = (Arc::new(Mutex::new(Vec::new())), Arc::new(AtomicBool::new(false)));
+        let requests = Arc::new(Mutex::new(Vec::new()));
+        let stop = Arc::new(AtomicBool::new(false));
         let handler: Arc<Handler> = Arc::new(handler);
-        let (log, stopping) = (requests.clone(), stop.clone());
+        let log = requests.clone();
+        let stopping = stop.clone();
         let serve = move || {
             let mut threads = Vec::new();
             for stream in listener.incoming() {
                 if stopping.load(Ordering::SeqCst) {
                     break;
                 }
-                let (handler, log, stream) = (handler.clone(), log.clone(), stream.unwrap());
+                let handler = handler.clone();
+                let log = log.clone();
+                let stream = stream.unwrap();
                 threads.push(std::thread::spawn(move || serve_connection(stream, &*handler, &log)));
             }
             threads.into_iter().for_each(|thread| thread.join().unwrap());
@@ -133,7 +137,8 @@ fn read_request(stream: &mut TcpStream) -> Option<RecordedRequest> {
     let mut line = String::new();
     reader.read_line(&mut line).ok().filter(|count| *count > 0)?;
     let mut words = line.split_whitespace().map(str::to_owned);
-    let (method, target) = (words.next()?, words.next()?);
+    let method = words.next()?;
+    let target = words.next()?;
     let (path, query) = target.split_once('?').unwrap_or((&target, ""));
     let mut headers = BTreeMap::new();
     loop {

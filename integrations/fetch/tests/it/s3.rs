@@ -64,7 +64,8 @@ fn keys() -> std::collections::BTreeMap<String, String> {
 
 #[tokio::test]
 async fn objects_versions_and_directories_of_a_bucket_are_fetched() {
-    let (alloc, moto) = (TestAlloc::new(), Moto::start());
+    let alloc = TestAlloc::new();
+    let moto = Moto::start();
     let read = |name: &str| fs::read_to_string(alloc.local(name)).unwrap();
     alloc.fetch(Request { options: keys(), ..alloc.request(moto.source("bucket/dir/a")) }).await.unwrap();
     assert_eq!(read("a"), "two");
@@ -107,7 +108,8 @@ async fn a_request_is_signed_with_the_profile_that_an_inherited_variable_names()
     const VARIABLE: &str = "AWS_SHARED_CREDENTIALS_FILE";
     let mut alloc = TestAlloc::new();
     let server = MockServer::start(|_| MockResponse { status: 403, ..MockResponse::ok("") });
-    let (source, file) = (server.url("b/k").replace("http://", "s3::http://"), alloc.path("credentials"));
+    let source = server.url("b/k").replace("http://", "s3::http://");
+    let file = alloc.path("credentials");
     fs::write(&file, "[default]\naws_access_key_id = node\naws_secret_access_key = secret\n").unwrap();
     for inherited in [vec![], vec![VARIABLE.to_owned()]] {
         alloc.config.set_environment_variables.clone_from(&inherited);

@@ -82,7 +82,8 @@ impl Pusher {
 
     /// Sends the recorded metrics and those of `read` at each interval, until the future is dropped.
     pub async fn run(self, read: Box<dyn Fn() -> Readings + Send + Sync>) {
-        let (mut senders, mut queues) = (JoinSet::new(), Vec::new());
+        let mut senders = JoinSet::new();
+        let mut queues = Vec::new();
         for sink in &self.settings.sinks {
             let (queue, batches) = mpsc::channel(QUEUED_INTERVALS);
             senders.spawn(sink::send_all(sink.clone(), batches));

@@ -32,7 +32,9 @@ enum Socket {
 /// Sends each batch of lines once. After an error it connects again for the next batch.
 pub(super) async fn send_all(sink: Sink, mut batches: mpsc::Receiver<String>) {
     let name = sink.protocol.name();
-    let (mut outages, mut connection, mut failed_at) = (SinkLog::new(name), None, Instant::now());
+    let mut outages = SinkLog::new(name);
+    let mut connection = None;
+    let mut failed_at = Instant::now();
     while let Some(lines) = batches.recv().await {
         let sent = tokio::time::timeout(TIMEOUT, send(&sink, connection.take(), &lines)).await;
         match sent.unwrap_or_else(|elapsed| Err(elapsed.into())) {

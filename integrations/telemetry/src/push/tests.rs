@@ -75,7 +75,8 @@ fn datagrams_have_whole_lines() {
 async fn a_sink_that_does_not_read_holds_up_no_other() {
     let dir = tempfile::tempdir().unwrap();
     let [stuck, reading] = ["stuck", "reading"].map(|name| dir.path().join(name));
-    let (_stuck, socket) = (UnixDatagram::bind(&stuck).unwrap(), UnixDatagram::bind(&reading).unwrap());
+    let _stuck = UnixDatagram::bind(&stuck).unwrap();
+    let socket = UnixDatagram::bind(&reading).unwrap();
     let [stuck, reading] = [stuck, reading].map(|path| format!("unix://{}", path.display()));
     let (pusher, _) = pusher(&[(Protocol::Statsd, &stuck), (Protocol::Statsd, &reading)], &[]);
     // The buffer of a socket takes a few hundred datagrams. If each further one waited for its timeout, this would take hours.

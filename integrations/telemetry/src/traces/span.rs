@@ -44,7 +44,10 @@ impl SpanContext {
                 fields.next().filter(|field| field.len() == digits && field.bytes().all(|b| b.is_ascii_hexdigit()))?;
             u128::from_str_radix(field, 16).ok()
         };
-        let (version, trace, span, _flags) = (hex(2)?, hex(32)?, u64::try_from(hex(16)?).ok()?, hex(2)?);
+        let version = hex(2)?;
+        let trace = hex(32)?;
+        let span = u64::try_from(hex(16)?).ok()?;
+        let _flags = hex(2)?;
         (version != 0xff && trace != 0 && span != 0).then_some(Self { trace, span })
     }
 

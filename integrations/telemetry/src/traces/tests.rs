@@ -27,7 +27,8 @@ fn tracer(endpoint: &str, sample_percent: f64) -> (Tracer, Exporter) {
 /// Answers one request with `status`, and returns the names of its spans.
 async fn answer(listener: &TcpListener, status: u16) -> Vec<Value> {
     let accepted = tokio::time::timeout(Duration::from_secs(60), listener.accept()).await.unwrap();
-    let (mut stream, mut head) = (BufReader::new(accepted.unwrap().0), String::new());
+    let mut stream = BufReader::new(accepted.unwrap().0);
+    let mut head = String::new();
     while stream.read_line(&mut head).await.unwrap() > "\r\n".len() {}
     assert!(head.starts_with("POST /v1/traces "), "{head}");
     let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")).unwrap();

@@ -38,7 +38,8 @@ impl Block {
 
     /// A job file with nothing but the blocks of the path, and the given lines in the job and in the block.
     pub(super) fn job_file(&self, in_job: &str, in_block: &str) -> String {
-        let (opening, closing) = (self.headers.join("\n"), "}\n".repeat(self.path.len()));
+        let opening = self.headers.join("\n");
+        let closing = "}\n".repeat(self.path.len());
         format!("job \"example\" {{\n{in_job}\n{opening}\n{in_block}\n{closing}")
     }
 

@@ -68,7 +68,8 @@ fn parents(sections: &[Section], places: &[&Block]) -> String {
 }
 
 fn key_table(sections: &[Section], section: &Section, places: &[&Block]) -> String {
-    let (block, rows) = (places[0], section.rows());
+    let block = places[0];
+    let rows = section.rows();
     for other in places {
         assert_eq!(other.keys, block.keys, "{:?} and {:?} need a section each", other.path, block.path);
     }
@@ -83,7 +84,8 @@ fn key_table(sections: &[Section], section: &Section, places: &[&Block]) -> Stri
     }
     lines.push("| key | type | default | meaning |\n|---|---|---|---|".to_owned());
     for row in &rows {
-        let (kind, default) = (type_name(block.keys[row.key]), default(row, places));
+        let kind = type_name(block.keys[row.key]);
+        let default = default(row, places);
         lines.push(format!("| `{}` | {kind} | {default} | {} |", row.key, row.meaning));
     }
     let nested = block.keys.iter().filter(|(_, kind)| is_block(**kind));

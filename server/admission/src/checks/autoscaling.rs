@@ -23,7 +23,8 @@ pub(super) fn check(&Inputs { state, settings, .. }: &Inputs<'_>, job: &mut Job,
             && scaling.is_automatic()
             && !scaling.keep_count
         {
-            let (from, to) = (old.count, group.count);
+            let from = old.count;
+            let to = group.count;
             warn(format!("`count` changes {from} to {to}, though a policy manages it: leave `count` out to keep it"));
         }
         // Older servers could not read the field in the log.

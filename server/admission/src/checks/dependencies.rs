@@ -19,7 +19,8 @@ pub(super) fn check(&Inputs { state, .. }: &Inputs<'_>, job: &mut Job, report: &
     }
     let mut warnings = Vec::new();
     for dependency in job.dependencies().filter(|dependency| !dependency.job.is_empty()) {
-        let (target, named) = (state.job(&dependency.job_key(job)), dependency.target());
+        let target = state.job(&dependency.job_key(job));
+        let named = dependency.target();
         match target.filter(|target| dependency.group.is_empty() || target.group(&dependency.group).is_some()) {
             None => warnings.push(format!("depends_on: {named} does not exist, and is waited for")),
             Some(target) if let Some(obstacle) = Targets::obstacle(target, dependency) => {

@@ -21,7 +21,8 @@ pub(super) fn warnings(&Inputs { state, permissions, .. }: &Inputs<'_>, job: &Jo
     let acl = permissions.submitter;
     let create_index = state.job(&job.key()).map_or(StateIndex(u64::MAX), |stored| stored.create_index);
     let mut rivals = Rivals { routes: state.routes(), job, create_index, acl, comparisons: MAX_COMPARISONS };
-    let (mut warnings, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut warnings = Vec::new();
+    let mut seen = BTreeSet::new();
     for ServiceClaim { service, claim } in job.task_groups.iter().flat_map(claims_of) {
         let found = claim.hosts.iter().find_map(|host| rivals.same_host(host));
         let found = found.or_else(|| rivals.same_rule(&service, &claim)).or_else(|| rivals.overlapping_pattern(&claim));
@@ -92,7 +93,8 @@ impl Rivals<'_> {
         if host.starts_with('*') || self.routes.claimants_of_host(host).next().is_some() {
             return None;
         }
-        let (routes, namespace) = (self.routes, &self.job.namespace);
+        let routes = self.routes;
+        let namespace = &self.job.namespace;
         let patterns = routes.host_patterns().take_while(|_| self.may_compare());
         let mut foreign = patterns.filter(|(_, claimant)| claimant.job.namespace != *namespace).take(MAX_PATTERNS);
         let (_, rival) = foreign.find(|(pattern, _)| pattern.matches(host))?;
@@ -101,7 +103,8 @@ impl Rivals<'_> {
     }
 
     fn lost_by_pattern(&mut self, pattern: &HostPattern, claim: &Claim) -> Option<String> {
-        let (routes, namespace) = (self.routes, &self.job.namespace);
+        let routes = self.routes;
+        let namespace = &self.job.namespace;
         let (host, rival) = routes.hosts().take_while(|_| self.may_compare()).find(|(host, claimant)| {
             claimant.job.namespace != *namespace && !host.starts_with('*') && pattern.matches(host)
         })?;

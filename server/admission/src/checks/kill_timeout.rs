@@ -19,7 +19,8 @@ pub(super) fn warnings(&Inputs { state, .. }: &Inputs<'_>, job: &Job) -> Vec<Str
     let Some(lowest) = limits.iter().min() else { return Vec::new() };
     let cut = long.into_iter().filter(|(_, task)| task.kill_timeout > *lowest);
     cut.map(|(group, task)| {
-        let (asked, nodes) = (task.kill_timeout, limits.iter().filter(|limit| **limit < task.kill_timeout).count());
+        let asked = task.kill_timeout;
+        let nodes = limits.iter().filter(|limit| **limit < task.kill_timeout).count();
         format!(
             "group {:?} > task {:?} > kill_timeout: {asked} is above the limit of {nodes} of {} nodes, which kill the task \
              after as little as {lowest}: set `client {{ max_kill_timeout = \"{asked}\" }}` on them",

@@ -24,7 +24,8 @@ impl Bench {
     fn new(min: i64, max: i64, count: u32, policy: Value) -> Self {
         let policy = serde_json::from_value(policy).unwrap();
         let scaling = ScalingPolicy { min: Some(min), max: Some(max), policy, ..ScalingPolicy::default() };
-        let (allocs, rollout) = (Vec::new(), Rollout::Settled);
+        let allocs = Vec::new();
+        let rollout = Rollout::Settled;
         Self {
             controller: Controller::new(Policy::parse(&scaling).unwrap().unwrap(), at(0)),
             reports: NodeReports::default(),
@@ -68,7 +69,8 @@ impl Bench {
     /// Passes a second with so many open requests; `None` if the proxy is silent. Returns the count.
     fn pass(&mut self, concurrency: Option<f64>) -> u32 {
         self.second += 1;
-        let (now, proxy) = (at(self.second), (NodeId::from_uuid(uuid::Uuid::nil()), ProxyKind::Ingress));
+        let now = at(self.second);
+        let proxy = (NodeId::from_uuid(uuid::Uuid::nil()), ProxyKind::Ingress);
         if let Some(concurrency) = concurrency {
             self.reports.proxies.insert(proxy, now);
             self.reports.any_proxy = now;
@@ -239,8 +241,8 @@ fn a_sleeping_group_runs_once_after_its_migration() {
 
 #[test]
 fn a_check_has_its_own_schedule_and_its_own_rule_for_errors() {
-    let (mut failing, mut at_night) =
-        (external("pass-through", json!({})), external("fixed-value", json!({"value": 15})));
+    let mut failing = external("pass-through", json!({}));
+    let mut at_night = external("fixed-value", json!({"value": 15}));
     (failing["on_error"], at_night["schedule"]) = (json!("fail"), json!({"start": "0 2 * * *", "duration": "1m"}));
     let mut bench = Bench::new(1, 20, 4, json!({"cooldown": "1s", "check": {"a": failing, "b": at_night}}));
     // The clock begins at 8:00.
@@ -271,7 +273,8 @@ fn each_query_of_traffic_has_its_reading() {
     let queries = ["sum_requests", "avg_requests", "sum_concurrency", "sum_held", "sum_errors", "latency-p95"];
     let check = |query: &str| json!({query: {"source": "orch", "query": query, "strategy": {"pass-through": {}}}});
     let mut bench = Bench::new(1, 20, 4, json!({"check": queries.map(check)}));
-    let (period, busy) = (Nanos::from_secs(5), Nanos::from_secs(15));
+    let period = Nanos::from_secs(5);
+    let busy = Nanos::from_secs(15);
     let mut traffic = ServiceTraffic { period, requests: 100, busy, held: 7, ..Default::default() };
     (0..100).for_each(|n| traffic.outcomes.record(std::time::Duration::from_micros(16_384), n < 10));
     bench.controller.traffic.record(at(5), (NodeId::from_uuid(uuid::Uuid::nil()), ProxyKind::Ingress), &traffic, 0);
@@ -284,14 +287,20 @@ fn each_query_of_traffic_has_its_reading() {
 ///
 /// Demand is in busy instances, with 5 % of noise. New instances need 40 s, and the target is 70 %.
 fn simulate(demand: fn(f64) -> f64) -> (f64, f64, f64) {
-    let (mut short, mut unserved, mut total, mut changes, mut seed) = (0.0, 0.0, 0.0, 0.0, Seed::new(1));
+    let mut short = 0.0;
+    let mut unserved = 0.0;
+    let mut total = 0.0;
+    let mut changes = 0.0;
+    let mut seed = Seed::new(1);
     for _ in 0..20 {
         let first = round_up(demand(0.0) / 0.7);
-        let (mut bench, mut counts) = (Bench::new(1, 100, first, concurrency(0.7)), VecDeque::from(vec![first; 40]));
+        let mut bench = Bench::new(1, 100, first, concurrency(0.7));
+        let mut counts = VecDeque::from(vec![first; 40]);
         for second in 0..3600 {
             // The sum of twelve uniform numbers is nearly normal.
             let noise: f64 = (0..12).map(|_| orch_model::units::float(seed.below(1001)) / 1000.0 - 0.5).sum();
-            let (load, before) = (demand(second.into()) * (1.0 + 0.05 * noise), bench.group.count);
+            let load = demand(second.into()) * (1.0 + 0.05 * noise);
+            let before = bench.group.count;
             bench.group.ready = counts.iter().copied().min().unwrap();
             let lack = (load - f64::from(bench.group.ready)).max(0.0);
             (short, unserved, total) = (short + f64::from(lack > 0.0), unserved + lack, total + load);

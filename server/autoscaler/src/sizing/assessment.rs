@@ -64,7 +64,9 @@ enum RecommendationAction {
 impl Assessment<'_> {
     /// A remark on a task that was killed at its present limit, or uses a tenth of its reservation. It needs no policy.
     pub fn hint(&self) -> Option<String> {
-        let (key, unit, reserved) = (self.resource.key(), self.resource.unit(), self.reserved);
+        let key = self.resource.key();
+        let unit = self.resource.unit();
+        let reserved = self.reserved;
         let (value, _) = self.wanted(&SizingPolicy::default_for(self.resource));
         let advice = if self.has_policy() { String::new() } else { format!(": try {key} = {value}") };
         if let Some(kill) = self.unresolved_kill() {
@@ -88,7 +90,8 @@ impl Assessment<'_> {
 
     /// The change that the task's policy asks for. The ID of a new recommendation follows from `seed`.
     pub fn change(&self, seed: &mut Seed) -> Option<ChangeRecommendations> {
-        let (job, policy) = (self.job.key(), self.resource.policy_of(self.task)?);
+        let job = self.job.key();
+        let policy = self.resource.policy_of(self.task)?;
         let (value, reason) = match self.judge()?.0 {
             RecommendationAction::Keep => return None,
             RecommendationAction::Withdraw => {
@@ -159,7 +162,8 @@ impl Assessment<'_> {
         if let Some(obstacle) = self.lacking_data(policy, value) {
             return (keep, obstacle);
         }
-        let (unit, is_killed) = (self.resource.unit(), self.unresolved_kill().is_some());
+        let unit = self.resource.unit();
+        let is_killed = self.unresolved_kill().is_some();
         // A value at the edge of the tolerance must not make the recommendation flap.
         let tolerance = if stored.is_some() { TOLERANCE_PERCENT / 2 } else { TOLERANCE_PERCENT };
         if value == self.reserved
@@ -212,9 +216,10 @@ impl Assessment<'_> {
 
     /// The lowest memory that is known to be enough. It is no reason for an increase: the page cache fills any limit.
     fn safe_floor(&self) -> Option<(u32, String)> {
-        let (peak, period) = (self.peak?, rounded(self.observed));
-        let (value, seen) =
-            (plus(peak, HEADROOM_PERCENT), format!("the peak over {period}, with page cache, is {peak} MiB"));
+        let peak = self.peak?;
+        let period = rounded(self.observed);
+        let value = plus(peak, HEADROOM_PERCENT);
+        let seen = format!("the peak over {period}, with page cache, is {peak} MiB");
         let reason_to_keep = match self.task.driver.as_str() {
             "wasm" => "the limit of a Wasm task also counts memory that it has not touched".to_owned(),
             "docker" | "podman" if self.task.may_end(self.job) => {
@@ -229,7 +234,8 @@ impl Assessment<'_> {
     /// The reservation that the usage calls for, and the reason.
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a float cast saturates")]
     fn wanted(&self, policy: &SizingPolicy) -> (u32, String) {
-        let (unit, period) = (self.resource.unit(), rounded(self.observed));
+        let unit = self.resource.unit();
+        let period = rounded(self.observed);
         let of_usage = policy.statistics.iter().map(|statistic| {
             let used = statistic.of(&self.usage).round() as u32;
             (

@@ -61,8 +61,8 @@ impl<'s> Evidence<'s> {
             let mut events = state.events.iter().rev();
             if let Some(kill) = events.find(|event| matches!(&event.kind, EventKind::Terminated(end) if end.oom_killed))
             {
-                let (limit_mb, age) =
-                    (task.memory_limit(alloc.oversubscribed), self.now.since(kill.time).max(Nanos::ZERO));
+                let limit_mb = task.memory_limit(alloc.oversubscribed);
+                let age = self.now.since(kill.time).max(Nanos::ZERO);
                 self.history.task_mut(&group.name, &task.name).record_kill(OomKill { limit_mb, age });
             }
         }
@@ -88,7 +88,8 @@ impl<'s> Evidence<'s> {
 
     /// An assessment for each task and resource, except the CPU of tasks with whole cores.
     pub fn assessments(&self) -> Vec<Assessment<'s>> {
-        let (job, mut found) = (self.job, Vec::new());
+        let job = self.job;
+        let mut found = Vec::new();
         let rows = self.state.recommendations_of(&job.key());
         for group in &job.task_groups {
             let runs_group = |groups: &&BTreeMap<&str, Presence>| groups.get(&*group.name) == Some(&Presence::Running);
@@ -120,7 +121,8 @@ impl<'s> Evidence<'s> {
 
 /// The allocations that have started, without the allocations of a purged job with the same ID.
 fn allocs_with_children<'s>(state: &'s State, job: &Job) -> Vec<&'s Arc<Allocation>> {
-    let (mut keys, mut allocs) = (vec![job.key()], Vec::new());
+    let mut keys = vec![job.key()];
+    let mut allocs = Vec::new();
     let mut next = 0;
     // A dispatched job can be periodic, and so have children of its own.
     while let Some(key) = keys.get(next).cloned() {

@@ -187,7 +187,8 @@ proptest! {
     fn values_stay_within_the_bounds_and_do_not_fall_on_lost_data(
         steps in prop::collection::vec((0..5000_u32, 0..2_usize), 1..30),
     ) {
-        let (mut task, mut last) = (SizedTask::new(json!({ "Min": 200, "Max": 2000 })), 1000);
+        let mut task = SizedTask::new(json!({ "Min": 200, "Max": 2000 }));
+        let mut last = 1000;
         for (used, silent_nodes) in steps {
             let value = task.evaluate(&[used], |input| input.silent_nodes = silent_nodes).unwrap_or(1000);
             prop_assert!((200..=2000).contains(&value) && (silent_nodes == 0 || value >= last));

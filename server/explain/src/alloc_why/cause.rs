@@ -80,7 +80,8 @@ fn task_problem(alloc: &Allocation, task: &Task, state: &TaskState) -> Option<Pr
         }
     };
     let has_exited = matches!(event, EventKind::Terminated(_));
-    let (id, namespace) = (short_id(&alloc.id), &alloc.job.namespace);
+    let id = short_id(&alloc.id);
+    let namespace = &alloc.job.namespace;
     // A task that the kernel kills has no time to write why.
     let is_oom_kill = matches!(event, EventKind::Terminated(end) if end.oom_killed);
     let command = if has_exited && !is_oom_kill {

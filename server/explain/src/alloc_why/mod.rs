@@ -23,7 +23,8 @@ pub fn explain_alloc(state: &State, alloc: &Allocation, now: Timestamp) -> Alloc
     let mut reasons = Reasons::default();
     let problem = problem_of(alloc, now).map(|problem| problem.with_volume_command(state, alloc));
     if let Some(problem) = &problem {
-        let (text, command) = (problem.cause.text.clone(), problem.cause.command.clone());
+        let text = problem.cause.text.clone();
+        let command = problem.cause.command.clone();
         let until = problem.restart_at.unwrap_or(Timestamp::NONE).into();
         reasons.push(Weight::Problem, Reason { text, until, command });
     }

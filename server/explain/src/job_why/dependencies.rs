@@ -24,7 +24,8 @@ impl Standing {
         if row.progress.is_empty() {
             return Self::default();
         }
-        let (job, gate) = (&row.job, row.progress.gate(&group.name));
+        let job = &row.job;
+        let gate = row.progress.gate(&group.name);
         let mut standing = Self::default();
         if !row.progress.gates.is_empty() {
             standing.stage = stage(gate, targets.status(row, &group.name));

@@ -38,7 +38,9 @@ impl Group<'_> {
                 );
             }
             DeploymentStatus::Running if let Some(analysis) = analysed(rollout) => {
-                let (step, steps, share) = (analysis.step + 1, analysis.shares.len(), analysis.share());
+                let step = analysis.step + 1;
+                let steps = analysis.shares.len();
+                let share = analysis.share();
                 let text = format!(
                     "The canaries are judged by their traffic: step {step} of {steps}, with {share}% of the requests"
                 );

@@ -60,7 +60,8 @@ pub(super) struct ExplainedGroup {
 
 impl Group<'_> {
     pub(super) fn explain(self) -> ExplainedGroup {
-        let (failures, draining) = (self.failures(), self.draining());
+        let failures = self.failures();
+        let draining = self.draining();
         let failing_deployment = self.failing_deployment();
         // Without a failure, an unhealthy allocation is one that has recovered after its deadline.
         let late = self.unhealthy_in_deployment().filter(|_| failing_deployment.is_some() && failures.is_empty());
@@ -98,7 +99,8 @@ impl Group<'_> {
             || rollout.is_some_and(|deployment| deployment.status == DeploymentStatus::Failed);
         let is_away = |alloc: &&Arc<Allocation>| alloc.client_status == ClientStatus::Lost && alloc.next.is_none();
         let are_all_away = self.runs_on_every_node() && self.desired() == 0 && self.allocs.iter().any(is_away);
-        let (ready, desired) = (self.tally.ready, self.desired());
+        let ready = self.tally.ready;
+        let desired = self.desired();
         let serves = ready > 0 || self.allocs.iter().any(|alloc| alloc.may_stand_in() && alloc.is_up());
         // The old version runs until the window opens, as the operator has planned.
         let is_planned = |kind| serves && self.job.version > 0 && kind == Some(ProblemKind::DownloadWindow);
@@ -246,7 +248,8 @@ impl Group<'_> {
     }
 
     fn add_normal(&self, reasons: &mut Reasons) {
-        let (running, complete) = (self.tally.running, self.tally.complete);
+        let running = self.tally.running;
+        let complete = self.tally.complete;
         let desired = self.desired();
         let overdue = self.tally.overdue;
         if overdue > 0 {

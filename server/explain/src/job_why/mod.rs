@@ -63,8 +63,10 @@ pub fn explain_job<'s>(
             let examples = |reason: &str| examples(state, job, unplaced, reason);
             excluded(&unplaced.explanation, &unavailable, &examples)
         });
-        let (allocs, deployment) = (allocs.remove(spec.name.as_str()).unwrap_or_default(), deployment.map(Arc::as_ref));
-        let (tally, excluded) = (Tally::count(job, &allocs), excluded.unwrap_or_default());
+        let allocs = allocs.remove(spec.name.as_str()).unwrap_or_default();
+        let deployment = deployment.map(Arc::as_ref);
+        let tally = Tally::count(job, &allocs);
+        let excluded = excluded.unwrap_or_default();
         Group {
             state,
             job,

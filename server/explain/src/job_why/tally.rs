@@ -31,7 +31,8 @@ pub(super) struct Tally {
 
 impl Tally {
     pub(super) fn count(job: &Job, allocs: &[&Arc<Allocation>]) -> Self {
-        let (mut tally, counts_canaries) = (Self::default(), runs_on_every_node(job));
+        let mut tally = Self::default();
+        let counts_canaries = runs_on_every_node(job);
         for alloc in allocs.iter().filter(|alloc| !alloc.desired.is_stop()) {
             tally.overdue += usize::from(alloc.client_status == ClientStatus::Complete && alloc.exceeded_max_run());
             if alloc.next.is_none() {

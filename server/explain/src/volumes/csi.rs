@@ -110,7 +110,8 @@ pub fn volume_wait(state: &State, alloc: &Allocation, ask: &CsiAsk) -> Reason {
         let plugin = state.csi_volume(&ask.key).map_or("", |volume| &volume.plugin_id);
         return reason(format!("the plugin {plugin:?} is not healthy on this node"), plugin_status(plugin));
     };
-    let (node, step) = (node_name(state, attachment), attachment.state.as_str());
+    let node = node_name(state, attachment);
+    let step = attachment.state.as_str();
     if let Some(Reason { text, command, .. }) = attachment_wait(state, attachment) {
         return reason(format!("it is {step} on node {node:?}: {text}"), command);
     }
@@ -144,7 +145,8 @@ pub(crate) fn wait_command(state: &State, alloc: &Allocation) -> Option<String> 
 
 /// Why no node can give a volume to a new allocation of `own_job`, as the end of a sentence.
 pub(crate) fn unavailable(state: &State, ask: &CsiAsk, own_job: &orch_model::JobKey) -> Option<Reason> {
-    let (id, namespace) = (&ask.key.id, &ask.key.namespace);
+    let id = &ask.key.id;
+    let namespace = &ask.key.namespace;
     let status = command("volume status", namespace, &[id]);
     let volume = match state.usable_volume(ask, None) {
         Ok(volume) => volume,

@@ -10,7 +10,8 @@ use crate::reasons::Weight;
 
 /// The move in progress, or else why the last has not taken place.
 pub(crate) fn move_of(state: &State, volume: &HostVolume) -> Option<(Weight, Reason)> {
-    let (name, id) = (&volume.name, short_id(&volume.id));
+    let name = &volume.name;
+    let id = short_id(&volume.id);
     let reason = |text, command| Reason { text, command, ..Reason::default() };
     let status = command("volume status", &volume.namespace, &[&id]);
     let Some(moving) = volume.mobility.moving else {

@@ -59,7 +59,8 @@ impl UsageSurveys {
         }
         let state = control.view(Consistency::Stale).await?.state;
         if let Ok(turn) = Arc::clone(&self.turn).try_acquire_owned() {
-            let (control, publisher) = (Arc::clone(control), self.latest.clone());
+            let control = Arc::clone(control);
+            let publisher = self.latest.clone();
             // In a task of its own, because other requests wait for it even if this one is dropped.
             tokio::spawn(async move {
                 publisher.send_replace(Some(Arc::new(Survey::take(&*control, &state).await)));
@@ -129,7 +130,8 @@ impl Survey {
         for MeasuredAlloc { id, mhz, bytes } in allocations {
             let found = id.parse::<AllocId>().ok().and_then(|id| state.alloc(&id));
             let Some(alloc) = found.filter(|alloc| alloc.node_id == node) else { continue };
-            let (job, used) = (&alloc.job, Used { mhz, bytes });
+            let job = &alloc.job;
+            let used = Used { mhz, bytes };
             self.allocs.insert(alloc.id, (job.namespace.clone(), used));
             *of_node.entry(job.namespace.clone()).or_default() += used;
             *self.jobs.entry(job.key()).or_default() += used;

@@ -84,7 +84,8 @@ impl Call {
     /// The caller, as the author of a version of a job. `None` without a token, or while some server could not store it.
     pub(crate) async fn submitter(&self) -> Result<Option<Submitter>, Error> {
         let caller = self.caller();
-        let (accessor, workload) = (caller.accessor(), caller.workload());
+        let accessor = caller.accessor();
+        let workload = caller.workload();
         if accessor.is_none() && workload.is_none() {
             return Ok(None);
         }

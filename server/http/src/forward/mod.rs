@@ -98,7 +98,8 @@ pub(crate) async fn to_leader(call: Call) -> Result<Answerer, Error> {
 
 async fn ask_leader(call: Call) -> Result<Answerer, Error> {
     let control = Arc::clone(call.agent.control()?);
-    let (upgrades, lease) = (call.upgrades.clone(), Some(call.lease()));
+    let upgrades = call.upgrades.clone();
+    let lease = Some(call.lease());
     let send = |mut request: Request| {
         request.headers_mut().insert(FORWARDED, HeaderValue::from_static("1"));
         control.leader_http(request)
@@ -144,7 +145,8 @@ pub(crate) async fn for_server(call: Call) -> Result<Answerer, Error> {
 /// Forwards a request to the server with this RPC address.
 async fn ask_server(call: Call, address: &str) -> Result<Answerer, Error> {
     let control = Arc::clone(call.agent.control()?);
-    let (upgrades, lease) = (call.upgrades.clone(), Some(call.lease()));
+    let upgrades = call.upgrades.clone();
+    let lease = Some(call.lease());
     let send = |mut request: Request| {
         request.headers_mut().insert(FORWARDED, HeaderValue::from_static("1"));
         control.server_http(address, request)
@@ -163,7 +165,8 @@ async fn forward_to_node(control: &dyn ControlPlane, node: NodeId, mut call: Cal
         let message = format!("node {node} does not know this request: run a newer orch on it");
         return Err(Error::new(Kind::NotImplemented, message));
     }
-    let (upgrades, lease) = (call.upgrades.clone(), Some(call.lease()));
+    let upgrades = call.upgrades.clone();
+    let lease = Some(call.lease());
     let send = |mut request: Request| {
         request.headers_mut().append(FORWARDED, HeaderValue::from_static("1"));
         control.node_http(node, request)

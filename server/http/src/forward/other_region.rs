@@ -96,7 +96,8 @@ pub(crate) async fn to_home(mut call: Call, home: Home, name: &str) -> Result<An
     let Some(region) = region.map(|region| &region.description) else { return Ok(Answerer::Here(call)) };
     let has_local_token =
         call.caller().accessor().and_then(|id| view.acl_token(&id)).is_some_and(|token| !token.global);
-    let (name, shared) = (region.name.clone(), Arc::clone(&call.shared));
+    let name = region.name.clone();
+    let shared = Arc::clone(&call.shared);
     if has_local_token && !region.is_open {
         let message = format!("Permission denied: region {name:?} answers this request, so it takes a global token");
         return Err(Error::new(Kind::Forbidden, message));
@@ -138,7 +139,8 @@ fn is_about_global_token(body: &Value, accessor: &str, state: &State) -> bool {
 
 /// Lets a caller read its own write. The write has succeeded even if the replication lags.
 async fn wait_for_replication(control: &dyn ControlPlane, region: &str, index: StateIndex) {
-    let (deadline, scopes) = (Instant::now() + REPLICATION_TIMEOUT, [Scope::Table(Table::Regions)]);
+    let deadline = Instant::now() + REPLICATION_TIMEOUT;
+    let scopes = [Scope::Table(Table::Regions)];
     while let Ok(view) = control.view(Consistency::Stale).await {
         if view.region(region).is_none_or(|region| region.replicated >= Some(index)) || Instant::now() >= deadline {
             return;

@@ -35,7 +35,8 @@ impl OfferedRollout {
     /// The request with which this region's API authorises and admits the rollout.
     pub fn into_request(self) -> Result<Request, http::Error> {
         let encode = |text| utf8_percent_encode(text, NON_ALPHANUMERIC);
-        let (id, namespace) = (encode(self.order.job.job_id.as_str()), encode(self.order.job.namespace.as_str()));
+        let id = encode(self.order.job.job_id.as_str());
+        let namespace = encode(self.order.job.namespace.as_str());
         let (request, body) = match &self.order.request {
             OrderedRequest::Register { body } => (http::Request::put("/v1/jobs"), Body::from(body.clone())),
             OrderedRequest::Stop { purge, no_shutdown_delay } => {

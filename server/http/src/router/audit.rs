@@ -40,7 +40,8 @@ impl AuditedRequest {
     pub(crate) fn begin(trail: &Arc<AuditTrail>, request: &mut Request) -> Self {
         let caller = KnownCaller::default();
         request.extensions_mut().insert(caller.clone());
-        let (method, path) = (request.method().to_string(), request.uri().path().to_owned());
+        let method = request.method().to_string();
+        let path = request.uri().path().to_owned();
         let namespace = Params::parse(request.uri().query().unwrap_or_default()).map(|params| params.namespace());
         let agent = request.headers().get(header::USER_AGENT).and_then(|agent| agent.to_str().ok());
         let remote = request.extensions().get::<RemoteAddress>().map(|address| address.0.to_string());

@@ -149,7 +149,8 @@ mod tests {
         let own = |table: &Table| -> std::collections::BTreeSet<_> {
             table.routes().filter(|route| route.is_of_every_agent).map(|route| format!("{route:?}")).collect()
         };
-        let (all, of_client) = (own(&USERS), own(&USERS_OF_CLIENT));
+        let all = own(&USERS);
+        let of_client = own(&USERS_OF_CLIENT);
         // The description is made from all routes, so a server answers it.
         assert_eq!(all.difference(&of_client).collect::<Vec<_>>(), ["Get /v1/openapi.json"]);
     }

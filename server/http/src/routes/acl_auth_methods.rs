@@ -119,7 +119,8 @@ async fn put(call: Call, name: String) -> Result<Response, Error> {
         check_assertion(assertion, Some(given_secret).filter(|secret| !secret.is_empty()))?;
     }
     let settings = &call.agent.info.acl;
-    let (min, max) = (Nanos::from(settings.min_expiration), Nanos::from(settings.max_expiration));
+    let min = Nanos::from(settings.min_expiration);
+    let max = Nanos::from(settings.max_expiration);
     let ttl = given.max_token_ttl.0;
     if ttl < min || ttl > max {
         return Err(Error::invalid(format!("MaxTokenTTL is {ttl}: the agent's `acl` block permits {min} to {max}")));

@@ -97,7 +97,9 @@ async fn grant(call: &Call, method: &AuthMethod, claims: &serde_json::Value) -> 
     }
     let mapped = MappedClaims::of(&method.config, claims).map_err(failed)?;
     let view = call.agent.control()?.view(Consistency::Linearizable).await?;
-    let (mut is_management, mut policies, mut roles) = (false, Vec::new(), Vec::new());
+    let mut is_management = false;
+    let mut policies = Vec::new();
+    let mut roles = Vec::new();
     let shown = to_value(&mapped)?;
     for rule in view.binding_rules().filter(|rule| rule.auth_method == method.name) {
         // A selector about a claim that this login lacks does not match.
@@ -236,7 +238,8 @@ async fn one_time(call: Call) -> Result<Response, Error> {
     let create = ChangeLogin::CreateOneTimeToken { secret: hash_of(&secret).0, accessor, ttl: ONE_TIME_TTL };
     let expires = now().plus(ONE_TIME_TTL);
     let index = change(&call, create).await?.index;
-    let (one_time_secret_id, accessor_id) = (Secret::new(secret), accessor.to_string());
+    let one_time_secret_id = Secret::new(secret);
+    let accessor_id = accessor.to_string();
     let one_time_token = OneTimeToken {
         one_time_secret_id,
         accessor_id,

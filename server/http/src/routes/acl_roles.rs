@@ -106,7 +106,8 @@ async fn put(mut call: Call, id: String) -> Result<Response, Error> {
     let mut policies: Vec<String> = given.policies.into_iter().map(|link| link.name).collect();
     policies.sort_unstable();
     policies.dedup();
-    let (name, description) = (given.name, given.description);
+    let name = given.name;
+    let description = given.description;
     let indexes = StateIndex(0);
     let role = StoredRole { id, name, description, policies, create_index: indexes, modify_index: indexes };
     role.check().map_err(Error::invalid)?;

@@ -264,7 +264,8 @@ fn definition(state: &State, given: &AclToken) -> Result<Definition, Error> {
         (_, _) => return Err(Error::invalid("token type must be client or management")),
     };
     let roles = given.roles.iter().map(|link| role(state, link)).collect::<Result<_, _>>()?;
-    let (name, policies) = (given.name.clone(), given.policies.clone());
+    let name = given.name.clone();
+    let policies = given.policies.clone();
     Ok(Definition { name, kind, policies, roles, global: given.global })
 }
 
@@ -287,7 +288,8 @@ fn expiry(call: &Call, given: &AclToken, created: Timestamp) -> Result<Option<Ti
         (_, _) => return Err(Error::invalid("set either ExpirationTime or ExpirationTTL, not both")),
     };
     let settings = &call.agent.info.acl;
-    let (min, max) = (Nanos::from(settings.min_expiration), Nanos::from(settings.max_expiration));
+    let min = Nanos::from(settings.min_expiration);
+    let max = Nanos::from(settings.max_expiration);
     let ttl = expires.since(created);
     if ttl < min || ttl > max {
         let (side, bound) = if ttl < min { ("less", min) } else { ("more", max) };
@@ -367,7 +369,8 @@ async fn bootstrap(mut call: Call) -> Result<Response, Error> {
 async fn first_token(call: &Call, secret: Uuid) -> Result<StoredToken, Error> {
     call.agent.control()?.wait_for_keys().await;
     let new = NewToken { id: AclTokenId::from_uuid(Uuid::new_v4()), secret, created: now(), expires: None };
-    let (name, kind) = ("Bootstrap Token".to_owned(), AclTokenKind::Management);
+    let name = "Bootstrap Token".to_owned();
+    let kind = AclTokenKind::Management;
     let control = call.agent.control()?;
     // The replication would delete a global token that the authoritative region lacks.
     let global = authority(&**control, &*control.view(Consistency::Stale).await?).is_none();
@@ -380,7 +383,8 @@ async fn close(mut call: Call) -> Result<Response, Error> {
         must_be_operator(&mut call)?;
     }
     let token = first_token(&call, Uuid::new_v4()).await?;
-    let (id, control) = (token.accessor, Arc::clone(call.agent.control()?));
+    let id = token.accessor;
+    let control = Arc::clone(call.agent.control()?);
     let JobPolicies { policies, warnings } = job_policies::attach(&call).await?;
     let index = control.close_cluster(token).await?;
     let view = control.view(Consistency::Stale).await?;

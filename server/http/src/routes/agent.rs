@@ -77,7 +77,8 @@ async fn own(mut call: Call) -> Result<Response, Error> {
 }
 
 async fn members(call: Call) -> Result<Response, Error> {
-    let (info, control) = (&call.agent.info, call.agent.control()?);
+    let info = &call.agent.info;
+    let control = call.agent.control()?;
     let mut members = control.members().await?;
     members.extend(super::regions::members(&*control.view(Consistency::Stale).await?));
     call.answer(&AgentMembers {

@@ -110,7 +110,8 @@ impl OwnView {
                 ClientStatus::Unknown => &mut counts.unknown,
             } += 1;
         }
-        let (job_id, namespace) = (job.id.to_string(), job.namespace.to_string());
+        let job_id = job.id.to_string();
+        let namespace = job.namespace.to_string();
         JobSummary { job_id, namespace, summary, create_index: job.create_index.0, ..JobSummary::default() }
     }
 
@@ -148,7 +149,8 @@ async fn nothing<T: Serialize + Default>(call: Call) -> Result<Response, Error> 
 }
 
 async fn list_allocs(call: Call, job: Option<String>) -> Result<Response, Error> {
-    let (view, parts) = (OwnView::read(&call).await?, allocations::parts(&call)?);
+    let view = OwnView::read(&call).await?;
+    let parts = allocations::parts(&call)?;
     let is_wanted = |alloc: &&Allocation| {
         view.read.is_in(&alloc.job.namespace)
             && alloc.id.to_string().starts_with(&view.read.prefix)
@@ -171,7 +173,8 @@ async fn read_alloc(call: Call, id: String) -> Result<Response, Error> {
 }
 
 async fn list_jobs(call: Call) -> Result<Response, Error> {
-    let (view, with_meta) = (OwnView::read(&call).await?, call.params.flag("meta")?.unwrap_or(false));
+    let view = OwnView::read(&call).await?;
+    let with_meta = call.params.flag("meta")?.unwrap_or(false);
     let keys: std::collections::BTreeSet<_> = view.allocs.iter().map(Allocation::job_key).collect();
     let is_wanted =
         |key: &&JobKey| view.read.is_in(&key.namespace) && key.job_id.as_str().starts_with(&view.read.prefix);

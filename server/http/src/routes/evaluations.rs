@@ -168,7 +168,8 @@ pub(crate) fn rows(
 fn shape_of(view: &View, eval: &Evaluation) -> EvaluationShape {
     let mut shape = EvaluationShape::of(eval);
     if matches!(eval.trigger, Trigger::JobRegister | Trigger::JobScaling) && eval.outcome.is_some() {
-        let (key, lifetime) = (eval.job_key(), eval.create_index..=eval.modify_index);
+        let key = eval.job_key();
+        let lifetime = eval.create_index..=eval.modify_index;
         let started = view.deployments_of_job(&key).filter(|deployment| lifetime.contains(&deployment.create_index));
         let last = started
             .max_by_key(|deployment| deployment.create_index)

@@ -55,8 +55,10 @@ async fn own_contacts(call: Call) -> Result<Response, Error> {
 }
 
 async fn summary(call: Call) -> Result<Response, Error> {
-    let (control, read) = (call.agent.control()?, call.read()?);
-    let (label, pool) = (call.params.get("label"), call.params.get("pool"));
+    let control = call.agent.control()?;
+    let read = call.read()?;
+    let label = call.params.get("label");
+    let pool = call.params.get("pool");
     let (contacts, silent_servers) = contacts(&**control).await?;
     let view = control.view(read.consistency).await?;
     let is_selected = |node: &Node| matches!(pool, "" | "all") || node.described.node_pool.as_str() == pool;

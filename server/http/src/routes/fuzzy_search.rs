@@ -45,12 +45,14 @@ async fn fuzzy(mut call: Call) -> Result<Response, Error> {
     let settings = &call.agent.info.search;
     check(&request, settings)?;
     let is_wanted = |context: &str| matches!(request.context.as_str(), "" | "all") || request.context == context;
-    let (namespace, text) = (call.read()?.namespace, request.text.to_lowercase());
+    let namespace = call.read()?.namespace;
+    let text = request.text.to_lowercase();
     let scopes = TABLES.map(Scope::Table);
     query::enveloped(&call, &scopes, |view, meta| {
         let acl = call.acl();
         let search = Search { view, namespace: namespace.as_ref(), prefix: &text, acl: &acl };
-        let (mut matches, mut truncations) = (BTreeMap::new(), BTreeMap::new());
+        let mut matches = BTreeMap::new();
+        let mut truncations = BTreeMap::new();
         for context in PREFIX_CONTEXTS.into_iter().filter(|context| is_wanted(context)) {
             let ids = search.matches(context);
             truncations.insert(context.to_owned(), ids.len() > limits::SEARCH_MATCHES);
@@ -77,7 +79,8 @@ async fn fuzzy(mut call: Call) -> Result<Response, Error> {
 
 fn check(request: &FuzzySearchRequest, settings: &SearchSettings) -> Result<(), Error> {
     let known = || CONTEXTS.iter().map(|(name, _)| *name).chain(PREFIX_CONTEXTS).chain(["all"]);
-    let (length, shortest) = (request.text.len(), settings.min_term_length);
+    let length = request.text.len();
+    let shortest = settings.min_term_length;
     let refusal = if !settings.is_fuzzy_enabled {
         "fuzzy search is not enabled".to_owned()
     } else if length < shortest {
@@ -155,7 +158,8 @@ fn jobs(search: &Search<'_>, finder: &mut Finder<'_>) {
 }
 
 fn parts_of_job(job: &Job, finder: &mut Finder<'_>) {
-    let (namespace, id) = (job.namespace.as_str(), job.id.as_str());
+    let namespace = job.namespace.as_str();
+    let id = job.id.as_str();
     for group in &job.task_groups {
         let in_group = [namespace, id, group.name.as_str()];
         finder.offer("groups", &group.name, &[namespace, id]);

@@ -79,7 +79,9 @@ struct Wanted<'a> {
 fn wanted<'a>(call: &Call, alloc: &'a Allocation) -> Result<Wanted<'a>, Error> {
     let missing = |what: &str, name: &str| Error::not_found(format!("the allocation has no {what} {name:?}"));
     let group = alloc.task_group().ok_or_else(|| missing("group", alloc.group_name()))?;
-    let (consul, key, name) = (&call.agent.info.consul_identities, call.params.get("service"), call.params.get("task"));
+    let consul = &call.agent.info.consul_identities;
+    let key = call.params.get("service");
+    let name = call.params.get("task");
     if !key.is_empty() {
         // Its name may have variables, which the client reports.
         let instance =

@@ -236,7 +236,8 @@ impl ActionSelector {
             "" => None,
             id => Some(ids::parse(id, "alloc not found")?),
         };
-        let (group, task) = (params.get("group").to_owned(), params.get("task").to_owned());
+        let group = params.get("group").to_owned();
+        let task = params.get("task").to_owned();
         Ok(Self { action, alloc, group, task })
     }
 

@@ -277,7 +277,8 @@ async fn evaluate(mut call: Call, id: String) -> Result<Response, Error> {
 }
 
 async fn retry(call: Call, id: String) -> Result<Response, Error> {
-    let (key, submitter) = (jobs::key(&call, &id), call.submitter().await?);
+    let key = jobs::key(&call, &id);
+    let submitter = call.submitter().await?;
     let command = commands::RetryJob { key, eval_id: new_eval_id(), submitter };
     let written = call.write_job(Command::RetryJob(command)).await?;
     jobs::registered(&call, &written, String::new())

@@ -46,7 +46,8 @@ async fn overview(call: Call) -> Result<Response, Error> {
     let lists_problems = call.params.flag("problems")?.unwrap_or(true);
     let (view, meta) = query::view(&call, &scopes(&call.read()?)).await?;
     // After the wait, because permissions may have changed during it.
-    let (read, may_read_nodes) = (call.read()?, call.acl().allows_node(Level::Read));
+    let read = call.read()?;
+    let may_read_nodes = call.acl().allows_node(Level::Read);
     let mut problems: Vec<_> =
         (lists_problems && !view.known_leader).then(orch_explain::leader_problem).into_iter().collect();
     let rows = if lists_problems { examined_jobs(&view, &read) } else { Vec::new() };
@@ -63,7 +64,8 @@ async fn overview(call: Call) -> Result<Response, Error> {
         problems.extend(view.regions().filter_map(|region| orch_explain::replication_problem(region)));
     }
     problems.sort_by_key(|(severity, _)| *severity);
-    let (only_node, job_part) = (call.params.get("node"), call.params.get("job").to_lowercase());
+    let only_node = call.params.get("node");
+    let job_part = call.params.get("job").to_lowercase();
     nodes.retain(|listed| {
         (only_node.is_empty() || listed.node.id.to_string() == only_node) && listed.has_job(&job_part)
     });
@@ -154,7 +156,9 @@ impl OccupiedNode<'_> {
     }
 
     fn row(&self, has_tiles: bool) -> NodeOverview {
-        let (node, described, capacity) = (self.node, &self.node.described, self.node.capacity());
+        let node = self.node;
+        let described = &self.node.described;
+        let capacity = self.node.capacity();
         NodeOverview {
             id: node.id.to_string(),
             name: described.name.clone(),

@@ -32,7 +32,8 @@ const OPTIONAL: [&str; 18] = [
 ];
 
 pub(crate) fn render(job: &Job, is_canonical: bool) -> Result<Value, Error> {
-    let (mut shown, unset) = (to_value(job)?, to_value(&Job::default())?);
+    let mut shown = to_value(job)?;
+    let unset = to_value(&Job::default())?;
     for &name in OF_REGISTRATION.iter().chain(OPTIONAL.iter().filter(|_| !is_canonical)) {
         if shown[name] == unset[name] {
             shown[name] = Value::Null;

@@ -19,7 +19,8 @@ use crate::route::{Access, Home, Route};
 const SCOPES: [Scope; 1] = [Scope::Table(Table::Quotas)];
 
 pub(crate) fn routes() -> Vec<Route> {
-    let (read, write) = (Access::Quota(Level::Read), Access::Quota(Level::Write));
+    let read = Access::Quota(Level::Read);
+    let write = Access::Quota(Level::Write);
     vec![
         Route::get("/v1/quotas", read, "List quotas", all).lists::<QuotaSpec>(),
         Route::put("/v1/quota", write, "Create or update a quota", |call| put(call, String::new()))

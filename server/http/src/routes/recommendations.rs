@@ -125,7 +125,8 @@ async fn submit(mut call: Call) -> Result<Response, Error> {
     if bytes > MAX_NOTES_BYTES {
         return Err(Error::invalid(format!("Meta and Stats have {bytes} bytes; the limit is {MAX_NOTES_BYTES}")));
     }
-    let (id, job_id) = (Uuid::new_v4().to_string(), job_id.as_str().into());
+    let id = Uuid::new_v4().to_string();
+    let job_id = job_id.as_str().into();
     let new = Recommendation {
         id,
         namespace,
@@ -163,11 +164,13 @@ async fn apply(mut call: Call) -> Result<Response, Error> {
         return Err(Error::invalid(format!("recommendation {id:?} cannot be both applied and dismissed")));
     }
     let view = call.agent.control()?.view(Consistency::Linearizable).await?;
-    let (applied, dismissed) = (by_job(&call, &view, &request.apply)?, by_job(&call, &view, &request.dismiss)?);
+    let applied = by_job(&call, &view, &request.apply)?;
+    let dismissed = by_job(&call, &view, &request.dismiss)?;
     if !applied.keys().all(|job| call.acl().allows(job.namespace.as_str(), &[Capability::SubmitJob])) {
         return Err(denied());
     }
-    let (mut response, mut index) = (RecommendationApplyResponse::default(), view.last_index());
+    let mut response = RecommendationApplyResponse::default();
+    let mut index = view.last_index();
     for (job, chosen) in dismissed {
         index = change(&call, ChangeRecommendations::Dismiss { job, ids: ids(&chosen) }).await?;
     }
@@ -193,7 +196,8 @@ fn by_job<'s>(
     state: &'s State,
     ids: &[String],
 ) -> Result<BTreeMap<JobKey, Vec<&'s Recommendation>>, Error> {
-    let (mut missing, mut found) = (BTreeSet::from_iter(ids), BTreeMap::<_, Vec<_>>::new());
+    let mut missing = BTreeSet::from_iter(ids);
+    let mut found = BTreeMap::<_, Vec<_>>::new();
     for recommendation in state.recommendations().filter(|recommendation| missing.remove(&recommendation.id)) {
         call.permit(&recommendation.namespace)?;
         found.entry(recommendation.job_key()).or_default().push(recommendation);

@@ -37,7 +37,8 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 async fn autoscaling(call: Call, id: String) -> Result<Response, Error> {
-    let (key, control) = (jobs::key(&call, &id), call.agent.control()?);
+    let key = jobs::key(&call, &id);
+    let control = call.agent.control()?;
     control.view(Consistency::Stale).await?.job(&key).ok_or_else(jobs::not_found)?;
     call.answer(&control.autoscaling(&key)?)
 }

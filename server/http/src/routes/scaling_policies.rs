@@ -35,10 +35,13 @@ pub(super) fn policies(view: &View, is_wanted: impl Fn(&orch_model::Job) -> bool
     let jobs = view.jobs().map(|row| &row.job).filter(|job| !job.stop && is_wanted(job));
     let mut found = Vec::new();
     for job in jobs {
-        let (key, create_index, modify_index) = (job.key(), job.create_index, job.job_modify_index);
+        let key = job.key();
+        let create_index = job.create_index;
+        let modify_index = job.job_modify_index;
         let listed = |policy: &ScalingPolicy, id| {
             // Nomad's command line cannot read a bound of `null`.
-            let (min, max) = (policy.min.or(Some(0)), policy.max.or(Some(0)));
+            let min = policy.min.or(Some(0));
+            let max = policy.max.or(Some(0));
             Arc::new(ScalingPolicy { id, min, max, create_index, modify_index, ..policy.clone() })
         };
         for group in &job.task_groups {
@@ -58,7 +61,8 @@ pub(super) fn policies(view: &View, is_wanted: impl Fn(&orch_model::Job) -> bool
 }
 
 async fn all(call: Call) -> Result<Response, Error> {
-    let (job, kind) = (call.params.get("job").to_owned(), call.params.get("type").to_owned());
+    let job = call.params.get("job").to_owned();
+    let kind = call.params.get("type").to_owned();
     query::list(&call, &SCOPES, |view, read| {
         let mut found = policies(view, |candidate| {
             read.is_in(&candidate.namespace) && (job.is_empty() || candidate.id.as_str() == job)

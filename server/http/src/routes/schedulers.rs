@@ -31,7 +31,8 @@ pub(crate) fn routes() -> Vec<Route> {
 
 async fn list(call: Call) -> Result<Response, Error> {
     let server = own_server(&call)?;
-    let (workers, leads) = (server.schedulers(), server.leads());
+    let workers = server.schedulers();
+    let leads = server.leads();
     let worker = |(number, id): (usize, u128)| {
         let (status, workload_status) = match (leads, number < workers.busy) {
             (false, _) => ("Paused", "Paused"),

@@ -37,7 +37,8 @@ async fn simulate(mut call: Call) -> Result<Response, Error> {
     let request: SimulationRequest = call.json().await?;
     check_size(&request)?;
     call.need_rules(RULES_WITH_DRAINS).await?;
-    let (control, acl) = (call.agent.control()?, call.acl());
+    let control = call.agent.control()?;
+    let acl = call.acl();
     let mut admitted = Vec::new();
     for job in request.jobs {
         admitted.push(admit(&call, job).await?);
@@ -47,7 +48,8 @@ async fn simulate(mut call: Call) -> Result<Response, Error> {
     let lost = select_all(&before, &request.lose)?;
     let drained = &select_all(&before, &request.drain)? - &lost;
     let added = request.add.iter().map(|added| model_of(&before, added)).collect::<Result<_, _>>()?;
-    let (lost_nodes, drained_nodes) = (lost.len() as u64, drained.len() as u64);
+    let lost_nodes = lost.len() as u64;
+    let drained_nodes = drained.len() as u64;
     let outcome = control.simulate(Arc::clone(&before), Scenario { lost, drained, added, jobs: admitted }).await?;
     let readable =
         outcome.groups.iter().filter(|((job, _), _)| acl.allows(job.namespace.as_str(), &[Capability::ReadJob]));

@@ -38,7 +38,8 @@ pub(crate) fn routes_between_agents() -> Vec<Route> {
 }
 
 async fn job_sizes(call: Call, id: String) -> Result<Response, Error> {
-    let (control, only_hints) = (call.agent.control()?, call.params.flag("hints")?.unwrap_or(false));
+    let control = call.agent.control()?;
+    let only_hints = call.params.flag("hints")?.unwrap_or(false);
     let view = control.view(Consistency::Stale).await?;
     let job = view.job(&jobs::key(&call, &id)).ok_or_else(jobs::not_found)?;
     let effort = if only_hints { Effort::QUICK } else { Effort::THOROUGH };

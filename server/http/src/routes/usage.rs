@@ -88,7 +88,8 @@ fn row(id: String, namespace: Option<&Namespace>, used: Used) -> UsageRow {
 
 async fn traffic(call: Call) -> Result<Response, Error> {
     let survey = call.usage.current(call.agent.control()?).await?;
-    let (read, service) = (call.read()?, call.params.get("service"));
+    let read = call.read()?;
+    let service = call.params.get("service");
     let is_wanted = |row: &&TrafficRow| {
         (service.is_empty() || row.service == service) && read.is_in(&Namespace::new(row.namespace.as_str()))
     };

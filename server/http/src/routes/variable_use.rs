@@ -31,7 +31,8 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 async fn users(call: Call) -> Result<Response, Error> {
-    let (namespace, path) = (call.params.namespace(), call.params.get("path").trim_matches('/'));
+    let namespace = call.params.namespace();
+    let path = call.params.get("path").trim_matches('/');
     let namespace = namespace.as_str();
     if path.is_empty() || namespace == "*" {
         return Err(Error::invalid("must provide the path and the namespace of a variable"));

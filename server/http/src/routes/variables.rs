@@ -90,7 +90,8 @@ async fn read_variable(call: Call, path: String) -> Result<Response, Error> {
     let control = call.agent.control()?;
     query::object(&call, &[Scope::Variable(namespace.clone(), path.clone())], |view| {
         let stored = view.variable(&namespace, &path).ok_or_else(|| Error::not_found("variable not found"))?;
-        let (mut variable, wanted) = (opened(&**control, stored)?, call.params.get("item"));
+        let mut variable = opened(&**control, stored)?;
+        let wanted = call.params.get("item");
         variable.items.retain(|key, _| wanted.is_empty() || key == wanted);
         Ok(variable)
     })
@@ -140,7 +141,8 @@ async fn put(call: Call, path: String) -> Result<Response, Error> {
     }
     let seal = || sealed(&**control, &namespace, &path, &given.items);
     let change = if is_set("lock-acquire") {
-        let (lock, replace) = (new_lock(given.lock.as_ref())?, !given.items.is_empty());
+        let lock = new_lock(given.lock.as_ref())?;
+        let replace = !given.items.is_empty();
         VariableChange::Lock { lock, items: seal()?, replace }
     } else if is_set("lock-renew") {
         VariableChange::Renew { lock: held_lock(given.lock.as_ref())? }
@@ -212,7 +214,8 @@ fn new_lock(given: Option<&VariableLock>) -> Result<variable::VariableLock, Erro
     let given = given.cloned().unwrap_or_default();
     let id = if given.id.is_empty() { Uuid::new_v4() } else { held_lock(Some(&given))? };
     let or_default = |time: Nanos| if time == Nanos::ZERO { DEFAULT_LOCK_TIME } else { time };
-    let (ttl, delay) = (or_default(given.ttl), or_default(given.lock_delay));
+    let ttl = or_default(given.ttl);
+    let delay = or_default(given.lock_delay);
     let lock = variable::VariableLock { id, ttl, delay, renewed: Timestamp::NONE };
     lock.check().map_err(Error::invalid)?;
     Ok(lock)

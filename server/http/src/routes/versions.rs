@@ -152,7 +152,8 @@ async fn revert(mut call: Call, id: String) -> Result<Response, Error> {
 async fn stable(mut call: Call, id: String) -> Result<Response, Error> {
     let request: JobStabilityRequest = call.json().await?;
     jobs::same_id(&request.job_id, &id)?;
-    let (version, stable) = (request.job_version, request.stable);
+    let version = request.job_version;
+    let stable = request.stable;
     let command = commands::SetJobStability { key: jobs::key(&call, &id), version, stable };
     let index = call.propose(Command::SetJobStability(command)).await?.index;
     call.written(&JobStabilityResponse { index: index.0 }, index)

@@ -57,7 +57,8 @@ pub(crate) fn routes_between_agents() -> Vec<Route> {
 }
 
 async fn export(call: Call, id: String) -> Result<Response, Error> {
-    let (volume, in_use) = (current(&call, &id).await?, in_use(&call)?);
+    let volume = current(&call, &id).await?;
+    let in_use = in_use(&call)?;
     let may_pause = || call.acl().allows(volume.namespace.as_str(), &[Capability::AllocLifecycle]);
     if !call.acl().allows_host_volume(&volume.name, true) || in_use == InUse::Pause && !may_pause() {
         return Err(denied());
@@ -103,7 +104,8 @@ async fn export_on_node(call: Call, id: String) -> Result<Response, Error> {
 async fn import_on_node(call: Call, id: String) -> Result<Response, Error> {
     match on_node(call).await? {
         Routed::Local(local, mut call) => {
-            let (id, archive) = (ids::parse(&id, "host volume not found")?, streamed_body(&mut call));
+            let id = ids::parse(&id, "host volume not found")?;
+            let archive = streamed_body(&mut call);
             call.answer(&local.import_host_volume(id, archive).await?)
         }
         Routed::Forwarded(response) => Ok(response),

@@ -68,7 +68,8 @@ async fn begin(mut call: Call, id: String) -> Result<Response, Error> {
     if !view.users_of_volumes(&volumes).is_empty() && !may_stop() {
         return Err(crate::access::denied());
     }
-    let (state, all) = (State::clone(&view), volumes.clone());
+    let state = State::clone(&view);
+    let all = volumes.clone();
     let planned = tokio::task::spawn_blocking(move || {
         plan_move(&state, &all, wanted, Seed::new(new_seed())).map(|chosen| chosen.target)
     });
@@ -100,7 +101,8 @@ async fn cancel(call: Call, id: String) -> Result<Response, Error> {
 async fn prepare(call: Call) -> Result<Response, Error> {
     match on_node(call).await? {
         Routed::Local(local, mut call) => {
-            let (request, round): (HostVolumeRequest, _) = (call.json().await?, round(&call)?);
+            let request: HostVolumeRequest = call.json().await?;
+            let round = round(&call)?;
             Ok(Response::new(local.prepare_volume_copy(request, round.move_id).await?.into()))
         }
         Routed::Forwarded(response) => Ok(response),

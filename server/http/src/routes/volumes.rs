@@ -124,7 +124,8 @@ async fn all(call: Call) -> Result<Response, Error> {
 async fn list(call: Call) -> Result<Response, Error> {
     // The route also admits callers that may only list CSI volumes.
     const READ: &[Capability] = &[Capability::HostVolumeRead];
-    let (acl, namespace) = (call.acl(), call.read()?.namespace);
+    let acl = call.acl();
+    let namespace = call.read()?.namespace;
     if !namespace.map_or_else(|| acl.allows_somewhere(READ), |namespace| acl.allows(namespace.as_str(), READ)) {
         return Err(denied());
     }
@@ -132,7 +133,8 @@ async fn list(call: Call) -> Result<Response, Error> {
         "" => None,
         prefix => Some(ids::range(prefix)?),
     };
-    let (pool, plugin) = (call.params.get("node_pool"), call.params.get("plugin_id"));
+    let pool = call.params.get("node_pool");
+    let plugin = call.params.get("plugin_id");
     query::list(&call, &[scope_of(&call, Table::HostVolumes)?], |view, read| {
         let volumes = view.host_volumes().filter(|volume| {
             let is_on = |(first, last)| (first..=last).contains(&volume.node_id.as_uuid());

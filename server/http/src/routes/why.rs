@@ -56,7 +56,8 @@ pub(super) async fn explain_jobs(call: &Call, view: &View, rows: &[&JobRow]) -> 
         let groups = call.agent.control()?.unplaced(view.state.clone(), blocked.clone()).await?;
         unplaced.extend(blocked.into_iter().zip(groups));
     }
-    let (drains, now) = (orch_explain::drains(view), now());
+    let drains = orch_explain::drains(view);
+    let now = now();
     let explain = |row: &&JobRow| {
         let unplaced = unplaced.get(&row.job.key()).map(Vec::as_slice).unwrap_or_default();
         orch_explain::explain_job(view, &drains, row, unplaced, now)

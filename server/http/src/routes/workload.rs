@@ -114,7 +114,8 @@ async fn variables(call: Call, id: String) -> Result<Response, Error> {
                 answer.denied.push(format!("{path}@{namespace}"));
             } else if let Some(former) = former_items(view, &alloc, &workload.task, namespace, path) {
                 let items = opened_items(&**control, namespace, path, former)?;
-                let (namespace, path) = (namespace.to_string(), path.clone());
+                let namespace = namespace.to_string();
+                let path = path.clone();
                 answer.variables.push(Variable { namespace, path, items, ..Variable::default() });
             } else if let Some(stored) = view.variable(namespace, path) {
                 answer.variables.push(opened(&**control, stored)?);

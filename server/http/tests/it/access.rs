@@ -80,7 +80,8 @@ pub fn put_policy(servers: &Servers, name: &str, rules: &str) {
 
 /// Creates a token with these policies, or a management token with none. Returns its accessor and its secret.
 pub fn new_token(servers: &Servers, policies: &[&str], expires: Option<Timestamp>) -> (AclTokenId, String) {
-    let (accessor, secret) = (AclTokenId::from_uuid(Uuid::new_v4()), Uuid::new_v4().to_string());
+    let accessor = AclTokenId::from_uuid(Uuid::new_v4());
+    let secret = Uuid::new_v4().to_string();
     let token = AclToken {
         accessor,
         secret_hash: SecretHash(Sha256::digest(&secret).into()),
@@ -393,7 +394,8 @@ async fn a_client_agent_uses_what_it_knows_of_a_token_until_it_must_ask_again() 
         orch_http::router(agent)
     };
     let server = Some(serve(router(&servers)).await);
-    let (caching, asking) = (client(server, 3600), client(server, 0));
+    let caching = client(server, 3600);
+    let asking = client(server, 0);
     let (accessor, secret) = new_token(&servers, &[], None);
     let path = format!("/v1/client/allocation/{}/stats", uuid(1));
     let status = async |client: &Router| ask(client, "GET", &path, &secret, "").await.status;
@@ -517,7 +519,8 @@ async fn deregistering_does_not_include_purging() {
 
 #[tokio::test]
 async fn reverting_a_job_needs_access_to_the_volumes_of_that_version() {
-    let (servers, mut mounting) = (small_cluster(), job("db"));
+    let servers = small_cluster();
+    let mut mounting = job("db");
     let volume = serde_json::json!({"Name": "v", "Type": "host", "Source": "data"});
     mounting.task_groups[0].volumes.insert("v".into(), serde_json::from_value(volume).unwrap());
     servers.register(mounting, 101);

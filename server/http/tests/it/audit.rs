@@ -36,7 +36,8 @@ fn router_of(mut agent: orch_http::Agent, path: &Path, filters: Vec<AuditFilter>
 
 #[tokio::test]
 async fn each_request_is_recorded_with_its_token_and_decision_but_without_content() {
-    let (servers, dir) = (small_cluster(), tempfile::tempdir().unwrap());
+    let servers = small_cluster();
+    let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("audit.log");
     let router =
         router(&servers, &path, vec![AuditFilter { endpoints: vec!["/v1/agent/*".into()], ..AuditFilter::default() }]);
@@ -71,7 +72,8 @@ async fn each_request_is_recorded_with_its_token_and_decision_but_without_conten
 
 #[tokio::test]
 async fn a_request_that_cannot_be_recorded_is_refused_before_it_has_an_effect() {
-    let (servers, dir) = (small_cluster(), tempfile::tempdir().unwrap());
+    let servers = small_cluster();
+    let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("audit/audit.log");
     let router = router(&servers, &path, Vec::new());
     fs::remove_dir_all(path.parent().unwrap()).unwrap();
@@ -86,7 +88,8 @@ async fn a_request_that_cannot_be_recorded_is_refused_before_it_has_an_effect() 
 
 #[tokio::test]
 async fn the_end_of_the_log_can_be_read_newest_first() {
-    let (servers, dir) = (small_cluster(), tempfile::tempdir().unwrap());
+    let servers = small_cluster();
+    let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("audit.log");
     let with_tokens = router(&servers, &path, Vec::new());
     let token = token_for(&servers, r#"namespace "default" { policy = "write" }"#);

@@ -30,7 +30,9 @@ async fn client() -> Client {
 async fn the_typed_client_understands_every_read() {
     let client = client().await;
     let plain = QueryOptions::default();
-    let (alloc, eval, node) = (uuid(1).to_string(), uuid(1000).to_string(), uuid(2).to_string());
+    let alloc = uuid(1).to_string();
+    let eval = uuid(1000).to_string();
+    let node = uuid(2).to_string();
     assert_eq!(client.jobs(&plain).await.unwrap().0[0].id, "web");
     assert_eq!(client.job("web", &plain).await.unwrap().0.id.as_str(), "web");
     assert_eq!(client.job_summary("web", &plain).await.unwrap().0.job_id, "web");
@@ -102,7 +104,8 @@ async fn the_typed_client_reads_files_and_logs() {
 #[tokio::test]
 async fn the_typed_client_understands_every_write() {
     let client = client().await;
-    let (alloc, node) = (uuid(1).to_string(), uuid(2).to_string());
+    let alloc = uuid(1).to_string();
+    let node = uuid(2).to_string();
     let submitted = Arc::new(job("new"));
     let request = JobRegisterRequest { job: Some(submitted.clone()), ..JobRegisterRequest::default() };
     assert!(client.register_job(&request).await.unwrap().index > 0);

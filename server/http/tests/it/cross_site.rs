@@ -12,7 +12,8 @@ use super::{router, small_cluster, small_node, uuid};
 async fn ask(router: &Router, method: Method, uri: &str, host: &str, origin: &str) -> (u16, bool, String) {
     let request = http::Request::builder().method(method).uri(uri).header("host", host).header("origin", origin);
     let answer = router.clone().oneshot(request.body(Body::from("{}")).unwrap()).await.unwrap();
-    let (status, is_open) = (answer.status().as_u16(), answer.headers().contains_key("access-control-allow-origin"));
+    let status = answer.status().as_u16();
+    let is_open = answer.headers().contains_key("access-control-allow-origin");
     let body = answer.into_body().collect().await.unwrap().to_bytes();
     (status, is_open, String::from_utf8(body.to_vec()).unwrap())
 }
@@ -35,7 +36,8 @@ async fn pages_of_other_sites_cannot_register_jobs_on_servers_or_clients() {
 #[tokio::test]
 async fn loopback_requests_with_a_foreign_host_name_are_refused() {
     let router = router(Some(small_cluster()), Some(small_node()));
-    let (host, origin) = ("evil.example:4646", "http://evil.example:4646");
+    let host = "evil.example:4646";
+    let origin = "http://evil.example:4646";
     let files = format!("/v1/client/fs/ls/{}", uuid(1));
     for uri in ["/v1/jobs", &files] {
         let (status, _, body) = ask(&over_loopback(router.clone()), Method::GET, uri, host, origin).await;

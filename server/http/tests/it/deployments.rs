@@ -163,7 +163,9 @@ async fn a_deployment_is_paused_resumed_and_failed_until_it_has_ended() {
 #[tokio::test]
 async fn invalid_changes_of_a_deployment_are_refused_with_the_reason() {
     let router = router(Some(rolling()), None);
-    let (id, other, alloc) = (uuid(500), uuid(501), uuid(3));
+    let id = uuid(500);
+    let other = uuid(501);
+    let alloc = uuid(3);
     let health = |of: &str| format!("{{\"HealthyAllocationIDs\":[{of}],\"UnhealthyAllocationIDs\":[{of}]}}");
     for (action, id, body, status, message) in [
         ("pause", id, String::new(), 400, "Request body is empty".to_owned()),
@@ -211,7 +213,8 @@ async fn a_query_for_allocations_of_a_deployment_wakes_when_their_health_changes
     assert_eq!((before.json().as_array().unwrap().len(), &before.json()[0]["ID"]), (1, &json!(uuid(3))));
     assert!(before.json()[0]["DeploymentStatus"].is_null());
     let waiting = tokio::spawn({
-        let (router, uri) = (router.clone(), format!("{watched}?index={}&wait=60s", before.header("x-nomad-index")));
+        let router = router.clone();
+        let uri = format!("{watched}?index={}&wait=60s", before.header("x-nomad-index"));
         async move { get(&router, &uri).await }
     });
     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -233,7 +236,8 @@ async fn a_query_for_a_deployment_wakes_when_it_changes() {
     let router = router(Some(control.clone()), None);
     let index = get(&router, "/v1/job/web/deployment").await.header("x-nomad-index").to_owned();
     let waiting = tokio::spawn({
-        let (router, uri) = (router.clone(), format!("/v1/job/web/deployment?index={index}&wait=60s"));
+        let router = router.clone();
+        let uri = format!("/v1/job/web/deployment?index={index}&wait=60s");
         async move { get(&router, &uri).await }
     });
     tokio::time::sleep(Duration::from_secs(1)).await;

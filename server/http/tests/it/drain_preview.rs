@@ -24,7 +24,8 @@ fn path() -> String {
 pub(super) fn cluster() -> Arc<Servers> {
     let servers = Servers::new();
     let node = testing::node(2).size(4000, 300);
-    let (node_id, description) = (node.clone().build().id, Arc::new(node.description()));
+    let node_id = node.clone().build().id;
+    let description = Arc::new(node.description());
     servers.write(Command::RegisterNode(RegisterNode { node_id, description, server: RaftId(1), seed: 2 }));
     let jobs =
         [("api", "service", 50, 2), ("batch", "batch", 45, 1), ("logs", "system", 50, 1), ("web", "service", 55, 2)];

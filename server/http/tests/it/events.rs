@@ -167,7 +167,8 @@ async fn a_stream_without_payloads_has_the_permitted_namespaces_volumes_and_vari
         capabilities = ["host-volume-read"]
         variables { path "shown" { capabilities = ["list"] } }
     }"#;
-    let (token, secured) = (token_for(&servers, rules), super::access::router(&servers));
+    let token = token_for(&servers, rules);
+    let secured = super::access::router(&servers);
     let mut stream = open(&secured, "namespace=*&payload=false", &token).await;
     let unchecked = router(Some(servers.clone()), None);
     let mut with_payloads = open(&unchecked, "namespace=*", "").await;

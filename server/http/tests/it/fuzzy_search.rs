@@ -32,7 +32,8 @@ async fn matches_have_their_scope_and_are_ordered_by_position_length_and_name() 
     let router = router(Some(servers), None);
     let found = search(&router, "", "WEB", "all").await.json();
     assert_eq!(names(&found, "jobs"), ["web", "web2", "web-a", "web-b", "a-Web"]);
-    let (matches, in_task) = (&found["Matches"], json!(["default", "a-Web", "web", "app"]));
+    let matches = &found["Matches"];
+    let in_task = json!(["default", "a-Web", "web", "app"]);
     assert_eq!(matches["images"], json!([{ "ID": "webdav:2", "Scope": in_task }]));
     assert_eq!(matches["services"], json!([{ "ID": "web-api", "Scope": in_task }]));
     assert_eq!(matches["allocs"][0], json!({ "ID": "web.web[1]", "Scope": ["default", uuid(1).to_string()] }));
@@ -89,7 +90,8 @@ async fn a_search_finds_only_what_the_caller_may_see() {
         capabilities = ["list-jobs"]
         variables { path "web/shown" { capabilities = ["list"] } }
     }"#;
-    let (token, secured) = (token_for(&servers, rules), super::access::router(&servers));
+    let token = token_for(&servers, rules);
+    let secured = super::access::router(&servers);
     let expected = json!({
         "deployment": [], "evals": [], "host_volumes": [], "scaling_policy": [], "volumes": [],
         "jobs": [{ "ID": "web", "Scope": ["default", "web"] }],

@@ -37,7 +37,8 @@ fn workload() -> Arc<Servers> {
 }
 
 async fn issue(routers: &Routers, node: u32, secret: &str, names: &str) -> Answer {
-    let (alloc, node) = (alloc_id(1), testing::node(node).build().id);
+    let alloc = alloc_id(1);
+    let node = testing::node(node).build().id;
     let uri = format!("/v1/internal/allocation/{alloc}/identities?node_id={node}&task=app&names={names}");
     let request: Request = http::Request::get(uri).header("x-orch-node-secret", secret).body(Body::empty()).unwrap();
     answer_of(&routers.clients, request).await
@@ -151,7 +152,8 @@ async fn a_policy_of_a_job_holds_for_exactly_its_tasks() {
 async fn an_identity_ends_with_its_allocation_and_is_for_its_audience() {
     let servers = workload();
     let routers = routers(Some(servers.clone()), None);
-    let (own, outward) = (token(&routers, "default").await, token(&routers, "vault").await);
+    let own = token(&routers, "default").await;
+    let outward = token(&routers, "vault").await;
     let refused = ask(&routers.users, "GET", "/v1/vars", &outward, "").await;
     assert_eq!((refused.status.as_u16(), refused.body.contains("is for another audience")), (403, true));
     assert_eq!(ask(&routers.users, "GET", "/v1/vars", &own, "").await.status, 200);

@@ -37,7 +37,8 @@ async fn agents(control: Arc<Servers>) -> Agents {
     let node = serve(router(None, Some(running.clone()))).await;
     control.agents.lock().insert(running.id, node);
     tokio::spawn(async move { axum::serve(listener, router(Some(control), None)).await });
-    let (id, alloc) = (NodeId::from_uuid(uuid(9)), AllocId::from_uuid(uuid(99)));
+    let id = NodeId::from_uuid(uuid(9));
+    let alloc = AllocId::from_uuid(uuid(99));
     let other =
         FakeNode { id, alloc, healthy: true, task: FakeTask::default(), server: Some(server), requires_tokens: false };
     let elsewhere = serve(router(None, Some(Arc::new(other)))).await;
@@ -70,7 +71,8 @@ fn stdin(piece: ExecPiece) -> ExecInput {
 
 /// The outputs of a command, and its exit code.
 async fn to_the_end(mut output: orch_api::client::ExecReader) -> (Vec<u8>, Vec<u8>, i32) {
-    let (mut out, mut err) = (Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut err = Vec::new();
     loop {
         let ExecOutput { stdout, stderr, exited, result } = output.next().await.unwrap();
         out.extend(stdout.into_iter().flat_map(|piece| piece.data.0));

@@ -27,7 +27,8 @@ pub fn put_eval(servers: &Servers, id: &str, number: u32, status: EvalStatus) {
 /// fails.
 pub fn mixed_cluster() -> Arc<Servers> {
     let servers = Servers::new();
-    let (running, failed) = (ClientStatus::Running, ClientStatus::Failed);
+    let running = ClientStatus::Running;
+    let failed = ClientStatus::Failed;
     let jobs =
         [("api", &[running, running][..]), ("cache", &[running, failed]), ("db", &[]), ("mail", &[failed, failed])];
     for (number, (id, statuses)) in (1..).zip(jobs) {
@@ -60,7 +61,8 @@ async fn listed(router: &Router, query: &str) -> String {
 
 /// The IDs of all pages of one row each.
 async fn paged(router: &Router, uri: &str) -> Vec<String> {
-    let (mut all, mut token) = (Vec::new(), String::new());
+    let mut all = Vec::new();
+    let mut token = String::new();
     loop {
         let page = get(router, &format!("{uri}&per_page=1&next_token={token}")).await;
         all.extend(ids(&page));

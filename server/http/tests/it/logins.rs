@@ -152,7 +152,8 @@ async fn an_anonymous_caller_sends_only_small_bodies_whatever_its_policy_allows(
     let servers = small_cluster();
     let rules = r#"namespace "default" { policy = "write" }"#;
     super::access::put_policy(&servers, "anonymous", rules);
-    let (router, token) = (router(&servers), super::access::token_for(&servers, rules));
+    let router = router(&servers);
+    let token = super::access::token_for(&servers, rules);
     let body = |padding| format!("{}{}", " ".repeat(padding), json!({ "Job": super::job("new") }));
     for uri in ["/v1/validate/job", "/v1/jobs", "/v1/jobs/parse", "/v1/job/web/dispatch/payload"] {
         let of_unknown_length = futures::stream::iter([Ok::<_, std::io::Error>(body(128 << 10))]);

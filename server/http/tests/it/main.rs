@@ -183,7 +183,8 @@ fn larger_job(id: &str) -> Job {
 
 /// The client that runs the first of the allocations, with a session with `server`.
 fn node_behind(server: Option<SocketAddr>) -> FakeNode {
-    let (id, alloc) = (NodeId::from_uuid(uuid(2)), AllocId::from_uuid(uuid(1)));
+    let id = NodeId::from_uuid(uuid(2));
+    let alloc = AllocId::from_uuid(uuid(1));
     FakeNode { id, alloc, healthy: true, task: FakeTask::default(), server, requires_tokens: false }
 }
 

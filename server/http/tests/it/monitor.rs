@@ -80,7 +80,8 @@ async fn a_place_for_a_monitor_is_free_again_when_its_reader_leaves() {
 
 #[tokio::test]
 async fn every_agent_reaches_the_log_of_every_other_and_the_metadata_of_nodes() {
-    let (servers, id) = (small_cluster(), orch_model::testing::node(1).build().id);
+    let servers = small_cluster();
+    let id = orch_model::testing::node(1).build().id;
     let leader = named("leader", agent(Some(servers.clone()), None, None));
     let follower = servers.follower(serve(leader.clone()).await);
     let follower = named("follower", agent(Some(follower), None, None));
@@ -113,7 +114,8 @@ async fn every_agent_reaches_the_log_of_every_other_and_the_metadata_of_nodes() 
 
 #[tokio::test]
 async fn a_request_that_an_older_client_sends_back_does_not_go_in_circles() {
-    let (servers, id) = (small_cluster(), orch_model::testing::node(1).build().id);
+    let servers = small_cluster();
+    let id = orch_model::testing::node(1).build().id;
     let router = named("one", agent(Some(servers.clone()), None, None));
     let server = serve(router.clone()).await;
     let older = serve(Router::new().fallback(move |request: orch_http::Request| ask(server, request))).await;

@@ -81,7 +81,8 @@ async fn a_lost_node_says_since_when_and_how_many_allocations_it_had() {
     let query = format!("index={}", servers.state().last_index().0);
     let loss = async {
         tokio::task::yield_now().await;
-        let (node_id, status) = (testing::node(1).build().id, NodeStatus::Down);
+        let node_id = testing::node(1).build().id;
+        let status = NodeStatus::Down;
         let down = NodeTransition { node_id, epoch: 1, status, description: String::new(), left: false };
         servers.write(Command::NodeTransitions(NodeTransitions { transitions: vec![down], seed: 4 }));
     };
@@ -117,7 +118,8 @@ async fn a_node_is_a_problem_while_it_is_full_or_draining() {
 #[tokio::test]
 async fn healthy_canaries_wait_for_their_promotion() {
     let servers = small_cluster();
-    let (id, plan) = (DeploymentId::from_uuid(uuid(500)), servers.plan(&job("web").key(), 1000));
+    let id = DeploymentId::from_uuid(uuid(500));
+    let plan = servers.plan(&job("web").key(), 1000);
     let rollout = GroupRollout { desired_canaries: 1, desired_total: 2, ..GroupRollout::default() };
     let deployment = Deployment::new(id, plan.job.clone(), StateIndex(0), 50, [("web".to_owned(), rollout)].into());
     let canary = Placement { canary: true, deployment: Some(id), ..placement(3) };
@@ -132,7 +134,8 @@ async fn healthy_canaries_wait_for_their_promotion() {
 #[tokio::test]
 async fn a_paused_deployment_waits_to_be_resumed() {
     let servers = small_cluster();
-    let (id, plan) = (DeploymentId::from_uuid(uuid(500)), servers.plan(&job("web").key(), 1000));
+    let id = DeploymentId::from_uuid(uuid(500));
+    let plan = servers.plan(&job("web").key(), 1000);
     let rollout = GroupRollout { desired_total: 2, ..GroupRollout::default() };
     let deployment = Deployment::new(id, plan.job.clone(), StateIndex(0), 50, [("web".to_owned(), rollout)].into());
     servers.commit(Plan { deployment: Some(deployment), ..plan });
@@ -201,7 +204,8 @@ async fn nodes_can_be_read_alone_and_chosen_by_id_or_job() {
     let servers = mixed_cluster();
     let alone = overview(&servers, "problems=false").await;
     assert_eq!((&alone["Problems"], &alone["Nodes"][0]["Tiles"]), (&json!([]), &Value::Null));
-    let (own, other) = (format!("node={}", uuid(2)), format!("node={}", uuid(9)));
+    let own = format!("node={}", uuid(2));
+    let other = format!("node={}", uuid(9));
     for (query, nodes) in [(own.as_str(), 1), (&other, 0), ("job=CAC", 1), ("job=nothing", 0)] {
         assert_eq!(overview(&servers, query).await["Nodes"].as_array().unwrap().len(), nodes, "{query}");
     }

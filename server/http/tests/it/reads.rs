@@ -57,7 +57,8 @@ async fn an_allocation_shows_its_job_and_resources_and_omits_empty_fields() {
 async fn devices_are_shown_by_node_and_by_task() {
     let servers = Servers::new();
     let node = testing::node(1).devices("nvidia/gpu/T4", 2, &[("memory", "15 GiB"), ("driver_version", "535.129.03")]);
-    let (node_id, mut description) = (node.clone().build().id, node.description());
+    let node_id = node.clone().build().id;
+    let mut description = node.description();
     description.resources.devices[0].instances[0].pci_bus_id = "0000:01:00.0".into();
     description.secret_id = servers.state().node(&node_id).unwrap().described.secret_id.clone();
     let describe = DescribeNode { node_id, epoch: 1, description: Arc::new(description) };

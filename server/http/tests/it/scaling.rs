@@ -116,7 +116,8 @@ async fn a_query_for_the_scale_of_a_job_wakes_when_its_allocations_change() {
     let router = router(Some(control.clone()), None);
     let index = get(&router, "/v1/job/web/scale").await.header("x-nomad-index").to_owned();
     let waiting = tokio::spawn({
-        let (router, uri) = (router.clone(), format!("/v1/job/web/scale?index={index}&wait=60s"));
+        let router = router.clone();
+        let uri = format!("/v1/job/web/scale?index={index}&wait=60s");
         async move { get(&router, &uri).await }
     });
     tokio::time::sleep(Duration::from_secs(1)).await;

@@ -20,7 +20,8 @@ const APPLY: &str = "/v1/recommendations/apply";
 /// Allocation N has used 100 N MHz and N MiB for an hour.
 pub fn history_of(node: &FakeNode, job: &JobKey) -> JobHistory {
     let number = u32::try_from(node.alloc.as_uuid().as_u128()).unwrap();
-    let (JobKey { namespace, job_id }, hour) = (job.clone(), Nanos::from_secs(3600));
+    let JobKey { namespace, job_id } = job.clone();
+    let hour = Nanos::from_secs(3600);
     let mut history = JobHistory { namespace, job_id, create_index: StateIndex(u64::MAX), ..JobHistory::default() };
     let task = history.task_mut("web", "app");
     task.cpu.record(100 * number, hour);
@@ -42,7 +43,8 @@ async fn histories_of_nodes_are_merged_and_a_silent_node_withholds_the_hint() {
     Resource::Memory.reserve(&mut larger.task_groups[0].tasks[0], 500);
     servers.register(larger, 1001);
     let running = |number| {
-        let (id, client_status) = (alloc_id(number), ClientStatus::Running);
+        let id = alloc_id(number);
+        let client_status = ClientStatus::Running;
         (
             testing::node(number).build().id,
             AllocUpdate { id, client_status, tasks: [].into(), health: None, services: None },

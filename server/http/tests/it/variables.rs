@@ -121,7 +121,8 @@ pub fn running(job: Job) -> Arc<Servers> {
 }
 
 async fn of_alloc(router: &axum::Router, node: u32, secret: &str, paths: &str) -> Answer {
-    let (alloc, node) = (super::servers::alloc_id(1), testing::node(node).build().id);
+    let alloc = super::servers::alloc_id(1);
+    let node = testing::node(node).build().id;
     let uri = format!("/v1/internal/allocation/{alloc}/variables?node_id={node}&task=app&paths={paths}");
     let request: Request = http::Request::get(uri).header("x-orch-node-secret", secret).body(Body::empty()).unwrap();
     answer_of(router, request).await

@@ -75,7 +75,8 @@ async fn a_version_names_the_token_that_made_it_and_has_no_source_for_that() {
     use super::access::{self, ask, new_token, put_policy};
     let servers = super::small_cluster();
     put_policy(&servers, "write", r#"namespace "default" { policy = "write" }"#);
-    let (router, (accessor, token)) = (access::router(&servers), new_token(&servers, &["write"], None));
+    let router = access::router(&servers);
+    let (accessor, token) = new_token(&servers, &["write"], None);
     let job = serde_json::json!({ "Job": super::larger_job("web") }).to_string();
     for (method, uri, body) in [("PUT", "/v1/jobs", job), ("DELETE", "/v1/job/web", String::new())] {
         let answer = ask(&router, method, uri, &token, body).await;

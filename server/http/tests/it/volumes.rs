@@ -26,7 +26,8 @@ async fn a_volume_is_created_shown_listed_and_deleted() {
     let shown = get(&router, &format!("/v1/volume/host/{id}")).await.json();
     assert_eq!(shown["RequestedCapabilities"][0]["AccessMode"], "single-node-writer");
     let names = |path: &str| {
-        let (router, path) = (router.clone(), path.to_owned());
+        let router = router.clone();
+        let path = path.to_owned();
         async move {
             let listed = get(&router, &path).await.json();
             listed.as_array().unwrap().iter().map(|row| row["Name"].clone()).collect::<Vec<_>>()

@@ -28,7 +28,8 @@ async fn memory_max_is_warned_of_until_oversubscription_is_allowed() {
 async fn a_variable_that_a_task_may_not_read_is_warned_of_under_access_control() {
     let servers = small_cluster();
     let token = token_for(&servers, r#"namespace "default" { policy = "write" }"#);
-    let (open, closed) = (router(Some(servers.clone()), None), super::access::router(&servers));
+    let open = router(Some(servers.clone()), None);
+    let closed = super::access::router(&servers);
     for (path, router, is_denied) in [
         ("shared/db", &closed, true),
         ("nomad/jobs/web@other", &closed, true),

@@ -221,7 +221,9 @@ async fn a_job_names_its_volume_and_the_node_that_has_it() {
 async fn a_job_names_the_mode_that_its_volume_lacks() {
     let servers = small_cluster();
     let mut db = job("web");
-    let (r#type, source, access_mode) = ("host".into(), "pgdata".into(), "single-node-single-writer".into());
+    let r#type = "host".into();
+    let source = "pgdata".into();
+    let access_mode = "single-node-single-writer".into();
     db.task_groups[0]
         .volumes
         .insert("data".into(), VolumeRequest { r#type, source, access_mode, ..Default::default() });
@@ -277,7 +279,8 @@ async fn a_system_job_names_the_node_that_it_has_lost() {
 #[tokio::test]
 async fn a_drain_names_the_replacement_that_it_waits_for_and_when_it_gives_up() {
     let servers = Servers::new();
-    let (node_id, description) = (testing::node(2).build().id, Arc::new(testing::node(2).description()));
+    let node_id = testing::node(2).build().id;
+    let description = Arc::new(testing::node(2).description());
     servers.write(Command::RegisterNode(RegisterNode { node_id, description, server: RaftId(1), seed: 2 }));
     let key = servers.register(testing::job("web", 2), 1000).key();
     servers.place("web", 1000, &[1]);
@@ -311,7 +314,8 @@ async fn a_deployment_with_an_unhealthy_allocation_says_how_it_ends() {
         let key = servers.register(job("web"), 1000).key();
         servers.write(Command::SetJobStability(SetJobStability { key: key.clone(), version: 0, stable: true }));
         servers.register(Job { priority: 60, ..job("web") }, 1001);
-        let (id, plan) = (DeploymentId::from_uuid(uuid(500)), servers.plan(&key, 1001));
+        let id = DeploymentId::from_uuid(uuid(500));
+        let plan = servers.plan(&key, 1001);
         let progress_deadline = Nanos::from_secs(600);
         let rollout = GroupRollout { auto_revert, progress_deadline, desired_total: 1, ..GroupRollout::default() };
         let deployment = Deployment::new(id, plan.job.clone(), StateIndex(0), 50, [("web".to_owned(), rollout)].into());

@@ -29,7 +29,8 @@ pub struct DependencyStep {
 impl DependencyStep {
     /// Checks the jobs that have changed after `checked`, whose targets have changed, or whose timeout is due.
     pub fn next(state: &State, now: Timestamp, checked: StateIndex, mut seed: Seed) -> Self {
-        let (mut step, mut targets) = (Self::default(), Targets::new(state));
+        let mut step = Self::default();
+        let mut targets = Targets::new(state);
         for row in state.progressing_jobs() {
             let timeout = awaited(row).filter_map(|dependency| deadline(row, dependency));
             let (due, ahead): (Vec<_>, Vec<_>) = timeout.partition(|at| *at <= now);
@@ -72,7 +73,8 @@ fn last_change(row: &JobRow) -> StateIndex {
 
 /// The command for one job; `None` if nothing is due.
 fn advance<'s>(row: &'s JobRow, targets: &mut Targets<'s>, now: Timestamp, eval_id: EvalId) -> Option<AdvanceJob> {
-    let (job, progress) = (&row.job, &row.progress);
+    let job = &row.job;
+    let progress = &row.progress;
     let decided = waiting_groups(row).map(|group| (group.name.clone(), gate(row, group, targets, now)));
     let gates: BTreeMap<_, _> = decided.filter(|(_, gate)| *gate != Gate::Waiting).collect();
     let is_unrecorded = |group: &&TaskGroup| {
@@ -95,7 +97,8 @@ fn advance<'s>(row: &'s JobRow, targets: &mut Targets<'s>, now: Timestamp, eval_
 /// The next state of a waiting gate.
 fn gate<'s>(row: &'s JobRow, group: &'s TaskGroup, targets: &mut Targets<'s>, now: Timestamp) -> Gate {
     let failure = |reason: String| Skip { reason, is_failure: true };
-    let (mut skips, mut is_met) = (Vec::new(), true);
+    let mut skips = Vec::new();
+    let mut is_met = true;
     for dependency in row.job.dependencies_of(group) {
         match targets.verdict(&row.job, dependency) {
             Fulfilment::Met => {}

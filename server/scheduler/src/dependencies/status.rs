@@ -149,7 +149,8 @@ impl<'s> Targets<'s> {
     }
 
     fn survey(&self, row: &'s JobRow) -> BTreeMap<&'s str, GroupStatus> {
-        let (job, key) = (&*row.job, row.job.key());
+        let job = &*row.job;
+        let key = row.job.key();
         let groups = job.task_groups.iter().map(|group| (group.name.as_str(), (group, Instances::default())));
         let mut groups: BTreeMap<_, _> = groups.collect();
         let is_wanted = |alloc: &Allocation| {

@@ -125,7 +125,8 @@ impl DeviceConstraint {
     }
 
     fn holds(&self, group: &DeviceGroup) -> bool {
-        let (left, right) = (self.left.of(group), self.right.of(group));
+        let left = self.left.of(group);
+        let right = self.right.of(group);
         match (&self.comparison, &left, &right) {
             (Comparison::IsSet, left, _) => left.is_some(),
             (Comparison::IsNotSet, left, _) => left.is_none(),
@@ -300,7 +301,8 @@ mod tests {
     fn given(asks: Vec<RequestedDevice>, held: &[&str]) -> Option<(Vec<String>, Option<f64>)> {
         let mut group = job("gpu", 1).task_groups.remove(0);
         group.tasks[0].resources.as_mut().unwrap().devices = asks;
-        let (rules, machine) = (DeviceRule::compile(&group), machine());
+        let rules = DeviceRule::compile(&group);
+        let machine = machine();
         let groups = &machine.resources.devices;
         let is_free = |model: &DeviceModel, id: &str| !held.contains(&format!("{}:{id}", model.name).as_str());
         let choice = DeviceChoice::find(&rules, groups, is_free)?;

@@ -144,7 +144,8 @@ fn number_of_last(len: usize) -> u32 {
 
 /// The sum of the weights of matching affinities, as a share of all weights.
 pub(crate) fn affinity_of<'r>(affinities: impl Iterator<Item = &'r (CompiledConstraint, i64)>, node: &Node) -> Points {
-    let (mut matching, mut all) = (0_i64, 0_i64);
+    let mut matching = 0_i64;
+    let mut all = 0_i64;
     for (constraint, weight) in affinities {
         all = all.saturating_add(weight.saturating_abs());
         if constraint.holds(node) {

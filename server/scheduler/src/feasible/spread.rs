@@ -106,7 +106,9 @@ impl SpreadRule {
 /// The boost of a value under an even spread; `bounds` are the least and most allocations on a value in use.
 pub(crate) fn even_boost(used: u32, bounds: Option<(u32, u32)>) -> Points {
     let Some((least, most)) = bounds else { return Points::ZERO };
-    let (used, least, most) = (f64::from(used), f64::from(least), f64::from(most));
+    let used = f64::from(used);
+    let least = f64::from(least);
+    let most = f64::from(most);
     if used != least {
         Points::from_f64((least - used) / least)
     } else if least == most {

@@ -94,7 +94,8 @@ pub(super) fn room(
     delta: Option<&NodeDelta>,
     adjustment: &NodeAdjustment<'_>,
 ) -> Result<(Usage, Usage), Obstacle> {
-    let (rules, row) = (context.rules, candidate.row);
+    let rules = context.rules;
+    let row = candidate.row;
     let (used, allocs) = match delta {
         None => (row.used, row.allocs),
         Some(delta) => (delta.used(row), row.allocs.saturating_add(delta.allocs)),

@@ -392,7 +392,8 @@ impl<'a> Placer<'a> {
             let Some(scores) = self.try_node(context, candidate, &adjustment) else { continue };
             let is_better = best.as_ref().is_none_or(|(leader, _, leading)| {
                 let leader = ranking.get(*leader).map_or(0, |leader| leader.row_id);
-                let (own, theirs) = (scores.total(), leading.total());
+                let own = scores.total();
+                let theirs = leading.total();
                 own > theirs || (own == theirs && ranking.tie(candidate.row_id) > ranking.tie(leader))
             });
             if is_better {

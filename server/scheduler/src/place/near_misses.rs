@@ -103,7 +103,8 @@ impl<'a> Placer<'a> {
         candidate: &Candidate<'a>,
         needed: &mut Needed,
     ) -> bool {
-        let (rules, row) = (context.rules, candidate.row);
+        let rules = context.rules;
+        let row = candidate.row;
         let delta = self.planned.get(candidate.delta);
         let nothing = NodeAdjustment::default();
         let asked = usage_on(rules, row);

@@ -155,8 +155,8 @@ impl<'a> Placer<'a> {
         let asked = context.rules.ask.usage;
         // Among equals, the one whose size is closest to what is needed goes first.
         let excess = |alloc: &Allocation| {
-            let (memory, cpu) =
-                (alloc.usage.memory.0.abs_diff(asked.memory.0), alloc.usage.cpu.0.abs_diff(asked.cpu.0));
+            let memory = alloc.usage.memory.0.abs_diff(asked.memory.0);
+            let cpu = alloc.usage.cpu.0.abs_diff(asked.cpu.0);
             u64::from(cpu).saturating_add(memory)
         };
         others.sort_by_key(|alloc| (alloc.job.priority, excess(alloc), alloc.id));

@@ -52,8 +52,10 @@ impl FillThreshold {
             Some(threshold) if threshold.score == worst => threshold,
             _ => threshold.insert(Self::new(worst)),
         };
-        let (cpu, all_cpu) = (f64::from(used.cpu.0), f64::from(capacity.cpu.0));
-        let (memory, all_memory) = (used.memory.0 as f64, capacity.memory.0 as f64);
+        let cpu = f64::from(used.cpu.0);
+        let all_cpu = f64::from(capacity.cpu.0);
+        let memory = used.memory.0 as f64;
+        let all_memory = capacity.memory.0 as f64;
         cpu * all_memory + memory * all_cpu < threshold.min_fill * all_cpu * all_memory
     }
 }

@@ -26,7 +26,9 @@ impl<'a> Placer<'a> {
         prunes: bool,
         only: Option<&[RowId]>,
     ) -> (Vec<Candidate<'a>>, ScanStats) {
-        let (usage, table, planned) = (self.state.usage(), Arc::clone(&self.table), self.planned.by_row());
+        let usage = self.state.usage();
+        let table = Arc::clone(&self.table);
+        let planned = self.planned.by_row();
         if let Some(only) = only {
             let changed = only.iter().filter_map(|id| Some((id.0, *planned.get(&id.0)?))).collect();
             let rows = only.iter().filter_map(|id| Some(((usage.at(*id)?, id.0), table.class_of.get(id.0 as usize)?)));

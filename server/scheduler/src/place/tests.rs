@@ -436,7 +436,8 @@ fn constraints_affinities_and_spreads_apply_wherever_they_are_written() {
     ];
     for (number, add) in rules.into_iter().enumerate() {
         for rack in ["r1", "r2"] {
-            let (mut world, mut job) = (World::new(&machines(&[1, 2])), job("web", 1));
+            let mut world = World::new(&machines(&[1, 2]));
+            let mut job = job("web", 1);
             add(&mut job, rack);
             let eval = world.register(job.clone());
             world.process(&eval);
@@ -463,7 +464,8 @@ fn pool_host_network_and_disk_size_restrict_the_nodes() {
         (|job| disk(job, 100), 1),
     ];
     for (number, (change, placed)) in cases.into_iter().enumerate() {
-        let (mut world, mut job) = (World::new(&machines(&[1])), job("web", 1));
+        let mut world = World::new(&machines(&[1]));
+        let mut job = job("web", 1);
         world.apply(Command::PutNodePool(PutNodePool { pool: orch_model::node_pool::NodePool::named("gpu") }));
         change(&mut job);
         let eval = world.register(job);
@@ -476,7 +478,8 @@ fn a_deployment_has_the_settings_of_the_update_block() {
     for (auto_revert, auto_promote, progress_deadline) in
         [(true, false, Nanos::from_secs(420)), (false, true, Nanos::ZERO)]
     {
-        let (mut world, mut job) = (World::new(&machines(&[1])), job("web", 1));
+        let mut world = World::new(&machines(&[1]));
+        let mut job = job("web", 1);
         job.task_groups[0].update = Some(orch_model::job::UpdateStrategy {
             max_parallel: Some(1),
             canary: Some(1),

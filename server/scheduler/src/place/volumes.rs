@@ -152,7 +152,8 @@ fn exhausted(ask: &CsiAsk) -> String {
 impl<'a> Placer<'a> {
     /// The volumes of a request, or of the first instance, given the placements so far.
     pub(super) fn volume_needs(&self, spec: &TaskGroup, request: Option<&PlacementRequest<'a>>) -> VolumeNeeds<'a> {
-        let (state, index) = (self.state, request.map_or(0, |request| request.index));
+        let state = self.state;
+        let index = request.map_or(0, |request| request.index);
         let host = state.volume_asks(&self.job.key(), spec, index);
         let holders = host.iter().map(|ask| state.usage().rows_with_volume(&ask.source)).min_by_key(|rows| rows.len());
         let mut needs = VolumeNeeds { host, holders, ..VolumeNeeds::none(state) };

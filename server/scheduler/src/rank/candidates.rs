@@ -266,7 +266,9 @@ impl<'a, 't> Ranking<'a, 't> {
         }
         let before = bucket_of(candidate);
         candidate.base_score = base_score;
-        let (after, row_id, is_parked) = (bucket_of(candidate), candidate.row_id, candidate.is_parked);
+        let after = bucket_of(candidate);
+        let row_id = candidate.row_id;
+        let is_parked = candidate.is_parked;
         if self.buckets.is_empty() || is_parked {
             return;
         }

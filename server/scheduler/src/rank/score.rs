@@ -166,7 +166,8 @@ mod tests {
             ((2048, 2048), (1024, 512), 0.6230, 0.3770),
             ((10000, 16000), (9000, 1000), 0.5601, 0.4399),
         ] {
-            let (capacity, used) = (usage(capacity.0, capacity.1), usage(used.0, used.1));
+            let capacity = usage(capacity.0, capacity.1);
+            let used = usage(used.0, used.1);
             for (algorithm, expected) in [(Algorithm::Binpack, binpack), (Algorithm::Spread, spread)] {
                 let score = fit(algorithm, used, capacity);
                 assert!((score - expected).abs() < 5e-5, "{algorithm} {used:?} of {capacity:?}: {score}");

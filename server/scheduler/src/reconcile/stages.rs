@@ -39,7 +39,8 @@ impl<'a> GroupReconciler<'_, 'a> {
         let mut unfinished = paced.first().map(|request| self.stage_of_request(request));
         let mut begun = 0;
         for holder in slots.iter().filter_map(|slot| slot.holder) {
-            let (alloc, stage) = (holder.alloc(), self.stage_of(&holder.alloc().node_id));
+            let alloc = holder.alloc();
+            let stage = self.stage_of(&holder.alloc().node_id);
             if self.pace.is_member(alloc) {
                 begun = begun.max(stage);
             }

@@ -290,7 +290,8 @@ fn a_deployment_of_an_older_version_is_cancelled() {
 /// A job with a canary; `is_autoscaled` enables its policy.
 fn with_policy(count: i64, is_autoscaled: bool) -> Job {
     let mut job = orch_model::testing::job("web", count);
-    let (policy, group) = ([("check".to_owned(), Default::default())].into(), &mut job.task_groups[0]);
+    let policy = [("check".to_owned(), Default::default())].into();
+    let group = &mut job.task_groups[0];
     group.scaling = Some(orch_model::job::ScalingPolicy { policy, enabled: is_autoscaled, ..Default::default() });
     group.update =
         Some(orch_model::job::UpdateStrategy { max_parallel: Some(1), canary: Some(1), ..Default::default() });

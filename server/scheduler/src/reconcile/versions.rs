@@ -95,7 +95,8 @@ mod tests {
 
     #[test]
     fn versions_are_compared_only_for_allocations_that_can_hold_a_slot() {
-        let (old, new) = (Arc::new(testing::job("web", 1)), Job { version: 1, ..testing::job("web", 2) });
+        let old = Arc::new(testing::job("web", 1));
+        let new = Job { version: 1, ..testing::job("web", 2) };
         let alloc = |desired, client_status| Allocation { desired, client_status, ..testing::alloc(1, &old) };
         let ended = [
             alloc(DesiredStatus::Stop, ClientStatus::Running),

@@ -54,7 +54,8 @@ impl<'s> Effects<'s> {
 
     /// Takes note of a decision that was made for `state`. Returns the allocations that it stops.
     pub(super) fn record(&mut self, state: &State, decision: &Decision) -> Vec<AllocId> {
-        let (plan, key) = (&decision.plan, decision.eval.job_key());
+        let plan = &decision.plan;
+        let key = decision.eval.job_key();
         let reasons: BTreeMap<_, _> = plan.stops.iter().map(|stop| (stop.alloc_id, stop.reason)).collect();
         let mut stopped: Vec<_> = reasons.keys().copied().collect();
         for placement in &plan.placements {

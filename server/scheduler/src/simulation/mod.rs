@@ -185,7 +185,8 @@ impl SimulationRun<'_> {
         let allocs = stopped.iter().filter_map(|id| self.state.alloc(id)).filter(|alloc| alloc.holds_resources());
         let updates =
             allocs.filter(|alloc| self.state.node(&alloc.node_id).is_some_and(|node| node.is_ready())).map(|alloc| {
-                let (id, tasks) = (alloc.id, Arc::clone(&alloc.tasks));
+                let id = alloc.id;
+                let tasks = Arc::clone(&alloc.tasks);
                 (
                     alloc.node_id,
                     AllocUpdate { id, client_status: ClientStatus::Complete, tasks, health: None, services: None },

@@ -124,7 +124,8 @@ fn take<T>(items: &mut Vec<T>, pick: usize) -> Option<T> {
 
 impl Simulation {
     fn new(fence: Fence) -> Self {
-        let (mut world, mut job) = (World::new(), job("db", 1));
+        let mut world = World::new();
+        let mut job = job("db", 1);
         (1..=NODES).for_each(|number| world.register_node(number, node(number).csi_plugin().description()));
         let needs_attaching = fence == Fence::Storage;
         world.put_csi_volume(CsiVolume { needs_attaching, ..csi_volume("data", CsiAccess::SingleNodeWriter) });
@@ -145,7 +146,8 @@ impl Simulation {
             group.disconnect.get_or_insert_default().stop_on_client_after = Some(STOP_AFTER);
         }
         let machines = (1..=NODES).map(|number| (number, Machine::default())).collect();
-        let (attached, newest) = (BTreeSet::new(), BTreeMap::new());
+        let attached = BTreeSet::new();
+        let newest = BTreeMap::new();
         let mut simulation =
             Self { world, fence, job, machines, attached, newest, calls: Vec::new(), answers: Vec::new() };
         simulation.happen(&Event::Update);
@@ -258,7 +260,8 @@ impl Simulation {
     }
 
     fn send(&mut self) {
-        let (state, now) = (&self.world.state, self.world.now);
+        let state = &self.world.state;
+        let now = self.world.now;
         self.calls.extend(state.moving_attachments().filter_map(|attachment| {
             Some(Call {
                 attachment: Arc::clone(attachment),

@@ -24,7 +24,8 @@ fn zone(words: &[&str]) -> Option<Topology> {
 
 /// The plugin that `zone:a+max:2+sick` describes.
 pub(crate) fn plugin(text: &str) -> PluginReport {
-    let (words, mut report) = (text.split('+').collect::<Vec<_>>(), csi_plugin("external"));
+    let words = text.split('+').collect::<Vec<_>>();
+    let mut report = csi_plugin("external");
     report.healthy = !words.contains(&"sick");
     report.node.topology = zone(&words).unwrap_or_default();
     report.node.max_volumes = value(&words, "max").map_or(0, |max| max.parse().unwrap());
@@ -34,7 +35,8 @@ pub(crate) fn plugin(text: &str) -> PluginReport {
 /// The request that `data+multi-writer+per_alloc+ro` describes.
 pub(crate) fn request(text: &str) -> VolumeRequest {
     let words: Vec<_> = text.split('+').collect();
-    let (per_alloc, read_only) = (words.contains(&"per_alloc"), words.contains(&"ro"));
+    let per_alloc = words.contains(&"per_alloc");
+    let read_only = words.contains(&"ro");
     VolumeRequest { per_alloc, read_only, ..csi_request(words[0], access(&words[1..])) }
 }
 

@@ -133,8 +133,12 @@ impl World {
     }
 
     fn scale(&mut self, job: &str, group: &str, count: u32) -> Vec<String> {
-        let (key, group, count, eval_id) = (key(job), group.into(), Some(count), self.eval_id());
-        let (message, meta) = (String::new(), BTreeMap::new());
+        let key = key(job);
+        let group = group.into();
+        let count = Some(count);
+        let eval_id = self.eval_id();
+        let message = String::new();
+        let meta = BTreeMap::new();
         let scale =
             ScaleJob { key, group, count, message, error: false, meta, eval_id, enforce_index: None, submitter: None };
         assert!(matches!(self.apply(Command::ScaleJob(scale)).reply, Reply::Job { .. }));

@@ -111,7 +111,8 @@ fn a_sticky_disk_is_named_if_it_was_collected_or_its_node_is_old_or_silent() {
     commit(&mut failed, Command::UpdateAllocs(UpdateAllocs { updates: vec![(node_id(), update)], seed: 3 }));
     assert_eq!(named(&failed, &current), ["disk default/db.web[0]"], "an allocation that has ended has data, too");
 
-    let (mut running, empty) = (backup, current);
+    let mut running = backup;
+    let empty = current;
     let epoch = running.node(&node_id()).unwrap().session.epoch;
     let silence = NodeTransition {
         node_id: node_id(),

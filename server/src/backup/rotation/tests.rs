@@ -157,7 +157,8 @@ async fn a_backup_from_a_wrong_clock_does_not_hold_up_the_schedule() {
 async fn files_of_others_and_of_another_cluster_are_never_deleted() {
     let store = FaultyStore::new();
     advance(&mut store.leader(), 2, 0).await.unwrap();
-    let (dir, old) = (store.dir.path(), name("0000"));
+    let dir = store.dir.path();
+    let old = name("0000");
     let other_partial = format!(".{}.partial", store.files()[0]);
     for foreign in [format!("{old}.keep"), old.replace("-1.snap", "-01.snap"), "state.snap".into(), other_partial] {
         fs::write(dir.join(foreign), "theirs").unwrap();

@@ -53,7 +53,8 @@ mod tests {
     #[test]
     fn all_bytes_are_written_and_the_thread_sleeps_three_quarters_of_the_time() {
         let mut writer = ThrottledWriter::new(Vec::new());
-        let (began, mut worked) = (Instant::now(), Duration::ZERO);
+        let began = Instant::now();
+        let mut worked = Duration::ZERO;
         for n in 0..5u8 {
             let slice = Instant::now();
             while slice.elapsed() < SLICE {

@@ -262,7 +262,8 @@ impl DeploymentWatcher {
 
     /// Watches a deployment, and returns its action if one is due.
     fn decide(&mut self, mut watched: WatchedDeployment, now: Now) -> Option<DeploymentAction> {
-        let (id, action) = (watched.summary.id, watched.decide(now));
+        let id = watched.summary.id;
+        let action = watched.decide(now);
         watched.tick = watched.wakes_at(now);
         self.ticks.extend(watched.tick.map(|at| (at, id)));
         self.proposing += usize::from(watched.proposed_at.is_some());

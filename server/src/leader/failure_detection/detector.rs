@@ -343,7 +343,8 @@ mod tests {
         let nodes = [MonitoredNode { allowance: secs(360), ..node(1, NodeStatus::Ready) }];
         for (silent, later, verdicts) in [(369, 0, 0), (370, 0, 1), (0, 372, 0), (0, 373, 1)] {
             let start = Instant::now();
-            let (mut detector, now) = (Detector::new(DetectionConfig::default(), start), start + secs(1000));
+            let mut detector = Detector::new(DetectionConfig::default(), start);
+            let now = start + secs(1000);
             detector.digest(RaftId(1), vec![silence(&nodes[0], silent)], now);
             assert_eq!(detector.judge(&nodes, now + secs(later)).len(), verdicts, "{silent} s, {later} s later");
         }
@@ -470,9 +471,11 @@ mod tests {
 
     #[test]
     fn a_configured_grace_delays_the_verdict() {
-        let (start, nodes) = (Instant::now(), [node(1, NodeStatus::Ready)]);
+        let start = Instant::now();
+        let nodes = [node(1, NodeStatus::Ready)];
         let config = DetectionConfig { silence: Duration::from_secs(20), ..DetectionConfig::default() };
-        let (mut detector, now) = (Detector::new(config, start), start + Duration::from_secs(60));
+        let mut detector = Detector::new(config, start);
+        let now = start + Duration::from_secs(60);
         for (seconds, verdicts) in [(19, 0), (20, 1)] {
             detector.digest(RaftId(1), vec![silence(&nodes[0], seconds)], now);
             assert_eq!(detector.judge(&nodes, now).len(), verdicts);

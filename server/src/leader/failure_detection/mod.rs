@@ -116,7 +116,8 @@ mod tests {
     #[tokio::test]
     async fn a_verdict_of_an_earlier_term_is_not_committed() {
         let server = SoleServer::new(5, None);
-        let (node_id, description) = (node(1).build().id, Arc::new(node(1).description()));
+        let node_id = node(1).build().id;
+        let description = Arc::new(node(1).description());
         let register = RegisterNode { node_id, description, server: RaftId(1), seed: 1 };
         server.propose(Command::RegisterNode(register)).await.unwrap();
         let verdict =

@@ -59,7 +59,8 @@ impl World {
     /// Result and number of steps of a pass with `rows` rows per step.
     fn pass(&self, rows: usize, config: &GcConfig, all: bool) -> (Reap, usize) {
         let mut collector = Collector { rows, ..Collector::begin(all) };
-        let (mut whole, mut steps) = (Reap::default(), 0);
+        let mut whole = Reap::default();
+        let mut steps = 0;
         while !collector.is_idle() {
             let Reap { evals, allocs, jobs, nodes, deployments } =
                 collector.step(&self.state, config, self.state.now());
@@ -128,7 +129,9 @@ fn commit(world: &mut World, placements: Vec<Placement>, stops: Vec<Stop>) {
 fn world_with_running_alloc(job: orch_model::Job) -> (World, Placement) {
     let mut world = World::default();
     let like = orch_model::testing::alloc(1, &std::sync::Arc::default());
-    let (alloc_id, node_id, eval_id) = (like.id, like.node_id, EvalId::from_uuid(Uuid::from_u128(1000)));
+    let alloc_id = like.id;
+    let node_id = like.node_id;
+    let eval_id = EvalId::from_uuid(Uuid::from_u128(1000));
     let description = std::sync::Arc::new(orch_model::testing::node(1).description());
     world.apply(Command::RegisterNode(RegisterNode { node_id, description, server: orch_model::RaftId(1), seed: 1 }));
     world.apply(Command::RegisterJob(Box::new(RegisterJob::new(job, eval_id))));
@@ -206,7 +209,8 @@ fn world_with_lost_alloc(kind: &str) -> World {
 
 /// Adds an ended evaluation that has placed an allocation of the job `db`.
 fn add_placing_eval(world: &mut World, number: u128) -> EvalId {
-    let (id, key) = (EvalId::from_uuid(Uuid::from_u128(number)), JobKey::new(&"default".into(), &"db".into()));
+    let id = EvalId::from_uuid(Uuid::from_u128(number));
+    let key = JobKey::new(&"default".into(), &"db".into());
     let mut outcome = EvalOutcome::default();
     outcome.placed.entry("db".into()).or_default();
     let eval = Evaluation::new(id, &key, 50, JobType::Service, Trigger::NodeUpdate);
@@ -309,7 +313,8 @@ fn each_kind_of_object_has_its_own_threshold() {
     world.register("service");
     world.stop("service");
     let node = orch_model::testing::node(1);
-    let (node_id, description) = (node.clone().build().id, std::sync::Arc::new(node.description()));
+    let node_id = node.clone().build().id;
+    let description = std::sync::Arc::new(node.description());
     world.apply(Command::RegisterNode(RegisterNode { node_id, description, server: orch_model::RaftId(1), seed: 1 }));
     let down =
         NodeTransition { node_id, epoch: 1, status: NodeStatus::Down, description: "silent".into(), left: false };
@@ -324,7 +329,8 @@ fn each_kind_of_object_has_its_own_threshold() {
             reap.nodes.len(),
         )
     };
-    let (usual, zero) = (GcConfig::default, Duration::ZERO);
+    let usual = GcConfig::default;
+    let zero = Duration::ZERO;
     assert_eq!(collected(usual()), (false, false, false, 0));
     assert_eq!(collected(GcConfig { batch_evals: zero, ..usual() }), (true, false, false, 0));
     assert_eq!(collected(GcConfig { evals: zero, ..usual() }), (false, true, false, 0));

@@ -169,7 +169,8 @@ impl PoolController {
         match self.growing_to {
             Some((size, _)) if self.size >= size => (self.growing_to, self.shortfall) = (None, String::new()),
             Some((size, since)) if now.since(since) >= self.limits.join_timeout => {
-                let (has, timeout) = (self.size, self.limits.join_timeout);
+                let has = self.size;
+                let timeout = self.limits.join_timeout;
                 self.shortfall = format!("{size} nodes were asked for, but the pool has {has} after {timeout}");
                 self.growing_to = None;
             }
@@ -180,7 +181,8 @@ impl PoolController {
     /// The size with which the waiting allocations have room, within the limits; never less than the present one.
     fn wanted_size(&mut self, state: &State, seed: Seed) -> u32 {
         let pools: Vec<_> = waiting_jobs(state).map(|job| job.node_pool.as_str()).collect();
-        let (is_named, room) = (pools.contains(&self.pool.as_str()), self.limits.max.saturating_sub(self.size));
+        let is_named = pools.contains(&self.pool.as_str());
+        let room = self.limits.max.saturating_sub(self.size);
         let mut waiting = waiting_jobs(state).filter(|job| job.node_pool == self.pool).map(|job| job.version_key());
         let has_untried =
             if state.nodes().any(|node| node.described.node_pool == self.pool && node.status != NodeStatus::Down) {

@@ -32,7 +32,8 @@ pub(super) async fn scale(context: LeaderContext, term: u64, pool: String, polic
     let mut reported = String::new();
     loop {
         controller.servers = context.consensus.members().into_iter().map(|status| status.member.name).collect();
-        let (state, began) = (context.store.snapshot(), Instant::now());
+        let state = context.store.snapshot();
+        let began = Instant::now();
         let step = move || (controller.step(&state, wall_clock(), Seed::new(rand::random())), controller);
         let action;
         (action, controller) = tokio::task::spawn_blocking(step).await.unwrap_or_else(|error| {

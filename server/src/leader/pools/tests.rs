@@ -44,7 +44,8 @@ struct Pool {
 impl Pool {
     /// Nodes with room for two allocations of [`web`] each.
     fn of(nodes: u32) -> Self {
-        let (mut state, now) = (State::default(), Timestamp(1_000_000_000));
+        let mut state = State::default();
+        let now = Timestamp(1_000_000_000);
         let command = Command::FormCluster(FormCluster { cluster_id: Default::default(), version: RULES });
         apply(&mut state, 1, &Entry::new(RULES, now, command));
         let controller = PoolController::new("default".into(), LIMITS);
@@ -63,7 +64,8 @@ impl Pool {
 
     fn join(&mut self, number: u32, change: impl FnOnce(&mut NodeDescription)) {
         let node = node(number).size(4000, 1000);
-        let (node_id, mut described) = (node.clone().build().id, node.description());
+        let node_id = node.clone().build().id;
+        let mut described = node.description();
         change(&mut described);
         let command =
             RegisterNode { node_id, description: Arc::new(described), server: RaftId(1), seed: self.seed.next_u64() };
@@ -77,7 +79,9 @@ impl Pool {
 
     fn shut_down(&mut self, name: &str) {
         let node = self.state.nodes().find(|node| node.described.name == name).unwrap();
-        let (node_id, epoch, description) = (node.id, node.session.epoch, String::new());
+        let node_id = node.id;
+        let epoch = node.session.epoch;
+        let description = String::new();
         let transitions = vec![NodeTransition { node_id, epoch, status: NodeStatus::Down, description, left: true }];
         let seed = self.seed.next_u64();
         self.apply(Command::NodeTransitions(NodeTransitions { transitions, seed }));
@@ -95,7 +99,9 @@ impl Pool {
             let open =
                 self.state.evals().filter(|eval| matches!(eval.status, EvalStatus::Pending | EvalStatus::Blocked));
             for eval in open.cloned().collect::<Vec<_>>() {
-                let (state, seed, memo) = (&self.state, Seed::new(self.seed.next_u64()), &mut Memo::new());
+                let state = &self.state;
+                let seed = Seed::new(self.seed.next_u64());
+                let memo = &mut Memo::new();
                 let plan =
                     schedule(Request { state, overlay: &Overlay::default(), eval: &eval, now: self.now, seed, memo })
                         .plan;

@@ -144,7 +144,8 @@ impl<'a> RegionPoller<'a> {
 
     /// Returns the region's phase after the offer.
     async fn offer(&self, region: &RegionDescription, rollout: &RegionRollout) -> Result<RegionPhase, RegionError> {
-        let (order, phases) = (RolloutOrder::clone(&rollout.order), rollout.phases.clone());
+        let order = RolloutOrder::clone(&rollout.order);
+        let phases = rollout.phases.clone();
         let request = RegionRequest::Offer { order, phases };
         match self.federation.ask::<Option<String>>(region, &request, OFFER_TIME).await {
             Ok(None) => Ok(RegionPhase::Waiting),
@@ -157,7 +158,8 @@ impl<'a> RegionPoller<'a> {
         if phase == *rollout.phase_of(self.name) {
             return Ok(());
         }
-        let (job, id) = (rollout.order.job.clone(), rollout.order.id);
+        let job = rollout.order.job.clone();
+        let id = rollout.order.id;
         let change = ChangeRollout::Report { job, id, region: self.name.to_owned(), phase };
         self.federation.consensus.propose(Command::ChangeRollout(change)).await.map(drop)
     }

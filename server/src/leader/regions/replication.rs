@@ -45,7 +45,8 @@ enum ReplicationError {
 
 /// Runs until the region is removed.
 pub(super) async fn run(federation: &Federation, config: &ReplicationConfig) {
-    let (mut records, mut backoff) = (SharedRecords::default(), RETRIES);
+    let mut records = SharedRecords::default();
+    let mut backoff = RETRIES;
     loop {
         let Some(region) = federation.store.snapshot().region(&config.region).cloned() else { return };
         let result = round(federation, config, &region, &mut records).await;
@@ -119,7 +120,9 @@ fn changes(
 
 /// The changes by log entry. There is at least one entry.
 fn split(changes: Vec<ReplicatedChange>) -> Vec<Vec<ReplicatedChange>> {
-    let (mut entries, mut entry, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let mut entries = Vec::new();
+    let mut entry = Vec::new();
+    let mut bytes = 0;
     for change in changes {
         if bytes >= ENTRY_BYTES {
             entries.push(std::mem::take(&mut entry));

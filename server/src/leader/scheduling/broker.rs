@@ -132,7 +132,8 @@ impl Broker {
             self.jobs.entry(eval.job_key()).or_default();
             self.note_waiting(&eval);
         }
-        let (job, may_wait) = (eval.job_key(), may_wait(&eval));
+        let job = eval.job_key();
+        let may_wait = may_wait(&eval);
         self.enqueue(eval, &job);
         if !may_wait && let Some((_, last)) = self.resting.remove(&job) {
             self.release(&job, last);
@@ -260,7 +261,8 @@ impl Broker {
     pub fn done(&mut self, id: &EvalId, token: u64, cost: Duration, now: Instant) {
         let Some(leased) = self.take(id, token) else { return };
         self.attempts.remove(id);
-        let (job, rest) = (leased.eval.job_key(), cost.saturating_mul(REST_FACTOR).min(MAX_REST));
+        let job = leased.eval.job_key();
+        let rest = cost.saturating_mul(REST_FACTOR).min(MAX_REST);
         let next = || self.jobs.get(&job)?.pending.as_deref();
         if leased.eval.kind == JobType::System && rest >= MIN_REST && next().is_none_or(may_wait) {
             self.resting.insert(job, (now + rest, *id));

@@ -75,7 +75,8 @@ impl EvalWriter {
 
 /// Removes as many evaluations as fit into one log entry, but at least one.
 fn next_entry(queue: &mut VecDeque<Evaluation>) -> Vec<Evaluation> {
-    let (mut evals, mut bytes) = (Vec::new(), 0);
+    let mut evals = Vec::new();
+    let mut bytes = 0;
     while let Some(eval) = queue.pop_front() {
         // An encoding error is reported when the command is proposed.
         bytes += document::encode(&eval).map_or(0, |encoded| encoded.len());

@@ -261,7 +261,8 @@ fn max_in_flight(pending_proposals: usize, waited: Nanos) -> usize {
 
 impl WorkerContext {
     async fn process(&self, lease: Lease) -> Finished {
-        let (id, token) = (lease.eval.id, lease.token);
+        let id = lease.eval.id;
+        let token = lease.token;
         metrics::waited_in_broker(lease.eval.kind.as_str(), wall_clock().since(lease.eval.due()).to_std());
         traces::end_step(id, "wait in broker", Some(lease.eval.due()));
         let began = Instant::now();
@@ -280,7 +281,8 @@ impl WorkerContext {
         let done = |cost| Processed { cost, ending: Ending::Logged };
         while fruitless < limit {
             round += 1;
-            let (id, start) = (lease.eval.id, traces::begin_step(lease.eval.id));
+            let id = lease.eval.id;
+            let start = traces::begin_step(lease.eval.id);
             let Some(Scheduled { stored, decision, took }) = self.decide(lease, lease.seed(round)).await? else {
                 return Ok(done(cost));
             };

@@ -12,7 +12,8 @@ use crate::leader::testing::context;
 
 #[tokio::test(start_paused = true)]
 async fn an_evaluation_waits_while_num_schedulers_others_are_scheduled() {
-    let (dir, server) = (tempfile::tempdir().unwrap(), Arc::new(SoleServer::new(1, None)));
+    let dir = tempfile::tempdir().unwrap();
+    let server = Arc::new(SoleServer::new(1, None));
     let register = RegisterJob::new(job("web", 1), EvalId::from_uuid(Uuid::from_u128(1)));
     server.propose(Command::RegisterJob(Box::new(register))).await.unwrap();
     for (num_schedulers, is_scheduled) in [(1, false), (2, true)] {
@@ -43,7 +44,8 @@ struct FullCluster {
 
 impl FullCluster {
     async fn new() -> Self {
-        let (dir, server) = (tempfile::tempdir().unwrap(), Arc::new(SoleServer::new(1, None)));
+        let dir = tempfile::tempdir().unwrap();
+        let server = Arc::new(SoleServer::new(1, None));
         let (scheduling, applier) = start(&context(&server, dir.path(), |_| {}));
         tokio::spawn(applier.run(CancellationToken::new()));
         let mut cluster = Self { server, scheduling, _dir: dir };

@@ -70,7 +70,8 @@ mod tests {
 
     #[tokio::test]
     async fn an_expired_token_is_kept_for_the_configured_time() {
-        let (dir, server) = (tempfile::tempdir().unwrap(), Arc::new(SoleServer::new(1, None)));
+        let dir = tempfile::tempdir().unwrap();
+        let server = Arc::new(SoleServer::new(1, None));
         let key = testing::root_key(RootKeyId::default(), RootKeyState::Active);
         let expires = Some(wall_clock().plus(Nanos::from_secs(-2 * 3600)));
         for command in [

@@ -40,7 +40,8 @@ impl SaveBackups {
     }
 
     async fn advance(&mut self, context: &LeaderContext) -> Result<(), String> {
-        let (state, now) = (context.store.snapshot(), wall_clock());
+        let state = context.store.snapshot();
+        let now = wall_clock();
         // Names need the ID, which a new cluster gets in a moment.
         let Some(cluster) = state.meta().cluster_id else { return Ok(()) };
         let BackupConfig { interval, retain, destination } = &self.config;

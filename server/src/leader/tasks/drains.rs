@@ -46,7 +46,8 @@ impl DrainNodes {
                 continue;
             }
             self.sought.insert(first.id, Instant::now());
-            let (state, ids) = (context.store.snapshot(), volumes.iter().map(|volume| volume.id).collect());
+            let state = context.store.snapshot();
+            let ids = volumes.iter().map(|volume| volume.id).collect();
             let plan = move || plan_drain(&state, &volumes, Seed::new(rand::random())).map(|planned| planned.target);
             let change = match tokio::task::spawn_blocking(plan).await {
                 Ok(Ok(target)) => MoveVolumes::Begin { volumes: ids, target, is_of_drain: true },

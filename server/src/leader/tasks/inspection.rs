@@ -124,7 +124,8 @@ fn jobs(state: &State, after: Option<&JobKey>, visited: &mut usize, violations: 
 /// the same node ended first.
 fn check_node(state: &State, node: &Node, visited: &mut usize, violations: &mut Vec<String>) {
     let id = node.id;
-    let (mut used, mut placed) = (Usage::default(), Usage::default());
+    let mut used = Usage::default();
+    let mut placed = Usage::default();
     let mut newest = StateIndex::default();
     let mut ports: BTreeMap<(IpAddr, u16), AllocId> = BTreeMap::new();
     for alloc in state.allocs_of_node(&id) {
@@ -158,7 +159,9 @@ fn check_node(state: &State, node: &Node, visited: &mut usize, violations: &mut 
 
 /// Checks the counters of a job, that it has at most one active deployment, and that nothing of it is stuck.
 fn check_job(state: &State, row: &JobRow, key: &JobKey, visited: &mut usize, violations: &mut Vec<String>) {
-    let (mut allocs, mut evals, mut active) = (0_usize, 0_usize, 0_usize);
+    let mut allocs = 0_usize;
+    let mut evals = 0_usize;
+    let mut active = 0_usize;
     for alloc in state.allocs_of_job(key) {
         *visited += 1;
         allocs += usize::from(!alloc.is_terminal());
@@ -183,7 +186,8 @@ fn check_job(state: &State, row: &JobRow, key: &JobKey, visited: &mut usize, vio
         }
     }
     if allocs != row.live_allocs as usize || evals != row.live_evals as usize {
-        let (recorded, counted) = (row.live_allocs, row.live_evals);
+        let recorded = row.live_allocs;
+        let counted = row.live_evals;
         violations.push(format!(
             "job {key} counts {recorded} allocations and {counted} evaluations, but has {allocs} and {evals}"
         ));

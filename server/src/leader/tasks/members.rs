@@ -189,7 +189,8 @@ mod tests {
 
     #[tokio::test]
     async fn stored_autopilot_settings_replace_the_configured_ones() {
-        let (dir, server) = (tempfile::tempdir().unwrap(), Arc::new(SoleServer::new(1, None)));
+        let dir = tempfile::tempdir().unwrap();
+        let server = Arc::new(SoleServer::new(1, None));
         let context = context(&server, dir.path(), |config| config.autopilot.min_quorum = 5);
         assert_eq!(context.autopilot().min_quorum, 5);
         let config = AutopilotConfig { min_quorum: 3, ..AutopilotConfig::default() };

@@ -124,7 +124,8 @@ pub(super) async fn repeat(mut task: Box<dyn Task>, context: LeaderContext, ende
         loop {
             // Before the run, so that no change during the run is missed.
             let seen = context.store.snapshot().highest_scope_index();
-            let (started, began) = (wall_clock(), Instant::now());
+            let started = wall_clock();
+            let began = Instant::now();
             let error = task.run(&context).await.err().map(|error| error.to_string());
             let took = began.elapsed();
             metrics::leader_task(name, took, error.is_some());
@@ -139,7 +140,8 @@ pub(super) async fn repeat(mut task: Box<dyn Task>, context: LeaderContext, ende
                 Some(_) | None => {}
             }
             let is_failing = error.is_some();
-            let (mut interval, mut tables) = (task.interval(&context), task.wakes_on(&context));
+            let mut interval = task.interval(&context);
+            let mut tables = task.wakes_on(&context);
             if is_failing && !tables.is_empty() {
                 // The change that the run has failed on does not come again.
                 (interval, tables) = (interval.min(BUSY), &[]);

@@ -84,7 +84,9 @@ async fn reseal(context: &LeaderContext, state: &State, replaced: &BTreeSet<Root
 
 /// The next secrets to replace, and why others cannot be.
 fn next_records(keyring: &Keyring, state: &State, replaced: &BTreeSet<RootKeyId>) -> (Vec<Resealed>, Option<String>) {
-    let (mut records, mut bytes, mut failure) = (Vec::new(), 0, None);
+    let mut records = Vec::new();
+    let mut bytes = 0;
+    let mut failure = None;
     for (sealed, record) in state.sealed().filter(|(sealed, _)| replaced.contains(&sealed.key_id)) {
         if records.len() == MAX_RECORDS || bytes >= MAX_BYTES {
             break;
@@ -141,7 +143,8 @@ mod tests {
         for (index, command) in (1..).zip([add(0, None), token, add(1, Some(0)), add(2, Some(1))]) {
             apply(&mut state, index, &Entry::new(RULES, Timestamp(1), command));
         }
-        let (created, hour) = (state.active_root_key().unwrap().created, Nanos::from_secs(3600));
+        let created = state.active_root_key().unwrap().created;
+        let hour = Nanos::from_secs(3600);
         assert_eq!(unused(&state, created.plus(Nanos::from_secs(3599)), hour), []);
         assert_eq!(unused(&state, created.plus(hour), hour), [id(1)]);
     }

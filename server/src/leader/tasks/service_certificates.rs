@@ -239,7 +239,8 @@ fn asked_for(state: &State, default_rules: &BTreeSet<String>, settings: &Setting
 /// remaining wildcard covers are taken out too.
 fn provable(asked: BTreeSet<Vec<String>>, settings: &Settings) -> (BTreeSet<Vec<String>>, BTreeSet<String>) {
     let by_dns = matches!(settings.challenge, ChallengeKind::Dns { .. });
-    let (mut wanted, mut unprovable) = (BTreeSet::new(), BTreeSet::new());
+    let mut wanted = BTreeSet::new();
+    let mut unprovable = BTreeSet::new();
     for mut names in asked {
         unprovable.extend(names.extract_if(.., |name| name.starts_with('*') && !by_dns));
         wanted.extend((!names.is_empty()).then(|| orch_acme::without_redundant(&names)));
@@ -279,7 +280,8 @@ impl Variables<'_> {
     }
 
     fn certificates(&self) -> Vec<Coverage> {
-        let (state, namespace) = (self.context.store.snapshot(), home());
+        let state = self.context.store.snapshot();
+        let namespace = home();
         let found = state.variables_below(&namespace, CERTIFICATES);
         found.filter_map(|variable| Coverage::of(self.open(variable)?.get("certificate")?)).collect()
     }
@@ -346,7 +348,8 @@ mod tests {
         ] {
             assert_eq!(is_served(name, &settings), served, "{name}");
         }
-        let (wildcard, plain) = ("*.example.com".to_owned(), "example.com".to_owned());
+        let wildcard = "*.example.com".to_owned();
+        let plain = "example.com".to_owned();
         let asked = BTreeSet::from([vec![wildcard.clone(), plain.clone()], vec![wildcard.clone()]]);
         assert_eq!(provable(asked.clone(), &settings), ([vec![plain]].into(), [wildcard].into()));
         settings.challenge = ChallengeKind::Dns { hook: "/hook".into() };
@@ -381,7 +384,8 @@ mod tests {
         let command = orch_state::Command::RegisterJob(Box::new(register));
         let mut state = State::default();
         orch_state::apply(&mut state, 1, &orch_state::Entry::new(orch_state::RULES, wall_clock(), command));
-        let (directory, challenge) = (String::new(), ChallengeKind::Http);
+        let directory = String::new();
+        let challenge = ChallengeKind::Http;
         let settings =
             Settings { directory, email: None, ca_file: None, binding: None, challenge, domains: Vec::new() };
         assert_eq!(asked_for(&state, &BTreeSet::new(), &settings), [vec!["shop.example.com".to_owned()]].into());

@@ -39,7 +39,8 @@ impl RecommendSizes {
 
     /// Takes the jobs that are due, the longest waiting first. A new version is due at once.
     fn take_due<'s>(&mut self, jobs: impl Iterator<Item = &'s Job>, now: Instant) -> Vec<&'s Job> {
-        let (known, mut due) = (std::mem::take(&mut self.evaluated), Vec::new());
+        let known = std::mem::take(&mut self.evaluated);
+        let mut due = Vec::new();
         for job in jobs {
             let entry = known.get(&job.key()).filter(|(version, _)| *version == job.job_modify_index);
             let next = entry.map_or(now, |(_, next)| *next);

@@ -57,7 +57,8 @@ impl Task for TidyVolumeCopies {
 
     async fn run(&mut self, context: &LeaderContext) -> Result<(), ConsensusError> {
         let state = context.store.snapshot();
-        let (seen, propose) = (state.last_index(), |change| context.consensus.propose(Command::MoveVolumes(change)));
+        let seen = state.last_index();
+        let propose = |change| context.consensus.propose(Command::MoveVolumes(change));
         self.is_waiting = false;
         for volume in state.host_volumes() {
             if let Some((node, _)) = state.stray_copy(volume) {

@@ -50,7 +50,8 @@ impl ServiceFeed {
         loop {
             // Before the state is read: a client that comes from another server must not get older instances than it has.
             let requests = std::mem::take(&mut *self.requests.lock());
-            let (state, began) = (store.snapshot(), Instant::now());
+            let state = store.snapshot();
+            let began = Instant::now();
             let has_changes = topics.refresh(&state, began);
             requests.into_iter().for_each(|request| topics.apply(request, &state));
             let index = state.scope_index(&scope);

@@ -42,7 +42,8 @@ impl Revision {
     /// The revision of the service `name` in `state`.
     pub(super) fn updated(&self, state: &State, name: &str) -> Self {
         let mut allocs = self.allocs.clone();
-        let (mut present, mut hash) = (Vec::new(), 0_u64);
+        let mut present = Vec::new();
+        let mut hash = 0_u64;
         for namespace in state.namespaces().map(|namespace| &namespace.name) {
             let Some(index) = state.service_index(namespace, name) else { continue };
             // Not the highest index: it stays the same when another namespace loses its last instance.
@@ -98,7 +99,8 @@ impl FrameBuilder {
             withdrawn: new.version == WITHDRAWN,
             ..ServiceChange::default()
         };
-        let (mut change, nothing) = (empty(), OrdMap::new());
+        let mut change = empty();
+        let nothing = OrdMap::new();
         for difference in old.map_or(&nothing, |old| &old.allocs).diff(&new.allocs) {
             if self.bytes >= FRAME_BYTES {
                 self.last.services.push(std::mem::replace(&mut change, empty()));

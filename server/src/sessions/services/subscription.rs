@@ -77,7 +77,8 @@ impl<'a> Subscription<'a> {
     pub async fn next_frames(&self) -> Vec<ServiceChanges> {
         self.mailbox.filled.notified().await;
         let Unsent { services, list } = std::mem::take(&mut *self.mailbox.unsent.lock());
-        let (mut frames, mut sent) = (FrameBuilder::default(), self.sent.lock());
+        let mut frames = FrameBuilder::default();
+        let mut sent = self.sent.lock();
         for (name, new) in services {
             let Some(sent) = sent.get_mut(&name) else { continue };
             match sent {

@@ -28,10 +28,12 @@ struct World {
 
 impl World {
     fn new(tag: &str) -> Self {
-        let (now, tick) = (Instant::now(), BATCH_INTERVAL);
+        let now = Instant::now();
+        let tick = BATCH_INTERVAL;
         let mut world = Self { state: State::default(), job: Arc::default(), topics: Topics::default(), now, tick };
         world.write(Command::RaiseVersion(RaiseVersion { version: RULES }));
-        let (node_id, description) = (testing::node(1).build().id, Arc::new(testing::node(1).description()));
+        let node_id = testing::node(1).build().id;
+        let description = Arc::new(testing::node(1).description());
         world.write(Command::RegisterNode(RegisterNode { node_id, description, server: RaftId(1), seed: 1 }));
         let mut job = testing::job("shop", 1000);
         job.task_groups[0].services =
@@ -147,7 +149,8 @@ impl Received {
 
 #[test]
 fn a_subscription_gets_all_instances_and_then_only_those_that_change() {
-    let (mut world, feed) = (World::new("a"), ServiceFeed::default());
+    let mut world = World::new("a");
+    let feed = ServiceFeed::default();
     (1..=3).for_each(|number| world.report(number, Some(ServiceStatus::Passing)));
     let subscription = following(&feed, "shop", 0);
     let counts = |frames: Vec<ServiceChanges>| {
@@ -168,7 +171,8 @@ fn a_subscription_gets_all_instances_and_then_only_those_that_change() {
 
 #[test]
 fn a_client_that_comes_from_another_server_gets_nothing_that_it_has() {
-    let (mut world, feed) = (World::new("a"), ServiceFeed::default());
+    let mut world = World::new("a");
+    let feed = ServiceFeed::default();
     world.report(1, Some(ServiceStatus::Passing));
     let version = world.frames(&feed, &following(&feed, "shop", 0))[0].services[0].version;
     world.step(&feed);
@@ -182,7 +186,8 @@ fn a_client_that_comes_from_another_server_gets_nothing_that_it_has() {
 
 #[test]
 fn a_service_without_instances_is_withdrawn_unless_a_job_has_it() {
-    let (mut world, feed) = (World::new("a"), ServiceFeed::default());
+    let mut world = World::new("a");
+    let feed = ServiceFeed::default();
     for (name, expected) in [("shop", false), ("other", true)] {
         let frames = world.frames(&feed, &following(&feed, name, 0));
         assert_eq!((frames[0].services[0].complete, frames[0].services[0].withdrawn), (true, expected), "{name}");
@@ -191,8 +196,10 @@ fn a_service_without_instances_is_withdrawn_unless_a_job_has_it() {
 
 #[test]
 fn a_change_of_the_list_waits_for_the_pause_after_the_last_unless_a_client_is_new() {
-    let (mut world, feed) = (World::new("a"), ServiceFeed::default());
-    let (first, second) = (Subscription::new(&feed), Subscription::new(&feed));
+    let mut world = World::new("a");
+    let feed = ServiceFeed::default();
+    let first = Subscription::new(&feed);
+    let second = Subscription::new(&feed);
     let follow = || FollowServices { list: true, ..FollowServices::default() };
     let namespaces = |world: &mut World, subscription| {
         Some(document::decode::<Vec<NamespaceServices>>(&world.frames(&feed, subscription).pop()?.list?).unwrap().len())
@@ -216,7 +223,8 @@ fn a_change_of_the_list_waits_for_the_pause_after_the_last_unless_a_client_is_ne
 
 #[test]
 fn the_list_is_sent_again_only_when_names_or_tags_change() {
-    let (mut world, feed) = (World::new("a"), ServiceFeed::default());
+    let mut world = World::new("a");
+    let feed = ServiceFeed::default();
     let subscription = Subscription::new(&feed);
     subscription.follow(FollowServices { list: true, ..FollowServices::default() });
     let names = |world: &mut World| {
@@ -239,7 +247,8 @@ fn the_list_is_sent_again_only_when_names_or_tags_change() {
 
 #[test]
 fn a_large_service_is_sent_in_several_frames() {
-    let (mut world, feed) = (World::new(&"x".repeat(100_000)), ServiceFeed::default());
+    let mut world = World::new(&"x".repeat(100_000));
+    let feed = ServiceFeed::default();
     (1..=30).for_each(|number| world.report(number, Some(ServiceStatus::Passing)));
     let frames = world.frames(&feed, &following(&feed, "shop", 0));
     assert_eq!(frames.iter().map(|frame| frame.continued).collect::<Vec<_>>(), [true, true, false]);
@@ -255,7 +264,9 @@ proptest! {
     fn a_subscription_that_skips_revisions_ends_with_the_instances_of_the_state(
         steps in prop::collection::vec((1..150_u32, 0..4_u8, 0..20_u8), 1..300),
     ) {
-        let (mut world, feed, mut received) = (World::new("a"), ServiceFeed::default(), Received::default());
+        let mut world = World::new("a");
+        let feed = ServiceFeed::default();
+        let mut received = Received::default();
         let subscription = following(&feed, "shop", 0);
         for (number, status, reader) in steps {
             let statuses = [None, Some(ServiceStatus::Starting), Some(ServiceStatus::Passing), Some(ServiceStatus::Critical)];

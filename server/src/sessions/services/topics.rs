@@ -129,7 +129,8 @@ impl Topics {
 }
 
 fn list_pause(work: Duration, services: usize) -> Duration {
-    let ((shortest, longest), services) = (LIST_PAUSE_PER_SERVICE, u32::try_from(services).unwrap_or(u32::MAX));
+    let (shortest, longest) = LIST_PAUSE_PER_SERVICE;
+    let services = u32::try_from(services).unwrap_or(u32::MAX);
     (work * LIST_PAUSE_FACTOR).clamp(shortest * services, longest * services)
 }
 
@@ -138,7 +139,8 @@ impl ListTopic {
         let stubs = state
             .services()
             .map(|(namespace, name)| ((namespace.clone(), name.to_owned()), state.service_stubs(namespace, name)));
-        let (document, subscriptions) = (Bytes::new(), Subscriptions::new());
+        let document = Bytes::new();
+        let subscriptions = Subscriptions::new();
         Self { stubs: stubs.collect(), document, is_outdated: true, paused_until: None, subscriptions }
     }
 

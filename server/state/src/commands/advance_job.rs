@@ -105,7 +105,8 @@ impl RetryJob {
         }
         for alloc in failed {
             // The allocation's successor begins with all attempts of the reschedule policy.
-            let (desired, stop_reason) = (DesiredStatus::Stop, Some(StopReason::StoppedByUser));
+            let desired = DesiredStatus::Stop;
+            let stop_reason = Some(StopReason::StoppedByUser);
             tx.put_alloc_and_notify(Allocation { desired, stop_reason, ..(*alloc).clone() });
         }
         let job = if row.job.is_batch() {

@@ -99,7 +99,8 @@ impl ForceDetach {
         }
         let users: Vec<_> = tx.state.users_of_attachment(&attachment).cloned().collect();
         if let Some(user) = users.first().filter(|_| attachment.away_since.is_none()) {
-            let (id, alloc) = (&self.volume.id, user.id);
+            let id = &self.volume.id;
+            let alloc = user.id;
             return Reply::conflict(format!(
                 "volume in use: {id}, by allocation {alloc} on a node that responds: stop it first"
             ));

@@ -97,7 +97,8 @@ impl Autoscale {
     fn rollout_after_sleep(&self, state: &State, job: &Job) -> Option<GroupRollout> {
         let group =
             job.group(&self.group).filter(|group| self.from == 0 && self.to > 0 && is_rolled_out(job, group))?;
-        let (update, gate) = (group.update.as_ref()?, state.job_row(&self.job.job)?.progress.gate(&self.group));
+        let update = group.update.as_ref()?;
+        let gate = state.job_row(&self.job.job)?.progress.gate(&self.group);
         // Behind its gate, the group wakes in its old version.
         let old = state.last_served(job, &self.group).filter(|_| !gate.is_open());
         let is_replaced = old.is_some_and(|old| update_kind(&old.job, job, &self.group) == UpdateKind::Destructive);

@@ -147,7 +147,9 @@ fn user_of(state: &State, key: &VolumeKey) -> Option<Reply> {
 
 fn attachment_of(state: &State, key: &VolumeKey) -> Option<Reply> {
     let attachment = state.attachments_of(key).next()?;
-    let (id, step, node) = (&key.id, attachment.state.as_str(), attachment.node_id);
+    let id = &key.id;
+    let step = attachment.state.as_str();
+    let node = attachment.node_id;
     Some(Reply::conflict(format!("volume in use: {id}, {step} on node {node}; `orch volume status` shows why")))
 }
 
@@ -170,7 +172,8 @@ fn rejection(state: &State, new: &CsiVolume) -> Option<Reply> {
             return Some(Reply::conflict(format!("volume {id:?} is being deleted: repeat `orch volume delete`")));
         }
         if let Some((user, usage)) = state.csi_users(&new.key).find(|(_, usage)| !new.offers(usage.capability)) {
-            let (job, needed) = (user.job.id.as_str(), usage.capability);
+            let job = user.job.id.as_str();
+            let needed = usage.capability;
             return Some(Reply::conflict(format!(
                 "volume in use: {id}, by job {job:?}, which needs the capability {needed}"
             )));

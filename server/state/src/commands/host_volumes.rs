@@ -25,7 +25,8 @@ impl PutHostVolume {
             return Reply::not_found(format!("the node of volume {:?} does not exist: {}", new.name, new.node_id));
         };
         if tx.state.has_partitions() && tx.state.namespace(&new.namespace).is_none() {
-            let (name, namespace) = (&new.name, new.namespace.as_str());
+            let name = &new.name;
+            let namespace = new.namespace.as_str();
             return Reply::invalid(format!(
                 "volume {name:?} is in nonexistent namespace {namespace:?}: create it with `orch namespace apply {namespace}`"
             ));

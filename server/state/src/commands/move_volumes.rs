@@ -166,7 +166,8 @@ pub fn volume_obstacle(volume: &HostVolume) -> Option<String> {
 
 fn target_obstacle(state: &State, volume: &HostVolume, target: NodeId) -> Option<String> {
     let Some(node) = state.node(&target) else { return Some(format!("node {target} does not exist")) };
-    let (name, node_name) = (&volume.name, &node.described.name);
+    let name = &volume.name;
+    let node_name = &node.described.name;
     let is_coming = |other: &Arc<HostVolume>| other.mobility.moving.is_some_and(|moving| moving.target == target);
     let mut namesakes = state.host_volumes().filter(|other| other.name == *name && other.id != volume.id);
     if target == volume.node_id {

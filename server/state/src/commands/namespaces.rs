@@ -89,6 +89,7 @@ pub(super) fn namespace_or_pool_error(tx: &Tx<'_>, job: &Job) -> Option<String> 
 
 /// Error message for a job in a missing namespace.
 pub fn no_namespace(job: &Job) -> String {
-    let (id, name) = (job.id.as_str(), job.namespace.as_str());
+    let id = job.id.as_str();
+    let name = job.namespace.as_str();
     format!("job {id:?} is in nonexistent namespace {name:?}: create it with `orch namespace apply {name}`")
 }

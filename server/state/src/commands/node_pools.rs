@@ -59,7 +59,8 @@ impl DeleteNodePool {
 
 /// Error message for a job in a missing node pool.
 pub fn no_node_pool(job: &Job) -> String {
-    let (id, name) = (job.id.as_str(), &job.node_pool);
+    let id = job.id.as_str();
+    let name = &job.node_pool;
     format!(
         "job {id:?} is in nonexistent node pool {name:?}: nodes create the pool that they name, and so does `orch node pool apply`"
     )

@@ -37,7 +37,8 @@ pub(super) fn reclaim_lost(tx: &mut Tx<'_>, away: &Node) {
             });
             continue;
         }
-        let (desired, client_status) = (DesiredStatus::Run, ClientStatus::Unknown);
+        let desired = DesiredStatus::Run;
+        let client_status = ClientStatus::Unknown;
         tx.put_alloc_and_notify(Allocation { desired, client_status, stop_reason: None, ..(*alloc).clone() });
     }
 }

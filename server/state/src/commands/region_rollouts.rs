@@ -74,7 +74,8 @@ fn withdraw(tx: &mut Tx<'_>, mut rollout: RegionRollout) {
 }
 
 fn begin(tx: &mut Tx<'_>, rollout: &RegionRollout, enforce_index: Option<StateIndex>) -> Reply {
-    let (key, id) = (&rollout.order.job, rollout.order.id);
+    let key = &rollout.order.job;
+    let id = rollout.order.id;
     let job = tx.state.job(key).cloned();
     let unchanged = Reply::Job {
         eval_id: None,

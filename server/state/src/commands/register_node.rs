@@ -128,7 +128,8 @@ fn storable(tx: &Tx<'_>, description: &Arc<NodeDescription>) -> Arc<NodeDescript
 /// The refusal of a node that has left the node pool for which its join token was made.
 fn pool_refusal(tx: &Tx<'_>, id: NodeId, description: &NodeDescription) -> Option<Reply> {
     let enrolled = tx.state.enrolled_agent(AgentId::Client(id))?;
-    let (permitted, wanted) = (&enrolled.node_pool, &description.node_pool);
+    let permitted = &enrolled.node_pool;
+    let wanted = &description.node_pool;
     (!permitted.is_empty() && permitted != wanted).then(|| {
         Reply::forbidden(format!(
             "node {id} joined with a token for node pool {permitted:?}, not {wanted:?}: to change that, remove the \

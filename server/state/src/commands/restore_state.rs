@@ -78,7 +78,8 @@ fn replace(tx: &mut Tx<'_>, backup: State, id: Uuid) -> Reply {
         ));
     }
     let present = Present::new(tx.state.clone(), &backup, tx.rules);
-    let (own, saved) = (present.state.meta(), backup.meta());
+    let own = present.state.meta();
+    let saved = backup.meta();
     let log_index = tx.index.0.saturating_sub(own.index_base);
     let gap = if present.is_other_cluster { FOREIGN_INDEX_GAP } else { 0 };
     let index_base = own.last_index.max(saved.last_index).0 + 1 + gap;

@@ -298,7 +298,8 @@ pub(crate) fn check_nodes(state: &State, breaches: &mut Vec<String>) {
         }
         for device in &*alloc.devices {
             if let Some(other) = held.devices.insert((device.model.clone(), device.id.clone()), alloc.id) {
-                let (model, id) = (&device.model, &device.id);
+                let model = &device.model;
+                let id = &device.id;
                 breaches.push(format!("{model} {id} of node {} is held by {other} and {}", alloc.node_id, alloc.id));
             }
         }

@@ -22,7 +22,8 @@ impl State {
 
     /// The attachments of a volume by node.
     pub fn attachments_of<'a>(&'a self, volume: &VolumeKey) -> impl Iterator<Item = &'a Arc<Attachment>> + use<'a> {
-        let (first, last) = (NodeId::default(), NodeId::from_uuid(uuid::Uuid::max()));
+        let first = NodeId::default();
+        let last = NodeId::from_uuid(uuid::Uuid::max());
         self.attachments.range((volume.clone(), first)..=(volume.clone(), last)).map(|(_, attachment)| attachment)
     }
 

@@ -32,7 +32,8 @@ impl State {
         &'a self,
         key: &VolumeKey,
     ) -> impl Iterator<Item = (&'a Arc<Allocation>, VolumeUse)> + use<'a> {
-        let (first, last) = (AllocId::default(), AllocId::from_uuid(uuid::Uuid::max()));
+        let first = AllocId::default();
+        let last = AllocId::from_uuid(uuid::Uuid::max());
         let claims = self.csi_users.range((key.clone(), first)..=(key.clone(), last));
         claims.filter_map(|(key, id)| Some((key, self.alloc(id)?))).flat_map(|(key, alloc)| {
             alloc.csi_volumes().filter(move |ask| ask.key == *key).map(move |ask| (alloc, ask.usage))

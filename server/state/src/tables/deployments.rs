@@ -129,7 +129,8 @@ impl Tx<'_> {
         deployment.create_time = self.now;
         deployment.modify_index = self.index;
         deployment.modify_time = self.now;
-        let (id, lacks_room) = (deployment.id, deployment.lacks_room);
+        let id = deployment.id;
+        let lacks_room = deployment.lacks_room;
         self.state.deployments.insert(id, Arc::new(deployment));
         self.state.deployments_by_job.entry(key.clone()).or_default().insert(id);
         self.state.deployments_by_creation.insert((self.index, id));
@@ -266,7 +267,8 @@ impl Tx<'_> {
 
     /// Updates the counts of deployments for an allocation that was added, changed or removed.
     pub(crate) fn count_in_deployments(&mut self, old: Option<&Allocation>, new: Option<&Allocation>) {
-        let (before, after) = (RolloutMember::of(old, self.rules), RolloutMember::of(new, self.rules));
+        let before = RolloutMember::of(old, self.rules);
+        let after = RolloutMember::of(new, self.rules);
         let ended = old.is_some_and(Allocation::is_terminal) != new.is_some_and(Allocation::is_terminal);
         if before == after && !ended {
             return;
@@ -440,7 +442,8 @@ pub(crate) fn fold_deployment(digest: &mut Digest, deployment: &Deployment) {
 /// A job has at most one active deployment, which deploys the current version and has correct counts.
 pub(crate) fn check_deployments(state: &State, breaches: &mut Vec<String>) {
     for deployment in state.deployments().filter(|deployment| deployment.is_active()) {
-        let (id, key) = (deployment.id, deployment.job_key());
+        let id = deployment.id;
+        let key = deployment.job_key();
         let row = state.job_row(key);
         if row.and_then(|row| row.active_deployment) != Some(id) {
             breaches.push(format!("deployment {id} of job {key} is active, but not in the row of the job"));

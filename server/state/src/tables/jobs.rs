@@ -63,7 +63,8 @@ impl State {
 
     /// The jobs that were created from a periodic or parameterized job, in the order of their IDs.
     pub fn children_of(&self, parent: &JobKey) -> impl Iterator<Item = &Arc<JobRow>> {
-        let (prefix, parent_id) = (format!("{}/", parent.job_id), parent.job_id.to_string());
+        let prefix = format!("{}/", parent.job_id);
+        let parent_id = parent.job_id.to_string();
         let first = JobKey::new(&parent.namespace, &prefix.as_str().into());
         let parent = parent.clone();
         let is_in_range =
@@ -526,7 +527,8 @@ pub(crate) fn load_submission(loader: &mut SnapshotLoader, (key, submission): (J
 
 pub(crate) fn load(loader: &mut SnapshotLoader, record: JobRecord) {
     let key = record.job.key();
-    let (status, modify_index) = (record.job.status, record.job.modify_index);
+    let status = record.job.status;
+    let modify_index = record.job.modify_index;
     let job = match loader.versions.get(&record.job.version_key()) {
         Some(version) => Arc::clone(version),
         None => Arc::new(record.job),

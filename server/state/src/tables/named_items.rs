@@ -109,7 +109,8 @@ pub(crate) fn check(state: &State, breaches: &mut Vec<String>) {
 /// The encrypted values in the table.
 pub(crate) fn sealed(state: &State) -> impl Iterator<Item = (&Sealed, SealedRecord)> {
     state.named_items().filter_map(|named| {
-        let (namespace, path) = (named.namespace.clone(), named.path.clone());
+        let namespace = named.namespace.clone();
+        let path = named.path.clone();
         Some((named.items.as_ref()?, SealedRecord::FormerItems { namespace, path, index: named.index }))
     })
 }

@@ -30,7 +30,8 @@ impl Tx<'_> {
         let old = self.state.namespaces.get(&namespace.name);
         namespace.create_index = old.map_or(self.index, |old| old.create_index);
         namespace.modify_index = self.index;
-        let (name, former) = (namespace.name.clone(), old.map(|old| old.quota.clone()).unwrap_or_default());
+        let name = namespace.name.clone();
+        let former = old.map(|old| old.quota.clone()).unwrap_or_default();
         let quota = namespace.quota.clone();
         self.digest.name(DigestTag::Namespace, namespace.name.as_str(), &[namespace.create_index.0]);
         self.state.namespaces.insert(namespace.name.clone(), Arc::new(namespace));

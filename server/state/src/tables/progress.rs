@@ -101,7 +101,8 @@ fn is_dependent(job: &Job) -> bool {
 }
 
 fn is_progressing(row: &JobRow) -> bool {
-    let (job, progress) = (&row.job, &row.progress);
+    let job = &row.job;
+    let progress = &row.progress;
     let is_unfinished = |group: &TaskGroup| job.may_complete(group) && !progress.is_complete(job, &group.name);
     // With a skipped group, a deployment that begins only later has to fail.
     progress.is_waiting()

@@ -121,7 +121,8 @@ impl Tx<'_> {
         usage: impl Fn(&T) -> Option<QuotaUsage>,
     ) {
         let Some(quota) = self.state.quota_of(namespace).map(|quota| quota.name.clone()) else { return };
-        let (old, new) = (old.and_then(&usage), new.and_then(&usage));
+        let old = old.and_then(&usage);
+        let new = new.and_then(&usage);
         if old == new {
             return;
         }
@@ -172,7 +173,8 @@ pub(crate) fn check(state: &State, breaches: &mut Vec<String>) {
     }
     let expected = total_usage(state);
     for quota in state.quotas() {
-        let (counted, expected) = (state.quota_usage(&quota.name), expected.get(&quota.name));
+        let counted = state.quota_usage(&quota.name);
+        let expected = expected.get(&quota.name);
         if counted != expected.map(|usage| QuotaUsage::clone(usage)).unwrap_or_default() {
             breaches.push(format!("quota {:?} counts {counted:?}, but {expected:?} is in use", quota.name));
         }

@@ -105,7 +105,8 @@ impl Tx<'_> {
             }
             new.services_index = old.map_or(StateIndex(0), |old| old.services_index);
         }
-        let (before, after) = (old.map(ServiceInputs::of), new.as_deref().map(ServiceInputs::of));
+        let before = old.map(ServiceInputs::of);
+        let after = new.as_deref().map(ServiceInputs::of);
         // Changes that the catalogue does not show must not raise its index, which would wake every reader.
         if before == after
             || !before.is_some_and(|instance| instance.is_listed) && !after.is_some_and(|instance| instance.is_listed)
@@ -119,7 +120,8 @@ impl Tx<'_> {
             new.services_index = self.index;
         }
         self.digest.id(DigestTag::Service, id.as_uuid(), &[self.index.0]);
-        let (gone, present) = (old.map(names).unwrap_or_default(), new.as_deref().map(names).unwrap_or_default());
+        let gone = old.map(names).unwrap_or_default();
+        let present = new.as_deref().map(names).unwrap_or_default();
         for name in gone.union(&present) {
             let key = (namespace.clone(), name.clone());
             let mut row = self.state.services.get(&key).map(|row| (**row).clone()).unwrap_or_default();
@@ -155,7 +157,8 @@ impl<'a> ServiceInputs<'a> {
 
 impl PartialEq for ServiceInputs<'_> {
     fn eq(&self, other: &Self) -> bool {
-        let (one, two) = (self.alloc, other.alloc);
+        let one = self.alloc;
+        let two = other.alloc;
         let flags = |alloc: &Allocation| {
             let is_cut_off = alloc.client_status == ClientStatus::Unknown;
             (is_cut_off, alloc.canary, alloc.is_healthy(), alloc.deployment_id.is_none())
@@ -199,7 +202,8 @@ pub(crate) fn check(state: &State, breaches: &mut Vec<String>) {
     state.allocs().for_each(|alloc| add(&mut rebuilt, alloc));
     let rows =
         |state: &State| state.services.iter().map(|(key, row)| (key.clone(), row.allocs.clone())).collect::<Vec<_>>();
-    let (kept, made) = (rows(state), rows(&rebuilt));
+    let kept = rows(state);
+    let made = rows(&rebuilt);
     if kept != made {
         breaches.push(format!("the catalogue of services is {kept:?}, but should be {made:?}"));
     }

@@ -85,7 +85,8 @@ impl Tx<'_> {
 /// The encrypted values in the table.
 pub(crate) fn sealed(state: &State) -> impl Iterator<Item = (&Sealed, SealedRecord)> {
     state.variables().map(|variable| {
-        let (namespace, path) = (variable.namespace.clone(), variable.path.clone());
+        let namespace = variable.namespace.clone();
+        let path = variable.path.clone();
         (&variable.items, SealedRecord::Variable { namespace, path })
     })
 }

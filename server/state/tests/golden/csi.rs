@@ -14,11 +14,14 @@ pub(super) fn commands(first: u64) -> Vec<Command> {
     let mut plan =
         Plan::new(PlanId::from_uuid(uuid(960)), EvalId::from_uuid(uuid(961)), version, StateIndex(first + 2));
     plan.placements = vec![Placement { index: 0, ..placement(962, 9) }];
-    let (key, node_id, epoch) = (volume.key.clone(), node_id(9), StateIndex(first + 3));
+    let key = volume.key.clone();
+    let node_id = node_id(9);
+    let epoch = StateIndex(first + 3);
     let asked =
         Attachment { volume: key.clone(), node_id, epoch, state: AttachmentState::Attaching, ..Attachment::default() };
     let attached = StepOutcome::Done { publish_context: Some([("device".into(), "sdb".into())].into()) };
-    let (id, client_status) = (AllocId::from_uuid(uuid(962)), ClientStatus::Complete);
+    let id = AllocId::from_uuid(uuid(962));
+    let client_status = ClientStatus::Complete;
     let ended = AllocUpdate { id, client_status, tasks: Arc::default(), health: None, services: None };
     vec![
         Command::RegisterNode(RegisterNode { node_id, description, server: RaftId(1), seed: 963 }),

@@ -147,7 +147,8 @@ fn quota_commands() -> Vec<Command> {
 
 /// An auth method with a rule, and a one-time token that is used.
 fn login_commands() -> Vec<Command> {
-    let (time, none) = (Timestamp(0), StateIndex(0));
+    let time = Timestamp(0);
+    let none = StateIndex(0);
     let method = AuthMethod {
         name: "sso".into(),
         kind: AuthMethodKind::Oidc,
@@ -191,7 +192,9 @@ fn signing_key_command() -> Command {
 /// Variable `app/db`, which is written, locked, renewed and unlocked, and `old`, which is deleted.
 fn variable_commands() -> Vec<Command> {
     let items = |byte| Sealed { key_id: RootKeyId::from_uuid(uuid(2)), bytes: [byte; 4].into() };
-    let (ttl, delay, renewed) = (Nanos::from_secs(15), Nanos::from_secs(10), Timestamp(0));
+    let ttl = Nanos::from_secs(15);
+    let delay = Nanos::from_secs(10);
+    let renewed = Timestamp(0);
     let lock = VariableLock { id: uuid(70), ttl, delay, renewed };
     let put = |byte| VariableChange::Put {
         items: items(byte),

@@ -22,7 +22,8 @@ pub(super) fn commands(created: u64) -> Vec<Command> {
         [("second".to_owned(), Gate::Skipped(Skip { reason: "it has waited".into(), is_failure: true }))].into();
     let eval = |number| EvalId::from_uuid(uuid(number));
     let advance = AdvanceJob { job: version.clone(), attempt: 0, gates, completed: Vec::new(), eval_id: eval(901) };
-    let (message, meta) = ("load".to_owned(), BTreeMap::new());
+    let message = "load".to_owned();
+    let meta = BTreeMap::new();
     let recommend = |resource: Resource| {
         Command::ChangeRecommendations(ChangeRecommendations::Put(Box::new(Recommendation {
             id: resource.to_string(),

@@ -7,7 +7,8 @@ use super::*;
 
 /// `first` is the index of the first command.
 pub(super) fn commands(first: u64) -> Vec<Command> {
-    let (source, target) = (node_id(9), node_id(10));
+    let source = node_id(9);
+    let target = node_id(10);
     let mobility = Mobility { migrate: true, ..Mobility::default() };
     let volume = HostVolume { node_id: source, mobility, ..testing::host_volume(970, "moves") };
     let put =

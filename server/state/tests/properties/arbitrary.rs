@@ -268,7 +268,9 @@ fn of_deployments_and_versions() -> impl Strategy<Value = Command> {
     );
     let count = prop::option::of(prop_oneof![4 => 0..4_u32, 1 => any::<u32>()]);
     let scale = (key(), count, any::<bool>(), eval_id()).prop_map(|(key, count, error, eval_id)| {
-        let (group, message, meta) = ("web".into(), String::new(), BTreeMap::default());
+        let group = "web".into();
+        let message = String::new();
+        let meta = BTreeMap::default();
         Command::ScaleJob(ScaleJob {
             key,
             group,

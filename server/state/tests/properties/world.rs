@@ -72,7 +72,8 @@ impl World {
     fn check_scopes(&self, before: &State, mut scopes: Vec<Scope>, applied: &Applied) {
         scopes.extend(self.scopes());
         for scope in scopes {
-            let (old, new) = (before.scope_index(&scope), self.state.scope_index(&scope));
+            let old = before.scope_index(&scope);
+            let new = self.state.scope_index(&scope);
             assert!(old <= new, "{scope:?} went back from {old} to {new}");
             // Creating or removing a record reports its own scope, but not the empty lists that belong to it.
             let is_there = exists(before, &scope) && exists(&self.state, &scope);
@@ -158,7 +159,8 @@ impl World {
                 Some(Command::RegisterJob(Box::new(command)))
             }
             Step::Deregister { at, purge } => {
-                let (eval_id, purge) = (self.eval_id(), *purge);
+                let eval_id = self.eval_id();
+                let purge = *purge;
                 self.job_at(*at).map(|job| {
                     Command::DeregisterJob(DeregisterJob {
                         job,
@@ -211,7 +213,9 @@ impl World {
             Step::Scale { at, count } => {
                 let eval_id = self.eval_id();
                 self.job_at(*at).map(|key| {
-                    let (group, message, meta) = ("web".into(), String::new(), BTreeMap::default());
+                    let group = "web".into();
+                    let message = String::new();
+                    let meta = BTreeMap::default();
                     let count = Some(*count);
                     let error = false;
                     Command::ScaleJob(ScaleJob {

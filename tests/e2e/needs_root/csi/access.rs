@@ -15,7 +15,8 @@ fn each_use_of_csi_needs_its_capability() {
     agent.start();
     let manager = wait_for("the first token exists", SOON, || agent.api().put("/v1/acl/bootstrap", &json!({})));
     let manager: &str = text(&manager["SecretID"]).leak();
-    let (api, storage) = (agent.api().with_token(manager), Storage::new(&cluster, "storage"));
+    let api = agent.api().with_token(manager);
+    let storage = Storage::new(&cluster, "storage");
     api.send("PUT", "/v1/namespace/other", &json!({"Name": "other"})).unwrap();
     let run = |token: &str, words: &[&str]| cli::output(agent.cli().command(words).env("ORCH_TOKEN", token));
     let token = |capabilities: &[&str], plugin: &str| {

@@ -46,7 +46,8 @@ fn a_mounted_volume_needs_no_server_or_plugin_but_a_rebooted_node_needs_both() {
     let mut site = Site::start(1, "", &[], "health_timeout = \"5s\"");
     site.create("data", "");
     site.cluster.run_job(&storage::user("db", "data", WRITE, "").replace("attempts = 0", "delay = \"0.1s\""));
-    let (writer, plugin) = (site.writer(), site.api().allocs("plugin").unwrap().remove(0));
+    let writer = site.writer();
+    let plugin = site.api().allocs("plugin").unwrap().remove(0);
     let log = site.storage.files("data").join("log");
     let wait_starts = |count| {
         orch_tests::wait_for("the task has started again", crate::SOON, || {

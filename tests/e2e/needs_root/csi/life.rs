@@ -17,7 +17,8 @@ const SECRETS: &str = "secrets { password = \"hunter2\" }\n";
 #[test]
 fn a_csi_volume_is_created_used_grown_copied_and_deleted() {
     let site = Site::start(1, "", &["--password=hunter2", "--zone=a"], "");
-    let (cli, storage) = (site.cli(), &site.storage);
+    let cli = site.cli();
+    let storage = &site.storage;
     site.cli().wait_shown(&["plugin", "status", "strict"], &["Provider = strict.test", "Nodes Healthy = 1"]);
     let options = "\"file-system\"\nmount_options {\n fs_type = \"xfs\"\n}";
     site.cluster.run_job(&storage::user("db", "data", WRITE, "").replace("\"file-system\"", options));

@@ -57,8 +57,8 @@ impl Site {
     #[track_caller]
     fn writer(&self) -> Alloc {
         wait_for("the allocation of db has written", SOON, || {
-            let (allocs, log) =
-                (self.api().allocs("db")?, std::fs::read_to_string(self.storage.files("data").join("log"))?);
+            let allocs = self.api().allocs("db")?;
+            let log = std::fs::read_to_string(self.storage.files("data").join("log"))?;
             let writer = allocs.iter().find(|alloc| alloc.runs() && log.lines().last() == Some(&alloc.id));
             writer.cloned().ok_or_else(|| anyhow::anyhow!("{allocs:?}: {log}"))
         })

@@ -23,11 +23,14 @@ fn add_ballast(volume: &Path) -> Vec<u8> {
 #[test]
 fn an_export_fills_another_volume_through_any_agent_and_wrong_imports_change_nothing() {
     let site = Site::start(2);
-    let (data, copy) = (site.create("data", ""), site.create("copy", ""));
-    let (ballast, dir) = (add_ballast(&data), site.cluster.dir().display());
+    let data = site.create("data", "");
+    let copy = site.create("copy", "");
+    let ballast = add_ballast(&data);
+    let dir = site.cluster.dir().display();
     site.cluster.run_job(&user(WRITE, ""));
     site.writer_on(&site.cluster.clients[0]);
-    let (cli, file) = (site.cluster.clients[1].cli(), format!("{dir}/data.tar.zst"));
+    let cli = site.cluster.clients[1].cli();
+    let file = format!("{dir}/data.tar.zst");
     cli.assert_refused(&["volume", "export", "data", &file], "use -pause or -live");
     cli.ok(["volume", "export", "-live", "data", &file]);
     cli.assert_refused(&["volume", "import", "data", &file], "is in use by allocation");
@@ -64,7 +67,8 @@ fn paused_tasks_go_on_after_the_export_and_also_if_their_agent_dies() {
     for is_killed in [false, true] {
         let mut export =
             site.cli().command(["volume", "export", "-pause", "data", "-"]).stdout(Stdio::piped()).spawn().unwrap();
-        let (mut out, mut archive) = (export.stdout.take().unwrap(), vec![0]);
+        let mut out = export.stdout.take().unwrap();
+        let mut archive = vec![0];
         out.read_exact(&mut archive).unwrap();
         let paused = log();
         site.cli()
@@ -76,7 +80,8 @@ fn paused_tasks_go_on_after_the_export_and_also_if_their_agent_dies() {
         assert_eq!(export.wait().unwrap().success(), !is_killed);
         wait_more(&paused);
         if !is_killed {
-            let (copy, file) = (site.create("copy", ""), site.cluster.dir().join("archive"));
+            let copy = site.create("copy", "");
+            let file = site.cluster.dir().join("archive");
             fs::write(&file, archive).unwrap();
             site.cli().ok(["volume", "import", "copy", file.to_str().unwrap()]);
             assert_eq!(fs::read(copy.join("log")).unwrap(), paused, "the log is the last file in the archive");
@@ -105,7 +110,8 @@ fn a_paused_task_stops_in_order_and_its_export_fails() {
 #[test]
 fn no_task_starts_on_a_part_of_an_import() {
     let mut site = Site::start(1);
-    let (data, file) = (site.create("data", ""), site.cluster.dir().join("archive").display().to_string());
+    let data = site.create("data", "");
+    let file = site.cluster.dir().join("archive").display().to_string();
     add_ballast(&site.create("source", ""));
     site.cli().ok(["volume", "export", "source", &file]);
     for is_killed in [false, true] {
@@ -151,7 +157,8 @@ fn an_archive_goes_to_s3_in_parts_and_comes_back() {
     let mut moto =
         python.args(["-c", SERVE]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
     let site = Site::start(1);
-    let (ballast, copy) = (add_ballast(&site.create("data", "")), site.create("copy", ""));
+    let ballast = add_ballast(&site.create("data", ""));
+    let copy = site.create("copy", "");
     let port = BufReader::new(moto.stdout.take().unwrap()).lines().next().unwrap().unwrap();
     let run = |words: [&str; 3], key: &str| {
         let mut command = site.cli().command(["volume"].iter().chain(&words));

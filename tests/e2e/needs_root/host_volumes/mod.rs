@@ -68,8 +68,8 @@ impl Site {
     fn writer_on(&self, node: &Agent) -> Alloc {
         let node = node.node_id(&self.cluster.api());
         wait_for("db writes on the node", SOON, || {
-            let (allocs, log) =
-                (self.cluster.api().allocs("db")?, std::fs::read_to_string(self.path("data").join("log"))?);
+            let allocs = self.cluster.api().allocs("db")?;
+            let log = std::fs::read_to_string(self.path("data").join("log"))?;
             let writer = allocs
                 .iter()
                 .find(|alloc| alloc.runs() && alloc.node_id == node && log.lines().last() == Some(&alloc.id));

@@ -124,7 +124,8 @@ fn a_volume_stays_if_its_user_could_take_another_of_its_name() {
 #[test]
 fn a_full_disk_in_either_round_leaves_the_volume_and_its_user_where_they_were() {
     let site = Site::start(2);
-    let (data, small) = (site.create("data", ""), site.cluster.clients[1].data_dir().join("host_volumes"));
+    let data = site.create("data", "");
+    let small = site.cluster.clients[1].data_dir().join("host_volumes");
     fs::create_dir_all(&small).unwrap();
     mount(Some("tmpfs"), &small, Some("tmpfs"), MsFlags::empty(), Some("size=1m")).unwrap();
     let grow = "trap 'yes | head -c 2000000 > /data/large; exit' TERM INT";

@@ -45,7 +45,8 @@ fn check_each(checks: &mut Checks<'_>, all: &[Dependency], of_owner: &mut dyn Fn
 }
 
 fn check_group_dependency(checks: &mut Checks<'_>, dependency: &Dependency, groups: &BTreeMap<&str, &TaskGroup>) {
-    let (job, condition) = (checks.job, dependency.condition());
+    let job = checks.job;
+    let condition = dependency.condition();
     if !dependency.task.is_empty() {
         return checks.refuse("task", "is only possible in the `depends_on` of a task");
     }
@@ -99,7 +100,8 @@ fn check_task_dependency(checks: &mut Checks<'_>, dependency: &Dependency, task:
     let Some(target) = tasks.get(dependency.task.as_str()) else {
         return checks.refuse("task", format!("the group has no task {:?}", dependency.task));
     };
-    let (own, other) = (stage(task), stage(target));
+    let own = stage(task);
+    let other = stage(target);
     if other > own || (own == POSTSTOP && other != POSTSTOP) {
         let when = if other > own { "starts later" } else { "has ended by then" };
         checks.refuse("task", format!("{} {when}, because of a `lifecycle` block", dependency.target()));

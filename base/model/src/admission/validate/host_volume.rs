@@ -7,7 +7,8 @@ use crate::volume::HostVolume;
 
 /// Checks a host volume before it is created or, if `registered`, before its existing directory is taken over.
 pub fn validate_host_volume(volume: &HostVolume, registered: bool) -> Vec<FieldError> {
-    let (job, ctx) = (Job::default(), AdmissionContext::new(&[]));
+    let job = Job::default();
+    let ctx = AdmissionContext::new(&[]);
     let path = vec![Step::Block("volume", volume.name.clone())];
     let mut checks = Checks { job: &job, kind: None, ctx: &ctx, path, pattern_size: 0, report: Report::default() };
     name(&mut checks, &volume.name);

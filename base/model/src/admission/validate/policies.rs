@@ -42,7 +42,8 @@ fn update(checks: &mut Checks<'_>, update: &UpdateStrategy, group: &TaskGroup) {
         Some(JobType::Service | JobType::System) | None => {}
     }
     let nanos = |given: Option<Nanos>| given.unwrap_or_default();
-    let (min_healthy, deadline) = (nanos(update.min_healthy_time), nanos(update.healthy_deadline));
+    let min_healthy = nanos(update.min_healthy_time);
+    let deadline = nanos(update.healthy_deadline);
     let progress = nanos(update.progress_deadline);
     checks.refuse_if(update.max_parallel() < 0, "max_parallel", "must not be negative");
     checks.choice("health_check", &update.health_check, &["checks", "task_states", "manual"]);
@@ -178,7 +179,9 @@ pub(super) fn restart(checks: &mut Checks<'_>, policy: &RestartPolicy) {
 
 /// Says so if the attempts can never be used up.
 pub(super) fn endless_restarts(policy: &RestartPolicy) -> Option<String> {
-    let (attempts, delay, interval) = (policy.attempts(), policy.delay(), policy.interval());
+    let attempts = policy.attempts();
+    let delay = policy.delay();
+    let interval = policy.interval();
     (i128::from(attempts) * i128::from(delay.0) > i128::from(interval.0)).then(|| {
         format!("{attempts} restarts with a delay of {delay} do not fit into {interval}: lengthen interval or lower attempts")
     })
@@ -252,8 +255,11 @@ fn attempts_fit(checks: &mut Checks<'_>, policy: &ReschedulePolicy, function: De
 /// One value per attempt, each of which must be below the interval: the delay while it grows, and from `max_delay` on
 /// the previous value plus `max_delay`.
 fn compared_values(policy: &ReschedulePolicy, function: DelayFunction) -> impl Iterator<Item = i128> {
-    let (delay, max) = (i128::from(policy.delay().0), i128::from(policy.max_delay().0));
-    let (mut current, mut next, mut capped) = (delay, delay, None::<i128>);
+    let delay = i128::from(policy.delay().0);
+    let max = i128::from(policy.max_delay().0);
+    let mut current = delay;
+    let mut next = delay;
+    let mut capped = None::<i128>;
     std::iter::from_fn(move || {
         if let Some(value) = capped.as_mut() {
             *value += max;

@@ -201,7 +201,8 @@ fn sidecar(checks: &mut Checks<'_>, service: &Service, group: &TaskGroup) {
         checks.refuse_block("local_service_port must be between 1 and 65535");
     }
     for upstream in proxy.upstreams.iter().filter(|upstream| upstream.local_bind_socket_path.is_empty()) {
-        let (name, local) = (&upstream.destination_name, upstream.local_address());
+        let name = &upstream.destination_name;
+        let local = upstream.local_address();
         let mut all = group.services.iter().flat_map(Service::upstreams);
         if name.is_empty() {
             checks.refuse_block("an upstream needs a destination_name");

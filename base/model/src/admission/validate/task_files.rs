@@ -80,7 +80,8 @@ fn template(checks: &mut Checks<'_>, template: &Template) {
         checks.warn("`vault_grace` is deprecated and ignored");
     }
     if let Some(wait) = &template.wait {
-        let (min, max) = (wait.min.unwrap_or_default(), wait.max);
+        let min = wait.min.unwrap_or_default();
+        let max = wait.max;
         checks.block("wait", "", |checks| {
             checks.refuse_if(min.0 < 0, "min", "must not be negative");
             checks.refuse_if(max.is_some_and(|max| min > max), "min", "must not exceed max");

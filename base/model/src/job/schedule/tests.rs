@@ -142,7 +142,8 @@ fn by_calendar(plain: &Plain, zone: &TimeZone, change: Instant) -> BTreeSet<Inst
             found.insert(at);
         }
     }
-    let (before, after) = (zone.to_datetime(minute(0) - SignedDuration::from_secs(1)), zone.to_datetime(change));
+    let before = zone.to_datetime(minute(0) - SignedDuration::from_secs(1));
+    let after = zone.to_datetime(change);
     let mut skipped = before + SignedDuration::from_secs(1);
     let shift = after.duration_since(skipped);
     while skipped < after {
@@ -170,10 +171,8 @@ fn launches_around_every_kind_of_clock_change_match_a_calendar() {
             }
             for plain in &PLAIN {
                 let schedule = CronSchedule::parse(plain.cron).unwrap();
-                let (from, until) = (
-                    change.timestamp() - SignedDuration::from_hours(24),
-                    change.timestamp() + SignedDuration::from_hours(24),
-                );
+                let from = change.timestamp() - SignedDuration::from_hours(24);
+                let until = change.timestamp() + SignedDuration::from_hours(24);
                 let mut at = from - SignedDuration::from_secs(1);
                 let mut found = BTreeSet::new();
                 while let Some(next) = schedule.next_after(at, &zone).filter(|next| *next < until) {

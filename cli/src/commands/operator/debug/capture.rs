@@ -163,7 +163,8 @@ impl<'a> Capture<'a> {
     }
 
     async fn copy(&self, mut frames: Frames, name: &str) -> anyhow::Result<()> {
-        let (mut file, mut pending) = (self.create(name)?, Vec::new());
+        let mut file = self.create(name)?;
+        let mut pending = Vec::new();
         while let Some(frame) = frames.next().await? {
             // Whole lines only: a frame may end inside a URL.
             pending.extend_from_slice(&frame.data.0);

@@ -333,7 +333,8 @@ async fn redirects_keep_path_and_method() {
 
 #[tokio::test]
 async fn a_changed_path_cannot_climb_and_a_user_cannot_be_claimed() {
-    let (mut proxy, instance) = (TestProxy::start().await, instance(ECHO).await);
+    let mut proxy = TestProxy::start().await;
+    let instance = instance(ECHO).await;
     let mut ask = async |options: &[&str], request: &str| {
         let options = options.iter().map(|option| format!("traefik.http.middlewares.m.{option}"));
         let tags: Vec<_> = options.chain([RULE.into(), "traefik.http.routers.a.middlewares=m".into()]).collect();
@@ -351,7 +352,8 @@ async fn a_changed_path_cannot_climb_and_a_user_cannot_be_claimed() {
 
 #[tokio::test]
 async fn options_of_fabio_apply_in_its_order() {
-    let (mut proxy, instance) = (TestProxy::start().await, instance(ECHO).await);
+    let mut proxy = TestProxy::start().await;
+    let instance = instance(ECHO).await;
     for (options, expected) in [
         ("redirect=301,https://$host$path", ["301", "location: https://a.b/v1/x?y\r"]),
         ("redirect=303,https://c.d/$path", ["303", "location: https://c.d/v1/x?y\r"]),

@@ -38,7 +38,8 @@ fn serve_by(proxy: &mut TestProxy, instances: &[(u64, SocketAddr)], transport: &
 
 #[tokio::test]
 async fn a_transport_decides_which_certificates_are_accepted() {
-    let ((address, trusting), (_, other)) = (encrypted_instance().await, encrypted_instance().await);
+    let (address, trusting) = encrypted_instance().await;
+    let (_, other) = encrypted_instance().await;
     let named = |transport: &Transport, name| transport.clone().with_server_name(name).unwrap();
     let cases = [
         ("skip", Some(Transport::unverified()), "asked for no name"),
@@ -63,7 +64,8 @@ async fn a_transport_decides_which_certificates_are_accepted() {
 
 #[tokio::test]
 async fn an_instance_with_a_rejected_certificate_is_passed_over() {
-    let ((trusted, transport), (other, _)) = (encrypted_instance().await, encrypted_instance().await);
+    let (trusted, transport) = encrypted_instance().await;
+    let (other, _) = encrypted_instance().await;
     let transports = [("inner".to_owned(), transport.with_server_name("inner.test").unwrap())].into();
     let mut proxy = TestProxy::with_config(Config { transports, ..Config::default() }).await;
     serve_by(&mut proxy, &[(1, other), (2, trusted)], "inner");

@@ -141,7 +141,8 @@ pub(crate) fn plan_services(inputs: &PlanInputs<'_>) -> Option<ServicePlan> {
     let group = inputs.alloc.task_group().filter(|group| group.has_services() || !inputs.own_addresses.is_empty())?;
     let ports: Vec<_> = ports_of(inputs.alloc).collect();
     let mut plan = ServicePlan { addresses: inputs.own_addresses.clone(), ..ServicePlan::default() };
-    let (mut unknown_by_service, mut inserted) = (Vec::new(), 0);
+    let mut unknown_by_service = Vec::new();
+    let mut inserted = 0;
     for (task, service) in group.all_services() {
         let tasks = providers(group, task, service);
         let key = ServiceKey::of(task.map(|task| task.name.as_str()), service);
@@ -170,7 +171,8 @@ pub(crate) fn plan_services(inputs: &PlanInputs<'_>) -> Option<ServicePlan> {
         inserted += variables.inserted() - before + inserted_by_others.get();
         if inserted > MAX_INSERTED {
             // Servers and proxies would have to insert all that too.
-            let (variables, own_addresses) = (&|_| ServiceVariables::default(), inputs.own_addresses.clone());
+            let variables = &|_| ServiceVariables::default();
+            let own_addresses = inputs.own_addresses.clone();
             let namespace = inputs.namespace.clone();
             return plan_services(&PlanInputs { variables, own_addresses, namespace, reported: None, ..*inputs });
         }
@@ -196,7 +198,8 @@ fn providers(group: &TaskGroup, task: Option<&Task>, service: &Service) -> Vec<u
 
 /// The variables that others need to read the service's name, tags and metadata, and the names of those without a value.
 fn used_variables(service: &Service, variables: &Variables) -> (BTreeMap<String, String>, Vec<String>) {
-    let (mut found, mut unknown) = (BTreeMap::new(), Vec::new());
+    let mut found = BTreeMap::new();
+    let mut unknown = Vec::new();
     for text in public_texts(service) {
         replace_variables(text, |name| {
             match variables.get(name) {

@@ -64,7 +64,8 @@ fn addresses_follow_from_the_port_and_the_address_mode() {
 
 #[test]
 fn a_network_of_its_own_has_an_address_that_services_can_publish() {
-    let (own, host): (IpAddr, IpAddr) = ([172, 26, 64, 9].into(), [10, 0, 0, 7].into());
+    let own: IpAddr = [172, 26, 64, 9].into();
+    let host: IpAddr = [10, 0, 0, 7].into();
     for (host, mode, expected) in [
         (host, "auto", "10.0.0.7:20001"),
         (host, "alloc", "172.26.64.9:5432"),

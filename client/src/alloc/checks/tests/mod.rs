@@ -101,7 +101,8 @@ fn each_key_of_a_service_reaches_consul() {
 fn each_key_of_a_check_reaches_consul() {
     let service = json!({"Connect": {"SidecarService": {}}});
     let check = |keys: &Value| registration(&started(&service, keys))["Checks"][0].clone();
-    let (http, grpc) = (json!({}), json!({"Type": "grpc"}));
+    let http = json!({});
+    let grpc = json!({"Type": "grpc"});
     for (base, keys, field, expected) in [
         (&http, json!({"Name": "alive"}), "Name", json!("alive")),
         (&http, json!({"Notes": "ask Ann"}), "Notes", json!("ask Ann")),
@@ -162,7 +163,8 @@ fn a_passing_check_runs_again_after_its_interval() {
 #[test]
 fn a_script_runs_in_the_task_that_its_check_or_service_names() {
     let script = json!({"Type": "script", "Command": "ping", "Args": ["-c1"]});
-    let (none, other) = (json!({}), json!({"TaskName": "other"}));
+    let none = json!({});
+    let other = json!({"TaskName": "other"});
     for (service, check, task) in [(&none, &none, 0), (&other, &none, 1), (&none, &other, 1)] {
         let (_, mut monitor) = started(service, &merged(script.clone(), check));
         let run = monitor.due(START).remove(0);
@@ -180,7 +182,8 @@ fn on_update_decides_which_results_a_deployment_accepts() {
     for (on_update, expected) in
         [("require_healthy", [true, false, false]), ("ignore_warnings", [true, true, false]), ("ignore", [true; 3])]
     {
-        let (none, keys) = (json!({}), json!({"OnUpdate": on_update}));
+        let none = json!({});
+        let keys = json!({"OnUpdate": on_update});
         for (service, check) in [(&keys, &none), (&none, &keys)] {
             let accepts = |code| matches!(after_one_run(service, check, code).health(), ChecksState::Passing(_));
             assert_eq!([0, 1, 2].map(accepts), expected, "{service} {check}");
@@ -197,7 +200,8 @@ fn check_restart_decides_when_failures_restart_the_tasks() {
         (json!({"Limit": 1, "Grace": "30s"}), 1, Some(30)),
         (json!({"Limit": 1, "Grace": "30s", "IgnoreWarnings": true}), 1, None),
     ] {
-        let (none, keys) = (json!({}), json!({"CheckRestart": restart}));
+        let none = json!({});
+        let keys = json!({"CheckRestart": restart});
         for (service, check) in [(&keys, &none), (&none, &keys)] {
             let mut monitor = after_one_run(service, check, exit_code);
             let second = (0..60).find(|second| !monitor.unhealthy(START.plus(Nanos::from_secs(*second))).is_empty());

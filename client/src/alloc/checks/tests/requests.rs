@@ -22,10 +22,12 @@ use crate::probe::{CheckVerdict, Probes};
 const SERVING: &[u8] = &[0, 0, 0, 0, 2, 0x08, 1];
 
 fn self_signed() -> TlsAcceptor {
-    let (dir, valid_for) = (tempfile::tempdir().unwrap(), Duration::from_secs(24 * 3600));
+    let dir = tempfile::tempdir().unwrap();
+    let valid_for = Duration::from_secs(24 * 3600);
     let request = AuthorityRequest { subject: Subject::default(), valid_for, permitted_domains: Vec::new() };
     let created = authority(&request, SystemTime::now()).unwrap();
-    let (certificate, key) = (dir.path().join("cert.pem"), dir.path().join("key.pem"));
+    let certificate = dir.path().join("cert.pem");
+    let key = dir.path().join("key.pem");
     std::fs::write(&certificate, &created.certificate).unwrap();
     std::fs::write(&key, created.key.as_str()).unwrap();
     let files = HttpsFiles { source: CertificateSource::Files { certificate, key }, ..HttpsFiles::default() };
@@ -39,7 +41,8 @@ fn serve(
     requests: mpsc::Sender<String>,
 ) {
     let router = Router::new().fallback(move |method: Method, uri: Uri, headers: HeaderMap, body: Bytes| async move {
-        let (target, values) = (uri.path_and_query().unwrap(), Vec::from_iter(headers.get_all("x-a")));
+        let target = uri.path_and_query().unwrap();
+        let values = Vec::from_iter(headers.get_all("x-a"));
         let text: String = body.iter().filter(|byte| byte.is_ascii_graphic()).map(|byte| char::from(*byte)).collect();
         let request = format!("{transport} {method} {target} {values:?} {text}");
         requests.try_send(request.trim_end().to_owned()).unwrap();
@@ -53,8 +56,10 @@ fn serve(
 
 /// A healthy instance that speaks HTTP and gRPC, with and without TLS.
 async fn instance() -> (SocketAddr, mpsc::Receiver<String>) {
-    let (listener, tls) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), self_signed());
-    let (address, (sender, requests)) = (listener.local_addr().unwrap(), mpsc::channel(8));
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let tls = self_signed();
+    let address = listener.local_addr().unwrap();
+    let (sender, requests) = mpsc::channel(8);
     tokio::spawn(async move {
         loop {
             let (stream, _) = listener.accept().await.unwrap();
@@ -86,7 +91,8 @@ async fn run(probes: &Probes, address: SocketAddr, keys: &Value) -> Outcome {
 
 #[tokio::test]
 async fn the_keys_of_a_check_decide_which_request_the_instance_gets() {
-    let ((address, mut requests), probes) = (instance().await, Probes::default());
+    let (address, mut requests) = instance().await;
+    let probes = Probes::default();
     let https = json!({"Protocol": "https", "TLSSkipVerify": true});
     let grpcs = json!({"Type": "grpc", "GRPCUseTLS": true, "TLSSkipVerify": true});
     let named = json!({"TLSServerName": "shop.test"});

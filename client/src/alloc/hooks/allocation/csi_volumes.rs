@@ -59,7 +59,9 @@ fn task_volumes(setup: &TaskSetup) -> Vec<(String, CsiAsk)> {
 
 /// Mounts the volume that the group calls `name`, unless it is mounted, and returns its path on the host.
 async fn mount(setup: &TaskSetup, name: &str, ask: &CsiAsk) -> Result<PathBuf, PrepareError> {
-    let (csi, alloc, id) = (&setup.context.storage.csi, setup.alloc.id, &ask.key.id);
+    let csi = &setup.context.storage.csi;
+    let alloc = setup.alloc.id;
+    let id = &ask.key.id;
     if let Some(path) = csi.mounts.find(alloc, ask).await {
         return Ok(path);
     }
@@ -71,7 +73,8 @@ async fn mount(setup: &TaskSetup, name: &str, ask: &CsiAsk) -> Result<PathBuf, P
         }
     };
     let refused = |why: &str| PrepareError::Unplaceable(format!("cannot mount volume {id}: {why}"));
-    let (mut index, mut pauses) = (0, RETRIES);
+    let mut index = 0;
+    let mut pauses = RETRIES;
     loop {
         let mut asking = std::pin::pin!(ask_servers(setup, name, index));
         let answer = loop {

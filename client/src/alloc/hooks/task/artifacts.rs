@@ -42,7 +42,8 @@ pub(super) async fn fetch(
     if task.artifacts.is_empty() {
         return Ok(());
     }
-    let (state, alloc) = (&setup.context.state, setup.alloc.id);
+    let state = &setup.context.state;
+    let alloc = setup.alloc.id;
     let mut fetched: BTreeSet<u32> = state.fetched(alloc, &task.name);
     let numbered = (0_u32..).zip(&task.artifacts).filter(|(number, _)| !fetched.contains(number));
     let owner = owner(prepared.user.clone()).await;
@@ -68,7 +69,8 @@ pub(super) async fn fetch(
     let fetches =
         requests.into_iter().map(|(number, request)| fetch(number, request).map(move |result| (number, result)));
     let mut outcomes = futures::stream::iter(fetches).buffer_unordered(PARALLEL);
-    let (mut failures, mut permanent) = (Vec::new(), false);
+    let mut failures = Vec::new();
+    let mut permanent = false;
     while let Some((number, outcome)) = outcomes.next().await {
         match outcome {
             Ok(()) if aside.is_some() => {}

@@ -28,7 +28,8 @@ impl TaskHook for CsiPluginHook {
 
     async fn prestart(&self, setup: &TaskSetup, prepared: &mut PreparedTask) -> Result<(), PrepareError> {
         let Some((task, config)) = plugin_task(&setup.context, &setup.alloc, setup.index) else { return Ok(()) };
-        let (plugins, inside) = (Arc::clone(&setup.context.storage.csi.plugins), task.volumes_inside.clone());
+        let plugins = Arc::clone(&setup.context.storage.csi.plugins);
+        let inside = task.volumes_inside.clone();
         let dirs = start_step(move || plugins.prepare(&task)).await.map_err(std::io::Error::other).flatten();
         let failed = |error| PrepareError::Setup(format!("cannot prepare the directories of the CSI plugin: {error}"));
         let PluginDirs { mut socket, volumes } = dirs.map_err(failed)?;

@@ -28,7 +28,8 @@ impl TaskHook for DirectoriesHook {
         let user = prepared.user.clone();
         let secrets_mib = secrets_mib(task);
         let uses_vault = task.vault.is_some();
-        let (dir, task) = (setup.dir.clone(), task.name.clone());
+        let dir = setup.dir.clone();
+        let task = task.name.clone();
         let created = start_step(move || {
             let reader = match isolation {
                 // The driver rejects unknown users.

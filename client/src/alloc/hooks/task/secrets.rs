@@ -49,7 +49,8 @@ async fn read_variables(setup: &TaskSetup, variables: &Variables) -> Result<BTre
     let paths: BTreeMap<_, _> =
         blocks.map(|secret| (&secret.name, reader.full_path(&variable_path(secret, variables)))).collect();
     let wanted = VariableQuery { paths: paths.values().cloned().collect(), ..VariableQuery::default() };
-    let (mut index, mut told) = (0, String::new());
+    let mut index = 0;
+    let mut told = String::new();
     loop {
         let waits_for = match reader.read(&wanted, index).await {
             Ok((known, newest)) => {

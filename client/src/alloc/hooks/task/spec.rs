@@ -21,7 +21,8 @@ use crate::alloc::ports::{LabelledPort, ports_of_task};
 /// Combines the results of all hooks.
 pub(super) fn build(setup: &TaskSetup, prepared: PreparedTask) -> Result<TaskSpec, PrepareError> {
     let TaskSetup { alloc, dir, run, reporter, .. } = setup;
-    let (task, group) = (setup.task()?, setup.group()?);
+    let task = setup.task()?;
+    let group = setup.group()?;
     let dns = group.networks.first().and_then(|network| network.dns.as_ref());
     let dns = dns.map(|dns| dns_config(dns, &prepared.variables));
     if let Some((_, problem)) = dns.iter().flat_map(DnsConfig::problems).next() {
@@ -32,7 +33,8 @@ pub(super) fn build(setup: &TaskSetup, prepared: PreparedTask) -> Result<TaskSpe
     // A container may leave the group's network.
     let has_own_network = network.is_some() && task.config.contains_key("network_mode");
     let dns = with_defaults(dns, provided.filter(|_| !has_own_network), &prepared.config);
-    let (job, reporter) = (&alloc.job, reporter.clone());
+    let job = &alloc.job;
+    let reporter = reporter.clone();
     Ok(TaskSpec {
         id: TaskId { alloc_id: alloc.id, task: task.name.clone(), run: *run },
         namespace: job.namespace.to_string(),
@@ -107,7 +109,8 @@ fn is_label(name: &str) -> bool {
 
 /// The resolver settings that the group's network provides. `own` is the job's `dns` block.
 fn provided_resolver(setup: &TaskSetup, own: Option<&DnsConfig>) -> Option<DnsConfig> {
-    let (networks, alloc) = (&setup.context.networks, &setup.alloc);
+    let networks = &setup.context.networks;
+    let alloc = &setup.alloc;
     let mut provided = networks.resolver(alloc.id)?;
     let namespace = alloc.job.namespace.to_string();
     if networks.serves_names(alloc.id) && own.is_none_or(|own| own.servers.is_empty()) && is_label(&namespace) {
@@ -177,7 +180,9 @@ pub(super) fn for_download(
     setup: &TaskSetup,
     config: BTreeMap<String, serde_json::Value>,
 ) -> Result<TaskSpec, PrepareError> {
-    let (task, job, reporter) = (setup.task()?, &setup.alloc.job, setup.reporter.clone());
+    let task = setup.task()?;
+    let job = &setup.alloc.job;
+    let reporter = setup.reporter.clone();
     Ok(TaskSpec {
         id: TaskId { alloc_id: setup.alloc.id, task: task.name.clone(), run: setup.run },
         namespace: job.namespace.to_string(),

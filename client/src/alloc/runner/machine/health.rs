@@ -165,7 +165,9 @@ impl HealthWatch {
         }
         self.next_check = None;
         let end = self.record.since.plus(self.bounds.deadline);
-        let (mut started, mut pending, mut unknown) = (self.record.since, false, false);
+        let mut started = self.record.since;
+        let mut pending = false;
+        let mut unknown = false;
         for task in tasks {
             match task {
                 TaskHealth::Failed => {

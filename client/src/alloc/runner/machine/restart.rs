@@ -157,8 +157,8 @@ mod tests {
 
     #[test]
     fn successful_tasks_are_restarted_only_if_they_should_keep_running() {
-        let (pre, post) =
-            (|sidecar| LifecycleKind::Prestart { sidecar }, |sidecar| LifecycleKind::Poststart { sidecar });
+        let pre = |sidecar| LifecycleKind::Prestart { sidecar };
+        let post = |sidecar| LifecycleKind::Poststart { sidecar };
         for (job, kind, expected) in [
             (JobType::Service, LifecycleKind::Main, true),
             (JobType::System, LifecycleKind::Main, true),

@@ -175,7 +175,8 @@ mod needs_root {
             "SourcePath": "local/in", "DestPath": "local/out", "LeftDelim": "[[", "RightDelim": "]]",
             "Perms": "640", "Uid": 5, "Gid": 7,
         });
-        let (machine, alloc) = (machine(), task_with(json!({"Templates": [template]})));
+        let machine = machine();
+        let alloc = task_with(json!({"Templates": [template]}));
         let local = machine.config().alloc_dir.join(alloc.id.to_string()).join("task0/local");
         std::fs::create_dir_all(&local).unwrap();
         std::fs::write(local.join("in"), "[[ 1 ]] {{ 2 }}").unwrap();
@@ -188,7 +189,8 @@ mod needs_root {
     #[tokio::test]
     async fn the_directory_for_secrets_has_the_size_of_the_job() {
         for (given, expected) in [(0, 1 << 20), (3, 3 << 20)] {
-            let (machine, alloc) = (machine(), task_with(json!({"Resources": {"CPU": 10, "SecretsMB": given}})));
+            let machine = machine();
+            let alloc = task_with(json!({"Resources": {"CPU": 10, "SecretsMB": given}}));
             let spec = prepare(&machine, machine.config(), &alloc).await.unwrap();
             let found = nix::sys::statvfs::statvfs(&spec.dirs.secrets).unwrap();
             assert_eq!(found.blocks() * found.fragment_size(), expected);

@@ -15,7 +15,8 @@ async fn tasks_survive_a_frozen_and_a_restarted_engine() {
     let mut config = shell("i=0; while [ ! -e /local/end ]; do echo line $i; i=$((i+1)); sleep 0.02; done; exit 5");
     config["logging"] = json!({"config": {"max-size": "10m"}});
     let spec = node.spec(config);
-    let (logs, end) = (spec.logs.clone(), spec.dirs.local.join("end"));
+    let logs = spec.logs.clone();
+    let end = spec.dirs.local.join("end");
     let handle = driver.start(spec).await.unwrap();
     let lines = || stdout(&logs).lines().count();
     eventually("output", async || (lines() > 3).then_some(())).await;

@@ -24,7 +24,8 @@ async fn a_server_is_reachable_on_its_port_and_survives_a_restart_of_the_agent()
     spec.ports = ports();
     std::fs::create_dir(spec.dirs.local.join("www")).unwrap();
     std::fs::write(spec.dirs.local.join("www/index.html"), "served").unwrap();
-    let (dirs, id) = (spec.dirs.clone(), spec.id.clone());
+    let dirs = spec.dirs.clone();
+    let id = spec.id.clone();
     driver.start(spec).await.unwrap();
     let url = "http://127.0.0.1:23456/";
     let fetch = async || node.engine.in_network(&["/bin/busybox", "wget", "-q", "-O-", url]);
@@ -135,7 +136,8 @@ async fn sources_in_the_shared_directory_reach_an_engine_that_does_not_see_the_m
     let mut config = shell("cat /file /own > /new/copy");
     config["volumes"] = json!(["../alloc/new/deep:/new", "local/link:/file", "local/own:/own"]);
     let spec = node.spec(config);
-    let (dirs, name) = (spec.dirs.clone(), format!("web-{}", spec.id.alloc_id));
+    let dirs = spec.dirs.clone();
+    let name = format!("web-{}", spec.id.alloc_id);
     std::fs::write(dirs.shared.join("file"), "shared ").unwrap();
     std::fs::write(dirs.local.join("own"), "own").unwrap();
     std::os::unix::fs::symlink(dirs.shared.join("file"), dirs.local.join("link")).unwrap();

@@ -52,7 +52,8 @@ async fn a_task_can_use_the_devices_that_it_was_given() {
 #[tokio::test]
 async fn volumes_are_mounted_at_their_paths_with_their_mode() {
     let (node, driver) = node_with_driver().await;
-    let (data, fixed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let data = tempfile::tempdir().unwrap();
+    let fixed = tempfile::tempdir().unwrap();
     std::fs::write(fixed.path().join("note"), "given\n").unwrap();
     let mut config =
         shell("cat /fixed/note; (echo x > /fixed/new) 2>/dev/null || echo fixed; echo kept > /deep/data/file");
@@ -84,7 +85,8 @@ async fn files_of_the_task_are_merged_into_directories_of_the_host() {
     std::fs::write(spec.dirs.task.join("etc/app/app.conf"), "rendered\n").unwrap();
     std::fs::write(spec.dirs.task.join("etc/hosts"), "127.0.0.1 own\n").unwrap();
     spec.mounts = ["/etc/certs", "/etc/app/certs"].map(|path| mount(certificates.path(), path, true)).into();
-    let (conf, file) = (spec.dirs.task.join("etc/app/app.conf"), stdout(&spec));
+    let conf = spec.dirs.task.join("etc/app/app.conf");
+    let file = stdout(&spec);
     let later = async {
         let is_read = || std::fs::read_to_string(&file).is_ok_and(|text| text.contains("read-only"));
         eventually("the first output", || is_read().then_some(())).await;
@@ -219,7 +221,9 @@ async fn mounts_and_control_groups_disappear_with_the_task() {
     let (node, driver) = node_with_driver().await;
     let before = std::fs::read_to_string("/proc/self/mountinfo").unwrap();
     let spec = node.spec(shell("setsid sleep 1000 & echo started; exec sleep 1000"));
-    let (id, file, task) = (spec.id.clone(), stdout(&spec), spec.dirs.task.clone());
+    let id = spec.id.clone();
+    let file = stdout(&spec);
+    let task = spec.dirs.task.clone();
     let handle = driver.start(spec).await.unwrap();
     first_line(&file).await;
     let below = |text: &str| text.lines().filter(|line| line.contains(&task.display().to_string())).count();

@@ -96,7 +96,8 @@ async fn files_of_the_task_are_merged_into_its_image() {
         std::fs::create_dir_all(file.parent().unwrap()).unwrap();
         std::fs::write(file, text).unwrap();
     }
-    let (task, stderr) = (spec.dirs.task.clone(), spec.logs.dir.join("web.stderr.0"));
+    let task = spec.dirs.task.clone();
+    let stderr = spec.logs.dir.join("web.stderr.0");
     let mut again = spec.clone();
     let handle = driver.start(spec).await.unwrap();
     driver.wait(&handle.id).await.unwrap();

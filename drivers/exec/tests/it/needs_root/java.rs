@@ -102,7 +102,8 @@ async fn java_passes_the_conformance_suite() {
     // The suite makes its directories with the default mode, and tasks run as nobody.
     nix::sys::stat::umask(nix::sys::stat::Mode::empty());
     let fixture = JavaFixture(new_node());
-    let (source, classes) = (fixture.root().join("Programs.java"), fixture.root().join("classes"));
+    let source = fixture.root().join("Programs.java");
+    let classes = fixture.root().join("classes");
     std::fs::write(&source, SOURCE).unwrap();
     let compiled = Command::new("javac").args(["-J-XX:TieredStopAtLevel=1", "-d"]).args([classes, source]).output();
     assert!(compiled.as_ref().expect("a JDK is installed").status.success(), "{compiled:?}");

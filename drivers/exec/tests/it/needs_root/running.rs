@@ -187,7 +187,8 @@ async fn process_1_has_freed_the_stack_around_its_frame() {
     })
     .await;
     // Eight bytes for each page. The highest bit is set if the page is in memory.
-    let (pages, mut entry) = (std::fs::File::open(file("pagemap")).unwrap(), [0; 8]);
+    let pages = std::fs::File::open(file("pagemap")).unwrap();
+    let mut entry = [0; 8];
     let stat = std::fs::read_to_string(file("stat")).unwrap();
     // Field 48.
     let arguments: u64 = stat.rsplit_once(") ").unwrap().1.split(' ').nth(45).unwrap().parse().unwrap();

@@ -27,7 +27,8 @@ fn command(words: &[&str]) -> ExecSpec {
 
 /// Reads both outputs to their ends and waits for the exit code.
 async fn finish(mut session: ExecSession) -> (String, String, i32) {
-    let (mut out, mut err) = (String::new(), String::new());
+    let mut out = String::new();
+    let mut err = String::new();
     let done = async {
         drop(session.stdin);
         let (read_out, read_err) =

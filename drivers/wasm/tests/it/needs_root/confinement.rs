@@ -43,7 +43,8 @@ async fn a_program_can_only_access_its_directories_and_volumes() {
         let mut spec = node.spec(json!({"module": module, "args": args, "dirs": ["more:/extra:ro"]}));
         let volume = tempfile::tempdir().unwrap();
         prepare(&mut spec, volume.path());
-        let (shared, secrets) = (spec.dirs.shared.clone(), spec.dirs.secrets.clone());
+        let shared = spec.dirs.shared.clone();
+        let secrets = spec.dirs.secrets.clone();
         let task = node.run(&driver, spec).await;
         assert!(task.status.success(), "{:?} {}", task.status, task.stderr);
         let lines: Vec<&str> = task.stdout.lines().collect();

@@ -92,7 +92,8 @@ async fn requests_beyond_max_concurrency_wait_until_their_timeout() {
     let service = Service::start(json!({"max_concurrency": 2})).await;
     let client = reqwest::Client::new();
     let timed = |requests: usize| {
-        let (client, url) = (client.clone(), service.url.clone());
+        let client = client.clone();
+        let url = service.url.clone();
         async move {
             let began = Instant::now();
             let answers = join_all((0..requests).map(|_| get(&client, &url, "/sleep/200"))).await;
@@ -104,7 +105,8 @@ async fn requests_beyond_max_concurrency_wait_until_their_timeout() {
     assert!(timed(6).await >= Duration::from_millis(600));
     service.end().await;
     let service = Service::start(json!({"timeout": "300ms", "max_concurrency": 1})).await;
-    let (url, client) = (service.url.clone(), reqwest::Client::new());
+    let url = service.url.clone();
+    let client = reqwest::Client::new();
     let answers = join_all((0..3).map(|_| get(&client, &url, "/sleep/250"))).await;
     let refused = answers.iter().filter(|(status, _)| *status == 503).count();
     assert!(refused >= 1, "no request was rejected after its timeout: {answers:?}");

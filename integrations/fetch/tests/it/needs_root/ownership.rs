@@ -13,7 +13,8 @@ const NOBODY: u32 = 65534;
 
 #[tokio::test]
 async fn files_belong_to_nobody_or_with_chown_to_the_task() {
-    let (alloc, server) = (TestAlloc::new(), MockServer::of("hello\n"));
+    let alloc = TestAlloc::new();
+    let server = MockServer::of("hello\n");
     let request = |relative: &str, chown: bool| Request {
         destination: alloc.at(relative),
         owner: Some((1234, 1235)),
@@ -44,7 +45,8 @@ async fn the_child_does_not_run_as_root() {
 
 #[tokio::test]
 async fn a_destination_on_another_file_system_gets_a_copy() {
-    let (alloc, server) = (TestAlloc::new(), MockServer::of("hello\n"));
+    let alloc = TestAlloc::new();
+    let server = MockServer::of("hello\n");
     let shared = tempfile::TempDir::new_in("/dev/shm").unwrap();
     let request = Request {
         root: shared.path().to_owned(),

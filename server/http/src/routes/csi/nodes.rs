@@ -80,7 +80,8 @@ fn mount_answer(
     let Some(stored) = view.csi_volume(&ask.key) else { return Ok(MountAnswer::Refused("it does not exist".into())) };
     match view.granted_attachment(ask, alloc.node_id) {
         Some(attachment) => {
-            let (mut volume, mut secrets) = (stored.without_secrets(), secrets_of(call, stored)?);
+            let mut volume = stored.without_secrets();
+            let mut secrets = secrets_of(call, stored)?;
             request.mount_options.iter().for_each(|options| volume.override_options(&mut secrets, options));
             Ok(MountAnswer::Mount(Box::new(MountOrder { volume, attachment: (**attachment).clone(), secrets })))
         }

@@ -68,7 +68,8 @@ pub(crate) fn describe(state: &State, id: &str) -> CsiPlugin {
             let runs_it =
                 |group: &TaskGroup| group.csi_plugins().any(|plugin| plugin.id == id && has_role(plugin.role()));
             if job.task_groups.iter().any(runs_it) {
-                let (namespace, expected) = (job.namespace.to_string(), expected(state, job, &runs_it));
+                let namespace = job.namespace.to_string();
+                let expected = expected(state, job, &runs_it);
                 *total += expected;
                 let entry = CsiPluginJob { id: job.id.to_string(), namespace: namespace.clone(), expected };
                 described.entry(namespace).or_default().insert(entry.id.clone(), entry);
@@ -133,7 +134,8 @@ pub(super) async fn one(call: Call, id: String) -> Result<Response, Error> {
         if !exists(view, &id) {
             return Err(Error::not_found("plugin not found"));
         }
-        let (mut plugin, acl) = (describe(view, &id), call.acl());
+        let mut plugin = describe(view, &id);
+        let acl = call.acl();
         let jobs = view.csi_plugin_jobs().filter(|job| acl.allows(job.namespace.as_str(), &[Capability::ReadJob]));
         for key in jobs.map(|job| job.key()) {
             let runs_it = |group: &TaskGroup| group.csi_plugins().any(|plugin| plugin.id == id);

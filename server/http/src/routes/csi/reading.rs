@@ -105,7 +105,8 @@ fn shape(state: &State, volume: &CsiVolume, plugin: &CsiPlugin) -> VolumeShape {
         users.map(|(alloc, _)| (alloc.id.to_string(), Value::Null)).collect()
     };
     let in_use = state.csi_users(&volume.key).next().map(|(_, usage)| modes(usage.capability)).unwrap_or_default();
-    let (required, preferred) = (topologies(&volume.required_topologies), topologies(&volume.preferred_topologies));
+    let required = topologies(&volume.required_topologies);
+    let preferred = topologies(&volume.preferred_topologies);
     let has_request = !required.is_empty() || !preferred.is_empty();
     let mount_flags = if volume.has_mount_flags { vec![REDACTED.to_owned()] } else { Vec::new() };
     VolumeShape {

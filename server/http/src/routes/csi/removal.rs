@@ -39,7 +39,8 @@ pub(super) async fn delete(call: Call, id: String) -> Result<Response, Error> {
         Answerer::Here(call) => call,
         Answerer::Forwarded(response) => return Ok(response),
     };
-    let (control, volume) = (call.agent.control()?, current(&call, &id).await?);
+    let control = call.agent.control()?;
+    let volume = current(&call, &id).await?;
     let request =
         calls::csi::about(&volume, secrets_of(&call, &volume)?.with(given_secrets(&call)), VolumeAction::Delete);
     let change = |change| call.propose(Command::ChangeCsiVolume(change));
@@ -66,7 +67,8 @@ pub(super) async fn delete(call: Call, id: String) -> Result<Response, Error> {
 
 /// Waits a moment while a volume is only held by allocations that are stopping, or by their attachments.
 async fn await_release(call: &Call, key: &VolumeKey) -> Result<(), Error> {
-    let (control, deadline) = (call.agent.control()?, Instant::now() + RELEASE_WAIT);
+    let control = call.agent.control()?;
+    let deadline = Instant::now() + RELEASE_WAIT;
     loop {
         let view = control.view(Consistency::Stale).await?;
         let is_free = view.csi_users(key).next().is_none() && view.attachments_of(key).next().is_none();
@@ -93,7 +95,8 @@ pub(super) async fn detach(call: Call, id: String) -> Result<Response, Error> {
     let node_id = ids::parse(call.params.get("node"), "node not found")?;
     let volume = current(&call, &id).await?;
     let view = call.agent.control()?.view(Consistency::Stale).await?;
-    let (stray, seen) = (unrecorded(&view, &volume, node_id), view.last_index());
+    let stray = unrecorded(&view, &volume, node_id);
+    let seen = view.last_index();
     drop(view);
     if let Some(attachment) = stray {
         let action = VolumeAction::Detach { attachment: attachment.into(), seen };

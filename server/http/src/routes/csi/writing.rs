@@ -86,7 +86,8 @@ fn checked(call: &Call, given: VolumeShape, origin: Origin) -> Result<(CsiVolume
     if !problems.is_empty() {
         return Err(Error::invalid(format!("validation: {}", problems.join(", "))));
     }
-    let (options, places) = (given.mount_options.unwrap_or_default(), given.requested_topologies.unwrap_or_default());
+    let options = given.mount_options.unwrap_or_default();
+    let places = given.requested_topologies.unwrap_or_default();
     let segments = |places: Vec<CsiTopology>| places.into_iter().map(|place| place.segments).collect::<Vec<_>>();
     let mut volume = CsiVolume {
         key: VolumeKey { namespace, id: given.id },

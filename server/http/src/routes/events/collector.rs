@@ -61,7 +61,8 @@ impl<'a> Collector<'a> {
             return ControlFlow::Continue(());
         }
         if self.filter.every.is_some() && self.events.len() == limits::MERGED_EVENTS {
-            let (topic, index) = (event.topic, *self.indexes.end());
+            let topic = event.topic;
+            let index = *self.indexes.end();
             self.events =
                 vec![Event { topic, r#type: "ManyChanged".into(), key: "*".into(), index, ..Event::default() }];
             return ControlFlow::Break(());

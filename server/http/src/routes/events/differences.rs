@@ -102,7 +102,8 @@ fn jobs(old: &State, new: &State, acl: &Acl, found: &mut Collector<'_>) -> Contr
             continue;
         }
         let Some(row) = difference.new.or(difference.old) else { continue };
-        let (job, is_deleted) = (&row.job, difference.new.is_none());
+        let job = &row.job;
+        let is_deleted = difference.new.is_none();
         if acl.allows(job.namespace.as_str(), READ_JOB) {
             // Nomad names a change of the status after the write that has caused it. These are the usual ones.
             let happened = match unedited.map(|(_, now)| now.status) {
@@ -264,7 +265,8 @@ fn host_volumes(old: &State, new: &State, acl: &Acl, found: &mut Collector<'_>) 
 fn csi_volumes(old: &State, new: &State, acl: &Acl, found: &mut Collector<'_>) -> ControlFlow<()> {
     for difference in new.changed_csi_volumes(old) {
         let Some(volume) = difference.new.or(difference.old) else { continue };
-        let (namespace, id) = (volume.key.namespace.as_str(), &volume.key.id);
+        let namespace = volume.key.namespace.as_str();
+        let id = &volume.key.id;
         if acl.allows(namespace, READ_CSI_VOLUME) {
             // Its users and attachments change nothing but the index.
             let is_unedited =

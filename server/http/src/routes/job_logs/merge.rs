@@ -127,7 +127,8 @@ impl MergedLog {
 
     /// The selected allocations of the job and its descendants that were placed after an index.
     fn allocs<'a>(&self, state: &'a State, after: StateIndex) -> Vec<&'a Allocation> {
-        let (mut found, mut jobs) = (Vec::<&Allocation>::new(), vec![self.job.clone()]);
+        let mut found = Vec::<&Allocation>::new();
+        let mut jobs = vec![self.job.clone()];
         while let Some(job) = jobs.pop() {
             jobs.extend(state.children_of(&job).map(|child| child.job.key()));
             found.extend(state.allocs_of_job(&job).filter(|alloc| alloc.create_index > after).map(|alloc| &**alloc));

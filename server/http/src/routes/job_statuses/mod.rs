@@ -86,14 +86,16 @@ async fn named(mut call: Call) -> Result<Response, Error> {
 
 async fn list(call: &Call, selection: Selection) -> Result<Response, Error> {
     let has_counts = call.params.flag("counts")?.unwrap_or(false);
-    let (sort, search) = (Sort::parse(call.params.get("sort"))?, SearchWords::parse(call.params.get("search"))?);
+    let sort = Sort::parse(call.params.get("sort"))?;
+    let search = SearchWords::parse(call.params.get("search"))?;
     let read = call.read()?;
     let filter = if read.filter.is_empty() { None } else { Some(StatusFilter::parse(&read.filter)?) };
     let needs_health = sort == Sort::Health || filter.as_ref().is_some_and(|filter| filter.reads_counts);
     let scopes = selection.scopes(&read, has_counts || needs_health || !search.is_empty());
     let (view, mut meta) = query::view(call, &scopes).await?;
     // After the wait, because permissions may have changed during it.
-    let (mut read, now) = (call.read()?, now());
+    let mut read = call.read()?;
+    let now = now();
     if !selection.named.is_empty() {
         read.per_page = 0;
     }

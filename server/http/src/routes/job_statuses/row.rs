@@ -72,7 +72,8 @@ impl<'s> ListedJob<'s> {
     }
 
     fn common(&self, state: &State) -> JobStatusRow {
-        let (job, key) = (&self.row.job, self.row.job.key());
+        let job = &self.row.job;
+        let key = self.row.job.key();
         let deployment = state.latest_deployment(&key).filter(|latest| latest.job.created == job.create_index);
         JobStatusRow {
             id: job.id.to_string(),
@@ -102,7 +103,8 @@ impl<'s> ListedJob<'s> {
         let is_batch = matches!(job.kind(), Some(JobType::Batch | JobType::Sysbatch));
         let mut counts = AllocCounts::default();
         for alloc in self.allocs(state) {
-            let (is_wanted, is_last) = (!alloc.desired.is_stop(), alloc.next.is_none() && !job.stop);
+            let is_wanted = !alloc.desired.is_stop();
+            let is_last = alloc.next.is_none() && !job.stop;
             // A new version of a batch job does all its work again.
             let is_result = is_wanted && is_last && (!is_batch || alloc.job.version == job.version);
             let is_down = || state.node(&alloc.node_id).is_some_and(|node| node.status == NodeStatus::Down);

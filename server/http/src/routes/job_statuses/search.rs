@@ -20,7 +20,8 @@ struct Word {
 impl SearchWords {
     pub(super) fn parse(text: &str) -> Result<Self, Error> {
         if text.len() > limits::JOB_SEARCH_BYTES {
-            let (bytes, limit) = (text.len(), limits::JOB_SEARCH_BYTES);
+            let bytes = text.len();
+            let limit = limits::JOB_SEARCH_BYTES;
             return Err(Error::invalid(format!("search of {bytes} bytes is longer than {limit}")));
         }
         let word = |text: String| {

@@ -7,7 +7,8 @@ use super::*;
 
 fn sleepy(migration: &str, web: &str) -> Job {
     let mut job = app(migration, web);
-    let (group, policy) = (&mut job.task_groups[1], [("check".to_owned(), "any".into())].into());
+    let group = &mut job.task_groups[1];
+    let policy = [("check".to_owned(), "any".into())].into();
     group.scaling = Some(ScalingPolicy { min: Some(0), policy, keep_count: true, ..ScalingPolicy::default() });
     group.update.as_mut().unwrap().canary = Some(1);
     job
@@ -26,7 +27,9 @@ impl World {
 
     fn autoscale(&mut self, to: u32) -> Vec<String> {
         let job = self.state.job(&key("app")).unwrap();
-        let (from, job, group) = (job.task_groups[1].count.try_into().unwrap(), job.version_key(), "web".into());
+        let from = job.task_groups[1].count.try_into().unwrap();
+        let job = job.version_key();
+        let group = "web".into();
         let command =
             Autoscale { job, group, from, to, message: String::new(), meta: BTreeMap::new(), eval_id: self.eval_id() };
         assert!(matches!(self.apply(Command::Autoscale(Box::new(command))).reply, Reply::Job { .. }));
@@ -67,7 +70,8 @@ fn a_group_that_wakes_during_its_migration_runs_the_old_version_and_joins_the_de
 
 #[test]
 fn a_group_that_wakes_while_it_waits_for_another_job_gets_a_canary_too() {
-    let (mut world, mut waiting) = (World::asleep(), sleepy("a", "2"));
+    let mut world = World::asleep();
+    let mut waiting = sleepy("a", "2");
     waiting.task_groups[1].depends_on.push(on_job("database", "started"));
     assert_eq!(world.run(waiting), NOTHING);
     assert_eq!(world.autoscale(1), ["web:1"]);

@@ -74,7 +74,8 @@ impl CanaryJudge {
         if std::mem::replace(&mut self.step, progress.step) != progress.step {
             self.canaries = Outcomes::default();
         }
-        let (requests, needed) = (self.canaries.attempts(), settings.min_requests.unwrap_or_default().unsigned_abs());
+        let requests = self.canaries.attempts();
+        let needed = settings.min_requests.unwrap_or_default().unsigned_abs();
         let interval = settings.interval.unwrap_or_default();
         let elapsed = if progress.since.is_none() || is_paused { Nanos::ZERO } else { now.since(progress.since) };
         self.old_down_since = (!has_old_instance).then(|| self.old_down_since.unwrap_or(now));
@@ -124,13 +125,15 @@ impl CanaryJudge {
 
     /// Before the end of a step, only a result that chance does not explain is a failure.
     fn failure(&self, settings: &CanaryAnalysis, needed: u64, is_over: bool) -> Option<String> {
-        let (errors, requests) = (self.canaries.errors, self.canaries.attempts());
+        let errors = self.canaries.errors;
+        let requests = self.canaries.attempts();
         let total = float(requests.max(needed));
         let usual = float(self.others.errors) / float(self.others.attempts().max(1));
         let allowed = (usual + settings.error_tolerance().unwrap_or_default()).min(1.0);
         let (margin, spread) = if is_over { (FINAL_MARGIN, usual) } else { (EARLY_MARGIN, allowed) };
         if exceeds(errors, total, allowed, margin, spread) {
-            let (rate, usual) = (100.0 * float(errors) / float(requests), 100.0 * usual);
+            let rate = 100.0 * float(errors) / float(requests);
+            let usual = 100.0 * usual;
             let limit = &settings.max_error_rate;
             return Some(format!(
                 "{errors} of {requests} failed ({rate:.1}%), against {usual:.1}% of the old version and a max_error_rate of {limit}"
@@ -142,7 +145,8 @@ impl CanaryJudge {
         let limit = settings.max_latency_p95?;
         let margin = if is_over { 0.0 } else { EARLY_MARGIN };
         exceeds(self.canaries.slower_than(limit.to_std()), total, SLOW_SHARE, margin, SLOW_SHARE).then(|| {
-            let (own, old) = (self.canaries.p95_ms(), self.others.p95_ms());
+            let own = self.canaries.p95_ms();
+            let old = self.others.p95_ms();
             format!("the p95 of {requests} responses was {own:.0} ms, against {old:.0} ms of the old version and a max_latency_p95 of {limit}")
         })
     }

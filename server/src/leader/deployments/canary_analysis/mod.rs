@@ -24,8 +24,10 @@ const TICK: Duration = Duration::from_millis(500);
 
 /// Runs until the future is dropped.
 pub(in crate::leader) async fn analyse(context: LeaderContext, term: u64) {
-    let (mut load, mut analyses) = (context.load.subscribe(), CanaryAnalyses::default());
-    let (mut next_tick, mut idle_since) = (Instant::now(), None);
+    let mut load = context.load.subscribe();
+    let mut analyses = CanaryAnalyses::default();
+    let mut next_tick = Instant::now();
+    let mut idle_since = None;
     loop {
         let tick = async {
             sleep_until(next_tick).await;

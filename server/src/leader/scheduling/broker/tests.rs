@@ -192,7 +192,8 @@ fn evaluated_for(cost: Duration, now: Instant) -> Broker {
 
 #[test]
 fn changes_of_nodes_share_one_evaluation_after_a_costly_one() {
-    let (now, cost) = (Instant::now(), Duration::from_millis(20));
+    let now = Instant::now();
+    let cost = Duration::from_millis(20);
     let mut broker = evaluated_for(cost, now);
     (2..=4).for_each(|number| broker.offer(of_system_job(number, Trigger::NodeUpdate), NOW));
     broker.tick(now, NOW);

@@ -20,7 +20,9 @@ fn autoscaled(version: u32, keep_count: bool) -> Job {
 }
 
 fn autoscale(log: &mut Log, from: u32, to: u32, eval: u128) -> Option<RejectionKind> {
-    let (job, group, eval_id) = (log.row("web").job.version_key(), "web".to_owned(), eval_id(eval));
+    let job = log.row("web").job.version_key();
+    let group = "web".to_owned();
+    let eval_id = eval_id(eval);
     let command = Autoscale { job, group, from, to, message: "busy".into(), meta: Default::default(), eval_id };
     rejected(&log.apply(Command::Autoscale(Box::new(command))))
 }
@@ -82,7 +84,8 @@ fn a_revert_keeps_the_count_once_all_servers_do_so() {
 
 #[test]
 fn a_disabled_policy_is_not_followed() {
-    let (mut log, mut job) = (Log::default(), autoscaled(0, true));
+    let mut log = Log::default();
+    let mut job = autoscaled(0, true);
     job.task_groups[0].scaling.as_mut().unwrap().enabled = false;
     log.register(job, 1);
     assert_eq!((log.state.metered_jobs().count(), autoscale(&mut log, 2, 5, 2)), (0, Some(RejectionKind::Conflict)));

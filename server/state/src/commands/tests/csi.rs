@@ -305,8 +305,10 @@ fn an_external_volume_belongs_to_the_first_namespace_until_it_is_deleted_or_hand
     use ChangeCsiVolume::{BeginDelete, Deleted, Forget, Put, Share};
     let mut log = Log::with_writer();
     log.add_namespace("other");
-    let (first, second) = (media("default", "media"), media("other", "media"));
-    let (external, forget) = (first.external_key(), |key: &VolumeKey| Forget { key: key.clone(), force: false });
+    let first = media("default", "media");
+    let second = media("other", "media");
+    let external = first.external_key();
+    let forget = |key: &VolumeKey| Forget { key: key.clone(), force: false };
     assert_eq!(log.change_volume(Put(first.clone())), "");
     assert!(log.change_volume(Put(second.clone())).contains("belongs to another namespace"));
 
@@ -385,7 +387,8 @@ fn after_a_restore_only_a_plugin_that_fences_keeps_unknown_writers_away() {
 #[test]
 fn a_restore_brings_back_a_deregistered_volume_but_none_that_was_deleted_or_handed_over() {
     use ChangeCsiVolume::{Deleted, Forget, Put, Share};
-    let (own, other) = (media("default", "media"), media("other", "media"));
+    let own = media("default", "media");
+    let other = media("other", "media");
     let forget = |volume: &CsiVolume| Forget { key: volume.key.clone(), force: false };
     for (changes, owner) in [
         (vec![forget(&own)], "default"),

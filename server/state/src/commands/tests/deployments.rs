@@ -363,7 +363,8 @@ fn a_follow_up_evaluation_is_recorded_only_if_all_placements_fit() {
 fn a_deployment_is_removed_after_its_end_and_its_allocations_not_earlier() {
     let mut log = deployed(1);
     let reap = || {
-        let (allocs, deployments) = (vec![alloc_id(1)], vec![deployment_id(1)]);
+        let allocs = vec![alloc_id(1)];
+        let deployments = vec![deployment_id(1)];
         Command::Reap(Reap { allocs, deployments, ..Reap::default() })
     };
     log.report(1, ClientStatus::Complete);

@@ -69,7 +69,8 @@ fn with_periodic_job() -> Log {
 }
 
 fn acquire(holder: u128) -> VariableChange {
-    let (ttl, delay) = (Nanos::from_secs(60), Nanos::ZERO);
+    let ttl = Nanos::from_secs(60);
+    let delay = Nanos::ZERO;
     let lock = VariableLock { id: Uuid::from_u128(holder), ttl, delay, renewed: Timestamp::NONE };
     VariableChange::Lock { lock, items: Sealed { key_id: key_id(1), bytes: [0].into() }, replace: false }
 }

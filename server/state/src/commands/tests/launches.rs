@@ -55,7 +55,8 @@ fn a_launch_is_skipped_while_an_earlier_one_runs_if_they_must_not_overlap() {
 
 #[test]
 fn a_disabled_schedule_launches_nothing() {
-    let (mut log, mut job) = (Log::default(), periodic(false));
+    let mut log = Log::default();
+    let mut job = periodic(false);
     job.periodic.as_mut().unwrap().enabled = false;
     log.register(job, 1);
     assert_eq!(log.state.periodic_jobs().count(), 0);

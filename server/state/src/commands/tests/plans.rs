@@ -214,7 +214,8 @@ fn a_replacement_on_a_full_node_takes_over_the_resources_of_its_predecessor() {
     let mut log = full_node();
     let plan = replacing(&log, 2, 1, 2);
     assert_eq!(refused(&log.commit(plan)), []);
-    let (old, new) = (log.alloc(1), log.alloc(2));
+    let old = log.alloc(1);
+    let new = log.alloc(2);
     assert!(old.handed_over && !old.holds_resources() && new.holds_resources());
     assert_eq!((old.desired, old.next), (DesiredStatus::Stop, Some(new.id)));
     let row = log.state.usage().row(&node_id(1)).unwrap();
@@ -340,7 +341,8 @@ fn a_preempted_allocation_hands_its_resources_over_and_its_job_is_evaluated() {
     let mut plan = log.plan("important", 3);
     plan.placements = vec![Placement { preempts: vec![alloc_id(1)], ..placed }];
     assert_eq!(refused(&log.commit(plan)), []);
-    let (victim, new) = (log.alloc(1), log.alloc(2));
+    let victim = log.alloc(1);
+    let new = log.alloc(2);
     assert_eq!((victim.desired, victim.stop_reason), (DesiredStatus::Evict, Some(StopReason::Preempted)));
     assert_eq!((victim.preempted_by(), new.victims()), (Some(new.id), &[victim.id][..]));
     assert!(!victim.holds_resources() && log.row("web").placed_index > before, "plans made before are stale");

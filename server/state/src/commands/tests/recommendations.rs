@@ -15,7 +15,9 @@ fn sized(change: impl FnOnce(&mut Task)) -> Job {
 }
 
 fn submitted(id: &str) -> Recommendation {
-    let (JobKey { namespace, job_id }, group, task) = (key("web"), "web".into(), "app".into());
+    let JobKey { namespace, job_id } = key("web");
+    let group = "web".into();
+    let task = "app".into();
     Recommendation { id: id.into(), namespace, job_id, group, task, value: 77, ..Recommendation::default() }
 }
 

@@ -99,7 +99,8 @@ fn the_backup_of_another_cluster_adds_its_clients_but_keeps_the_cluster_id() {
 #[test]
 fn a_restore_is_discarded_after_a_timeout_or_when_another_one_begins() {
     let mut log = running(1);
-    let (first, second) = (backup(&log.state, 5, 2), backup(&log.state, 6, 2));
+    let first = backup(&log.state, 5, 2);
+    let second = backup(&log.state, 6, 2);
     log.apply(first[0].clone());
     log.apply(second[0].clone());
     assert_eq!(rejected(&log.apply(first[1].clone())), Some(RejectionKind::Conflict));

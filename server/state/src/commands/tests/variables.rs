@@ -15,12 +15,14 @@ fn items(byte: u8) -> Sealed {
 }
 
 fn put(byte: u8, check: Option<u64>, lock: Option<u128>) -> VariableChange {
-    let (check_index, lock) = (check.map(StateIndex), lock.map(Uuid::from_u128));
+    let check_index = check.map(StateIndex);
+    let lock = lock.map(Uuid::from_u128);
     VariableChange::Put { items: items(byte), check_index, lock, same_since: None }
 }
 
 fn lock(id: u128) -> VariableChange {
-    let (ttl, delay) = (Nanos::from_secs(10), Nanos::from_secs(5));
+    let ttl = Nanos::from_secs(10);
+    let delay = Nanos::from_secs(5);
     let lock = VariableLock { id: Uuid::from_u128(id), ttl, delay, renewed: Timestamp(0) };
     VariableChange::Lock { lock, items: items(0), replace: false }
 }
@@ -29,7 +31,8 @@ fn lock(id: u128) -> VariableChange {
 fn log() -> Log {
     let mut log = Log::default();
     log.apply(Command::RaiseVersion(RaiseVersion { version: RULES }));
-    let (key, former) = (testing::root_key(key_id(1), RootKeyState::Active), FormerKey { id: None, rekey: false });
+    let key = testing::root_key(key_id(1), RootKeyState::Active);
+    let former = FormerKey { id: None, rekey: false };
     log.apply(Command::ChangeRootKeys(ChangeRootKeys::Add { key, former }));
     log
 }
@@ -105,7 +108,8 @@ fn a_root_key_is_kept_while_a_variable_needs_it() {
         rejected(&log.apply(Command::ChangeRootKeys(ChangeRootKeys::Delete { id: key_id(1), force: false })))
     };
     assert_eq!(delete(&mut log), Some(RejectionKind::Conflict));
-    let (former, written) = (stored(&log).items.nonce(), stored(&log).modify_index);
+    let former = stored(&log).items.nonce();
+    let written = stored(&log).modify_index;
     let record = SealedRecord::Variable { namespace: "default".into(), path: stored(&log).path.clone() };
     for (nonce, key) in [(former + 1, key_id(1)), (former, key_id(2))] {
         let sealed = Sealed { key_id: key_id(2), bytes: [9].into() };

@@ -166,7 +166,8 @@ fn a_derived_version_keeps_the_source_and_has_its_own_submitter() {
     let submission = Some(Submission { source: "text".into(), submitter: by("ana"), ..Submission::default() });
     log.apply(Command::RegisterJob(Box::new(RegisterJob { submission, ..RegisterJob::new(version(0), eval_id(1)) })));
     scale(&mut log, Some(5), 2);
-    let (job, eval_id) = (key("web"), eval_id(3));
+    let job = key("web");
+    let eval_id = eval_id(3);
     let stop = DeregisterJob {
         job,
         purge: false,

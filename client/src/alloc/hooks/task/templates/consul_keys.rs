@@ -51,7 +51,8 @@ impl ConsulKeys {
 
     /// Increments `changes` for each changed answer. Never returns.
     pub(super) async fn follow(&self, changes: &watch::Sender<u64>) {
-        let (mut started, mut running) = (BTreeSet::new(), FuturesUnordered::new());
+        let mut started = BTreeSet::new();
+        let mut running = FuturesUnordered::new();
         loop {
             tokio::select! {
                 () = self.wants_more.notified() => {}

@@ -64,7 +64,8 @@ fn markers(setup: &TaskSetup) -> Result<ChangeMarkers, PrepareError> {
 }
 
 fn restart_policy(setup: &TaskSetup) -> Result<RestartPolicy, PrepareError> {
-    let (task, group) = (setup.task()?, setup.group()?);
+    let task = setup.task()?;
+    let group = setup.group()?;
     Ok(task.restart_policy.clone().or_else(|| group.restart_policy.clone()).unwrap_or_default())
 }
 

@@ -259,9 +259,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_change_takes_effect_after_a_random_part_of_the_splay() {
-        let (dir, year) = (tempfile::tempdir().unwrap(), Duration::from_secs(365 * 24 * 3600));
+        let dir = tempfile::tempdir().unwrap();
+        let year = Duration::from_secs(365 * 24 * 3600);
         for splay in [Duration::ZERO, year] {
-            let ((sender, updates), (reporter, mut reports)) = (mpsc::channel(1), mpsc::channel(1));
+            let (sender, updates) = mpsc::channel(1);
+            let (reporter, mut reports) = mpsc::channel(1);
             let handler = UpdateHandler {
                 on_change: vec![ChangeRule { action: ChangeAction::Restart, splay }],
                 running: true,

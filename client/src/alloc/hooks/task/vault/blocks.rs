@@ -40,7 +40,8 @@ async fn response(setup: &TaskSetup, vault: &TaskVault, request: &VaultRequest) 
     if let Some(kept) = vault.state.responses.lock().iter().find(is_of_this_run) {
         return Ok(kept.current.response.clone());
     }
-    let (mut told, mut failures) = (String::new(), 0);
+    let mut told = String::new();
+    let mut failures = 0;
     loop {
         let token = token_to_start(setup, vault).await?;
         let waits_for = match responses::ask(&client(setup)?, request, token, setup.context.clock.now()).await {

@@ -118,7 +118,8 @@ pub(super) async fn token_to_start(setup: &TaskSetup, vault: &TaskVault) -> Resu
     }
     vault.renewal.lock().take();
     // After a restart of the machine it is missing, and before the first start its parent is.
-    let (dir, task) = (setup.dir.clone(), setup.task()?.name.clone());
+    let dir = setup.dir.clone();
+    let task = setup.task()?.name.clone();
     let _ = tokio::task::spawn_blocking(move || dir.create_vault(&task)).await;
     if let Some(held) = held.filter(|held| held.is_valid(setup.context.clock.now())) {
         let checked = client(setup)?.check_token(&held.text).await;
@@ -135,7 +136,8 @@ pub(super) async fn token_to_start(setup: &TaskSetup, vault: &TaskVault) -> Resu
 }
 
 async fn log_in(setup: &TaskSetup) -> Result<HeldToken, PrepareError> {
-    let (mut told, mut failures) = (String::new(), 0);
+    let mut told = String::new();
+    let mut failures = 0;
     loop {
         let waits_for = match attempt(setup).await {
             Ok(token) => return Ok(token),

@@ -18,7 +18,8 @@ const SHORTEST_PAUSE: Duration = Duration::from_millis(500);
 /// Keeps the token of a running task valid. Never returns.
 pub(super) async fn keep(setup: TaskSetup, vault: Arc<VaultState>) {
     let clock = setup.context.clock;
-    let (mut failures, mut is_lost) = (0, false);
+    let mut failures = 0;
+    let mut is_lost = false;
     loop {
         let held = vault.held();
         if failures > 0 {

@@ -81,7 +81,8 @@ impl VaultValues {
 
     /// Keeps the secrets current, and calls `changed` after each change. Never returns.
     pub(in super::super) async fn follow(&self, changed: impl Fn()) {
-        let (mut known, mut readers) = (BTreeSet::new(), FuturesUnordered::new());
+        let mut known = BTreeSet::new();
+        let mut readers = FuturesUnordered::new();
         loop {
             tokio::select! {
                 () = self.wants_more.notified() => {

@@ -372,7 +372,8 @@ fn max_run_duration_counts_from_the_first_start_and_ends_poststop_tasks_too() {
     sim.exit("init", 0);
     assert_eq!(sim.alloc.deadline(), deadline);
 
-    let (now, stored) = (sim.now, sim.stored());
+    let now = sim.now;
+    let stored = sim.stored();
     let mut sim = Simulation { now, ..Simulation::restore(JobType::Batch, group, &stored) };
     limited(&mut sim);
     sim.step(AllocInput::Start);

@@ -48,7 +48,8 @@ fn a_task_waits_for_the_checks_of_another_also_after_a_restart_of_all() {
 
 #[test]
 fn a_restarted_agent_keeps_a_running_task_and_lets_a_waiting_one_wait() {
-    let (group, dependency) = ("a:main b:main", || on("b", "healthy"));
+    let group = "a:main b:main";
+    let dependency = || on("b", "healthy");
     let mut sim = started(JobType::Service, group, dependency());
     for expected in ["~b", "~a ~b"] {
         let mut next = Simulation::restore(JobType::Service, group, &sim.stored()).depending("a", dependency());
