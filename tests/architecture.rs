@@ -192,6 +192,33 @@ fn collect_sources(directory: &Path, paths: &mut BTreeSet<PathBuf>) {
     }
 }
 
+/// Without tests, a library's test binary or its run of rustdoc only costs time. With the wrong flag, its tests never run.
+#[test]
+fn a_library_asks_for_the_kinds_of_tests_that_it_has() {
+    let mut wrong = Vec::new();
+    for package in metadata().packages {
+        for library in package.targets.iter().filter(|target| target.is_lib() || target.is_proc_macro()) {
+            let mut paths = BTreeSet::new();
+            collect_sources(library.src_path.parent().unwrap().as_std_path(), &mut paths);
+            let code: String = paths.iter().map(|path| fs::read_to_string(path).unwrap()).collect();
+            let has_tests = ["#[test]", "#[tokio::test"].iter().any(|attribute| code.contains(attribute));
+            let comments =
+                code.lines().map(str::trim).filter_map(|line| line.strip_prefix("///").or(line.strip_prefix("//!")));
+            let fences = comments.filter_map(|comment| comment.trim().strip_prefix("```"));
+            // Every second fence closes a block.
+            let has_doctests = fences.step_by(2).any(|language| language != "text");
+            for (key, is_set, is_needed) in
+                [("test", library.test, has_tests), ("doctest", library.doctest, has_doctests)]
+            {
+                if is_set != is_needed {
+                    wrong.push(format!("{} needs `{key} = {is_needed}` under [lib]", package.manifest_path));
+                }
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
 /// Whether a line of `code`, other than a comment, has a path that begins with `library`, or imports it.
 fn names_library(code: &str, library: &str) -> bool {
     let is_name = |char: char| char.is_alphanumeric() || char == '_';
