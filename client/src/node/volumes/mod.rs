@@ -178,8 +178,10 @@ impl HostVolumes {
     }
 
     fn usable(&self) -> BTreeMap<HostVolumeId, StoredVolume> {
-        let mut volumes = self.dynamic.lock().clone();
+        // Both at once: a restore between two reads would make the record from before it look usable.
+        let dynamic = self.dynamic.lock();
         let unrestored = self.unrestored.lock();
+        let mut volumes = dynamic.clone();
         volumes.retain(|id, _| !unrestored.contains_key(id));
         volumes
     }
