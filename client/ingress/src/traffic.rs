@@ -80,7 +80,7 @@ impl Traffic {
 
     fn record(&self, exchange: &Exchange, name: Option<Arc<RouteName>>, request: Option<Box<LoggedRequest>>) {
         let took = exchange.began.elapsed();
-        let backend = exchange.in_flight.open.as_ref().map(|open| &open.0);
+        let backend = exchange.in_flight.backend();
         if let (Some(log), Some(request)) = (&self.log, request) {
             log.write(*request, exchange.status, exchange.bytes, took, name.as_deref(), backend);
         }

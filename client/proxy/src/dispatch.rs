@@ -49,6 +49,15 @@ pub struct InFlight {
     /// The instance that works on the request.
     pub open: Option<OpenRequest>,
     pub metered: MeteredRequest,
+    /// The instance of the last failed attempt.
+    failed_at: Option<Arc<Backend>>,
+}
+
+impl InFlight {
+    /// The instance that was tried last. Logs and metrics attribute the request to it, also if the request has failed.
+    pub fn backend(&self) -> Option<&Arc<Backend>> {
+        self.open.as_ref().map(|open| &open.0).or(self.failed_at.as_ref())
+    }
 }
 
 /// An attempt has failed. The variant says whether the request is tried again, and holds its error if not.
@@ -128,8 +137,10 @@ pub async fn dispatch<D: Dispatch>(request: &mut D) -> Result<D::Answer, D::Erro
                 Err(FailedAttempt::Repeatable(_)) if !was_repeated => was_repeated = true,
                 Err(FailedAttempt::Repeatable(error) | FailedAttempt::Final(error)) => return Err(error),
             }
-            request.in_flight().open = None;
             tried.push(backend.id.clone());
+            let in_flight = request.in_flight();
+            in_flight.open = None;
+            in_flight.failed_at = Some(backend);
         } else {
             // The service sleeps, its only instance is being replaced, or all have refused. A held request wakes a sleeping one.
             request.in_flight().metered.hold(candidates.awaited.as_ref());
@@ -212,6 +223,7 @@ mod tests {
         let began = Instant::now();
         assert_eq!(dispatch(&mut request).await, Err("unavailable"));
         assert_eq!(began.elapsed().as_secs(), HOLD_TIMEOUT.as_secs());
+        assert!(request.in_flight.backend().is_some(), "the metrics would lack the version that refuses");
         // A round of three at least each 500 ms.
         assert!(request.attempts >= 3 * 60, "{}", request.attempts);
         assert!(request.in_flight.open.is_none(), "a held request is no load of an instance");
