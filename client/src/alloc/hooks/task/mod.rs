@@ -131,7 +131,8 @@ pub(crate) async fn resume(setup: &TaskSetup) -> Result<(), PrepareError> {
         hook.resume(setup).await?;
     }
     // Last, because it may wait for a server: the `secret` blocks are read again, for a restart without a server.
-    if identity::has_tokens(setup.task()?) {
+    // For a task with templates, their hook has done that already.
+    if setup.templates.is_none() && identity::has_tokens(setup.task()?) {
         running_variables(setup).await?;
     }
     Ok(())
