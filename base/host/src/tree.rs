@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use nix::dir::Dir;
 use nix::errno::Errno;
 use nix::fcntl::{AtFlags, OFlag, openat, renameat};
-use nix::sys::stat::{Mode, fstatat};
+use nix::sys::stat::{FchmodatFlags, Mode, fchmodat, fstatat};
 use nix::unistd::{UnlinkatFlags, unlinkat};
 
 /// The unit of `st_blocks`.
@@ -42,10 +42,22 @@ impl FileId {
 ///
 /// A mount stays with its files and the directories above it. All else is removed, and the error names the mount.
 pub fn remove(path: &Path) -> io::Result<()> {
-    let mut unlink = |dir: &File, name: &OsStr| match unlinkat(dir, name, UnlinkatFlags::NoRemoveDir) {
-        Ok(()) => Ok(EntryKind::Other),
-        Err(Errno::EISDIR) => Ok(EntryKind::Directory),
-        Err(errno) => Err(errno),
+    let mut is_inside = false;
+    let mut unlink = |dir: &File, name: &OsStr| {
+        let mut unlinked = unlinkat(dir, name, UnlinkatFlags::NoRemoveDir);
+        // Without root, a read-only directory of a task must be made writable first. The parent of `path` is not ours to change.
+        if is_inside
+            && unlinked == Err(Errno::EACCES)
+            && fchmodat(dir, ".", Mode::S_IRWXU, FchmodatFlags::FollowSymlink).is_ok()
+        {
+            unlinked = unlinkat(dir, name, UnlinkatFlags::NoRemoveDir);
+        }
+        is_inside = true;
+        match unlinked {
+            Ok(()) => Ok(EntryKind::Other),
+            Err(Errno::EISDIR) => Ok(EntryKind::Directory),
+            Err(errno) => Err(errno),
+        }
     };
     walk(path, &mut unlink, &|dir, name| unlinkat(dir, name, UnlinkatFlags::RemoveDir))
 }
@@ -229,5 +241,25 @@ mod tests {
             }
             assert!(outside.join("file").exists() && !tree.join("own").exists());
         }
+    }
+
+    #[test]
+    fn read_only_directories_are_removed_without_root_but_the_parent_keeps_its_mode() {
+        use std::os::unix::fs::PermissionsExt as _;
+
+        // Root ignores modes. The user for file access belongs to this thread alone, and stays as it is without root.
+        nix::unistd::setfsuid(65534.into());
+        let parent = tempfile::tempdir().unwrap();
+        let tree = parent.path().join("tree");
+        fs::create_dir_all(tree.join("modules")).unwrap();
+        fs::write(tree.join("modules/file"), "").unwrap();
+        let set_mode = |path: &Path, mode| fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
+        for directory in [tree.join("modules").as_path(), &tree, parent.path()] {
+            set_mode(directory, 0o555);
+        }
+        assert_eq!(remove(&tree).unwrap_err().kind(), io::ErrorKind::PermissionDenied);
+        set_mode(parent.path(), 0o700);
+        remove(&tree).unwrap();
+        assert!(!tree.exists());
     }
 }
