@@ -149,7 +149,7 @@ mod tests {
     #[test]
     fn only_harmless_variables_are_shown() {
         let variables = host().environment;
-        assert!(variables["PATH"].contains("/bin"), "{variables:?}");
+        assert_eq!(Some(variables["PATH"].clone().into()), std::env::var_os("PATH"));
         assert_eq!(variables["CARGO_MANIFEST_DIR"], REDACTED);
     }
 }
