@@ -12,7 +12,7 @@ DEBUG_BIN := $(CARGO_TARGET_DIR)/debug/orch
 RELEASE_BIN := $(CARGO_TARGET_DIR)/release/orch
 PACKAGES ?= $(CARGO_TARGET_DIR)/packages
 
-.PHONY: help setup setup-tests setup-system check test test-system cost test-wasm-toolchains test-guest test-reboot test-kms test-upgrade test-limits compare fuzz dist test-dist weight bench bench-nomad bench-ui ui-long simulate test-mutants chaos churn density edge demo demo-stop clean
+.PHONY: help setup setup-tests setup-system check doc test test-system cost test-wasm-toolchains test-guest test-reboot test-kms test-upgrade test-limits compare fuzz dist test-dist weight bench bench-nomad bench-ui ui-long simulate test-mutants chaos churn density edge demo demo-stop clean
 
 help:
 	@echo 'make demo       build, start a development agent with some examples, and print the address of its web UI'
@@ -26,7 +26,8 @@ help:
 	@echo 'make test-limits  each limit of docs/limits.md, on an agent with 1 GiB; LIMIT=HCL for the cases with that in their name'
 	@echo 'make compare    puts the same cases to orch, Traefik, Nomad and Vault; `make test-system` uses their recorded answers'
 	@echo 'make fuzz       damaged input for each parser; FOR=10m for each, TARGET=templates for one'
-	@echo 'make check      format, dependencies, lints, types of the web UI, doctests, documentation: what CI runs before the tests'
+	@echo 'make check      format, dependencies, lints, types of the web UI, doctests, pages of the SDK: what CI runs before the tests'
+	@echo 'make doc        the documentation of all crates; fails at a broken link'
 	@echo 'make dist       a tarball and a Debian package, for glibc 2.28 and later; tarballs of the client alone'
 	@echo 'make test-dist  installs, upgrades and removes those packages in a container with systemd'
 	@echo 'make weight     CPU time of a cold build and size of the code, by crate; PROFILE=release for that profile'
@@ -59,7 +60,13 @@ check:
 	ORCH_BIN=$(DEBUG_BIN) npm run --silent --prefix server/ui check
 	cargo deny check --hide-inclusion-graph bans licenses sources
 	cargo clippy --workspace --all-targets --locked -- -D warnings
-	cargo test --workspace --doc --locked
+# With --doc, cargo would also visit the libraries that say `doctest = false`.
+	cargo test --doc --locked $$(cargo metadata --no-deps --format-version=1 | python3 -c 'import json, sys; \
+	    print(*("-p" + p["name"] for p in json.load(sys.stdin)["packages"] if any(t["doctest"] for t in p["targets"])))')
+# Only the SDK and its types are read as pages. All crates would take minutes.
+	RUSTDOCFLAGS='-D warnings' cargo doc -p orch-api -p orch-model --no-deps --locked
+
+doc: setup
 # For each crate, rustdoc rewrites the search index of all that earlier runs have left.
 	cargo clean --doc
 	RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --locked
