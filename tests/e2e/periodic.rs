@@ -2,6 +2,7 @@
 
 use anyhow::ensure;
 use orch_tests::{Cluster, wait_for};
+use serde_json::Value;
 
 use super::SOON;
 
@@ -58,7 +59,13 @@ fn a_periodic_job_is_launched_by_its_schedule_and_by_hand() {
     cluster.run_job(&every("*/1 * * * * * *", "prohibit_overlap = true", "sleep 100000"));
     let running = || {
         let jobs = api.get("/v1/jobs?prefix=report/").unwrap();
-        jobs.as_array().unwrap().iter().filter(|job| job["Status"] == "running").count()
+        let running = jobs.as_array().unwrap().iter().filter(|job| job["Status"] == "running");
+        // A launch of the first version may still run, for a moment.
+        let sleeps = |job: &&Value| {
+            let id = job["ID"].as_str().unwrap().replace('/', "%2F");
+            api.get_text(&format!("/v1/job/{id}")).unwrap().contains("sleep 100000")
+        };
+        running.filter(sleeps).count()
     };
     let wait_running = |count: usize| {
         wait_for("launches run", SOON, || {
