@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 const JOBS: u64 = 200;
 const LISTS: u64 = 10;
 const TASKS: u64 = 20;
-const REQUESTS: u64 = 500;
+const REQUESTS: u64 = 1000;
 /// Callgrind slows a program down some fifty times.
 const TIMEOUT: Duration = Duration::from_secs(300);
 /// Nodes that are slow or paused stay ready.
@@ -131,20 +131,27 @@ impl Run {
     fn measure_proxy(&mut self) -> Result<()> {
         let (mut cluster, callgrind) = self.prepare_cluster()?;
         let entry_point = cluster.clients[0].add_ingress();
-        callgrind.wrap_with_children(&mut cluster.clients[0])?;
-        start(&mut cluster);
+        cluster.servers[0].start();
+        callgrind.start_with_proxy(&mut cluster.clients[0])?;
         cluster.api().register(&routes::job(0, routes::instance()?))?;
         let request = |connection: &mut Connection| {
             let response = connection.send("GET", "/", b"")?;
             ensure!(response.status == 200, "{} {}", response.status, response.text());
             Ok(())
         };
-        let mut connection = try_wait_for(TIMEOUT, || {
-            let mut connection = Connection::open(entry_point, TIMEOUT)?.with_host(&routes::host(0));
-            request(&mut connection).map(|()| connection)
-        })?;
-        let proxy = processes::proxy_of(&cluster.clients[0].dir).context("the proxy does not run")?;
-        let requests = callgrind.count(proxy.pid, || (0..REQUESTS).try_for_each(|_| request(&mut connection)))?;
+        // The agent starts the next proxy when one has ended. Two lives differ only in the number of their requests.
+        let live = |requests: u64| {
+            let mut connection = try_wait_for(TIMEOUT, || {
+                let mut connection = Connection::open(entry_point, TIMEOUT)?.with_host(&routes::host(0));
+                request(&mut connection).map(|()| connection)
+            })?;
+            (0..requests).try_for_each(|_| request(&mut connection))?;
+            drop(connection);
+            callgrind.count_until_end(processes::proxy_of(&cluster.clients[0].dir).context("no proxy runs")?.pid)
+        };
+        let overhead = live(0)?.instructions;
+        let mut requests = live(REQUESTS)?;
+        requests.instructions = requests.instructions.saturating_sub(overhead);
         self.record("proxied request", &requests, REQUESTS)
     }
 

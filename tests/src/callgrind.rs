@@ -7,11 +7,15 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use nix::sys::signal::Signal;
 
-use crate::{Agent, cli};
+use crate::wait::try_wait_for;
+use crate::{Agent, cli, processes};
 
 /// How long an idle process is watched, to learn what its timers cost.
 const IDLE_SAMPLE: Duration = Duration::from_secs(3);
+
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A directory for the dumps of agents that run under callgrind.
 #[derive(Debug)]
@@ -22,10 +26,18 @@ pub struct Callgrind {
 /// The instructions of one process during some work.
 #[derive(Debug)]
 pub struct Profile {
-    /// Without those that the process would have executed anyway, for its timers.
     pub instructions: u64,
     /// The dump, for `callgrind_annotate`.
     pub file: PathBuf,
+}
+
+impl Profile {
+    fn read(file: PathBuf) -> Result<Self> {
+        let dump = fs::read_to_string(&file)?;
+        let total = dump.lines().find_map(|line| line.strip_prefix("totals: "));
+        let instructions = total.with_context(|| format!("{} has no total", file.display()))?.parse()?;
+        Ok(Self { instructions, file })
+    }
 }
 
 impl Callgrind {
@@ -43,14 +55,24 @@ impl Callgrind {
         agent.wrap(&self.command());
     }
 
-    /// Runs the agent's next start under callgrind, with its supervisor and its proxy. Their profiles have no names.
-    pub fn wrap_with_children(&self, agent: &mut Agent) -> Result<()> {
-        // Valgrind reads the symbols of a debug build for longer than an agent waits for its supervisor.
-        let stripped = self.directory.join("orch");
-        let output = cli::output(Command::new("strip").arg("-o").arg(&stripped).arg(&agent.binary));
-        ensure!(output.status == Some(0), "strip: {}", output.stderr);
-        agent.binary = stripped;
-        agent.wrap(&format!("{} --trace-children=yes --trace-children-skip='/bin/*,/sbin/*,/usr/*'", self.command()));
+    /// Starts a client whose proxy runs under callgrind.
+    ///
+    /// Valgrind cannot follow the supervisor into its children. But an agent starts the proxy by the path of its own
+    /// program, and once that program is deleted, Linux reports the path with a suffix. A script takes that name.
+    pub fn start_with_proxy(&self, client: &mut Agent) -> Result<()> {
+        // The proxy gets no environment.
+        let search_path = std::env::var_os("PATH").unwrap_or_default();
+        let command = format!("PATH='{}' exec {} '{}'", search_path.display(), self.command(), client.binary.display());
+        let script_path = self.directory.join("orch (deleted)");
+        fs::write(&script_path, format!("#!/bin/sh\n{command} \"$@\"\n"))?;
+        fs::set_permissions(&script_path, fs::Permissions::from_mode(0o755))?;
+        let copy = self.directory.join("orch");
+        fs::copy(&client.binary, &copy)?;
+        client.binary.clone_from(&copy);
+        client.start();
+        let native = try_wait_for(TIMEOUT, || processes::proxy_of(&client.dir).context("the proxy does not run"))?;
+        fs::remove_file(&copy)?;
+        processes::signal(native.pid, Signal::SIGKILL);
         Ok(())
     }
 
@@ -60,7 +82,7 @@ impl Callgrind {
         format!("valgrind --quiet --tool=callgrind --fair-sched=yes {files}")
     }
 
-    /// Counts what process `pid` executes while `work` runs.
+    /// Counts what process `pid` executes while `work` runs, less what its timers would have cost anyway.
     pub fn count(&self, pid: i32, work: impl FnOnce() -> Result<()>) -> Result<Profile> {
         let (idle, idle_time) = self.dump_after(pid, || {
             std::thread::sleep(IDLE_SAMPLE);
@@ -71,6 +93,15 @@ impl Callgrind {
         Ok(Profile { instructions: busy.instructions.saturating_sub(u64::try_from(timers)?), file: busy.file })
     }
 
+    /// Ends process `pid`, and returns all that it has executed. For a process that has given up root, which `vgdb` cannot wake.
+    pub fn count_until_end(&self, pid: i32) -> Result<Profile> {
+        let file = self.directory.join(pid.to_string());
+        // Callgrind has created the file as root, and could not write it any more.
+        fs::remove_file(&file)?;
+        processes::signal(pid, Signal::SIGTERM);
+        try_wait_for(TIMEOUT, || Profile::read(file.clone()))
+    }
+
     fn dump_after(&self, pid: i32, work: impl FnOnce() -> Result<()>) -> Result<(Profile, Duration)> {
         self.tell(pid, "zero")?;
         let start = Instant::now();
@@ -79,10 +110,7 @@ impl Callgrind {
         self.tell(pid, "dump")?;
         let dumps = (1..).map(|number| self.directory.join(format!("{pid}.{number}")));
         let file = dumps.take_while(|file| file.exists()).last().context("callgrind has written no dump")?;
-        let dump = fs::read_to_string(&file)?;
-        let total = dump.lines().find_map(|line| line.strip_prefix("totals: "));
-        let instructions = total.with_context(|| format!("{} has no total", file.display()))?.parse()?;
-        Ok((Profile { instructions, file }, elapsed))
+        Ok((Profile::read(file)?, elapsed))
     }
 
     fn tell(&self, pid: i32, command: &str) -> Result<()> {
