@@ -63,8 +63,8 @@ check:
 # With --doc, cargo would also visit the libraries that say `doctest = false`.
 	cargo test --doc --locked $$(cargo metadata --no-deps --format-version=1 | python3 -c 'import json, sys; \
 	    print(*("-p" + p["name"] for p in json.load(sys.stdin)["packages"] if any(t["doctest"] for t in p["targets"])))')
-# Only the SDK and its types are read as pages. All crates would take minutes.
-	RUSTDOCFLAGS='-D warnings' cargo doc -p orch-api -p orch-model --no-deps --locked
+# Only the SDK and its types are read as pages. All crates would take minutes. With orch-features, no dependency is compiled again.
+	RUSTDOCFLAGS='-D warnings' cargo doc -p orch-api -p orch-model -p orch-features --no-deps --locked
 
 doc: setup
 # For each crate, rustdoc rewrites the search index of all that earlier runs have left.
