@@ -2,7 +2,7 @@
 //!
 //! It reads HCL 2, its JSON form and HCL 1. Callers decode a body by asking for typed attributes and blocks; errors are
 //! collected as diagnostics with file, line, column and the source line. The meaning of documents is up to the callers.
-//! [`write()`] makes documents from values, and [`format()`] lays out those that people wrote.
+//! [`write()`] makes documents from values, and [`format()`] lays out documents that people wrote.
 //!
 //! ```
 //! use orch_hcl::{Diagnostics, FileAccess, Labels, Scope, Source, UnknownRoots, Value, parse};

@@ -1,4 +1,4 @@
-//! The function table of tasks: consul-template's functions that read data, on top of those that only compute.
+//! The function table of tasks: consul-template's functions that read data, on top of the functions that only compute.
 
 use orch_go_template::functions::{Callee, consul_template};
 use orch_go_template::{EvalError, Value};
