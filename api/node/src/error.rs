@@ -49,6 +49,8 @@ enum StatusOverride {
     Method,
     /// 415 for a disabled metrics format.
     MetricsFormat,
+    /// 404 for a missing file, which [`Error::about_stream`] turns into 400.
+    NoSuchFile,
     /// 404 with an empty body for an unknown path.
     UnknownPath,
     /// 500 for another region.
@@ -63,7 +65,7 @@ impl StatusOverride {
             Self::JobRejected | Self::OtherRegion => StatusCode::INTERNAL_SERVER_ERROR,
             Self::Method => StatusCode::METHOD_NOT_ALLOWED,
             Self::MetricsFormat => StatusCode::UNSUPPORTED_MEDIA_TYPE,
-            Self::UnknownPath => StatusCode::NOT_FOUND,
+            Self::NoSuchFile | Self::UnknownPath => StatusCode::NOT_FOUND,
             Self::OutcomeUnknown => StatusCode::SERVICE_UNAVAILABLE,
         }
     }
@@ -122,6 +124,17 @@ impl Error {
         } else {
             self
         }
+    }
+
+    /// A file of an allocation does not exist.
+    pub fn no_such_file(message: impl Into<String>) -> Self {
+        Self { status_override: Some(StatusOverride::NoSuchFile), ..Self::not_found(message) }
+    }
+
+    /// Converts an error of streaming a file: unlike Nomad's other routes, that one has status 400 for a missing file.
+    #[must_use]
+    pub fn about_stream(self) -> Self {
+        if self.status_override == Some(StatusOverride::NoSuchFile) { Self::invalid(self.message) } else { self }
     }
 
     /// The path does not support the request's method.

@@ -151,6 +151,7 @@ impl From<RequestError> for Error {
         let message = ErrorChain(&error).to_string();
         match error {
             RequestError::Tunnel(TunnelError::OutcomeUnknown(_)) => Self::outcome_unknown(message),
+            RequestError::NoSuchFile(_) => Self::no_such_file(message),
             error => Self::new(error.kind(), message),
         }
     }

@@ -97,13 +97,9 @@ impl FileRequest {
             Self::List { path } => call.answer(&local.list(alloc, &path).await?),
             Self::Stat { path } => call.answer(&local.stat(alloc, &path).await?),
             Self::Read { path, offset, limit } => bytes_response(local.read(alloc, &path, offset, limit).await?).await,
-            Self::Stream { path, from, follow } => match local.stream(alloc, &path, from, follow).await {
-                // Unlike the other routes, this one has status 400 for a missing file in Nomad.
-                Err(error) if error.to_string().ends_with("no such file or directory") => {
-                    Err(Error::invalid(error.to_string()))
-                }
-                frames => Ok(frames_response(frames?)),
-            },
+            Self::Stream { path, from, follow } => {
+                Ok(frames_response(local.stream(alloc, &path, from, follow).await.map_err(Error::about_stream)?))
+            }
             Self::Logs { request, plain: false } => Ok(frames_response(local.logs(alloc, request).await?)),
             Self::Logs { request, plain: true } => Ok(plain_response(local.logs(alloc, request).await?)),
         }

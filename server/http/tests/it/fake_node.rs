@@ -54,7 +54,7 @@ impl FakeNode {
             path if path.starts_with("app/secrets") => {
                 Err(Error::new(Kind::Forbidden, "Reading secret file prohibited"))
             }
-            path => Err(Error::not_found(format!("{path}: no such file or directory"))),
+            path => Err(Error::no_such_file(format!("{path}: no such file or directory"))),
         }
     }
 

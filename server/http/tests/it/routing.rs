@@ -115,6 +115,7 @@ async fn files_are_read_within_their_allocation_only() {
         (format!("cat/{alloc}?path=../x"), 400, "Path escapes the alloc directory"),
         (format!("cat/{alloc}?path=app/secrets/x"), 403, "Reading secret file prohibited"),
         (format!("stat/{alloc}?path=none"), 404, "none: no such file or directory"),
+        (format!("stream/{alloc}?path=none"), 400, "none: no such file or directory"),
     ] {
         let answer = get(&router, &fs(&rest)).await;
         assert_eq!((answer.status.as_u16(), answer.body.as_str()), (status, message), "{rest}");
