@@ -3,7 +3,7 @@
 use http::{Method, StatusCode};
 use orch_model::{HostVolume, HostVolumeId, NodeId, StateIndex};
 
-use super::{NodeTransport, json_body};
+use super::{NO_PATH_TO_NODE, NodeTransport, json_body};
 use crate::error::{Error, Kind};
 use crate::local::{CopyRound, HostVolumeInfo, HostVolumeReport, HostVolumeRequest};
 use crate::{Body, read_body, volume_definition};
@@ -83,7 +83,7 @@ impl VolumeOnNode<'_> {
             StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN => Kind::Invalid,
             StatusCode::CONFLICT => Kind::Conflict,
             StatusCode::NOT_IMPLEMENTED => Kind::NotImplemented,
-            StatusCode::NOT_FOUND if text.contains("No path to node") => return Err(silent(text.trim())),
+            StatusCode::NOT_FOUND if text.contains(NO_PATH_TO_NODE) => return Err(silent(text.trim())),
             StatusCode::NOT_FOUND => {
                 let message = format!("node {} does not know this request: run a newer orch on it", node.short());
                 return Err(Error::new(Kind::NotImplemented, message));
