@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use openraft::async_runtime::watch::WatchReceiver;
+use openraft::metrics::RaftServerMetrics;
 use openraft::{Instant as _, RaftMetrics, ServerState};
 use orch_model::RaftId;
 use tokio_util::sync::CancellationToken;
@@ -37,6 +38,7 @@ impl RaftNode {
     /// cannot be restarted.
     pub async fn run(&self, shutdown: CancellationToken) {
         let mut metrics = self.raft.metrics();
+        let mut server_metrics = self.raft.server_metrics();
         let mut role = None;
         loop {
             let now = metrics.borrow_watched().clone();
@@ -57,9 +59,15 @@ impl RaftNode {
                 }
             }
             let is_alone = is_only_member(&now);
+            // `metrics` changes three times for each write. A leader with a quorum only needs to know of a change of its role or
+            // of the members, which openraft publishes in `server_metrics` a moment before `metrics`.
+            let is_steady = self.leadership.borrow().is_self && agree(&server_metrics.borrow_and_update(), &now);
+            let changed = async {
+                if is_steady && server_metrics.changed().await.is_ok() { Ok(()) } else { metrics.changed().await }
+            };
             tokio::select! {
                 () = shutdown.cancelled() => return,
-                changed = metrics.changed() => if changed.is_err() {
+                changed = changed => if changed.is_err() {
                     self.failed.cancel();
                     return;
                 },
@@ -115,6 +123,13 @@ impl RaftNode {
     pub(super) fn heard_leader(&self) {
         *self.leader_heard.lock() = Some(Instant::now());
     }
+}
+
+fn agree(server_metrics: &RaftServerMetrics<TypeConfig>, metrics: &Metrics) -> bool {
+    server_metrics.vote == metrics.vote
+        && server_metrics.state == metrics.state
+        && server_metrics.current_leader == metrics.current_leader
+        && server_metrics.membership_config == metrics.membership_config
 }
 
 fn is_only_voter(metrics: &Metrics) -> bool {
