@@ -58,6 +58,11 @@ impl Scopes {
     }
 
     pub(crate) fn append(&mut self, mut later: Self) {
+        // Most batches have one entry, whose scopes need not be sorted again.
+        if self.is_empty() {
+            *self = later;
+            return;
+        }
         self.sorted.extend(later.sorted);
         self.unsorted.append(&mut later.unsorted);
     }
