@@ -351,7 +351,7 @@ fn credentials(
     Ok(Credentials::new(server, client))
 }
 
-fn root_store(roots: Vec<CertificateDer<'static>>) -> Result<RootCertStore, rustls::Error> {
+pub(crate) fn root_store(roots: Vec<CertificateDer<'static>>) -> Result<RootCertStore, rustls::Error> {
     let mut store = RootCertStore::empty();
     roots.into_iter().try_for_each(|root| store.add(root))?;
     Ok(store)

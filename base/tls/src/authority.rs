@@ -1,4 +1,4 @@
-//! The built-in certificate authority (CA), which issues the certificates of agents.
+//! The built-in certificate authority (CA), which issues the certificates of agents and of allocations in the mesh.
 
 use std::time::{Duration, SystemTime};
 
@@ -15,7 +15,7 @@ use crate::name::AgentName;
 /// Validity of a CA's root certificate.
 const ROOT_LIFETIME: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
-/// Validity of the certificate of an agent, which renews it long before.
+/// Validity of the certificate of an agent or an allocation. It is renewed long before its end.
 pub const LEAF_LIFETIME: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// Certificates begin before they are made, because clocks differ.
@@ -37,7 +37,7 @@ pub enum AuthorityError {
 /// A CA: its certificate and its private key.
 pub struct Authority {
     root: String,
-    issuer: Issuer<'static, KeyPair>,
+    pub(crate) issuer: Issuer<'static, KeyPair>,
 }
 
 impl std::fmt::Debug for Authority {
@@ -138,10 +138,15 @@ pub(crate) fn leaf_params(name: &AgentName, now: SystemTime) -> Result<Certifica
     let uri = name.uri().try_into().map_err(|_| AuthorityError::Name(name.uri()))?;
     params.subject_alt_names.push(SanType::URI(uri));
     params.distinguished_name.push(DnType::CommonName, name.host());
+    set_leaf_usage(&mut params, now);
+    Ok(params)
+}
+
+/// Makes a certificate valid for both ends of a connection, for [`LEAF_LIFETIME`].
+pub(crate) fn set_leaf_usage(params: &mut CertificateParams, now: SystemTime) {
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     params.use_authority_key_identifier_extension = true;
     params.not_before = (now - BACKDATED).into();
     params.not_after = (now + LEAF_LIFETIME).into();
-    Ok(params)
 }

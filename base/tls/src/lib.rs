@@ -1,4 +1,4 @@
-//! Certificates of agents and of the HTTP API: making them, reading them, and checking the certificates of peers.
+//! Certificates of agents, allocations and the HTTP API: making them, reading them, and checking the certificates of peers.
 //!
 //! Files are read by [`files`], and become configurations of rustls in [`https`] for agents and in [`trust`] for the
 //! command line. [`create`] makes a certificate authority (CA) and certificates, [`inspect`] describes them.
@@ -18,6 +18,7 @@ pub mod files;
 pub mod https;
 pub mod inspect;
 mod join_token;
+mod mesh;
 mod name;
 mod operator;
 mod protocol;
@@ -26,6 +27,7 @@ pub mod suites;
 pub mod trust;
 mod trusted;
 mod verifier;
+mod workload;
 
 pub use agent::{AgentTls, Membership, TlsError};
 pub use api_certificate::{ApiCertificate, MAX_HOSTS, granted_hosts};
@@ -40,11 +42,13 @@ pub use files::{CertifiedIdentity, FileError};
 pub use https::{CertificateSource, HttpsFiles, ReloadableCertificate};
 pub use inspect::CertificateInfo;
 pub use join_token::{InvalidJoinToken, JoinToken, fingerprint, root_hash, secret_hash};
+pub use mesh::{IncomingLink, LinkPeer, LinkStream, MeshTrust, MeshVerifier, connect_link};
 pub use name::{AgentName, Role};
 pub use operator::{OperatorCertificate, RpcFiles};
 pub use region::{ExpectedRegion, ForeignServer};
 pub use trust::ClientFiles;
 pub use trusted::KnownAuthorities;
+pub use workload::{WorkloadCertificate, WorkloadName, generate_relay_key, relay_public_key};
 
 use std::sync::Arc;
 

@@ -12,3 +12,5 @@ pub(crate) const ENROLMENT: &[u8] = b"orch-enrolment";
 pub(crate) const SECRET_ENROLMENT: &[u8] = b"orch-secret-enrolment";
 /// Between the servers of two regions.
 pub(crate) const REGION: &[u8] = b"orch-region";
+/// Between the relays of two allocations in the mesh.
+pub(crate) const MESH: &[u8] = b"orch-mesh/1";
