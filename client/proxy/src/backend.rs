@@ -87,7 +87,7 @@ impl Backend {
 
     /// Opens a TCP connection for a client's connection. Success counts as the answer to `request`.
     pub async fn connect(&self, request: &mut MeteredRequest) -> io::Result<TcpStream> {
-        connect::open(&self.address, connect::STREAM_LOST_AFTER).await.inspect(|_| request.answered())
+        connect::open_stream(&self.address).await.inspect(|_| request.answered())
     }
 
     /// Leaves the instance out for a while: it has refused a connection.

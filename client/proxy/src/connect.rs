@@ -32,13 +32,27 @@ pub enum SendError {
 /// Connects to an instance, which counts as lost when it takes no data for `lost_after`.
 pub(crate) async fn open(address: &str, lost_after: Duration) -> io::Result<TcpStream> {
     let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await??;
-    let socket = SockRef::from(&stream);
-    socket.set_tcp_nodelay(true)?;
-    // A node that is gone ends no connection: without these, requests to it would wait for ever.
-    socket.set_tcp_user_timeout(Some(lost_after))?;
-    let keepalive = TcpKeepalive::new().with_time(lost_after / 3).with_interval(lost_after / 3).with_retries(2);
-    socket.set_tcp_keepalive(&keepalive)?;
+    configure(&stream, lost_after)?;
+    SockRef::from(&stream).set_tcp_user_timeout(Some(lost_after))?;
     Ok(stream)
+}
+
+/// Opens a connection that may carry much data.
+pub async fn open_stream(address: &str) -> io::Result<TcpStream> {
+    open(address, STREAM_LOST_AFTER).await
+}
+
+/// Sets up the other end of [`open_stream`]. It gets no limit for unread data: a caller may pause for as long as it likes.
+pub fn configure_accepted(stream: &TcpStream) -> io::Result<()> {
+    configure(stream, STREAM_LOST_AFTER)
+}
+
+fn configure(stream: &TcpStream, lost_after: Duration) -> io::Result<()> {
+    let socket = SockRef::from(stream);
+    socket.set_tcp_nodelay(true)?;
+    // A node that is gone ends no connection: without probes, requests to it would wait for ever.
+    let keepalive = TcpKeepalive::new().with_time(lost_after / 3).with_interval(lost_after / 3).with_retries(2);
+    socket.set_tcp_keepalive(&keepalive)
 }
 
 /// The client's side of TLS.

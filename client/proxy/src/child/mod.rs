@@ -7,4 +7,4 @@ mod keeper;
 mod process;
 
 pub use self::keeper::{ChildKeeper, Launched, Launcher};
-pub use self::process::{drop_privileges, main};
+pub use self::process::{drop_privileges, log_to_stderr, main};

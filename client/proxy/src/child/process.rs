@@ -14,11 +14,16 @@ use serde::de::DeserializeOwned;
 ///
 /// Must be called before any thread exists. `run` calls [`drop_privileges`] once it has bound its ports.
 pub fn main<C: DeserializeOwned>(name: &str, run: fn(C, UnixListener) -> Result<(), Box<dyn Error>>) -> ExitCode {
-    tracing_subscriber::fmt().with_writer(io::stderr).with_ansi(false).init();
+    log_to_stderr();
     let ended = prepare().and_then(|(config, control)| run(serde_json::from_str(&config)?, control));
     ended
         .inspect_err(|error| tracing::error!(%error, "{name} cannot run"))
         .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+}
+
+/// The supervisor writes standard error to the child's log.
+pub fn log_to_stderr() {
+    tracing_subscriber::fmt().with_writer(io::stderr).with_ansi(false).init();
 }
 
 /// Changes from root to the user `nobody`.
