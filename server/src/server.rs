@@ -208,6 +208,7 @@ impl Server {
             identity: Arc::clone(&self.identity),
             consensus: Arc::clone(&consensus),
             store: Arc::clone(self.node.store()),
+            keyring: Arc::clone(&self.control_plane.keyring),
             sessions: Arc::clone(&self.sessions),
             updates,
             services: ServiceFeed::default(),

@@ -277,6 +277,7 @@ impl Node {
             | ServerMessage::Open(_)
             | ServerMessage::Servers(_)
             | ServerMessage::Metered(_)
+            | ServerMessage::Mesh(_)
             | ServerMessage::Beat(_) => Ok(Some(Vec::new())),
         }
     }

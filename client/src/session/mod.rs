@@ -522,7 +522,7 @@ impl Session {
                 Some(SessionEvent::Security)
             }
             ServerFrame::Close(close) => return Err(closed(&close)),
-            ServerFrame::Beat(_) | ServerFrame::Welcome(_) => None,
+            ServerFrame::Beat(_) | ServerFrame::Mesh(_) | ServerFrame::Welcome(_) => None,
         })
     }
 

@@ -255,6 +255,7 @@ impl Server {
                 client_frame::Frame::Leaving(_)
                 | client_frame::Frame::Follow(_)
                 | client_frame::Frame::FollowMetered(_)
+                | client_frame::Frame::Mesh(_)
                 | client_frame::Frame::Load(_) => {}
                 client_frame::Frame::Drain(drain) => {
                     send(server_frame::Frame::Draining(Empty {})).await;

@@ -1,9 +1,10 @@
-//! Tells clients when the CAs of the cluster change, so that they renew their certificates, and whether their users
-//! need tokens.
+//! Tells clients when the CAs of the cluster change, so that they renew their certificates, whether their users
+//! need tokens, and which nodes are revoked.
 
 use std::sync::Arc;
 
 use orch_model::StateIndex;
+use orch_model::enrolment::AgentId;
 use orch_proto::v1::Security;
 use orch_state::{State, Table};
 use orch_tls::KnownAuthorities;
@@ -18,13 +19,16 @@ use crate::consensus::Store;
 #[derive(Debug)]
 pub struct SecurityAnnouncement {
     current: watch::Sender<Security>,
+    /// Apart from the rest, because only nodes in the mesh get it.
+    revoked_nodes: watch::Sender<Vec<String>>,
     /// Whether access control is on by the configuration of this server.
     requires_tokens: bool,
 }
 
 impl SecurityAnnouncement {
     pub fn new(state: &State, requires_tokens: bool) -> Self {
-        Self { current: watch::Sender::new(announced(state, requires_tokens)), requires_tokens }
+        let current = watch::Sender::new(announced(state, requires_tokens));
+        Self { current, revoked_nodes: watch::Sender::new(revoked_nodes(state)), requires_tokens }
     }
 
     /// Whether access control is on.
@@ -39,6 +43,11 @@ impl SecurityAnnouncement {
         receiver
     }
 
+    /// The IDs of the nodes whose certificates are revoked.
+    pub fn revoked_nodes(&self) -> watch::Receiver<Vec<String>> {
+        self.revoked_nodes.subscribe()
+    }
+
     /// Keeps the announcement up to date, until `shutdown`.
     pub async fn follow(self: Arc<Self>, store: Arc<Store>, shutdown: CancellationToken) {
         let mut changes = store.subscribe();
@@ -48,12 +57,8 @@ impl SecurityAnnouncement {
             let index = state.table_index(Table::Enrolment);
             if index != seen {
                 seen = index;
-                let next = announced(&state, self.requires_tokens);
-                self.current.send_if_modified(|current| {
-                    let is_new = *current != next;
-                    *current = next;
-                    is_new
-                });
+                send_if_new(&self.current, announced(&state, self.requires_tokens));
+                send_if_new(&self.revoked_nodes, revoked_nodes(&state));
             }
             drop(state);
             tokio::select! {
@@ -62,6 +67,17 @@ impl SecurityAnnouncement {
             }
         }
     }
+}
+
+fn send_if_new<T: PartialEq>(sender: &watch::Sender<T>, next: T) {
+    sender.send_if_modified(|current| std::mem::replace(current, next) != *current);
+}
+
+fn revoked_nodes(state: &State) -> Vec<String> {
+    let revoked = state.enrolled_agents().filter(|agent| agent.is_revoked);
+    revoked
+        .filter_map(|agent| if let AgentId::Client(node) = agent.id { Some(node.to_string()) } else { None })
+        .collect()
 }
 
 fn announced(state: &State, requires_tokens: bool) -> Security {

@@ -20,6 +20,7 @@ use tonic::Streaming;
 use tracing::{debug, info, warn};
 use uuid::Uuid;
 
+use super::mesh::CertificateRequests;
 use super::reporter::is_given_up;
 use super::services::Subscription;
 use super::{Session, SessionContext, UnsentChanges, withheld};
@@ -84,8 +85,9 @@ impl ServedSession<'_> {
         };
         let services = Subscription::new(&context.services);
         let follows_metered = Notify::new();
+        let certificates = CertificateRequests::default();
         let read = async {
-            read(incoming, context, session, &services, &follows_metered, queue).await;
+            read(incoming, context, session, &services, &follows_metered, &certificates, queue).await;
             // Frames that were queued before the client closed its stream are still processed.
             std::future::pending::<()>().await;
         };
@@ -96,6 +98,8 @@ impl ServedSession<'_> {
             () = read => return,
             () = send_services(&services, session) => return,
             () = send_metered(context, session, &follows_metered) => return,
+            // In plain text, others could replace the key in a request, or the roots in its answer.
+            () = certificates.serve(context, session), if opened.is_certified => return,
             () = session.ended.cancelled() => "the session was replaced, or this server cannot reach the leader",
             () = context.shutdown.cancelled() => "this server is stopping",
         };
@@ -142,6 +146,7 @@ impl ServedSession<'_> {
             | client_frame::Frame::Beat(_)
             | client_frame::Frame::Follow(_)
             | client_frame::Frame::FollowMetered(_)
+            | client_frame::Frame::Mesh(_)
             | client_frame::Frame::Load(_)
             | client_frame::Frame::Hello(_) => true,
         }
@@ -360,17 +365,18 @@ pub(crate) fn inventory(state: &State, node: &NodeId) -> Inventory {
     Inventory { index: state.last_index().0, items, unknown: unknown.map(|alloc| bytes(alloc)).collect() }
 }
 
-fn alloc_id(bytes: &[u8]) -> Option<AllocId> {
+pub(super) fn alloc_id(bytes: &[u8]) -> Option<AllocId> {
     Uuid::from_slice(bytes).ok().map(AllocId::from_uuid)
 }
 
 /// Queues frames until the client closes its stream. Heartbeats, restarts, load and subscriptions bypass the queue.
 async fn read(
     mut incoming: Streaming<ClientFrame>,
-    SessionContext { sessions, load, .. }: &SessionContext,
+    SessionContext { sessions, load, store, .. }: &SessionContext,
     session: &Session,
     services: &Subscription<'_>,
     follows_metered: &Notify,
+    certificates: &CertificateRequests,
     queue: mpsc::Sender<client_frame::Frame>,
 ) {
     while let Ok(Some(frame)) = incoming.message().await {
@@ -391,6 +397,10 @@ async fn read(
             }
             client_frame::Frame::FollowMetered(_) => {
                 follows_metered.notify_one();
+                true
+            }
+            client_frame::Frame::Mesh(request) => {
+                certificates.add(request, session.node_id, &store.snapshot());
                 true
             }
             client_frame::Frame::Load(bytes) => {

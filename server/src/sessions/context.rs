@@ -21,6 +21,7 @@ use super::services::ServiceFeed;
 use crate::consensus::{Consensus, Store};
 use crate::data_dir::Identity;
 use crate::enrolment::SecurityAnnouncement;
+use crate::keyring::Keyring;
 
 /// Dependencies of client sessions and tunnels.
 #[derive(Debug, ThreadSafe)]
@@ -28,6 +29,7 @@ pub struct SessionContext {
     pub identity: Arc<Identity>,
     pub consensus: Arc<dyn Consensus>,
     pub store: Arc<Store>,
+    pub keyring: Arc<Keyring>,
     pub sessions: Arc<Sessions>,
     pub updates: AllocUpdateQueue,
     pub services: ServiceFeed,

@@ -35,6 +35,7 @@ mod copies;
 pub mod heartbeats;
 pub mod job_documents;
 pub mod load;
+mod mesh;
 pub mod metered;
 pub mod reporter;
 pub mod reports;

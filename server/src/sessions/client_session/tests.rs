@@ -10,10 +10,12 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::*;
+use crate::config::KeyringConfig;
 use crate::consensus::Consensus as _;
 use crate::consensus::testing::SoleServer;
 use crate::data_dir::Identity;
 use crate::enrolment::SecurityAnnouncement;
+use crate::keyring::Keyring;
 use crate::rpc::clients_service::ClientsService;
 use crate::sessions::Sessions;
 use crate::sessions::alloc_updates::AllocUpdateQueue;
@@ -31,6 +33,7 @@ async fn start_server(consensus: Arc<SoleServer>, dir: &std::path::Path) -> (Str
     let context = SessionContext {
         identity: Arc::new(identity),
         store: Arc::clone(&consensus.store),
+        keyring: Arc::new(Keyring::open(dir, Arc::clone(&consensus.store), &KeyringConfig::default()).unwrap()),
         consensus,
         sessions: Arc::clone(&sessions),
         updates,
