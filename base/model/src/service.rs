@@ -51,6 +51,12 @@ pub struct ServiceRegistration {
     pub on_bridge: bool,
     /// Port at which it is reachable; 0 if it has none.
     pub port: u16,
+    /// Port in the network of its allocation, if it is in the mesh.
+    #[json(omit_empty)]
+    pub mesh_port: u16,
+    /// Address and port at which its node takes encrypted connections for it.
+    #[json(omit_empty)]
+    pub mesh_endpoint: String,
     /// `starting` until it is ready for the first time, then `passing`, `warning` or `critical`.
     pub status: ServiceStatus,
     /// Its weight in SRV records.
@@ -90,6 +96,7 @@ impl ServiceRegistration {
     /// The instance as others see it, apart from what belongs to its node.
     pub fn of(instance: &ServiceInstance<'_>) -> Self {
         let alloc = instance.alloc;
+        let mesh = instance.report.mesh;
         Self {
             id: instance.id(),
             service_name: instance.name(),
@@ -107,6 +114,8 @@ impl ServiceRegistration {
             address: instance.report.address.clone(),
             on_bridge: instance.is_on_bridge(),
             port: instance.report.port,
+            mesh_port: mesh.map_or(0, |mesh| mesh.port),
+            mesh_endpoint: mesh.and_then(|mesh| mesh.endpoint).map(|endpoint| endpoint.to_string()).unwrap_or_default(),
             status: instance.status(),
             weight: instance.weight(),
             canary: alloc.canary,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -87,6 +87,18 @@ pub struct ServiceReport {
     /// The check that fails, and how: `check GET /health: 404`. Empty if none does, or only since a moment.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub failure: String,
+    /// Set if the service has a sidecar, and its node knows the mesh.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mesh: Option<MeshAddress>,
+}
+
+/// How relays reach an instance of a service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MeshAddress {
+    /// The port in the network of its allocation.
+    pub port: u16,
+    /// The mesh port of its node; `None` on loopback.
+    pub endpoint: Option<SocketAddr>,
 }
 
 /// What a client reports about the services of an allocation.

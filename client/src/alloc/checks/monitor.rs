@@ -225,6 +225,7 @@ impl ServiceMonitor {
             is_restarting: service.was_down && service.status() == ServiceStatus::Critical,
             variables: service.plan.variables.clone(),
             failure: service.failure().unwrap_or_default().to_owned(),
+            mesh: None,
         };
         AllocServices {
             services: self.services.iter().map(report).collect(),
