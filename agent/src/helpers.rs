@@ -7,6 +7,7 @@
 //! - `__wasm`: a Wasm task, or its compiler.
 //! - `__artifact`: the downloader of artifacts.
 //! - `__ingress`, `__relay`: the proxy and the relay.
+//! - `__socket-maker`: the relay's child that enters the networks of allocations.
 //! - `__share`: the process that mounts a network share.
 //! - `__watchdog`: the process that acts for a dead agent.
 
@@ -43,6 +44,7 @@ pub fn run_helper(args: &mut Vec<OsString>, edition: Edition) -> anyhow::Result<
         Some(orch_csi::CHILD) => orch_csi::child_main(),
         Some(orch_ingress::CHILD) => orch_ingress::child_main(),
         Some(orch_relay::CHILD) => orch_relay::child_main(),
+        Some(orch_relay::SOCKET_MAKER) => orch_relay::socket_maker_main(),
         Some(AGENT) if std::process::id() == 1 => run_as_container_init(std::mem::take(args))?,
         Some(SUPERVISED) => {
             if let Some(fd) = args.get(1).and_then(|fd| fd.to_str()).and_then(|fd| fd.parse().ok()) {

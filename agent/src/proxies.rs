@@ -18,7 +18,7 @@ use tracing::warn;
 
 /// Raise it when the messages between agent and proxy or relay change. Builds of one version then replace each other's
 /// processes, which could not read them.
-const MESSAGES_REVISION: u32 = 1;
+const MESSAGES_REVISION: u32 = 2;
 
 const LOG_FILES: u32 = 2;
 const LOG_BYTES: u64 = 10 << 20;

@@ -164,6 +164,7 @@ impl Client {
             contact: Arc::clone(&contact),
             connected,
             catalog: Arc::clone(&context.services.catalog),
+            networks: Arc::clone(&context.networks),
             router: Arc::clone(&router),
             leaving: Arc::clone(&leaving),
             refusal: String::new(),

@@ -135,6 +135,8 @@ pub struct Config {
     pub cni: CniConfig,
     /// The addresses that upstreams may lead to.
     pub upstream_addresses: AddressPolicy,
+    /// The port at which the relay takes links from other nodes.
+    pub mesh_port: u16,
     /// The rule that this node's proxy gives routes without one.
     pub ingress_default_rule: Option<String>,
     /// Where to answer questions by DNS.
@@ -422,6 +424,7 @@ impl Config {
             bridge: BridgeConfig::default(),
             cni: CniConfig::default(),
             upstream_addresses: AddressPolicy::default(),
+            mesh_port: 4650,
             ingress_default_rule: None,
             dns_addresses: Vec::new(),
             disable_remote_exec: false,

@@ -139,6 +139,10 @@ pub(crate) struct StoredNetwork {
     /// The address at which its tasks reach our DNS server.
     pub(crate) name_server: Option<IpAddr>,
     pub(crate) upstreams: Vec<(SocketAddr, Destination)>,
+    /// The ports of its services with a sidecar, each with the address inside to which it leads.
+    pub(crate) mesh_ports: BTreeMap<u16, SocketAddr>,
+    /// Where the relay takes links for these ports.
+    pub(crate) mesh_endpoints: BTreeSet<SocketAddr>,
     /// Whether tasks can use it. Otherwise it is only known to be removed.
     pub(crate) is_complete: bool,
 }

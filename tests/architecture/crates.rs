@@ -147,7 +147,8 @@ pub(crate) const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-http-server",
         ],
     ),
-    ("orch-relay", &["orch-catalog", "orch-dns", "orch-model", "orch-proxy"]),
+    // Its links to other relays are mutual TLS.
+    ("orch-relay", &["orch-catalog", "orch-dns", "orch-model", "orch-proxy", "orch-tls"]),
     // Knows namespaces, addresses and ports, not allocations.
     ("orch-network", &[]),
     // Decisions of a node without I/O, which the simulation shares with the client.

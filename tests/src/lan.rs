@@ -1,12 +1,14 @@
 //! Several machines on one: network namespaces on a switch. Nothing of them is seen outside, or outlives the test.
 
 use std::fs::File;
+use std::io::Read as _;
 use std::net::Ipv4Addr;
 use std::os::fd::AsRawFd as _;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
 use nix::sched::{CloneFlags, setns, unshare};
+use socket2::{Domain, Protocol, Socket, Type};
 
 /// The switch. The thread that has created it is a machine on it, with [`Lan::ADDRESS`] and `fd77::1`.
 #[derive(Debug)]
@@ -64,6 +66,30 @@ impl Machine {
     /// Pulls its cable.
     pub fn unplug(&self) -> Result<()> {
         shell(&format!("ip link set port{} nomaster", self.ip.octets()[3])).map(drop)
+    }
+}
+
+/// Reads the packets that pass the switch.
+#[derive(Debug)]
+pub struct Capture(Socket);
+
+impl Capture {
+    /// Call it on the thread of [`Lan::enter`].
+    pub fn start() -> Result<Self> {
+        const ETH_P_ALL: u16 = 3;
+        let all_protocols = Protocol::from(i32::from(ETH_P_ALL.to_be()));
+        let socket = Socket::new(Domain::PACKET, Type::RAW.nonblocking(), Some(all_protocols))?;
+        Ok(Self(socket))
+    }
+
+    /// Whether a packet since the last call has contained `text`.
+    pub fn has_seen(&self, text: &str) -> bool {
+        let mut packet = vec![0; 1 << 16];
+        let mut has_seen = false;
+        while let Ok(length) = (&self.0).read(&mut packet) {
+            has_seen |= packet[..length].windows(text.len()).any(|part| part == text.as_bytes());
+        }
+        has_seen
     }
 }
 

@@ -144,6 +144,7 @@ pub fn load(sources: &Sources, host: &Host) -> Result<Agent, Error> {
             .network_address
             .take_if(|address| address.is_loopback() && sources.dev_extras.contains(&crate::DevExtra::Connect));
         client.http_tls = http.https.is_some();
+        client.mesh_port = merged.int("ports.mesh", 1, 65_535).unwrap_or(client.mesh_port);
         client.upstream_addresses = orch_proxy::AddressPolicy {
             serves_loopback: ingress::is_on_loopback(client, host),
             denied_ports: http.listen.iter().chain([&common.addresses.rpc]).map(SocketAddr::port).collect(),
@@ -156,7 +157,11 @@ pub fn load(sources: &Sources, host: &Host) -> Result<Agent, Error> {
         // No job can have the ports of the proxy and of the agent.
         let own =
             http.listen.iter().chain([&common.addresses.rpc]).chain(&common.addresses.consul).map(SocketAddr::port);
-        let taken = entry_points.map(|entry_point| entry_point.address.port()).chain(own).filter(|port| *port > 0);
+        let taken = entry_points
+            .map(|entry_point| entry_point.address.port())
+            .chain(own)
+            .chain([client.mesh_port])
+            .filter(|port| *port > 0);
         let taken = taken.map(|port| port.to_string());
         let taken: Vec<_> = [client.reserved.ports.to_string()].into_iter().chain(taken).collect();
         if let Ok(ports) = taken.join(",").parse() {

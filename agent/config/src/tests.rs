@@ -167,7 +167,7 @@ plugin "raw_exec" {
     assert_eq!(client.meta["rack"], "r1");
     assert_eq!((client.dynamic_ports.first, client.dynamic_ports.last), (25_000, 26_000));
     assert_eq!((client.reserved.cpu.0, client.reserved.memory.0, client.reserved.disk.0), (500, 256, 1024));
-    assert_eq!(client.reserved.ports.to_string(), "22,80-90,5646,5647");
+    assert_eq!(client.reserved.ports.to_string(), "22,80-90,5646,5647,4650");
     assert_eq!(client.host_networks["public"].cidr, "203.0.113.0/24");
     let volume = |name: &str| (client.host_volumes[name].path.to_str(), client.host_volumes[name].read_only);
     assert_eq!((volume("certs"), volume("data")), ((Some("/etc/certs"), true), (Some("/srv/data"), false)));

@@ -2,20 +2,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
 use orch_catalog::{ChangedServices, Instances, Interest, ServiceChange};
 use orch_dns::Sources;
+use orch_model::AllocId;
 use orch_model::load::{Load, MeteredService, ProxyKind};
 use orch_proxy::AddressPolicy;
 use orch_proxy::child::{ChildKeeper, Launcher};
 use orch_proxy::link::Link;
+use orch_tls::MeshTrust;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tracing::warn;
 
+use crate::credentials::{Credentials, IssuedCertificate};
 use crate::listener::{Listener, Purpose};
 use crate::messages::{AgentMessage, READ_AHEAD, RelayMessage};
 
@@ -31,12 +35,25 @@ pub struct Duties {
     pub listeners: BTreeMap<String, Arc<Listener>>,
     /// The namespaces of the jobs behind addresses.
     pub owners: BTreeMap<IpAddr, String>,
+    pub members: BTreeMap<AllocId, Arc<Member>>,
+}
+
+/// An allocation in the mesh.
+#[derive(Debug)]
+pub struct Member {
+    /// Its network namespace.
+    pub namespace: OwnedFd,
+    /// The ports that callers may ask for, with the address inside to which each leads.
+    pub ports: BTreeMap<u16, SocketAddr>,
+    /// The addresses at which other nodes open links to it.
+    pub endpoints: BTreeSet<SocketAddr>,
 }
 
 /// Keeps the relay of this node.
 #[derive(Debug)]
 pub struct Keeper {
     pub duties: watch::Receiver<Duties>,
+    pub credentials: watch::Receiver<Credentials>,
     pub sources: Sources,
     pub addresses: AddressPolicy,
     /// Takes reports for the leader.
@@ -76,11 +93,20 @@ impl Keeper {
     async fn start(&mut self, child: &ChildKeeper<'_>) -> Result<RelaySession, String> {
         let (stream, _) = child.connect().await?;
         let link = Link::new(stream, READ_AHEAD);
-        let mut session = RelaySession { link, listeners: BTreeMap::new(), followed: BTreeMap::new(), metered: None };
-        let duties = self.duties.borrow_and_update().clone();
-        session.send_duties(duties).await.map_err(|error| error.to_string())?;
+        let mut session = RelaySession::new(link);
+        self.send_duties(&mut session).await.map_err(|error| error.to_string())?;
         child.stop_predecessors().await?;
         Ok(session)
+    }
+
+    async fn send_duties(&mut self, session: &mut RelaySession) -> io::Result<()> {
+        let Duties { listeners, owners, members } = self.duties.borrow_and_update().clone();
+        let credentials = self.credentials.borrow_and_update().clone();
+        // The listeners come last, because connections may already wait at them.
+        session.send_members(members).await?;
+        session.send_credentials(credentials).await?;
+        session.link.send(&AgentMessage::Owners(owners), &[]).await?;
+        session.send_listeners(listeners).await
     }
 
     /// Returns when the relay is not needed any more.
@@ -91,10 +117,8 @@ impl Keeper {
             let is_idle = self.is_idle();
             session.send_metered(&self.sources).await?;
             tokio::select! {
-                Ok(()) = self.duties.changed() => {
-                    let duties = self.duties.borrow_and_update().clone();
-                    session.send_duties(duties).await?;
-                }
+                Ok(()) = self.duties.changed() => self.send_duties(&mut session).await?,
+                Ok(()) = self.credentials.changed() => self.send_duties(&mut session).await?,
                 Ok(()) = changes.changed(), if !is_idle => session.send_services(&self.sources).await?,
                 Some(found) = lookups.join_next() => {
                     // Without an answer, the relay's lookup times out.
@@ -124,13 +148,56 @@ impl Keeper {
 struct RelaySession {
     link: Link<RelayMessage>,
     listeners: BTreeMap<String, Arc<Listener>>,
+    members: BTreeMap<AllocId, Arc<Member>>,
+    certificates: BTreeMap<AllocId, Arc<IssuedCertificate>>,
+    trust: Option<MeshTrust>,
     followed: BTreeMap<String, (Interest, Option<Instances>)>,
     metered: Option<Vec<MeteredService>>,
 }
 
 impl RelaySession {
-    async fn send_duties(&mut self, Duties { listeners, owners }: Duties) -> io::Result<()> {
-        self.link.send(&AgentMessage::Owners(owners), &[]).await?;
+    const fn new(link: Link<RelayMessage>) -> Self {
+        Self {
+            link,
+            listeners: BTreeMap::new(),
+            members: BTreeMap::new(),
+            certificates: BTreeMap::new(),
+            trust: None,
+            followed: BTreeMap::new(),
+            metered: None,
+        }
+    }
+
+    async fn send_members(&mut self, members: BTreeMap<AllocId, Arc<Member>>) -> io::Result<()> {
+        for (alloc, member) in &members {
+            if !self.members.get(alloc).is_some_and(|sent| Arc::ptr_eq(sent, member)) {
+                let message = AgentMessage::Member { alloc: *alloc, ports: member.ports.clone() };
+                self.link.send(&message, std::slice::from_ref(&member.namespace)).await?;
+            }
+        }
+        self.members = members;
+        self.link.send(&AgentMessage::RetainMembers(self.members.keys().copied().collect()), &[]).await
+    }
+
+    async fn send_credentials(&mut self, Credentials { key, trust, mut certificates }: Credentials) -> io::Result<()> {
+        // First, because new trust would outdate a link that has waited for one of the certificates.
+        if let Some(trust) = trust.filter(|trust| self.trust.as_ref() != Some(trust)) {
+            self.trust = Some(trust.clone());
+            self.link.send(&AgentMessage::Trust(trust), &[]).await?;
+        }
+        // The relay keeps only the certificates of members.
+        certificates.retain(|alloc, _| self.members.contains_key(alloc));
+        for (alloc, issued) in &certificates {
+            if !self.certificates.get(alloc).is_some_and(|sent| Arc::ptr_eq(sent, issued)) {
+                let chain = Arc::clone(&issued.chain);
+                self.link.send(&AgentMessage::Certificate { alloc: *alloc, key: key.clone(), chain }, &[]).await?;
+            }
+        }
+        self.certificates = certificates;
+        Ok(())
+    }
+
+    async fn send_listeners(&mut self, listeners: BTreeMap<String, Arc<Listener>>) -> io::Result<()> {
         for (id, listener) in &listeners {
             if !self.listeners.get(id).is_some_and(|sent| Arc::ptr_eq(sent, listener)) {
                 let listen = AgentMessage::Listen { id: id.clone(), purpose: listener.purpose.clone() };
@@ -143,8 +210,8 @@ impl RelaySession {
 
     async fn send_metered(&mut self, Sources { catalog, .. }: &Sources) -> io::Result<()> {
         let upstreams = self.listeners.values().filter_map(|listener| match &listener.purpose {
-            Purpose::Upstream(destination) => Some(destination.service.to_ascii_lowercase()),
-            Purpose::Dns { .. } => None,
+            Purpose::Upstream { destination, .. } => Some(destination.service.to_ascii_lowercase()),
+            Purpose::Dns { .. } | Purpose::Links => None,
         });
         let names: BTreeSet<_> = upstreams.collect();
         // Nodes without upstreams do not ask the servers for the list.

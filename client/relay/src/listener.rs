@@ -4,6 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 
+use orch_model::AllocId;
 use serde::{Deserialize, Serialize};
 use socket2::{Domain, Socket, Type};
 
@@ -17,7 +18,12 @@ pub enum Purpose {
         /// The namespace of all clients; `None` if it follows from their addresses.
         namespace: Option<String>,
     },
-    Upstream(Destination),
+    Upstream {
+        caller: AllocId,
+        destination: Destination,
+    },
+    /// Links from the relays of other nodes.
+    Links,
 }
 
 /// The instances that an upstream leads to.
@@ -43,21 +49,27 @@ pub struct Listener {
 impl Listener {
     /// Opens a port in the network namespace of this thread.
     pub fn bind(purpose: Purpose, address: SocketAddr) -> io::Result<Self> {
-        let tcp = bind(address, Type::STREAM)?;
+        let tcp = bind(&purpose, address, Type::STREAM)?;
         tcp.listen(BACKLOG)?;
         let sockets = match purpose {
-            Purpose::Dns { .. } => vec![tcp.into(), bind(address, Type::DGRAM)?.into()],
-            Purpose::Upstream(_) => vec![tcp.into()],
+            Purpose::Dns { .. } => vec![tcp.into(), bind(&purpose, address, Type::DGRAM)?.into()],
+            Purpose::Upstream { .. } | Purpose::Links => vec![tcp.into()],
         };
         Ok(Self { purpose, sockets })
     }
 }
 
-fn bind(address: SocketAddr, kind: Type) -> io::Result<Socket> {
+fn bind(purpose: &Purpose, address: SocketAddr, kind: Type) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(address), kind, None)?;
     // The relay still has the socket of the agent's last run, which this one replaces.
     socket.set_reuse_port(true)?;
     socket.set_nonblocking(true)?;
+    if *purpose == Purpose::Links {
+        // After a reboot, the node may get its address later. The option holds for IPv6, too.
+        socket.set_freebind_v4(true)?;
+        // The closed connections of another program would keep the port for a minute.
+        socket.set_reuse_address(true)?;
+    }
     socket.bind(&address.into())?;
     Ok(socket)
 }

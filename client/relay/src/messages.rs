@@ -3,10 +3,14 @@
 //! Both sides are the same version of the program: a new one starts a relay of its own.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
 use orch_catalog::ChangedServices;
+use orch_model::AllocId;
+use orch_model::ids::Secret;
 use orch_model::load::{MeteredService, ServiceTraffic};
+use orch_tls::MeshTrust;
 use serde::{Deserialize, Serialize};
 
 use crate::listener::Purpose;
@@ -24,6 +28,20 @@ pub(crate) enum AgentMessage {
     },
     /// Close all listeners but these.
     Retain(BTreeSet<String>),
+    /// An allocation in the mesh, with its network namespace as the descriptor of this message.
+    Member {
+        alloc: AllocId,
+        ports: BTreeMap<u16, SocketAddr>,
+    },
+    /// Remove all allocations but these from the mesh.
+    RetainMembers(BTreeSet<AllocId>),
+    /// The certificate of an allocation in the mesh.
+    Certificate {
+        alloc: AllocId,
+        key: Secret<String>,
+        chain: Arc<str>,
+    },
+    Trust(MeshTrust),
     /// The namespaces of the jobs behind addresses.
     Owners(BTreeMap<IpAddr, String>),
     Services(ChangedServices),

@@ -13,14 +13,17 @@ use orch_dns::{Server, Sources};
 use orch_proxy::link::Link;
 use orch_proxy::meter::{MeteredServices, Meters};
 use orch_proxy::{AddressPolicy, child};
+use orch_tls::WorkloadCertificate;
 use tokio::net::{TcpListener, TcpStream, UdpSocket, UnixListener};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{broadcast, mpsc, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
-use tracing::warn;
+use tracing::{debug, warn};
 
 use crate::listener::Purpose;
+use crate::mesh::Mesh;
+use crate::mesh::socket_maker::SocketMaker;
 use crate::messages::{AgentMessage, READ_AHEAD, RelayMessage};
 use crate::names::AgentDirectory;
 use crate::upstream::Upstream;
@@ -41,14 +44,18 @@ pub fn child_main() -> ExitCode {
 }
 
 fn run(addresses: AddressPolicy, control: std::os::unix::net::UnixListener) -> Result<(), Box<dyn Error>> {
+    let socket_maker = SocketMaker::spawn()?;
     child::drop_privileges()?;
     tokio::runtime::Runtime::new()?.block_on(async {
+        let (sockets, socket_maker_ended) = SocketMaker::connect(socket_maker)?;
+        let mesh = Arc::new(Mesh::new(Box::new(sockets)));
         let (lookups, wanted_nodes) = mpsc::channel(LOOKUPS);
         let owners = watch::Sender::default();
         let answers = broadcast::Sender::new(LOOKUPS);
         let mut relay = Relay {
             addresses,
             catalog: Arc::default(),
+            mesh: Arc::clone(&mesh),
             directory: AgentDirectory { namespace: None, owners, lookups, answers },
             meters: Meters::default(),
             metered: watch::Sender::default(),
@@ -58,6 +65,9 @@ fn run(addresses: AddressPolicy, control: std::os::unix::net::UnixListener) -> R
         let mut terminate = signal(SignalKind::terminate())?;
         tokio::select! {
             () = relay.follow_agents(UnixListener::from_std(control)?, wanted_nodes) => {}
+            () = mesh.close_idle_links() => {}
+            // Without privileges, the relay cannot start another. The agent starts both again.
+            _ = socket_maker_ended => return Err("its socket maker has ended".into()),
             _ = terminate.recv() => {}
         }
         // A newer relay has the ports. Connections have no deadline: they end with their tasks at the latest.
@@ -71,6 +81,7 @@ fn run(addresses: AddressPolicy, control: std::os::unix::net::UnixListener) -> R
 struct Relay {
     addresses: AddressPolicy,
     catalog: Arc<Catalog>,
+    mesh: Arc<Mesh>,
     directory: AgentDirectory,
     meters: Meters,
     /// The services of `meters`, for upstreams.
@@ -133,6 +144,20 @@ impl Relay {
                 let gone = self.listeners.extract_if(.., |id, _| !ids.contains(id));
                 gone.for_each(|(_, listener)| listener.connections.cancel());
             }
+            AgentMessage::Member { alloc, ports } => match sockets.into_iter().next() {
+                Some(namespace) => self.mesh.put_member(alloc, namespace, ports),
+                None => warn!(alloc_id = %alloc, "cannot add an allocation to the mesh: too many open files?"),
+            },
+            AgentMessage::RetainMembers(allocs) => self.mesh.retain_members(&allocs),
+            AgentMessage::Certificate { alloc, key, chain } => match WorkloadCertificate::new(key.reveal(), chain) {
+                Ok(certificate) => self.mesh.set_certificate(alloc, certificate),
+                Err(error) => warn!(alloc_id = %alloc, %error, "cannot use the certificate of an allocation"),
+            },
+            AgentMessage::Trust(trust) => {
+                if let Err(error) = self.mesh.set_trust(trust) {
+                    warn!(%error, "cannot use the CAs of the mesh");
+                }
+            }
             AgentMessage::Owners(owners) => drop(self.directory.owners.send_replace(owners)),
             AgentMessage::Services(changed) => self.catalog.apply(changed),
             AgentMessage::Metered(services) => {
@@ -157,9 +182,26 @@ impl Relay {
                 let server = Server::new(UdpSocket::from_std(next()?.into())?, tcp, Sources { catalog, nodes })?;
                 self.tasks.spawn(server.run(accepting.clone()));
             }
-            Purpose::Upstream(destination) => {
+            Purpose::Links => {
+                let mesh = Arc::clone(&self.mesh);
+                let tasks = self.tasks.clone();
+                let port_closed = accepting.clone();
+                self.tasks.spawn(accept(tcp, accepting.clone(), move |stream| {
+                    let mesh = Arc::clone(&mesh);
+                    let port_closed = port_closed.clone();
+                    tasks.spawn(async move {
+                        // Not a warning: each link ends with an error, and anybody can connect. Callers log failures.
+                        if let Err(error) = mesh.serve(stream, port_closed).await {
+                            debug!(%error, "link ended");
+                        }
+                    });
+                }));
+            }
+            Purpose::Upstream { caller, destination } => {
+                let mesh = Arc::clone(&self.mesh);
+                let metered = self.metered.subscribe();
                 let upstream =
-                    Arc::new(Upstream::new(destination, catalog, self.addresses.clone(), self.metered.subscribe()));
+                    Arc::new(Upstream::new(caller, destination, catalog, mesh, self.addresses.clone(), metered));
                 let tasks = self.tasks.clone();
                 let connections = connections.clone();
                 self.tasks.spawn(accept(tcp, accepting.clone(), move |client| {

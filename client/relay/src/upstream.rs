@@ -1,12 +1,16 @@
 //! Passes the connections of tasks on to the instances of a service.
 
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use orch_catalog::{Catalog, Instances, Interest, in_nearest_namespace};
+use orch_model::AllocId;
 use orch_model::load::ServiceName;
 use orch_model::service::{ServiceRegistration, usable};
 use orch_proxy::AddressPolicy;
 use orch_proxy::backend::Backend;
+use orch_proxy::connect::SendError;
 use orch_proxy::dispatch::{Candidates, Dispatch, FailedAttempt, HOLD_TIMEOUT, InFlight, dispatch};
 use orch_proxy::meter::{Metered, MeteredServices};
 use parking_lot::Mutex;
@@ -15,10 +19,13 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::listener::Destination;
+use crate::mesh::{Callee, Connection, Mesh};
 
 pub(crate) struct Upstream {
+    caller: AllocId,
     destination: Destination,
     catalog: Arc<Catalog>,
+    mesh: Arc<Mesh>,
     addresses: AddressPolicy,
     metered: watch::Receiver<MeteredServices>,
     known: Mutex<KnownCandidates>,
@@ -30,29 +37,43 @@ pub(crate) struct Upstream {
 struct KnownCandidates {
     instances: Instances,
     metered: Vec<Metered>,
+    route: Route,
+}
+
+#[derive(Clone, Default)]
+struct Route {
     candidates: Arc<Candidates>,
+    /// The candidates that are in the mesh, by their IDs.
+    callees: Arc<BTreeMap<String, Callee>>,
+}
+
+impl AsRef<Candidates> for Route {
+    fn as_ref(&self) -> &Candidates {
+        &self.candidates
+    }
 }
 
 impl Upstream {
     pub(crate) fn new(
+        caller: AllocId,
         destination: Destination,
         catalog: Arc<Catalog>,
+        mesh: Arc<Mesh>,
         addresses: AddressPolicy,
         metered: watch::Receiver<MeteredServices>,
     ) -> Self {
         let _interest = catalog.follow(&destination.service);
-        Self { destination, catalog, addresses, metered, known: Mutex::default(), _interest }
+        Self { caller, destination, catalog, mesh, addresses, metered, known: Mutex::default(), _interest }
     }
 
     /// Connects a task with an instance until one of them ends.
-    pub(crate) async fn pass_on(self: Arc<Self>, mut client: TcpStream) {
-        let Some((mut instance, _in_flight)) = self.connect().await else { return };
-        // Either side may end the connection in any way.
-        drop(client.set_nodelay(true));
-        drop(tokio::io::copy_bidirectional(&mut client, &mut instance).await);
+    pub(crate) async fn pass_on(self: Arc<Self>, client: TcpStream) {
+        // Boxed, so that an open connection does not keep the memory of its handshake.
+        let Some((instance, _in_flight)) = Box::pin(self.connect()).await else { return };
+        self.mesh.carry(client, instance).await;
     }
 
-    async fn connect(&self) -> Option<(TcpStream, InFlight)> {
+    async fn connect(&self) -> Option<(Connection, InFlight)> {
         let mut connection = UpstreamDispatch {
             upstream: self,
             catalog_changes: self.catalog.changes(),
@@ -77,21 +98,33 @@ impl Upstream {
         groups_in(namespace).or_else(|| groups_in("default").filter(|_| !is_own)).unwrap_or_default()
     }
 
-    fn candidates(&self) -> Arc<Candidates> {
+    fn route(&self) -> Route {
         let metered = self.metered();
         let mut known = self.known.lock();
         let instances = self.catalog.look_up(&self.destination.service).unwrap_or_else(|| Arc::clone(&known.instances));
         if !Arc::ptr_eq(&known.instances, &instances) || known.metered != metered {
-            let backend = |instance: &ServiceRegistration| {
-                let address = self.addresses.address_of(&instance.address, instance.port).ok()?;
-                Some(Arc::new(Backend::new(instance, address.to_string(), &metered)))
-            };
-            let backends = usable(&in_scope(&self.destination, &instances)).filter_map(backend).collect();
-            let candidates =
-                Arc::new(Candidates { backends, idle_since: None, awaited: Metered::awaited(&metered).cloned() });
-            *known = KnownCandidates { instances, metered, candidates };
+            let in_scope = in_scope(&self.destination, &instances);
+            let mut backends = Vec::new();
+            let mut callees = BTreeMap::new();
+            for instance in usable(&in_scope) {
+                let callee = callee_of(instance);
+                let Ok(address) = self.address_of(instance, callee) else { continue };
+                backends.push(Arc::new(Backend::new(instance, address.to_string(), &metered)));
+                callees.extend(callee.map(|callee| (instance.id.clone(), callee)));
+            }
+            let candidates = Candidates { backends, idle_since: None, awaited: Metered::awaited(&metered).cloned() };
+            let route = Route { candidates: Arc::new(candidates), callees: Arc::new(callees) };
+            *known = KnownCandidates { instances, metered, route };
         }
-        Arc::clone(&known.candidates)
+        known.route.clone()
+    }
+
+    /// Where the relay connects for an instance on another node.
+    fn address_of(&self, instance: &ServiceRegistration, callee: Option<Callee>) -> Result<SocketAddr, String> {
+        match callee.and_then(|callee| callee.endpoint) {
+            Some(endpoint) => self.addresses.address_of(&endpoint.ip().to_string(), endpoint.port()),
+            None => self.addresses.address_of(&instance.address, instance.port),
+        }
     }
 }
 
@@ -104,8 +137,8 @@ struct UpstreamDispatch<'a> {
 }
 
 impl Dispatch for UpstreamDispatch<'_> {
-    type Route = Arc<Candidates>;
-    type Answer = TcpStream;
+    type Route = Route;
+    type Answer = Connection;
     type Error = ();
 
     fn in_flight(&mut self) -> &mut InFlight {
@@ -115,7 +148,7 @@ impl Dispatch for UpstreamDispatch<'_> {
     async fn route(&mut self, _: Option<Self::Route>) -> Result<Self::Route, ()> {
         self.catalog_changes.mark_unchanged();
         self.meter_changes.mark_unchanged();
-        Ok(self.upstream.candidates())
+        Ok(self.upstream.route())
     }
 
     async fn route_changed(&mut self) {
@@ -126,17 +159,34 @@ impl Dispatch for UpstreamDispatch<'_> {
         }
     }
 
-    async fn attempt(&mut self, _: &mut Self::Route, backend: &Backend) -> Result<TcpStream, FailedAttempt<()>> {
-        backend.connect(&mut self.in_flight.metered).await.map_err(|_| FailedAttempt::Refused)
+    async fn attempt(&mut self, route: &mut Route, backend: &Backend) -> Result<Connection, FailedAttempt<()>> {
+        let Upstream { caller, destination, mesh, .. } = self.upstream;
+        let Some(callee) = route.callees.get(&backend.id).filter(|callee| mesh.reaches(callee)) else {
+            let connected = backend.connect(&mut self.in_flight.metered).await;
+            return connected.map(Connection::Direct).map_err(|_| FailedAttempt::Refused);
+        };
+        // A failed link never falls back to plain text: blocking one port would switch the encryption off.
+        let connected = mesh.connect(*caller, callee).await.inspect(|_| self.in_flight.metered.answered());
+        connected.map_err(|error| {
+            backend.log_failure(&destination.service, &SendError::Refused(error));
+            FailedAttempt::Refused
+        })
     }
 
     /// A service that was withdrawn gets no instance again, unless it only sleeps.
     fn may_hold(&mut self, route: &Self::Route) -> bool {
         let Upstream { catalog, destination, .. } = self.upstream;
-        route.awaited.as_ref().is_some_and(Metered::is_on_demand) || !catalog.is_withdrawn(&destination.service)
+        route.candidates.awaited.as_ref().is_some_and(Metered::is_on_demand)
+            || !catalog.is_withdrawn(&destination.service)
     }
 
     fn unavailable(&self, _: &Self::Route) {}
+}
+
+/// `None` if the instance is outside the mesh.
+fn callee_of(instance: &ServiceRegistration) -> Option<Callee> {
+    let port = Some(instance.mesh_port).filter(|port| *port > 0)?;
+    Some(Callee { alloc: instance.alloc_id.parse().ok()?, port, endpoint: instance.mesh_endpoint.parse().ok() })
 }
 
 /// The instances in the namespace and datacenter of the destination.
@@ -157,6 +207,7 @@ mod tests {
     use orch_proxy::meter::Meters;
 
     use super::*;
+    use crate::mesh::tests::OwnNamespace;
 
     #[test]
     fn a_named_namespace_or_datacenter_excludes_all_others() {
@@ -186,7 +237,9 @@ mod tests {
         let metered = watch::Sender::new(configure(&mut meters, Some("it has failed".into())));
         let destination = Destination { service: "db".into(), namespace: "default".into(), ..Destination::default() };
         let addresses = AddressPolicy { serves_loopback: true, denied_ports: Vec::new() };
-        let upstream = Upstream::new(destination, Arc::clone(&catalog), addresses, metered.subscribe());
+        let mesh = Arc::new(Mesh::new(Box::new(OwnNamespace)));
+        let caller = AllocId::default();
+        let upstream = Upstream::new(caller, destination, Arc::clone(&catalog), mesh, addresses, metered.subscribe());
         assert!(timeout(HOLD_TIMEOUT / 2, upstream.connect()).await.unwrap().is_none());
 
         metered.send_replace(configure(&mut meters, None));

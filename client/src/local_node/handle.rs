@@ -112,6 +112,7 @@ impl Handle {
     pub fn relay_keeper(&self) -> orch_relay::Keeper {
         orch_relay::Keeper {
             duties: self.context.networks.relay_duties(),
+            credentials: self.context.networks.mesh_certificates.subscribe(),
             sources: crate::services::catalogue::dns_sources(&self.context.services),
             addresses: self.context.config.upstream_addresses.clone(),
             load: self.load_reports(),

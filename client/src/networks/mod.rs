@@ -1,6 +1,8 @@
 //! Networks of allocations whose group does not use the host's network.
 
+mod certificates;
 mod listeners;
+mod mesh;
 mod set_up;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,13 +24,15 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 
+pub(crate) use self::certificates::MESH_FILE;
+use self::certificates::MeshCertificates;
 use self::listeners::Listeners;
 pub(crate) use self::set_up::NetworkAsk;
 use crate::config::{CniConfig, Config};
 use crate::loops::Loops;
 use crate::state::{LocalState, StoredNetwork, StoredState};
 
-/// How often the rules of the bridge are checked. Other programs may flush them.
+/// How often the rules of the bridge and the mesh port are checked. Other programs may flush the rules, or have the port.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of these checks until failed removals are repeated, and legacy firewalls are looked at.
 const SLOW_ROUNDS: u32 = 30;
@@ -48,6 +52,7 @@ pub(crate) struct Networks {
     /// A copy of the records in `state`.
     records: watch::Sender<BTreeMap<AllocId, StoredNetwork>>,
     listeners: Listeners,
+    pub(crate) mesh_certificates: MeshCertificates,
     /// Allocations that ended while the agent was away, or whose network could not be removed.
     leftovers: Mutex<BTreeSet<AllocId>>,
     /// Keep the namespaces open for the supervisor. It may not see their files, if it lives in the mount namespace of an
@@ -96,6 +101,7 @@ impl Networks {
             state,
             records: watch::Sender::new(records),
             listeners,
+            mesh_certificates: MeshCertificates::open(config.state_dir.join(MESH_FILE)),
             open: Mutex::default(),
         }
     }
@@ -225,10 +231,11 @@ impl Networks {
         }
     }
 
-    /// Removes what is left of allocations that are gone, and keeps the rules of the bridge in place.
+    /// Removes what is left of allocations that are gone, keeps the rules of the bridge in place, and saves certificates.
     pub(crate) fn spawn_loops(self: &Arc<Self>, loops: &mut Loops) {
         loops.spawn(Arc::clone(self).remove_leftovers());
-        loops.spawn(Arc::clone(self).repair_bridge());
+        loops.spawn(Arc::clone(self).repair());
+        loops.spawn(self.mesh_certificates.keep_on_disk());
     }
 
     /// Sleeps; a node without networks is not woken at all.
@@ -237,11 +244,18 @@ impl Networks {
         tokio::time::sleep(time).await;
     }
 
-    async fn repair_bridge(self: Arc<Self>) {
+    async fn repair(self: Arc<Self>) {
         let mut outage = OutageLog::default();
+        let mut mesh_outage = OutageLog::default();
         let mut reported = BTreeSet::new();
         for round in 1u32.. {
             self.pause(REPAIR_INTERVAL).await;
+            mesh_outage.record(&self.listeners.repair_link_ports(), |error| {
+                warn!(
+                    error,
+                    "upstreams of other nodes cannot reach this one: free the port, or set another ports.mesh"
+                );
+            });
             let bridge = Arc::clone(&self.bridge);
             let repaired = blocking(move || {
                 if round.is_multiple_of(SLOW_ROUNDS) {

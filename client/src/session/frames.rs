@@ -129,6 +129,6 @@ pub(super) fn alloc_id(bytes: &[u8]) -> Option<AllocId> {
     }
 }
 
-fn alloc_bytes(id: AllocId) -> Vec<u8> {
+pub(super) fn alloc_bytes(id: AllocId) -> Vec<u8> {
     id.as_uuid().as_bytes().to_vec()
 }

@@ -34,6 +34,7 @@ mod grpc_io;
 mod heartbeat;
 mod link;
 mod local_addresses;
+mod mesh;
 mod services;
 mod streams;
 mod traffic;
@@ -49,9 +50,11 @@ pub(crate) use self::transport::Transport;
 use self::beats::{Beats, Due};
 use self::contact::SentAt;
 use self::heartbeat::{Heartbeat, HeartbeatServer};
+use self::mesh::CertificateRequests;
 use self::services::Subscription;
 use self::transport::ConnectError;
 use crate::metrics;
+use crate::networks::Networks;
 use crate::node::copies::Instance;
 
 const FIRST_RECONNECT_DELAY: Duration = Duration::from_millis(25);
@@ -134,6 +137,8 @@ pub(crate) struct Session {
     pub(crate) connected: watch::Sender<Option<Channel>>,
     /// Gets the services that it follows.
     pub(crate) catalog: Arc<Catalog>,
+    /// Gets the certificates of allocations in the mesh.
+    pub(crate) networks: Arc<Networks>,
     /// The HTTP API of this agent, once it is set.
     pub(crate) router: Arc<OnceLock<Router>>,
     /// Whether the node leaves the cluster when the agent stops.
@@ -387,6 +392,7 @@ impl Session {
             }
         });
         let mut services = Subscription::new(Arc::clone(&self.catalog), self.filter.clone());
+        let mut certificates = CertificateRequests::new(Arc::clone(&self.networks));
         loop {
             let frame = tokio::select! {
                 () = &mut renewed => {
@@ -410,7 +416,7 @@ impl Session {
                             }
                         }
                         Ok(Some(v1::ServerFrame { frame: Some(frame) })) => {
-                            match self.receive(frame, &connection.channel, &mut services) {
+                            match self.receive(frame, &connection.channel, &mut services, &mut certificates) {
                                 Ok(event) => events.extend(event),
                                 Err(end) => return end,
                             }
@@ -439,6 +445,7 @@ impl Session {
                 }
                 Some(load) = self.load.recv() => frames::encode(&load).map(ClientFrame::Load),
                 request = services.next_frame() => Some(request),
+                request = certificates.next_frame() => Some(request),
                 Ok(()) = self.description.changed() => {
                     let description = frames::encode(&**self.description.borrow_and_update());
                     description.map(ClientFrame::Description)
@@ -497,6 +504,7 @@ impl Session {
         frame: ServerFrame,
         channel: &Channel,
         services: &mut Subscription,
+        certificates: &mut CertificateRequests,
     ) -> Result<Option<SessionEvent>, SessionEnd> {
         Ok(match frame {
             ServerFrame::Inventory(inventory) => Some(frames::inventory(&inventory)),
@@ -512,6 +520,10 @@ impl Session {
                 frames::decode(&list).into_iter().for_each(|services| self.catalog.set_metered(services));
                 None
             }
+            ServerFrame::Mesh(credentials) => {
+                certificates.receive(credentials);
+                None
+            }
             ServerFrame::Open(id) => {
                 self.link.streams.spawn(streams::serve(channel.clone(), id, Arc::clone(&self.router)));
                 None
@@ -522,7 +534,7 @@ impl Session {
                 Some(SessionEvent::Security)
             }
             ServerFrame::Close(close) => return Err(closed(&close)),
-            ServerFrame::Beat(_) | ServerFrame::Mesh(_) | ServerFrame::Welcome(_) => None,
+            ServerFrame::Beat(_) | ServerFrame::Welcome(_) => None,
         })
     }
 

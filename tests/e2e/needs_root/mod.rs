@@ -5,6 +5,7 @@ mod drivers;
 mod full_disk;
 mod growth;
 mod host_volumes;
+mod mesh;
 mod networks;
 mod outages;
 mod released;

@@ -6,6 +6,7 @@ use std::net::{TcpListener, TcpStream};
 use anyhow::ensure;
 use nix::sched::{CloneFlags, setns};
 use nix::sys::signal::Signal;
+use orch_tests::api::Alloc;
 use orch_tests::http::Connection;
 use orch_tests::lan::shell;
 use orch_tests::{Agent, processes, wait_for};
@@ -45,7 +46,7 @@ service {
 }
 "#;
 
-fn relay(agent: &Agent) -> Option<i32> {
+pub(super) fn relay(agent: &Agent) -> Option<i32> {
     processes::of_directory(&agent.dir)
         .iter()
         .find(|process| process.command.contains("__relay"))
@@ -135,7 +136,7 @@ fn a_bridge_port_is_open_at_loopback_and_at_every_address_only_on_request() {
     stop_and_find_nothing(&site, ["c2", "c3"]);
 }
 
-const DATABASE: &str = r#"
+pub(super) const DATABASE: &str = r#"
 network { mode = "bridge" }
 service {
   name = "count-db"
@@ -153,7 +154,7 @@ service {
 }
 "#;
 
-const APPLICATION: &str = r#"
+pub(super) const APPLICATION: &str = r#"
 network { mode = "bridge" }
 service {
   name = "app"
@@ -170,6 +171,16 @@ service {
 }
 "#;
 
+/// Opens a connection to the upstream of [`APPLICATION`].
+pub(super) fn connect_to_upstream(app: &Alloc) -> Connection {
+    let pid = processes::of_alloc(&app.id)[0].pid;
+    let opened = std::thread::spawn(move || {
+        setns(File::open(format!("/proc/{pid}/ns/net"))?, CloneFlags::CLONE_NEWNET)?;
+        Connection::open(([127, 0, 0, 1], 5432).into(), SOON)
+    });
+    opened.join().unwrap().unwrap()
+}
+
 #[test]
 fn an_upstream_leads_to_the_loopback_port_of_another_group_and_outlives_the_agent() {
     let mut site = Site::start();
@@ -178,22 +189,20 @@ fn an_upstream_leads_to_the_loopback_port_of_another_group_and_outlives_the_agen
     let db = site.run("db", "c2", "127.0.0.1 9001", DATABASE);
     let app = site.run("app", "c3", ":: 80", APPLICATION);
     let query = || in_task(&app, &format!("{CURL} --max-time 30 http://127.0.0.1:5432/"));
-    wait_for_output("10.77.0.3", query);
+    wait_for_output("127.0.0.1", query);
     let pid = processes::of_alloc(&app.id)[0].pid;
     assert!(
         fs::read_to_string(format!("/proc/{pid}/environ"))
             .unwrap()
             .contains("NOMAD_UPSTREAM_ADDR_count_db=127.0.0.1:5432")
     );
-    let opened = std::thread::spawn(move || {
-        setns(File::open(format!("/proc/{pid}/ns/net"))?, CloneFlags::CLONE_NEWNET)?;
-        Connection::open(([127, 0, 0, 1], 5432).into(), SOON)
-    });
-    let mut kept = opened.join().unwrap().unwrap();
+    let mut kept = connect_to_upstream(&app);
 
-    site.cluster.clients[1].kill();
-    query().unwrap();
-    site.start_client(1);
+    for client in [0, 1] {
+        site.cluster.clients[client].kill();
+        query().unwrap();
+        site.start_client(client);
+    }
     wait_for_output("10.77.0.2", || in_task(&app, "dig +short c2.node.consul"));
     assert_eq!(kept.send("GET", "/", b"").unwrap().status, 200);
 

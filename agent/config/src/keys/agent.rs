@@ -97,6 +97,11 @@ pub(super) const SECTIONS: &[Section] = &[
                 "Port on which clients answer the read requests of [Consul's API](services.md#programs-that-ask-consul), such as \
                  `8500`; default none",
             ),
+            supported(
+                "mesh",
+                Kind::Int,
+                "Port on which clients take the [encrypted connections](consul.md#encryption) of other nodes; default `4650`",
+            ),
             ignored("serf", Kind::Int, NO_GOSSIP),
         ],
     ),

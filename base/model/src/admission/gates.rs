@@ -102,7 +102,7 @@ const FEATURES: &[UnimplementedFeature] = &[
         in_templates(job, |function| CONSUL_FUNCTIONS.contains(&function))
     }),
 
-    warned("sidecar_service", "runs without a mesh: its connections are not encrypted, and its port is open to all that reach the node", |job| {
+    warned("sidecar_service", "encrypts only the connections of upstreams: no intentions apply, and its port is open to all that reach the node", |job| {
         in_connect(job, Service::has_sidecar)
     }),
     warned("expose", "paths have no effect: all paths are reachable at the port of the service", |job| {

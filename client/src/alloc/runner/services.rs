@@ -86,6 +86,7 @@ impl AllocRunner {
             (self.services.monitor, self.services.reporter) = (None, StatusReporter::default());
             return;
         };
+        self.context.networks.offer_in_mesh(self.alloc.id, plan.mesh_ports(), plan.mesh_endpoints());
         match &mut self.services.monitor {
             Some(monitor) => monitor.update(plan, self.alloc.id, now),
             None => {
@@ -101,6 +102,7 @@ impl AllocRunner {
         plan_services(&PlanInputs {
             alloc: &self.alloc,
             node_address: address,
+            mesh_port: self.context.config.mesh_port,
             task_addresses: &self.services.task_addresses,
             own_addresses: self.context.networks.addresses(self.alloc.id),
             namespace: self.context.networks.namespace(self.alloc.id),

@@ -1,18 +1,19 @@
 //! The services of an allocation with their variables replaced and their addresses resolved.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use orch_model::allocation::{AllocServices, ServiceKey};
+use orch_model::allocation::{AllocServices, MeshAddress, ServiceKey};
 use orch_model::interpolation::{MAX_INSERTED, replace_variables};
 use orch_model::job::{CheckRestart, LifecycleKind, Service, ServiceCheck, ServiceProvider, Task, TaskGroup};
 use orch_model::scaling::Policy;
 use orch_model::{Allocation, Nanos};
 use sha2::{Digest as _, Sha256};
 
+use crate::alloc::hooks::allocation::local_service;
 use crate::alloc::hooks::interpolate::{Variables, public_texts};
 use crate::alloc::hooks::restore_group_meta;
 use crate::alloc::ports::{LabelledPort, ports_of};
@@ -30,6 +31,29 @@ pub(crate) struct ServicePlan {
     pub(crate) asks_driver: Vec<usize>,
 }
 
+impl ServicePlan {
+    /// The ports of the services with a sidecar, each with the address inside at which its task listens.
+    pub(crate) fn mesh_ports(&self) -> BTreeMap<u16, SocketAddr> {
+        self.sidecars().map(|sidecar| (sidecar.address.port, sidecar.task)).collect()
+    }
+
+    pub(crate) fn mesh_endpoints(&self) -> BTreeSet<SocketAddr> {
+        self.sidecars().filter_map(|sidecar| sidecar.address.endpoint).collect()
+    }
+
+    fn sidecars(&self) -> impl Iterator<Item = Sidecar> {
+        self.services.iter().filter_map(|service| service.sidecar)
+    }
+}
+
+/// A service in the mesh.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Sidecar {
+    pub(crate) address: MeshAddress,
+    /// Where its task listens.
+    task: SocketAddr,
+}
+
 /// A service of an allocation.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct PlannedService {
@@ -42,6 +66,7 @@ pub(crate) struct PlannedService {
     pub(crate) tasks: Vec<usize>,
     pub(crate) address: String,
     pub(crate) port: u16,
+    pub(crate) sidecar: Option<Sidecar>,
     pub(crate) tagged_addresses: BTreeMap<String, String>,
     /// Variables whose value in its task differs from that in [`ServicePlan::variables`].
     pub(crate) variables: BTreeMap<String, String>,
@@ -96,6 +121,8 @@ const CONNECT_TIMEOUT: Nanos = Nanos::from_secs(1);
 pub(crate) struct PlanInputs<'a> {
     pub(crate) alloc: &'a Allocation,
     pub(crate) node_address: &'a str,
+    /// The port at which this node takes links.
+    pub(crate) mesh_port: u16,
     /// Addresses of tasks with a network of their own, by position.
     pub(crate) task_addresses: &'a BTreeMap<usize, IpAddr>,
     /// Addresses of the allocation, if it has a network of its own.
@@ -280,6 +307,8 @@ impl Planner<'_> {
             group: self.group.name.clone(),
             task,
             tasks: self.tasks.to_vec(),
+            // An `address` may stand for a program elsewhere.
+            sidecar: self.sidecar(service).filter(|_| own_address.is_empty()),
             address: if own_address.is_empty() { host } else { own_address },
             port,
             tagged_addresses: service
@@ -290,6 +319,15 @@ impl Planner<'_> {
             variables: BTreeMap::new(),
             checks,
         }
+    }
+
+    fn sidecar(&self, service: &Service) -> Option<Sidecar> {
+        let (port, task) = local_service(service, self.ports, &self.variables.public)?;
+        let label = self.text(&service.published_label());
+        // Links take the same `host_network` as the published port.
+        let host_ip = self.ports.iter().find(|published| published.label == label)?.host_ip;
+        let endpoint = (!host_ip.is_loopback()).then(|| SocketAddr::new(host_ip, self.inputs.mesh_port));
+        Some(Sidecar { address: MeshAddress { port, endpoint }, task })
     }
 
     /// Finds out whether the port is open. In a network of the allocation's own, that is asked inside.

@@ -1,7 +1,7 @@
 //! The ports of an allocation, and the network that its tasks share.
 //!
-//! Connections to a service with a `sidecar_service` need no process: a packet filter table in the service's namespace
-//! leads them to its loopback interface.
+//! Connections to the published port of a service with a `sidecar_service` need no process: a packet filter table in the
+//! service's namespace leads them to its loopback interface.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -103,7 +103,11 @@ pub(crate) fn hostname(network: &NetworkResource, variables: &Variables) -> Resu
 }
 
 /// The port of a service with a sidecar, and where its task listens: behind a proxy, that is usually the loopback interface.
-fn local_service(service: &Service, ports: &[LabelledPort], variables: &Variables) -> Option<(u16, SocketAddr)> {
+pub(crate) fn local_service(
+    service: &Service,
+    ports: &[LabelledPort],
+    variables: &Variables,
+) -> Option<(u16, SocketAddr)> {
     let label = variables.interpolate(&service.published_label());
     let port = ports.iter().find(|port| service.has_sidecar() && port.label == label)?.task_port;
     let proxy = service.sidecar_proxy();

@@ -1,0 +1,204 @@
+//! A link: mutual TLS between two allocations, which carries one connection at a time.
+//!
+//! Without multiplexing, the kernel does the flow control, and no connection can stall another.
+
+use std::future::pending;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use orch_tls::{IncomingLink, LinkPeer, LinkStream, MeshVerifier, WorkloadCertificate, connect_link};
+use parking_lot::Mutex;
+use socket2::SockRef;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::frames::{DATA_BYTES, Frame, unexpected};
+
+/// Time for a peer to send a new certificate after its CA was retired. Its node may hear of the rotation later than this one.
+pub(super) const RENEWAL_GRACE: Duration = Duration::from_secs(60);
+
+type VerifierReceiver = watch::Receiver<Option<Arc<MeshVerifier>>>;
+type CertificateReceiver = watch::Receiver<Option<WorkloadCertificate>>;
+
+/// The certificate of an allocation of this node, and the node's trust. Both are `None` until a server has sent them.
+#[derive(Debug)]
+pub(super) struct LinkCredentials {
+    pub(super) certificate: CertificateReceiver,
+    pub(super) verifier: VerifierReceiver,
+}
+
+impl LinkCredentials {
+    /// Waits until the allocation can have links.
+    pub(super) async fn wait(&mut self) -> io::Result<(WorkloadCertificate, Arc<MeshVerifier>)> {
+        let certificate = self.certificate.wait_for(Option::is_some).await.ok().and_then(|current| current.clone());
+        let verifier = self.verifier.wait_for(Option::is_some).await.ok().and_then(|current| current.clone());
+        certificate.zip(verifier).ok_or_else(|| io::Error::other("the allocation has ended"))
+    }
+}
+
+/// The callee's answer to [`MeshLink::open`].
+#[derive(Debug)]
+pub(super) enum OpenReply {
+    Accepted,
+    Refused(String),
+}
+
+#[derive(Debug)]
+pub(crate) struct MeshLink {
+    stream: LinkStream,
+    peer: Mutex<LinkPeer>,
+    /// Their values of the handshake are marked as seen.
+    credentials: LinkCredentials,
+}
+
+impl MeshLink {
+    pub(super) async fn connect(stream: TcpStream, mut credentials: LinkCredentials, callee: &str) -> io::Result<Self> {
+        let (certificate, verifier) = credentials.wait().await?;
+        let (stream, peer) = connect_link(stream, &certificate, verifier, callee).await?;
+        Ok(Self { stream, peer: Mutex::new(peer), credentials })
+    }
+
+    pub(super) async fn accept(incoming: IncomingLink, mut credentials: LinkCredentials) -> io::Result<Self> {
+        let (certificate, verifier) = credentials.wait().await?;
+        let (stream, peer) = incoming.accept(&certificate, verifier).await?;
+        Ok(Self { stream, peer: Mutex::new(peer), credentials })
+    }
+
+    /// Whether the handshake still counts. An outdated link finishes its connection, but takes no other.
+    pub(super) fn is_current(&self) -> bool {
+        let LinkCredentials { certificate, verifier } = &self.credentials;
+        matches!((certificate.has_changed(), verifier.has_changed()), (Ok(false), Ok(false)))
+    }
+
+    /// Asks the callee for a connection to `port`.
+    pub(super) async fn open(&mut self, port: u16) -> io::Result<OpenReply> {
+        Frame::Open(port).write(&mut self.stream).await?;
+        match Frame::read(&mut self.stream, &mut Vec::new()).await? {
+            Frame::Accepted => Ok(OpenReply::Accepted),
+            Frame::Refused(reason) => Ok(OpenReply::Refused(reason.to_owned())),
+            Frame::Open(_) | Frame::Data(_) | Frame::End | Frame::Certificate(_) => Err(unexpected()),
+        }
+    }
+
+    /// Waits until the caller asks for a connection, and returns its port.
+    pub(super) async fn next_port(&mut self) -> io::Result<u16> {
+        let Frame::Open(port) = Frame::read(&mut self.stream, &mut Vec::new()).await? else { return Err(unexpected()) };
+        Ok(port)
+    }
+
+    pub(super) async fn reply(&mut self, reply: OpenReply) -> io::Result<()> {
+        match &reply {
+            OpenReply::Accepted => Frame::Accepted.write(&mut self.stream).await,
+            OpenReply::Refused(reason) => Frame::Refused(reason).write(&mut self.stream).await,
+        }
+    }
+
+    /// Carries the connection of a task until both directions have ended. After an error, the link must be dropped, which
+    /// resets the other task.
+    pub(super) async fn carry(&mut self, mut task: TcpStream) -> io::Result<()> {
+        let (from_task, to_task) = task.split();
+        let (from_peer, to_peer) = tokio::io::split(&mut self.stream);
+        let to_peer = tokio::sync::Mutex::new(to_peer);
+        let ends = Ends::default();
+        let result = tokio::select! {
+            // The direction that ends last returns at once: the next frame may belong to the next connection.
+            biased;
+            result = send_data(from_task, &to_peer, &ends) => result,
+            result = receive_data(from_peer, to_task, &self.peer, &ends) => result,
+            result = send_certificates(self.credentials.certificate.clone(), &to_peer) => result,
+            () = wait_distrusted(self.credentials.verifier.clone(), &self.peer) => {
+                Err(io::Error::other("the other allocation is not trusted any more"))
+            }
+        };
+        // An orderly close would pass a cut stream off as a complete one. But a reset would discard the rest of a complete
+        // one, which a slow task has yet to read.
+        if result.is_err() && !ends.is_received.load(Ordering::Relaxed) {
+            drop(SockRef::from(&task).set_linger(Some(Duration::ZERO)));
+        }
+        result
+    }
+}
+
+/// The directions of a connection that have ended with [`Frame::End`].
+#[derive(Default)]
+struct Ends {
+    is_sent: AtomicBool,
+    is_received: AtomicBool,
+}
+
+async fn send_data(
+    mut task: impl AsyncRead + Unpin,
+    link: &tokio::sync::Mutex<impl AsyncWrite + Unpin>,
+    ends: &Ends,
+) -> io::Result<()> {
+    let mut data = Vec::with_capacity(DATA_BYTES);
+    while task.read_buf(&mut data).await? > 0 {
+        Frame::Data(&data).write(&mut *link.lock().await).await?;
+        data.clear();
+    }
+    Frame::End.write(&mut *link.lock().await).await?;
+    ends.is_sent.store(true, Ordering::Relaxed);
+    if ends.is_received.load(Ordering::Relaxed) { Ok(()) } else { pending().await }
+}
+
+/// Reads on after the peer's end, for its certificates and its reset.
+async fn receive_data(
+    mut link: impl AsyncRead + Unpin,
+    mut task: impl AsyncWrite + Unpin,
+    peer: &Mutex<LinkPeer>,
+    ends: &Ends,
+) -> io::Result<()> {
+    let mut body = Vec::new();
+    loop {
+        let is_open = !ends.is_received.load(Ordering::Relaxed);
+        match Frame::read(&mut link, &mut body).await? {
+            Frame::Data(data) if is_open => task.write_all(data).await?,
+            Frame::End if is_open => {
+                task.shutdown().await?;
+                ends.is_received.store(true, Ordering::Relaxed);
+                if ends.is_sent.load(Ordering::Relaxed) {
+                    return Ok(());
+                }
+            }
+            Frame::Certificate(chain) => peer.lock().renew(chain)?,
+            Frame::Open(_) | Frame::Accepted | Frame::Refused(_) | Frame::Data(_) | Frame::End => {
+                return Err(unexpected());
+            }
+        }
+    }
+}
+
+/// Shows the peer each renewed certificate, so that the connection outlasts the CA of its handshake. Returns only an error.
+async fn send_certificates(
+    mut own: CertificateReceiver,
+    link: &tokio::sync::Mutex<impl AsyncWrite + Unpin>,
+) -> io::Result<()> {
+    while own.changed().await.is_ok() {
+        let renewed = own.borrow_and_update().clone();
+        if let Some(renewed) = renewed {
+            Frame::Certificate(renewed.chain()).write(&mut *link.lock().await).await?;
+        }
+    }
+    pending().await
+}
+
+/// Returns when the peer's node is revoked, or its certificate has stayed invalid for [`RENEWAL_GRACE`].
+async fn wait_distrusted(mut verifier: VerifierReceiver, peer: &Mutex<LinkPeer>) {
+    let accepts = |verifier: &Option<Arc<MeshVerifier>>| verifier.as_ref().is_some_and(|now| now.accepts(&peer.lock()));
+    let revokes =
+        |verifier: &Option<Arc<MeshVerifier>>| verifier.as_ref().is_some_and(|now| now.has_revoked(&peer.lock()));
+    while verifier.changed().await.is_ok() {
+        if accepts(&verifier.borrow_and_update()) {
+            continue;
+        }
+        let is_revoked = timeout(RENEWAL_GRACE, verifier.wait_for(revokes)).await.is_ok();
+        if is_revoked || !accepts(&verifier.borrow_and_update()) {
+            return;
+        }
+    }
+    pending().await
+}

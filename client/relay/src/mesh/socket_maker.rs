@@ -1,0 +1,122 @@
+//! The socket maker: a process that opens sockets in the network namespaces of allocations, for the relay.
+//!
+//! Entering a namespace takes `CAP_SYS_ADMIN`, which the relay must not have, because it reads from the network. The socket
+//! maker has only that capability, and reads only descriptors from the relay. It ends with the relay.
+
+use std::error::Error;
+use std::fs::File;
+use std::io;
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt as _;
+use std::process::{Command, ExitCode};
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use orch_proxy::child;
+use orch_proxy::link::descriptors;
+use rustix::thread::{CapabilitySet, CapabilitySets, LinkNameSpaceType, move_into_link_name_space};
+use socket2::{Domain, Socket, Type};
+use tokio::io::Interest;
+use tokio::net::TcpSocket;
+use tokio::sync::{mpsc, oneshot};
+
+/// The only argument of a process that has to run [`socket_maker_main`].
+pub const SOCKET_MAKER: &str = "__socket-maker";
+
+/// Connections that wait for their socket.
+const QUEUE: usize = 256;
+
+/// Opens sockets in other network namespaces.
+#[async_trait]
+pub(crate) trait SocketSource: Send + Sync {
+    /// An unconnected TCP socket for IPv4.
+    async fn socket_in(&self, namespace: Arc<OwnedFd>) -> io::Result<TcpSocket>;
+}
+
+type Request = (Arc<OwnedFd>, oneshot::Sender<io::Result<TcpSocket>>);
+
+/// The relay's side.
+pub(crate) struct SocketMaker(mpsc::Sender<Request>);
+
+impl SocketMaker {
+    /// Starts the process. Call it before dropping privileges.
+    pub(crate) fn spawn() -> io::Result<UnixStream> {
+        let (own, other) = UnixStream::pair()?;
+        // By this path, the binary is found even if an upgrade has replaced it.
+        Command::new("/proc/self/exe").arg0("orch").arg(SOCKET_MAKER).stdin(OwnedFd::from(other)).spawn()?;
+        own.set_nonblocking(true)?;
+        Ok(own)
+    }
+
+    /// Also returns the task that talks to the process, which ends when it finds the process gone.
+    ///
+    /// Callers do not read the replies themselves. If one gave up, the next would get a socket of another allocation.
+    pub(crate) fn connect(process: UnixStream) -> io::Result<(Self, tokio::task::JoinHandle<io::Result<()>>)> {
+        let process = tokio::net::UnixStream::from_std(process)?;
+        let (sender, mut requests) = mpsc::channel::<Request>(QUEUE);
+        let task = tokio::spawn(async move {
+            while let Some((namespace, reply)) = requests.recv().await {
+                let namespace = std::slice::from_ref(&*namespace);
+                process.async_io(Interest::WRITABLE, || descriptors::send(process.as_fd(), &[0], namespace)).await?;
+                let (_, mut sockets) =
+                    process.async_io(Interest::READABLE, || descriptors::receive(process.as_fd(), &mut [0])).await?;
+                let socket = sockets.pop().map(|socket| TcpSocket::from_std_stream(socket.into()));
+                drop(reply.send(socket.ok_or_else(|| io::Error::other("no socket: too many open files?"))));
+            }
+            Ok(())
+        });
+        Ok((Self(sender), task))
+    }
+}
+
+#[async_trait]
+impl SocketSource for SocketMaker {
+    async fn socket_in(&self, namespace: Arc<OwnedFd>) -> io::Result<TcpSocket> {
+        let gone = || io::Error::other("the socket maker has ended");
+        let (reply, socket) = oneshot::channel();
+        self.0.send((namespace, reply)).await.map_err(|_| gone())?;
+        socket.await.map_err(|_| gone())?
+    }
+}
+
+/// Answers each namespace that arrives on standard input with a socket in it. Must be called before any thread exists.
+pub fn socket_maker_main() -> ExitCode {
+    child::log_to_stderr();
+    match serve() {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            tracing::error!(%error, "the socket maker cannot run");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn serve() -> Result<(), Box<dyn Error>> {
+    let home = File::open("/proc/self/ns/net")?;
+    rustix::thread::set_keep_capabilities(true)?;
+    child::drop_privileges()?;
+    let kept = rustix::thread::capabilities(None)?.permitted & CapabilitySet::SYS_ADMIN;
+    let sets = CapabilitySets { effective: kept, permitted: kept, inheritable: CapabilitySet::empty() };
+    rustix::thread::set_capabilities(None, sets)?;
+    let relay = io::stdin();
+    loop {
+        let namespace = match descriptors::receive(relay.as_fd(), &mut [0]) {
+            Ok((_, mut namespaces)) => namespaces.pop(),
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
+            Err(error) => return Err(error.into()),
+        };
+        let socket = namespace.and_then(|namespace| {
+            open_socket(&namespace, &home).inspect_err(|error| tracing::warn!(%error, "cannot open a socket")).ok()
+        });
+        descriptors::send(relay.as_fd(), &[0], socket.as_slice())?;
+    }
+}
+
+fn open_socket(namespace: &OwnedFd, home: &File) -> io::Result<OwnedFd> {
+    move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
+    let socket = Socket::new(Domain::IPV4, Type::STREAM.nonblocking(), None);
+    // A process inside would keep the namespace alive after its allocation.
+    move_into_link_name_space(home.as_fd(), Some(LinkNameSpaceType::Network))?;
+    Ok(socket?.into())
+}
