@@ -22,6 +22,7 @@ mod parent;
 mod periodic;
 mod server_versions;
 mod specification;
+mod upstreams;
 mod variables;
 
 /// All checks, in the order in which they run. Users see errors and warnings in this order.
@@ -41,6 +42,7 @@ const CHECKS: &[Check] = &[
     Warn(canary_analysis::warnings),
     Warn(host_volumes::warnings),
     Warn(ingress_routes::warnings),
+    Warn(upstreams::warnings),
     Warn(csi::warnings),
     Warn(kill_timeout::warnings),
     Warn(variables::warnings),

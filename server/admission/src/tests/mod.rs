@@ -11,6 +11,7 @@ use crate::{AdmittedJob, Inputs, Permissions, Refusal, Settings, admit};
 
 mod ingress_routes;
 mod server_versions;
+mod upstreams;
 
 const NOW: Timestamp = Timestamp(1_790_000_000_000_000_000);
 const WRITER: &str = r#"namespace "default" { policy = "write" }"#;
