@@ -71,36 +71,42 @@ pub async fn run(
     federation: Arc<Federation>,
     shutdown: CancellationToken,
 ) {
-    let mut leadership = context.consensus.leadership();
+    let lead = |term, leadership| lead(&context, &nodes, &federation, term, leadership, &shutdown);
+    while_leading(context.consensus.leadership(), &shutdown, lead).await;
+}
+
+/// Calls `lead` with the term, again and again for as long as this server leads.
+///
+/// It waits for a state and not for a change: a server can win the next term without being seen as a follower in between.
+async fn while_leading<F: Future<Output = ()>>(
+    mut leadership: watch::Receiver<Leadership>,
+    shutdown: &CancellationToken,
+    lead: impl Fn(u64, watch::Receiver<Leadership>) -> F,
+) {
     loop {
-        let now = leadership.borrow_and_update().clone();
-        if now.is_self && lead(&context, &nodes, &federation, now.term, &mut leadership, &shutdown).await {
-            continue;
-        }
-        tokio::select! {
-            () = shutdown.cancelled() => return,
-            changed = leadership.changed() => if changed.is_err() { return },
-        }
+        let leading = async { leadership.wait_for(|now| now.is_self).await.map(|now| now.term) };
+        let Some(Ok(term)) = shutdown.run_until_cancelled(leading).await else { return };
+        lead(term, leadership.clone()).await;
     }
 }
 
-/// Leads until the end of `term`, or until a backup is restored. Returns `true` in the latter case.
+/// Leads until the end of `term`, or until a backup is restored.
 async fn lead(
     context: &LeaderContext,
     nodes: &Arc<dyn NodeTransport>,
     federation: &Arc<Federation>,
     term: u64,
-    leadership: &mut watch::Receiver<Leadership>,
+    mut leadership: watch::Receiver<Leadership>,
     shutdown: &CancellationToken,
-) -> bool {
+) {
     // Decisions need the complete state, including everything that earlier leaders have committed.
     while let Err(error) = context.consensus.read_barrier().await {
         // Applying a long log can take longer than the timeout of the barrier.
         warn!(raft.term = term, %error, "elected leader, but the state is not up to date yet");
         let lost = leadership.wait_for(|now| !now.is_self || now.term != term);
         tokio::select! {
-            () = shutdown.cancelled() => return false,
-            _ = lost => return false,
+            () = shutdown.cancelled() => return,
+            _ = lost => return,
             () = tokio::time::sleep(CONFIRM_INTERVAL) => {}
         }
     }
@@ -148,5 +154,29 @@ async fn lead(
     } else {
         info!(raft.term = term, "leadership lost");
     }
-    is_restored
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use parking_lot::Mutex;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_leader_that_wins_the_next_term_at_once_leads_in_it() {
+        let in_term = |term| Leadership { term, leader: None, leader_addr: None, is_self: true };
+        let leadership = watch::Sender::new(in_term(2));
+        let terms = &Mutex::new(Vec::new());
+        let lead = |term, mut leadership: watch::Receiver<Leadership>| async move {
+            terms.lock().push(term);
+            drop(leadership.wait_for(|now| now.term != term).await);
+        };
+        let shutdown = CancellationToken::new();
+        let mut leading = std::pin::pin!(while_leading(leadership.subscribe(), &shutdown, lead));
+        assert!(leading.as_mut().now_or_never().is_none());
+        leadership.send_replace(in_term(3));
+        assert!(leading.now_or_never().is_none());
+        assert_eq!(*terms.lock(), [2, 3]);
+    }
 }
