@@ -31,7 +31,7 @@ const SNI_SUFFIX: &str = ".alloc";
 
 pub type LinkStream = tokio_rustls::TlsStream<TcpStream>;
 
-/// Whom a node trusts in the mesh, as a server has said last.
+/// A node's trust bundle for the mesh: CAs, revoked nodes and the time, from the last answer of a server.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MeshTrust {
     /// The valid CAs, in PEM.

@@ -1,4 +1,4 @@
-//! The allocations of this node that are in the mesh: those that call upstreams, or offer a service with a sidecar.
+//! Mesh membership of this node's allocations. An allocation is a member if it has upstreams, or a service with a sidecar.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! Signs the certificates of a node's allocations in the mesh, and tells the node whom to trust there.
+//! Signs the certificates of a node's allocations in the mesh, and sends the node the CAs and the revoked nodes.
 //!
 //! Certificates are not stored. All that they say comes from the state: the client only names allocations and its relay's key.
 
