@@ -38,6 +38,7 @@ pub mod acl;
 pub mod acl_login;
 pub mod kv;
 pub mod load;
+pub mod mesh;
 pub mod namespace;
 mod naming;
 pub mod node_pool;

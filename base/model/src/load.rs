@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{AllocId, NodeId};
 use crate::interpolation::replace_variables;
-use crate::job::{Job, TaskGroup};
+use crate::job::{Job, Service, Task, TaskGroup};
 use crate::service::ServiceRegistration;
 use crate::time::Nanos;
 
@@ -220,30 +220,39 @@ fn bucket_of(latency: Duration) -> u8 {
 
 /// The services of a group whose names are the same in all allocations. Tags keep the variables that differ.
 pub fn fixed_services(job: &Job, group: &TaskGroup) -> Vec<(String, Vec<String>)> {
-    let mut found = Vec::new();
-    for (task, service) in group.all_services() {
-        let task_name = task.map(|task| task.name.as_str());
-        let value = |name: &str| match name {
-            "NOMAD_JOB_ID" => Some(job.id.as_str()),
-            "NOMAD_JOB_NAME" => Some(job.name.as_str()),
-            "NOMAD_GROUP_NAME" => Some(group.name.as_str()),
-            "NOMAD_TASK_NAME" => task_name,
-            "NOMAD_NAMESPACE" => Some(job.namespace.as_str()),
-            "NOMAD_REGION" => Some(job.region.as_str()),
-            _ => {
-                let key = name.strip_prefix("NOMAD_META_")?;
-                let mut levels = task.map(|task| &task.meta).into_iter().chain([&group.meta, &job.meta]);
-                levels.find_map(|meta| meta.get(key)).map(String::as_str)
-            }
-        };
-        let inserted = crate::interpolation::Inserted::default();
-        let fill = |text: &String| replace_variables(text, |name| inserted.count(value(name)?));
-        let name = fill(&service.name);
-        if !name.contains("${") {
-            found.push((name, service.tags.iter().map(fill).collect()));
+    let filled = group.all_services().map(|(task, service)| {
+        let fill = fixed_variables(job, group, task);
+        (fill(&service.name), service.tags.iter().map(|tag| fill(tag)).collect())
+    });
+    filled.filter(|(name, _)| !name.contains("${")).collect()
+}
+
+/// The names of [`fixed_services`], with their blocks.
+pub(crate) fn fixed_service_blocks<'a>(
+    job: &'a Job,
+    group: &'a TaskGroup,
+) -> impl Iterator<Item = (String, &'a Service)> {
+    let named = group.all_services().map(|(task, service)| (fixed_variables(job, group, task)(&service.name), service));
+    named.filter(|(name, _)| !name.contains("${"))
+}
+
+/// Replaces the variables that have the same value in all allocations.
+fn fixed_variables<'a>(job: &'a Job, group: &'a TaskGroup, task: Option<&'a Task>) -> impl Fn(&str) -> String {
+    let value = move |name: &str| match name {
+        "NOMAD_JOB_ID" => Some(job.id.as_str()),
+        "NOMAD_JOB_NAME" => Some(job.name.as_str()),
+        "NOMAD_GROUP_NAME" => Some(group.name.as_str()),
+        "NOMAD_TASK_NAME" => task.map(|task| task.name.as_str()),
+        "NOMAD_NAMESPACE" => Some(job.namespace.as_str()),
+        "NOMAD_REGION" => Some(job.region.as_str()),
+        _ => {
+            let key = name.strip_prefix("NOMAD_META_")?;
+            let mut levels = task.map(|task| &task.meta).into_iter().chain([&group.meta, &job.meta]);
+            levels.find_map(|meta| meta.get(key)).map(String::as_str)
         }
-    }
-    found
+    };
+    let inserted = crate::interpolation::Inserted::default();
+    move |text| replace_variables(text, |name| inserted.count(value(name)?))
 }
 
 #[cfg(test)]

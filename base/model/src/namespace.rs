@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{Namespace, StateIndex};
 use crate::job::Job;
+use crate::mesh::MESH_MODE;
 use crate::naming::{check_description, check_name};
 
 /// A namespace, with rules for its jobs. Names of jobs and volumes are unique per namespace.
@@ -90,7 +91,7 @@ impl NamespaceSpec {
             }
             for network in &group.networks {
                 let mode = if network.mode.is_empty() { "host" } else { &network.mode };
-                if !self.network_modes.permits(mode) {
+                if !self.permits_network(mode) {
                     let name = &self.name;
                     refusals.push(format!(
                         "group {:?}: namespace {name:?} does not permit the network mode {mode:?}",
@@ -100,6 +101,12 @@ impl NamespaceSpec {
             }
         }
         refusals
+    }
+
+    /// `mesh` includes a bridge, so disabling `bridge` disables both.
+    fn permits_network(&self, mode: &str) -> bool {
+        let has_disabled_part = mode == MESH_MODE && self.network_modes.not.iter().any(|other| other == "bridge");
+        self.network_modes.permits(mode) && !has_disabled_part
     }
 }
 
@@ -127,5 +134,13 @@ mod tests {
         assert_eq!(spec.refusals(&job("web", 1)).len(), 1);
         spec.task_drivers.only.push("mock_driver".into());
         assert_eq!(spec.refusals(&job("web", 1)), Vec::<String>::new());
+    }
+
+    #[test]
+    fn a_namespace_that_forbids_bridges_forbids_the_mesh() {
+        let mut spec = NamespaceSpec::named(&"apps".into());
+        assert!(spec.permits_network(MESH_MODE));
+        spec.network_modes.not = vec!["bridge".into()];
+        assert!(!spec.permits_network(MESH_MODE));
     }
 }

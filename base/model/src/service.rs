@@ -1,11 +1,12 @@
 //! The catalogue of services: instances as the API, DNS and templates show them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use orch_go_json::GoJson;
 use sha2::{Digest, Sha256};
 
 use crate::allocation::{ServiceInstance, ServiceStatus};
+use crate::mesh::MeshOptions;
 
 /// The attribute in which a node with ingress tells the servers its default rule.
 pub const DEFAULT_RULE_ATTRIBUTE: &str = "orch.ingress.default_rule";
@@ -57,6 +58,15 @@ pub struct ServiceRegistration {
     /// Address and port at which its node takes encrypted connections for it.
     #[json(omit_empty)]
     pub mesh_endpoint: String,
+    /// Address of its allocation in the mesh.
+    #[json(rename = "MeshIP", omit_empty)]
+    pub mesh_ip: String,
+    /// Whether it has no published port, so that only the mesh and the ingress reach it.
+    #[json(omit_empty)]
+    pub mesh_only: bool,
+    /// Index of its allocation in the group, if that has an address in the mesh.
+    #[json(omit_empty)]
+    pub mesh_index: u32,
     /// `starting` until it is ready for the first time, then `passing`, `warning` or `critical`.
     pub status: ServiceStatus,
     /// Its weight in SRV records.
@@ -97,6 +107,7 @@ impl ServiceRegistration {
     pub fn of(instance: &ServiceInstance<'_>) -> Self {
         let alloc = instance.alloc;
         let mesh = instance.report.mesh;
+        let mesh_ip = mesh.and(alloc.mesh_ip);
         Self {
             id: instance.id(),
             service_name: instance.name(),
@@ -116,6 +127,9 @@ impl ServiceRegistration {
             port: instance.report.port,
             mesh_port: mesh.map_or(0, |mesh| mesh.port),
             mesh_endpoint: mesh.and_then(|mesh| mesh.endpoint).map(|endpoint| endpoint.to_string()).unwrap_or_default(),
+            mesh_ip: mesh_ip.map(|ip| ip.addr().to_string()).unwrap_or_default(),
+            mesh_only: mesh.is_some_and(|mesh| mesh.is_private),
+            mesh_index: mesh_ip.map_or(0, |_| alloc.index),
             status: instance.status(),
             weight: instance.weight(),
             canary: alloc.canary,
@@ -124,6 +138,21 @@ impl ServiceRegistration {
             create_index: alloc.create_index.0,
             modify_index: alloc.services_index.0,
         }
+    }
+
+    /// Whether relays call it over links.
+    pub fn is_in_mesh(&self) -> bool {
+        self.mesh_port > 0 || !self.mesh_ip.is_empty()
+    }
+
+    /// The scopes whose groups see it; empty if all do.
+    pub fn scopes(&self) -> BTreeSet<String> {
+        if self.mesh_ip.is_empty() { BTreeSet::new() } else { MeshOptions::scopes_in(&self.meta) }
+    }
+
+    /// Whether only its own node may know it.
+    pub fn is_node_local(&self) -> bool {
+        !self.mesh_ip.is_empty() && MeshOptions::is_local_in(&self.meta)
     }
 }
 

@@ -12,7 +12,7 @@ use crate::csi::{CsiAccess, CsiCapability, CsiVolume, NodeService, PluginReport,
 use crate::identity::{SigningAlgorithm, SigningKey};
 use crate::ids::{AclTokenId, AllocId, EvalId, HostVolumeId, Namespace, NodeId, RootKeyId, SigningKeyId, StateIndex};
 use crate::job::VolumeRequest;
-use crate::job::{Job, Task, TaskGroup};
+use crate::job::{Job, Service, Task, TaskGroup};
 use crate::keyring::{RootKey, RootKeyState, Sealed, WrappedKey};
 use crate::node::{
     ComputedClass, DeviceGroup, DeviceInstance, DriverInfo, Eligibility, Node, NodeAddress, NodeDescription,
@@ -40,6 +40,14 @@ pub fn job(id: &str, count: i64) -> Job {
     };
     job.region = "global".into();
     job
+}
+
+/// A service whose `transparent_proxy` gives its group an address in the mesh.
+pub fn mesh_service(name: &str) -> Service {
+    let mut service = Service { name: name.into(), ..Service::default() };
+    let sidecar = service.connect.get_or_insert_default().sidecar_service.get_or_insert_default();
+    sidecar.proxy.get_or_insert_default().transparent_proxy = Some(Default::default());
+    service
 }
 
 /// A root key that nothing can open.
@@ -107,6 +115,7 @@ pub fn alloc(number: u128, job: &Arc<Job>) -> Allocation {
         client_status: ClientStatus::Pending,
         tasks: Arc::default(),
         services: None,
+        mesh_ip: None,
         services_index: StateIndex(0),
         previous: None,
         next: None,

@@ -23,7 +23,8 @@ pub(super) fn add(group: &mut TaskGroup) {
             if is_static { &mut network.reserved_ports } else { &mut network.dynamic_ports }.push(in_group);
         }
     }
-    let Some(network) = group.networks.first_mut() else { return };
+    let has_mesh_address = group.has_mesh_address();
+    let Some(network) = group.networks.first_mut().filter(|_| !has_mesh_address) else { return };
     for port in group.services.iter().filter_map(sidecar_port) {
         if network.ports().all(|other| other.label != port.label) {
             network.dynamic_ports.push(port);
@@ -35,13 +36,8 @@ pub(super) fn add(group: &mut TaskGroup) {
 pub(super) fn remove(group: &mut TaskGroup) {
     let ports = group.task_ports();
     let is_adopted = !ports.is_empty() && has_all(group, &ports);
-    let Some(network) = group.networks.first_mut() else { return };
-    for port in group.services.iter().filter_map(sidecar_port) {
-        network.dynamic_ports.retain(|other| *other != port);
-    }
-    if !is_adopted {
-        return;
-    }
+    remove_sidecar_ports(group);
+    let Some(network) = group.networks.first_mut().filter(|_| is_adopted) else { return };
     let labels: BTreeSet<_> = ports.iter().map(|port| &port.in_group.label).collect();
     network.reserved_ports.retain(|port| !labels.contains(&port.label));
     network.dynamic_ports.retain(|port| !labels.contains(&port.label));
@@ -50,6 +46,13 @@ pub(super) fn remove(group: &mut TaskGroup) {
         let task = &mut group.tasks[own[0].task];
         relabel(task, &own.iter().map(|port| (port.in_group.label.as_str(), port.label.as_str())).collect());
         unpublish(task, own);
+    }
+}
+
+pub(super) fn remove_sidecar_ports(group: &mut TaskGroup) {
+    let Some(network) = group.networks.first_mut() else { return };
+    for port in group.services.iter().filter_map(sidecar_port) {
+        network.dynamic_ports.retain(|other| *other != port);
     }
 }
 

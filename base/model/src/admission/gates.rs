@@ -80,9 +80,6 @@ const FEATURES: &[UnimplementedFeature] = &[
     refused("gateway", "needs Consul's mesh, which is not supported: use a client with `ingress`, and tags for its routes", |job| {
         in_connect(job, |service| service.connect.as_ref().is_some_and(|connect| connect.gateway.is_some()))
     }),
-    refused("transparent_proxy", "needs Consul's mesh, which is not supported: use `upstreams`, or names such as db.service.consul", |job| {
-        in_connect(job, |service| service.sidecar_proxy().is_some_and(|proxy| proxy.transparent_proxy.is_some()))
-    }),
     refused("upstreams", "with a peer, partition, prepared query or Unix socket are not supported: use `destination_name` and `local_bind_port`", |job| {
         in_connect(job, |service| service.upstreams().iter().any(|upstream| !is_plain(upstream)))
     }),
@@ -102,12 +99,6 @@ const FEATURES: &[UnimplementedFeature] = &[
         in_templates(job, |function| CONSUL_FUNCTIONS.contains(&function))
     }),
 
-    warned("sidecar_service", "encrypts only the connections of upstreams: no intentions apply, and its port is open to all that reach the node", |job| {
-        in_connect(job, Service::has_sidecar)
-    }),
-    warned("expose", "paths have no effect: all paths are reachable at the port of the service", |job| {
-        in_connect(job, |service| service.sidecar_proxy().is_some_and(|proxy| proxy.expose.is_some()))
-    }),
     warned("stagger", "has no effect: an update continues as soon as the new allocations are healthy", |job| {
         let usual = [None, Some(Nanos::ZERO), Some(Nanos::from_secs(30))];
         in_groups(job, |group, out| {
@@ -187,7 +178,18 @@ fn envoy_options(service: &Service, out: &mut Vec<Vec<Step>>) {
     attributes(out, &path, &keys);
     let Some(proxy) = &sidecar.proxy else { return };
     path.push(block("proxy"));
-    attributes(out, &path, &[("config", !proxy.config.is_empty())]);
+    attributes(out, &path, &[("config", proxy.config.keys().any(|key| key != "protocol"))]);
+    if let Some(transparent) = &proxy.transparent_proxy {
+        let keys = [
+            ("uid", !transparent.uid.is_empty()),
+            ("outbound_port", transparent.outbound_port != 0),
+            ("exclude_outbound_ports", !transparent.exclude_outbound_ports.is_empty()),
+            ("exclude_outbound_cidrs", !transparent.exclude_outbound_cidrs.is_empty()),
+            ("exclude_uids", !transparent.exclude_uids.is_empty()),
+            ("no_dns", transparent.no_dns),
+        ];
+        attributes(out, &below(&path, vec![block("transparent_proxy")]).0, &keys);
+    }
     for (i, upstream) in proxy.upstreams.iter().enumerate() {
         let keys = [
             ("config", !upstream.config.is_empty()),

@@ -52,7 +52,7 @@ fn replace(own: &mut Vec<Constraint>, mut implied: Vec<Implied>, inherited: &[Co
     let written = own.len();
     match form {
         Form::Written => return,
-        Form::Stored => implied.retain(|implied| implied.cause != Cause::Services),
+        Form::Stored => implied.retain(|implied| !matches!(implied.cause, Cause::Services | Cause::TransparentProxy)),
         Form::Shown => {
             implied.retain(|implied| implied.cause != Cause::OlderClients);
             implied.sort_by_key(|implied| implied.cause);
@@ -137,6 +137,11 @@ fn group_constraints(group: &TaskGroup) -> Vec<Implied> {
     if group.renamed_ports().next().is_some() {
         implied.push(Implied::contains(Cause::OlderClients, "orch.features", "task_ports"));
     }
+    if group.has_mesh_address() {
+        implied.push(Implied::contains(Cause::OlderClients, "orch.features", "mesh"));
+    } else if group.services.iter().any(|service| group.has_closed_sidecar(service)) {
+        implied.push(Implied::contains(Cause::OlderClients, "orch.features", "mesh_links"));
+    }
     for task in &group.tasks {
         add_task_constraints(task, &mut implied);
     }
@@ -158,7 +163,7 @@ fn add_service_constraints(group: &TaskGroup, implied: &mut Vec<Implied>) {
         implied.push(Implied::at_least(Cause::Services, "nomad.version", "1.4.0"));
     }
     implied.extend(needs_consul(&group.services));
-    if all().any(is_transparent) {
+    if all().any(Service::is_transparent) {
         implied.push(Implied::at_least(Cause::TransparentProxy, "plugins.cni.version.consul-cni", "1.4.2"));
         implied.push(Implied::at_least(Cause::TransparentProxy, "nomad.version", "1.8.0-dev"));
     }
@@ -167,10 +172,6 @@ fn add_service_constraints(group: &TaskGroup, implied: &mut Vec<Implied>) {
 fn needs_consul(services: &[Service]) -> Option<Implied> {
     let is_needed = services.iter().any(|service| service.provider == "consul");
     is_needed.then(|| Implied::at_least(Cause::Services, "consul.version", "1.8.0"))
-}
-
-fn is_transparent(service: &Service) -> bool {
-    service.sidecar_proxy().is_some_and(|proxy| proxy.transparent_proxy.is_some())
 }
 
 fn add_task_constraints(task: &Task, implied: &mut Vec<Implied>) {

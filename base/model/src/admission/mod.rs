@@ -20,7 +20,7 @@ pub mod gates;
 pub use canonicalize::canonicalize;
 pub use context::{AdmissionContext, VaultCluster};
 pub use derived_ports::move_task_ports;
-pub use read_back::{keep_stored_forms, read_back, remove_derived};
+pub use read_back::{close_sidecar_ports, keep_stored_forms, read_back, remove_derived};
 pub use report::{FieldError, FieldPath, Report, Step};
 pub use task_reads::{TaskRead, reads_of_task};
 pub use template_calls::{CONSUL_FUNCTIONS, VAULT_FUNCTIONS, reads_remote_data};

@@ -4,7 +4,7 @@
 
 use super::derived_ports;
 use super::implied::{self, Form};
-use crate::job::Job;
+use crate::job::{Job, TaskGroup};
 
 /// Turns a stored job into the form in which Nomad returns it.
 pub fn read_back(mut job: Job) -> Job {
@@ -23,6 +23,14 @@ pub fn read_back(mut job: Job) -> Job {
 pub fn remove_derived(job: &mut Job) {
     implied::set(job, Form::Written);
     job.task_groups.iter_mut().for_each(derived_ports::remove);
+}
+
+/// Removes the ports that a canonical job has on its nodes for sidecars, so that only the mesh reaches those services.
+pub fn close_sidecar_ports(job: &mut Job) {
+    if job.task_groups.iter().any(TaskGroup::is_in_mesh) {
+        job.task_groups.iter_mut().for_each(derived_ports::remove_sidecar_ports);
+        implied::set(job, Form::Stored);
+    }
 }
 
 /// Gives a canonical job the forms in which an earlier release has `stored` it, so that they replace no allocation.

@@ -10,6 +10,7 @@ mod containers;
 mod dependencies;
 mod driver_options;
 mod limits;
+mod mesh;
 mod names;
 mod reading_back;
 mod regions;

@@ -52,6 +52,9 @@ pub struct Allocation<J = Arc<Job>> {
     /// Ports that it holds on the node.
     #[serde(default)]
     pub ports: SmallVec<[AllocPort; 1]>,
+    /// Its address in the mesh, with the length of the range's prefix.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mesh_ip: Option<ipnet::Ipv4Net>,
     /// CPU cores that are reserved for it.
     #[serde(default)]
     pub cores: SmallVec<[u16; 4]>,
@@ -135,6 +138,7 @@ impl<J> Allocation<J> {
             placed_by,
             usage,
             ports,
+            mesh_ip,
             cores,
             devices,
             oversubscribed,
@@ -171,6 +175,7 @@ impl<J> Allocation<J> {
             placed_by,
             usage,
             ports,
+            mesh_ip,
             cores,
             devices,
             oversubscribed,

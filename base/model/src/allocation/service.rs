@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use super::{Allocation, ClientStatus, StopReason, TaskRunState, TaskState};
 use crate::hash::Fnv;
 use crate::interpolation::{Inserted, replace_variables};
-use crate::job::{Service, Task, TaskGroup};
+use crate::job::{NetworkMode, Service, Task, TaskGroup};
+use crate::mesh::MeshOptions;
 
 /// Status of a service of an allocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize, JsonSchema)]
@@ -87,7 +88,7 @@ pub struct ServiceReport {
     /// The check that fails, and how: `check GET /health: 404`. Empty if none does, or only since a moment.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub failure: String,
-    /// Set if the service has a sidecar, and its node knows the mesh.
+    /// Set if the service is in the mesh, and its node knows the mesh.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mesh: Option<MeshAddress>,
 }
@@ -95,10 +96,13 @@ pub struct ServiceReport {
 /// How relays reach an instance of a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MeshAddress {
-    /// The port in the network of its allocation.
+    /// The port in the network of its allocation; 0 if the service has none.
     pub port: u16,
     /// The mesh port of its node; `None` on loopback.
     pub endpoint: Option<SocketAddr>,
+    /// Whether the service has no published port, so that only the mesh reaches it.
+    #[serde(default)]
+    pub is_private: bool,
 }
 
 /// What a client reports about the services of an allocation.
@@ -181,8 +185,10 @@ impl<'a> ServiceInstance<'a> {
         let mut networks = self.alloc.task_group().into_iter().flat_map(|group| &group.networks);
         let is_own = |address: IpAddr| {
             self.alloc.services.as_ref().is_some_and(|services| services.addresses.contains(&address))
+                && self.alloc.mesh_ip.is_none_or(|in_mesh| in_mesh.addr() != address)
         };
-        networks.any(|network| network.mode == "bridge") && self.report.address.parse().is_ok_and(is_own)
+        networks.any(|network| network.mode() == Some(NetworkMode::Bridge))
+            && self.report.address.parse().is_ok_and(is_own)
     }
 
     /// Whether it has the tags of canaries.
@@ -193,9 +199,16 @@ impl<'a> ServiceInstance<'a> {
     /// The metadata; canaries may have another until they are promoted.
     pub fn meta(&self) -> BTreeMap<String, String> {
         let Service { meta, canary_meta, .. } = self.service;
-        let meta = if self.alloc.canary && !canary_meta.is_empty() { canary_meta } else { meta };
+        let shown = if self.alloc.canary && !canary_meta.is_empty() { canary_meta } else { meta };
+        // A canary must keep the scopes and ports of its service.
+        let of_mesh =
+            meta.iter().filter(|(key, _)| self.alloc.mesh_ip.is_some() && MeshOptions::KEYS.contains(&key.as_str()));
         let inserted = Inserted::default();
-        meta.iter().map(|(key, value)| (self.text(key, &inserted), self.text(value, &inserted))).collect()
+        shown
+            .iter()
+            .chain(of_mesh)
+            .map(|(key, value)| (self.text(key, &inserted), self.text(value, &inserted)))
+            .collect()
     }
 
     /// Its status. While its node is disconnected, it counts as critical.

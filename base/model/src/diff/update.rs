@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::compare::tree;
 use super::table::{Child, GROUP, Matching, Shape, TASK};
 use crate::ids::StateIndex;
-use crate::job::{Job, JobStatus, ScalingPolicy, TaskGroup};
+use crate::job::{Job, JobStatus, ScalingPolicy, Service, TaskGroup};
 use crate::time::Timestamp;
 
 /// Effect of a new job version on the running allocations of a group.
@@ -40,7 +40,11 @@ fn replaces(old_job: &Job, old: &TaskGroup, new_job: &Job, new: &TaskGroup) -> b
     }
     // Servers trust this promise to fence a volume only if the allocation has begun with it.
     let is_stricter = new.offline_limit().is_some_and(|new| old.offline_limit().is_none_or(|old| new < old));
+    // The network shows the ports of sidecars only while they are open.
+    let sidecar_ports =
+        |group: &TaskGroup| group.services.iter().filter_map(Service::unpublished_port).collect::<BTreeSet<_>>();
     (is_stricter && new.has_csi_volumes())
+        || sidecar_ports(old) != sidecar_ports(new)
         || shape_replaces(&GROUP, &tree(old), &tree(new))
         || old.tasks.iter().any(|task| {
             let Some(after) = new.task(&task.name) else { return true };

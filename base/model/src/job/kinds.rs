@@ -238,7 +238,7 @@ pub enum LifecycleKind {
 pub enum NetworkMode {
     /// The network of the host.
     Host,
-    /// A network namespace that is connected to the host by a bridge.
+    /// A network namespace that is connected to the host by a bridge: the modes `bridge` and `mesh`.
     Bridge,
     /// A network namespace without a connection.
     None,
@@ -251,7 +251,7 @@ impl NetworkMode {
     pub fn parse(text: &str) -> Option<Self> {
         match text {
             "" | "host" => Some(Self::Host),
-            "bridge" => Some(Self::Bridge),
+            "bridge" | "mesh" => Some(Self::Bridge),
             "none" => Some(Self::None),
             other => other.strip_prefix("cni/").filter(|name| !name.is_empty()).map(|name| Self::Cni(name.to_owned())),
         }

@@ -12,7 +12,7 @@ pub const DEFAULT_HOST_NETWORK: &str = "default";
 /// The network of a group. Empty fields are omitted.
 #[derive(Debug, Clone, PartialEq, GoJson)]
 pub struct NetworkResource {
-    /// `host` (default), `bridge`, `none` or `cni/<name>`.
+    /// `host` (default), `bridge`, `mesh`, `none` or `cni/<name>`.
     #[json(omit_empty)]
     pub mode: String,
     /// Name of an interface. Deprecated.

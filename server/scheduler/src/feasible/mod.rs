@@ -142,9 +142,14 @@ impl GroupRules {
         if let Some(network) = group.networks.first()
             && network.mode() != Some(NetworkMode::None)
         {
-            let mode = if network.mode.is_empty() { "host".to_owned() } else { network.mode.clone() };
+            let mode = match network.mode.as_str() {
+                "" => "host",
+                // An implied constraint asks for the mesh itself.
+                orch_model::mesh::MESH_MODE => "bridge",
+                other => other,
+            };
             let ports = rules.ask.ports.iter().map(|port| (port.label.clone(), port.host_network.clone())).collect();
-            rules.checks.push(ClassCheck::Network { mode, ports });
+            rules.checks.push(ClassCheck::Network { mode: mode.to_owned(), ports });
         }
         Ok(rules)
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Checks, network, placement, policies, scaling, service, task, volume};
+use super::{Checks, mesh, network, placement, policies, scaling, service, task, volume};
 use crate::job::{AskError, JobType, MAX_JOB_NAME, ScalingPolicy, Task, TaskGroup};
 
 pub(super) fn check(checks: &mut Checks<'_>, group: &TaskGroup) {
@@ -19,6 +19,7 @@ pub(super) fn check(checks: &mut Checks<'_>, group: &TaskGroup) {
     network::check(checks, group);
     volume::check(checks, group);
     service::check_group(checks, group);
+    mesh::check_group(checks, group);
     tasks(checks, group);
     match group.ask() {
         // The hook itself is reported.

@@ -5,6 +5,7 @@ mod dependencies;
 mod group;
 mod host_volume;
 mod job;
+mod mesh;
 mod multiregion;
 mod network;
 mod placement;

@@ -20,7 +20,7 @@ pub(super) fn check(checks: &mut Checks<'_>, group: &TaskGroup) {
 pub(super) fn check_network(checks: &mut Checks<'_>, network: &NetworkResource) {
     let mode = network.mode();
     if mode.is_none() {
-        checks.refuse("mode", format!("{:?} is not one of host, bridge, none, cni/<name>", network.mode));
+        checks.refuse("mode", format!("{:?} is not one of host, bridge, mesh, none, cni/<name>", network.mode));
     }
     if network.mbits > 0 {
         checks.warn("`mbits` is deprecated and ignored");

@@ -5,14 +5,19 @@ use std::net::Ipv4Addr;
 
 use orch_ingress_tags::{ANY_VALUE, Mistakes};
 
-use super::Checks;
 use super::text::{is_dns_label, is_interpolated, without_interpolation};
+use super::{Checks, mesh};
 use crate::interpolation::replace_variables;
 use crate::job::{MAX_JOB_NAME, NetworkMode, NetworkResource, Service, ServiceCheck, ServiceProvider, Task, TaskGroup};
 
 /// Rules about a group's own services, and rules that span its tasks' services too.
 pub(super) fn check_group(checks: &mut Checks<'_>, group: &TaskGroup) {
-    let owner = ServiceOwner { ports: port_labels(&group.networks), task: None, group };
+    let owner = ServiceOwner {
+        ports: port_labels(&group.networks),
+        task: None,
+        group,
+        has_mesh_address: group.has_mesh_address(),
+    };
     checks.each("service", &group.services, |checks, service| check_service(checks, service, &owner));
     let of_tasks =
         group.tasks.iter().flat_map(|task| task.services.iter().map(move |service| (service, task.name.as_str())));
@@ -34,7 +39,7 @@ pub(super) fn check_task(checks: &mut Checks<'_>, group: &TaskGroup, task: &Task
     let networks = task.resources.iter().flat_map(|resources| &resources.networks);
     let mut ports = port_labels(&group.networks);
     ports.extend(networks.flat_map(|network| network.ports()).map(|port| port.label.as_str()));
-    let owner = ServiceOwner { ports, task: Some(&task.name), group };
+    let owner = ServiceOwner { ports, task: Some(&task.name), group, has_mesh_address: group.has_mesh_address() };
     checks.each("service", &task.services, |checks, service| check_service(checks, service, &owner));
 }
 
@@ -43,6 +48,7 @@ struct ServiceOwner<'a> {
     ports: BTreeSet<&'a str>,
     task: Option<&'a str>,
     group: &'a TaskGroup,
+    has_mesh_address: bool,
 }
 
 fn port_labels(networks: &[NetworkResource]) -> BTreeSet<&str> {
@@ -64,8 +70,9 @@ fn check_service(checks: &mut Checks<'_>, service: &Service, owner: &ServiceOwne
     };
     routes(checks, "tags", &service.name, &service.tags);
     routes(checks, "canary_tags", &service.name, &service.canary_tags);
-    ingress(checks, service, owner.group);
+    ingress(checks, service, owner);
     address(checks, service, owner);
+    mesh::check_service(checks, service, owner.group, owner.has_mesh_address);
     checks.choice("on_update", &service.on_update, &["require_healthy", "ignore_warnings", "ignore"]);
     let kinds = ["", "api-gateway", "ingress-gateway", "mesh-gateway", "terminating-gateway"];
     checks.choice("kind", &service.kind, &kinds);
@@ -109,14 +116,18 @@ fn routes(checks: &mut Checks<'_>, attribute: &'static str, service: &str, tags:
 }
 
 /// Warns if `meta` or `address_mode` would break the service's routes.
-fn ingress(checks: &mut Checks<'_>, service: &Service, group: &TaskGroup) {
+fn ingress(checks: &mut Checks<'_>, service: &Service, owner: &ServiceOwner<'_>) {
     for (attribute, meta) in [("meta", &service.meta), ("canary_meta", &service.canary_meta)] {
         if let Some(problem) = orch_ingress_tags::canary_share(meta).err().filter(|problem| !is_interpolated(problem)) {
             checks.warn_of(attribute, &problem);
         }
     }
-    let is_bridged = group.networks.first().and_then(NetworkResource::mode) == Some(NetworkMode::Bridge);
-    if is_bridged && service.address_mode == "alloc" && orch_ingress_tags::ask_for_ingress(&service.tags) {
+    let is_bridged = owner.group.networks.first().and_then(NetworkResource::mode) == Some(NetworkMode::Bridge);
+    if is_bridged
+        && service.address_mode == "alloc"
+        && orch_ingress_tags::ask_for_ingress(&service.tags)
+        && !owner.has_mesh_address
+    {
         checks.warn_of("address_mode", "a proxy on another node does not reach addresses on the bridge: leave it out");
     }
 }
@@ -136,7 +147,7 @@ fn address(checks: &mut Checks<'_>, service: &Service, owner: &ServiceOwner<'_>)
         "address",
         "is only possible with address_mode auto",
     );
-    let numeric_allowed = mode == "driver" || owner.task.is_none();
+    let numeric_allowed = mode == "driver" || owner.task.is_none() || owner.has_mesh_address;
     port_exists(checks, &service.port_label, owner, numeric_allowed, mode);
 }
 
@@ -326,8 +337,9 @@ fn restart(checks: &mut Checks<'_>, check: &ServiceCheck, provider: ServiceProvi
 
 fn port(checks: &mut Checks<'_>, check: &ServiceCheck, service: &Service, owner: &ServiceOwner<'_>) {
     checks.choice("address_mode", &check.address_mode, &["", "host", "driver", "alloc", "alloc_ipv6"]);
-    let numeric_allowed =
-        ["driver", "alloc", "alloc_ipv6"].contains(&check.address_mode.as_str()) || owner.task.is_none();
+    let numeric_allowed = ["driver", "alloc", "alloc_ipv6"].contains(&check.address_mode.as_str())
+        || owner.task.is_none()
+        || owner.has_mesh_address;
     if check.port_label.is_empty() {
         if service.published_label().is_empty() {
             checks.refuse("port", "is required, because the service has no port");

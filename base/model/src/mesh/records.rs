@@ -1,0 +1,148 @@
+//! The records that servers send to nodes about the mesh.
+//!
+//! A node follows a topic as it follows a service, under a name that no service can have. So records share the subscriptions
+//! of services, and their copy on disk.
+
+use std::cell::LazyCell;
+use std::collections::BTreeSet;
+use std::net::{Ipv4Addr, SocketAddr};
+
+use serde::{Deserialize, Serialize};
+
+use super::identity::MeshIdentity;
+use super::options::MeshOptions;
+use super::policy::MeshPolicy;
+use crate::job::{Job, Service, TaskGroup};
+use crate::load::{ServiceName, ServiceOwner, fixed_service_blocks};
+use crate::{AllocId, NodeId};
+
+const TOPIC_PREFIX: char = '@';
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MeshTopic {
+    /// Answered by [`MeshRecord::Service`].
+    Service(ServiceName),
+    /// Answered by [`MeshRecord::ServiceAddress`] or [`MeshRecord::Alloc`].
+    Address(Ipv4Addr),
+    /// The rules for a group with these names. Answered by [`MeshRecord::Policy`].
+    Policy { namespace: String, names: Vec<String> },
+}
+
+impl MeshTopic {
+    /// The name under which the topic is followed.
+    pub fn key(&self) -> String {
+        format!("{TOPIC_PREFIX}{}", serde_json::to_string(self).unwrap_or_default())
+    }
+
+    pub fn from_key(key: &str) -> Option<Self> {
+        serde_json::from_str(key.strip_prefix(TOPIC_PREFIX)?).ok()
+    }
+
+    pub fn is_key(name: &str) -> bool {
+        name.starts_with(TOPIC_PREFIX)
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MeshRecord {
+    /// The mesh has no such name or address.
+    #[default]
+    Missing,
+    Service(MeshService),
+    ServiceAddress(ServiceName),
+    Alloc(MeshAlloc),
+    Policy(MeshPolicy),
+}
+
+/// A service as its jobs declare it. Its instances are followed by its name.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MeshService {
+    /// May differ in case from the topic's, because DNS does not distinguish it.
+    pub namespace: String,
+    pub ip: Option<Ipv4Addr>,
+    /// Empty if its jobs are stopped.
+    pub offers: Vec<MeshOffer>,
+    /// The rules for the groups of all offers.
+    pub policy: MeshPolicy,
+}
+
+/// A `service` block of a group in the mesh.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MeshOffer {
+    pub owner: ServiceOwner,
+    /// The callee, as intentions see it.
+    pub identity: MeshIdentity,
+    /// The port inside; 0 if it has none, or if each allocation has another.
+    pub port: u16,
+    /// If so, any port of the service's address leads to the service's port.
+    pub has_sidecar: bool,
+    /// Whether callers report its traffic, for the autoscaler or the analysis of canaries.
+    pub is_metered: bool,
+    pub options: MeshOptions,
+}
+
+/// An allocation with an address in the mesh.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MeshAlloc {
+    pub id: AllocId,
+    pub node: NodeId,
+    pub endpoint: Option<SocketAddr>,
+    pub identity: MeshIdentity,
+    /// `None` if the group has a sidecar: only its node knows which service is at a port.
+    pub policy: Option<MeshPolicy>,
+}
+
+/// The names of the services that a job has in the mesh, in lower case.
+pub fn offered_services(job: &Job) -> BTreeSet<String> {
+    job.task_groups.iter().flat_map(|group| offered_blocks(job, group)).map(|(name, _)| name).collect()
+}
+
+/// The offers with wanted names. Each has a copy of its group's identity, so all offers of a large job are costly.
+pub fn offers_where(job: &Job, is_wanted: &dyn Fn(&str) -> bool) -> Vec<(String, MeshOffer)> {
+    let mut offers = Vec::new();
+    for group in &job.task_groups {
+        let identity = LazyCell::new(|| MeshIdentity::of_group(job, group));
+        let has_address = group.has_mesh_address();
+        for (name, service) in offered_blocks(job, group).filter(|(name, _)| is_wanted(name)) {
+            let has_sidecar = service.has_sidecar() && !service.published_label().is_empty();
+            let options = MeshOptions::parse(service).unwrap_or_default();
+            let offer = MeshOffer {
+                owner: ServiceOwner::new(job.id.as_str(), &group.name),
+                identity: if has_sidecar {
+                    identity.narrowed_to(std::slice::from_ref(&name))
+                } else {
+                    (*identity).clone()
+                },
+                port: fixed_port(group, service).unwrap_or(0),
+                has_sidecar,
+                is_metered: group.is_autoscaled() || group.canary_analysis().is_some(),
+                options: if has_address {
+                    options
+                } else {
+                    MeshOptions { http: options.http, ..MeshOptions::default() }
+                },
+            };
+            offers.push((name, offer));
+        }
+    }
+    offers
+}
+
+fn offered_blocks<'a>(job: &'a Job, group: &'a TaskGroup) -> impl Iterator<Item = (String, &'a Service)> {
+    let has_address = group.has_mesh_address();
+    let blocks = group.is_in_mesh().then(|| fixed_service_blocks(job, group)).into_iter().flatten();
+    // An `address` stands for a program elsewhere.
+    let offered =
+        blocks.filter(move |(_, service)| service.address.is_empty() && (has_address || service.has_sidecar()));
+    offered.map(|(name, service)| (name.to_ascii_lowercase(), service))
+}
+
+fn fixed_port(group: &TaskGroup, service: &Service) -> Option<u16> {
+    match group.networks.iter().flat_map(|network| network.ports()).find(|port| port.label == service.port_label) {
+        Some(port) => u16::try_from(if port.to > 0 { port.to } else { port.value }).ok(),
+        None => service.port_label.parse().ok().or(service.unpublished_port()),
+    }
+}
