@@ -7,6 +7,7 @@ use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use orch_model::acl::{AclPolicy, AclRole, AclToken};
 use orch_model::csi::CsiVolume;
+use orch_model::mesh::Intention;
 use orch_model::namespace::NamespaceSpec;
 use orch_model::node_pool::NodePool;
 use orch_model::variable::Variable;
@@ -100,6 +101,11 @@ impl State {
     /// Claims on volumes that differ from those in `old`.
     pub fn changed_volume_claims<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = Difference<'a, VolumeClaim>> {
         between(&old.volume_claims, &self.volume_claims)
+    }
+
+    /// Intentions that differ from those in `old`.
+    pub fn changed_intentions<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = Difference<'a, Intention>> {
+        between(&old.intentions, &self.intentions)
     }
 
     /// Variables that differ from those in `old`.

@@ -42,6 +42,8 @@ pub mod state;
 pub mod usage;
 
 mod job_change;
+mod mesh_addresses;
+mod mesh_records;
 mod proposal;
 mod records;
 mod region_steps;

@@ -168,5 +168,5 @@ pub(crate) const RULES_WITH_FINISHED_REQUESTS: u16 = 10;
 /// The drain of a shrinking pool starts the replacement of a service's instance before it stops that instance.
 pub(crate) const RULES_WITH_OVERLAPPING_MOVES: u16 = 10;
 
-/// Clients report at which addresses relays reach the services in the mesh.
+/// The mesh: its addresses, intentions and settings, and the reports of clients about services in it.
 pub const RULES_WITH_MESH: u16 = 10;

@@ -10,6 +10,7 @@ use orch_model::enrolment::{AgentId, CertificateAuthority, CertificatesRequired,
 use orch_model::identity::SigningKey;
 use orch_model::ids::{AclBindingRuleId, AclRoleId, AclTokenId, ClusterId, SigningKeyId};
 use orch_model::keyring::{RecoverableKey, RootKey};
+use orch_model::mesh::{Intention, IntentionKey};
 use orch_model::namespace::NamespaceSpec;
 use orch_model::node_pool::NodePool;
 use orch_model::operator::{SchedulerConfig, StoredAutopilot};
@@ -24,6 +25,7 @@ use orch_model::{
 use orch_thread_safe::ThreadSafe;
 use serde::{Deserialize, Serialize};
 
+use crate::mesh_addresses::MeshAddresses;
 use crate::proposal::RecentProposals;
 use crate::region_rollout::RegionRollout;
 use crate::restore::{PendingRestore, Restored};
@@ -118,6 +120,8 @@ pub struct State {
     /// By the hash of their secret.
     pub(crate) region_tokens: OrdMap<[u8; 32], RegionToken>,
     pub(crate) region_rollouts: OrdMap<JobKey, Arc<RegionRollout>>,
+    pub(crate) mesh: MeshAddresses,
+    pub(crate) intentions: OrdMap<IntentionKey, Arc<Intention>>,
     pub(crate) proposals: RecentProposals,
     pub(crate) usage: UsageView,
     /// The received parts of a backup that is being restored.

@@ -286,4 +286,26 @@ tables! {
         restore: merge(abandoned_volumes),
         gc: nothing,
     }
+    intentions {
+        tables: [Intentions = 100],
+        digest: [Intention = 100],
+        records: [Intention = 100 => load],
+        save: 25,
+        restore: backup,
+        gc: nothing,
+    }
+    mesh {
+        tables: [
+            /// The services that jobs declare in the mesh.
+            MeshServices = 101,
+            /// The allocations with an address in the mesh.
+            MeshAllocs = 102,
+        ],
+        digest: [Mesh = 101],
+        records: [MeshCounter = 101 => load_counter, MeshService = 102 => load_service],
+        save: 26,
+        check: [check],
+        restore: merge(mesh),
+        gc: nothing,
+    }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use orch_model::allocation::{ClientStatus, DesiredStatus, PreemptionLinks, StopReason, Transition};
 use orch_model::deployment::DeploymentStatus;
 use orch_model::evaluation::Trigger;
+use orch_model::job::TaskGroup;
 use orch_model::plan::{Misfit, Placement, Plan, PlanResult, Refusal};
 use orch_model::quota::QuotaUsage;
 use orch_model::seed::Seed;
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Reply;
 use crate::fits::{Demand, TakenOver, fits};
+use crate::rules::RULES_WITH_MESH;
 use crate::tables::nodes::is_connected;
 use crate::tx::Tx;
 
@@ -312,6 +314,9 @@ fn place(tx: &mut Tx<'_>, plan: &Plan, job: &Arc<Job>, placement: &Placement) ->
     let mut alloc = new_alloc(plan, job, placement);
     alloc.deployment_id = active_deployment(tx, plan, placement.deployment);
     alloc.canary = placement.canary && alloc.deployment_id.is_some();
+    if tx.state.rules() >= RULES_WITH_MESH && group.is_some_and(TaskGroup::has_mesh_address) {
+        alloc.mesh_ip = tx.assign_mesh_ip(alloc.id);
+    }
     tx.claim_volumes(&alloc, &volumes);
     tx.put_alloc_and_notify(alloc);
     tx.changes.placed_priorities.insert(job.priority);
@@ -382,6 +387,7 @@ fn new_alloc(plan: &Plan, job: &Arc<Job>, placement: &Placement) -> Allocation {
         client_status: ClientStatus::Pending,
         tasks: Arc::default(),
         services: None,
+        mesh_ip: None,
         services_index: StateIndex::default(),
         previous: placement.previous,
         next: None,

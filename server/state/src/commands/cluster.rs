@@ -6,7 +6,7 @@ use orch_model::ids::ClusterId;
 use serde::{Deserialize, Serialize};
 
 use super::Reply;
-use crate::rules::RULES_WITH_PARTITIONS;
+use crate::rules::{RULES_WITH_MESH, RULES_WITH_PARTITIONS};
 use crate::tx::Tx;
 
 /// Create the cluster. Rejected if it already exists with another ID.
@@ -25,6 +25,9 @@ impl FormCluster {
                 meta.cluster_id = Some(self.cluster_id);
                 meta.version = meta.version.max(self.version);
                 create_namespaces_and_pools(tx);
+                // An upgraded cluster keeps these ports, because callers outside the mesh may use them.
+                tx.state.mesh.settings.closes_sidecar_ports = self.version >= RULES_WITH_MESH;
+                tx.settle_mesh_services();
                 Reply::Done
             }
             Some(id) if id == self.cluster_id => Reply::Done,
@@ -43,8 +46,13 @@ pub struct RaiseVersion {
 impl RaiseVersion {
     pub(crate) fn apply(&self, tx: &mut Tx<'_>) -> Reply {
         let meta = Arc::make_mut(&mut tx.state.meta);
+        let lacked_mesh = meta.version < RULES_WITH_MESH;
         meta.version = meta.version.max(self.version);
         create_namespaces_and_pools(tx);
+        if lacked_mesh {
+            // Stored jobs may have sidecars.
+            tx.settle_mesh_services();
+        }
         Reply::Done
     }
 }

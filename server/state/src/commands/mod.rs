@@ -33,6 +33,7 @@ mod evals;
 mod host_volumes;
 mod job_versions;
 mod launch_job;
+mod mesh;
 mod move_volumes;
 mod namespaces;
 mod node_pools;
@@ -81,6 +82,7 @@ pub use evals::{EvaluateJob, PutEvals};
 pub use host_volumes::{DeleteHostVolume, DeleteStep, DeleteVolumeClaim, PutHostVolume};
 pub use job_versions::{RevertJob, SetJobStability};
 pub use launch_job::LaunchJob;
+pub use mesh::{ChangeIntentions, IntentionChange, MaintainMesh};
 pub use move_volumes::{MoveStep, MoveVolumes, volume_obstacle};
 pub use namespaces::{DeleteNamespace, PutNamespace, no_namespace};
 pub use node_pools::{DeleteNodePool, PutNodePool, no_node_pool};
@@ -241,6 +243,10 @@ commands! {
     MoveVolumes(MoveVolumes) = "move_volumes", rules 9, |_| Record;
     /// Let allocations end that were finishing their requests.
     ReleaseAllocs(ReleaseAllocs) = "release_allocs", rules 10, |_| Cluster;
+    /// Store the settings of the mesh, and free expired addresses.
+    MaintainMesh(MaintainMesh) = "maintain_mesh", rules 10, |_| Cluster;
+    /// Create, replace or delete intentions.
+    ChangeIntentions(Box<ChangeIntentions>) = "change_intentions", rules 10, |command| Namespace(&command.namespace);
 }
 
 /// What a command changes. The HTTP API refuses a command about another subject than its request was authorised for.

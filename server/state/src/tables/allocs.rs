@@ -12,7 +12,7 @@ use orch_model::node::DeviceModel;
 use orch_model::units::Usage;
 use orch_model::{AllocId, Allocation, JobKey, JobVersionKey, NodeId, StateIndex};
 
-use super::{SnapshotLoader, csi_volumes, services};
+use super::{SnapshotLoader, csi_volumes, mesh, services};
 use crate::digest::{Digest, DigestTag};
 use crate::records::{RecordTag, RecordWriter, SnapshotError};
 use crate::rules::RULES_WITH_FLEETS;
@@ -120,6 +120,7 @@ impl Tx<'_> {
         self.count_alloc(old.as_deref(), Some(&alloc));
         self.count_in_deployments(old.as_deref(), Some(&alloc));
         self.count_alloc_in_quota(old.as_deref(), Some(&alloc));
+        self.index_mesh_alloc(old.as_deref(), Some(&alloc));
         self.index_services(old.as_deref(), Some(&mut alloc));
         self.index_volume_user(old.as_deref(), Some(&alloc));
         fold_alloc(&mut self.digest, &alloc);
@@ -166,6 +167,7 @@ impl Tx<'_> {
         self.count_alloc(Some(&alloc), None);
         self.count_in_deployments(Some(&alloc), None);
         self.count_alloc_in_quota(Some(&alloc), None);
+        self.index_mesh_alloc(Some(&alloc), None);
         self.index_services(Some(&alloc), None);
         self.index_volume_user(Some(&alloc), None);
         self.digest.id(DigestTag::Gone, id.as_uuid(), &[]);
@@ -386,6 +388,7 @@ pub(crate) fn load(loader: &mut SnapshotLoader, record: Allocation<JobVersionKey
     state.allocs_by_node.entry(alloc.node_id).or_default().ids.insert(alloc.id);
     state.allocs_by_creation.insert((alloc.create_index, alloc.id));
     services::add(state, &alloc);
+    mesh::add_alloc(state, &alloc);
     state.csi_users.extend(csi_volumes::claims_of(&alloc));
     state.allocs.insert(alloc.id, alloc);
     Ok(())

@@ -109,6 +109,7 @@ impl Tx<'_> {
         self.digest.job(DigestTag::Job, &key, &[job.create_index.0, job.version, u64::from(job.stop)]);
         index_by_kind(self.state, &key, &job);
         self.state.routes.put(&key, &job);
+        self.index_mesh_services(old.as_ref().map(|row| &*row.job), Some(&job));
         let job = Arc::new(job);
         // Before the new version is stored, because its progress follows from the earlier versions.
         let progress = progress::for_version(self.state, &job);
@@ -238,9 +239,8 @@ impl Tx<'_> {
 
     fn remove_job_with(&mut self, key: &JobKey, claims: impl Fn(&VolumeClaim) -> bool) {
         self.cancel_deployments(key, true);
-        if self.state.jobs.remove(key).is_none() {
-            return;
-        }
+        let Some(removed) = self.state.jobs.remove(key) else { return };
+        self.index_mesh_services(Some(&removed.job), None);
         self.digest.job(DigestTag::Gone, key, &[]);
         self.state.system_jobs.remove(key);
         self.state.periodic_jobs.remove(key);
@@ -556,6 +556,7 @@ pub(crate) fn load(loader: &mut SnapshotLoader, record: JobRecord) {
     };
     index_by_kind(&mut loader.state, &key, &row.job);
     loader.state.routes.put(&key, &row.job);
+    super::mesh::add_job(&mut loader.state, &row.job);
     loader.state.jobs.insert(key.clone(), Arc::new(row));
     progress::index(&mut loader.state, &key);
 }

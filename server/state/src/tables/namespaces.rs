@@ -42,6 +42,7 @@ impl Tx<'_> {
     pub(crate) fn remove_namespace(&mut self, name: &Namespace) {
         if self.state.namespaces.remove(name).is_some() {
             self.digest.name(DigestTag::Gone, name.as_str(), &[]);
+            self.remove_intentions_of(name);
             self.touch(Table::Namespaces, None);
         }
     }

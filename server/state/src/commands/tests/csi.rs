@@ -64,7 +64,7 @@ impl Log {
         }
     }
 
-    fn add_namespace(&mut self, name: &str) {
+    pub(super) fn add_namespace(&mut self, name: &str) {
         let namespace = orch_model::namespace::NamespaceSpec { name: name.into(), ..Default::default() };
         self.apply(Command::PutNamespace(PutNamespace { namespace: namespace.into() }));
     }

@@ -13,12 +13,14 @@ use crate::state::State;
 use crate::tx::Tx;
 
 mod access;
+mod addresses;
 mod cluster;
 mod keys;
 mod volumes;
 mod work;
 
 pub(super) use access::{acl, enrolment, logins};
+pub(super) use addresses::mesh;
 pub(super) use cluster::{meta, regions};
 pub(super) use keys::{root_keys, signing_keys};
 pub(super) use volumes::{abandoned_volumes, attachments, csi_owners, csi_volumes, host_volumes, namespaces, nodes};

@@ -1,0 +1,98 @@
+//! The addresses of the mesh, and their holders.
+
+use std::net::Ipv4Addr;
+use std::ops::Range;
+
+use imbl::{OrdMap, OrdSet};
+use orch_model::load::ServiceName;
+use orch_model::mesh::{MeshSettings, RESERVED_ADDRESSES};
+use orch_model::{AllocId, JobId, Nanos, Timestamp};
+use serde::{Deserialize, Serialize};
+
+/// How long a service keeps its address after its last job. Programs such as nginx resolve a name only once.
+const KEPT_FOR: Nanos = Nanos::from_secs(24 * 3600);
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct MeshAddresses {
+    pub(crate) settings: MeshSettings,
+    /// Runs over the range again and again, so that a freed address is the last to be used.
+    pub(crate) counter: u64,
+    pub(crate) services: OrdMap<ServiceName, ServiceAddress>,
+    /// The jobs that offer each service, and are not stopped; derived.
+    pub(crate) offers: OrdSet<(ServiceName, JobId)>,
+    /// Derived. An allocation holds its address until it is collected, because a lost one may return.
+    pub(crate) holders: OrdMap<Ipv4Addr, Holder>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ServiceAddress {
+    pub(crate) ip: Ipv4Addr,
+    /// Since when no job offers the service.
+    pub(crate) idle_since: Option<Timestamp>,
+}
+
+impl ServiceAddress {
+    pub(crate) fn has_expired(&self, now: Timestamp) -> bool {
+        self.idle_since.is_some_and(|since| now.since(since) >= KEPT_FOR)
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Holder {
+    Service(ServiceName),
+    Alloc(AllocId),
+}
+
+impl MeshAddresses {
+    /// The range without the reserved addresses and the last one.
+    pub(crate) fn assignable(&self) -> Range<Ipv4Addr> {
+        let range = self.settings.range;
+        Ipv4Addr::from_bits(range.network().to_bits().saturating_add(RESERVED_ADDRESSES))..range.broadcast()
+    }
+
+    /// The number of [assignable](Self::assignable) addresses.
+    pub(crate) fn capacity(&self) -> u64 {
+        self.settings.range.hostmask().to_bits().saturating_sub(RESERVED_ADDRESSES).into()
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        let Range { start, end } = self.assignable();
+        let fills_range = |held: usize| u64::try_from(held).is_ok_and(|held| held >= self.capacity());
+        // Ended allocations may still hold addresses of a former range.
+        let outside = || self.holders.range(..start).count() + self.holders.range(end..).count();
+        fills_range(self.holders.len()) && fills_range(self.holders.len().saturating_sub(outside()))
+    }
+
+    /// Gives `holder` the next free address; `None` if the range is full.
+    pub(crate) fn assign(&mut self, holder: Holder) -> Option<Ipv4Addr> {
+        let capacity = self.capacity();
+        if self.is_full() {
+            return None;
+        }
+        let first = self.assignable().start.to_bits();
+        loop {
+            let ip = Ipv4Addr::from_bits(first + u32::try_from(self.counter % capacity).ok()?);
+            self.counter += 1;
+            if !self.holders.contains_key(&ip) {
+                self.holders.insert(ip, holder);
+                return Some(ip);
+            }
+        }
+    }
+
+    pub(crate) fn put_service(&mut self, name: ServiceName, address: ServiceAddress) {
+        self.holders.insert(address.ip, Holder::Service(name.clone()));
+        self.services.insert(name, address);
+    }
+
+    pub(crate) fn remove_service(&mut self, name: &ServiceName) {
+        if let Some(address) = self.services.remove(name) {
+            self.holders.remove(&address.ip);
+        }
+    }
+
+    pub(crate) fn jobs_of(&self, name: &ServiceName) -> impl Iterator<Item = &JobId> {
+        let from = self.offers.range((name.clone(), JobId::new(""))..);
+        from.take_while(move |(other, _)| other == name).map(|(_, job)| job)
+    }
+}

@@ -1,0 +1,205 @@
+//! The table of the mesh: its settings, and the addresses of services and allocations.
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+
+use orch_model::allocation::ClientStatus;
+use orch_model::load::ServiceName;
+use orch_model::mesh::{Ipv4Net, MAX_SERVICE_ADDRESSES, MeshSettings, offered_services};
+use orch_model::{AllocId, Allocation, Job, Timestamp};
+
+use super::SnapshotLoader;
+use crate::digest::DigestTag;
+use crate::mesh_addresses::{Holder, ServiceAddress};
+use crate::records::{RecordTag, RecordWriter, SnapshotError};
+use crate::rules::RULES_WITH_MESH;
+use crate::scope::Table;
+use crate::state::State;
+use crate::tx::Tx;
+
+impl State {
+    pub fn mesh_settings(&self) -> MeshSettings {
+        self.mesh.settings
+    }
+
+    pub fn mesh_service_ip(&self, name: &ServiceName) -> Option<Ipv4Addr> {
+        self.mesh.services.get(name).map(|address| address.ip)
+    }
+
+    /// The number of services in a namespace that have an address, including those whose jobs have just ended.
+    pub fn mesh_service_count(&self, namespace: &str) -> usize {
+        let from = self.mesh.services.range(ServiceName::new(namespace, "")..);
+        from.take_while(|(name, _)| name.namespace == namespace).count()
+    }
+
+    /// Whether an allocation with an address may be running, so that the range cannot change.
+    pub fn is_mesh_range_in_use(&self) -> bool {
+        self.mesh.holders.values().any(|holder| match holder {
+            Holder::Alloc(id) => self.alloc(id).is_some_and(|alloc| may_run(alloc)),
+            Holder::Service(_) => false,
+        })
+    }
+
+    /// Whether [`MaintainMesh`](crate::commands::MaintainMesh) would free the address of a service, or give an address that
+    /// has become free to a service that found the range full.
+    pub fn has_expired_mesh_addresses(&self, now: Timestamp) -> bool {
+        let waiting = self.mesh.offers.iter().filter(|(name, _)| !self.mesh.services.contains_key(name));
+        let namespaces: BTreeSet<_> = waiting.map(|(name, _)| name.namespace.as_str()).collect();
+        let has_room = |namespace: &str| self.mesh_service_count(namespace) < MAX_SERVICE_ADDRESSES;
+        self.mesh.services.values().any(|address| address.has_expired(now))
+            || namespaces.into_iter().any(has_room) && !self.mesh.is_full()
+    }
+}
+
+/// A lost allocation may still run, and be taken back when its node returns.
+pub(crate) fn may_run(alloc: &Allocation) -> bool {
+    !alloc.is_client_terminal() || alloc.client_status == ClientStatus::Lost
+}
+
+fn offered_names(job: &Job) -> BTreeSet<ServiceName> {
+    let names = if job.stop || job.is_template() { BTreeSet::new() } else { offered_services(job) };
+    names.into_iter().map(|name| ServiceName::new(job.namespace.as_str(), &name)).collect()
+}
+
+impl Tx<'_> {
+    /// Updates the services of the mesh for a job that was added, changed or removed.
+    pub(crate) fn index_mesh_services(&mut self, old: Option<&Job>, new: Option<&Job>) {
+        let Some(job) = new.or(old) else { return };
+        let before = old.map(offered_names).unwrap_or_default();
+        let after = new.map(offered_names).unwrap_or_default();
+        for name in before.union(&after) {
+            let offer = (name.clone(), job.id.clone());
+            if after.contains(name) {
+                self.state.mesh.offers.insert(offer);
+            } else {
+                self.state.mesh.offers.remove(&offer);
+            }
+        }
+        self.settle_addresses_of(before.union(&after));
+    }
+
+    /// Frees the addresses that have expired or are outside the range, and gives each offered service one.
+    pub(crate) fn settle_mesh_services(&mut self) {
+        let mesh = self.state.mesh.clone();
+        for (name, address) in &mesh.services {
+            let is_abandoned = address.has_expired(self.now) && mesh.jobs_of(name).next().is_none();
+            if is_abandoned || !mesh.assignable().contains(&address.ip) {
+                self.state.mesh.remove_service(name);
+            }
+        }
+        let names: BTreeSet<_> = mesh.services.keys().chain(mesh.offers.iter().map(|(name, _)| name)).collect();
+        self.settle_addresses_of(names.into_iter());
+    }
+
+    /// `names` must be sorted, so that the addresses of each namespace are counted once.
+    fn settle_addresses_of<'n>(&mut self, names: impl Iterator<Item = &'n ServiceName>) {
+        if self.state.meta.version < RULES_WITH_MESH {
+            return;
+        }
+        let mut room: Option<(&str, usize)> = None;
+        for name in names {
+            let is_offered = self.state.mesh.jobs_of(name).next().is_some();
+            if let Some(address) = self.state.mesh.services.get_mut(name) {
+                address.idle_since = address.idle_since.or(Some(self.now)).filter(|_| !is_offered);
+            } else if is_offered {
+                let left = match room {
+                    Some((namespace, left)) if namespace == name.namespace => left,
+                    Some(_) | None => {
+                        MAX_SERVICE_ADDRESSES.saturating_sub(self.state.mesh_service_count(&name.namespace))
+                    }
+                };
+                room = Some((&name.namespace, left.saturating_sub(1)));
+                if left > 0
+                    && let Some(ip) = self.state.mesh.assign(Holder::Service(name.clone()))
+                {
+                    self.state.mesh.put_service(name.clone(), ServiceAddress { ip, idle_since: None });
+                }
+            }
+            let ip = self.state.mesh_service_ip(name).map_or(0, Ipv4Addr::to_bits);
+            self.digest.name(DigestTag::Mesh, &name.name, &[ip.into(), is_offered.into()]);
+            self.touch(Table::MeshServices, Some(&name.namespace.as_str().into()));
+        }
+    }
+
+    /// Frees the address of a removed allocation, and wakes the followers of a changed one.
+    pub(crate) fn index_mesh_alloc(&mut self, old: Option<&Allocation>, new: Option<&Allocation>) {
+        let shown = |alloc: &Allocation| Some((alloc.mesh_ip?, alloc.job.job_modify_index, may_run(alloc)));
+        if old.and_then(shown) == new.and_then(shown) {
+            return;
+        }
+        if let Some(ip) = old.and_then(|old| old.mesh_ip).filter(|_| new.is_none()) {
+            self.state.mesh.holders.remove(&ip.addr());
+        }
+        self.touch(Table::MeshAllocs, None);
+    }
+
+    pub(crate) fn assign_mesh_ip(&mut self, alloc: AllocId) -> Option<Ipv4Net> {
+        let ip = self.state.mesh.assign(Holder::Alloc(alloc))?;
+        self.digest.id(DigestTag::Mesh, alloc.as_uuid(), &[ip.to_bits().into()]);
+        Ipv4Net::new(ip, self.state.mesh.settings.range.prefix_len()).ok()
+    }
+
+    /// The range changes only while it is not in use.
+    pub(crate) fn put_mesh_settings(&mut self, mut settings: MeshSettings) {
+        let former = self.state.mesh.settings;
+        if settings.range != former.range && self.state.is_mesh_range_in_use() {
+            settings.range = former.range;
+        }
+        self.state.mesh.settings = settings;
+        let MeshSettings { range, isolates_namespaces, closes_sidecar_ports } = settings;
+        let fields = [range.addr().to_bits().into(), isolates_namespaces.into(), closes_sidecar_ports.into()];
+        self.digest.number(DigestTag::Mesh, &fields);
+        if isolates_namespaces != former.isolates_namespaces {
+            // It is part of each policy.
+            self.touch(Table::Intentions, None);
+            if isolates_namespaces {
+                self.allow_present_upstreams();
+            }
+        }
+    }
+}
+
+/// Adds a job that was read from a snapshot.
+pub(crate) fn add_job(state: &mut State, job: &Job) {
+    state.mesh.offers.extend(offered_names(job).into_iter().map(|name| (name, job.id.clone())));
+}
+
+/// Adds an allocation that was read from a snapshot.
+pub(crate) fn add_alloc(state: &mut State, alloc: &Allocation) {
+    state.mesh.holders.extend(alloc.mesh_ip.map(|ip| (ip.addr(), Holder::Alloc(alloc.id))));
+}
+
+/// No address has two holders, and the indexes equal those that are computed from jobs and allocations.
+pub(crate) fn check(state: &State, breaches: &mut Vec<String>) {
+    let mut rebuilt = State::default();
+    state.jobs().for_each(|row| add_job(&mut rebuilt, &row.job));
+    let of_allocs = state.allocs().filter_map(|alloc| Some((alloc.mesh_ip?.addr(), Holder::Alloc(alloc.id))));
+    let of_services = state.mesh.services.iter().map(|(name, address)| (address.ip, Holder::Service(name.clone())));
+    for (ip, holder) in of_allocs.chain(of_services) {
+        if let Some(other) = rebuilt.mesh.holders.insert(ip, holder.clone()) {
+            breaches.push(format!("the mesh address {ip} is held by {other:?} and {holder:?}"));
+        }
+    }
+    let [kept, made] = [state, &rebuilt].map(|state| (&state.mesh.holders, &state.mesh.offers));
+    if kept != made {
+        breaches.push(format!("the indexes of the mesh are {kept:?}, but should be {made:?}"));
+    }
+}
+
+pub(crate) fn save(state: &State, writer: &mut RecordWriter<'_>) -> Result<(), SnapshotError> {
+    let counter = (state.mesh.settings, state.mesh.counter);
+    // Servers with older rules cannot read the record.
+    if counter != Default::default() {
+        writer.put(RecordTag::MeshCounter, &counter)?;
+    }
+    state.mesh.services.iter().try_for_each(|service| writer.put(RecordTag::MeshService, &service))
+}
+
+pub(crate) fn load_counter(loader: &mut SnapshotLoader, (settings, counter): (MeshSettings, u64)) {
+    loader.state.mesh.settings = settings;
+    loader.state.mesh.counter = counter;
+}
+
+pub(crate) fn load_service(loader: &mut SnapshotLoader, (name, address): (ServiceName, ServiceAddress)) {
+    loader.state.mesh.put_service(name, address);
+}
