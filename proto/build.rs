@@ -5,7 +5,12 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=proto");
     let descriptors = protox::compile(files, ["proto"])?;
     // `Bytes` instead of `Vec`: one document is sent to many nodes without copying it.
-    let shared = ["orch.v1.Allocs.jobs", "orch.v1.ServiceChange.instances", "orch.v1.ServiceChanges.list"];
+    let shared = [
+        "orch.v1.Allocs.jobs",
+        "orch.v1.ServiceChange.instances",
+        "orch.v1.ServiceChange.mesh_record",
+        "orch.v1.ServiceChanges.list",
+    ];
     let builder = shared.into_iter().fold(tonic_prost_build::configure(), tonic_prost_build::Builder::bytes);
     builder.compile_fds(descriptors)?;
     Ok(())

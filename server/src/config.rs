@@ -57,6 +57,7 @@ pub struct Config {
     pub requires_tokens: bool,
     /// Whether new clients need a join token although the cluster is open.
     pub requires_introduction: bool,
+    pub mesh: MeshConfig,
     pub autopilot: AutopilotConfig,
     pub keyring: KeyringConfig,
     /// The ACME CA, which issues certificates for services.
@@ -70,6 +71,13 @@ pub struct Config {
     pub replication: Option<ReplicationConfig>,
     /// The scheduler settings with which a new cluster begins.
     pub initial_scheduler: Option<SchedulerConfig>,
+}
+
+/// Settings of the mesh. Where one is `None`, the cluster keeps what it has.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct MeshConfig {
+    pub range: Option<orch_model::mesh::Ipv4Net>,
+    pub opens_sidecar_ports: Option<bool>,
 }
 
 #[derive(Debug, Clone)]

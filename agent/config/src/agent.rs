@@ -144,12 +144,13 @@ pub fn load(sources: &Sources, host: &Host) -> Result<Agent, Error> {
             .network_address
             .take_if(|address| address.is_loopback() && sources.dev_extras.contains(&crate::DevExtra::Connect));
         client.http_tls = http.https.is_some();
-        client.mesh_port = merged.int("ports.mesh", 1, 65_535).unwrap_or(client.mesh_port);
+        client.mesh = crate::client::mesh(merged);
         client.upstream_addresses = orch_proxy::AddressPolicy {
             serves_loopback: ingress::is_on_loopback(client, host),
             denied_ports: http.listen.iter().chain([&common.addresses.rpc]).map(SocketAddr::port).collect(),
         };
         if let Some(ingress) = &mut ingress {
+            client.has_ingress = true;
             client.ingress_default_rule.clone_from(&ingress.default_rule);
             ingress.addresses = client.upstream_addresses.clone();
         }
@@ -160,7 +161,7 @@ pub fn load(sources: &Sources, host: &Host) -> Result<Agent, Error> {
         let taken = entry_points
             .map(|entry_point| entry_point.address.port())
             .chain(own)
-            .chain([client.mesh_port])
+            .chain([client.mesh.port])
             .filter(|port| *port > 0);
         let taken = taken.map(|port| port.to_string());
         let taken: Vec<_> = [client.reserved.ports.to_string()].into_iter().chain(taken).collect();

@@ -1,12 +1,13 @@
 //! Builds the configuration of the client.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use orch_client::Config;
 use orch_client::config::{
-    BridgeConfig, FurtherAddresses, GcConfig, HostVolume, Ipv6Net, ShutdownDrain, Subnet, TelemetryConfig,
+    BridgeConfig, FurtherAddresses, GcConfig, HostVolume, Ipv6Net, MeshConfig, ShutdownDrain, Subnet, TelemetryConfig,
 };
 use orch_model::node::{DrainDeadline, HostNetwork, NodeReserved, PortRange, PortSet};
 use orch_model::{MebiBytes, Mhz};
@@ -320,6 +321,19 @@ fn bridge(merged: &mut MergedSettings) -> BridgeConfig {
         }
     }
     bridge
+}
+
+pub(crate) fn mesh(merged: &mut MergedSettings) -> MeshConfig {
+    const ADVERTISE: &str = "client.mesh.advertise";
+    let port = merged.int("ports.mesh", 1, 65_535).unwrap_or(MeshConfig::default().port);
+    let text = merged.text(ADVERTISE).map(str::to_owned);
+    let parse = |text: &str| text.parse().ok().or_else(|| Some(SocketAddr::new(text.parse().ok()?, port)));
+    let advertise =
+        text.as_deref().and_then(parse).filter(|address| !address.ip().is_unspecified() && address.port() > 0);
+    if let (Some(text), None) = (text, advertise) {
+        merged.reject(ADVERTISE, format!("must be an IP address, with or without a port, not {text:?}"));
+    }
+    MeshConfig { port, advertise, is_hub: merged.bool("client.mesh.hub").unwrap_or(false) }
 }
 
 /// Ports of host networks must not be shadowed by a bridge's port with the same number.

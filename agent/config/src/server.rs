@@ -4,9 +4,12 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use orch_model::ids::Secret;
+use orch_model::mesh::Ipv4Net;
 use orch_model::operator::{Preemption, SchedulerConfig};
 use orch_server::Config;
-use orch_server::config::{AutopilotConfig, DetectionConfig, GcConfig, RaftOptions, ReplicationConfig, RpcLimits};
+use orch_server::config::{
+    AutopilotConfig, DetectionConfig, GcConfig, MeshConfig, RaftOptions, ReplicationConfig, RpcLimits,
+};
 use orch_tls::{InvalidJoinToken, JoinToken};
 
 use crate::acme;
@@ -77,6 +80,7 @@ pub(crate) fn build(merged: &mut MergedSettings, common: &CommonSettings<'_>) ->
         rpc_limits: rpc_limits(merged),
         requires_tokens: merged.bool("acl.enabled").unwrap_or(false),
         requires_introduction: requires_introduction(merged),
+        mesh: mesh(merged),
         autopilot: autopilot(merged),
         keyring: keyring::build(merged, host),
         acme: acme::build(merged),
@@ -86,6 +90,23 @@ pub(crate) fn build(merged: &mut MergedSettings, common: &CommonSettings<'_>) ->
         replication: replication(merged, region),
         initial_scheduler: initial_scheduler(merged),
     }
+}
+
+fn mesh(merged: &mut MergedSettings) -> MeshConfig {
+    const RANGE: &str = "server.mesh_cidr";
+    let text = merged.text(RANGE).map(str::to_owned);
+    let is_usable = |range: &Ipv4Net| {
+        let [first, ..] = range.addr().octets();
+        (8..=24).contains(&range.prefix_len())
+            && first > 0
+            && !range.addr().is_loopback()
+            && !range.addr().is_multicast()
+    };
+    let range = text.as_ref().and_then(|text| text.parse().ok()).filter(is_usable).map(|range| range.trunc());
+    if let (Some(text), None) = (text, range) {
+        merged.reject(RANGE, format!("must be an IPv4 network from /8 to /24, such as 10.112.0.0/12, not {text:?}"));
+    }
+    MeshConfig { range, opens_sidecar_ports: merged.bool("server.open_sidecar_ports") }
 }
 
 fn initial_scheduler(merged: &mut MergedSettings) -> Option<SchedulerConfig> {

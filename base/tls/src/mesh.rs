@@ -66,8 +66,13 @@ impl MeshVerifier {
 
     /// Whether the peer's newest certificate would pass a handshake now.
     pub fn accepts(&self, peer: &LinkPeer) -> bool {
-        let verified = peer.chain.split_first().map(|(leaf, others)| self.verify(leaf, others));
-        verified.is_some_and(|name| name.is_ok_and(|name| name.alloc == peer.name.alloc))
+        self.current_name(peer).is_some()
+    }
+
+    /// The name in the peer's newest certificate, if that is valid.
+    pub fn current_name(&self, peer: &LinkPeer) -> Option<WorkloadName> {
+        let (leaf, others) = peer.chain.split_first()?;
+        self.verify(leaf, others).ok().filter(|name| name.alloc == peer.name.alloc)
     }
 
     fn verify(&self, leaf: &CertificateDer<'_>, others: &[CertificateDer<'_>]) -> Result<WorkloadName, Error> {
@@ -234,7 +239,7 @@ mod tests {
 
     fn name() -> WorkloadName {
         let [cluster, namespace, job, alloc, node] = ["c", "shop", "a/alloc/b ü", "web", "n1"].map(str::to_owned);
-        WorkloadName { cluster, namespace, job, alloc, node }
+        WorkloadName { cluster, namespace, job, alloc, node, claims: r#"{"services":["db"]}"#.to_owned() }
     }
 
     fn new_public_key() -> Vec<u8> {

@@ -13,6 +13,7 @@ use rcgen::{
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use x509_parser::der_parser::Oid;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
@@ -21,6 +22,9 @@ use crate::authority::{Authority, AuthorityError, set_leaf_usage};
 use crate::der::certificates;
 
 const SCHEME: &str = "spiffe://";
+
+/// The attribute of the subject that holds the claims.
+const DESCRIPTION: [u64; 4] = [2, 5, 4, 13];
 
 /// Characters that are escaped in a segment of a SPIFFE ID. The ID of a job may contain any.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
@@ -33,6 +37,8 @@ pub struct WorkloadName {
     pub job: String,
     pub alloc: String,
     pub node: String,
+    /// Its services, scopes and address, in a format that this crate does not read.
+    pub claims: String,
 }
 
 impl WorkloadName {
@@ -45,6 +51,7 @@ impl WorkloadName {
         params.subject_alt_names.push(SanType::URI(id.try_into()?));
         params.distinguished_name.push(DnType::CommonName, &self.alloc);
         params.distinguished_name.push(DnType::OrganizationalUnitName, &self.node);
+        params.distinguished_name.push(DnType::from_oid(&DESCRIPTION), &self.claims);
         set_leaf_usage(&mut params, now);
         Ok(params)
     }
@@ -59,7 +66,9 @@ impl WorkloadName {
         let [cluster, namespace, job, alloc] = [cluster, namespace, job, alloc]
             .map(|segment| percent_encoding::percent_decode_str(segment).decode_utf8_lossy().into_owned());
         let node = certificate.subject().iter_organizational_unit().next()?.as_str().ok()?.to_owned();
-        Some(Self { cluster, namespace, job, alloc, node })
+        let description = Oid::from(&DESCRIPTION).ok()?;
+        let claims = certificate.subject().iter_by_oid(&description).next()?.as_str().ok()?.to_owned();
+        Some(Self { cluster, namespace, job, alloc, node, claims })
     }
 }
 

@@ -36,6 +36,7 @@ pub(super) fn context(server: &Arc<SoleServer>, dir: &Path, change: impl FnOnce(
         rpc_limits: RpcLimits::default(),
         requires_tokens: false,
         requires_introduction: false,
+        mesh: Default::default(),
         autopilot: AutopilotConfig::default(),
         keyring: KeyringConfig::default(),
         acme: None,

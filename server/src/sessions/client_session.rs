@@ -83,7 +83,7 @@ impl ServedSession<'_> {
             withheld_until: opened.withheld_until,
             security: opened.is_certified.then(|| context.security.subscribe()),
         };
-        let services = Subscription::new(&context.services);
+        let services = Subscription::new(&context.services, session.node_id);
         let follows_metered = Notify::new();
         let certificates = CertificateRequests::default();
         let read = async {

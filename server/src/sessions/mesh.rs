@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orch_failure::{ErrorChain, OutageLog};
-use orch_model::job::Service;
+use orch_model::job::TaskGroup;
+use orch_model::mesh::{INGRESS_MEMBER, MeshIdentity};
 use orch_model::{AllocId, Allocation, NodeId};
 use orch_proto::v1::server_frame::Frame;
 use orch_proto::v1::{MeshCertificate, MeshCredentials, MeshRequest};
@@ -31,6 +32,7 @@ pub(super) struct CertificateRequests(watch::Sender<Option<OpenRequests>>);
 
 #[derive(Debug, Clone, Default)]
 struct OpenRequests {
+    node: NodeId,
     public_key: Vec<u8>,
     allocs: BTreeSet<AllocId>,
 }
@@ -38,10 +40,12 @@ struct OpenRequests {
 impl CertificateRequests {
     /// Ignores the allocations that `node` may not speak for.
     pub(super) fn add(&self, request: MeshRequest, node: NodeId, state: &State) {
-        let asked = request.alloc_ids.iter().filter_map(|bytes| state.alloc(&alloc_id(bytes)?));
-        let granted = asked.filter(|alloc| is_granted(alloc, node)).map(|alloc| alloc.id);
+        let asked = request.alloc_ids.iter().filter_map(|bytes| alloc_id(bytes));
+        let granted =
+            asked.filter(|id| *id == INGRESS_MEMBER || state.alloc(id).is_some_and(|alloc| is_granted(alloc, node)));
         self.0.send_modify(|open| {
             let open = open.get_or_insert_default();
+            open.node = node;
             open.public_key = request.public_key;
             open.allocs.extend(granted);
         });
@@ -91,7 +95,7 @@ impl CertificateRequests {
 }
 
 fn is_granted(alloc: &Allocation, node: NodeId) -> bool {
-    let is_in_mesh = alloc.task_group().is_some_and(|group| group.services.iter().any(Service::has_sidecar));
+    let is_in_mesh = alloc.task_group().is_some_and(TaskGroup::is_in_mesh);
     alloc.node_id == node && is_in_mesh && !alloc.is_client_terminal()
 }
 
@@ -125,16 +129,20 @@ fn sign(state: &State, keyring: &Keyring, cluster: &str, open: &OpenRequests) ->
     let authority = authorities::open(keyring, &stored.certificate, &stored.key);
     let authority = authority.map_err(|error| ErrorChain(&error).to_string())?;
     let intermediates = authorities::intermediates(stored);
-    let certificates = open.allocs.iter().filter_map(|id| state.alloc(id)).map(|alloc| {
+    let identity_of = |id: AllocId| {
+        if id == INGRESS_MEMBER { Some(MeshIdentity::ingress()) } else { MeshIdentity::of_alloc(state.alloc(&id)?) }
+    };
+    let certificates = open.allocs.iter().filter_map(|id| Some((id, identity_of(*id)?))).map(|(id, identity)| {
         let name = WorkloadName {
             cluster: cluster.to_owned(),
-            namespace: alloc.job.namespace.to_string(),
-            job: alloc.job.id.to_string(),
-            alloc: alloc.id.to_string(),
-            node: alloc.node_id.to_string(),
+            claims: identity.to_claims(),
+            namespace: identity.namespace,
+            job: identity.job,
+            alloc: id.to_string(),
+            node: open.node.to_string(),
         };
         let leaf = authority.issue_for_workload(&name, &open.public_key).map_err(|error| error.to_string())?;
-        Ok(MeshCertificate { alloc_id: alloc.id.as_uuid().as_bytes().to_vec(), chain: leaf + &intermediates })
+        Ok(MeshCertificate { alloc_id: id.as_uuid().as_bytes().to_vec(), chain: leaf + &intermediates })
     });
     certificates.collect()
 }
@@ -143,6 +151,7 @@ fn sign(state: &State, keyring: &Keyring, cluster: &str, open: &OpenRequests) ->
 mod tests {
     use orch_model::allocation::ClientStatus;
     use orch_model::job::ConsulConnect;
+    use orch_model::job::Service;
     use orch_model::testing;
     use uuid::Uuid;
 

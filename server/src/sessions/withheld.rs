@@ -97,7 +97,10 @@ mod tests {
         let connect = Some(ConsulConnect { sidecar_service: Some(Default::default()), ..ConsulConnect::default() });
         job.task_groups[0].services = vec![Service { port_label: "5432".into(), connect, ..Service::default() }];
         let mut alloc = testing::alloc(1, &Arc::new(job));
-        let report = ServiceReport { mesh: Some(MeshAddress { port: 5432, endpoint: None }), ..Default::default() };
+        let report = ServiceReport {
+            mesh: Some(MeshAddress { is_private: false, port: 5432, endpoint: None }),
+            ..Default::default()
+        };
         for (rules, needed) in [(8, 10), (9, 10), (10, 0)] {
             let mut update = AllocUpdate {
                 id: alloc.id,

@@ -53,6 +53,7 @@ pub(crate) fn config(name: &str, addr: SocketAddr, dir: &Path, expect: u32, join
         rpc_limits: RpcLimits::default(),
         requires_tokens: false,
         requires_introduction: false,
+        mesh: Default::default(),
         autopilot: AutopilotConfig::default(),
         keyring: KeyringConfig::default(),
         acme: None,

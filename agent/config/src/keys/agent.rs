@@ -100,7 +100,7 @@ pub(super) const SECTIONS: &[Section] = &[
             supported(
                 "mesh",
                 Kind::Int,
-                "Port on which clients take the [encrypted connections](consul.md#encryption) of other nodes; default `4650`",
+                "Port on which clients take the [encrypted connections](mesh.md) of other nodes; default `4650`",
             ),
             ignored("serf", Kind::Int, NO_GOSSIP),
         ],

@@ -197,6 +197,17 @@ pub(super) const SECTIONS: &[Section] = &[
         ],
     ),
     keys(
+        "client.mesh",
+        &[
+            supported(
+                "advertise",
+                Kind::Text,
+                "IP address, with or without a port, at which other nodes reach the [mesh](mesh.md) of this one; default the node's",
+            ),
+            supported("hub", Kind::Bool, "Join the connections of nodes that are both behind NAT; default `false`"),
+        ],
+    ),
+    keys(
         "client.drain_on_shutdown",
         &[
             supported(

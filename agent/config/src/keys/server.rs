@@ -140,6 +140,13 @@ pub(super) const SECTIONS: &[Section] = &[
                 Kind::Int,
                 "Number of allocations that a job can have; default `50000`, `0` is no limit",
             ),
+            supported("mesh_cidr", Kind::Text, "Addresses of the [mesh](mesh.md); default `10.112.0.0/12`"),
+            supported(
+                "open_sidecar_ports",
+                Kind::Bool,
+                "Whether services with a sidecar also get an unencrypted port on their node; default `false`, but `true` in \
+                 clusters that were created before 0.4.0",
+            ),
             ignored("job_max_source_size", Kind::Bytes, "the limit on job sources is fixed"),
             ignored("job_tracked_versions", Kind::Int, "the number of kept job versions is fixed"),
             supported(

@@ -16,6 +16,7 @@ mod garbage;
 mod inspection;
 mod launches;
 mod members;
+mod mesh;
 mod proposal_ids;
 mod region_rollouts;
 mod resealing;
@@ -68,6 +69,7 @@ pub(super) fn all(nodes: Arc<dyn NodeTransport>) -> Vec<Box<dyn Task>> {
         Box::new(certificates::MaintainCertificates::default()),
         Box::new(acl_tokens::DeleteExpiredTokens),
         Box::new(members::MaintainMembers::default()),
+        Box::new(mesh::MaintainMesh::default()),
         Box::new(root_keys::MaintainRootKeys),
         Box::new(wrapping::WrapRootKeys::default()),
         Box::new(resealing::ResealSecrets::default()),

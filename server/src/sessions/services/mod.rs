@@ -1,4 +1,4 @@
-//! Pushes changes of services to the clients that follow them.
+//! Pushes changes of services, and of the records of the mesh, to the clients that follow them.
 //!
 //! One task per server keeps a `Revision` of each followed service, and hands each new one to its subscriptions. A
 //! subscription sends the difference from the revision that it sent last. So nothing queues up for a slow client: it
@@ -9,7 +9,6 @@
 
 use std::time::{Duration, Instant};
 
-use orch_state::{Scope, Table};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -45,7 +44,6 @@ impl ServiceFeed {
 
     /// Serves subscriptions until the future is dropped.
     pub async fn run(&self, store: &Store) {
-        let scope = Scope::Table(Table::Services);
         let mut topics = Topics::default();
         loop {
             // Before the state is read: a client that comes from another server must not get older instances than it has.
@@ -54,7 +52,8 @@ impl ServiceFeed {
             let began = Instant::now();
             let has_changes = topics.refresh(&state, began);
             requests.into_iter().for_each(|request| topics.apply(request, &state));
-            let index = state.scope_index(&scope);
+            let scopes = topics.scopes();
+            let index = scopes.iter().map(|scope| state.scope_index(scope)).max().unwrap_or_default();
             drop(state);
             if has_changes {
                 // Large services that change all the time get half of a core at most.
@@ -62,7 +61,7 @@ impl ServiceFeed {
             }
             let deadline = topics.deadline().unwrap_or_else(|| Instant::now() + IDLE_WAIT);
             tokio::select! {
-                () = store.wait(std::slice::from_ref(&scope), index, deadline), if !topics.is_empty() => {}
+                () = store.wait(&scopes, index, deadline), if !topics.is_empty() => {}
                 () = self.requested.notified() => {}
             }
         }

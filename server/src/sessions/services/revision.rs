@@ -3,9 +3,12 @@
 use bytes::Bytes;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
-use orch_model::{AllocId, Allocation, StateIndex, document};
+use orch_model::mesh::MeshTopic;
+use orch_model::service::ServiceRegistration;
+use orch_model::{AllocId, Allocation, NodeId, StateIndex, document};
 use orch_proto::v1::{ServiceChange, ServiceChanges};
 use orch_state::State;
+use sha2::{Digest as _, Sha256};
 use tracing::error;
 
 /// Approximate size limit of a frame.
@@ -23,6 +26,8 @@ const WITHDRAWN: u64 = 2;
 pub(super) struct Revision {
     pub(super) version: u64,
     allocs: OrdMap<AllocId, EncodedInstances>,
+    /// In place of instances, for a topic of the mesh.
+    mesh_record: Option<Bytes>,
 }
 
 /// The instances that one allocation has of a service.
@@ -30,6 +35,8 @@ pub(super) struct Revision {
 struct EncodedInstances {
     index: StateIndex,
     document: Bytes,
+    /// The only node that gets them, if the service has `orch_local`.
+    only_for: Option<NodeId>,
 }
 
 impl PartialEq for EncodedInstances {
@@ -64,14 +71,23 @@ impl Revision {
             (true, _) if state.offers_service(name) => EMPTY,
             (true, _) => WITHDRAWN,
         };
-        Self { version, allocs }
+        Self { version, allocs, mesh_record: None }
+    }
+
+    /// The revision of a topic of the mesh. Its version is a hash, so an unchanged record is never sent again.
+    pub(super) fn of_mesh(state: &State, topic: &MeshTopic) -> Self {
+        let mesh_record = shared_document(&state.mesh_record(topic));
+        let hash = Sha256::digest(mesh_record.as_deref().unwrap_or_default());
+        let hash = hash.first_chunk().copied().map_or(0, u64::from_be_bytes);
+        Self { version: hash.saturating_add(WITHDRAWN + 1), allocs: OrdMap::new(), mesh_record }
     }
 }
 
 fn encode(state: &State, alloc: &Allocation, name: &str) -> Option<EncodedInstances> {
     let instances = alloc.service_instances().filter(|instance| instance.name().eq_ignore_ascii_case(name));
     let registrations: Vec<_> = instances.map(|instance| state.registration(&instance)).collect();
-    Some(EncodedInstances { index: alloc.services_index, document: shared_document(&registrations)? })
+    let only_for = registrations.iter().all(ServiceRegistration::is_node_local).then_some(alloc.node_id);
+    Some(EncodedInstances { index: alloc.services_index, document: shared_document(&registrations)?, only_for })
 }
 
 /// Encodes a document that is kept for long. Failures are logged.
@@ -90,8 +106,13 @@ pub(super) struct FrameBuilder {
 }
 
 impl FrameBuilder {
-    /// Adds what a client needs to get from `old` to `new`. Without `old`, that is everything.
-    pub(super) fn add(&mut self, name: &str, old: Option<&Revision>, new: &Revision) {
+    /// Adds what `node` needs to get from `old` to `new`. Without `old`, that is everything.
+    pub(super) fn add(&mut self, node: NodeId, name: &str, old: Option<&Revision>, new: &Revision) {
+        if self.bytes >= FRAME_BYTES {
+            self.end_frame();
+        }
+        let old = old.filter(|_| new.mesh_record.is_none());
+        let is_for_node = |instances: &EncodedInstances| instances.only_for.is_none_or(|only| only == node);
         let empty = || ServiceChange {
             name: name.to_owned(),
             version: new.version,
@@ -99,24 +120,34 @@ impl FrameBuilder {
             withdrawn: new.version == WITHDRAWN,
             ..ServiceChange::default()
         };
-        let mut change = empty();
+        let mut change = ServiceChange { mesh_record: new.mesh_record.clone(), ..empty() };
+        self.bytes += new.mesh_record.as_ref().map_or(0, Bytes::len);
+        let mut is_news = old.is_none_or(|old| old.allocs.is_empty() || new.allocs.is_empty());
         let nothing = OrdMap::new();
         for difference in old.map_or(&nothing, |old| &old.allocs).diff(&new.allocs) {
             if self.bytes >= FRAME_BYTES {
                 self.last.services.push(std::mem::replace(&mut change, empty()));
-                self.full.push(ServiceChanges { continued: true, ..std::mem::take(&mut self.last) });
-                self.bytes = 0;
+                self.end_frame();
             }
             let (replaced, added) = match difference {
                 DiffItem::Add(_, added) => (None, Some(added)),
-                DiffItem::Update { new: (id, added), .. } => (Some(id), Some(added)),
-                DiffItem::Remove(id, _) => (Some(id), None),
+                DiffItem::Update { old, new: (_, added) } => (Some(old), Some(added)),
+                DiffItem::Remove(id, old) => (Some((id, old)), None),
             };
+            let replaced = replaced.filter(|(_, old)| is_for_node(old)).map(|(id, _)| id);
+            let added = added.filter(|added| is_for_node(added));
+            is_news |= replaced.is_some() || added.is_some();
             change.replaced_allocs.extend(replaced.map(|id| id.as_uuid().as_bytes().to_vec()));
             change.instances.extend(added.map(|added| added.document.clone()));
             self.bytes += size_of::<AllocId>() + added.map_or(0, |added| added.document.len());
         }
-        self.last.services.push(change);
+        // An edge node must not hear of each restart on each other node.
+        self.last.services.extend(is_news.then_some(change));
+    }
+
+    fn end_frame(&mut self) {
+        self.full.push(ServiceChanges { continued: true, ..std::mem::take(&mut self.last) });
+        self.bytes = 0;
     }
 
     pub(super) fn set_list(&mut self, list: Bytes) {
@@ -125,7 +156,7 @@ impl FrameBuilder {
 
     /// No frames if nothing was added.
     pub(super) fn finish(mut self) -> Vec<ServiceChanges> {
-        if !self.last.services.is_empty() || self.last.list.is_some() {
+        if !self.full.is_empty() || !self.last.services.is_empty() || self.last.list.is_some() {
             self.full.push(self.last);
         }
         self.full

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use orch_model::NodeId;
 use orch_proto::v1::{FollowServices, ServiceChanges};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -52,14 +53,15 @@ enum Sent {
 #[derive(Debug)]
 pub struct Subscription<'a> {
     feed: &'a ServiceFeed,
+    node: NodeId,
     mailbox: Arc<Mailbox>,
     sent: Mutex<BTreeMap<String, Sent>>,
 }
 
 impl<'a> Subscription<'a> {
     /// A client that follows nothing yet.
-    pub fn new(feed: &'a ServiceFeed) -> Self {
-        Self { feed, mailbox: Arc::default(), sent: Mutex::default() }
+    pub fn new(feed: &'a ServiceFeed, node: NodeId) -> Self {
+        Self { feed, node, mailbox: Arc::default(), sent: Mutex::default() }
     }
 
     /// Changes what the client follows.
@@ -83,8 +85,8 @@ impl<'a> Subscription<'a> {
             let Some(sent) = sent.get_mut(&name) else { continue };
             match sent {
                 Sent::Version(version) if *version == new.version => {}
-                Sent::Version(_) => frames.add(&name, None, &new),
-                Sent::Revision(old) => frames.add(&name, Some(old), &new),
+                Sent::Version(_) => frames.add(self.node, &name, None, &new),
+                Sent::Revision(old) => frames.add(self.node, &name, Some(old), &new),
             }
             *sent = Sent::Revision(new);
         }

@@ -2,14 +2,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
-use orch_model::allocation::{AllocServices, AllocUpdate, ClientStatus, ServiceKey, ServiceReport, ServiceStatus};
+use orch_model::allocation::{
+    AllocServices, AllocUpdate, ClientStatus, MeshAddress, ServiceKey, ServiceReport, ServiceStatus,
+};
 use orch_model::ids::PlanId;
-use orch_model::job::Service;
+use orch_model::job::{NetworkResource, Service};
+use orch_model::mesh::{Intention, IntentionAction, MeshName, MeshRecord, MeshTopic};
 use orch_model::plan::{Placement, Plan};
 use orch_model::service::{NamespaceServices, ServiceRegistration};
-use orch_model::{AllocId, EvalId, Job, RaftId, Timestamp, document, testing};
+use orch_model::{AllocId, EvalId, Job, NodeId, RaftId, Timestamp, document, testing};
 use orch_proto::v1::{FollowServices, ServiceChanges};
-use orch_state::commands::{ApplyPlans, RaiseVersion, RegisterJob, RegisterNode, UpdateAllocs};
+use orch_state::commands::{
+    ApplyPlans, ChangeIntentions, IntentionChange, RaiseVersion, RegisterJob, RegisterNode, UpdateAllocs,
+};
 use orch_state::{Command, Entry, RULES, Reply, State, apply};
 use proptest::prelude::*;
 use uuid::Uuid;
@@ -28,6 +33,10 @@ struct World {
 
 impl World {
     fn new(tag: &str) -> Self {
+        Self::with_service(Service { tags: vec![tag.into()], ..Service::default() }, Vec::new())
+    }
+
+    fn with_service(service: Service, networks: Vec<NetworkResource>) -> Self {
         let now = Instant::now();
         let tick = BATCH_INTERVAL;
         let mut world = Self { state: State::default(), job: Arc::default(), topics: Topics::default(), now, tick };
@@ -36,8 +45,8 @@ impl World {
         let description = Arc::new(testing::node(1).description());
         world.write(Command::RegisterNode(RegisterNode { node_id, description, server: RaftId(1), seed: 1 }));
         let mut job = testing::job("shop", 1000);
-        job.task_groups[0].services =
-            vec![Service { name: "Shop".into(), tags: vec![tag.into()], ..Service::default() }];
+        job.task_groups[0].services = vec![Service { name: "Shop".into(), ..service }];
+        job.task_groups[0].networks = networks;
         let key = job.key();
         world.write(Command::RegisterJob(Box::new(RegisterJob::new(job, EvalId::default()))));
         world.job = Arc::clone(world.state.job(&key).unwrap());
@@ -84,7 +93,12 @@ impl World {
         }
         let key = ServiceKey::of(None, &self.job.task_groups[0].services[0]);
         let services = status.map(|status| {
-            let services = vec![ServiceReport { key, status, ..ServiceReport::default() }];
+            let mesh = self.job.task_groups[0].is_in_mesh().then_some(MeshAddress {
+                port: 80,
+                endpoint: None,
+                is_private: true,
+            });
+            let services = vec![ServiceReport { key, status, mesh, ..ServiceReport::default() }];
             Arc::new(AllocServices { services, ..AllocServices::default() })
         });
         let client_status = if status.is_some() { ClientStatus::Running } else { ClientStatus::Complete };
@@ -115,7 +129,7 @@ impl World {
 }
 
 fn following<'a>(feed: &'a ServiceFeed, name: &str, version: u64) -> Subscription<'a> {
-    let subscription = Subscription::new(feed);
+    let subscription = Subscription::new(feed, NodeId::default());
     subscription.follow(FollowServices { added: [(name.to_owned(), version)].into(), ..FollowServices::default() });
     subscription
 }
@@ -198,8 +212,8 @@ fn a_service_without_instances_is_withdrawn_unless_a_job_has_it() {
 fn a_change_of_the_list_waits_for_the_pause_after_the_last_unless_a_client_is_new() {
     let mut world = World::new("a");
     let feed = ServiceFeed::default();
-    let first = Subscription::new(&feed);
-    let second = Subscription::new(&feed);
+    let first = Subscription::new(&feed, NodeId::default());
+    let second = Subscription::new(&feed, NodeId::default());
     let follow = || FollowServices { list: true, ..FollowServices::default() };
     let namespaces = |world: &mut World, subscription| {
         Some(document::decode::<Vec<NamespaceServices>>(&world.frames(&feed, subscription).pop()?.list?).unwrap().len())
@@ -225,7 +239,7 @@ fn a_change_of_the_list_waits_for_the_pause_after_the_last_unless_a_client_is_ne
 fn the_list_is_sent_again_only_when_names_or_tags_change() {
     let mut world = World::new("a");
     let feed = ServiceFeed::default();
-    let subscription = Subscription::new(&feed);
+    let subscription = Subscription::new(&feed, NodeId::default());
     subscription.follow(FollowServices { list: true, ..FollowServices::default() });
     let names = |world: &mut World| {
         let list: Vec<NamespaceServices> = document::decode(&world.frames(&feed, &subscription).pop()?.list?).unwrap();
@@ -282,5 +296,38 @@ proptest! {
         }
         received.apply(world.frames(&feed, &subscription));
         prop_assert_eq!(received.instances(), world.instances());
+    }
+}
+
+#[test]
+fn only_its_own_node_hears_of_an_instance_with_orch_local() {
+    let service = Service { meta: [("orch_local".into(), "true".into())].into(), ..Service::default() };
+    let mut world = World::with_service(service, vec![NetworkResource { mode: "mesh".into(), ..Default::default() }]);
+    let feed = ServiceFeed::default();
+    let other = following(&feed, "shop", 0);
+    let own = Subscription::new(&feed, testing::node(1).build().id);
+    own.follow(FollowServices { added: [("shop".to_owned(), 0)].into(), ..FollowServices::default() });
+    world.report(1, Some(ServiceStatus::Passing));
+    assert_eq!([&own, &other].map(|node| world.frames(&feed, node)[0].services[0].instances.len()), [1, 0]);
+    world.report(1, Some(ServiceStatus::Critical));
+    assert_eq!([&own, &other].map(|node| world.frames(&feed, node).len()), [1, 0]);
+}
+
+#[test]
+fn a_node_gets_only_the_intentions_of_the_names_that_it_follows() {
+    let mut world = World::new("");
+    let feed = ServiceFeed::default();
+    let node = following(&feed, &MeshTopic::Policy { namespace: "default".into(), names: vec!["db".into()] }.key(), 0);
+    assert_eq!(world.frames(&feed, &node).len(), 1);
+    for (destination, expected) in [("other", None), ("db", Some(1)), ("*", Some(2))] {
+        let [source, destination] = ["web", destination].map(|name| MeshName::new("default", name));
+        let change = IntentionChange::Put(Intention::new(IntentionAction::Deny, source, destination));
+        world.write(Command::ChangeIntentions(Box::new(ChangeIntentions { namespace: "default".into(), change })));
+        let sent = world.frames(&feed, &node).pop().map(|frame| {
+            let record = document::decode(frame.services[0].mesh_record.as_ref().unwrap()).unwrap();
+            let MeshRecord::Policy(policy) = record else { panic!("{record:?}") };
+            policy.intentions.len()
+        });
+        assert_eq!(sent, expected);
     }
 }

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use orch_model::Namespace;
+use orch_model::mesh::MeshTopic;
 use orch_model::service::ServiceStub;
+use orch_model::{Namespace, StateIndex};
 use orch_state::differences::ServiceTable;
-use orch_state::{State, by_namespace};
+use orch_state::{Scope, State, Table, by_namespace};
 
 use super::revision::{Revision, shared_document};
 use super::subscription::Mailbox;
@@ -36,6 +37,8 @@ pub(super) struct Topics {
     /// The catalogue that the revisions were made from.
     table: ServiceTable,
     services: BTreeMap<String, Topic>,
+    /// The entries of `services` that are topics of the mesh, each with the index of its revision.
+    mesh: BTreeMap<String, (MeshTopic, StateIndex)>,
     list: Option<ListTopic>,
 }
 
@@ -62,20 +65,26 @@ impl Topics {
         self.services.is_empty() && self.list.is_none()
     }
 
+    /// The scopes whose changes call for a refresh.
+    pub(super) fn scopes(&self) -> Vec<Scope> {
+        let of_mesh = State::MESH_TABLES.into_iter().filter(|_| !self.mesh.is_empty());
+        of_mesh.chain([Table::Services]).map(Scope::Table).collect()
+    }
+
     /// When a refresh is due for a change of the list that is held back.
     pub(super) fn deadline(&self) -> Option<Instant> {
         self.list.as_ref().filter(|list| list.is_outdated)?.paused_until
     }
 
-    /// Brings all topics up to `state`. Returns whether a subscription has got something.
+    /// Brings all topics up to `state`. Returns whether there was work to do.
     pub(super) fn refresh(&mut self, state: &State, now: Instant) -> bool {
         let old = std::mem::replace(&mut self.table, state.service_table());
         if self.is_empty() {
             return false;
         }
-        let mut has_changes = false;
+        let mut has_changes = self.refresh_mesh(state);
         for key @ (_, name) in self.table.changed_since(&old) {
-            if let Some(topic) = self.services.get_mut(name) {
+            if let Some(topic) = self.services.get_mut(name).filter(|_| !MeshTopic::is_key(name)) {
                 topic.revision = topic.revision.updated(state, name);
                 topic.subscriptions.values().for_each(|mailbox| mailbox.put(name, &topic.revision));
                 has_changes = true;
@@ -95,6 +104,24 @@ impl Topics {
         has_changes
     }
 
+    fn refresh_mesh(&mut self, state: &State) -> bool {
+        let mut has_worked = false;
+        for (name, (subject, seen)) in &mut self.mesh {
+            let index = state.mesh_record_index(subject);
+            if std::mem::replace(seen, index) == index {
+                continue;
+            }
+            has_worked = true;
+            let revision = Revision::of_mesh(state, subject);
+            if let Some(topic) = self.services.get_mut(name).filter(|topic| topic.revision.version != revision.version)
+            {
+                topic.subscriptions.values().for_each(|mailbox| mailbox.put(name, &revision));
+                topic.revision = revision;
+            }
+        }
+        has_worked
+    }
+
     /// Applies a request. `state` must be the snapshot of the last refresh.
     pub(super) fn apply(&mut self, Request { mailbox, removed, added, follows_list }: Request, state: &State) {
         let id = Arc::as_ptr(&mailbox).addr();
@@ -103,11 +130,20 @@ impl Topics {
             topic.subscriptions.remove(&id);
             if topic.subscriptions.is_empty() {
                 self.services.remove(&name);
+                self.mesh.remove(&name);
             }
         }
         for name in added {
-            let new =
-                || Topic { revision: Revision::default().updated(state, &name), subscriptions: Subscriptions::new() };
+            let new = || {
+                let revision = match MeshTopic::from_key(&name) {
+                    Some(subject) => {
+                        self.mesh.insert(name.clone(), (subject.clone(), state.mesh_record_index(&subject)));
+                        Revision::of_mesh(state, &subject)
+                    }
+                    None => Revision::default().updated(state, &name),
+                };
+                Topic { revision, subscriptions: Subscriptions::new() }
+            };
             let topic = self.services.entry(name.clone()).or_insert_with(new);
             topic.subscriptions.insert(id, Arc::clone(&mailbox));
             mailbox.put(&name, &topic.revision);
