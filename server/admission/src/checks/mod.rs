@@ -15,6 +15,7 @@ mod dependencies;
 mod host_volumes;
 mod ingress_routes;
 mod kill_timeout;
+mod mesh;
 mod multiregion;
 mod namespace;
 mod node_pool;
@@ -29,6 +30,7 @@ mod variables;
 const CHECKS: &[Check] = &[
     Rewrite(multiregion::specialise),
     Rewrite(specification::fill_defaults),
+    Rewrite(mesh::close_sidecar_ports),
     Rewrite(parent::keep_stored),
     Rewrite(specification::keep_stored_forms),
     Rewrite(variables::unpin_denied),
@@ -39,10 +41,12 @@ const CHECKS: &[Check] = &[
     Always(node_pool::check),
     IfValid(dependencies::check),
     IfValid(autoscaling::check),
+    IfValid(mesh::check_addresses),
     Warn(canary_analysis::warnings),
     Warn(host_volumes::warnings),
     Warn(ingress_routes::warnings),
     Warn(upstreams::warnings),
+    Warn(mesh::warnings),
     Warn(csi::warnings),
     Warn(kill_timeout::warnings),
     Warn(variables::warnings),

@@ -7,7 +7,7 @@ use orch_model::job::Service;
 
 use crate::inputs::Inputs;
 
-/// A warning for each destination that a job declares without a sidecar.
+/// A warning for each destination that a job declares outside the mesh.
 ///
 /// Only the job's own namespace is searched, because the submitter may not be allowed to see others.
 pub(super) fn warnings(&Inputs { state, .. }: &Inputs<'_>, job: &Job) -> Vec<String> {
@@ -21,7 +21,11 @@ pub(super) fn warnings(&Inputs { state, .. }: &Inputs<'_>, job: &Job) -> Vec<Str
     }
     let stored = state.jobs().map(|row| &*row.job);
     let others = stored.filter(|other| other.namespace == job.namespace && other.id != job.id && !other.stop);
-    let plain = others.chain([job]).flat_map(services).filter(|service| !service.has_sidecar());
+    let groups = others.chain([job]).flat_map(|job| &job.task_groups).filter(|group| !group.has_mesh_address());
+    let plain = groups
+        .flat_map(|group| group.all_services())
+        .map(|(_, service)| service)
+        .filter(|service| !service.has_sidecar());
     let plain: BTreeSet<_> = plain.map(|service| service.name.to_ascii_lowercase()).collect();
     let warning = |name| {
         format!(

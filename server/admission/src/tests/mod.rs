@@ -10,6 +10,7 @@ use orch_state::{Command, Entry, RULES, Reply, State, apply};
 use crate::{AdmittedJob, Inputs, Permissions, Refusal, Settings, admit};
 
 mod ingress_routes;
+mod mesh;
 mod server_versions;
 mod upstreams;
 

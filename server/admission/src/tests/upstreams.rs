@@ -3,7 +3,7 @@ use orch_model::job::{ConsulConnect, ConsulProxy, ConsulSidecarService, ConsulUp
 use super::*;
 
 /// A job with a service of its name, which has a sidecar if it has `upstreams`.
-fn service_job(name: &str, upstreams: Option<Vec<ConsulUpstream>>) -> Job {
+pub(super) fn service_job(name: &str, upstreams: Option<Vec<ConsulUpstream>>) -> Job {
     let connect = upstreams.map(|upstreams| {
         let proxy = Some(ConsulProxy { upstreams, ..ConsulProxy::default() });
         let sidecar_service = Some(ConsulSidecarService { proxy, ..ConsulSidecarService::default() });

@@ -1,0 +1,61 @@
+use orch_model::job::Service;
+use orch_model::testing::node;
+use orch_state::commands::{RaiseVersion, RegisterNode};
+
+use super::upstreams::service_job;
+use super::*;
+
+fn in_mesh(name: &str) -> Job {
+    let mut job = service_job(name, None);
+    job.task_groups[0].networks[0].mode = "mesh".into();
+    job
+}
+
+#[test]
+fn a_sidecar_has_an_open_port_and_a_warning_only_in_an_upgraded_cluster() {
+    for (first_rules, is_open) in [(RULES, false), (9, true)] {
+        let mut cluster = Cluster::new(first_rules);
+        cluster.write(Command::RaiseVersion(RaiseVersion { version: RULES }));
+        let job = service_job("db", Some(Vec::new()));
+        assert_eq!(cluster.warnings(job.clone()).contains("open_sidecar_ports = false"), is_open);
+        let admitted = cluster.admit_as(&Acl::management(), job).unwrap();
+        assert_eq!(admitted.job().task_groups[0].networks[0].ports().count(), usize::from(is_open));
+    }
+}
+
+#[test]
+fn the_mesh_waits_for_all_servers() {
+    assert!(Cluster::new(9).errors(in_mesh("db"))[0].contains("upgrade them first"));
+}
+
+#[test]
+fn an_address_in_the_range_and_the_intentions_of_a_consul_are_warned_of() {
+    let mut cluster = Cluster::new(RULES);
+    let mut job = service_job("db", Some(Vec::new()));
+    assert_eq!(cluster.warnings(job.clone()), "");
+    job.task_groups[0].services[0].address = "10.112.0.9".into();
+    let mut description = node(1).description();
+    description.attributes.insert("consul.datacenter".into(), "dc1".into());
+    let server = orch_model::RaftId(1);
+    cluster.write(Command::RegisterNode(RegisterNode {
+        node_id: node(1).build().id,
+        description: description.into(),
+        server,
+        seed: 1,
+    }));
+    let warnings = cluster.warnings(job);
+    assert!(warnings.contains("range 10.112.0.0/12") && warnings.contains("intention apply"), "{warnings}");
+}
+
+#[test]
+fn a_namespace_with_all_its_addresses_takes_only_known_services() {
+    let mut cluster = Cluster::new(RULES);
+    for number in 0..100 {
+        let mut job = in_mesh(&format!("j{number}"));
+        job.task_groups[0].services =
+            (0..100).map(|index| Service { name: format!("s{number}-{index}"), ..Service::default() }).collect();
+        cluster.store(job);
+    }
+    assert!(cluster.errors(in_mesh("s1-1")).is_empty());
+    assert!(cluster.errors(in_mesh("new"))[0].contains("more than 10000 services"));
+}
