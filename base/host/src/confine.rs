@@ -11,6 +11,9 @@ use crate::users::{self, UserIds};
 /// User and group ID of `nobody` on all common distributions.
 const NOBODY_ID: u32 = 65_534;
 
+/// User and group ID of the relay. No task may have it, or it could signal the relay. Neither distributions nor systemd assign it.
+pub const RELAY_ID: u32 = 65_531;
+
 /// The process has kept some of its former IDs.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot change the {part}: {errno}")]
@@ -41,6 +44,15 @@ pub fn become_user(user: &UserIds) -> Result<(), ConfineError> {
 /// As [`become_user`].
 pub fn become_nobody() -> Result<(), ConfineError> {
     if Uid::effective().is_root() { become_user(&unprivileged_ids(users::find("nobody").ok())) } else { Ok(()) }
+}
+
+/// Changes to [`RELAY_ID`] if this process is root.
+///
+/// # Errors
+/// As [`become_user`].
+pub fn become_relay() -> Result<(), ConfineError> {
+    let relay = UserIds { uid: RELAY_ID, gid: RELAY_ID, groups: Vec::new() };
+    if Uid::effective().is_root() { become_user(&relay) } else { Ok(()) }
 }
 
 /// The IDs of the account `nobody`, or [`NOBODY_ID`] if the account is missing or has an ID of root.

@@ -1,7 +1,9 @@
 //! Subscriptions to services, and the updates that servers send for them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
+use orch_model::mesh::MeshRecord;
 use orch_model::service::{NamespaceServices, ServiceRegistration};
 use serde::{Deserialize, Serialize};
 
@@ -36,6 +38,9 @@ pub struct ServiceChange {
     pub instances: Vec<ServiceRegistration>,
     /// Whether no job has the service any more, so that it will get no instances.
     pub is_withdrawn: bool,
+    /// In place of instances, if the name is a topic of the mesh.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mesh_record: Option<Arc<MeshRecord>>,
 }
 
 impl ChangedServices {

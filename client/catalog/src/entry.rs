@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use orch_model::allocation::ServiceStatus;
+use orch_model::mesh::MeshRecord;
 use orch_model::service::ServiceRegistration;
 use tokio::time::Instant;
 
@@ -17,6 +18,7 @@ pub(crate) struct Entry {
     /// heard of its end, they send nothing.
     ended: Vec<ServiceRegistration>,
     pub(crate) is_withdrawn: bool,
+    pub(crate) mesh_record: Option<Arc<MeshRecord>>,
     pub(crate) version: u64,
     pub(crate) looked_up: Instant,
     pub(crate) interests: usize,
@@ -28,6 +30,7 @@ impl Entry {
             instances: None,
             ended: Vec::new(),
             is_withdrawn: false,
+            mesh_record: None,
             version: 0,
             looked_up: Instant::now(),
             interests: 0,
@@ -38,7 +41,8 @@ impl Entry {
     ///
     /// Returns whether an instance has ended or fails now.
     pub(crate) fn apply(&mut self, change: ServiceChange, own: &BTreeMap<String, ServiceStatus>) -> bool {
-        let ServiceChange { version, replaced_allocs, mut instances, is_withdrawn } = change;
+        let ServiceChange { version, replaced_allocs, mut instances, is_withdrawn, mesh_record } = change;
+        self.mesh_record = mesh_record;
         for instance in &mut instances {
             instance.status = own.get(&instance.id).copied().unwrap_or(instance.status);
         }

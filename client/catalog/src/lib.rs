@@ -3,6 +3,8 @@
 //! Looking a service up follows it: the servers then send its instances, and each change. Templates hold an
 //! [`Interest`]; other lookups keep a service followed for ten minutes. While no server answers, the last known instances
 //! stay; those of this node follow their checks even then. Case does not matter in names.
+//!
+//! The records of the mesh are followed in the same way, by the key of their [`MeshTopic`].
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
@@ -18,6 +20,7 @@ use std::time::Duration;
 
 use orch_model::allocation::ServiceStatus;
 use orch_model::load::MeteredService;
+use orch_model::mesh::{MeshRecord, MeshTopic};
 use orch_model::service::{NamespaceServices, ServiceRegistration};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -81,7 +84,26 @@ impl Drop for Interest {
 
 impl Catalog {
     /// The instances of a service in all namespaces; `None` until the servers have answered for the first time.
+    ///
+    /// Instances with a scope are left out.
     pub fn look_up(&self, name: &str) -> Option<Instances> {
+        let mut instances = self.look_up_with_scoped(name)?;
+        if instances.iter().any(|instance| !instance.scopes().is_empty()) {
+            Arc::make_mut(&mut instances).retain(|instance| instance.scopes().is_empty());
+        }
+        Some(instances)
+    }
+
+    /// The record of a followed topic of the mesh; `None` until the servers have answered.
+    pub fn mesh_record(&self, key: &str) -> Option<Arc<MeshRecord>> {
+        let known = self.known.lock();
+        let entry = known.names.get(key).filter(|entry| entry.instances.is_some())?;
+        // Older servers answer as for a service that does not exist.
+        Some(entry.mesh_record.clone().unwrap_or_default())
+    }
+
+    /// Like [`Self::look_up`], for the relay and the ingress, which apply scopes themselves.
+    pub fn look_up_with_scoped(&self, name: &str) -> Option<Instances> {
         let name = lower_case(name);
         let mut known = self.known.lock();
         if let Some(entry) = known.names.get_mut(&*name) {
@@ -98,7 +120,7 @@ impl Catalog {
 
     /// Follows a service as long as the result lives.
     pub fn follow(self: &Arc<Self>, name: &str) -> Interest {
-        let name = name.to_ascii_lowercase();
+        let name = lower_case(name).into_owned();
         let new = || {
             self.wants_more.notify_one();
             Entry::new()
@@ -231,16 +253,17 @@ impl Catalog {
     /// it.
     pub fn snapshot(&self) -> ChangedServices {
         let known = self.known.lock();
-        let answered = known
-            .names
-            .iter()
-            .filter_map(|(name, followed)| Some((name.clone(), followed.instances.clone()?, followed.is_withdrawn)));
+        let answered = known.names.iter().filter_map(|(name, followed)| {
+            let mesh_record = followed.mesh_record.clone();
+            let rest = ServiceChange { is_withdrawn: followed.is_withdrawn, mesh_record, ..ServiceChange::default() };
+            Some((name.clone(), followed.instances.clone()?, rest))
+        });
         let answered: Vec<_> = answered.collect();
         let list = known.list.clone();
         // Lookups must not wait for the copies.
         drop(known);
-        let service = |(name, instances, is_withdrawn): (String, Instances, bool)| {
-            (name, ServiceChange { instances: instances.to_vec(), is_withdrawn, ..ServiceChange::default() })
+        let service = |(name, instances, rest): (String, Instances, ServiceChange)| {
+            (name, ServiceChange { instances: instances.to_vec(), ..rest })
         };
         ChangedServices { services: answered.into_iter().map(service).collect(), list: list.map(|list| list.to_vec()) }
     }
@@ -265,7 +288,11 @@ impl Catalog {
 }
 
 fn lower_case(name: &str) -> Cow<'_, str> {
-    if name.bytes().any(|byte| byte.is_ascii_uppercase()) { name.to_ascii_lowercase().into() } else { name.into() }
+    if !MeshTopic::is_key(name) && name.bytes().any(|byte| byte.is_ascii_uppercase()) {
+        name.to_ascii_lowercase().into()
+    } else {
+        name.into()
+    }
 }
 
 #[cfg(test)]

@@ -127,6 +127,13 @@ fn is_asked(kind: RecordType, address: IpAddr) -> bool {
     kind == RecordType::ANY || kind == if address.is_ipv4() { RecordType::A } else { RecordType::AAAA }
 }
 
+/// The records of a name that stands for these addresses, in random order.
+pub(crate) fn addresses_answer(kind: RecordType, mut addresses: Vec<IpAddr>) -> Answer {
+    addresses.shuffle(&mut rand::rng());
+    let asked = addresses.iter().copied().filter(|address| is_asked(kind, *address));
+    Answer { exists: !addresses.is_empty(), records: asked.map(Data::Address).collect() }
+}
+
 /// The record of a name that stands for one address.
 pub(crate) fn address_answer(kind: RecordType, address: IpAddr) -> Answer {
     Answer { exists: true, records: is_asked(kind, address).then_some(Data::Address(address)).into_iter().collect() }

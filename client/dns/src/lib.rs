@@ -2,10 +2,12 @@
 //!
 //! It answers for the zones `consul` and `nomad`, and forwards everything else to the name servers of the machine. `names`
 //! says what a name asks for, `answer` turns that into records, `response` encodes them, and `server` speaks the protocol.
+//! Groups in the `mesh` have further names.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
 mod answer;
+mod mesh;
 mod names;
 mod response;
 mod server;
@@ -17,6 +19,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use orch_catalog::Catalog;
 
+pub use self::mesh::{MeshDirectory, MeshHost, Selection, normal_label};
 pub use self::names::ServiceName;
 pub use self::server::{BindError, Server};
 
@@ -28,6 +31,11 @@ pub trait NodeDirectory: Send + Sync + 'static {
 
     /// The namespace of the job that asks from this address; `None` if it is no allocation's.
     fn namespace_of(&self, asker: IpAddr) -> Option<String>;
+
+    /// The names of the mesh, if all askers are one group in it.
+    fn mesh(&self) -> Option<&dyn MeshDirectory> {
+        None
+    }
 }
 
 /// No server answers, so that it is unknown whether the name exists.

@@ -14,7 +14,8 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use super::answer::{Answer, Data, address_answer, service_answer};
+use super::answer::{Answer, Data, address_answer, addresses_answer, service_answer};
+use super::mesh::{MeshHost, is_internal};
 use super::names::{ServiceName, Subject, parse};
 use super::response::respond;
 use super::upstream::{AS_HOST, PAST_RESOLVED, Upstream};
@@ -123,6 +124,7 @@ async fn bind(address: SocketAddr) -> std::io::Result<(ServerSocket, TcpListener
 enum Step {
     Done(Option<Vec<u8>>),
     Wait(Message),
+    Mesh(Message, MeshHost),
     Forward,
 }
 
@@ -201,6 +203,17 @@ impl ServerState {
         if request.metadata.message_type != MessageType::Query {
             return Step::Done(None);
         }
+        if let Some(mesh) = self.sources.nodes.mesh()
+            && let Some((_, labels)) = question_of(&request)
+        {
+            let labels: Vec<_> = labels.iter().map(String::as_str).collect();
+            if let Some(host) = MeshHost::parse(&labels, &mesh.namespace()) {
+                return Step::Mesh(request, host);
+            }
+            if is_internal(&labels, mesh) {
+                return Step::Done(respond(&request, &Answer::default(), by_udp));
+            }
+        }
         let Some((query, subject)) = subject(&request) else { return Step::Forward };
         if request.edns.as_ref().is_some_and(|edns| edns.version() > 0) {
             return Step::Done(failure(&request, ResponseCode::BADVERS));
@@ -225,9 +238,15 @@ impl ServerState {
     async fn finish(&self, step: Step, question: &[u8], asker: IpAddr, by_udp: bool, aliases: u8) -> Option<Vec<u8>> {
         let request = match step {
             Step::Done(answer) => return answer,
-            Step::Forward => {
-                let answer = self.upstream.ask(question, by_udp).await;
-                return answer.or_else(|| failure(&Message::from_vec(question).ok()?, ResponseCode::ServFail));
+            Step::Forward => return self.forward(question, by_udp).await,
+            Step::Mesh(request, host) => {
+                return match self.sources.nodes.mesh()?.resolve(&host).await {
+                    Ok(found) if !found.is_empty() || !host.is_bare => {
+                        respond(&request, &addresses_answer(request.queries.first()?.query_type(), found), by_udp)
+                    }
+                    Err(Unavailable) if !host.is_bare => failure(&request, ResponseCode::ServFail),
+                    Ok(_) | Err(Unavailable) => self.forward(question, by_udp).await,
+                };
             }
             Step::Wait(request) => request,
         };
@@ -248,6 +267,11 @@ impl ServerState {
             self.follow_alias(query, &mut found, asker, further).await;
         }
         respond(&request, &found, by_udp)
+    }
+
+    async fn forward(&self, question: &[u8], by_udp: bool) -> Option<Vec<u8>> {
+        let answer = self.upstream.ask(question, by_udp).await;
+        answer.or_else(|| failure(&Message::from_vec(question).ok()?, ResponseCode::ServFail))
     }
 
     fn service(&self, query: &Query, wanted: &ServiceName, instances: &Instances, asker: IpAddr) -> Answer {
@@ -287,9 +311,15 @@ impl ServerState {
 
 /// The question of a request, if it is about our zones.
 fn subject(request: &Message) -> Option<(&Query, Subject)> {
+    let (query, labels) = question_of(request)?;
+    Some((query, parse(&labels)?))
+}
+
+/// The question of a request, with the labels of its name in lower case.
+fn question_of(request: &Message) -> Option<(&Query, Vec<String>)> {
     let query = request.queries.first().filter(|_| request.metadata.op_code == OpCode::Query)?;
     let labels: Vec<_> = query.name().iter().map(|label| String::from_utf8_lossy(label).to_ascii_lowercase()).collect();
-    Some((query, parse(&labels)?))
+    Some((query, labels))
 }
 
 fn failure(request: &Message, code: ResponseCode) -> Option<Vec<u8>> {

@@ -2,7 +2,7 @@
 //!
 //! The bridge needs no programs: [`namespace`] and links are made by netlink, ports are forwarded by one packet filter
 //! table. Addresses and ports come from the caller's records, from which [`Bridge::restore`] builds everything anew.
-//! [`cni`] connects a namespace with plugins instead.
+//! [`cni`] connects a namespace with plugins instead. [`mesh`] leads its calls in the mesh to the relay.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
@@ -11,6 +11,7 @@ mod connections;
 mod firewall;
 mod foreign_tables;
 mod links;
+pub mod mesh;
 pub mod namespace;
 mod netlink;
 mod sysctl;
@@ -359,7 +360,18 @@ impl Bridge {
 
     /// Connects a namespace to the bridge, and forwards ports of the host to it. Returns the same for an allocation that
     /// is attached already.
-    pub fn attach(&self, id: &str, namespace: &Path, mut ports: Vec<(SocketAddr, u16)>) -> Result<Attachment, Error> {
+    pub fn attach(&self, id: &str, namespace: &Path, ports: Vec<(SocketAddr, u16)>) -> Result<Attachment, Error> {
+        self.attach_with(id, namespace, ports, None)
+    }
+
+    /// Like [`Self::attach`]. `mesh_ip` becomes the first address of the interface, which programs advertise to their peers.
+    pub fn attach_with(
+        &self,
+        id: &str,
+        namespace: &Path,
+        mut ports: Vec<(SocketAddr, u16)>,
+        mesh_ip: Option<Ipv4Addr>,
+    ) -> Result<Attachment, Error> {
         let mut state = self.state.lock();
         if let Some(attached) = state.attached.get(id) {
             return Ok(attached.clone());
@@ -379,7 +391,7 @@ impl Bridge {
         let attachment =
             Attachment { address, address_ipv6: self.ipv6_of(address).map(|network| network.addr()), ports };
         let interface = interface_of(id);
-        let connected = self.connect(&interface, namespace, address);
+        let connected = self.connect(&interface, namespace, address, mesh_ip);
         let ports: Vec<_> = attachment.forwards().collect();
         let forwarded = connected.and_then(|()| self.table().change(state.packet_filter()?, &ports, true));
         if let Err(error) = forwarded {
@@ -392,7 +404,13 @@ impl Bridge {
         Ok(attachment)
     }
 
-    fn connect(&self, interface: &str, namespace: &Path, address: Ipv4Addr) -> io::Result<()> {
+    fn connect(
+        &self,
+        interface: &str,
+        namespace: &Path,
+        address: Ipv4Addr,
+        mesh_ip: Option<Ipv4Addr>,
+    ) -> io::Result<()> {
         let mut netlink = Netlink::route()?;
         links::remove(&mut netlink, interface)?;
         let bridge = index_of(&self.name)?;
@@ -401,7 +419,7 @@ impl Bridge {
         reflect(&mut netlink, index)?;
         set_up(&mut netlink, index)?;
         let gateways = self.gateways().map(|gateway| gateway.addr());
-        namespace::configure(namespace, self.addresses_of(address).zip(gateways).collect())
+        namespace::configure(namespace, mesh_ip, self.addresses_of(address).zip(gateways).collect())
     }
 
     fn free_address(&self, state: &mut State) -> Result<Ipv4Addr, Error> {

@@ -4,7 +4,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::{AsRawFd, BorrowedFd};
 
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Net};
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
 use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage, AddressScope};
 use netlink_packet_route::link::{
@@ -125,6 +125,7 @@ pub(crate) fn add_address(netlink: &mut Netlink, index: u32, address: IpNet) -> 
     message.header.index = index;
     message.attributes = vec![AddressAttribute::Local(address.addr()), AddressAttribute::Address(address.addr())];
     match address {
+        IpNet::V4(address) if address.prefix_len() == 32 => {}
         IpNet::V4(address) => message.attributes.push(AddressAttribute::Broadcast(address.broadcast())),
         // Duplicate address detection would keep it unusable for a second.
         IpNet::V6(_) => message.header.flags = AddressHeaderFlags::Nodad,
@@ -143,6 +144,27 @@ pub(crate) fn add_default_route(netlink: &mut Netlink, gateway: IpAddr) -> io::R
         ..RouteHeader::default()
     };
     message.attributes = vec![RouteAttribute::Gateway(RouteAddress::from(gateway))];
+    ignore_existing(netlink.request(RouteNetlinkMessage::NewRoute(message), NEW))
+}
+
+/// `ip route add local NETWORK dev INDEX src ADDRESS`: all addresses of the network count as this namespace's.
+pub(crate) fn add_local_route(netlink: &mut Netlink, index: u32, address: Ipv4Net) -> io::Result<()> {
+    const LOCAL_TABLE: u8 = 255;
+    let mut message = RouteMessage::default();
+    message.header = RouteHeader {
+        address_family: AddressFamily::Inet,
+        destination_prefix_length: address.prefix_len(),
+        table: LOCAL_TABLE,
+        protocol: RouteProtocol::Boot,
+        scope: RouteScope::Host,
+        kind: RouteType::Local,
+        ..RouteHeader::default()
+    };
+    message.attributes = vec![
+        RouteAttribute::Destination(RouteAddress::Inet(address.network())),
+        RouteAttribute::PrefSource(RouteAddress::Inet(address.addr())),
+        RouteAttribute::Oif(index),
+    ];
     ignore_existing(netlink.request(RouteNetlinkMessage::NewRoute(message), NEW))
 }
 

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::thread;
@@ -80,6 +80,13 @@ pub fn enter<T: Send + 'static>(
     })
 }
 
+/// Like [`enter`], but does not wait. `work` is dropped if the namespace cannot be entered.
+pub fn spawn(namespace: &Path, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    let namespace = File::open(namespace)?;
+    let inside = move || setns(namespace, CloneFlags::CLONE_NEWNET).map(|()| work());
+    thread::Builder::new().name("netns".into()).spawn(inside).map(drop)
+}
+
 /// Reads a table of `/proc/net` in a namespace.
 pub fn read_table(namespace: &Path, name: &str) -> io::Result<String> {
     let path = format!("/proc/thread-self/net/{name}");
@@ -95,7 +102,11 @@ pub fn redirect(namespace: &Path, ports: Vec<PortForward>) -> io::Result<()> {
 }
 
 /// Gives the interface in a namespace its addresses, each with its gateway.
-pub(crate) fn configure(namespace: &Path, addresses: Vec<(IpNet, IpAddr)>) -> io::Result<()> {
+pub(crate) fn configure(
+    namespace: &Path,
+    mesh_ip: Option<Ipv4Addr>,
+    addresses: Vec<(IpNet, IpAddr)>,
+) -> io::Result<()> {
     enter(namespace, move || {
         let mut netlink = Netlink::route()?;
         let interface = index_of(INTERFACE)?;
@@ -104,6 +115,7 @@ pub(crate) fn configure(namespace: &Path, addresses: Vec<(IpNet, IpAddr)>) -> io
             ["lo", INTERFACE].into_iter().try_for_each(crate::sysctl::enable_ipv6)?;
         }
         set_up(&mut netlink, interface)?;
+        mesh_ip.map_or(Ok(()), |ip| add_address(&mut netlink, interface, IpAddr::V4(ip).into()))?;
         addresses.into_iter().try_for_each(|(address, gateway)| {
             add_address(&mut netlink, interface, address)?;
             add_default_route(&mut netlink, gateway)

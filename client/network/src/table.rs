@@ -20,6 +20,8 @@ use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessa
 use crate::netlink::Netlink;
 use crate::{FURTHER, FurtherAddresses, PortForward};
 
+mod mesh;
+
 const SUBSYSTEM: u16 = 10;
 /// The type of a port, as the `nft` program knows it.
 const TYPE_PORT: u32 = 13;
