@@ -59,58 +59,59 @@ pub(crate) async fn follow(
     loop {
         let deadline = builder.deadline();
         tokio::select! {
-            accepted = control.accept() => match accepted {
-                Ok((stream, _)) => {
-                    // The agent connects again after a failure.
-                    if ports::exchange(&stream, &sockets).await.is_ok() {
-                        (agent, reported) = (Some(Link::new(stream, READ_AHEAD)), None);
-                    }
-                    continue;
-                }
-                Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
-            },
-            update = receive_if_linked(agent.as_mut()) => match update {
-                Some(update) => {
-                    if let Some(mut given) = update.certificates {
-                        // An agent that has restarted has none until a server answers.
-                        if given.secrets.version == 0 {
-                            given.secrets = secrets;
-                        }
-                        let (store, problems) = CertificateStore::load(&given);
-                        (secrets, certificate_problems) = (given.secrets, problems);
-                        certificates.store(Arc::new(store));
-                    }
-                    if let Some(services) = update.auth_services {
-                        middlewares.forward_auth.services.store(Arc::new(AuthServices(services)));
-                    }
-                    if let Some(services) = update.metered {
-                        meters.configure(services);
-                        builder.set_metered(meters.services());
-                    }
-                    builder.update(update.services, update.is_complete);
-                    builder.remove(&update.withdrawn);
-                }
-                None => {
-                    agent = None;
-                    continue;
-                }
-            },
-            () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {}
-            traffic = meters.next_report(), if agent.is_some() => {
-                if !report(&mut agent, &Report { metered: Some(traffic), ..Report::default() }).await {
-                    agent = None;
-                }
-                continue;
-            }
-            () = sleep_until(next_report), if agent.is_some() => {
-                next_report = Instant::now() + REPORT_INTERVAL;
-                let traffic = traffic.take();
-                if !traffic.is_empty() && !report(&mut agent, &Report { traffic, ..Report::default() }).await {
-                    agent = None;
-                }
-                continue;
-            }
-        }
+                   accepted = control.accept() => match accepted {
+                       Ok((stream, _)) => {
+                           // The agent connects again after a failure.
+                           if ports::exchange(&stream, &sockets).await.is_ok() {
+                               (agent, reported) = (Some(Link::new(stream, READ_AHEAD)), None);
+                           }
+                           continue;
+                       }
+                       Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
+                   },
+                   update = receive_if_linked(agent.as_mut()) => match update {
+                       Some((update, mut files)) => {
+        files.pop().map_or(Ok(()), crate::mesh::set_relay)?;
+                           if let Some(mut given) = update.certificates {
+                               // An agent that has restarted has none until a server answers.
+                               if given.secrets.version == 0 {
+                                   given.secrets = secrets;
+                               }
+                               let (store, problems) = CertificateStore::load(&given);
+                               (secrets, certificate_problems) = (given.secrets, problems);
+                               certificates.store(Arc::new(store));
+                           }
+                           if let Some(services) = update.auth_services {
+                               middlewares.forward_auth.services.store(Arc::new(AuthServices(services)));
+                           }
+                           if let Some(services) = update.metered {
+                               meters.configure(services);
+                               builder.set_metered(meters.services());
+                           }
+                           builder.update(update.services, update.is_complete);
+                           builder.remove(&update.withdrawn);
+                       }
+                       None => {
+                           agent = None;
+                           continue;
+                       }
+                   },
+                   () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {}
+                   traffic = meters.next_report(), if agent.is_some() => {
+                       if !report(&mut agent, &Report { metered: Some(traffic), ..Report::default() }).await {
+                           agent = None;
+                       }
+                       continue;
+                   }
+                   () = sleep_until(next_report), if agent.is_some() => {
+                       next_report = Instant::now() + REPORT_INTERVAL;
+                       let traffic = traffic.take();
+                       if !traffic.is_empty() && !report(&mut agent, &Report { traffic, ..Report::default() }).await {
+                           agent = None;
+                       }
+                       continue;
+                   }
+               }
         let (table, mut warnings) = builder.build();
         warnings.extend(certificate_problems.iter().cloned());
         tables.send_replace(Arc::new(table));

@@ -55,7 +55,17 @@ impl AuthServices {
             own => own,
         });
         let port = url.port_u16().unwrap_or(80);
-        Some(found.iter().filter_map(|instance| policy.address_of(&instance.address, port).ok()).collect())
+        let outside_of_mesh = found.iter().filter(|instance| !instance.mesh_only);
+        Some(outside_of_mesh.filter_map(|instance| policy.address_of(&instance.address, port).ok()).collect())
+    }
+
+    /// The instances of the service in a URL that only the mesh reaches, in random order.
+    ///
+    /// Only those of the route's own namespace: a tenant must not call another's services as the ingress.
+    pub(crate) fn in_mesh(&self, url: &Uri, namespace: &str) -> Vec<ServiceRegistration> {
+        let Some(service) = url.host().and_then(ServiceName::of_host) else { return Vec::new() };
+        let own = in_namespace(self.0.get(&service.name).map_or(&[][..], Vec::as_slice), namespace);
+        service.choose(own, |own| own).into_iter().filter(|instance| instance.mesh_only).cloned().collect()
     }
 }
 

@@ -3,29 +3,31 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use ::http::header::{CONNECTION, CONTENT_TYPE, HOST, RETRY_AFTER, SET_COOKIE};
-use ::http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Version};
+use ::http::header::{CONNECTION, HOST, RETRY_AFTER, SET_COOKIE};
+use ::http::{HeaderMap, HeaderValue, Request, Response, StatusCode, Version};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use http_body::Body as _;
 use hyper::body::Incoming;
-use hyper_util::rt::TokioIo;
 use orch_ingress_tags::{Router, Scheme, Target};
 use orch_proxy::FastMap;
 use orch_proxy::backend::Backend;
 use orch_proxy::body::is_grpc;
-use orch_proxy::connect::{CONNECT_TIMEOUT, SendError, is_tls_failure};
+use orch_proxy::connect::{SendError, is_denial, is_tls_failure};
 use orch_proxy::dispatch::{Candidates, Dispatch, FailedAttempt, InFlight, dispatch};
+use orch_proxy::headers::remove_hop_by_hop;
 use orch_proxy::http1::InstanceRequest;
+use orch_proxy::response::{
+    ResponseBody, body_kind, grpc_refusal, is_invalid_switch, is_server_error, switch_protocols,
+};
 use orch_proxy::transport::{Clients, Transport};
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
-use tokio::time::timeout;
 
 use crate::Config;
 use crate::access_log::LoggedRequest;
 use crate::middleware::MiddlewareRunner;
-use crate::request::{ClientRequest, Connection, HttpConnection, Outgoing, remove_hop_by_hop};
-use crate::response::{Content, Reply, ResponseBody, body_kind, is_server_error, refusal};
+use crate::request::{ClientRequest, Connection, HttpConnection, Outgoing};
+use crate::response::{Content, Reply, refusal};
 use crate::table::{Service, Table, TableWatch};
 use crate::tls::CertificateStore;
 use crate::traffic::{Exchange, Traffic};
@@ -77,7 +79,7 @@ impl Proxy {
         self: Arc<Self>,
         connection: Arc<HttpConnection>,
         request: Request<Incoming>,
-    ) -> Result<Response<ResponseBody>, Infallible> {
+    ) -> Result<Response<ResponseBody<Exchange>>, Infallible> {
         if let Some(answer) = self.challenge_answer(&request) {
             let content = Content::Own(Bytes::from(answer));
             return Ok(Response::new(ResponseBody { content, exchange: None }));
@@ -100,7 +102,8 @@ impl Proxy {
                 .await;
                 match answered {
                     Ok(reply) if reply.status() == StatusCode::SWITCHING_PROTOCOLS => {
-                        return Ok(switch_protocols(request, reply, exchange));
+                        exchange.status = reply.status().as_u16();
+                        return Ok(switch_protocols(request.upgrade.clone(), reply, exchange));
                     }
                     Ok(reply) => reply,
                     Err(reply) => *reply,
@@ -114,7 +117,7 @@ impl Proxy {
         }
         exchange.status = reply.status().as_u16();
         let reply =
-            if is_grpc && reply.status() == StatusCode::SERVICE_UNAVAILABLE { grpc_unavailable(&reply) } else { reply };
+            if is_grpc && reply.status() == StatusCode::SERVICE_UNAVAILABLE { grpc_refusal(&reply) } else { reply };
         Ok(reply.map(|content| ResponseBody { content, exchange: Some(exchange) }))
     }
 
@@ -146,11 +149,11 @@ impl Proxy {
         let clients = self.clients(&service.target)?;
         Some(if service.target.scheme == Scheme::H2c || is_grpc(&request.headers) {
             let request = outgoing.to_http2(request, service, &backend.address)?;
-            Box::pin(clients.http2.send(&backend.address, request)).await.map(|response| response.map(Content::Passed))
+            Box::pin(clients.http2.send(backend.remote(), request)).await.map(|response| response.map(Content::Passed))
         } else {
             let ClientRequest { method, body, .. } = request;
             let Outgoing { path, headers, .. } = &*outgoing;
-            let request = InstanceRequest { address: &backend.address, method, path, headers, body };
+            let request = InstanceRequest { remote: backend.remote(), method, path, headers, body };
             clients.http1.send(request).await.map(|response| response.map(Content::Http1))
         })
     }
@@ -223,11 +226,13 @@ impl<'a> Dispatch for HttpDispatch<'a> {
     ) -> Result<Reply, FailedAttempt<Box<Reply>>> {
         let request = self.request;
         let sent = self.proxy.send(request, route, backend).await;
-        let answered = sent.filter(|sent| !sent.as_ref().is_ok_and(|reply| is_invalid_switch(request, reply)));
+        let answered =
+            sent.filter(|sent| !sent.as_ref().is_ok_and(|reply| is_invalid_switch(request.upgrade.as_ref(), reply)));
         let metered = &mut self.exchange.in_flight.metered;
         match &answered {
             // A request whose body has broken off is the client's fault.
             _ if request.body.has_failed() || request.body.is_too_large() => metered.excuse(),
+            Some(Err(SendError::Refused(error))) if is_denial(error) => metered.excuse(),
             Some(Ok(reply)) if !is_server_error(reply) => {
                 metered.answered();
                 metered.watch_body(|| body_kind(reply));
@@ -248,6 +253,11 @@ impl<'a> Dispatch for HttpDispatch<'a> {
             }
             Some(Err(SendError::Refused(error))) if is_tls_failure(&error) => {
                 Err(FailedAttempt::Rejected(refuse(StatusCode::BAD_GATEWAY)))
+            }
+            Some(Err(SendError::Refused(error))) if is_denial(&error) => {
+                let mut reply = refuse(StatusCode::FORBIDDEN);
+                *reply.body_mut() = Content::Own("an intention denies calls from the ingress\n".into());
+                Err(FailedAttempt::Rejected(reply))
             }
             Some(Err(SendError::Refused(_))) => Err(FailedAttempt::Refused),
             Some(Err(SendError::Broken(_))) | None => Err(if request.body.is_too_large() {
@@ -299,44 +309,6 @@ impl PreparedRoute<'_> {
             headers.append(SET_COOKIE, value);
         }
     }
-}
-
-/// Whether the instance changes the protocol although the client has not asked for that, or the connection cannot.
-fn is_invalid_switch(request: &ClientRequest, reply: &Reply) -> bool {
-    reply.status() == StatusCode::SWITCHING_PROTOCOLS
-        && !(request.upgrade.is_some() && matches!(reply.body(), Content::Http1(body) if body.can_upgrade()))
-}
-
-/// Copies bytes in both directions after a change of protocol, such as to WebSocket.
-fn switch_protocols(request: &ClientRequest, reply: Reply, mut exchange: Exchange) -> Response<ResponseBody> {
-    let (head, content) = reply.into_parts();
-    exchange.status = head.status.as_u16();
-    if let Content::Http1(body) = content
-        && let Some((client, mut instance)) = request.upgrade.clone().zip(body.into_upgraded())
-    {
-        tokio::spawn(async move {
-            if let Ok(Ok(client)) = timeout(CONNECT_TIMEOUT, client).await {
-                // Either side may end the connection in any way.
-                drop(tokio::io::copy_bidirectional(&mut TokioIo::new(client), &mut instance).await);
-            }
-            drop(exchange);
-        });
-    }
-    Response::from_parts(head, ResponseBody { content: Content::Own(Bytes::new()), exchange: None })
-}
-
-/// The status 503 as gRPC says it, with the proxy's own text.
-fn grpc_unavailable(refusal: &Reply) -> Reply {
-    let mut reply = Response::new(Content::Own(Bytes::new()));
-    let headers = reply.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-    headers.insert(HeaderName::from_static("grpc-status"), HeaderValue::from_static("14"));
-    if let Content::Own(text) = refusal.body()
-        && let Ok(message) = HeaderValue::from_bytes(text.trim_ascii())
-    {
-        headers.insert(HeaderName::from_static("grpc-message"), message);
-    }
-    reply
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ use tracing::warn;
 
 use crate::auth_services::FollowedAuthServices;
 use crate::messages::{Certificates, READ_AHEAD, Report, Series, Update};
-use crate::{CertificateFiles, Config, metrics, ports};
+use crate::{CertificateFiles, Config, mesh, metrics, ports};
 
 /// How often certificate files are read again.
 const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(60);
@@ -50,6 +50,8 @@ pub struct Keeper {
     pub launcher: Box<dyn Launcher>,
     /// Gets the requests that the proxy has carried, every few seconds.
     pub on_traffic: Box<dyn Fn(Vec<RouteRequests>) + Send + Sync>,
+    /// Makes the ingress a caller in the mesh, and returns its socket to the relay.
+    pub open_relay: Box<dyn Fn() -> std::io::Result<OwnedFd> + Send + Sync>,
     /// Takes reports for the leader.
     pub load: mpsc::Sender<Load>,
 }
@@ -90,7 +92,7 @@ impl ProxySession {
     /// Sends what the proxy does not know yet.
     async fn update(
         &mut self,
-        catalog: &Catalog,
+        Keeper { catalog, open_relay, .. }: &Keeper,
         current: &BTreeMap<String, Instances>,
         auth: &BTreeMap<String, Instances>,
         certificates: &Certificates,
@@ -122,7 +124,9 @@ impl ProxySession {
             new_metered.as_ref().map(|all| all.iter().filter(|service| may_be_exposed(service)).cloned().collect());
         let update =
             Update { services, is_complete, withdrawn, certificates: certificates.cloned(), auth_services, metered };
-        self.link.send(&update, &[]).await.map_err(|error| format!("cannot write to it: {error}"))?;
+        let relay = needs_relay(&update).then(open_relay).transpose();
+        let relay = relay.map_err(|error| format!("cannot connect it with the relay: {error}"))?;
+        self.link.send(&update, relay.as_slice()).await.map_err(|error| format!("cannot write to it: {error}"))?;
         self.services.clone_from(current);
         self.metered = new_metered.or(self.metered.take());
         self.updated = Instant::now();
@@ -130,6 +134,15 @@ impl ProxySession {
         self.certificates = update.certificates.or(self.certificates.take());
         Ok(())
     }
+}
+
+fn needs_relay(update: &Update) -> bool {
+    update
+        .services
+        .values()
+        .chain(update.auth_services.iter().flat_map(BTreeMap::values))
+        .flatten()
+        .any(mesh::needs_relay)
 }
 
 fn may_be_exposed(service: &MeteredService) -> bool {
@@ -168,7 +181,7 @@ impl Keeper {
                         Some(proxy) => proxy,
                         none @ None => none.insert(ProxySession::new(connect(&child, &mut sockets).await?)),
                     };
-                    proxy.update(&self.catalog, &services, &auth, &certificates).await
+                    proxy.update(&self, &services, &auth, &certificates).await
                 };
                 if let Err(error) = sent.await {
                     proxy = None;
@@ -194,7 +207,7 @@ impl Keeper {
                     certificates = self.certificates().await;
                 }
                 report = receive_if_linked(proxy.as_mut().map(|proxy| &mut proxy.link)) => match report {
-                    Some(report) => self.record(report, &mut reported),
+                    Some((report, _)) => self.record(report, &mut reported),
                     // It has ended.
                     None => proxy = None,
                 }
@@ -245,7 +258,7 @@ impl Keeper {
         followed.retain(|_, service| service.listed.elapsed() < HOLD_TIMEOUT);
         let mut found = BTreeMap::new();
         for name in followed.keys() {
-            match self.catalog.look_up(name) {
+            match self.catalog.look_up_with_scoped(name) {
                 Some(instances) => drop(found.insert(name.clone(), instances)),
                 None if needs_all => return None,
                 None => {}

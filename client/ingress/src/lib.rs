@@ -20,6 +20,7 @@ mod builder;
 mod datagram;
 mod http;
 mod keeper;
+mod mesh;
 mod messages;
 mod metrics;
 mod middleware;

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 /// Messages that each side reads before it handles them. An update can hold all services of the cluster.
 pub(crate) const READ_AHEAD: usize = 1;
 
-/// A message of the agent to the proxy.
+/// A message of the agent to the proxy. One with instances in the mesh brings the socket to the relay.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Update {

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use orch_proxy::connect::InstanceStream;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -37,7 +38,7 @@ async fn takes(client: &mut TcpStream, request: u64) -> io::Result<bool> {
 }
 
 /// Repeats the client's request to the instance that ends TLS.
-pub(crate) async fn request_tls(instance: &mut TcpStream) -> io::Result<()> {
+pub(crate) async fn request_tls(instance: &mut InstanceStream) -> io::Result<()> {
     instance.write_u64(TLS_REQUEST).await?;
     if instance.read_u8().await? == b'S' { Ok(()) } else { Err(io::Error::other("the instance has no TLS")) }
 }

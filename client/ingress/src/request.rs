@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use ::http::header::{CONNECTION, CONTENT_LENGTH, COOKIE, HOST, TE, TRANSFER_ENCODING, UPGRADE, VARY};
+use ::http::header::{CONNECTION, CONTENT_LENGTH, COOKIE, HOST, TRANSFER_ENCODING, VARY};
 use ::http::uri::{PathAndQuery, Scheme};
 use ::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, Version};
 use hyper::body::Incoming;
@@ -12,21 +12,10 @@ use hyper::upgrade::OnUpgrade;
 use orch_ingress_tags::{IpStrategy, Subject};
 use orch_proxy::backend::Backend;
 use orch_proxy::body::RequestBody;
+use orch_proxy::headers::{for_instance, is_forwarding_header, is_usual_connection, take_upgrade};
 
 use crate::table::{Route, Service, Table};
 use crate::{Config, path};
-
-/// Headers that concern one connection, apart from `te`.
-static HOP_BY_HOP: [HeaderName; 8] = [
-    CONNECTION,
-    ::http::header::PROXY_AUTHENTICATE,
-    ::http::header::PROXY_AUTHORIZATION,
-    ::http::header::TRAILER,
-    TRANSFER_ENCODING,
-    UPGRADE,
-    HeaderName::from_static("keep-alive"),
-    HeaderName::from_static("proxy-connection"),
-];
 
 const FORWARDED: HeaderName = ::http::header::FORWARDED;
 const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
@@ -87,14 +76,7 @@ impl ClientRequest {
         config: &Config,
     ) -> Result<Self, StatusCode> {
         let from = &connection.from;
-        // Requests on a connection that has changed to HTTP/2 would reach the instance without any route.
-        let is_h2c =
-            |protocols: &HeaderValue| protocols.as_bytes().windows(3).any(|window| window.eq_ignore_ascii_case(b"h2c"));
-        let upgrade = request
-            .headers()
-            .get(UPGRADE)
-            .is_some_and(|protocols| !is_h2c(protocols))
-            .then(|| hyper::upgrade::on(&mut request));
+        let upgrade = take_upgrade(&mut request);
         let (parts, body) = request.into_parts();
         let body = RequestBody::new(body, &parts);
         let mut headers = parts.headers;
@@ -214,15 +196,6 @@ impl ClientRequest {
     }
 }
 
-/// Whether instances believe a header because a proxy has set it. CGI and its successors read `_` as `-`.
-pub(crate) fn is_forwarding_header(name: &HeaderName) -> bool {
-    let begins = |start: &str| {
-        let name = name.as_str().bytes().map(|byte| if byte == b'_' { b'-' } else { byte });
-        name.take(start.len()).eq(start.bytes())
-    };
-    name == FORWARDED || begins("x-forwarded-") || begins("x-real-ip")
-}
-
 /// HTTP/2 may have a header for each cookie, HTTP/1.1 has one for all.
 fn join_cookies(headers: &mut HeaderMap) {
     let cookies: Vec<_> = headers.get_all(COOKIE).iter().map(HeaderValue::as_bytes).collect();
@@ -263,20 +236,7 @@ pub(crate) enum ResponseChange {
 impl<'a> Outgoing<'a> {
     /// The request as an instance gets it if no middleware changes it.
     pub(crate) fn new(request: &'a ClientRequest) -> Self {
-        let mut headers = Cow::Borrowed(&request.headers);
-        if headers.keys().any(|name| name == TE || is_hop_by_hop(name)) {
-            let headers = headers.to_mut();
-            let protocol = request.upgrade.as_ref().and_then(|_| headers.get(UPGRADE).cloned());
-            let takes_trailers = headers.get(TE).is_some_and(|te| te.as_bytes().eq_ignore_ascii_case(b"trailers"));
-            remove_hop_by_hop(headers);
-            if headers.remove(TE).is_some() && takes_trailers {
-                headers.insert(TE, HeaderValue::from_static("trailers"));
-            }
-            if let Some(protocol) = protocol {
-                headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
-                headers.insert(UPGRADE, protocol);
-            }
-        }
+        let headers = for_instance(&request.headers, request.upgrade.is_some());
         Self { path: Cow::Borrowed(&request.path), headers, response: Vec::new(), is_path_replaced: false }
     }
 
@@ -362,30 +322,6 @@ impl<'a> Outgoing<'a> {
         *request.uri_mut() = uri.path_and_query(self.path.as_ref().clone()).build().ok()?;
         *request.headers_mut() = headers;
         Some(request)
-    }
-}
-
-fn is_hop_by_hop(name: &HeaderName) -> bool {
-    HOP_BY_HOP.contains(name)
-}
-
-/// Whether a `Connection` value is a standard option, which names no further hop-by-hop header.
-fn is_usual_connection(value: &HeaderValue) -> bool {
-    [&b"keep-alive"[..], b"close", b"upgrade"].iter().any(|usual| value.as_bytes().eq_ignore_ascii_case(usual))
-}
-
-pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap) {
-    if !headers.get_all(CONNECTION).iter().all(is_usual_connection) {
-        let values = headers.get_all(CONNECTION).iter().filter_map(|value| value.to_str().ok());
-        let names = values.flat_map(|names| names.split(',')).filter_map(|name| name.trim().parse().ok());
-        // A client must not remove what the proxy says about it (CVE-2024-45410).
-        let is_own = |name: &HeaderName| name == HOST || is_forwarding_header(name);
-        let names: Vec<HeaderName> = names.filter(|name| !is_own(name)).collect();
-        names.into_iter().for_each(|name| drop(headers.remove(name)));
-    }
-    // Most messages have one of them at most, and comparing a few names is cheaper than hashing all of these.
-    while let Some(name) = headers.keys().find(|name| is_hop_by_hop(name)).cloned() {
-        headers.remove(name);
     }
 }
 

@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use orch_ingress_tags::{Action, Declared, ForwardAuth, Middlewares, Operator, Router};
+use orch_ingress_tags::{Action, Declared, ForwardAuth, Middlewares, Operator, Router, RouterKind};
 use orch_model::load::ServiceOwner;
 use orch_model::service::ServiceRegistration;
 use orch_proxy::backend::Backend;
@@ -17,8 +17,8 @@ use orch_proxy::meter::Metered;
 use tokio::time::Instant;
 
 use self::group::ServiceGroup;
-use crate::Config;
 use crate::table::{EntryPoints, Route, RouteName, Service};
+use crate::{Config, mesh};
 
 mod group;
 
@@ -231,17 +231,25 @@ impl KnownService {
             let Some(own) = versions.max_by_key(|candidate| candidate.router.name == shared.route.router.name) else {
                 continue;
             };
-            let address =
-                match config.addresses.address_of(&instance.address, own.router.target.port.unwrap_or(instance.port)) {
-                    Ok(address) => address.to_string(),
-                    Err(problem) => {
-                        self.warnings.insert(format!("an instance gets no requests, because {problem}"));
-                        continue;
-                    }
-                };
+            let port = own.router.target.port;
+            let way = if own.router.kind != RouterKind::Udp {
+                mesh::way_to(instance, port, &config.addresses)
+            } else if instance.mesh_only {
+                Err("a UDP route needs a published port".to_owned())
+            } else {
+                let address = config.addresses.address_of(&instance.address, port.unwrap_or(instance.port));
+                address.map(|address| (address.to_string(), None))
+            };
+            let (address, dialer) = match way {
+                Ok(way) => way,
+                Err(problem) => {
+                    self.warnings.insert(format!("an instance gets no requests, because {problem}"));
+                    continue;
+                }
+            };
             let key = (instance.id.clone(), address.clone());
             // Canaries change their share when they are promoted.
-            let new = Backend::new(instance, address, &self.metered);
+            let new = Backend::new(instance, address, &self.metered).with_dialer(dialer);
             let backend =
                 known.get(&key).filter(|backend| backend.is_equivalent(&new)).cloned().unwrap_or_else(|| Arc::new(new));
             backends.push(Arc::clone(self.backends.entry(key).or_insert(backend)));

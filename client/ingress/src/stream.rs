@@ -6,6 +6,7 @@ use std::time::Duration;
 use ::http::{HeaderMap, StatusCode};
 use orch_ingress_tags::{Action, RouterKind, Subject};
 use orch_proxy::backend::Backend;
+use orch_proxy::connect::{InstanceStream, is_denial};
 use orch_proxy::dispatch::{Dispatch, FailedAttempt, InFlight, dispatch};
 use rustls::server::Acceptor;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, copy_bidirectional};
@@ -139,8 +140,8 @@ pub(crate) async fn pass_on<S>(
     let mut exchange = traffic.begin(|| LoggedRequest::for_stream(from.client.ip().to_canonical(), "TCP", &hello.host));
     let connected =
         StreamDispatch { tables: TableWatch::new(&table), exchange: &mut exchange, from, hello }.connect().await;
-    let Ok(mut instance) = connected.inspect_err(|status| exchange.status = status.as_u16()) else { return };
-    let (reader, writer) = instance.split();
+    let Ok(instance) = connected.inspect_err(|status| exchange.status = status.as_u16()) else { return };
+    let (reader, writer) = tokio::io::split(instance);
     let counted = InspectReader::new(reader, |bytes| exchange.bytes += u64::try_from(bytes.len()).unwrap_or(0));
     // Either side may end the connection in any way.
     drop(copy_bidirectional(&mut client, &mut tokio::io::join(counted, writer)).await);
@@ -158,7 +159,7 @@ struct StreamDispatch<'a> {
 impl StreamDispatch<'_> {
     /// Connects to an instance, and sends what precedes the client's bytes. Takes `self`, because a connection can last for
     /// days and must not keep old routes in memory.
-    async fn connect(mut self) -> Result<TcpStream, StatusCode> {
+    async fn connect(mut self) -> Result<InstanceStream, StatusCode> {
         let (mut instance, route) = dispatch(&mut self).await?;
         if let Some(version) = route.service.target.proxy_protocol {
             let header = header(version, self.from.client, self.from.own).map_err(|_| StatusCode::BAD_GATEWAY)?;
@@ -176,7 +177,7 @@ impl StreamDispatch<'_> {
 
 impl Dispatch for StreamDispatch<'_> {
     type Route = Route;
-    type Answer = (TcpStream, Route);
+    type Answer = (InstanceStream, Route);
     type Error = StatusCode;
 
     fn in_flight(&mut self) -> &mut InFlight {
@@ -202,7 +203,10 @@ impl Dispatch for StreamDispatch<'_> {
         backend: &Backend,
     ) -> Result<Self::Answer, FailedAttempt<StatusCode>> {
         let instance = backend.connect(&mut self.exchange.in_flight.metered).await;
-        Ok((instance.map_err(|_| FailedAttempt::Refused)?, route.clone()))
+        let failed = |error| {
+            if is_denial(&error) { FailedAttempt::Rejected(StatusCode::FORBIDDEN) } else { FailedAttempt::Refused }
+        };
+        Ok((instance.map_err(failed)?, route.clone()))
     }
 
     fn unavailable(&self, _: &Route) -> StatusCode {

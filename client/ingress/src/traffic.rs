@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use orch_proxy::FastMap;
 use orch_proxy::dispatch::InFlight;
+use orch_proxy::meter::MeteredRequest;
+use orch_proxy::response::RequestRecord;
 use parking_lot::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
@@ -87,6 +89,16 @@ impl Traffic {
         let name = name.unwrap_or_default();
         let key = SeriesKey { name, version: backend.map(|backend| backend.version), status: exchange.status };
         *self.series.lock().entry(key).or_default().entry(bucket_of(took)).or_default() += 1;
+    }
+}
+
+impl RequestRecord for Exchange {
+    fn metered(&mut self) -> &mut MeteredRequest {
+        &mut self.in_flight.metered
+    }
+
+    fn add_bytes(&mut self, count: u64) {
+        self.bytes += count;
     }
 }
 

@@ -11,15 +11,17 @@ use orch_model::service::ServiceRegistration;
 use parking_lot::Mutex;
 use rand::RngExt as _;
 use sha2::{Digest as _, Sha256};
-use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-use crate::connect::{self, SendError};
+use crate::connect::{Dialer, InstanceStream, Remote, STREAM_LOST_AFTER, SendError};
 use crate::meter::{Metered, MeteredInstance, MeteredRequest};
 
 /// How long an instance that refuses connections is left out at first. The time doubles with each refusal.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+
+/// Failed responses in a row after which an instance is left out.
+const EJECT_AFTER: u32 = 5;
 
 /// Minimum interval between log lines about failures of one instance.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -32,6 +34,10 @@ pub struct Backend {
     pub cookie: String,
     /// `host:port`.
     pub address: String,
+    /// Set for an instance in the mesh, whose `address` is only a name.
+    dialer: Option<Box<dyn Dialer>>,
+    /// Where its node takes links. The dialer has a copy.
+    mesh_endpoint: String,
     /// Version of the instance's job.
     pub version: u64,
     is_canary: bool,
@@ -42,6 +48,9 @@ pub struct Backend {
     open: AtomicUsize,
     refusals: AtomicU32,
     paused_until: Mutex<Option<Instant>>,
+    /// Failed responses in a row.
+    failures: AtomicU32,
+    ejected_until: Mutex<Option<Instant>>,
     failure_logged: Mutex<Option<Instant>>,
 }
 
@@ -65,6 +74,7 @@ impl Backend {
             id: instance.id.clone(),
             cookie: BASE64_URL_SAFE_NO_PAD.encode(&Sha256::digest(&instance.id)[..12]),
             address,
+            mesh_endpoint: instance.mesh_endpoint.clone(),
             version: instance.job_version,
             is_canary: instance.canary,
             metered,
@@ -73,10 +83,42 @@ impl Backend {
         }
     }
 
+    #[must_use]
+    pub fn with_dialer(self, dialer: Option<Box<dyn Dialer>>) -> Self {
+        Self { dialer, ..self }
+    }
+
+    pub fn remote(&self) -> Remote<'_> {
+        Remote { address: &self.address, dialer: self.dialer.as_deref() }
+    }
+
+    /// Counts a response, and leaves the instance out for a while if it keeps failing. `all` are the instances of its service.
+    ///
+    /// At most half of them are left out: if more fail, the cause is elsewhere, and the rest could not take the load.
+    pub fn record_response(&self, has_failed: bool, all: &[Arc<Self>]) {
+        // The analysis of a canary needs its failures.
+        if self.split.is_some() || self.is_ejected() {
+            return;
+        }
+        if !has_failed {
+            return self.failures.store(0, Ordering::Relaxed);
+        }
+        let has_room = || all.iter().filter(|other| other.is_paused()).count() < all.len() / 2;
+        if self.failures.fetch_add(1, Ordering::Relaxed) >= EJECT_AFTER - 1 && has_room() {
+            *self.ejected_until.lock() = Some(Instant::now() + LONGEST_PAUSE);
+        }
+    }
+
+    fn is_ejected(&self) -> bool {
+        self.failures.load(Ordering::Relaxed) >= EJECT_AFTER
+            && self.ejected_until.lock().is_some_and(|until| until > Instant::now())
+    }
+
     /// Whether this backend can stand for `other`, so that its open requests and its pause carry over to a new table.
     pub fn is_equivalent(&self, other: &Self) -> bool {
         (self.version, self.is_canary, self.split) == (other.version, other.is_canary, other.split)
             && self.metered == other.metered
+            && self.mesh_endpoint == other.mesh_endpoint
     }
 
     /// Counts a request as open until the result is dropped.
@@ -86,8 +128,8 @@ impl Backend {
     }
 
     /// Opens a TCP connection for a client's connection. Success counts as the answer to `request`.
-    pub async fn connect(&self, request: &mut MeteredRequest) -> io::Result<TcpStream> {
-        connect::open_stream(&self.address).await.inspect(|_| request.answered())
+    pub async fn connect(&self, request: &mut MeteredRequest) -> io::Result<InstanceStream> {
+        self.remote().open(STREAM_LOST_AFTER).await.inspect(|_| request.answered())
     }
 
     /// Leaves the instance out for a while: it has refused a connection.
@@ -116,8 +158,9 @@ impl Backend {
     }
 
     fn is_paused(&self) -> bool {
-        self.refusals.load(Ordering::Relaxed) > 0
-            && self.paused_until.lock().is_some_and(|until| until > Instant::now())
+        let has_refused = self.refusals.load(Ordering::Relaxed) > 0
+            && self.paused_until.lock().is_some_and(|until| until > Instant::now());
+        has_refused || self.is_ejected()
     }
 }
 
@@ -182,5 +225,21 @@ mod tests {
         // Five standard deviations around 2,000.
         assert!((1800..2200).contains(&share), "{share}");
         assert!(choose(&backends, &["old".to_owned()]).is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_instance_that_keeps_failing_is_left_out_for_a_while_but_never_the_last_ones() {
+        let all: [Arc<Backend>; 3] = Default::default();
+        let left_out = || all.each_ref().map(|backend| backend.is_paused());
+        for has_failed in [true, true, true, true, false, true] {
+            all[0].record_response(has_failed, &all);
+        }
+        assert_eq!(left_out(), [false; 3]);
+        for backend in &all {
+            (0..EJECT_AFTER).for_each(|_| backend.record_response(true, &all));
+        }
+        assert_eq!(left_out(), [true, false, false]);
+        tokio::time::advance(LONGEST_PAUSE).await;
+        assert_eq!(left_out(), [false; 3]);
     }
 }

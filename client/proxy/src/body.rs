@@ -23,7 +23,7 @@ const LINGER: Duration = Duration::from_secs(5);
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The body of a request. Copies share it, so that another attempt can send it as long as none of it was read.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct RequestBody {
     /// `None` if it is empty.
     shared: Option<Arc<SharedBody>>,

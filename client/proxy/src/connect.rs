@@ -4,20 +4,23 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use socket2::{SockRef, TcpKeepalive};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use tokio_util::either::Either;
 
 /// Time for an instance to accept a connection.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time without an acknowledgement from an instance's machine after which a connection is lost.
 pub(crate) const LOST_AFTER: Duration = Duration::from_secs(12);
 /// [`LOST_AFTER`] for connections that carry much data. The kernel also gives up an instance that lives but does not read.
-pub(crate) const STREAM_LOST_AFTER: Duration = Duration::from_secs(300);
+pub const STREAM_LOST_AFTER: Duration = Duration::from_secs(300);
 
 /// An instance has not answered.
 #[derive(Debug, thiserror::Error)]
@@ -29,11 +32,41 @@ pub enum SendError {
     Broken(#[source] io::Error),
 }
 
+/// A connection that is not a socket of its own.
+pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
+
+pub type InstanceStream = Either<TcpStream, Box<dyn ByteStream>>;
+
+/// Connects to one instance that has no address on this machine: it is in the mesh.
+#[async_trait]
+pub trait Dialer: std::fmt::Debug + Send + Sync {
+    /// The instance counts as lost when it takes no data for `lost_after`. A denial has the kind `PermissionDenied`.
+    async fn dial(&self, lost_after: Duration) -> io::Result<Box<dyn ByteStream>>;
+}
+
+/// The way to an instance.
+#[derive(Debug, Clone, Copy)]
+pub struct Remote<'a> {
+    /// `host:port`. Connections are kept by it.
+    pub address: &'a str,
+    pub dialer: Option<&'a dyn Dialer>,
+}
+
+impl Remote<'_> {
+    pub(crate) async fn open(self, lost_after: Duration) -> io::Result<InstanceStream> {
+        match self.dialer {
+            Some(dialer) => dialer.dial(lost_after).await.map(Either::Right),
+            None => open(self.address, lost_after).await.map(Either::Left),
+        }
+    }
+}
+
 /// Connects to an instance, which counts as lost when it takes no data for `lost_after`.
-pub(crate) async fn open(address: &str, lost_after: Duration) -> io::Result<TcpStream> {
+async fn open(address: &str, lost_after: Duration) -> io::Result<TcpStream> {
     let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await??;
-    configure(&stream, lost_after)?;
-    SockRef::from(&stream).set_tcp_user_timeout(Some(lost_after))?;
+    configure_opened(&stream, lost_after)?;
     Ok(stream)
 }
 
@@ -42,12 +75,14 @@ pub async fn open_stream(address: &str) -> io::Result<TcpStream> {
     open(address, STREAM_LOST_AFTER).await
 }
 
-/// Sets up the other end of [`open_stream`]. It gets no limit for unread data: a caller may pause for as long as it likes.
-pub fn configure_accepted(stream: &TcpStream) -> io::Result<()> {
-    configure(stream, STREAM_LOST_AFTER)
+/// Sets up the caller's end of a connection.
+pub fn configure_opened(stream: &TcpStream, lost_after: Duration) -> io::Result<()> {
+    configure_accepted(stream, lost_after)?;
+    SockRef::from(stream).set_tcp_user_timeout(Some(lost_after))
 }
 
-fn configure(stream: &TcpStream, lost_after: Duration) -> io::Result<()> {
+/// Sets up the callee's end. It gets no limit for unread data: a caller may pause for as long as it likes.
+pub fn configure_accepted(stream: &TcpStream, lost_after: Duration) -> io::Result<()> {
     let socket = SockRef::from(stream);
     socket.set_tcp_nodelay(true)?;
     // A node that is gone ends no connection: without probes, requests to it would wait for ever.
@@ -63,10 +98,12 @@ pub(crate) struct Encryption {
 }
 
 impl Encryption {
-    pub(crate) async fn connect(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
-        let name = match &self.name {
-            Some(name) => name.clone(),
-            None => stream.peer_addr()?.ip().into(),
+    pub(crate) async fn connect(&self, stream: InstanceStream) -> io::Result<TlsStream<InstanceStream>> {
+        let name = match (&self.name, &stream) {
+            (Some(name), _) => name.clone(),
+            (None, Either::Left(stream)) => stream.peer_addr()?.ip().into(),
+            // No certificate has this address, so a transport that verifies needs its `server_name`.
+            (None, Either::Right(_)) => std::net::Ipv4Addr::UNSPECIFIED.into(),
         };
         TlsConnector::from(Arc::clone(&self.config)).connect(name, stream).await
     }
@@ -75,4 +112,9 @@ impl Encryption {
 /// Whether a connection has failed in its handshake: the certificate was rejected, or the instance does not speak TLS.
 pub fn is_tls_failure(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>())
+}
+
+/// Whether a [`Dialer`] has failed because of an intention. A firewall's refusal has the same kind, but comes from the kernel.
+pub fn is_denial(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::PermissionDenied && error.raw_os_error().is_none()
 }

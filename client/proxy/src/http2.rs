@@ -19,7 +19,7 @@ use tokio_util::either::Either;
 
 use crate::FastMap;
 use crate::body::RequestBody;
-use crate::connect::{CONNECT_TIMEOUT, Encryption, STREAM_LOST_AFTER, SendError, open};
+use crate::connect::{CONNECT_TIMEOUT, Encryption, Remote, STREAM_LOST_AFTER, SendError};
 
 /// A node that is gone ends no connection, so one with open requests is pinged.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
@@ -43,12 +43,13 @@ impl Pool {
     /// Sends a request, and returns the response when its head has arrived.
     pub async fn send(
         self: &Arc<Self>,
-        address: &str,
+        remote: Remote<'_>,
         request: Request<RequestBody>,
     ) -> Result<Response<Incoming>, SendError> {
+        let address = remote.address;
         let slot = Arc::clone(self.connections.lock().entry(address.to_owned()).or_default());
         // The timeout includes the wait for another request's attempt.
-        let connected = timeout(2 * CONNECT_TIMEOUT, slot.get_or_try_init(|| self.connect(address, &slot))).await;
+        let connected = timeout(2 * CONNECT_TIMEOUT, slot.get_or_try_init(|| self.connect(remote, &slot))).await;
         let mut sender = match connected.unwrap_or_else(|elapsed| Err(elapsed.into())) {
             Ok(sender) => sender.clone(),
             Err(error) => {
@@ -67,13 +68,13 @@ impl Pool {
         })
     }
 
-    async fn connect(self: &Arc<Self>, address: &str, slot: &Slot) -> io::Result<SendRequest<RequestBody>> {
-        let stream = open(address, STREAM_LOST_AFTER).await?;
+    async fn connect(self: &Arc<Self>, remote: Remote<'_>, slot: &Slot) -> io::Result<SendRequest<RequestBody>> {
+        let stream = remote.open(STREAM_LOST_AFTER).await?;
         let stream = match &self.tls {
             Some(tls) => Either::Left(tls.connect(stream).await?),
             None => Either::Right(stream),
         };
-        self.handshake(stream, address, slot).await.map_err(io::Error::other)
+        self.handshake(stream, remote.address, slot).await.map_err(io::Error::other)
     }
 
     async fn handshake<S>(

@@ -4,6 +4,7 @@
 //! - [`backend`] balances between instances, and [`meter`] counts their traffic for the autoscaler.
 //! - [`http1`] and [`http2`] are the clients for instances, with the TLS settings of a [`transport`]. They send a request's
 //!   [`body`], and open every connection through [`connect`].
+//! - [`headers`] and [`response`] prepare what is passed on. [`mesh`] is the way from the ingress to the relay.
 //! - [`child`] starts the process and keeps it running, and a [`link`] carries the messages between it and the agent.
 //!
 //! This crate knows no routes, middlewares or listeners. Its code runs for every proxied request, so count each allocation
@@ -17,10 +18,13 @@ pub mod body;
 pub mod child;
 pub mod connect;
 pub mod dispatch;
+pub mod headers;
 pub mod http1;
 pub mod http2;
 pub mod link;
+pub mod mesh;
 pub mod meter;
+pub mod response;
 pub mod transport;
 
 pub use self::address::AddressPolicy;

@@ -59,9 +59,9 @@ impl<T: DeserializeOwned + Send + 'static> Link<T> {
 }
 
 /// Like [`Link::receive`], but never returns while there is no link.
-pub async fn receive_if_linked<T>(link: Option<&mut Link<T>>) -> Option<T> {
+pub async fn receive_if_linked<T>(link: Option<&mut Link<T>>) -> Option<(T, Vec<OwnedFd>)> {
     match link {
-        Some(link) => Some(link.received.recv().await?.0),
+        Some(link) => link.received.recv().await,
         None => std::future::pending().await,
     }
 }

@@ -10,25 +10,29 @@ use std::time::Duration;
 
 use ::http::header::{CONTENT_LENGTH, HOST};
 use ::http::uri::Authority;
-use ::http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri};
+use ::http::{HeaderName, HeaderValue, Method, Request, StatusCode, Uri};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use governor::{DefaultDirectRateLimiter, Quota, RateLimiter};
 use http_body_util::Empty;
-use hyper::body::Incoming;
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::dns::{GaiFuture, GaiResolver, Name};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use orch_failure::ErrorChain;
 use orch_ingress_tags::ForwardAuth;
+use orch_proxy::body::RequestBody;
+use orch_proxy::connect::{Remote, SendError};
+use orch_proxy::headers::{is_forwarding_header, remove_hop_by_hop};
+use orch_proxy::http1::InstanceRequest;
+use orch_proxy::transport::Clients;
 use tokio::time::timeout;
 
-use crate::Config;
 use crate::auth_services::AuthServices;
-use crate::request::{Outgoing, is_forwarding_header, remove_hop_by_hop};
+use crate::request::Outgoing;
 use crate::response::{Content, Reply, refusal};
 use crate::table::RouteName;
+use crate::{Config, mesh};
 
 /// Time for a server to decide about a request.
 const AUTH_TIMEOUT: Duration = Duration::from_secs(30);
@@ -43,6 +47,7 @@ const FAILURE_LINES: NonZeroU32 = NonZeroU32::new(6).expect("6 is not 0");
 pub(crate) struct AuthClient {
     config: Arc<Config>,
     client: Client<HttpConnector<CheckedResolver>, Empty<Bytes>>,
+    mesh_clients: Clients,
     pub(crate) services: ArcSwap<AuthServices>,
     /// Limits the log lines about failures.
     failures: DefaultDirectRateLimiter,
@@ -55,7 +60,7 @@ impl AuthClient {
         connector.set_connect_timeout(Some(AUTH_CONNECT_TIMEOUT));
         let client = Client::builder(TokioExecutor::new()).pool_timer(TokioTimer::new()).build(connector);
         let failures = RateLimiter::direct(Quota::per_minute(FAILURE_LINES));
-        Self { config, client, services: ArcSwap::default(), failures }
+        Self { config, client, mesh_clients: Clients::plain(), services: ArcSwap::default(), failures }
     }
 
     /// Asks the server whether the request may pass. If not, the error is the server's response.
@@ -79,7 +84,7 @@ impl AuthClient {
         })?;
         remove_hop_by_hop(answer.headers_mut());
         if !answer.status().is_success() {
-            return Err(Box::new(answer.map(Content::Passed)));
+            return Err(Box::new(answer));
         }
         let is_passed = |name: &str| {
             let is_named = settings.response_headers.iter().any(|named| named.as_str().replace('_', "-") == name);
@@ -98,7 +103,7 @@ impl AuthClient {
         namespace: &str,
         method: &Method,
         outgoing: &Outgoing<'_>,
-    ) -> Result<Response<Incoming>, String> {
+    ) -> Result<Reply, String> {
         let uri: Uri = settings.address.parse().map_err(|_| "its address is not a URL")?;
         self.config.check_auth_server(&uri)?;
         let mut question = Request::new(Empty::new());
@@ -120,14 +125,18 @@ impl AuthClient {
     }
 
     /// Sends a question to the first instance of the named service that accepts it, or else to an address from the machine's resolver.
-    async fn send(&self, question: Request<Empty<Bytes>>, namespace: &str) -> Result<Response<Incoming>, String> {
+    async fn send(&self, question: Request<Empty<Bytes>>, namespace: &str) -> Result<Reply, String> {
+        if let Some(answer) = self.send_in_mesh(&question, namespace).await {
+            return answer;
+        }
+        let passed = |answer: ::http::Response<_>| answer.map(Content::Passed);
         let found = self.services.load().addresses(question.uri(), namespace, &self.config.addresses);
         let mut refused = None;
         for address in found.iter().flatten() {
             let addressed = addressed_to(&question, *address).ok_or("its address is not a URL")?;
             match self.client.request(addressed).await {
                 Err(error) if error.is_connect() => refused = Some(format!("{address}: {}", ErrorChain(&error))),
-                answer => return answer.map_err(|error| format!("{address}: {}", ErrorChain(&error))),
+                answer => return answer.map(passed).map_err(|error| format!("{address}: {}", ErrorChain(&error))),
             }
         }
         if let Some(error) = refused {
@@ -136,7 +145,33 @@ impl AuthClient {
         // Also for the name of a service, which a Consul beside this cluster may know.
         let context =
             if found.is_some() { "the service has no usable instance, and the resolver failed: " } else { "" };
-        self.client.request(question).await.map_err(|error| format!("{context}{}", ErrorChain(&error)))
+        self.client.request(question).await.map(passed).map_err(|error| format!("{context}{}", ErrorChain(&error)))
+    }
+
+    /// `None` if the named service has no instances in the mesh.
+    async fn send_in_mesh(&self, question: &Request<Empty<Bytes>>, namespace: &str) -> Option<Result<Reply, String>> {
+        let url = question.uri();
+        let instances = self.services.load().in_mesh(url, namespace);
+        let mut refused = None;
+        for instance in instances {
+            let (address, dialer) =
+                mesh::way_to(&instance, url.port_u16().or(Some(80)), &self.config.addresses).ok()?;
+            let mut headers = question.headers().clone();
+            headers.insert(HOST, HeaderValue::from_str(url.authority()?.as_str()).ok()?);
+            let request = InstanceRequest {
+                remote: Remote { address: &address, dialer: dialer.as_deref() },
+                method: question.method(),
+                path: url.path_and_query()?,
+                headers: &headers,
+                body: &RequestBody::default(),
+            };
+            match self.mesh_clients.http1.send(request).await {
+                Ok(answer) => return Some(Ok(answer.map(Content::Http1))),
+                Err(error @ SendError::Refused(_)) => refused = Some(Err(format!("{address}: {error}"))),
+                Err(error @ SendError::Broken(_)) => return Some(Err(format!("{address}: {error}"))),
+            }
+        }
+        refused
     }
 }
 

@@ -12,6 +12,7 @@ use tokio::io::AsyncWriteExt as _;
 
 use super::pool::Writer;
 use crate::body::RequestBody;
+use crate::connect::Remote;
 
 /// Kind of the errors that the client's body causes; all other errors come from the connection to the instance.
 pub(super) const BAD_BODY: io::ErrorKind = io::ErrorKind::InvalidInput;
@@ -19,8 +20,7 @@ pub(super) const BAD_BODY: io::ErrorKind = io::ErrorKind::InvalidInput;
 /// A request for one instance. The types of its parts allow no line breaks.
 #[derive(Debug)]
 pub struct InstanceRequest<'a> {
-    /// `host:port`.
-    pub address: &'a str,
+    pub remote: Remote<'a>,
     pub method: &'a Method,
     pub path: &'a http::uri::PathAndQuery,
     pub headers: &'a HeaderMap,
@@ -47,7 +47,7 @@ impl InstanceRequest<'_> {
         }
         if !has_host {
             // Optional in HTTP/1.0, required in HTTP/1.1.
-            field(HOST.as_str(), self.address.as_bytes());
+            field(HOST.as_str(), self.remote.address.as_bytes());
         }
         match self.body.size_hint().exact() {
             Some(0) if !has_length && ![Method::POST, Method::PUT, Method::PATCH].contains(self.method) => {}

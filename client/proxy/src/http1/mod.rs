@@ -45,12 +45,12 @@ impl Client {
     pub async fn send(&self, request: InstanceRequest<'_>) -> Result<Response<InstanceBody>, SendError> {
         let is_small = request.body.size_hint().upper().is_some_and(|bytes| bytes <= SMALL_BODY);
         let pool = if is_small && !request.headers.contains_key(UPGRADE) { &self.small } else { &self.streams };
-        let mut idle = pool.take(request.address);
+        let mut idle = pool.take(request.remote.address);
         loop {
             let is_reused = idle.is_some();
             let (reader, writer) = match idle.take() {
                 Some(idle) => idle,
-                None => Box::pin(pool.connect(request.address)).await.map_err(SendError::Refused)?,
+                None => Box::pin(pool.connect(request.remote)).await.map_err(SendError::Refused)?,
             };
             match exchange(pool, reader, writer, &request).await {
                 // The instance may have closed the connection while the request was on its way, and its other idle ones too.

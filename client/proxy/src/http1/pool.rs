@@ -10,10 +10,11 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::timeout;
+use tokio_util::either::Either;
 use tokio_util::io::poll_read_buf;
 
 use crate::FastMap;
-use crate::connect::{CONNECT_TIMEOUT, Encryption, open};
+use crate::connect::{CONNECT_TIMEOUT, Encryption, Remote};
 
 /// How often idle connections are checked for having been closed.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -85,16 +86,16 @@ impl Pool {
         Arc::new(Self { connections: Mutex::default(), tls, lost_after })
     }
 
-    pub(super) async fn connect(&self, address: &str) -> io::Result<(Box<Reader>, Writer)> {
-        let stream = open(address, self.lost_after).await?;
-        let (stream, writer): (Box<dyn AsyncRead + Send + Unpin>, Writer) = if let Some(tls) = &self.tls {
-            let (reader, writer) = tokio::io::split(timeout(CONNECT_TIMEOUT, tls.connect(stream)).await??);
-            (Box::new(reader), Box::new(writer))
-        } else {
-            let (reader, writer) = stream.into_split();
-            (Box::new(reader), Box::new(writer))
+    pub(super) async fn connect(&self, remote: Remote<'_>) -> io::Result<(Box<Reader>, Writer)> {
+        let (stream, writer) = match (remote.open(self.lost_after).await?, &self.tls) {
+            (stream, Some(tls)) => boxed(tokio::io::split(timeout(CONNECT_TIMEOUT, tls.connect(stream)).await??)),
+            (Either::Left(stream), None) => boxed(stream.into_split()),
+            (Either::Right(stream), None) => boxed(tokio::io::split(stream)),
         };
-        Ok((Box::new(Reader { stream, unread: Bytes::new(), last_read: 0, address: address.to_owned() }), writer))
+        Ok((
+            Box::new(Reader { stream, unread: Bytes::new(), last_read: 0, address: remote.address.to_owned() }),
+            writer,
+        ))
     }
 
     /// Takes the most recently used idle connection, and discards closed ones.
@@ -137,4 +138,10 @@ impl Pool {
             }
         }
     }
+}
+
+fn boxed(
+    (reader, writer): (impl AsyncRead + Send + Unpin + 'static, impl AsyncWrite + Send + Unpin + 'static),
+) -> (Box<dyn AsyncRead + Send + Unpin>, Writer) {
+    (Box::new(reader), Box::new(writer))
 }

@@ -11,6 +11,7 @@ use base64::prelude::BASE64_STANDARD;
 use hyper::service::service_fn;
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
+use hyper_util::rt::TokioIo;
 use hyper_util::server::conn::auto::Builder;
 use orch_model::allocation::ServiceStatus;
 use orch_model::service::ServiceRegistration;

@@ -1,8 +1,11 @@
 //! Each request has one outcome in the meter of its service.
 
+use ::http::HeaderName;
+use ::http::header::CONTENT_TYPE;
 use http_body_util::{BodyExt as _, Full};
 use orch_model::load::{MeteredService, Outcomes};
 use orch_proxy::meter::Meters;
+use tokio::time::timeout;
 
 use super::*;
 
