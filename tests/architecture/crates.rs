@@ -147,8 +147,11 @@ pub(crate) const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-http-server",
         ],
     ),
-    // Its links to other relays are mutual TLS.
-    ("orch-relay", &["orch-catalog", "orch-dns", "orch-model", "orch-proxy", "orch-tls"]),
+    // Its links to other relays are mutual TLS. It balances HTTP requests, and has a user of its own.
+    (
+        "orch-relay",
+        &["orch-catalog", "orch-dns", "orch-host", "orch-http-server", "orch-model", "orch-proxy", "orch-tls"],
+    ),
     // Knows namespaces, addresses and ports, not allocations.
     ("orch-network", &[]),
     // Decisions of a node without I/O, which the simulation shares with the client.
