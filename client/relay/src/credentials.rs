@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use orch_model::ids::Secret;
+use orch_model::mesh::MeshIdentity;
 use orch_model::{AllocId, Timestamp};
 use orch_tls::MeshTrust;
 use serde::{Deserialize, Serialize};
@@ -23,6 +24,9 @@ pub struct IssuedCertificate {
     pub chain: Arc<str>,
     /// Identifies the CA that has signed it.
     pub authority: String,
+    /// The identity for which it was requested. An update in place can change that.
+    #[serde(default)]
+    pub identity: MeshIdentity,
     /// By the server's clock.
     pub issued_at: Timestamp,
 }

@@ -7,11 +7,12 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use orch_catalog::{ChangedServices, Instances, Interest, ServiceChange};
 use orch_dns::Sources;
 use orch_model::AllocId;
 use orch_model::load::{Load, MeteredService, ProxyKind};
-use orch_proxy::AddressPolicy;
+use orch_model::mesh::{MeshRecord, MeshTopic, RendezvousRequest};
 use orch_proxy::child::{ChildKeeper, Launcher};
 use orch_proxy::link::Link;
 use orch_tls::MeshTrust;
@@ -20,8 +21,12 @@ use tokio::task::JoinSet;
 use tracing::warn;
 
 use crate::credentials::{Credentials, IssuedCertificate};
+use crate::handle::RelayHandle;
 use crate::listener::{Listener, Purpose};
-use crate::messages::{AgentMessage, READ_AHEAD, RelayMessage};
+use crate::mesh::member::MemberSpec;
+use crate::messages::{AgentMessage, READ_AHEAD, RelayConfig, RelayMessage};
+use crate::metrics::MeshMetrics;
+use crate::traffic::EdgeReport;
 
 /// Pause before a relay that has ended is started again.
 const RESTART_DELAY: Duration = Duration::from_millis(100);
@@ -38,15 +43,26 @@ pub struct Duties {
     pub members: BTreeMap<AllocId, Arc<Member>>,
 }
 
-/// An allocation in the mesh.
+/// An allocation in the mesh, or the ingress.
 #[derive(Debug)]
 pub struct Member {
-    /// Its network namespace.
-    pub namespace: OwnedFd,
-    /// The ports that callers may ask for, with the address inside to which each leads.
-    pub ports: BTreeMap<u16, SocketAddr>,
-    /// The addresses at which other nodes open links to it.
+    /// Its network namespace. The ingress has none.
+    pub namespace: Option<OwnedFd>,
+    pub spec: Arc<MemberSpec>,
+    /// The addresses beside the node's at which other nodes open links to it.
     pub endpoints: BTreeSet<SocketAddr>,
+}
+
+/// What the relay needs of its agent.
+#[async_trait]
+pub trait RelayHost: std::fmt::Debug + Send + Sync {
+    /// Asks a server for a connection through NAT. Returns the hub to dial, if one was asked for.
+    async fn request_rendezvous(&self, request: RendezvousRequest) -> Result<Option<SocketAddr>, String>;
+
+    fn add_event(&self, alloc: AllocId, message: String);
+
+    /// Whether metrics, which need no token, may name services.
+    fn publishes_names(&self) -> bool;
 }
 
 /// Keeps the relay of this node.
@@ -55,7 +71,9 @@ pub struct Keeper {
     pub duties: watch::Receiver<Duties>,
     pub credentials: watch::Receiver<Credentials>,
     pub sources: Sources,
-    pub addresses: AddressPolicy,
+    pub config: RelayConfig,
+    pub handle: RelayHandle,
+    pub host: Arc<dyn RelayHost>,
     /// Takes reports for the leader.
     pub load: mpsc::Sender<Load>,
 }
@@ -63,7 +81,8 @@ pub struct Keeper {
 impl Keeper {
     /// Runs until the future is dropped. The relay runs on then.
     pub async fn run(mut self, launcher: &dyn Launcher) {
-        let mut child = ChildKeeper::new(launcher, "the relay for group networks", &self.addresses);
+        let mut child = ChildKeeper::new(launcher, "the relay for group networks", &self.config);
+        let mut metrics = MeshMetrics::new();
         loop {
             if self.is_idle() {
                 if let Err(error) = launcher.stop_others(None).await {
@@ -76,7 +95,7 @@ impl Keeper {
             match self.start(&child).await {
                 Ok(session) => {
                     child.mark_working();
-                    if let Err(error) = self.serve(session).await {
+                    if let Err(error) = self.serve(session, &mut metrics).await {
                         warn!(%error, "lost the relay for group networks: restarting it");
                         tokio::time::sleep(RESTART_DELAY).await;
                     }
@@ -109,10 +128,21 @@ impl Keeper {
         session.send_listeners(listeners).await
     }
 
+    fn record(&self, reports: Vec<EdgeReport>, metrics: &mut MeshMetrics) {
+        for report in reports {
+            if self.host.publishes_names() {
+                metrics.record(&report);
+            }
+            self.handle.record(report.into_edge());
+        }
+    }
+
     /// Returns when the relay is not needed any more.
-    async fn serve(&mut self, mut session: RelaySession) -> io::Result<()> {
+    async fn serve(&mut self, mut session: RelaySession, metrics: &mut MeshMetrics) -> io::Result<()> {
         let mut changes = self.sources.catalog.changes();
         let mut lookups = JoinSet::new();
+        let mut questions = self.handle.take_questions();
+        let mut replies = BTreeMap::new();
         loop {
             let is_idle = self.is_idle();
             session.send_metered(&self.sources).await?;
@@ -122,9 +152,15 @@ impl Keeper {
                 Ok(()) = changes.changed(), if !is_idle => session.send_services(&self.sources).await?,
                 Some(found) = lookups.join_next() => {
                     // Without an answer, the relay's lookup times out.
-                    if let Ok((name, Ok(address))) = found {
-                        session.link.send(&AgentMessage::NodeAddress { name, address }, &[]).await?;
+                    if let Ok(Some(answer)) = found {
+                        session.link.send(&answer, &[]).await?;
                     }
+                }
+                Some((question, reply)) = questions.recv() => {
+                    // Random, because the relay may still answer a question of the last agent.
+                    let number = rand::random();
+                    replies.insert(number, reply);
+                    session.link.send(&AgentMessage::Question(number, question), &[]).await?;
                 }
                 message = session.link.receive() => match message.ok_or(io::ErrorKind::UnexpectedEof)?.0 {
                     RelayMessage::Follow(names) => {
@@ -135,8 +171,19 @@ impl Keeper {
                     RelayMessage::Traffic(traffic) => drop(self.load.try_send(Load::Traffic(ProxyKind::Relay, traffic))),
                     RelayMessage::NodeAddress(name) => {
                         let nodes = Arc::clone(&self.sources.nodes);
-                        lookups.spawn(async move { (name.clone(), nodes.node_address(&name).await) });
+                        lookups.spawn(async move {
+                            Some(AgentMessage::NodeAddress { address: nodes.node_address(&name).await.ok()?, name })
+                        });
                     }
+                    RelayMessage::Rendezvous(request) => {
+                        let host = Arc::clone(&self.host);
+                        lookups.spawn(async move {
+                            Some(AgentMessage::Rendezvous(request.token, host.request_rendezvous(request).await))
+                        });
+                    }
+                    RelayMessage::Answer(number, answer) => drop(replies.remove(&number).map(|reply| reply.send(answer))),
+                    RelayMessage::Calls(reports) => self.record(reports, metrics),
+                    RelayMessage::Denied(alloc, message) => self.host.add_event(alloc, message),
                 },
                 () = tokio::time::sleep(LINGER), if is_idle => return Ok(()),
             }
@@ -171,8 +218,8 @@ impl RelaySession {
     async fn send_members(&mut self, members: BTreeMap<AllocId, Arc<Member>>) -> io::Result<()> {
         for (alloc, member) in &members {
             if !self.members.get(alloc).is_some_and(|sent| Arc::ptr_eq(sent, member)) {
-                let message = AgentMessage::Member { alloc: *alloc, ports: member.ports.clone() };
-                self.link.send(&message, std::slice::from_ref(&member.namespace)).await?;
+                let message = AgentMessage::Member { alloc: *alloc, spec: Arc::clone(&member.spec) };
+                self.link.send(&message, member.namespace.as_slice()).await?;
             }
         }
         self.members = members;
@@ -209,17 +256,16 @@ impl RelaySession {
     }
 
     async fn send_metered(&mut self, Sources { catalog, .. }: &Sources) -> io::Result<()> {
-        let upstreams = self.listeners.values().filter_map(|listener| match &listener.purpose {
-            Purpose::Upstream { destination, .. } => Some(destination.service.to_ascii_lowercase()),
-            Purpose::Dns { .. } | Purpose::Links => None,
-        });
-        let names: BTreeSet<_> = upstreams.collect();
-        // Nodes without upstreams do not ask the servers for the list.
-        let Some(all) = (if names.is_empty() { Some(Arc::default()) } else { catalog.metered() }) else {
-            return Ok(());
+        let is_metered = |key: &String| {
+            let record = catalog.mesh_record(key);
+            matches!(record.as_deref(), Some(MeshRecord::Service(service)) if service.offers.iter().any(|offer| offer.is_metered))
         };
-        let metered: Vec<_> =
-            all.iter().filter(|service| names.contains(&service.name.to_ascii_lowercase())).cloned().collect();
+        let has_upstream = self.listeners.values().any(|listener| matches!(listener.purpose, Purpose::Upstream { .. }));
+        // Other nodes do not ask the servers for the list, which changes with jobs that they never call.
+        let needs_list = has_upstream || self.followed.keys().any(is_metered);
+        let Some(all) = (if needs_list { catalog.metered() } else { Some(Arc::default()) }) else { return Ok(()) };
+        let is_followed = |service: &&MeteredService| self.followed.contains_key(&service.name.to_ascii_lowercase());
+        let metered: Vec<_> = all.iter().filter(is_followed).cloned().collect();
         if self.metered.replace(metered.clone()).as_ref() == Some(&metered) {
             return Ok(());
         }
@@ -236,12 +282,19 @@ impl RelaySession {
     async fn send_services(&mut self, Sources { catalog, .. }: &Sources) -> io::Result<()> {
         let mut changed = ChangedServices::default();
         for (name, (_, sent)) in &mut self.followed {
-            let Some(instances) = catalog.look_up(name) else { continue };
+            let Some(instances) = catalog.look_up_with_scoped(name) else { continue };
             if !sent.as_ref().is_some_and(|sent| Arc::ptr_eq(sent, &instances)) {
                 let is_withdrawn = catalog.is_withdrawn(name);
+                let mesh_record = catalog.mesh_record(name).filter(|_| MeshTopic::is_key(name));
                 changed.services.insert(
                     name.clone(),
-                    ServiceChange { replaced_allocs: None, version: 1, instances: instances.to_vec(), is_withdrawn },
+                    ServiceChange {
+                        replaced_allocs: None,
+                        version: 1,
+                        instances: instances.to_vec(),
+                        is_withdrawn,
+                        mesh_record,
+                    },
                 );
                 *sent = Some(instances);
             }

@@ -1,10 +1,14 @@
 //! Sockets that the agent binds and the relay serves.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 
+use nix::sys::socket::setsockopt;
+use nix::sys::socket::sockopt::Ipv4OrigDstAddr;
 use orch_model::AllocId;
+use orch_proxy::mesh::HandoverSocket;
 use serde::{Deserialize, Serialize};
 use socket2::{Domain, Socket, Type};
 
@@ -24,7 +28,18 @@ pub enum Purpose {
     },
     /// Links from the relays of other nodes.
     Links,
+    /// DNS with the names of the mesh, for one allocation.
+    MeshDns(AllocId),
+    /// All that an allocation sends to the addresses of the mesh.
+    Calls(AllocId),
+    /// Requests from outside the mesh for some paths of an allocation.
+    Exposed(AllocId, ExposedPaths),
+    /// Connections that the ingress of this node hands over.
+    Ingress,
 }
+
+/// Paths, each with the port on loopback that serves it.
+pub type ExposedPaths = BTreeMap<String, u16>;
 
 /// The instances that an upstream leads to.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,7 +57,7 @@ pub struct Destination {
 #[derive(Debug)]
 pub struct Listener {
     pub(crate) purpose: Purpose,
-    /// One for TCP, then for DNS one for UDP.
+    /// One for TCP, then for DNS and calls one for UDP, then for calls a raw one.
     pub(crate) sockets: Vec<OwnedFd>,
 }
 
@@ -52,10 +67,22 @@ impl Listener {
         let tcp = bind(&purpose, address, Type::STREAM)?;
         tcp.listen(BACKLOG)?;
         let sockets = match purpose {
-            Purpose::Dns { .. } => vec![tcp.into(), bind(&purpose, address, Type::DGRAM)?.into()],
-            Purpose::Upstream { .. } | Purpose::Links => vec![tcp.into()],
+            Purpose::Dns { .. } | Purpose::MeshDns(_) => vec![tcp.into(), bind(&purpose, address, Type::DGRAM)?.into()],
+            Purpose::Calls(_) => {
+                let udp = bind(&purpose, address, Type::DGRAM)?;
+                setsockopt(&udp, Ipv4OrigDstAddr, &true)?;
+                let raw = Socket::new(Domain::IPV4, Type::RAW.nonblocking(), Some(nix::libc::IPPROTO_RAW.into()))?;
+                vec![tcp.into(), udp.into(), raw.into()]
+            }
+            Purpose::Upstream { .. } | Purpose::Links | Purpose::Exposed(..) | Purpose::Ingress => vec![tcp.into()],
         };
         Ok(Self { purpose, sockets })
+    }
+
+    /// The listener for the ingress, with the ingress's end of it.
+    pub fn for_ingress() -> io::Result<(Self, OwnedFd)> {
+        let (own, other) = HandoverSocket::pair()?;
+        Ok((Self { purpose: Purpose::Ingress, sockets: vec![own] }, other))
     }
 }
 
@@ -68,6 +95,11 @@ fn bind(purpose: &Purpose, address: SocketAddr, kind: Type) -> io::Result<Socket
         // After a reboot, the node may get its address later. The option holds for IPv6, too.
         socket.set_freebind_v4(true)?;
         // The closed connections of another program would keep the port for a minute.
+        socket.set_reuse_address(true)?;
+    }
+    if matches!(purpose, Purpose::Calls(_)) {
+        socket.set_ip_transparent_v4(true)?;
+        // An accepted connection holds the port that was called, at which the task may want to listen, too.
         socket.set_reuse_address(true)?;
     }
     socket.bind(&address.into())?;

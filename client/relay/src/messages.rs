@@ -3,20 +3,35 @@
 //! Both sides are the same version of the program: a new one starts a relay of its own.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use orch_catalog::ChangedServices;
 use orch_model::AllocId;
 use orch_model::ids::Secret;
 use orch_model::load::{MeteredService, ServiceTraffic};
+use orch_model::mesh::{CheckStep, RendezvousOrder, RendezvousRequest, RendezvousToken};
+use orch_proxy::AddressPolicy;
 use orch_tls::MeshTrust;
 use serde::{Deserialize, Serialize};
 
 use crate::listener::Purpose;
+use crate::mesh::member::MemberSpec;
+use crate::mesh::rendezvous::RendezvousAnswer;
+use crate::traffic::EdgeReport;
 
 /// Messages that each side reads before it handles them.
 pub(crate) const READ_AHEAD: usize = 64;
+
+/// The settings of the relay. A change starts a new process.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct RelayConfig {
+    pub addresses: AddressPolicy,
+    /// The least time between two keep-alives on a link, for a node that saves traffic.
+    pub keep_alive: Duration,
+    pub is_hub: bool,
+}
 
 /// A message of the agent.
 #[derive(Debug, Serialize, Deserialize)]
@@ -28,10 +43,10 @@ pub(crate) enum AgentMessage {
     },
     /// Close all listeners but these.
     Retain(BTreeSet<String>),
-    /// An allocation in the mesh, with its network namespace as the descriptor of this message.
+    /// An allocation in the mesh, with its network namespace as the descriptor of this message. The ingress has none.
     Member {
         alloc: AllocId,
-        ports: BTreeMap<u16, SocketAddr>,
+        spec: Arc<MemberSpec>,
     },
     /// Remove all allocations but these from the mesh.
     RetainMembers(BTreeSet<AllocId>),
@@ -45,13 +60,26 @@ pub(crate) enum AgentMessage {
     /// The namespaces of the jobs behind addresses.
     Owners(BTreeMap<IpAddr, String>),
     Services(ChangedServices),
-    /// The metered services that upstreams name.
+    /// The metered services that the relay follows.
     Metered(Vec<MeteredService>),
     NodeAddress {
         name: String,
         address: Option<IpAddr>,
     },
+    /// With a number, which the answer repeats.
+    Question(u64, Question),
+    /// The servers' answer to [`RelayMessage::Rendezvous`].
+    Rendezvous(RendezvousToken, RendezvousAnswer),
 }
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Question {
+    Check { alloc: AllocId, host: String, port: u16 },
+    Rendezvous(RendezvousOrder),
+}
+
+/// Only the answer to a check has steps.
+pub(crate) type Answer = Result<Vec<CheckStep>, String>;
 
 /// A message of the relay.
 #[derive(Debug, Serialize, Deserialize)]
@@ -61,4 +89,11 @@ pub(crate) enum RelayMessage {
     NodeAddress(String),
     /// Pass this report on to the leader.
     Traffic(Vec<ServiceTraffic>),
+    /// The calls since the last report.
+    Calls(Vec<EdgeReport>),
+    /// Show this sentence among the events of an allocation.
+    Denied(AllocId, String),
+    Answer(u64, Answer),
+    /// Pass this request on to a server.
+    Rendezvous(RendezvousRequest),
 }

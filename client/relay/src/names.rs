@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use orch_dns::{NodeDirectory, Unavailable};
+use orch_dns::{MeshDirectory, NodeDirectory, Unavailable};
 use tokio::sync::{broadcast, mpsc, watch};
 
 /// Time for the agent to find the address of a node.
@@ -15,6 +16,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct AgentDirectory {
     /// The namespace of all clients, if they have the same.
     pub(crate) namespace: Option<String>,
+    /// Set if the only client has an address in the mesh.
+    pub(crate) mesh: Option<Arc<dyn MeshDirectory>>,
     pub(crate) owners: watch::Sender<BTreeMap<IpAddr, String>>,
     /// Names of nodes to ask the agent for.
     pub(crate) lookups: mpsc::Sender<String>,
@@ -39,5 +42,9 @@ impl NodeDirectory for AgentDirectory {
 
     fn namespace_of(&self, asker: IpAddr) -> Option<String> {
         self.namespace.clone().or_else(|| self.owners.borrow().get(&asker).cloned())
+    }
+
+    fn mesh(&self) -> Option<&dyn MeshDirectory> {
+        self.mesh.as_deref()
     }
 }

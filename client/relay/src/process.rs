@@ -2,117 +2,148 @@
 
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::io;
 use std::os::fd::OwnedFd;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_catalog::Catalog;
-use orch_dns::{Server, Sources};
+use orch_catalog::Interest;
+use orch_model::AllocId;
+use orch_model::mesh::{RendezvousOrder, RendezvousToken};
+use orch_proxy::child;
 use orch_proxy::link::Link;
-use orch_proxy::meter::{MeteredServices, Meters};
-use orch_proxy::{AddressPolicy, child};
+use orch_proxy::meter::Meters;
 use orch_tls::WorkloadCertificate;
-use tokio::net::{TcpListener, TcpStream, UdpSocket, UnixListener};
+use rustix::process::{Resource, getrlimit};
+use tokio::net::UnixListener;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::{broadcast, mpsc, watch};
-use tokio_util::sync::{CancellationToken, DropGuard};
-use tokio_util::task::TaskTracker;
-use tracing::{debug, warn};
+use tokio::sync::{broadcast, mpsc, oneshot, watch};
+use tracing::warn;
 
-use crate::listener::Purpose;
+use crate::calls::caller::{CallContext, Caller};
+use crate::calls::check::check;
 use crate::mesh::Mesh;
+use crate::mesh::member::MemberSpec;
+use crate::mesh::rendezvous::{Rendezvous, RendezvousAnswer, ServerRequest};
 use crate::mesh::socket_maker::SocketMaker;
-use crate::messages::{AgentMessage, READ_AHEAD, RelayMessage};
+use crate::messages::{AgentMessage, Question, READ_AHEAD, RelayConfig, RelayMessage};
 use crate::names::AgentDirectory;
-use crate::upstream::Upstream;
+use crate::serving::{ACCEPT_DELAY, ServedListeners};
 
 /// The first argument of a process that has to run [`child_main`]. [`child`] describes the next two.
 pub const CHILD: &str = "__relay";
 
-/// Lookups of nodes that wait for the agent.
-const LOOKUPS: usize = 256;
+/// Messages of each kind that wait for the agent.
+const QUEUE: usize = 256;
 /// How often the agent learns which services are not needed any more.
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(300);
-/// Pause after a failure to accept a connection, such as too many open files.
-const ACCEPT_DELAY: Duration = Duration::from_millis(50);
+/// How often the agent learns about calls.
+const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Runs the relay until it is stopped. Must be called before any thread exists.
 pub fn child_main() -> ExitCode {
     child::main("the relay", run)
 }
 
-fn run(addresses: AddressPolicy, control: std::os::unix::net::UnixListener) -> Result<(), Box<dyn Error>> {
+fn run(config: RelayConfig, control: std::os::unix::net::UnixListener) -> Result<(), Box<dyn Error>> {
     let socket_maker = SocketMaker::spawn()?;
-    child::drop_privileges()?;
+    orch_host::confine::become_relay()?;
     tokio::runtime::Runtime::new()?.block_on(async {
         let (sockets, socket_maker_ended) = SocketMaker::connect(socket_maker)?;
-        let mesh = Arc::new(Mesh::new(Box::new(sockets)));
-        let (lookups, wanted_nodes) = mpsc::channel(LOOKUPS);
-        let owners = watch::Sender::default();
-        let answers = broadcast::Sender::new(LOOKUPS);
-        let mut relay = Relay {
-            addresses,
-            catalog: Arc::default(),
-            mesh: Arc::clone(&mesh),
-            directory: AgentDirectory { namespace: None, owners, lookups, answers },
-            meters: Meters::default(),
-            metered: watch::Sender::default(),
-            listeners: BTreeMap::new(),
-            tasks: TaskTracker::new(),
-        };
+        let relay = Relay::new(config, sockets);
+        let context = Arc::clone(&relay.context);
         let mut terminate = signal(SignalKind::terminate())?;
         tokio::select! {
-            () = relay.follow_agents(UnixListener::from_std(control)?, wanted_nodes) => {}
-            () = mesh.close_idle_links() => {}
+            () = relay.follow_agents(UnixListener::from_std(control)?) => {}
+            () = context.mesh.close_idle_links() => {}
             // Without privileges, the relay cannot start another. The agent starts both again.
             _ = socket_maker_ended => return Err("its socket maker has ended".into()),
             _ = terminate.recv() => {}
         }
-        // A newer relay has the ports. Connections have no deadline: they end with their tasks at the latest.
-        relay.listeners.clear();
-        relay.tasks.close();
-        relay.tasks.wait().await;
+        // The listeners are closed, and a newer relay has the ports. Connections end with their tasks at the latest.
+        context.draining.cancel();
+        context.tasks.close();
+        context.tasks.wait().await;
         Ok(())
     })
 }
 
 struct Relay {
-    addresses: AddressPolicy,
-    catalog: Arc<Catalog>,
-    mesh: Arc<Mesh>,
-    directory: AgentDirectory,
+    context: Arc<CallContext>,
+    is_hub: bool,
+    members: BTreeMap<AllocId, ServedMember>,
+    listeners: ServedListeners,
     meters: Meters,
-    /// The services of `meters`, for upstreams.
-    metered: watch::Sender<MeteredServices>,
-    listeners: BTreeMap<String, ServedListener>,
-    tasks: TaskTracker,
+    outbox: mpsc::Receiver<RelayMessage>,
+    wanted_nodes: mpsc::Receiver<String>,
+    wanted_rendezvous: mpsc::Receiver<ServerRequest>,
+    open_rendezvous: BTreeMap<RendezvousToken, oneshot::Sender<RendezvousAnswer>>,
 }
 
-struct ServedListener {
-    /// Closes the port.
-    _accepting: DropGuard,
-    /// Ends the listener's connections.
-    connections: CancellationToken,
+struct ServedMember {
+    caller: Arc<Caller>,
+    /// The key of the topic with the rules for calls to it.
+    policy_key: String,
+    _policy_interest: Interest,
+}
+
+impl ServedMember {
+    /// After an update in place, the former rules hold until those for the new names are known.
+    fn update_rules(&self) {
+        if let Some(record) = self.caller.context.catalog.mesh_record(&self.policy_key) {
+            self.caller.member.set_rules(record);
+        }
+    }
 }
 
 impl Relay {
+    fn new(RelayConfig { addresses, keep_alive, is_hub }: RelayConfig, sockets: SocketMaker) -> Self {
+        let (to_agent, outbox) = mpsc::channel(QUEUE);
+        let (lookups, wanted_nodes) = mpsc::channel(QUEUE);
+        let (servers, wanted_rendezvous) = mpsc::channel(QUEUE);
+        let descriptors =
+            getrlimit(Resource::Nofile).current.and_then(|limit| limit.try_into().ok()).unwrap_or(1 << 20);
+        let mesh = Mesh::new(Box::new(sockets), Rendezvous::new(servers), descriptors, keep_alive);
+        let context = Arc::new(CallContext::new(Arc::new(mesh), addresses, to_agent));
+        let answers = broadcast::Sender::new(QUEUE);
+        let directory =
+            AgentDirectory { namespace: None, mesh: None, owners: watch::Sender::default(), lookups, answers };
+        Self {
+            listeners: ServedListeners::new(Arc::clone(&context), directory),
+            context,
+            is_hub,
+            members: BTreeMap::new(),
+            meters: Meters::default(),
+            outbox,
+            wanted_nodes,
+            wanted_rendezvous,
+            open_rendezvous: BTreeMap::new(),
+        }
+    }
+
     /// Applies the agent's messages. While the agent is away, the relay serves the last listeners and services.
-    async fn follow_agents(&mut self, control: UnixListener, mut wanted_nodes: mpsc::Receiver<String>) {
+    async fn follow_agents(mut self, control: UnixListener) {
         loop {
             match control.accept().await {
-                Ok((stream, _)) => self.follow(Link::new(stream, READ_AHEAD), &mut wanted_nodes).await,
+                Ok((stream, _)) => self.follow(Link::new(stream, READ_AHEAD)).await,
                 Err(_) => tokio::time::sleep(ACCEPT_DELAY).await,
             }
+            self.open_rendezvous.clear();
         }
     }
 
     /// Returns when the agent is gone.
-    async fn follow(&mut self, mut agent: Link<AgentMessage>, wanted_nodes: &mut mpsc::Receiver<String>) {
-        let catalog = Arc::clone(&self.catalog);
-        let followed = || RelayMessage::Follow(catalog.followed().names);
+    async fn follow(&mut self, mut agent: Link<AgentMessage>) {
+        let context = Arc::clone(&self.context);
+        let followed = || {
+            let names = context.catalog.followed().names;
+            // That has forgotten unused names, from which a cached route may have been made.
+            context.mark_changed();
+            RelayMessage::Follow(names)
+        };
         let mut ticks = tokio::time::interval(FOLLOW_INTERVAL);
+        let mut reports = tokio::time::interval(REPORT_INTERVAL);
+        reports.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             let message = tokio::select! {
                 // Reading comes first, so that the two sides never both wait for the other to read.
@@ -122,10 +153,22 @@ impl Relay {
                     self.apply(message, sockets);
                     continue;
                 }
-                () = catalog.wants_more() => followed(),
+                () = context.catalog.wants_more() => followed(),
                 traffic = self.meters.next_report() => RelayMessage::Traffic(traffic),
                 _ = ticks.tick() => followed(),
-                Some(name) = wanted_nodes.recv() => RelayMessage::NodeAddress(name),
+                Some(name) = self.wanted_nodes.recv() => RelayMessage::NodeAddress(name),
+                Some(message) = self.outbox.recv() => message,
+                Some((request, reply)) = self.wanted_rendezvous.recv() => {
+                    if reply.is_closed() {
+                        continue;
+                    }
+                    self.open_rendezvous.insert(request.token, reply);
+                    RelayMessage::Rendezvous(request)
+                }
+                _ = reports.tick(), if !self.members.is_empty() => match context.traffic.take() {
+                    calls if calls.is_empty() => continue,
+                    calls => RelayMessage::Calls(calls),
+                },
             };
             if agent.send(&message, &[]).await.is_err() {
                 return;
@@ -133,96 +176,82 @@ impl Relay {
         }
     }
 
-    fn apply(&mut self, message: AgentMessage, sockets: Vec<OwnedFd>) {
+    fn apply(&mut self, message: AgentMessage, mut sockets: Vec<OwnedFd>) {
+        let context = Arc::clone(&self.context);
         match message {
             AgentMessage::Listen { id, purpose } => {
-                if let Err(error) = self.listen(&id, purpose, sockets) {
+                let callers = |alloc| self.members.get(&alloc).map(|member| Arc::clone(&member.caller));
+                if let Err(error) = self.listeners.listen(&id, purpose, sockets, &callers) {
                     warn!(%error, id, "cannot serve a listener");
                 }
             }
-            AgentMessage::Retain(ids) => {
-                let gone = self.listeners.extract_if(.., |id, _| !ids.contains(id));
-                gone.for_each(|(_, listener)| listener.connections.cancel());
+            AgentMessage::Retain(ids) => self.listeners.retain(&ids),
+            AgentMessage::Member { alloc, spec } => self.put_member(alloc, sockets.pop(), spec),
+            AgentMessage::RetainMembers(allocs) => {
+                self.members.retain(|alloc, _| allocs.contains(alloc));
+                context.mesh.retain_members(&allocs);
             }
-            AgentMessage::Member { alloc, ports } => match sockets.into_iter().next() {
-                Some(namespace) => self.mesh.put_member(alloc, namespace, ports),
-                None => warn!(alloc_id = %alloc, "cannot add an allocation to the mesh: too many open files?"),
-            },
-            AgentMessage::RetainMembers(allocs) => self.mesh.retain_members(&allocs),
             AgentMessage::Certificate { alloc, key, chain } => match WorkloadCertificate::new(key.reveal(), chain) {
-                Ok(certificate) => self.mesh.set_certificate(alloc, certificate),
+                Ok(certificate) => context.mesh.member(alloc).map_or((), |member| member.set_certificate(certificate)),
                 Err(error) => warn!(alloc_id = %alloc, %error, "cannot use the certificate of an allocation"),
             },
             AgentMessage::Trust(trust) => {
-                if let Err(error) = self.mesh.set_trust(trust) {
+                if let Err(error) = context.mesh.set_trust(trust) {
                     warn!(%error, "cannot use the CAs of the mesh");
                 }
             }
-            AgentMessage::Owners(owners) => drop(self.directory.owners.send_replace(owners)),
-            AgentMessage::Services(changed) => self.catalog.apply(changed),
+            AgentMessage::Owners(owners) => drop(self.listeners.directory.owners.send_replace(owners)),
+            AgentMessage::Services(changed) => {
+                context.catalog.apply(changed);
+                self.members.values().for_each(ServedMember::update_rules);
+                context.mark_changed();
+            }
             AgentMessage::Metered(services) => {
                 self.meters.configure(services);
-                self.metered.send_replace(self.meters.services().clone());
+                context.metered.lock().clone_from(self.meters.services());
+                context.mark_changed();
             }
-            // An error means that the lookup has timed out.
-            AgentMessage::NodeAddress { name, address } => drop(self.directory.answers.send((name, address))),
+            // An error means that the question has timed out.
+            AgentMessage::NodeAddress { name, address } => drop(self.listeners.directory.answers.send((name, address))),
+            AgentMessage::Rendezvous(token, answer) => {
+                drop(self.open_rendezvous.remove(&token).map(|reply| reply.send(answer)))
+            }
+            AgentMessage::Question(number, question) => self.answer(number, question),
         }
     }
 
-    fn listen(&mut self, id: &str, purpose: Purpose, sockets: Vec<OwnedFd>) -> io::Result<()> {
-        let mut sockets = sockets.into_iter();
-        let mut next = || sockets.next().ok_or_else(|| io::Error::other("its socket is missing: too many open files?"));
-        let tcp = TcpListener::from_std(next()?.into())?;
-        let connections = self.listeners.get(id).map(|replaced| replaced.connections.clone()).unwrap_or_default();
-        let catalog = Arc::clone(&self.catalog);
-        let accepting = CancellationToken::new();
-        match purpose {
-            Purpose::Dns { namespace } => {
-                let nodes = Arc::new(AgentDirectory { namespace, ..self.directory.clone() });
-                let server = Server::new(UdpSocket::from_std(next()?.into())?, tcp, Sources { catalog, nodes })?;
-                self.tasks.spawn(server.run(accepting.clone()));
-            }
-            Purpose::Links => {
-                let mesh = Arc::clone(&self.mesh);
-                let tasks = self.tasks.clone();
-                let port_closed = accepting.clone();
-                self.tasks.spawn(accept(tcp, accepting.clone(), move |stream| {
-                    let mesh = Arc::clone(&mesh);
-                    let port_closed = port_closed.clone();
-                    tasks.spawn(async move {
-                        // Not a warning: each link ends with an error, and anybody can connect. Callers log failures.
-                        if let Err(error) = mesh.serve(stream, port_closed).await {
-                            debug!(%error, "link ended");
-                        }
-                    });
-                }));
-            }
-            Purpose::Upstream { caller, destination } => {
-                let mesh = Arc::clone(&self.mesh);
-                let metered = self.metered.subscribe();
-                let upstream =
-                    Arc::new(Upstream::new(caller, destination, catalog, mesh, self.addresses.clone(), metered));
-                let tasks = self.tasks.clone();
-                let connections = connections.clone();
-                self.tasks.spawn(accept(tcp, accepting.clone(), move |client| {
-                    tasks.spawn(connections.clone().run_until_cancelled_owned(Arc::clone(&upstream).pass_on(client)));
-                }));
-            }
-        }
-        self.listeners.insert(id.to_owned(), ServedListener { _accepting: accepting.drop_guard(), connections });
-        Ok(())
+    fn put_member(&mut self, alloc: AllocId, namespace: Option<OwnedFd>, spec: Arc<MemberSpec>) {
+        let policy_key = spec.policy_topic().key();
+        let member = self.context.mesh.put_member(alloc, namespace, spec);
+        let known = self.members.get(&alloc).map(|known| Arc::clone(&known.caller));
+        let caller = known.unwrap_or_else(|| Arc::new(Caller::new(member, Arc::clone(&self.context))));
+        let served = ServedMember { caller, _policy_interest: self.context.catalog.follow(&policy_key), policy_key };
+        served.update_rules();
+        self.members.insert(alloc, served);
+        self.context.mark_changed();
     }
-}
 
-async fn accept(listener: TcpListener, stop: CancellationToken, serve: impl Fn(TcpStream)) {
-    while let Some(accepted) = stop.run_until_cancelled(listener.accept()).await {
-        match accepted {
-            Ok((client, _)) => serve(client),
-            Err(_) => tokio::time::sleep(ACCEPT_DELAY).await,
-        }
+    fn answer(&self, number: u64, question: Question) {
+        let context = Arc::clone(&self.context);
+        let is_hub = self.is_hub;
+        let caller = match &question {
+            Question::Check { alloc, .. } => self.members.get(alloc).map(|member| Arc::clone(&member.caller)),
+            Question::Rendezvous(_) => None,
+        };
+        tokio::spawn(async move {
+            let answer = match (question, caller) {
+                (Question::Check { host, port, .. }, Some(caller)) => Ok(check(&caller, &host, port).await),
+                (Question::Check { .. }, None) => Err("the allocation is not in the mesh, or does not run".to_owned()),
+                (Question::Rendezvous(RendezvousOrder::Join { .. }), _) if !is_hub => {
+                    Err("the node is no hub".to_owned())
+                }
+                (Question::Rendezvous(order), _) => {
+                    let obeyed = Arc::clone(&context.mesh).obey(order, &context.tasks, context.draining.clone()).await;
+                    obeyed.map(|()| Vec::new()).map_err(|error| error.to_string())
+                }
+            };
+            // An error means that the relay is being replaced.
+            drop(context.to_agent.send(RelayMessage::Answer(number, answer)).await);
+        });
     }
-    // Closing the socket would reset the connections in its backlog.
-    let Ok(listener) = listener.into_std() else { return };
-    let backlog = listener.incoming().map_while(Result::ok);
-    backlog.flat_map(|client| client.set_nonblocking(true).and_then(|()| TcpStream::from_std(client))).for_each(serve);
 }

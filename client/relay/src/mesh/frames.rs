@@ -17,14 +17,17 @@ const REFUSED: u8 = 3;
 const DATA: u8 = 4;
 const END: u8 = 5;
 const CERTIFICATE: u8 = 6;
+const DENIED: u8 = 7;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Frame<'a> {
-    /// The caller asks for a connection to this port.
+    /// The caller asks for a connection to this port. Port 0 opens a channel for datagrams.
     Open(u16),
     Accepted,
     /// With the reason. The link can be used again.
     Refused(&'a str),
+    /// Like `Refused`, with the rule that forbids the call.
+    Denied(&'a str),
     Data(&'a [u8]),
     /// The sender's task has closed its direction. A reset has no frame: it closes the link.
     End,
@@ -46,6 +49,7 @@ impl<'a> Frame<'a> {
             (OPEN, &[high, low]) => Self::Open(u16::from_be_bytes([high, low])),
             (ACCEPTED, []) => Self::Accepted,
             (REFUSED, _) => Self::Refused(text()?),
+            (DENIED, _) => Self::Denied(text()?),
             (DATA, _) => Self::Data(body),
             (END, []) => Self::End,
             (CERTIFICATE, _) => Self::Certificate(text()?),
@@ -59,6 +63,7 @@ impl<'a> Frame<'a> {
             Self::Open(port) => (OPEN, &port.to_be_bytes()),
             Self::Accepted => (ACCEPTED, &[]),
             Self::Refused(reason) => (REFUSED, reason.as_bytes()),
+            Self::Denied(rule) => (DENIED, rule.as_bytes()),
             Self::Data(data) => (DATA, data),
             Self::End => (END, &[]),
             Self::Certificate(chain) => (CERTIFICATE, chain.as_bytes()),
@@ -84,6 +89,7 @@ mod tests {
             (Frame::Open(5432), &b"\x01\0\x02\x15\x38"[..]),
             (Frame::Accepted, b"\x02\0\0"),
             (Frame::Refused("no"), b"\x03\0\x02no"),
+            (Frame::Denied("no"), b"\x07\0\x02no"),
             (Frame::Data(b"\xff"), b"\x04\0\x01\xff"),
             (Frame::End, b"\x05\0\0"),
             (Frame::Certificate("pem"), b"\x06\0\x03pem"),

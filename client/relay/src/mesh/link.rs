@@ -5,18 +5,24 @@
 use std::future::pending;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use orch_model::mesh::MeshIdentity;
+use orch_proxy::connect::{CONNECT_TIMEOUT, configure_opened};
 use orch_tls::{IncomingLink, LinkPeer, LinkStream, MeshVerifier, WorkloadCertificate, connect_link};
 use parking_lot::Mutex;
-use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::timeout;
+use tokio_util::io::{InspectReader, InspectWriter};
 
 use super::frames::{DATA_BYTES, Frame, unexpected};
+use super::stream::{CallError, TaskStream, count};
+
+/// Time for the callee's answer, which includes its own attempt to connect.
+pub(super) const OPEN_TIMEOUT: Duration = CONNECT_TIMEOUT.saturating_add(Duration::from_secs(2));
 
 /// Time for a peer to send a new certificate after its CA was retired. Its node may hear of the rotation later than this one.
 pub(super) const RENEWAL_GRACE: Duration = Duration::from_secs(60);
@@ -40,17 +46,12 @@ impl LinkCredentials {
     }
 }
 
-/// The callee's answer to [`MeshLink::open`].
-#[derive(Debug)]
-pub(super) enum OpenReply {
-    Accepted,
-    Refused(String),
-}
-
 #[derive(Debug)]
 pub(crate) struct MeshLink {
     stream: LinkStream,
-    peer: Mutex<LinkPeer>,
+    peer: Arc<Mutex<LinkPeer>>,
+    /// As the socket has it.
+    lost_after: Option<Duration>,
     /// Their values of the handshake are marked as seen.
     credentials: LinkCredentials,
 }
@@ -59,13 +60,13 @@ impl MeshLink {
     pub(super) async fn connect(stream: TcpStream, mut credentials: LinkCredentials, callee: &str) -> io::Result<Self> {
         let (certificate, verifier) = credentials.wait().await?;
         let (stream, peer) = connect_link(stream, &certificate, verifier, callee).await?;
-        Ok(Self { stream, peer: Mutex::new(peer), credentials })
+        Ok(Self { stream, peer: Arc::new(Mutex::new(peer)), credentials, lost_after: None })
     }
 
     pub(super) async fn accept(incoming: IncomingLink, mut credentials: LinkCredentials) -> io::Result<Self> {
         let (certificate, verifier) = credentials.wait().await?;
         let (stream, peer) = incoming.accept(&certificate, verifier).await?;
-        Ok(Self { stream, peer: Mutex::new(peer), credentials })
+        Ok(Self { stream, peer: Arc::new(Mutex::new(peer)), credentials, lost_after: None })
     }
 
     /// Whether the handshake still counts. An outdated link finishes its connection, but takes no other.
@@ -74,13 +75,30 @@ impl MeshLink {
         matches!((certificate.has_changed(), verifier.has_changed()), (Ok(false), Ok(false)))
     }
 
-    /// Asks the callee for a connection to `port`.
-    pub(super) async fn open(&mut self, port: u16) -> io::Result<OpenReply> {
+    /// The identity that the peer has proven in the handshake.
+    pub(super) fn peer_identity(&self) -> io::Result<MeshIdentity> {
+        MeshIdentity::from_claims(&self.peer.lock().name.claims)
+            .ok_or_else(|| io::Error::other("the certificate has no claims"))
+    }
+
+    /// Reads the identity in the peer's newest valid certificate, also while the link carries a connection.
+    pub(super) fn renewed_identity(&self) -> impl Fn() -> Option<MeshIdentity> + use<> {
+        let peer = Arc::clone(&self.peer);
+        let verifier = self.credentials.verifier.clone();
+        move || MeshIdentity::from_claims(&verifier.borrow().as_ref()?.current_name(&peer.lock())?.claims)
+    }
+
+    /// Asks the callee for a connection to `port`. Only after [`CallError::Link`] is the link unusable.
+    pub(super) async fn open(&mut self, port: u16, lost_after: Duration) -> Result<(), CallError> {
+        if self.lost_after.replace(lost_after) != Some(lost_after) {
+            configure_opened(self.stream.get_ref().0, lost_after)?;
+        }
         Frame::Open(port).write(&mut self.stream).await?;
-        match Frame::read(&mut self.stream, &mut Vec::new()).await? {
-            Frame::Accepted => Ok(OpenReply::Accepted),
-            Frame::Refused(reason) => Ok(OpenReply::Refused(reason.to_owned())),
-            Frame::Open(_) | Frame::Data(_) | Frame::End | Frame::Certificate(_) => Err(unexpected()),
+        match timeout(OPEN_TIMEOUT, Frame::read(&mut self.stream, &mut Vec::new())).await.map_err(io::Error::from)?? {
+            Frame::Accepted => Ok(()),
+            Frame::Refused(reason) => Err(CallError::Refused(reason.to_owned())),
+            Frame::Denied(rule) => Err(CallError::Denied(rule.to_owned())),
+            Frame::Open(_) | Frame::Data(_) | Frame::End | Frame::Certificate(_) => Err(unexpected().into()),
         }
     }
 
@@ -90,17 +108,27 @@ impl MeshLink {
         Ok(port)
     }
 
-    pub(super) async fn reply(&mut self, reply: OpenReply) -> io::Result<()> {
-        match &reply {
-            OpenReply::Accepted => Frame::Accepted.write(&mut self.stream).await,
-            OpenReply::Refused(reason) => Frame::Refused(reason).write(&mut self.stream).await,
+    pub(super) async fn reply(&mut self, result: Result<(), CallError>) -> io::Result<()> {
+        match result {
+            Ok(()) => Frame::Accepted.write(&mut self.stream).await,
+            Err(CallError::Denied(rule)) => Frame::Denied(&rule).write(&mut self.stream).await,
+            Err(error @ (CallError::Refused(_) | CallError::Link(_))) => {
+                Frame::Refused(&error.to_string()).write(&mut self.stream).await
+            }
         }
     }
 
-    /// Carries the connection of a task until both directions have ended. After an error, the link must be dropped, which
-    /// resets the other task.
-    pub(super) async fn carry(&mut self, mut task: TcpStream) -> io::Result<()> {
-        let (from_task, to_task) = task.split();
+    /// Carries the connection of a task until both directions have ended, or until `cut`. After an error, the link must be
+    /// dropped, which resets the other task.
+    pub(super) async fn carry(
+        &mut self,
+        task: &mut dyn TaskStream,
+        bytes: &AtomicU64,
+        cut: impl Future<Output = ()>,
+    ) -> io::Result<()> {
+        let (from_task, to_task) = tokio::io::split(&mut *task);
+        let from_task = InspectReader::new(from_task, |data| count(bytes, data));
+        let to_task = InspectWriter::new(to_task, |data| count(bytes, data));
         let (from_peer, to_peer) = tokio::io::split(&mut self.stream);
         let to_peer = tokio::sync::Mutex::new(to_peer);
         let ends = Ends::default();
@@ -110,6 +138,7 @@ impl MeshLink {
             result = send_data(from_task, &to_peer, &ends) => result,
             result = receive_data(from_peer, to_task, &self.peer, &ends) => result,
             result = send_certificates(self.credentials.certificate.clone(), &to_peer) => result,
+            () = cut => Err(io::Error::other("the connection was cut")),
             () = wait_distrusted(self.credentials.verifier.clone(), &self.peer) => {
                 Err(io::Error::other("the other allocation is not trusted any more"))
             }
@@ -117,7 +146,7 @@ impl MeshLink {
         // An orderly close would pass a cut stream off as a complete one. But a reset would discard the rest of a complete
         // one, which a slow task has yet to read.
         if result.is_err() && !ends.is_received.load(Ordering::Relaxed) {
-            drop(SockRef::from(&task).set_linger(Some(Duration::ZERO)));
+            task.reset();
         }
         result
     }
@@ -165,7 +194,7 @@ async fn receive_data(
                 }
             }
             Frame::Certificate(chain) => peer.lock().renew(chain)?,
-            Frame::Open(_) | Frame::Accepted | Frame::Refused(_) | Frame::Data(_) | Frame::End => {
+            Frame::Open(_) | Frame::Accepted | Frame::Refused(_) | Frame::Denied(_) | Frame::Data(_) | Frame::End => {
                 return Err(unexpected());
             }
         }

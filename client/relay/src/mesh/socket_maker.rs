@@ -29,7 +29,7 @@ const QUEUE: usize = 256;
 
 /// Opens sockets in other network namespaces.
 #[async_trait]
-pub(crate) trait SocketSource: Send + Sync {
+pub(crate) trait SocketSource: std::fmt::Debug + Send + Sync {
     /// An unconnected TCP socket for IPv4.
     async fn socket_in(&self, namespace: Arc<OwnedFd>) -> io::Result<TcpSocket>;
 }
@@ -37,6 +37,7 @@ pub(crate) trait SocketSource: Send + Sync {
 type Request = (Arc<OwnedFd>, oneshot::Sender<io::Result<TcpSocket>>);
 
 /// The relay's side.
+#[derive(Debug)]
 pub(crate) struct SocketMaker(mpsc::Sender<Request>);
 
 impl SocketMaker {
@@ -95,7 +96,7 @@ pub fn socket_maker_main() -> ExitCode {
 fn serve() -> Result<(), Box<dyn Error>> {
     let home = File::open("/proc/self/ns/net")?;
     rustix::thread::set_keep_capabilities(true)?;
-    child::drop_privileges()?;
+    orch_host::confine::become_relay()?;
     let kept = rustix::thread::capabilities(None)?.permitted & CapabilitySet::SYS_ADMIN;
     let sets = CapabilitySets { effective: kept, permitted: kept, inheritable: CapabilitySet::empty() };
     rustix::thread::set_capabilities(None, sets)?;

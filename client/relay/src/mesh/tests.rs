@@ -4,17 +4,26 @@ use std::fs::File;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use async_trait::async_trait;
-use orch_tls::{Authority, WorkloadName, generate_relay_key, relay_public_key};
+use orch_model::mesh::{Intention, IntentionAction, MeshIdentity, MeshName, MeshPolicy, MeshRecord, RendezvousOrder};
+use orch_proxy::connect::STREAM_LOST_AFTER;
+use orch_tls::{Authority, WorkloadCertificate, WorkloadName, generate_relay_key, relay_public_key};
 use socket2::SockRef;
+use std::net::SocketAddr;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpSocket};
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 use super::link::RENEWAL_GRACE;
+use super::member::SidecarPort;
+use super::rendezvous::{ServerRequest, Way};
 use super::*;
 
 const PORT: u16 = 5432;
 
-pub(crate) struct OwnNamespace;
+#[derive(Debug)]
+struct OwnNamespace;
 
 #[async_trait]
 impl SocketSource for OwnNamespace {
@@ -23,12 +32,47 @@ impl SocketSource for OwnNamespace {
     }
 }
 
+/// A relay with 800 descriptors, and its requests to the servers.
+pub(crate) fn new_mesh() -> (Arc<Mesh>, mpsc::Receiver<ServerRequest>) {
+    let (servers, requests) = mpsc::channel(8);
+    (Arc::new(Mesh::new(Box::new(OwnNamespace), Rendezvous::new(servers), 800, Duration::ZERO)), requests)
+}
+
+pub(crate) fn alloc_id(number: usize) -> AllocId {
+    format!("00000000-0000-0000-0000-{number:012}").parse().unwrap()
+}
+
+pub(crate) fn identity(name: &str) -> MeshIdentity {
+    MeshIdentity {
+        namespace: "default".into(),
+        job: name.into(),
+        services: vec![name.into()],
+        ..MeshIdentity::default()
+    }
+}
+
+pub(crate) fn deny(source: &str, destination: &str) -> MeshPolicy {
+    let [source, destination] = [source, destination].map(|name| MeshName::new("default", name));
+    MeshPolicy {
+        intentions: vec![Intention::new(IntentionAction::Deny, source, destination)],
+        isolates_namespaces: false,
+    }
+}
+
+/// Adds an allocation whose `port` leads to `task`. It has no rules yet.
+pub(crate) fn add_member(mesh: &Mesh, alloc: AllocId, name: &str, port: u16, task: SocketAddr) -> Arc<LocalMember> {
+    let sidecars = [(port, SidecarPort { task, services: vec![name.into()] })].into();
+    let spec = MemberSpec { identity: identity(name), sidecars, ..MemberSpec::default() };
+    mesh.put_member(alloc, Some(File::open("/dev/null").unwrap().into()), Arc::new(spec))
+}
+
 /// A node with one allocation, whose task listens.
 struct Node {
     name: &'static str,
     alloc: AllocId,
     key: String,
     mesh: Arc<Mesh>,
+    member: Arc<LocalMember>,
     task: TcpListener,
     endpoint: SocketAddr,
     /// The number of links that were opened to it.
@@ -36,22 +80,27 @@ struct Node {
     port_closed: Arc<Mutex<CancellationToken>>,
 }
 
-async fn listen() -> TcpListener {
+pub(crate) async fn listen() -> TcpListener {
     TcpListener::bind("127.0.0.1:0").await.unwrap()
 }
 
 impl Node {
-    async fn without_certificate(number: u8, name: &'static str) -> Self {
-        let alloc = format!("00000000-0000-0000-0000-{number:012}").parse().unwrap();
-        let mesh = Arc::new(Mesh::new(Box::new(OwnNamespace)));
+    async fn without_certificate(number: usize, name: &'static str) -> Self {
+        Self::with_mesh(new_mesh().0, number, name).await
+    }
+
+    async fn with_mesh(mesh: Arc<Mesh>, number: usize, name: &'static str) -> Self {
+        let alloc = alloc_id(number);
         let task = listen().await;
-        mesh.put_member(alloc, File::open("/dev/null").unwrap().into(), [(PORT, task.local_addr().unwrap())].into());
+        let member = add_member(&mesh, alloc, name, PORT, task.local_addr().unwrap());
+        member.set_rules(Arc::default());
         let port = listen().await;
         let node = Self {
             name,
             alloc,
             key: generate_relay_key().unwrap(),
             mesh: Arc::clone(&mesh),
+            member,
             task,
             endpoint: port.local_addr().unwrap(),
             links: Arc::default(),
@@ -82,9 +131,16 @@ impl Node {
 
     fn certify(&self, authority: &Authority, as_alloc: AllocId) {
         let [cluster, namespace, job, node] = ["cluster", "default", "job", self.name].map(str::to_owned);
-        let name = WorkloadName { cluster, namespace, job, alloc: as_alloc.to_string(), node };
+        let name = WorkloadName {
+            cluster,
+            namespace,
+            job,
+            alloc: as_alloc.to_string(),
+            node,
+            claims: identity(self.name).to_claims(),
+        };
         let chain = authority.issue_for_workload(&name, &relay_public_key(&self.key).unwrap()).unwrap();
-        self.mesh.set_certificate(self.alloc, WorkloadCertificate::new(&self.key, chain.into()).unwrap());
+        self.member.set_certificate(WorkloadCertificate::new(&self.key, chain.into()).unwrap());
     }
 
     fn trust(&self, authority: &Authority, revoked: &[&str]) {
@@ -92,17 +148,20 @@ impl Node {
         self.mesh.set_trust(MeshTrust { roots: authority.root().to_owned(), revoked_nodes, heard_at: 0 }).unwrap();
     }
 
-    async fn connect(&self, other: &Self, port: u16) -> io::Result<Connection> {
-        self.mesh.connect(self.alloc, &Callee { alloc: other.alloc, port, endpoint: Some(other.endpoint) }).await
+    async fn connect(&self, other: &Self, port: u16) -> Result<Connection, CallError> {
+        let callee = Callee { alloc: other.alloc, node: Default::default(), port, endpoint: Some(other.endpoint) };
+        self.mesh.connect(&self.member, &callee, STREAM_LOST_AFTER).await
     }
 
     async fn call(&self, other: &Self) -> Call {
         let connection = self.connect(other, PORT).await.unwrap();
         let upstream = listen().await;
         let caller = TcpStream::connect(upstream.local_addr().unwrap()).await.unwrap();
-        let (accepted, _) = upstream.accept().await.unwrap();
+        let (mut accepted, _) = upstream.accept().await.unwrap();
         let mesh = Arc::clone(&self.mesh);
-        let carried = tokio::spawn(async move { mesh.carry(accepted, connection).await });
+        let member = Arc::clone(&self.member);
+        let carried =
+            tokio::spawn(async move { mesh.carry(&member, &mut accepted, connection, &AtomicU64::default()).await });
         Call { caller, callee: other.task.accept().await.unwrap().0, carried }
     }
 }
@@ -243,7 +302,7 @@ async fn a_caller_of_another_cluster_and_a_callee_with_another_name_are_refused(
     assert!(web.connect(&db, PORT).await.is_err());
     web.certify(&own, web.alloc);
     db.certify(&own, web.alloc);
-    assert!(connect::is_tls_failure(&web.connect(&db, PORT).await.unwrap_err()));
+    assert!(web.connect(&db, PORT).await.unwrap_err().to_string().contains("invalid peer certificate"));
 }
 
 #[tokio::test]
@@ -280,4 +339,78 @@ async fn a_connection_outlasts_its_authority_only_if_both_sides_get_a_new_certif
             assert_reset(&mut call.callee).await;
         }
     }
+}
+
+#[tokio::test]
+async fn the_callee_names_the_rule_that_denies_a_call_and_ends_open_connections() {
+    let [web, db] = Node::pair(&authority("a")).await;
+    // Over a link, and on one node.
+    for caller in [&web, &db] {
+        let mut open = caller.call(&db).await;
+        db.member.set_rules(Arc::new(MeshRecord::Policy(deny("other", "db"))));
+        open.exchange().await;
+        db.member.set_rules(Arc::new(MeshRecord::Policy(deny(caller.name, "db"))));
+        assert_reset(&mut open.caller).await;
+        let Err(CallError::Denied(rule)) = caller.connect(&db, PORT).await else { panic!("not denied") };
+        assert_eq!(rule, format!("denied by the intention default/{} => default/db (deny)", caller.name));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_allocation_admits_no_call_before_it_has_its_rules() {
+    let (mesh, _) = new_mesh();
+    let db = add_member(&mesh, alloc_id(1), "db", PORT, listen().await.local_addr().unwrap());
+    let refusal = mesh.admit(&db, &identity("web"), PORT).await.unwrap_err();
+    assert_eq!(refusal.to_string(), "no server has sent the callee's intentions yet");
+}
+
+#[test]
+fn an_allocation_gets_a_quarter_of_the_descriptors_and_a_namespace_half() {
+    let (mesh, _) = new_mesh();
+    let held = [(1, "a"), (2, "a"), (3, "a"), (4, "b")].map(|(number, namespace)| {
+        let identity = MeshIdentity { namespace: namespace.into(), ..MeshIdentity::default() };
+        let member =
+            mesh.put_member(alloc_id(number), None, Arc::new(MemberSpec { identity, ..MemberSpec::default() }));
+        std::iter::from_fn(|| member.reserve_connection().ok()).collect::<Vec<_>>()
+    });
+    assert_eq!(held.map(|connections| connections.len() * 2), [200, 200, 0, 200]);
+}
+
+#[tokio::test]
+async fn a_callee_whose_address_leads_to_another_machine_dials_back_or_meets_at_a_hub() {
+    for way in [Way::DialledBack, Way::Hub] {
+        let authority = authority("a");
+        let [hub, mut db] = Node::pair(&authority).await;
+        let (mesh, mut requests) = new_mesh();
+        let web = Node::with_mesh(mesh, 3, "web").await;
+        web.certify(&authority, web.alloc);
+        web.trust(&authority, &[]);
+        let stranger = Node::without_certificate(4, "stranger").await;
+        db.endpoint = stranger.endpoint;
+        let servers = async {
+            let tasks = TaskTracker::new();
+            let order = |node: &Node, order| Arc::clone(&node.mesh).obey(order, &tasks, CancellationToken::new());
+            while let Some((request, reply)) = requests.recv().await {
+                let token = request.token;
+                if request.via_hub == (way == Way::Hub) {
+                    let place = request.via_hub.then_some(hub.endpoint);
+                    order(&hub, RendezvousOrder::Join { token }).await.unwrap();
+                    order(&db, RendezvousOrder::Dial { endpoint: place.unwrap_or(web.endpoint), token }).await.unwrap();
+                    reply.send(Ok(place)).unwrap();
+                }
+            }
+        };
+        tokio::select! {
+            () = servers => unreachable!("the relay has the sender"),
+            mut call = web.call(&db) => call.exchange().await,
+        }
+        assert_eq!(web.mesh.rendezvous.way_to(Default::default()), way);
+    }
+}
+
+#[tokio::test]
+async fn a_connection_with_an_unknown_token_is_closed() {
+    let hub = Node::without_certificate(1, "hub").await;
+    let mut stream = rendezvous::dial_with_token(hub.endpoint, [7; 16]).await.unwrap();
+    assert_eq!(stream.read(&mut [0]).await.unwrap(), 0);
 }

@@ -1,0 +1,210 @@
+//! Passes the HTTP requests of tasks on one by one, for a service with `orch_protocol`.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use http::request::Parts;
+use http::uri::PathAndQuery;
+use http::{Request, Response, StatusCode, Version};
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper::upgrade::OnUpgrade;
+use orch_proxy::backend::Backend;
+use orch_proxy::body::{RequestBody, is_grpc};
+use orch_proxy::connect::{Remote, SendError};
+use orch_proxy::dispatch::{FailedAttempt, InFlight};
+use orch_proxy::headers::{for_instance, remove_hop_by_hop, take_upgrade};
+use orch_proxy::http1::InstanceRequest;
+use orch_proxy::meter::MeteredRequest;
+use orch_proxy::response::{
+    Content, Reply, RequestRecord, ResponseBody, body_kind, grpc_refusal, is_invalid_switch, is_server_error,
+    switch_protocols,
+};
+use orch_proxy::transport::Clients;
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout};
+use tokio_util::task::task_tracker::TaskTrackerToken;
+
+use super::call::{Attempt, CallFailure, refusal};
+use super::route::Route;
+use super::target::Target;
+
+/// A retry after a status costs as much as so many requests pay off: retries add at most a fifth to a failing service's load.
+const RETRY_COST: u32 = 5;
+/// The retries of a burst, which a service with few requests needs.
+const MAX_RETRY_DEBT: u32 = 10 * RETRY_COST;
+
+/// A request as all its attempts share it.
+pub(crate) struct TaskRequest {
+    head: Parts,
+    body: RequestBody,
+    upgrade: Option<OnUpgrade>,
+}
+
+impl TaskRequest {
+    pub(crate) fn new(request: Request<Incoming>, upgrade: Option<OnUpgrade>) -> Self {
+        let (head, body) = request.into_parts();
+        Self { body: RequestBody::new(body, &head), head, upgrade }
+    }
+
+    /// Sends the request in the version of HTTP in which it came, as the task would have without the relay.
+    pub(crate) async fn send(&self, clients: &Clients, remote: Remote<'_>) -> Result<Reply, SendError> {
+        let Self { head, body, upgrade } = self;
+        if head.version == Version::HTTP_2 {
+            let sent = Box::pin(clients.http2.send(remote, Request::from_parts(head.clone(), body.clone())));
+            return Ok(sent.await?.map(Content::Passed));
+        }
+        let root = PathAndQuery::from_static("/");
+        let path = head.uri.path_and_query().unwrap_or(&root);
+        let headers = &*for_instance(&head.headers, upgrade.is_some());
+        let sent = clients.http1.send(InstanceRequest { remote, method: &head.method, path, headers, body });
+        let mut reply = sent.await?.map(Content::Http1);
+        if is_invalid_switch(upgrade.as_ref(), &reply) {
+            return Err(SendError::Broken(std::io::Error::other("it has changed the protocol unasked")));
+        }
+        if reply.status() != StatusCode::SWITCHING_PROTOCOLS {
+            remove_hop_by_hop(reply.headers_mut());
+        }
+        Ok(reply)
+    }
+
+    fn is_repeatable(&self) -> bool {
+        self.head.method.is_idempotent() && self.body.is_empty()
+    }
+}
+
+/// A response of the relay itself.
+pub(crate) fn own_reply(status: StatusCode, text: &str) -> Reply {
+    let mut reply = Response::new(Content::Own(format!("{text}\n").into()));
+    *reply.status_mut() = status;
+    reply
+}
+
+struct OpenExchange {
+    in_flight: InFlight,
+    /// Keeps a replaced relay running for a WebSocket, which outlives the task of its connection.
+    _tracked: TaskTrackerToken,
+}
+
+impl RequestRecord for OpenExchange {
+    fn metered(&mut self) -> &mut MeteredRequest {
+        &mut self.in_flight.metered
+    }
+}
+
+/// A replaced relay closes the connection after its open requests, because it learns of no new instances.
+pub(super) async fn serve(target: Arc<Target>, task: TcpStream) {
+    let caller = Arc::clone(&target.caller);
+    let service = service_fn(move |request| answer(Arc::clone(&target), request));
+    tokio::select! {
+        biased;
+        // An error means that the task has gone, or did not speak HTTP.
+        _ = orch_http_server::serve(task, service, &caller.context.draining) => {}
+        () = caller.member.ended() => {}
+    }
+}
+
+async fn answer(
+    target: Arc<Target>,
+    mut request: Request<Incoming>,
+) -> Result<Response<ResponseBody<OpenExchange>>, Infallible> {
+    let began = Instant::now();
+    let upgrade = take_upgrade(&mut request);
+    let attempt = SendRequest { target: &target, request: TaskRequest::new(request, upgrade) };
+    let mut exchange = OpenExchange { in_flight: InFlight::default(), _tracked: target.caller.context.tasks.token() };
+    let route = target.known_route();
+    // An error means that there is no debt.
+    _ = target.retry_debt.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |debt| debt.checked_sub(1));
+    let call = target.call(&attempt, &mut exchange.in_flight);
+    let result = match route.as_ref().and_then(|route| route.http.as_ref()?.timeout) {
+        Some(limit) => Box::pin(timeout(limit.to_std(), call)).await,
+        None => Ok(call.await),
+    };
+    let reply = match result {
+        Ok(Ok(reply)) => reply,
+        Ok(Err(CallFailure::Answered(reply))) => *reply,
+        Ok(Err(CallFailure::Unavailable)) => {
+            own_reply(StatusCode::SERVICE_UNAVAILABLE, "the service has no instance that can answer")
+        }
+        Ok(Err(CallFailure::Denied(rule))) => {
+            route.iter().for_each(|route| route.edge.count_denied_request());
+            own_reply(StatusCode::FORBIDDEN, &rule)
+        }
+        Err(_elapsed) => {
+            if let Some((open, route)) = exchange.in_flight.open.as_ref().zip(route.as_ref()) {
+                open.0.record_response(true, &route.candidates.backends);
+            }
+            own_reply(StatusCode::GATEWAY_TIMEOUT, "the service has not answered within its `orch_timeout`")
+        }
+    };
+    route.inspect(|route| route.edge.count_request(reply.status().as_u16(), began.elapsed()));
+    let TaskRequest { head, upgrade, .. } = attempt.request;
+    if reply.status() == StatusCode::SWITCHING_PROTOCOLS {
+        return Ok(switch_protocols(upgrade, reply, exchange));
+    }
+    let reply =
+        if matches!(reply.body(), Content::Own(_)) && is_grpc(&head.headers) { grpc_refusal(&reply) } else { reply };
+    Ok(reply.map(|content| ResponseBody { content, exchange: Some(exchange) }))
+}
+
+struct SendRequest<'a> {
+    target: &'a Target,
+    request: TaskRequest,
+}
+
+impl SendRequest<'_> {
+    /// Takes the cost of the retry from the budget.
+    fn may_retry(&self, route: &Route, status: StatusCode) -> bool {
+        let borrow = |debt| Some(debt + RETRY_COST).filter(|debt| *debt <= MAX_RETRY_DEBT);
+        route.http.as_ref().is_some_and(|options| options.retried_statuses.contains(&status.as_u16()))
+            && self.request.is_repeatable()
+            && self.target.retry_debt.fetch_update(Ordering::Relaxed, Ordering::Relaxed, borrow).is_ok()
+    }
+}
+
+impl Attempt for SendRequest<'_> {
+    type Answer = Reply;
+
+    async fn attempt(
+        &self,
+        route: &Route,
+        backend: &Backend,
+        metered: &mut MeteredRequest,
+    ) -> Result<Reply, FailedAttempt<CallFailure>> {
+        let answered = |reply| CallFailure::Answered(Box::new(reply));
+        let sent = match self.request.send(&self.target.caller.clients, backend.remote()).await {
+            Err(SendError::Refused(error)) => return Err(refusal(error, route, backend, metered)),
+            Err(SendError::Broken(_)) if self.request.body.has_failed() => {
+                metered.excuse();
+                return Err(FailedAttempt::Final(answered(own_reply(
+                    StatusCode::BAD_REQUEST,
+                    "the request has broken off",
+                ))));
+            }
+            sent => sent,
+        };
+        let good = sent.as_ref().ok().filter(|reply| !is_server_error(reply));
+        backend.record_response(good.is_none(), &route.candidates.backends);
+        match good {
+            Some(reply) => {
+                metered.answered();
+                metered.watch_body(|| body_kind(reply));
+            }
+            None => metered.failed(),
+        }
+        match sent {
+            Ok(reply) if self.may_retry(route, reply.status()) => Err(FailedAttempt::Repeatable(answered(reply))),
+            Ok(reply) => Ok(reply),
+            Err(error) => {
+                backend.log_failure(&route.destination.name, &error);
+                let failure = answered(own_reply(StatusCode::BAD_GATEWAY, "the service did not answer"));
+                Err(if self.request.is_repeatable() {
+                    FailedAttempt::Repeatable(failure)
+                } else {
+                    FailedAttempt::Final(failure)
+                })
+            }
+        }
+    }
+}

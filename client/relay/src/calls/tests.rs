@@ -1,0 +1,280 @@
+//! The caller `web` and the service `db`, on one node.
+
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::sync::Arc;
+
+use orch_catalog::{ChangedServices, ServiceChange};
+use orch_dns::{MeshDirectory as _, MeshHost};
+use orch_model::allocation::ServiceStatus;
+use orch_model::load::{MeteredService, OnDemand, ServiceName, ServiceOwner};
+use orch_model::mesh::{HttpOptions, MeshIdentity, MeshOffer, MeshOptions, MeshRecord, MeshService, MeshTopic};
+use orch_model::service::ServiceRegistration;
+use orch_proxy::AddressPolicy;
+use orch_proxy::meter::Meters;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc;
+
+use super::caller::{CallContext, Caller};
+use super::target::{Target, TargetKind};
+use super::tcp;
+use crate::listener::Destination;
+use crate::mesh::member::MemberSpec;
+use crate::mesh::tests::{add_member, alloc_id, deny, identity, listen, new_mesh};
+use crate::messages::RelayMessage;
+
+const SERVICE_IP: Ipv4Addr = Ipv4Addr::new(10, 112, 0, 100);
+const PORT: u16 = 8080;
+
+struct Site {
+    caller: Arc<Caller>,
+    service: MeshService,
+    instances: Vec<ServiceRegistration>,
+    to_agent: mpsc::Receiver<RelayMessage>,
+}
+
+impl Site {
+    /// The caller is in the scope `shop`.
+    fn new() -> Self {
+        let (mesh, _) = new_mesh();
+        let identity =
+            MeshIdentity { scopes: ["shop".into()].into(), ip: Some([10, 112, 0, 99].into()), ..identity("web") };
+        let spec = MemberSpec { identity, task_names: vec!["db".into()], ..MemberSpec::default() };
+        let member = mesh.put_member(alloc_id(99), None, Arc::new(spec));
+        let (sender, to_agent) = mpsc::channel(8);
+        let caller = Arc::new(Caller::new(member, Arc::new(CallContext::new(mesh, AddressPolicy::default(), sender))));
+        let service = MeshService { namespace: "default".into(), ip: Some(SERVICE_IP), ..MeshService::default() };
+        Self { caller, service, instances: Vec::new(), to_agent }
+    }
+
+    /// Declares the service in a job.
+    fn offer(&mut self, job: &str, options: MeshOptions) {
+        let identity = MeshIdentity { job: job.into(), ..identity("db") };
+        self.service.offers.push(MeshOffer {
+            owner: ServiceOwner::new(job, ""),
+            identity,
+            port: PORT,
+            options,
+            ..MeshOffer::default()
+        });
+        self.publish();
+    }
+
+    /// Starts an instance, whose ID is its job's. Its address ends with its number, from 1.
+    async fn start(&mut self, job: &str, status: ServiceStatus, meta: &[(&str, &str)]) -> TcpListener {
+        let number = self.instances.len() + 1;
+        let task = listen().await;
+        add_member(&self.caller.context.mesh, alloc_id(number), "db", PORT, task.local_addr().unwrap())
+            .set_rules(Arc::default());
+        self.instances.push(ServiceRegistration {
+            id: job.into(),
+            namespace: "default".into(),
+            datacenter: "dc1".into(),
+            job_id: job.into(),
+            alloc_id: alloc_id(number).to_string(),
+            node_id: alloc_id(0).to_string(),
+            mesh_ip: format!("10.112.0.{number}"),
+            mesh_port: PORT,
+            meta: meta.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect(),
+            status,
+            ..ServiceRegistration::default()
+        });
+        self.publish();
+        task
+    }
+
+    /// Answers as the agent would.
+    fn publish(&self) {
+        let name = ServiceName::new("default", "db");
+        let mut changed = ChangedServices::of("db", 1, self.instances.clone());
+        self.caller.instances("db");
+        for (topic, record) in [
+            (MeshTopic::Service(name.clone()), MeshRecord::Service(self.service.clone())),
+            (MeshTopic::Service(ServiceName::new("prod", "db")), MeshRecord::Missing),
+            (MeshTopic::Address(SERVICE_IP), MeshRecord::ServiceAddress(name)),
+        ] {
+            self.caller.record(&topic);
+            changed
+                .services
+                .insert(topic.key(), ServiceChange { mesh_record: Some(record.into()), ..ServiceChange::default() });
+        }
+        self.caller.context.catalog.apply(changed);
+        self.caller.context.mark_changed();
+    }
+
+    /// Lets the group of `job` scale to zero.
+    fn put_to_sleep(&self, job: &str, failure: Option<&str>) -> Meters {
+        let mut meters = Meters::default();
+        meters.configure(vec![MeteredService {
+            namespace: "default".into(),
+            name: "db".into(),
+            owner: Some(ServiceOwner::new(job, "")),
+            on_demand: Some(OnDemand { failure: failure.map(Into::into), ..OnDemand::default() }),
+            canary_share: None,
+        }]);
+        self.caller.context.metered.lock().clone_from(meters.services());
+        self.caller.context.mark_changed();
+        meters
+    }
+
+    fn target(&self, port: u16) -> Arc<Target> {
+        Arc::new(Target::new(Arc::clone(&self.caller), TargetKind::Address(SocketAddrV4::new(SERVICE_IP, port))))
+    }
+
+    fn upstream(&self, namespace: &str, is_exact: bool, datacenter: &str) -> Arc<Target> {
+        let destination =
+            Destination { service: "db".into(), namespace: namespace.into(), is_exact, datacenter: datacenter.into() };
+        Target::upstream(Arc::clone(&self.caller), destination)
+    }
+
+    /// The last numbers of the addresses of a name.
+    async fn resolve(&self, name: &str) -> Vec<String> {
+        let addresses = self.caller.resolve(&MeshHost::search(name, "default").unwrap()).await.unwrap();
+        addresses.iter().map(|address| address.to_string().replace("10.112.0.", "")).collect()
+    }
+}
+
+fn callees(target: &Target) -> Vec<String> {
+    target.known_route().unwrap().callees.iter().map(|(id, callee)| format!("{id}:{}", callee.port)).collect()
+}
+
+/// The task's end of a new connection.
+async fn connect(target: &Arc<Target>) -> TcpStream {
+    let relay = listen().await;
+    let task = TcpStream::connect(relay.local_addr().unwrap()).await.unwrap();
+    tokio::spawn(tcp::pass_on(Arc::clone(target), relay.accept().await.unwrap().0));
+    task
+}
+
+fn scoped(scope: &str) -> MeshOptions {
+    MeshOptions { scopes: [scope.into()].into(), ..MeshOptions::default() }
+}
+
+#[tokio::test]
+async fn a_name_means_the_service_before_a_task_and_instances_if_it_asks_for_them() {
+    let mut site = Site::new();
+    site.offer("hidden", scoped("blog"));
+    assert_eq!(site.resolve("db").await, ["99"]);
+    site.offer("a", MeshOptions::default());
+    assert_eq!(site.resolve("db").await, ["100"]);
+    site.start("a", ServiceStatus::Passing, &[]).await;
+    site.start("b", ServiceStatus::Starting, &[]).await;
+    assert_eq!(site.resolve("tasks.db").await, ["1", "2"]);
+    assert_eq!(site.resolve("b-0.db").await, ["2"]);
+    site.offer("b", MeshOptions { is_headless: true, ..MeshOptions::default() });
+    assert_eq!(site.resolve("db").await, ["1"]);
+}
+
+#[tokio::test]
+async fn the_own_job_comes_before_a_shared_scope_and_that_before_none() {
+    let mut site = Site::new();
+    let target = site.target(1);
+    site.start("open", ServiceStatus::Passing, &[]).await;
+    for (job, scope, expected) in [("blog", "blog", "open:1"), ("shared", "shop", "shared:1"), ("web", "shop", "web:1")]
+    {
+        site.offer(job, scoped(scope));
+        site.start(job, ServiceStatus::Starting, &[("orch_scope", scope)]).await;
+        assert_eq!(callees(&target), [expected]);
+    }
+    assert_eq!(callees(&site.upstream("default", false, "")), ["open:8080"]);
+    assert_eq!(site.caller.context.catalog.look_up("db").unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn each_instance_maps_ports_as_its_own_version_says() {
+    let mut site = Site::new();
+    site.start("new", ServiceStatus::Passing, &[("orch_ports", "80:3000")]).await;
+    site.start("old", ServiceStatus::Passing, &[]).await;
+    assert_eq!(callees(&site.target(80)), ["new:3000", "old:80"]);
+}
+
+#[tokio::test]
+async fn a_named_namespace_or_datacenter_of_an_upstream_excludes_all_others() {
+    let mut site = Site::new();
+    site.start("a", ServiceStatus::Passing, &[]).await;
+    for (is_exact, datacenter, expected) in [(false, "", 1), (false, "dc1", 1), (false, "dc2", 0), (true, "", 0)] {
+        assert_eq!(callees(&site.upstream("prod", is_exact, datacenter)).len(), expected, "{is_exact} {datacenter}");
+    }
+}
+
+#[tokio::test]
+async fn a_connection_to_a_sleeping_service_is_held_until_it_has_an_instance_or_its_start_fails() {
+    let mut site = Site::new();
+    site.offer("a", MeshOptions::default());
+    site.put_to_sleep("a", Some("it has failed"));
+    assert!(connect(&site.target(PORT)).await.read_u8().await.is_err());
+
+    let mut meters = site.put_to_sleep("a", None);
+    let mut held = connect(&site.upstream("default", false, "")).await;
+    while meters.next_report().await.iter().all(|traffic| traffic.held == 0) {}
+    site.start("a", ServiceStatus::Passing, &[]).await.accept().await.unwrap().0.write_u8(7).await.unwrap();
+    assert_eq!(held.read_u8().await.unwrap(), 7);
+}
+
+#[tokio::test]
+async fn a_denied_call_is_reset_and_reported_once_and_not_metered() {
+    let mut site = Site::new();
+    site.service.policy = deny("web", "db");
+    site.offer("a", MeshOptions::default());
+    let mut meters = site.put_to_sleep("a", None);
+    for _ in 0..2 {
+        assert_eq!(
+            connect(&site.target(PORT)).await.read_u8().await.unwrap_err().kind(),
+            std::io::ErrorKind::ConnectionReset
+        );
+    }
+    assert_eq!(meters.next_report().await, []);
+    let Ok(RelayMessage::Denied(_, event)) = site.to_agent.try_recv() else { panic!("no event") };
+    assert_eq!(event, "A call to default/db:8080 was denied by the intention default/web => default/db (deny)");
+    assert!(site.to_agent.try_recv().is_err());
+}
+
+#[tokio::test]
+async fn of_two_groups_with_one_service_only_the_one_that_allows_the_caller_is_called_or_woken() {
+    let mut site = Site::new();
+    site.service.policy = deny("web", "job:closed");
+    for job in ["closed", "open"] {
+        site.offer(job, MeshOptions::default());
+        site.start(job, ServiceStatus::Passing, &[]).await;
+    }
+    site.put_to_sleep("closed", None);
+    assert_eq!(callees(&site.target(PORT)), ["open:8080"]);
+    assert!(site.target(PORT).known_route().unwrap().candidates.awaited.is_none());
+}
+
+async fn status_of(target: &Arc<Target>, method: &str) -> String {
+    let mut task = connect(target).await;
+    task.write_all(format!("{method} / HTTP/1.1\r\nHost: db\r\n\r\n").as_bytes()).await.unwrap();
+    let mut start = [0; 12];
+    task.read_exact(&mut start).await.unwrap();
+    String::from_utf8_lossy(&start[9..]).into_owned()
+}
+
+#[tokio::test]
+async fn retries_are_for_idempotent_requests_and_add_a_fifth_after_a_burst() {
+    let mut site = Site::new();
+    site.offer(
+        "a",
+        MeshOptions {
+            http: Some(HttpOptions { retried_statuses: [503].into(), timeout: None }),
+            ..MeshOptions::default()
+        },
+    );
+    let instance = site.start("a", ServiceStatus::Passing, &[]).await;
+    let (seen, requests) = tokio::sync::watch::channel(0);
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = instance.accept().await {
+            assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
+            seen.send_modify(|count| *count += 1);
+            stream.write_all(b"HTTP/1.1 503 No\r\nConnection: close\r\n\r\n").await.unwrap();
+        }
+    });
+    let target = site.target(PORT);
+    for (method, count, total) in [("POST", 1, 1), ("GET", 12, 25), ("GET", 50, 85)] {
+        for _ in 0..count {
+            assert_eq!(status_of(&target, method).await, "503");
+        }
+        assert_eq!(*requests.borrow(), total);
+    }
+    assert!(site.target(PORT + 1).known_route().unwrap().http.is_none(), "other ports carry bytes");
+}

@@ -1,0 +1,67 @@
+//! The part of a service that one caller sees. Names and routes use the same view, so they always agree.
+
+use std::collections::BTreeSet;
+
+use orch_catalog::in_namespace;
+use orch_model::mesh::{MeshIdentity, MeshOffer, MeshRecord, MeshService};
+use orch_model::service::{ServiceRegistration, usable};
+
+/// Only the nearest groups that offer a name count, so that each project gets its own `db`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Distance {
+    OwnJob,
+    SharedScope,
+    Unscoped,
+}
+
+#[derive(Debug)]
+pub(super) struct ServiceView<'a> {
+    /// `None` if the service is outside the mesh, or its name varies.
+    pub(super) service: Option<&'a MeshService>,
+    pub(super) offers: Vec<&'a MeshOffer>,
+    pub(super) instances: Vec<ServiceRegistration>,
+    is_scoped: bool,
+}
+
+impl<'a> ServiceView<'a> {
+    /// `instances` are those of all namespaces.
+    pub(super) fn new(
+        caller: &MeshIdentity,
+        namespace: &str,
+        record: &'a MeshRecord,
+        instances: &[ServiceRegistration],
+    ) -> Self {
+        let service = if let MeshRecord::Service(service) = record { Some(service) } else { None };
+        let namespace = service.map_or(namespace, |service| &service.namespace);
+        let distance = |job: &str, scopes: &BTreeSet<String>| {
+            let scoped = if job == caller.job { Distance::OwnJob } else { Distance::SharedScope };
+            if scopes.is_empty() {
+                Some(Distance::Unscoped)
+            } else {
+                caller.is_in_scope(namespace, scopes).then_some(scoped)
+            }
+        };
+        let offers = service.into_iter().flat_map(|service| &service.offers);
+        let offers = offers.filter_map(|offer| Some((distance(&offer.owner.job, &offer.options.scopes)?, offer)));
+        let instances = in_namespace(instances, namespace).iter();
+        let instances =
+            instances.filter_map(|instance| Some((distance(&instance.job_id, &instance.scopes())?, instance)));
+        let nearest =
+            offers.clone().map(|(distance, _)| distance).chain(instances.clone().map(|(distance, _)| distance)).min();
+        Self {
+            service,
+            offers: offers.filter(|(distance, _)| Some(*distance) == nearest).map(|(_, offer)| offer).collect(),
+            instances: instances
+                .filter(|(distance, _)| Some(*distance) == nearest)
+                .map(|(_, instance)| instance.clone())
+                .collect(),
+            is_scoped: nearest.is_some_and(|nearest| nearest < Distance::Unscoped),
+        }
+    }
+
+    /// The instances that should get calls. The names of Compose ignore health, so a scoped service falls back to all.
+    pub(super) fn usable(&self) -> Vec<&ServiceRegistration> {
+        let usable: Vec<_> = usable(&self.instances).collect();
+        if usable.is_empty() && self.is_scoped { self.instances.iter().collect() } else { usable }
+    }
+}

@@ -1,0 +1,174 @@
+//! An allocation of this node in the mesh, with the rules for calls to it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::time::Duration;
+
+use orch_model::AllocId;
+use orch_model::mesh::{Ipv4Net, MeshIdentity, MeshRecord, MeshTopic};
+use orch_tls::WorkloadCertificate;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio_util::sync::CancellationToken;
+
+use super::flows::Flows;
+use super::stream::CallError;
+
+/// How long connections outlast their allocation, so that its last bytes arrive. An idle relay stays for longer.
+const LAST_BYTES_TIME: Duration = Duration::from_secs(2);
+/// How long a call waits for the rules of an allocation that has just started.
+const RULES_TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// The agent's description of a member. It stores it on disk.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MemberSpec {
+    pub identity: MeshIdentity,
+    /// With the prefix of the range. Without an address, only the ports of sidecars can be called.
+    pub address: Option<Ipv4Net>,
+    pub sidecars: BTreeMap<u16, SidecarPort>,
+    pub task_names: Vec<String>,
+}
+
+/// The port of services with a sidecar.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SidecarPort {
+    /// Where the task listens.
+    pub task: SocketAddr,
+    /// In lower case.
+    pub services: Vec<String>,
+}
+
+impl MemberSpec {
+    pub(crate) fn policy_topic(&self) -> MeshTopic {
+        let of_sidecars = self.sidecars.values().flat_map(|sidecar| sidecar.services.clone());
+        let names: BTreeSet<_> = self.identity.names().chain(of_sidecars).collect();
+        MeshTopic::Policy { namespace: self.identity.namespace.clone(), names: names.into_iter().collect() }
+    }
+
+    /// Where a call to `port` leads. Other ports on loopback stay private.
+    pub fn task_address(&self, port: u16) -> Option<SocketAddr> {
+        self.sidecars.get(&port).map(|sidecar| sidecar.task).or(self.address.map(|own| (own.addr(), port).into()))
+    }
+}
+
+/// The record of [`MemberSpec::policy_topic`], with the description that it belongs to.
+#[derive(Debug, PartialEq)]
+struct Rules {
+    spec: Arc<MemberSpec>,
+    record: Arc<MeshRecord>,
+}
+
+impl Rules {
+    fn denial(&self, caller: &MeshIdentity, port: u16) -> Option<String> {
+        // Servers that send no policy know no intentions.
+        let MeshRecord::Policy(policy) = &*self.record else { return None };
+        let narrowed = self.spec.sidecars.get(&port).map(|sidecar| self.spec.identity.narrowed_to(&sidecar.services));
+        policy.decide(caller, narrowed.as_ref().unwrap_or(&self.spec.identity), port).denial()
+    }
+}
+
+/// A connection's place in the quotas of its allocation and its namespace.
+pub(crate) type QuotaPermit = [OwnedSemaphorePermit; 2];
+
+#[derive(Debug)]
+pub(crate) struct LocalMember {
+    pub(crate) alloc: AllocId,
+    pub(super) spec: Mutex<Arc<MemberSpec>>,
+    pub(super) namespace: Mutex<Option<Arc<OwnedFd>>>,
+    pub(super) certificate: watch::Sender<Option<WorkloadCertificate>>,
+    /// `None` until they are known. Until then, no call is admitted.
+    rules: watch::Sender<Option<Rules>>,
+    pub(crate) flows: Flows,
+    own_quota: Arc<Semaphore>,
+    pub(super) namespace_quota: Arc<Semaphore>,
+    pub(super) removed: CancellationToken,
+}
+
+impl LocalMember {
+    pub(super) fn new(alloc: AllocId, max_connections: usize, namespace_quota: Arc<Semaphore>) -> Self {
+        Self {
+            alloc,
+            spec: Mutex::default(),
+            namespace: Mutex::default(),
+            certificate: watch::Sender::default(),
+            rules: watch::Sender::default(),
+            flows: Flows::default(),
+            own_quota: Arc::new(Semaphore::new(max_connections)),
+            namespace_quota,
+            removed: CancellationToken::new(),
+        }
+    }
+
+    pub(crate) fn spec(&self) -> Arc<MemberSpec> {
+        Arc::clone(&self.spec.lock())
+    }
+
+    pub(crate) fn set_certificate(&self, certificate: WorkloadCertificate) {
+        if self.certificate.borrow().as_ref().is_none_or(|current| current.chain() != certificate.chain()) {
+            self.certificate.send_replace(Some(certificate));
+        }
+    }
+
+    /// Takes the rules for the present description.
+    pub(crate) fn set_rules(&self, record: Arc<MeshRecord>) {
+        let rules = Some(Rules { spec: self.spec(), record });
+        self.rules.send_if_modified(|current| std::mem::replace(current, rules) != *current);
+    }
+
+    pub(crate) fn reserve_connection(&self) -> io::Result<QuotaPermit> {
+        let take = |quota: &Arc<Semaphore>, owner| {
+            Arc::clone(quota)
+                .try_acquire_owned()
+                .map_err(|_| io::Error::other(format!("the {owner} has too many connections")))
+        };
+        Ok([take(&self.own_quota, "allocation")?, take(&self.namespace_quota, "namespace")?])
+    }
+
+    pub(super) async fn wait_for_rules(&self) -> Result<(), CallError> {
+        let mut rules = self.rules.subscribe();
+        let waited = tokio::time::timeout(RULES_TIMEOUT, rules.wait_for(Option::is_some)).await;
+        waited.map(drop).map_err(|_| CallError::Refused("no server has sent the callee's intentions yet".to_owned()))
+    }
+
+    /// The rule that denies a call, if one does.
+    pub(super) fn denial(&self, caller: &MeshIdentity, port: u16) -> Option<String> {
+        match &*self.rules.borrow() {
+            Some(rules) => rules.denial(caller, port),
+            None => Some("denied, because its intentions are not known".to_owned()),
+        }
+    }
+
+    /// Returns when an admitted connection must end: the rules deny it now, or the allocation has ended.
+    ///
+    /// `renewed` gives the caller's identity after an update in place.
+    pub(super) async fn wait_until_cut(
+        &self,
+        caller: &MeshIdentity,
+        port: u16,
+        renewed: impl Fn() -> Option<MeshIdentity>,
+    ) {
+        let denied = async {
+            let mut changes = self.rules.subscribe();
+            let mut newest = None;
+            while self.denial(newest.as_ref().unwrap_or(caller), port).is_none() && changes.changed().await.is_ok() {
+                newest = renewed();
+            }
+        };
+        tokio::select! {
+            // Each datagram is judged by its own port.
+            () = denied, if port != super::flows::DATAGRAM_PORT => {}
+            () = self.ended() => {}
+        }
+    }
+
+    /// Returns a moment after the allocation has ended.
+    pub(crate) async fn ended(&self) {
+        self.removed.cancelled().await;
+        Box::pin(tokio::time::sleep(LAST_BYTES_TIME)).await;
+    }
+}

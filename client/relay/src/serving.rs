@@ -1,0 +1,168 @@
+//! Serves the listeners that the agent has sent, each by its purpose.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::{SocketAddr, UdpSocket as StdUdpSocket};
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::time::Duration;
+
+use orch_dns::{MeshDirectory as _, Server, Sources};
+use orch_model::AllocId;
+use orch_model::mesh::INGRESS_MEMBER;
+use orch_proxy::mesh::HandoverSocket;
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::sync::mpsc;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tracing::debug;
+
+use crate::calls::caller::{CallContext, Caller};
+use crate::calls::target::{Target, Targets};
+use crate::calls::{ingress, tcp, udp};
+use crate::expose::ExposedPort;
+use crate::listener::Purpose;
+use crate::names::AgentDirectory;
+
+/// Pause after a failure to accept a connection, such as too many open files.
+pub(crate) const ACCEPT_DELAY: Duration = Duration::from_millis(50);
+
+pub(crate) struct ServedListeners {
+    context: Arc<CallContext>,
+    pub(crate) directory: AgentDirectory,
+    /// Each guard closes a port. Its connections end with their allocation.
+    accepting: BTreeMap<String, DropGuard>,
+    /// Take the next socket for the datagrams of an allocation.
+    datagrams: BTreeMap<String, mpsc::Sender<StdUdpSocket>>,
+}
+
+impl ServedListeners {
+    pub(crate) const fn new(context: Arc<CallContext>, directory: AgentDirectory) -> Self {
+        Self { context, directory, accepting: BTreeMap::new(), datagrams: BTreeMap::new() }
+    }
+
+    pub(crate) fn retain(&mut self, ids: &BTreeSet<String>) {
+        self.accepting.retain(|id, _| ids.contains(id));
+        self.datagrams.retain(|id, _| ids.contains(id));
+    }
+
+    /// Serves `sockets` in place of the earlier ones with this ID.
+    pub(crate) fn listen(
+        &mut self,
+        id: &str,
+        purpose: Purpose,
+        sockets: Vec<OwnedFd>,
+        callers: &dyn Fn(AllocId) -> Option<Arc<Caller>>,
+    ) -> io::Result<()> {
+        let mut sockets = sockets.into_iter();
+        let mut next = || sockets.next().ok_or_else(|| io::Error::other("its socket is missing: too many open files?"));
+        let caller = |alloc| callers(alloc).ok_or_else(|| io::Error::other("its allocation is not in the mesh"));
+        let stop = CancellationToken::new();
+        match purpose {
+            Purpose::Dns { namespace } => {
+                self.serve_dns([next()?, next()?], AgentDirectory { namespace, ..self.directory.clone() }, &stop)?
+            }
+            Purpose::MeshDns(alloc) => {
+                let caller = caller(alloc)?;
+                let directory = AgentDirectory {
+                    namespace: Some(caller.namespace()),
+                    mesh: Some(caller),
+                    ..self.directory.clone()
+                };
+                self.serve_dns([next()?, next()?], directory, &stop)?;
+            }
+            Purpose::Links => self.serve_links(next()?, &stop)?,
+            Purpose::Upstream { caller: alloc, destination } => {
+                let target = Target::upstream(caller(alloc)?, destination);
+                self.accept(next()?, &stop, move |task| Some(tcp::pass_on(Arc::clone(&target), task)))?;
+            }
+            Purpose::Calls(alloc) => self.serve_calls(id, caller(alloc)?, [next()?, next()?, next()?], &stop)?,
+            Purpose::Exposed(alloc, paths) => {
+                let port = Arc::new(ExposedPort::new(caller(alloc)?, paths));
+                self.accept(next()?, &stop, move |client| Some(Arc::clone(&port).serve(client)))?;
+            }
+            Purpose::Ingress => {
+                self.context.tasks.spawn(ingress::serve(caller(INGRESS_MEMBER)?, HandoverSocket::new(next()?)?));
+            }
+        }
+        self.accepting.insert(id.to_owned(), stop.drop_guard());
+        Ok(())
+    }
+
+    fn serve_dns(
+        &self,
+        [tcp, udp]: [OwnedFd; 2],
+        directory: AgentDirectory,
+        stop: &CancellationToken,
+    ) -> io::Result<()> {
+        let sources = Sources { catalog: Arc::clone(&self.context.catalog), nodes: Arc::new(directory) };
+        let server = Server::new(UdpSocket::from_std(udp.into())?, TcpListener::from_std(tcp.into())?, sources)?;
+        self.context.tasks.spawn(server.run(stop.clone()));
+        Ok(())
+    }
+
+    fn serve_links(&self, socket: OwnedFd, stop: &CancellationToken) -> io::Result<()> {
+        let mesh = Arc::clone(&self.context.mesh);
+        let port_closed = stop.clone();
+        self.accept(socket, stop, move |stream| {
+            let mesh = Arc::clone(&mesh);
+            let port_closed = port_closed.clone();
+            Some(async move {
+                // Not a warning: each link ends with an error, and anybody can connect. Callers log failures.
+                if let Err(error) = mesh.serve(stream, port_closed).await {
+                    debug!(%error, "link ended");
+                }
+            })
+        })
+    }
+
+    fn serve_calls(
+        &mut self,
+        id: &str,
+        caller: Arc<Caller>,
+        [tcp, udp, raw]: [OwnedFd; 3],
+        stop: &CancellationToken,
+    ) -> io::Result<()> {
+        caller.member.flows.set_raw_socket(raw.into());
+        let datagrams = self.datagrams.entry(id.to_owned()).or_insert_with(|| {
+            let (sender, sockets) = mpsc::channel(4);
+            tokio::spawn(udp::serve(Arc::clone(&caller), sockets));
+            sender
+        });
+        datagrams.try_send(udp.into()).map_err(io::Error::other)?;
+        let mut targets = Targets::new(caller);
+        self.accept(tcp, stop, move |task| {
+            // `tproxy` leaves the destination as it is.
+            let SocketAddr::V4(called) = task.local_addr().ok()? else { return None };
+            Some(tcp::pass_on(targets.get(called)?, task))
+        })
+    }
+
+    /// Serves each connection in a task of its own, until `stop`.
+    fn accept<F>(
+        &self,
+        socket: OwnedFd,
+        stop: &CancellationToken,
+        mut serve: impl FnMut(TcpStream) -> Option<F> + Send + 'static,
+    ) -> io::Result<()>
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let tasks = self.context.tasks.clone();
+        let spawn = Box::new(move |stream| drop(serve(stream).map(|served| tasks.spawn(served))));
+        self.context.tasks.spawn(accept_all(TcpListener::from_std(socket.into())?, stop.clone(), spawn));
+        Ok(())
+    }
+}
+
+async fn accept_all(listener: TcpListener, stop: CancellationToken, mut serve: Box<dyn FnMut(TcpStream) + Send>) {
+    while let Some(accepted) = stop.run_until_cancelled(listener.accept()).await {
+        match accepted {
+            Ok((client, _)) => serve(client),
+            Err(_) => tokio::time::sleep(ACCEPT_DELAY).await,
+        }
+    }
+    // Closing the socket would reset the connections in its backlog.
+    let Ok(listener) = listener.into_std() else { return };
+    let backlog = listener.incoming().map_while(Result::ok);
+    backlog.flat_map(|client| client.set_nonblocking(true).and_then(|()| TcpStream::from_std(client))).for_each(serve);
+}

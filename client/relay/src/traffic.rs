@@ -1,0 +1,125 @@
+//! Counts the calls between each caller and callee, for metrics and for the graph.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use orch_model::mesh::{MAX_EDGES, MeshEdge, MeshName, OTHER};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+/// Caller and callee.
+pub(crate) type EdgeKey = (MeshName, MeshName);
+
+/// Stands for all pairs beyond [`MAX_EDGES`].
+pub(crate) fn other_edge() -> EdgeKey {
+    (MeshName::new("", OTHER), MeshName::new("", OTHER))
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum CallResult {
+    Connected,
+    Failed,
+    Denied,
+}
+
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct EdgeCounts {
+    pub(crate) connections: BTreeMap<CallResult, u64>,
+    /// By status.
+    pub(crate) requests: BTreeMap<u16, u64>,
+    denied_requests: u64,
+    /// Requests by the microseconds until the head of their response, rounded to three significant bits.
+    pub(crate) durations: BTreeMap<u64, usize>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct EdgeReport {
+    pub(crate) key: EdgeKey,
+    pub(crate) counts: EdgeCounts,
+    pub(crate) bytes: u64,
+}
+
+impl EdgeReport {
+    pub(crate) fn into_edge(self) -> MeshEdge {
+        let Self { key: (source, destination), counts, bytes } = self;
+        let connections = |result| counts.connections.get(&result).copied().unwrap_or(0);
+        MeshEdge {
+            source,
+            destination,
+            connections: counts.connections.values().sum(),
+            requests: counts.requests.values().sum(),
+            errors: connections(CallResult::Failed) + counts.requests.range(500..).map(|(_, count)| count).sum::<u64>(),
+            denials: connections(CallResult::Denied) + counts.denied_requests,
+            bytes,
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct EdgeCounter {
+    counts: Mutex<EdgeCounts>,
+    pub(crate) bytes: AtomicU64,
+}
+
+impl EdgeCounter {
+    pub(crate) fn count_connection(&self, result: CallResult) {
+        *self.counts.lock().connections.entry(result).or_default() += 1;
+    }
+
+    pub(crate) fn count_request(&self, status: u16, duration: Duration) {
+        let micros = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX).max(1);
+        let dropped_bits = micros.ilog2().saturating_sub(3);
+        let mut counts = self.counts.lock();
+        *counts.requests.entry(status).or_default() += 1;
+        *counts.durations.entry(micros >> dropped_bits << dropped_bits).or_default() += 1;
+    }
+
+    pub(crate) fn count_denied_request(&self) {
+        self.counts.lock().denied_requests += 1;
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Traffic(Mutex<BTreeMap<EdgeKey, Arc<EdgeCounter>>>);
+
+impl Traffic {
+    pub(crate) fn edge(&self, key: EdgeKey) -> Arc<EdgeCounter> {
+        let mut edges = self.0.lock();
+        let key = if edges.len() < MAX_EDGES || edges.contains_key(&key) { key } else { other_edge() };
+        Arc::clone(edges.entry(key).or_default())
+    }
+
+    /// The counts since the last call. Forgets the pairs that no route or connection has any more.
+    pub(crate) fn take(&self) -> Vec<EdgeReport> {
+        let mut reports = Vec::new();
+        self.0.lock().retain(|key, counter| {
+            let is_used = Arc::strong_count(counter) > 1;
+            let counts = std::mem::take(&mut *counter.counts.lock());
+            let bytes = counter.bytes.swap(0, Ordering::Relaxed);
+            if bytes > 0 || counts != EdgeCounts::default() {
+                reports.push(EdgeReport { key: key.clone(), counts, bytes });
+            }
+            is_used
+        });
+        reports
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pairs_beyond_the_limit_are_counted_together() {
+        let traffic = Traffic::default();
+        for number in 0..MAX_EDGES + 7 {
+            let name = MeshName::new("default", &number.to_string());
+            traffic.edge((name.clone(), name)).count_connection(CallResult::Denied);
+        }
+        let edges: Vec<_> = traffic.take().into_iter().map(EdgeReport::into_edge).collect();
+        assert_eq!((edges.len(), edges[0].source.name.as_str(), edges[0].denials), (MAX_EDGES + 1, OTHER, 7));
+        assert!(traffic.take().is_empty());
+    }
+}
