@@ -18,7 +18,7 @@ use tracing::warn;
 
 /// Raise it when the messages between agent and proxy or relay change. Builds of one version then replace each other's
 /// processes, which could not read them.
-const MESSAGES_REVISION: u32 = 2;
+const MESSAGES_REVISION: u32 = 3;
 
 const LOG_FILES: u32 = 2;
 const LOG_BYTES: u64 = 10 << 20;
@@ -40,8 +40,17 @@ pub(super) async fn keep_ingress(
     let (sender, secrets) = watch::channel(IngressSecrets::default());
     let recorder = client.clone();
     let on_traffic = Box::new(move |requests| recorder.record_traffic(requests));
-    let keeper =
-        Keeper { config, catalog: client.catalog(), secrets, launcher, on_traffic, load: client.load_reports() };
+    let relay_client = client.clone();
+    let open_relay = Box::new(move || relay_client.open_mesh_for_ingress());
+    let keeper = Keeper {
+        config,
+        catalog: client.catalog(),
+        secrets,
+        launcher,
+        on_traffic,
+        open_relay,
+        load: client.load_reports(),
+    };
     tokio::join!(keeper.run(), client.follow_ingress_secrets(&sender));
 }
 

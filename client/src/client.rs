@@ -115,7 +115,14 @@ impl Client {
         let router = Arc::new(OnceLock::new());
         let leaving = Arc::<AtomicBool>::default();
         let registry = Registry::default();
-        let networks = Arc::new(Networks::open(&config, drivers.clone(), state.clone(), &stored, rebooted));
+        let networks = Arc::new(Networks::open(
+            &config,
+            drivers.clone(),
+            state.clone(),
+            &stored,
+            description.subscribe(),
+            rebooted,
+        ));
         let link = Arc::new(ServerLink::new(&config, &identity, &stored.meta, connected_receiver, load));
         let consul = ConsulWorkloads::new(state.clone(), std::mem::take(&mut stored.consul_tokens));
         let context = Arc::new(Context {

@@ -1,7 +1,7 @@
 //! The client agent's configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -135,8 +135,8 @@ pub struct Config {
     pub cni: CniConfig,
     /// The addresses that upstreams may lead to.
     pub upstream_addresses: AddressPolicy,
-    /// The port at which the relay takes links from other nodes.
-    pub mesh_port: u16,
+    pub mesh: MeshConfig,
+    pub has_ingress: bool,
     /// The rule that this node's proxy gives routes without one.
     pub ingress_default_rule: Option<String>,
     /// Where to answer questions by DNS.
@@ -158,6 +158,39 @@ pub struct Config {
     pub telemetry: TelemetryConfig,
     /// Development mode: the local state is not synced to disk.
     pub dev: bool,
+}
+
+/// How other nodes reach the relay.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MeshConfig {
+    pub port: u16,
+    /// The endpoint for other nodes, if that is not the node's address.
+    pub advertise: Option<SocketAddr>,
+    /// Whether the relay joins the links of nodes behind NAT.
+    pub is_hub: bool,
+}
+
+impl Default for MeshConfig {
+    fn default() -> Self {
+        Self { port: 4650, advertise: None, is_hub: false }
+    }
+}
+
+impl MeshConfig {
+    /// Where other nodes connect for an address of this node. There is no such place for loopback.
+    pub(crate) fn endpoint(self, own: IpAddr) -> Option<SocketAddr> {
+        self.advertise.or_else(|| (!own.is_loopback()).then(|| SocketAddr::new(own, self.port)))
+    }
+
+    /// Where the relay listens for that endpoint. An advertised address may be a router's, or that of any interface.
+    pub(crate) fn listener(self, endpoint: SocketAddr) -> SocketAddr {
+        let ip = match endpoint.ip() {
+            own if self.advertise.is_none() || own.is_loopback() => own,
+            IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+            IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+        };
+        SocketAddr::new(ip, self.port)
+    }
 }
 
 /// A bridge between the host and allocations with networks of their own.
@@ -424,7 +457,8 @@ impl Config {
             bridge: BridgeConfig::default(),
             cni: CniConfig::default(),
             upstream_addresses: AddressPolicy::default(),
-            mesh_port: 4650,
+            mesh: MeshConfig::default(),
+            has_ingress: false,
             ingress_default_rule: None,
             dns_addresses: Vec::new(),
             disable_remote_exec: false,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use orch_http_client::{TlsSettings, cause};
@@ -10,6 +11,7 @@ use parking_lot::Mutex;
 use reqwest::header::{CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue, TE};
 use reqwest::{Client, Method, Response, Url, redirect};
 use tokio::net::{TcpSocket, TcpStream};
+use tokio::sync::oneshot;
 
 /// The part of an output that is kept, in bytes.
 const OUTPUT_BYTES: usize = 3 << 10;
@@ -53,6 +55,8 @@ pub(crate) enum Probe {
         /// Name in the server's certificate, if it is not the address.
         server_name: String,
     },
+    /// A probe that connects in this network namespace.
+    Inside(PathBuf, Arc<Self>),
     /// A command in the task at this position.
     Script {
         task: usize,
@@ -126,9 +130,9 @@ impl Outcome {
 }
 
 /// HTTP clients by the settings that requests share.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Probes {
-    clients: Mutex<BTreeMap<ClientKind, Client>>,
+    clients: Arc<Mutex<BTreeMap<ClientKind, Client>>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -158,11 +162,38 @@ impl Probes {
                     };
                     answer.await.unwrap_or_else(Outcome::critical)
                 }
+                Probe::Inside(namespace, probe) => match self.start_inside(namespace, Arc::clone(probe), timeout) {
+                    Ok(outcome) => {
+                        outcome.await.unwrap_or_else(|_| Outcome::critical("cannot run in the group's network"))
+                    }
+                    Err(error) => Outcome::critical(format!("cannot run in the group's network: {error}")),
+                },
                 Probe::Script { .. } => Outcome::critical("a script needs a task"),
             }
         };
         let late = |_| Outcome::critical(format!("no response within {timeout:?}"));
         tokio::time::timeout(timeout, run).await.unwrap_or_else(late)
+    }
+
+    /// A socket belongs to the namespace of the thread that opens it, and the HTTP client opens its own. So the probe gets a thread.
+    fn start_inside(
+        &self,
+        namespace: &Path,
+        probe: Arc<Probe>,
+        timeout: Duration,
+    ) -> std::io::Result<oneshot::Receiver<Outcome>> {
+        let (mut sender, outcome) = oneshot::channel();
+        let probes = self.clone();
+        orch_network::namespace::spawn(namespace, move || {
+            let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else { return };
+            runtime.block_on(async {
+                tokio::select! {
+                    outcome = probes.run(&probe, timeout) => drop(sender.send(outcome)),
+                    () = sender.closed() => {}
+                }
+            });
+        })?;
+        Ok(outcome)
     }
 
     async fn http(&self, probe: &HttpProbe) -> Result<Outcome, String> {
@@ -317,7 +348,7 @@ async fn stays_open(host: &str, port: u16) -> Outcome {
 }
 
 /// Connects from within `namespace`: the host cannot reach every kind of CNI network.
-async fn connect(host: &str, port: u16, namespace: Option<&Path>) -> std::io::Result<TcpStream> {
+pub(crate) async fn connect(host: &str, port: u16, namespace: Option<&Path>) -> std::io::Result<TcpStream> {
     let (Some(namespace), Ok(ip)) = (namespace.map(Path::to_owned), host.parse::<IpAddr>()) else {
         return TcpStream::connect((host, port)).await;
     };

@@ -14,9 +14,10 @@ use orch_consul::Token;
 use orch_driver::TaskHandle;
 use orch_failure::ErrorChain;
 use orch_model::allocation::{AllocServices, TaskState};
+use orch_model::mesh::Ipv4Net;
 use orch_model::{AllocId, Allocation, DeploymentId, HostVolumeId, Job, StateIndex, Timestamp, document};
 use orch_network::{Attachment, cni};
-use orch_relay::Destination;
+use orch_relay::{Destination, ExposedPaths, MemberSpec};
 use orch_wal::{Journal, JournalOptions, RealDisk};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -139,19 +140,27 @@ pub(crate) struct StoredNetwork {
     /// The address at which its tasks reach our DNS server.
     pub(crate) name_server: Option<IpAddr>,
     pub(crate) upstreams: Vec<(SocketAddr, Destination)>,
-    /// The ports of its services with a sidecar, each with the address inside to which it leads.
-    pub(crate) mesh_ports: BTreeMap<u16, SocketAddr>,
-    /// Where the relay takes links for these ports.
+    /// Set if it is in the mesh.
+    pub(crate) member: Option<Arc<MemberSpec>>,
+    /// The endpoints of its sidecars, which follow their `host_network`.
     pub(crate) mesh_endpoints: BTreeSet<SocketAddr>,
+    /// The ports inside at which the relay serves exposed paths.
+    pub(crate) exposed: BTreeMap<u16, ExposedPaths>,
     /// Whether tasks can use it. Otherwise it is only known to be removed.
     pub(crate) is_complete: bool,
 }
 
 impl StoredNetwork {
-    /// The allocation's addresses, IPv4 first.
+    pub(crate) fn mesh_address(&self) -> Option<Ipv4Net> {
+        self.member.as_ref()?.address
+    }
+
+    /// The allocation's addresses: that in the mesh first, IPv6 last.
     pub(crate) fn addresses(&self) -> Vec<IpAddr> {
+        let of_mesh = self.mesh_address().map(|own| own.addr().into());
         let of_bridge = self.bridge.iter().flat_map(Attachment::addresses);
-        let mut addresses: Vec<_> = of_bridge.chain(self.cni.iter().flat_map(cni::Membership::addresses)).collect();
+        let mut addresses: Vec<_> =
+            of_mesh.into_iter().chain(of_bridge).chain(self.cni.iter().flat_map(cni::Membership::addresses)).collect();
         addresses.sort_by_key(IpAddr::is_ipv6);
         addresses
     }

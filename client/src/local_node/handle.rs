@@ -108,17 +108,6 @@ impl Handle {
         self.context.servers.load.clone()
     }
 
-    /// The keeper of the relay. Groups with networks of their own have neither DNS nor upstreams unless it runs.
-    pub fn relay_keeper(&self) -> orch_relay::Keeper {
-        orch_relay::Keeper {
-            duties: self.context.networks.relay_duties(),
-            credentials: self.context.networks.mesh_certificates.subscribe(),
-            sources: crate::services::catalogue::dns_sources(&self.context.services),
-            addresses: self.context.config.upstream_addresses.clone(),
-            load: self.load_reports(),
-        }
-    }
-
     /// The node's current description.
     pub fn description(&self) -> Arc<NodeDescription> {
         Arc::clone(&self.context.node.description.borrow())

@@ -6,7 +6,6 @@ use std::time::Duration;
 use orch_model::AllocId;
 use orch_model::allocation::TaskRunState;
 use orch_node_api::local::{Connection, PortRequest};
-use tokio::net::TcpStream;
 use tracing::warn;
 
 use super::Handle;
@@ -14,6 +13,7 @@ use super::error::RequestError;
 use crate::alloc::ports::{LabelledPort, ports_of};
 use crate::alloc::registry::AllocView;
 use crate::alloc::runner::{RunningTask, TaskRequestError};
+use crate::probe;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -32,7 +32,13 @@ impl Handle {
         let is_requested = |known: &LabelledPort| {
             known.label == port || number.is_some_and(|number| number == known.host_port || number == known.task_port)
         };
-        let addresses = match (ports_of(&view.alloc).find(is_requested), number) {
+        let published = ports_of(&view.alloc).find(is_requested);
+        let networks = &self.context.networks;
+        let in_mesh =
+            number.filter(|_| published.is_none()).and_then(|number| networks.mesh_task_address(alloc, number));
+        let namespace = in_mesh.map(|_| networks.namespace(alloc));
+        let addresses = match (published, number) {
+            _ if let Some(task) = in_mesh => vec![task],
             (Some(found), _) => vec![SocketAddr::new(found.host_ip, found.host_port)],
             (None, Some(number)) => task_addresses(&view, number, task.as_deref()).await?,
             (None, None) => Vec::new(),
@@ -48,7 +54,10 @@ impl Handle {
         }
         let mut errors = Vec::new();
         for address in addresses {
-            match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
+            let host = address.ip().to_string();
+            match tokio::time::timeout(CONNECT_TIMEOUT, probe::connect(&host, address.port(), namespace.as_deref()))
+                .await
+            {
                 Ok(Ok(stream)) => {
                     // Forwarded connections are often interactive. Without this option they are only slower.
                     let _slower = stream.set_nodelay(true);

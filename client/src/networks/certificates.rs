@@ -6,6 +6,7 @@ use std::sync::Arc;
 use orch_failure::OutageLog;
 use orch_host::files::{self, Durability, Mode};
 use orch_model::ids::Secret;
+use orch_model::mesh::MeshIdentity;
 use orch_model::{AllocId, Timestamp};
 use orch_relay::{Credentials, IssuedCertificate};
 use orch_tls::{AuthorityError, LEAF_LIFETIME, MeshTrust, generate_relay_key, relay_public_key};
@@ -44,9 +45,11 @@ impl MeshCertificates {
     }
 
     /// Whether `alloc` needs a certificate. `server` is the signing CA and the time, once a server has said them.
-    pub(crate) fn is_due(&self, alloc: AllocId, server: Option<(&str, Timestamp)>) -> bool {
+    pub(crate) fn is_due(&self, alloc: AllocId, identity: &MeshIdentity, server: Option<(&str, Timestamp)>) -> bool {
         let current = self.current.borrow();
-        let Some(issued) = current.certificates.get(&alloc) else { return true };
+        let Some(issued) = current.certificates.get(&alloc).filter(|issued| issued.identity == *identity) else {
+            return true;
+        };
         server.is_some_and(|(authority, now)| {
             issued.authority != authority || now.since(issued.issued_at).to_std() >= LEAF_LIFETIME / 2
         })
@@ -99,17 +102,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_is_due_if_it_is_missing_half_expired_or_of_a_former_authority() {
+    fn a_certificate_is_due_if_it_is_missing_half_expired_for_other_names_or_of_a_former_authority() {
         let certificates = MeshCertificates::open("/nonexistent".into());
         let alloc = AllocId::default();
-        assert!(certificates.is_due(alloc, None));
+        let identity = MeshIdentity::default();
+        assert!(certificates.is_due(alloc, &identity, None));
         let issued_at = Timestamp(1);
-        let issued = IssuedCertificate { chain: "".into(), authority: "a".into(), issued_at };
+        let issued =
+            IssuedCertificate { chain: "".into(), authority: "a".into(), identity: identity.clone(), issued_at };
         certificates.update(MeshTrust::default(), vec![(alloc, issued)], |_| true);
         let after_days = |days: u64| issued_at.plus(Duration::from_hours(24 * days).into());
-        assert!(!certificates.is_due(alloc, None));
+        assert!(!certificates.is_due(alloc, &identity, None));
+        assert!(certificates.is_due(alloc, &MeshIdentity::ingress(), None));
         for (authority, days, is_due) in [("a", 14, false), ("a", 15, true), ("b", 0, true)] {
-            assert_eq!(certificates.is_due(alloc, Some((authority, after_days(days)))), is_due, "{authority} {days}");
+            assert_eq!(
+                certificates.is_due(alloc, &identity, Some((authority, after_days(days)))),
+                is_due,
+                "{authority} {days}"
+            );
         }
     }
 }

@@ -3,16 +3,21 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::Arc;
 
 use orch_model::AllocId;
+use orch_model::mesh::{ENDPOINT_ATTRIBUTE, INGRESS, INGRESS_MEMBER, MeshIdentity};
+use orch_model::node::NodeDescription;
 use orch_network::{PortForward, namespace};
-use orch_relay::{Destination, Duties, Listener, Member, Purpose};
+use orch_relay::{Destination, Duties, Listener, Member, MemberSpec, Purpose};
 use tokio::sync::watch;
 use tracing::debug;
 
+use crate::config::{Config, MeshConfig};
 use crate::state::StoredNetwork;
 
 const DNS_PORT: u16 = 53;
@@ -22,6 +27,8 @@ pub(super) const PRIVATE_DNS: PortForward = PortForward {
     from: SocketAddr::new(PRIVATE_DNS_ADDRESS, DNS_PORT),
     to: SocketAddr::new(PRIVATE_DNS_ADDRESS, 64_053),
 };
+/// Where the relay takes the calls of an allocation to the mesh.
+pub(super) const CALLS: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, 11), 64_054);
 /// The ID of the DNS server that allocations on the bridge share.
 const SHARED_DNS: &str = "bridge";
 /// Begins the ID of a listener for links. Its address follows, because a node may have several.
@@ -30,16 +37,31 @@ const LINKS_PREFIX: &str = "links/";
 #[derive(Debug, Clone)]
 pub(super) struct Listeners {
     gateway: IpAddr,
+    mesh: MeshConfig,
+    /// Has the node's endpoint, which appears late after a boot without a link.
+    node: watch::Receiver<Arc<NodeDescription>>,
     pub(super) duties: watch::Sender<Duties>,
 }
 
 impl Listeners {
-    pub(super) fn new(gateway: IpAddr) -> Self {
-        Self { gateway, duties: watch::Sender::default() }
+    pub(super) fn new(config: &Config, node: watch::Receiver<Arc<NodeDescription>>) -> Self {
+        let listeners = Self {
+            gateway: config.bridge.subnet.gateway().into(),
+            mesh: config.mesh,
+            node,
+            duties: watch::Sender::default(),
+        };
+        // For a hub. A loop repeats and logs a failure.
+        drop(listeners.repair_link_ports());
+        listeners
     }
 
     /// Chooses the DNS server of a new network; `None` if plugins have named others.
     pub(super) fn name_server_for(&self, network: &StoredNetwork) -> Option<IpAddr> {
+        if network.mesh_address().is_some() {
+            // Answers depend on the asker, and a source address could be forged.
+            return Some(PRIVATE_DNS_ADDRESS);
+        }
         if let Some(member) = &network.cni {
             return member.resolver().nameservers.is_empty().then_some(PRIVATE_DNS_ADDRESS);
         }
@@ -69,8 +91,16 @@ impl Listeners {
         let upstream =
             |destination: &Destination| Purpose::Upstream { caller: alloc, destination: destination.clone() };
         let upstreams = network.upstreams.iter().map(|(address, destination)| (*address, upstream(destination)));
-        let dns = (PRIVATE_DNS.to, Purpose::Dns { namespace: Some(network.owner.clone()) });
-        for (address, purpose) in upstreams.chain((network.name_server == Some(PRIVATE_DNS_ADDRESS)).then_some(dns)) {
+        let mut wanted: Vec<_> = upstreams.collect();
+        for (port, paths) in &network.exposed {
+            wanted.push(((Ipv4Addr::UNSPECIFIED, *port).into(), Purpose::Exposed(alloc, paths.clone())));
+        }
+        if network.mesh_address().is_some() {
+            wanted.extend([(PRIVATE_DNS.to, Purpose::MeshDns(alloc)), (CALLS.into(), Purpose::Calls(alloc))]);
+        } else if network.name_server == Some(PRIVATE_DNS_ADDRESS) {
+            wanted.push((PRIVATE_DNS.to, Purpose::Dns { namespace: Some(network.owner.clone()) }));
+        }
+        for (address, purpose) in wanted {
             let bound = namespace::enter(path, move || Listener::bind(purpose, address));
             let listener = Arc::new(bound.map_err(|error| format!("cannot listen on {address}: {error}"))?);
             self.duties.send_modify(|duties| drop(duties.listeners.insert(format!("{alloc}/{address}"), listener)));
@@ -78,19 +108,42 @@ impl Listeners {
         if network.name_server == Some(self.gateway) { self.share_dns(network) } else { Ok(()) }
     }
 
-    /// Makes the allocation a member of the mesh if it has upstreams or ports there.
+    /// Makes the allocation a member of the mesh, if it is one.
     pub(super) fn join_mesh(&self, alloc: AllocId, path: &Path, network: &StoredNetwork) -> Result<(), String> {
-        if network.upstreams.is_empty() && network.mesh_ports.is_empty() {
-            return Ok(());
-        }
-        let namespace = File::open(path).map_err(|error| format!("cannot open {}: {error}", path.display()))?.into();
-        let member = Member { namespace, ports: network.mesh_ports.clone(), endpoints: network.mesh_endpoints.clone() };
+        // Earlier releases stored only upstreams. The allocation's runner adds the rest.
+        let of_earlier_release = || {
+            let identity = MeshIdentity { namespace: network.owner.clone(), ..MeshIdentity::default() };
+            (!network.upstreams.is_empty()).then(|| Arc::new(MemberSpec { identity, ..MemberSpec::default() }))
+        };
+        let Some(spec) = network.member.clone().or_else(of_earlier_release) else { return Ok(()) };
+        let namespace = File::open(path).map_err(|error| format!("cannot open {}: {error}", path.display()))?;
+        self.put_member(
+            alloc,
+            Member { namespace: Some(namespace.into()), spec, endpoints: network.mesh_endpoints.clone() },
+        );
+        Ok(())
+    }
+
+    /// Makes the ingress a member, and returns its end of the socket to the relay.
+    pub(super) fn open_for_ingress(&self) -> io::Result<OwnedFd> {
+        let (listener, socket) = Listener::for_ingress()?;
+        let spec = Arc::new(MemberSpec { identity: MeshIdentity::ingress(), ..MemberSpec::default() });
+        self.put_member(INGRESS_MEMBER, Member { namespace: None, spec, endpoints: BTreeSet::new() });
+        self.duties.send_modify(|duties| drop(duties.listeners.insert(INGRESS.to_owned(), Arc::new(listener))));
+        Ok(socket)
+    }
+
+    fn put_member(&self, alloc: AllocId, member: Member) {
         self.duties.send_modify(|duties| {
             duties.members.insert(alloc, Arc::new(member));
             // At once, so that the relay keeps the port through a restart of the agent. A loop repeats and logs a failure.
-            drop(update_link_ports(duties));
+            drop(self.update_link_ports(duties));
         });
-        Ok(())
+    }
+
+    /// Whether the node's endpoint is open. Callers need it too, for callees that dial back.
+    pub(super) fn takes_links(&self, duties: &Duties) -> bool {
+        self.mesh.is_hub || !duties.members.is_empty()
     }
 
     /// Opens the ports for links that another program had at the last attempt.
@@ -98,7 +151,7 @@ impl Listeners {
         let mut result = Ok(());
         self.duties.send_if_modified(|duties| {
             let before = duties.listeners.len();
-            result = update_link_ports(duties);
+            result = self.update_link_ports(duties);
             duties.listeners.len() != before
         });
         result
@@ -111,29 +164,32 @@ impl Listeners {
             duties.owners.retain(|address, _| !addresses.contains(address));
             duties.listeners.retain(|id, _| !id.starts_with(&prefix));
             if duties.members.remove(&alloc).is_some() {
-                drop(update_link_ports(duties));
+                drop(self.update_link_ports(duties));
             }
             if duties.owners.is_empty() {
                 duties.listeners.remove(SHARED_DNS);
             }
         });
     }
-}
 
-/// Keeps a listener at each endpoint of the members, and at no other.
-fn update_link_ports(duties: &mut Duties) -> Result<(), String> {
-    let endpoints: BTreeSet<_> = duties.members.values().flat_map(|member| &member.endpoints).copied().collect();
-    let wanted: BTreeMap<_, _> =
-        endpoints.into_iter().map(|endpoint| (format!("{LINKS_PREFIX}{endpoint}"), endpoint)).collect();
-    duties.listeners.retain(|id, _| !id.starts_with(LINKS_PREFIX) || wanted.contains_key(id));
-    let mut result = Ok(());
-    for (id, endpoint) in wanted {
-        if let Entry::Vacant(missing) = duties.listeners.entry(id) {
-            match Listener::bind(Purpose::Links, endpoint) {
-                Ok(listener) => drop(missing.insert(Arc::new(listener))),
-                Err(error) => result = Err(format!("cannot listen on {endpoint}: {error}")),
+    /// Keeps a listener for each endpoint in use, and for no other.
+    fn update_link_ports(&self, duties: &mut Duties) -> Result<(), String> {
+        let own = self.node.borrow().attributes.get(ENDPOINT_ATTRIBUTE).and_then(|endpoint| endpoint.parse().ok());
+        let of_members = duties.members.values().flat_map(|member| &member.endpoints).copied();
+        let endpoints = of_members.chain(own.filter(|_| self.takes_links(duties)));
+        let endpoints: BTreeSet<_> = endpoints.map(|endpoint| self.mesh.listener(endpoint)).collect();
+        let wanted: BTreeMap<_, _> =
+            endpoints.into_iter().map(|endpoint| (format!("{LINKS_PREFIX}{endpoint}"), endpoint)).collect();
+        duties.listeners.retain(|id, _| !id.starts_with(LINKS_PREFIX) || wanted.contains_key(id));
+        let mut result = Ok(());
+        for (id, endpoint) in wanted {
+            if let Entry::Vacant(missing) = duties.listeners.entry(id) {
+                match Listener::bind(Purpose::Links, endpoint) {
+                    Ok(listener) => drop(missing.insert(Arc::new(listener))),
+                    Err(error) => result = Err(format!("cannot listen on {endpoint}: {error}")),
+                }
             }
         }
+        result
     }
-    result
 }

@@ -1,31 +1,56 @@
-//! Mesh membership of this node's allocations. An allocation is a member if it has upstreams, or a service with a sidecar.
+//! The members of the mesh on this node: allocations with an address in it or with a sidecar, and the ingress.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
 
-use orch_model::AllocId;
-use orch_relay::IssuedCertificate;
+use orch_model::mesh::{INGRESS_MEMBER, MeshIdentity};
+use orch_model::{AllocId, Allocation};
+use orch_relay::{IssuedCertificate, MemberSpec, SidecarPort};
 use orch_tls::MeshTrust;
 use tracing::warn;
 
 use super::Networks;
 use crate::state::StoredNetwork;
 
+/// `None` if the allocation is outside the mesh.
+pub(crate) fn member_spec(alloc: &Allocation, sidecars: BTreeMap<u16, SidecarPort>) -> Option<Arc<MemberSpec>> {
+    let identity = MeshIdentity::of_alloc(alloc)?;
+    let task_names = alloc.task_group()?.tasks.iter().map(|task| task.name.clone()).collect();
+    Some(Arc::new(MemberSpec { identity, address: alloc.mesh_ip, sidecars, task_names }))
+}
+
 impl Networks {
-    /// Lets other allocations call `ports` of this one, each of which leads to an address in its network. Those on other
-    /// nodes come through `endpoints`.
-    pub(crate) fn offer_in_mesh(
+    /// Updates the names of an allocation in the mesh, and the ports and endpoints of its sidecars.
+    pub(crate) fn update_member(
         &self,
-        alloc: AllocId,
-        ports: BTreeMap<u16, SocketAddr>,
+        alloc: &Allocation,
+        sidecars: BTreeMap<u16, SidecarPort>,
         endpoints: BTreeSet<SocketAddr>,
     ) {
-        let is_changed = |former: &StoredNetwork| former.mesh_ports != ports || former.mesh_endpoints != endpoints;
+        let member = member_spec(alloc, sidecars);
+        let alloc = alloc.id;
+        let is_changed = |former: &StoredNetwork| former.member != member || former.mesh_endpoints != endpoints;
         let Some(former) = self.read(alloc, StoredNetwork::clone).filter(is_changed) else { return };
-        let record = StoredNetwork { mesh_ports: ports, mesh_endpoints: endpoints, ..former };
+        let record = StoredNetwork { member, mesh_endpoints: endpoints, ..former };
         match self.listeners.join_mesh(alloc, &self.namespace(alloc), &record) {
             Ok(()) => self.write(alloc, &record),
-            Err(error) => warn!(alloc_id = %alloc, error, "upstreams cannot reach an allocation"),
+            Err(error) => warn!(alloc_id = %alloc, error, "cannot update an allocation in the mesh"),
+        }
+    }
+
+    /// Where in the allocation's network a call of the mesh to `port` arrives.
+    pub(crate) fn mesh_task_address(&self, alloc: AllocId, port: u16) -> Option<SocketAddr> {
+        self.read(alloc, |record| record.member.as_ref()?.task_address(port))?
+    }
+
+    /// The ingress's end of its socket to the relay. From the first call on, the relay runs.
+    pub(crate) fn ingress_socket(&self) -> io::Result<OwnedFd> {
+        match &mut *self.ingress_socket.lock() {
+            Some(socket) => socket.try_clone(),
+            none @ None => none.insert(self.listeners.open_for_ingress()?).try_clone(),
         }
     }
 
@@ -33,6 +58,6 @@ impl Networks {
     pub(crate) fn update_mesh_credentials(&self, trust: MeshTrust, issued: Vec<(AllocId, IssuedCertificate)>) {
         // By the records, not by the members: after a reboot, an allocation has no network until its first task starts.
         let records = self.records.borrow();
-        self.mesh_certificates.update(trust, issued, |alloc| records.contains_key(alloc));
+        self.mesh_certificates.update(trust, issued, |alloc| *alloc == INGRESS_MEMBER || records.contains_key(alloc));
     }
 }

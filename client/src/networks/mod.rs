@@ -8,17 +8,19 @@ mod set_up;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::net::IpAddr;
-use std::os::fd::AsRawFd as _;
+use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use orch_driver::{Driver, TaskNetwork};
 use orch_failure::{ErrorChain, OutageLog};
 use orch_model::AllocId;
 use orch_model::job::DnsConfig;
+use orch_model::mesh::{INGRESS_MEMBER, MeshIdentity};
+use orch_model::node::NodeDescription;
 use orch_network::{Bridge, cni, namespace};
-use orch_relay::Duties;
+use orch_relay::{Duties, RelayHandle};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -27,6 +29,7 @@ use tracing::{info, warn};
 pub(crate) use self::certificates::MESH_FILE;
 use self::certificates::MeshCertificates;
 use self::listeners::Listeners;
+pub(crate) use self::mesh::member_spec;
 pub(crate) use self::set_up::NetworkAsk;
 use crate::config::{CniConfig, Config};
 use crate::loops::Loops;
@@ -53,6 +56,10 @@ pub(crate) struct Networks {
     records: watch::Sender<BTreeMap<AllocId, StoredNetwork>>,
     listeners: Listeners,
     pub(crate) mesh_certificates: MeshCertificates,
+    pub(crate) relay: RelayHandle,
+    ingress_socket: Mutex<Option<OwnedFd>>,
+    /// Warns once of a route into the range of the mesh.
+    route_check: Once,
     /// Allocations that ended while the agent was away, or whose network could not be removed.
     leftovers: Mutex<BTreeSet<AllocId>>,
     /// Keep the namespaces open for the supervisor. It may not see their files, if it lives in the mount namespace of an
@@ -67,6 +74,7 @@ impl Networks {
         drivers: Drivers,
         state: LocalState,
         stored: &StoredState,
+        node: watch::Receiver<Arc<NodeDescription>>,
         rebooted: bool,
     ) -> Self {
         let bridge = Bridge::new(config.bridge.name.clone(), config.bridge.subnet)
@@ -85,12 +93,17 @@ impl Networks {
         if let Err(error) = bridge.restore(attached.collect()) {
             warn!(error = ErrorChain(&error).to_string(), "cannot take over the bridge of an earlier agent");
         }
-        let listeners = Listeners::new(config.bridge.subnet.gateway().into());
+        let listeners = Listeners::new(config, node);
         for (alloc, record) in records.iter().filter(|(_, record)| record.is_complete) {
             if let Err(error) = listeners.open(*alloc, &dir.join(alloc.to_string()), record) {
                 warn!(alloc_id = %alloc, %error, "an allocation has lost its DNS server or its upstreams");
             }
         }
+        let mesh_certificates = MeshCertificates::open(config.state_dir.join(MESH_FILE));
+        // A relay that carries requests of the ingress must not count as idle until the services are known.
+        let had_ingress =
+            config.has_ingress && !mesh_certificates.is_due(INGRESS_MEMBER, &MeshIdentity::ingress(), None);
+        let ingress_socket = had_ingress.then(|| listeners.open_for_ingress().ok()).flatten();
         let leftovers = allocs_in(&dir).chain(records.keys().copied()).filter(|id| !stored.allocs.contains_key(id));
         Self {
             bridge: Arc::new(bridge),
@@ -101,7 +114,10 @@ impl Networks {
             state,
             records: watch::Sender::new(records),
             listeners,
-            mesh_certificates: MeshCertificates::open(config.state_dir.join(MESH_FILE)),
+            mesh_certificates,
+            relay: RelayHandle::default(),
+            ingress_socket: Mutex::new(ingress_socket),
+            route_check: Once::new(),
             open: Mutex::default(),
         }
     }
@@ -235,6 +251,7 @@ impl Networks {
     pub(crate) fn spawn_loops(self: &Arc<Self>, loops: &mut Loops) {
         loops.spawn(Arc::clone(self).remove_leftovers());
         loops.spawn(Arc::clone(self).repair());
+        loops.spawn(Arc::clone(self).repair_link_ports());
         loops.spawn(self.mesh_certificates.keep_on_disk());
     }
 
@@ -244,18 +261,22 @@ impl Networks {
         tokio::time::sleep(time).await;
     }
 
+    async fn repair_link_ports(self: Arc<Self>) {
+        let mut outage = OutageLog::default();
+        let mut duties = self.relay_duties();
+        while duties.wait_for(|duties| self.listeners.takes_links(duties)).await.is_ok() {
+            tokio::time::sleep(REPAIR_INTERVAL).await;
+            outage.record(&self.listeners.repair_link_ports(), |error| {
+                warn!(error, "the mesh of other nodes cannot reach this one: free the port, or set another ports.mesh");
+            });
+        }
+    }
+
     async fn repair(self: Arc<Self>) {
         let mut outage = OutageLog::default();
-        let mut mesh_outage = OutageLog::default();
         let mut reported = BTreeSet::new();
         for round in 1u32.. {
             self.pause(REPAIR_INTERVAL).await;
-            mesh_outage.record(&self.listeners.repair_link_ports(), |error| {
-                warn!(
-                    error,
-                    "upstreams of other nodes cannot reach this one: free the port, or set another ports.mesh"
-                );
-            });
             let bridge = Arc::clone(&self.bridge);
             let repaired = blocking(move || {
                 if round.is_multiple_of(SLOW_ROUNDS) {

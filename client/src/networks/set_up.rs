@@ -8,11 +8,14 @@ use std::sync::Arc;
 use orch_driver::Driver;
 use orch_failure::ErrorChain;
 use orch_model::job::NetworkMode;
+use orch_model::mesh::Ipv4Net;
 use orch_model::{AllocId, Namespace};
+use orch_network::mesh::{self, MeshNetwork};
 use orch_network::{FURTHER, PortForward, cni, namespace};
-use orch_relay::Destination;
+use orch_relay::{Destination, ExposedPaths, MemberSpec};
+use tracing::warn;
 
-use super::listeners::PRIVATE_DNS;
+use super::listeners::{CALLS, PRIVATE_DNS};
 use super::{Networks, blocking};
 use crate::state::StoredNetwork;
 
@@ -30,6 +33,10 @@ pub(crate) struct NetworkAsk {
     /// Ports inside that lead on to another address there, usually one of the loopback interface.
     pub(crate) local_services: BTreeMap<u16, SocketAddr>,
     pub(crate) upstreams: Vec<(SocketAddr, Destination)>,
+    pub(crate) member: Option<Arc<MemberSpec>>,
+    pub(crate) exposed: BTreeMap<u16, ExposedPaths>,
+    /// Ports beside the published ones that callers outside the mesh may reach.
+    pub(crate) unguarded_ports: Vec<u16>,
     pub(crate) cni_args: BTreeMap<String, String>,
     /// The drivers of the allocation's tasks.
     pub(crate) drivers: Vec<Arc<dyn Driver>>,
@@ -49,6 +56,8 @@ impl Networks {
         let mut record = StoredNetwork {
             owner: ask.owner.to_string(),
             upstreams: ask.upstreams.clone(),
+            member: ask.member.clone(),
+            exposed: ask.exposed.clone(),
             ..StoredNetwork::default()
         };
         match &ask.mode {
@@ -58,7 +67,9 @@ impl Networks {
                 let path = self.namespace(alloc);
                 let mut ports = ask.ports.clone();
                 ports.extend(ask.further_ports.iter().map(|(host, inside)| (SocketAddr::new(FURTHER, *host), *inside)));
-                record.bridge = Some(blocking(move || bridge.attach(&alloc.to_string(), &path, ports)).await?);
+                let mesh_ip = record.mesh_address().map(|own| own.addr());
+                record.bridge =
+                    Some(blocking(move || bridge.attach_with(&alloc.to_string(), &path, ports, mesh_ip)).await?);
             }
             NetworkMode::Cni(name) => record.cni = Some(self.join(name, &ask).await?),
         }
@@ -113,6 +124,22 @@ impl Networks {
         Ok(member)
     }
 
+    fn mesh_network(&self, ask: &NetworkAsk, address: Ipv4Net) -> MeshNetwork {
+        self.route_check.call_once(|| {
+            if let Some(route) = mesh::overlapping_route(address) {
+                let range = address.trunc();
+                warn!(%route, %range, "a route overlaps the mesh, whose groups cannot reach those machines: set server.mesh_cidr");
+            }
+        });
+        let published =
+            ask.ports.iter().map(|(_, inside)| *inside).chain(ask.local_services.values().map(SocketAddr::port));
+        MeshNetwork {
+            address,
+            relay: CALLS,
+            open_ports: published.chain(ask.unguarded_ports.iter().copied()).collect(),
+        }
+    }
+
     /// Opens and redirects the ports inside the namespace.
     async fn open_ports(&self, ask: &NetworkAsk, record: StoredNetwork) -> Result<(), String> {
         let of_address = |own| {
@@ -121,12 +148,16 @@ impl Networks {
         let mut redirected: Vec<_> =
             record.addresses().into_iter().filter(IpAddr::is_ipv4).flat_map(of_address).collect();
         redirected.extend(Some(PRIVATE_DNS).filter(|dns| record.name_server == Some(dns.from.ip())));
+        let in_mesh = record.mesh_address().map(|address| self.mesh_network(ask, address));
         let listeners = self.listeners.clone();
         let alloc = ask.alloc;
         let path = self.namespace(ask.alloc);
         blocking(move || {
             if !redirected.is_empty() {
                 namespace::redirect(&path, redirected).map_err(|error| format!("cannot redirect ports: {error}"))?;
+            }
+            if let Some(network) = in_mesh {
+                mesh::join(&path, network).map_err(|error| format!("cannot join the mesh: {error}"))?;
             }
             listeners.open(alloc, &path, &record)
         })

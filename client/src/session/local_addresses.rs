@@ -33,6 +33,8 @@ impl LocalAddressFilter {
     pub(super) fn admits(&self, instance: &ServiceRegistration) -> bool {
         match instance.address.parse::<IpAddr>() {
             _ if instance.node_id == self.own_node => true,
+            // Its address is not used.
+            _ if instance.mesh_only => true,
             Ok(ip) if ip.is_loopback() => self.may_share_machine,
             // The same addresses may be those of machines, on a node that never makes its bridge.
             Ok(IpAddr::V4(ip)) if instance.on_bridge => !self.bridge.subnet.contains(ip),

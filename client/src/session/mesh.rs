@@ -1,9 +1,10 @@
 //! Asks the server for the certificates of this node's allocations in the mesh, in one session.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use orch_model::mesh::MeshIdentity;
 use orch_model::{AllocId, Timestamp};
 use orch_proto::v1;
 use orch_proto::v1::client_frame::Frame;
@@ -24,7 +25,7 @@ pub(super) struct CertificateRequests {
     networks: Arc<Networks>,
     duties: watch::Receiver<Duties>,
     /// The allocations of unanswered requests; `None` before the first request, which also subscribes to the trust.
-    asked: Option<BTreeSet<AllocId>>,
+    asked: Option<BTreeMap<AllocId, MeshIdentity>>,
     last_answer: Option<ServerAnswer>,
     /// Whether anything has changed since the last search for due certificates.
     may_be_due: bool,
@@ -69,14 +70,14 @@ impl CertificateRequests {
 
     fn begin_check(&mut self) {
         self.next_check = Instant::now() + CHECK_INTERVAL;
-        self.asked.iter_mut().for_each(BTreeSet::clear);
+        self.asked.iter_mut().for_each(BTreeMap::clear);
         if let Some(answer) = &self.last_answer {
             self.networks.mesh_certificates.set_server_time(start_of_day(answer.server_time_now()));
         }
     }
 
     fn request(&mut self) -> Option<v1::MeshRequest> {
-        let members: Vec<AllocId> = self.duties.borrow_and_update().members.keys().copied().collect();
+        let members = self.duties.borrow_and_update().members.clone();
         if members.is_empty() {
             return None;
         }
@@ -87,8 +88,13 @@ impl CertificateRequests {
         let is_first = self.asked.is_none();
         let asked = self.asked.get_or_insert_default();
         let server = self.last_answer.as_ref().map(|answer| (answer.authority.as_str(), answer.server_time_now()));
-        let due = members.into_iter().filter(|alloc| certificates.is_due(*alloc, server) && asked.insert(*alloc));
-        let alloc_ids: Vec<_> = due.map(alloc_bytes).collect();
+        let mut alloc_ids = Vec::new();
+        for (alloc, member) in members {
+            if !asked.contains_key(&alloc) && certificates.is_due(alloc, &member.spec.identity, server) {
+                asked.insert(alloc, member.spec.identity.clone());
+                alloc_ids.push(alloc_bytes(alloc));
+            }
+        }
         (is_first || !alloc_ids.is_empty()).then_some(v1::MeshRequest { public_key, alloc_ids })
     }
 
@@ -96,12 +102,10 @@ impl CertificateRequests {
         let v1::MeshCredentials { certificates, roots, authority, revoked_nodes, time_ns } = credentials;
         let issued_at = Timestamp(time_ns);
         let issued = certificates.into_iter().filter_map(|v1::MeshCertificate { alloc_id: id, chain }| {
-            Some((alloc_id(&id)?, IssuedCertificate { chain: chain.into(), authority: authority.clone(), issued_at }))
+            let (alloc, identity) = self.asked.as_mut()?.remove_entry(&alloc_id(&id)?)?;
+            Some((alloc, IssuedCertificate { chain: chain.into(), authority: authority.clone(), identity, issued_at }))
         });
         let issued: Vec<_> = issued.collect();
-        if let Some(asked) = &mut self.asked {
-            issued.iter().for_each(|(alloc, _)| _ = asked.remove(alloc));
-        }
         let revoked_nodes = revoked_nodes.into_iter().collect();
         let trust = MeshTrust { roots, revoked_nodes, heard_at: start_of_day(issued_at) };
         self.networks.update_mesh_credentials(trust, issued);

@@ -35,6 +35,7 @@ mod heartbeat;
 mod link;
 mod local_addresses;
 mod mesh;
+mod rendezvous;
 mod services;
 mod streams;
 mod traffic;

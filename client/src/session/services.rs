@@ -57,9 +57,17 @@ impl Subscription {
     }
 
     pub(super) fn receive(&mut self, v1::ServiceChanges { services, list, continued }: v1::ServiceChanges) {
-        for v1::ServiceChange { name, version, complete, replaced_allocs, instances, withdrawn } in services {
+        for v1::ServiceChange { name, version, complete, replaced_allocs, instances, withdrawn, mesh_record } in
+            services
+        {
+            let mesh_record = match mesh_record.map(|bytes| decode(&bytes)) {
+                // Rules that cannot be read must not pass for no rules.
+                Some(None) => continue,
+                decoded => decoded.flatten(),
+            };
             let change = self.received.services.entry(name).or_default();
             (change.version, change.is_withdrawn) = (version, withdrawn);
+            change.mesh_record = mesh_record;
             if !complete {
                 let ids = replaced_allocs.iter().filter_map(|bytes| Some(alloc_id(bytes)?.to_string()));
                 change.replaced_allocs.get_or_insert_default().extend(ids);

@@ -27,7 +27,7 @@ pub async fn ask_node<T: DeserializeOwned>(
 ) -> Option<T> {
     let request = super::request(method, &format!("{path}?node_id={node}"), body).ok()?;
     let report = read(nodes.node_http(node, request), timeout).await;
-    report.inspect_err(|error| debug!(node_id = %node, path, error, "node did not report its usage")).ok()
+    report.inspect_err(|error| debug!(node_id = %node, path, error, "node did not answer")).ok()
 }
 
 /// The JSON in a successful response that is complete within `timeout`; otherwise a reason for the log.

@@ -9,6 +9,7 @@ mod allocations;
 mod files;
 mod identity;
 mod interactive;
+mod mesh;
 mod servers;
 mod usage;
 mod volume_archives;
@@ -19,6 +20,7 @@ pub use allocations::{AllocControl, RestartTarget};
 pub use files::{FileAccess, FrameStream, LogKind, LogRequest, Origin, Position};
 pub use identity::NodeIdentity;
 pub use interactive::{Connection, Duplex, ExecControl, ExecRequest, ExecSession, InteractiveAccess, PortRequest};
+pub use mesh::MeshRelay;
 pub use orch_api::volume::{
     DeletedVolumeData, HostVolumeImportResponse, HostVolumeInfo, HostVolumeReport, HostVolumeRequest, InUse,
 };
@@ -47,6 +49,7 @@ pub trait LocalNode:
     + FileAccess
     + InteractiveAccess
     + UsageReports
+    + MeshRelay
     + NodeVolumes
     + VolumeArchives
     + VolumeMoves

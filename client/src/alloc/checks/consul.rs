@@ -1,6 +1,7 @@
 //! The services of an allocation as Consul takes them.
 //!
-//! Consul runs network checks itself, so that they go on while this agent is away. Results of scripts are reported to it.
+//! Consul runs network checks itself, so that they go on while this agent is away. Results of scripts are reported to it,
+//! and so are those of checks in the mesh, which it cannot reach.
 
 use std::net::SocketAddr;
 
@@ -70,7 +71,7 @@ fn check(planned: &PlannedCheck, (verdict, output): (CheckVerdict, &str)) -> Che
         ..named.clone()
     };
     match &*planned.probe {
-        Probe::Script { .. } => Check {
+        Probe::Script { .. } | Probe::Inside(..) => Check {
             ttl: Some(duration(planned.interval.to_std() + REPAIR_INTERVAL * 3)),
             output: output.to_owned(),
             ..named

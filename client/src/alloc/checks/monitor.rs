@@ -225,7 +225,7 @@ impl ServiceMonitor {
             is_restarting: service.was_down && service.status() == ServiceStatus::Critical,
             variables: service.plan.variables.clone(),
             failure: service.failure().unwrap_or_default().to_owned(),
-            mesh: service.plan.sidecar.map(|sidecar| sidecar.address),
+            mesh: service.plan.mesh.map(|port| port.address),
         };
         AllocServices {
             services: self.services.iter().map(report).collect(),
@@ -526,7 +526,7 @@ mod tests {
         let plan = plan_services(&PlanInputs {
             alloc: &alloc,
             node_address: "10.0.0.7",
-            mesh_port: 4650,
+            mesh: Default::default(),
             task_addresses: &BTreeMap::new(),
             own_addresses: Vec::new(),
             namespace: "/ns".into(),

@@ -39,6 +39,7 @@ impl AllocRunner {
             }
             AllocCommand::ExecTarget { task, reply } => self.exec_target(&task, reply),
             AllocCommand::AllTasks(input) => self.step_tasks(&input),
+            AllocCommand::NoteProblem(message) => self.note_problem(message),
         }
     }
 

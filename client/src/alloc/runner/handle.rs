@@ -84,6 +84,8 @@ pub(crate) enum AllocCommand {
     ExecTarget { task: String, reply: oneshot::Sender<Result<ExecTarget, TaskRequestError>> },
     /// Passes an input to the state machine of every task.
     AllTasks(TaskInput),
+    /// Adds an event about the group.
+    NoteProblem(String),
 }
 
 /// A running task.
@@ -173,6 +175,11 @@ impl RunnerHandle {
         };
         let response = tokio::time::timeout(REPLY_TIMEOUT, exchange).await;
         response.map_err(|_elapsed| TaskRequestError::Timeout)?.ok_or(TaskRequestError::AllocEnded)
+    }
+
+    /// Adds an event about the group. It is dropped if the runner is overloaded.
+    pub(crate) fn note_problem(&self, message: String) {
+        let _full_or_ended = self.commands.try_send(Box::new(AllocCommand::NoteProblem(message)));
     }
 
     /// Passes an input to all tasks. It is dropped if the runner is overloaded.

@@ -86,7 +86,7 @@ impl AllocRunner {
             (self.services.monitor, self.services.reporter) = (None, StatusReporter::default());
             return;
         };
-        self.context.networks.offer_in_mesh(self.alloc.id, plan.mesh_ports(), plan.mesh_endpoints());
+        self.context.networks.update_member(&self.alloc, plan.sidecar_ports(), plan.mesh_endpoints());
         match &mut self.services.monitor {
             Some(monitor) => monitor.update(plan, self.alloc.id, now),
             None => {
@@ -102,7 +102,7 @@ impl AllocRunner {
         plan_services(&PlanInputs {
             alloc: &self.alloc,
             node_address: address,
-            mesh_port: self.context.config.mesh_port,
+            mesh: self.context.config.mesh,
             task_addresses: &self.services.task_addresses,
             own_addresses: self.context.networks.addresses(self.alloc.id),
             namespace: self.context.networks.namespace(self.alloc.id),
@@ -205,7 +205,7 @@ impl AllocRunner {
     }
 
     /// Adds an event to the first task, because groups have none of their own.
-    fn note_problem(&mut self, message: String) {
+    pub(super) fn note_problem(&mut self, message: String) {
         self.step(AllocInput::Task(0, TaskInput::Note(EventKind::TaskSetup(message.into()))));
     }
 

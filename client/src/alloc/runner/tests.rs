@@ -89,7 +89,8 @@ impl Machine {
         let identity = Identity { node_id: NodeId::default(), secret: Default::default() };
         let servers =
             Arc::new(ServerLink::new(&config, &identity, &stored.meta, watch::channel(None).1, mpsc::channel(1).0));
-        let networks = Arc::new(Networks::open(&config, drivers.clone(), state.clone(), &stored, false));
+        let (_, description) = watch::channel(Arc::default());
+        let networks = Arc::new(Networks::open(&config, drivers.clone(), state.clone(), &stored, description, false));
         let consul = ConsulWorkloads::new(state.clone(), std::mem::take(&mut stored.consul_tokens));
         let context = Arc::new(Context {
             clock: self.clock,

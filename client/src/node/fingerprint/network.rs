@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use orch_failure::ErrorChain;
+use orch_model::mesh::ENDPOINT_ATTRIBUTE;
 use orch_model::node::{NodeAddress, NodeDescription, NodeNetwork};
 
 use super::host::text;
@@ -41,6 +42,8 @@ fn describe_addresses(config: &Config, all: &[(String, IpAddr)], node: &mut Node
         return;
     };
     node.attributes.insert("unique.network.ip-address".to_owned(), first.to_string());
+    node.attributes
+        .extend(config.mesh.endpoint(first).map(|endpoint| (ENDPOINT_ATTRIBUTE.to_owned(), endpoint.to_string())));
     let address = |ip: &IpAddr, alias: &str| NodeAddress {
         alias: alias.to_owned(),
         address: ip.to_string(),

@@ -1,23 +1,26 @@
 //! The services of an allocation with their variables replaced and their addresses resolved.
 
 use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use orch_model::allocation::{AllocServices, MeshAddress, ServiceKey};
+use orch_model::allocation::{AllocServices, ServiceKey};
 use orch_model::interpolation::{MAX_INSERTED, replace_variables};
 use orch_model::job::{CheckRestart, LifecycleKind, Service, ServiceCheck, ServiceProvider, Task, TaskGroup};
 use orch_model::scaling::Policy;
 use orch_model::{Allocation, Nanos};
 use sha2::{Digest as _, Sha256};
 
-use crate::alloc::hooks::allocation::local_service;
+use self::mesh::MeshPort;
 use crate::alloc::hooks::interpolate::{Variables, public_texts};
 use crate::alloc::hooks::restore_group_meta;
 use crate::alloc::ports::{LabelledPort, ports_of};
+use crate::config::MeshConfig;
 use crate::probe::{CheckVerdict, HttpProbe, Probe};
+
+mod mesh;
 
 /// All services of an allocation.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -29,29 +32,6 @@ pub(crate) struct ServicePlan {
     pub(crate) addresses: Vec<IpAddr>,
     /// Tasks whose own address is needed.
     pub(crate) asks_driver: Vec<usize>,
-}
-
-impl ServicePlan {
-    /// The ports of the services with a sidecar, each with the address inside at which its task listens.
-    pub(crate) fn mesh_ports(&self) -> BTreeMap<u16, SocketAddr> {
-        self.sidecars().map(|sidecar| (sidecar.address.port, sidecar.task)).collect()
-    }
-
-    pub(crate) fn mesh_endpoints(&self) -> BTreeSet<SocketAddr> {
-        self.sidecars().filter_map(|sidecar| sidecar.address.endpoint).collect()
-    }
-
-    fn sidecars(&self) -> impl Iterator<Item = Sidecar> {
-        self.services.iter().filter_map(|service| service.sidecar)
-    }
-}
-
-/// A service in the mesh.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Sidecar {
-    pub(crate) address: MeshAddress,
-    /// Where its task listens.
-    task: SocketAddr,
 }
 
 /// A service of an allocation.
@@ -66,7 +46,7 @@ pub(crate) struct PlannedService {
     pub(crate) tasks: Vec<usize>,
     pub(crate) address: String,
     pub(crate) port: u16,
-    pub(crate) sidecar: Option<Sidecar>,
+    pub(crate) mesh: Option<MeshPort>,
     pub(crate) tagged_addresses: BTreeMap<String, String>,
     /// Variables whose value in its task differs from that in [`ServicePlan::variables`].
     pub(crate) variables: BTreeMap<String, String>,
@@ -121,8 +101,7 @@ const CONNECT_TIMEOUT: Nanos = Nanos::from_secs(1);
 pub(crate) struct PlanInputs<'a> {
     pub(crate) alloc: &'a Allocation,
     pub(crate) node_address: &'a str,
-    /// The port at which this node takes links.
-    pub(crate) mesh_port: u16,
+    pub(crate) mesh: MeshConfig,
     /// Addresses of tasks with a network of their own, by position.
     pub(crate) task_addresses: &'a BTreeMap<usize, IpAddr>,
     /// Addresses of the allocation, if it has a network of its own.
@@ -282,7 +261,7 @@ impl Planner<'_> {
 
     fn service(&self, task: Option<&Task>, service: &Service) -> PlannedService {
         let name = self.text(&service.name);
-        let label = service.published_label();
+        let label = self.port_label(service);
         let (host, port) = self.endpoint(&label, &service.address_mode);
         let own_address = self.text(&service.address);
         let task = task.map(|task| task.name.clone()).unwrap_or_default();
@@ -296,7 +275,12 @@ impl Planner<'_> {
         // An address with a port number stands for a program elsewhere.
         let is_external = !own_address.is_empty() && label.parse::<u16>().is_ok();
         if checks.is_empty() && !host.is_empty() && port > 0 && !is_external {
-            checks.push(implied_check(self.readiness(&label, &host, port)));
+            let inside = self.address_inside(service, &label).map(|task| Probe::Port {
+                host: task.ip().to_string(),
+                port: task.port(),
+                namespace: Some(self.inputs.namespace.clone()),
+            });
+            checks.push(implied_check(inside.unwrap_or_else(|| self.readiness(&label, &host, port))));
         }
         let sleeps =
             self.group.is_autoscaled() && self.group.scaling.as_ref().is_some_and(|scaling| scaling.min == Some(0));
@@ -308,7 +292,7 @@ impl Planner<'_> {
             task,
             tasks: self.tasks.to_vec(),
             // An `address` may stand for a program elsewhere.
-            sidecar: self.sidecar(service).filter(|_| own_address.is_empty()),
+            mesh: self.mesh_port(service, &host).filter(|_| own_address.is_empty()),
             address: if own_address.is_empty() { host } else { own_address },
             port,
             tagged_addresses: service
@@ -319,15 +303,6 @@ impl Planner<'_> {
             variables: BTreeMap::new(),
             checks,
         }
-    }
-
-    fn sidecar(&self, service: &Service) -> Option<Sidecar> {
-        let (port, task) = local_service(service, self.ports, &self.variables.public)?;
-        let label = self.text(&service.published_label());
-        // Links take the same `host_network` as the published port.
-        let host_ip = self.ports.iter().find(|published| published.label == label)?.host_ip;
-        let endpoint = (!host_ip.is_loopback()).then(|| SocketAddr::new(host_ip, self.inputs.mesh_port));
-        Some(Sidecar { address: MeshAddress { port, endpoint }, task })
     }
 
     /// Finds out whether the port is open. In a network of the allocation's own, that is asked inside.
@@ -367,7 +342,12 @@ impl Planner<'_> {
         let number = label.parse().unwrap_or(0);
         let of_alloc = self.inputs.own_addresses.iter().find(|address| mode != "alloc_ipv6" || address.is_ipv6());
         let own = self.tasks.first().and_then(|task| self.inputs.task_addresses.get(task)).or(of_alloc);
+        let in_mesh = self.mesh_ip();
+        let on_bridge = self.inputs.own_addresses.iter().find(|address| Some(**address) != in_mesh);
         match (mode, port) {
+            ("driver" | "alloc", _) | (_, None) if let Some(address) = in_mesh => {
+                (address.to_string(), port.map_or(number, |port| port.task_port))
+            }
             ("driver", port) => {
                 let address = own.map(ToString::to_string).unwrap_or_default();
                 (address, port.map_or(number, |port| port.task_port))
@@ -376,7 +356,7 @@ impl Planner<'_> {
                 (address.to_string(), port.map_or(number, |port| port.task_port))
             }
             // Only this machine reaches either, and others on the bridge only this one.
-            ("" | "auto", Some(port)) if let (true, Some(address)) = (port.host_ip.is_loopback(), of_alloc) => {
+            ("" | "auto", Some(port)) if let (true, Some(address)) = (port.host_ip.is_loopback(), on_bridge) => {
                 (address.to_string(), port.task_port)
             }
             (_, Some(port)) => (port.host_ip.to_string(), port.host_port),
@@ -386,12 +366,9 @@ impl Planner<'_> {
 
     fn check(&self, task: &str, service_name: &str, service: &Service, check: &ServiceCheck) -> PlannedCheck {
         // A sidecar proxy would pass these on to the service.
-        let mut exposed =
-            service.sidecar_proxy().into_iter().flat_map(|proxy| &proxy.expose).flat_map(|expose| &expose.paths);
-        let is_exposed =
-            service.has_sidecar() && check.expose || exposed.any(|path| path.listener_port == check.port_label);
+        let is_exposed = service.has_sidecar() && check.expose || mesh::exposed_path(service, check).is_some();
         let is_of_service = is_exposed || check.port_label.is_empty() || check.port_label == service.port_label;
-        let label = &if is_of_service { service.published_label() } else { check.port_label.clone() };
+        let label = &if is_of_service { self.port_label(service) } else { check.port_label.clone() };
         let has_own_address = !service.address.is_empty() && check.address_mode.is_empty();
         let (mut host, port) = self.endpoint(label, &check.address_mode);
         if has_own_address {
@@ -406,7 +383,13 @@ impl Planner<'_> {
             .map(self.inputs.variables);
         let prober = Planner { variables: of_other_task.as_ref().unwrap_or(self.variables), ..*self };
         let before = prober.variables.inserted();
-        let probe = Arc::new(prober.probe(check, host, port));
+        let probe = Arc::new(match self.check_address_inside(service, check, label) {
+            Some(task) => Probe::Inside(
+                self.inputs.namespace.clone(),
+                Arc::new(prober.probe(check, task.ip().to_string(), task.port())),
+            ),
+            None => prober.probe(check, host, port),
+        });
         if let Some(variables) = &of_other_task {
             self.inserted_by_others.update(|sum| sum + variables.inserted() - before);
         }

@@ -26,7 +26,7 @@ fn plan_in(own: Option<IpAddr>, host: IpAddr, change: impl FnOnce(&mut TaskGroup
     let inputs = PlanInputs {
         alloc: &alloc,
         node_address: "10.0.0.7",
-        mesh_port: 4650,
+        mesh: Default::default(),
         task_addresses: &task_addresses,
         own_addresses: own.into_iter().collect(),
         namespace: "/ns".into(),
@@ -114,7 +114,7 @@ fn plan_twins(
     let inputs = PlanInputs {
         alloc: &alloc,
         node_address: "10.0.0.7",
-        mesh_port: 4650,
+        mesh: Default::default(),
         task_addresses: &BTreeMap::new(),
         own_addresses: Vec::new(),
         namespace: "/ns".into(),

@@ -51,7 +51,7 @@ fn started_at(
     let plan = plan_services(&PlanInputs {
         alloc: &alloc,
         node_address: &http.ip().to_string(),
-        mesh_port: 4650,
+        mesh: Default::default(),
         task_addresses: &BTreeMap::new(),
         own_addresses,
         namespace: "/ns".into(),

@@ -83,7 +83,9 @@ async fn run(probes: &Probes, address: SocketAddr, keys: &Value) -> Outcome {
     let target = match &*probe {
         Probe::Http(http) => format!("{}:{}", http.host, http.port),
         Probe::Tcp { host, port } | Probe::Grpc { host, port, .. } => format!("{host}:{port}"),
-        Probe::Port { .. } | Probe::PublishedPort { .. } | Probe::Script { .. } => panic!("{probe:?}"),
+        Probe::Port { .. } | Probe::PublishedPort { .. } | Probe::Script { .. } | Probe::Inside(..) => {
+            panic!("{probe:?}")
+        }
     };
     assert_eq!(target, address.to_string(), "no request may leave the test");
     probes.run(&probe, timeout.to_std()).await

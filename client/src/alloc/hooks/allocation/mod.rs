@@ -17,8 +17,8 @@ mod volume_claims;
 
 pub(crate) use self::csi_volumes::watch as watch_mounts;
 pub(super) use self::directory::create as create_directory;
+pub(crate) use self::network::behind_sidecar;
 pub(super) use self::network::hostname;
-pub(crate) use self::network::local_service;
 
 use super::{PrepareError, TaskSetup, measured};
 use crate::context::Context;

@@ -9,9 +9,9 @@ use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
 use orch_driver::Driver;
-use orch_model::job::{ConsulUpstream, NetworkMode, NetworkResource, Service, check_hostname};
+use orch_model::job::{ConsulUpstream, NetworkMode, NetworkResource, Service, TaskGroup, check_hostname};
 use orch_model::{AllocId, Allocation};
-use orch_relay::Destination;
+use orch_relay::{Destination, ExposedPaths};
 
 use super::{AllocHook, PreparedAlloc};
 use crate::alloc::hooks::interpolate::Variables;
@@ -19,7 +19,7 @@ use crate::alloc::hooks::{PrepareError, TaskSetup, driver};
 use crate::alloc::own_network;
 use crate::alloc::ports::{self, LabelledPort, open_elsewhere, ports_of};
 use crate::context::Context;
-use crate::networks::NetworkAsk;
+use crate::networks::{NetworkAsk, member_spec};
 use crate::state::StoredTask;
 
 #[derive(Debug, Default)]
@@ -69,6 +69,10 @@ impl AllocHook for NetworkHook {
 fn network_ask(setup: &TaskSetup, network: &NetworkResource) -> Result<NetworkAsk, PrepareError> {
     let TaskSetup { context, alloc, .. } = setup;
     let group = setup.group()?;
+    if group.has_mesh_address() && alloc.mesh_ip.is_none() {
+        let remedy = "free those of ended allocations with `orch system gc`, or set a larger server.mesh_cidr";
+        return Err(PrepareError::Unplaceable(format!("the mesh has no free address: {remedy}")));
+    }
     let drivers = group.tasks.iter().map(|task| driver(context, task).map(Arc::clone));
     let mut drivers: Vec<Arc<dyn Driver>> = drivers.collect::<Result<_, _>>()?;
     drivers.sort_by_key(|driver| driver.name());
@@ -76,6 +80,7 @@ fn network_ask(setup: &TaskSetup, network: &NetworkResource) -> Result<NetworkAs
     let variables = setup.variables(&BTreeMap::new())?;
     let ports: Vec<_> = ports_of(alloc).collect();
     let upstreams = group.services.iter().flat_map(Service::upstreams);
+    let transparent = group.services.iter().filter_map(|service| service.sidecar_proxy()?.transparent_proxy.as_ref());
     Ok(NetworkAsk {
         alloc: alloc.id,
         owner: alloc.job.namespace.clone(),
@@ -91,6 +96,13 @@ fn network_ask(setup: &TaskSetup, network: &NetworkResource) -> Result<NetworkAs
         upstreams: upstreams
             .filter_map(|upstream| Some((upstream.local_address()?, destination(alloc, upstream, &variables))))
             .collect(),
+        // The plan of the services adds the sidecars, because it knows the variables of their tasks.
+        member: member_spec(alloc, BTreeMap::new()),
+        exposed: exposed_paths(group, &ports),
+        unguarded_ports: transparent
+            .flat_map(|proxy| &proxy.exclude_inbound_ports)
+            .filter_map(|port| port.parse().ok())
+            .collect(),
         cni_args: cni_args(alloc, &context.config.region, network, &variables),
         drivers,
     })
@@ -102,19 +114,35 @@ pub(crate) fn hostname(network: &NetworkResource, variables: &Variables) -> Resu
     Ok(Some(name).filter(|name| !name.is_empty()))
 }
 
-/// The port of a service with a sidecar, and where its task listens: behind a proxy, that is usually the loopback interface.
-pub(crate) fn local_service(
-    service: &Service,
-    ports: &[LabelledPort],
-    variables: &Variables,
-) -> Option<(u16, SocketAddr)> {
+/// The exposed paths of a group, by the port inside at which the relay serves them.
+fn exposed_paths(group: &TaskGroup, ports: &[LabelledPort]) -> BTreeMap<u16, ExposedPaths> {
+    let mut exposed = BTreeMap::<u16, ExposedPaths>::new();
+    let blocks = group.services.iter().filter_map(|service| service.sidecar_proxy()?.expose.as_ref());
+    for path in blocks.flat_map(|block| &block.paths) {
+        let listener = ports.iter().find(|port| port.label == path.listener_port).map(|port| port.task_port);
+        let task = u16::try_from(path.local_path_port).ok().filter(|port| *port > 0);
+        // If both are one port, the task needs it itself.
+        if let Some((listener, task)) = listener.zip(task).filter(|(listener, task)| listener != task) {
+            exposed.entry(listener).or_default().insert(path.path.clone(), task);
+        }
+    }
+    exposed
+}
+
+/// The published port of a service with a sidecar, and where its task listens.
+fn local_service(service: &Service, ports: &[LabelledPort], variables: &Variables) -> Option<(u16, SocketAddr)> {
     let label = variables.interpolate(&service.published_label());
     let port = ports.iter().find(|port| service.has_sidecar() && port.label == label)?.task_port;
+    Some((port, behind_sidecar(service, port, variables)))
+}
+
+/// Where the task listens for the `port` of a service with a sidecar: behind a proxy, that is the loopback interface.
+pub(crate) fn behind_sidecar(service: &Service, port: u16, variables: &Variables) -> SocketAddr {
     let proxy = service.sidecar_proxy();
     let address = proxy.and_then(|proxy| variables.interpolate(&proxy.local_service_address).parse().ok());
     let address = address.filter(Ipv4Addr::is_loopback).unwrap_or(Ipv4Addr::LOCALHOST);
     let local = proxy.and_then(|proxy| u16::try_from(proxy.local_service_port).ok()).filter(|port| *port > 0);
-    Some((port, (address, local.unwrap_or(port)).into()))
+    (address, local.unwrap_or(port)).into()
 }
 
 fn destination(alloc: &Allocation, upstream: &ConsulUpstream, variables: &Variables) -> Destination {

@@ -98,7 +98,9 @@ fn ports(alloc: &Allocation, task: &Task) -> Vec<TaskPort> {
 fn task_network(setup: &TaskSetup, variables: &Variables) -> Result<Option<TaskNetwork>, PrepareError> {
     let group = setup.group()?;
     let Some(network) = own_network(group) else { return Ok(None) };
-    let names = group.tasks.iter().map(|task| task.name.clone()).filter(|name| is_label(name)).collect();
+    // In the mesh, DNS answers for them, after services of the same name.
+    let tasks = group.tasks.iter().filter(|_| setup.alloc.mesh_ip.is_none());
+    let names = tasks.map(|task| task.name.clone()).filter(|name| is_label(name)).collect();
     Ok(Some(setup.context.networks.task_network(setup.alloc.id, hostname(network, variables)?, names)))
 }
 
@@ -116,6 +118,11 @@ fn provided_resolver(setup: &TaskSetup, own: Option<&DnsConfig>) -> Option<DnsCo
     if networks.serves_names(alloc.id) && own.is_none_or(|own| own.servers.is_empty()) && is_label(&namespace) {
         if provided.searches.is_empty() {
             provided.searches = resolver::searches_of_host();
+        }
+        if alloc.mesh_ip.is_some() {
+            provided.searches.splice(..0, [format!("{namespace}.svc.cluster.local"), "svc.cluster.local".to_owned()]);
+            provided.options.push("ndots:1".to_owned());
+            return Some(provided);
         }
         // Last, so that a service hides no machine. With the namespace, so that a bare name never leads to another tenant.
         provided.searches.push(format!("{namespace}.service.nomad"));

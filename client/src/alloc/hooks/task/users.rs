@@ -5,7 +5,7 @@ use orch_driver::start_step;
 
 use super::{PrepareError, PreparedTask, TaskHook, TaskSetup};
 
-/// Rejects users on the node's denylist.
+/// Rejects users on the node's denylist, and the relay's user.
 pub(super) struct UserHook;
 
 #[async_trait]
@@ -17,10 +17,15 @@ impl TaskHook for UserHook {
     async fn prestart(&self, setup: &TaskSetup, prepared: &mut PreparedTask) -> Result<(), PrepareError> {
         let driver = &setup.task()?.driver;
         let Some(user) = prepared.user.clone() else { return Ok(()) };
-        if !setup.context.config.user_checked_drivers.contains(driver) {
+        let config = &setup.context.config;
+        let is_checked = config.user_checked_drivers.contains(driver);
+        let mut denylist: Vec<_> = config.user_denylist.iter().filter(|_| is_checked).cloned().collect();
+        // Containers cannot see the relay's process.
+        let is_container = ["docker", "podman"].contains(&driver.as_str());
+        denylist.extend((!is_container).then(|| orch_host::confine::RELAY_ID.to_string()));
+        if denylist.is_empty() {
             return Ok(());
         }
-        let denylist = setup.context.config.user_denylist.clone();
         let denied = format!("running as {user:?} is not allowed for tasks of the driver {driver:?} on this node");
         match start_step(move || is_denied(&user, denylist.iter().map(String::as_str))).await {
             Ok(false) => Ok(()),
