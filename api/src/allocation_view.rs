@@ -77,6 +77,7 @@ impl Allocation {
             tasks: _,
             services: _,
             services_index: _,
+            mesh_ip: _,
             previous,
             next,
             preemption: _,

@@ -47,6 +47,7 @@ pub mod ingress;
 pub mod job;
 pub mod job_logs;
 pub mod job_statuses;
+pub mod mesh;
 pub mod metrics;
 pub mod namespace;
 pub mod node;

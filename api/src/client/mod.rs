@@ -29,6 +29,7 @@ mod events;
 mod interactive;
 mod job_logs;
 mod jobs;
+mod mesh;
 mod nodes;
 mod regions;
 mod services;

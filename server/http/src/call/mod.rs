@@ -29,9 +29,11 @@ pub(crate) mod write;
 use self::contract::{Contract, Shape};
 use crate::access::{Access, Caller, Lease, Resolver, Target, denied};
 use crate::agent::Agent;
+use crate::caches::mesh_survey::MeshSurvey;
 use crate::caches::row_texts::RowTexts;
 use crate::caches::signing::Signers;
-use crate::caches::usage_survey::UsageSurveys;
+use crate::caches::survey::SurveyCache;
+use crate::caches::usage_survey::Survey;
 use crate::control::View;
 use crate::error::Error;
 use crate::protocol::body;
@@ -64,7 +66,8 @@ pub(crate) struct Shared {
     pub(crate) providers: Providers,
     /// The connections that were upgraded from HTTP to another protocol.
     pub(crate) upgrades: Arc<Upgrades>,
-    pub(crate) usage: UsageSurveys,
+    pub(crate) usage: SurveyCache<Survey>,
+    pub(crate) mesh: SurveyCache<MeshSurvey>,
     /// The rows of lists of jobs.
     pub(crate) job_texts: RowTexts<JobRow>,
     /// When the agent began to answer.

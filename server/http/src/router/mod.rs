@@ -22,7 +22,7 @@ use crate::access::{Access, Door, Resolver, authorise, denied};
 use crate::agent::Agent;
 use crate::caches::row_texts::RowTexts;
 use crate::caches::signing::Signers;
-use crate::caches::usage_survey::UsageSurveys;
+use crate::caches::survey::SurveyCache;
 use crate::call::{Call, Shared};
 use crate::error::{Error, Kind};
 use crate::forward::region_rollout::OfferedRollout;
@@ -75,7 +75,8 @@ fn routers_with(agent: Agent, users: &'static Table, clients: &'static Table) ->
         parsers: Arc::new(Semaphore::new(limits::HCL_PARSERS)),
         monitors: Arc::new(Semaphore::new(limits::MONITORS)),
         upgrades: Arc::new(Upgrades::new()),
-        usage: UsageSurveys::new(),
+        usage: SurveyCache::new(),
+        mesh: SurveyCache::new(),
         job_texts: RowTexts::new(),
         started: Instant::now(),
     });

@@ -32,6 +32,7 @@ mod fuzzy_search;
 mod identities;
 pub(crate) mod identity_claim;
 mod ingress;
+mod intentions;
 mod interactive;
 mod job;
 mod job_logs;
@@ -39,6 +40,7 @@ mod job_policies;
 mod job_statuses;
 mod jobs;
 mod keyring;
+mod mesh;
 mod metrics;
 mod monitor;
 mod namespaces;
@@ -50,6 +52,7 @@ mod pools;
 mod quotas;
 mod recommendations;
 mod regions;
+mod rendezvous;
 mod rollouts;
 mod scaling;
 mod scaling_policies;
@@ -119,6 +122,7 @@ pub(crate) static USERS: LazyLock<Vec<Section>> = LazyLock::new(|| {
         section("Variables", vec![variables::routes(), variable_use::routes()]),
         section("Workload identities", vec![identities::routes()]),
         section("Services", vec![services::routes()]),
+        section("Mesh", vec![intentions::routes(), mesh::routes(), mesh::routes_of_every_agent()]),
         section("Events", vec![events::routes()]),
         section(
             "Volumes",
@@ -167,6 +171,7 @@ pub(crate) static USERS_OF_CLIENT: LazyLock<Vec<Route>> = LazyLock::new(|| {
         diagnostics::routes(),
         files::routes(),
         interactive::routes(),
+        mesh::routes_of_every_agent(),
         metrics::routes(),
         monitor::routes(),
         schedulers::routes(),
@@ -186,6 +191,7 @@ pub(crate) static CLIENTS: LazyLock<Vec<Route>> = LazyLock::new(|| {
         services::routes_for_clients(),
         ingress::routes_for_clients(),
         job_logs::routes_for_clients(),
+        rendezvous::routes_for_clients(),
     ]
     .into_iter()
     .flatten()
@@ -207,6 +213,8 @@ pub(crate) static SERVERS: LazyLock<Vec<Route>> = LazyLock::new(|| {
         job_logs::routes_between_agents(),
         usage::routes_between_agents(),
         sizes::routes_between_agents(),
+        mesh::routes_between_agents(),
+        rendezvous::routes_between_agents(),
     ];
     routes.into_iter().flatten().map(Route::of_every_agent).collect()
 });

@@ -19,9 +19,12 @@ fn scale(group: &str, count: i64) -> ScalingRequest {
 }
 
 async fn client() -> Client {
+    client_of(router(Some(rolling()), Some(small_node()))).await
+}
+
+pub async fn client_of(router: axum::Router) -> Client {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
-    let router = router(Some(rolling()), Some(small_node()));
     tokio::spawn(async move { axum::serve(listener, router).await });
     Client::new(Config { address: Address::Tcp { host: "127.0.0.1".into(), port }, ..Config::default() })
 }

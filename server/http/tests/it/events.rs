@@ -203,3 +203,15 @@ async fn only_a_stream_tells_a_proxy_not_to_buffer() {
         assert_eq!(response.headers().get("x-accel-buffering").is_some_and(|value| value == "no"), expected, "{path}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_events_of_an_intention_have_its_destination_as_key() {
+    let router = router(Some(small_cluster()), None);
+    let mut stream = open(&router, "topic=Intention:web", "").await;
+    put(&router, "/v1/intentions", r#"{"Source": {"Name": "web"}, "Destination": {"Name": "db"}}"#).await;
+    let found = lines(&mut stream).await;
+    assert_eq!(events(&found), ["Intention IntentionUpserted db"]);
+    assert_eq!(found[0]["Events"][0]["Payload"]["Intention"]["Action"], "deny");
+    ask(&router, "DELETE", "/v1/intentions?source=web&destination=db", "", "").await;
+    assert_eq!(events(&lines(&mut stream).await), ["Intention IntentionDeleted db"]);
+}

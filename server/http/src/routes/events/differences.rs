@@ -8,6 +8,7 @@ use orch_acl::{Acl, Level, NamespaceCapability, NodePoolCapability, VariableCapa
 use orch_api::acl::{AclPolicy, AclRole, AclToken};
 use orch_api::event::Event;
 use orch_api::{Allocation, Deployment, Evaluation, HostVolume, Node, Variable};
+use orch_model::StateIndex;
 use orch_model::allocation::ServiceInstance;
 use orch_model::csi::CsiVolume;
 use orch_model::job::JobStatus;
@@ -47,7 +48,7 @@ fn reads_volumes(acl: &Acl) -> bool {
     acl.allows_somewhere(READ_VOLUME)
 }
 
-/// Nomad's topics.
+/// The topics with payloads: Nomad's, and `Intention`.
 pub(super) const TOPICS: &[Topic] = &[
     topic("Job", Table::Jobs, reads_jobs, jobs),
     topic("Evaluation", Table::Evals, reads_jobs, evals),
@@ -63,6 +64,7 @@ pub(super) const TOPICS: &[Topic] = &[
     topic("ACLPolicy", Table::AclPolicies, Acl::is_management, acl_policies),
     topic("ACLRole", Table::AclRoles, Acl::is_management, acl_roles),
     topic("ACLToken", Table::AclTokens, Acl::is_management, acl_tokens),
+    topic("Intention", Table::Intentions, reads_jobs, intentions),
 ];
 
 /// Topics that Nomad's clients do not know. Only streams without payloads have them.
@@ -199,6 +201,22 @@ fn services(old: &State, new: &State, acl: &Acl, found: &mut Collector<'_>) -> C
 fn instances_by_id(alloc: Option<&Arc<orch_model::Allocation>>) -> BTreeMap<String, ServiceInstance<'_>> {
     let instances = alloc.into_iter().flat_map(|alloc| alloc.service_instances());
     instances.map(|instance| (instance.id(), instance)).collect()
+}
+
+fn intentions(old: &State, new: &State, acl: &Acl, found: &mut Collector<'_>) -> ControlFlow<()> {
+    for difference in new.changed_intentions(old) {
+        let Some(intention) = difference.new.or(difference.old) else { continue };
+        let destination = &intention.destination;
+        if acl.allows(&destination.namespace, READ_JOB) {
+            let (happened, index) = match difference.new {
+                Some(intention) => ("IntentionUpserted", StateIndex(intention.modify_index)),
+                None => ("IntentionDeleted", new.table_index(Table::Intentions)),
+            };
+            let event = event_in(&destination.namespace, happened, destination.name.clone(), &[&intention.source.name]);
+            found.add(index, event, &|| payload("Intention", &**intention))?;
+        }
+    }
+    Continue(())
 }
 
 fn nodes(old: &State, new: &State, _: &Acl, found: &mut Collector<'_>) -> ControlFlow<()> {

@@ -31,6 +31,10 @@ impl Nodes {
         match uri.path() {
             "/v1/client/csi" => return json!({ "Ok": self.call_plugin(serde_json::from_str(body).unwrap()) }),
             "/v1/client/usage" => return json!(self.usage()),
+            "/v1/client/mesh-edges" => {
+                let callees = self.tenants.each_ref().map(|tenant| tenant.fill("<namespace>/<secret>"));
+                return json!(callees.map(|callee| crate::mesh::edge("@ingress", &callee, 1)));
+            }
             "/v1/client/volume-trash/list" | "/v1/client/volume-trash/empty" => {
                 return json!(self.trash(&serde_json::from_str(body).unwrap()));
             }
