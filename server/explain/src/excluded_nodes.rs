@@ -21,7 +21,8 @@ pub(crate) fn excluded(
     examples: &dyn Fn(&str) -> Vec<NamedNode>,
 ) -> Vec<ExcludedNodes> {
     let filtered = explanation.constraint_filtered.iter().map(|(text, nodes)| {
-        (text.as_str(), text.contains("${").then(|| format!("constraint {text} not met")), *nodes)
+        let unmet = || text.contains("${").then(|| format!("constraint {text} not met"));
+        (text.as_str(), missing_mesh(text).map(str::to_owned).or_else(unmet), *nodes)
     });
     let exhausted = explanation.dimension_exhausted.iter().map(|(dimension, nodes)| {
         let is_resource = matches!(dimension.as_str(), "cpu" | "memory" | "disk" | "cores" | "devices");
@@ -38,6 +39,15 @@ pub(crate) fn excluded(
     let mut excluded: Vec<_> = all.collect();
     excluded.sort_by_key(|group| std::cmp::Reverse(group.nodes));
     excluded
+}
+
+/// Words for the constraints that a group in the mesh implies. Users have not written them, and cannot remove them.
+pub(crate) fn missing_mesh(constraint: &str) -> Option<&'static str> {
+    match constraint.strip_prefix("${attr.orch.features} set_contains ")? {
+        "mesh" => Some("no mesh (it needs an agent as root, a kernel with tproxy, and a recent orch)"),
+        "mesh_links" => Some("no mesh (it needs a recent orch)"),
+        _ => None,
+    }
 }
 
 /// The number of nodes in the job's pool that take no allocations, by reason.

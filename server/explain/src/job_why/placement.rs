@@ -10,6 +10,7 @@ use orch_model::{Allocation, Timestamp};
 
 use super::attributes::unknown_attribute;
 use super::group::Group;
+use crate::excluded_nodes::missing_mesh;
 use crate::reasons::{Reasons, Weight};
 use crate::wording::{count, job_name, verb};
 
@@ -86,6 +87,8 @@ impl Group<'_> {
 }
 
 pub(super) fn near_miss(near_miss: &orch_model::evaluation::NearMiss) -> NearMiss {
-    let change = near_miss.change.replacen("if they ", verb(near_miss.nodes as usize, "if it ", "if they "), 1);
+    let constraint = near_miss.change.strip_prefix("without the constraint ").map(|text| text.trim_matches('"'));
+    let change = constraint.and_then(missing_mesh).map_or(near_miss.change.as_str(), |_| "if they had the mesh");
+    let change = change.replacen("if they ", verb(near_miss.nodes as usize, "if it ", "if they "), 1);
     NearMiss { change, nodes: u64::from(near_miss.nodes) }
 }
