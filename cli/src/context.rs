@@ -96,6 +96,14 @@ impl Context {
         Ok(Self { client, style, has_token, https: Arc::new(options.https.clone()) })
     }
 
+    /// The selected namespace, or else the default one.
+    pub(crate) fn namespace(&self) -> &str {
+        match self.client.config().namespace.as_str() {
+            "" => orch_model::Namespace::DEFAULT,
+            selected => selected,
+        }
+    }
+
     /// Whether the user selected all namespaces (`-namespace=*`).
     pub(crate) fn all_namespaces(&self) -> bool {
         self.client.config().namespace == "*"

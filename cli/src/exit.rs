@@ -15,5 +15,7 @@ pub(crate) const NOT_PLACED: u8 = 2;
 pub(crate) const UNKNOWN_COMMAND: u8 = 127;
 /// The job that `job dispatch -wait` has waited for has failed, or was stopped.
 pub(crate) const JOB_FAILED: u8 = 2;
+/// `intention check` or `mesh check` has found that a call is denied or fails.
+pub(crate) const CALL_FAILS: u8 = 2;
 /// `migrate` has left something behind.
 pub(crate) const NOT_ALL_MIGRATED: u8 = 2;

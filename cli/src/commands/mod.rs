@@ -13,9 +13,11 @@ mod deployment;
 mod dns;
 mod eval;
 mod fmt;
+mod intention;
 mod job;
 mod kv;
 mod login;
+mod mesh;
 mod migrate;
 mod monitor;
 mod namespace;
@@ -115,6 +117,11 @@ enum Command {
     },
     /// Indent and align HCL files
     Fmt(fmt::FmtArgs),
+    /// Allow and deny calls in the mesh
+    Intention {
+        #[command(subcommand)]
+        command: intention::IntentionCommand,
+    },
     /// Run, update, inspect and stop jobs
     Job {
         #[command(subcommand)]
@@ -124,6 +131,11 @@ enum Command {
     Kv {
         #[command(subcommand)]
         command: kv::KvCommand,
+    },
+    /// Show and check the calls between services in the mesh
+    Mesh {
+        #[command(subcommand)]
+        command: mesh::MeshCommand,
     },
     /// Copy namespaces, node pools, policies, roles, variables and jobs from Nomad; exits with 2 if something is left behind
     Migrate(Box<migrate::MigrateArgs>),
@@ -314,8 +326,10 @@ async fn dispatch(context: &Context, command: Command) -> CommandResult {
         Command::Alloc { command } => alloc::run(context, command).await,
         Command::Deployment { command } => deployment::run(context, command).await,
         Command::Eval { command } => eval::run(context, command).await,
+        Command::Intention { command } => intention::run(context, command).await,
         Command::Job { command } => job::run(context, *command).await,
         Command::Kv { command } => kv::run(context, command).await,
+        Command::Mesh { command } => mesh::run(context, command).await,
         Command::Monitor(args) => monitor::run(context, args).await,
         Command::Namespace { command } => namespace::run(context, command).await,
         Command::Node { command } => node::run(context, command).await,

@@ -1,7 +1,7 @@
 //! Files that users write: specifications of jobs, volumes, namespaces and node pools.
 
-use std::fs::{self, File};
-use std::io::{Read as _, Write as _};
+use std::fs::File;
+use std::io::{Read, Write as _};
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow, bail};
@@ -12,15 +12,24 @@ use crate::terminal;
 
 /// Reads a file; `-` is standard input. It may begin with a byte order mark.
 pub(crate) fn read(path: &Path) -> anyhow::Result<Source> {
-    let (name, bytes) = if path == Path::new("-") {
-        let mut bytes = Vec::new();
-        std::io::stdin().read_to_end(&mut bytes).context("cannot read standard input")?;
-        ("<stdin>".to_owned(), bytes)
+    read_at_most(path, u64::MAX)
+}
+
+/// Like [`read`], but fails for a larger file.
+pub(crate) fn read_at_most(path: &Path, mebibytes: u64) -> anyhow::Result<Source> {
+    let (name, reader): (_, Box<dyn Read>) = if path == Path::new("-") {
+        ("<stdin>".to_owned(), Box::new(std::io::stdin()))
     } else {
         let name = path.display().to_string();
-        let bytes = fs::read(path).with_context(|| format!("cannot read {name}"))?;
-        (name, bytes)
+        let file = File::open(path).with_context(|| format!("cannot read {name}"))?;
+        (name, Box::new(file))
     };
+    let mut reader = reader.take(mebibytes.saturating_mul(1 << 20).saturating_add(1));
+    let mut bytes = Vec::new();
+    reader.read_to_end(&mut bytes).with_context(|| format!("cannot read {name}"))?;
+    if reader.limit() == 0 {
+        bail!("{name} is larger than {mebibytes} MiB");
+    }
     Source::from_bytes(name, &bytes).map_err(|diagnostic| anyhow!("{diagnostic}"))
 }
 

@@ -74,20 +74,16 @@ const SHORT: &str = r#"job "example" {
 }
 "#;
 
-const CONNECT: &str = r#"# The group `visitor` reaches the service `hello` at a port of its own network. The client must run as root.
+const CONNECT: &str = r#"# The group `visitor` calls the service `hello` by its name, from any node. Clients must run as root.
 job "example" {
   group "hello" {
     network {
-      mode = "bridge"
+      mode = "mesh"
     }
 
     service {
       name = "hello"
       port = "8080"
-
-      connect {
-        sidecar_service {}
-      }
     }
 
     task "server" {
@@ -102,22 +98,7 @@ job "example" {
 
   group "visitor" {
     network {
-      mode = "bridge"
-    }
-
-    service {
-      name = "visitor"
-
-      connect {
-        sidecar_service {
-          proxy {
-            upstreams {
-              destination_name = "hello"
-              local_bind_port  = 9000
-            }
-          }
-        }
-      }
+      mode = "mesh"
     }
 
     task "client" {
@@ -125,7 +106,7 @@ job "example" {
 
       config {
         image = "busybox:1"
-        args  = ["sh", "-c", "while true; do wget -qO- http://127.0.0.1:9000/hostname; sleep 10; done"]
+        args  = ["sh", "-c", "while true; do wget -qO- http://hello:8080/hostname; sleep 10; done"]
       }
     }
   }
@@ -140,7 +121,7 @@ pub(crate) struct JobInitArgs {
     /// Write a minimal example without comments, and with a command of the node instead of a container
     #[arg(long)]
     short: bool,
-    /// Write an example of two groups that an upstream connects
+    /// Write an example of two groups that the mesh connects
     #[arg(long, conflicts_with_all = ["template", "list_templates"])]
     connect: bool,
     /// Write the item `template` of the variable nomad/job-templates/NAME instead
@@ -192,17 +173,10 @@ mod tests {
 
     #[test]
     fn the_examples_are_valid_and_cause_no_warnings() {
-        for text in [EXAMPLE, SHORT] {
+        for text in [EXAMPLE, SHORT, CONNECT] {
             let context = AdmissionContext::new(orch_agent::DRIVERS);
             let checked = check(Source::new("example.nomad.hcl", text), &ParseOptions::default(), &context);
             assert!(checked.diagnostics.is_empty(), "{}", checked.diagnostics);
         }
-    }
-
-    #[test]
-    fn the_example_with_an_upstream_is_valid() {
-        let context = AdmissionContext::new(orch_agent::DRIVERS);
-        let checked = check(Source::new("example.nomad.hcl", CONNECT), &ParseOptions::default(), &context);
-        assert!(!checked.diagnostics.has_errors(), "{}", checked.diagnostics);
     }
 }
