@@ -366,7 +366,7 @@ fn networks_and_services_are_accepted_or_refused_as_specified() {
             Accepted,
         ),
         ("port 70000", ports(json!([{"Label": "a", "Value": 70000}])), Refused("port \"a\" > static")),
-        ("unknown mode", with("service", &[("g/Networks", json!([{"Mode": "mesh"}]))]), Refused("network.mode")),
+        ("unknown mode", with("service", &[("g/Networks", json!([{"Mode": "ring"}]))]), Refused("network.mode")),
         ("a service and its check", checked(json!({})), Accepted),
         ("check without port", with("service", &[("g/Services", no_port)]), Refused("check.port")),
         ("numeric port, plain check", with("service", &[("t/Services", numeric)]), Refused("check.port")),
