@@ -17,6 +17,7 @@ use orch_model::deployment::DeploymentStatus;
 use orch_model::enrolment::{AgentId, CertificatesRequired};
 use orch_model::job::JobStatus;
 use orch_model::keyring::RootKeyState;
+use orch_model::load::ServiceName;
 use orch_model::node::{DrainStatus, NodeStatus};
 use orch_model::operator::Algorithm;
 use orch_model::volume::VolumeState;
@@ -94,7 +95,7 @@ fn check(state: &State, format: u16) {
             check_volumes(state);
         }
         _ => {
-            check_deployments(state, StateIndex([57, 58, 65, 82, 133, 168, 182][usize::from(format) - 4]));
+            check_deployments(state, StateIndex([57, 58, 65, 82, 133, 168, 190][usize::from(format) - 4]));
             check_volumes(state);
             check_disconnect(state);
         }
@@ -129,7 +130,8 @@ fn check(state: &State, format: u16) {
         let plugin = &state.csi_volumes().next().unwrap().plugin_id;
         let has_owner = |id| state.csi_owner(&ExternalKey::snapshot(plugin, id)).is_some();
         assert_eq!(["kept", "deleted"].map(has_owner), [true, false]);
-        assert_eq!(state.last_local_change(&key("far")), Some(Timestamp(181_000_000_000)));
+        assert_eq!(state.last_local_change(&key("far")), Some(Timestamp(189_000_000_000)));
+        check_mesh(state);
     }
     check_keyring(state, format);
     check_acl(state, format);
@@ -173,6 +175,14 @@ fn check_services(state: &State, format: u16) {
     assert_eq!(state.service_index(&"default".into(), name), Some(StateIndex(index)));
     let instance = state.instances_of_service(&"default".into(), name).next().unwrap();
     assert_eq!(instance.report.failure, failure);
+}
+
+fn check_mesh(state: &State) {
+    assert_eq!(state.mesh_service_ip(&ServiceName::new("default", "db")), Some([10, 9, 0, 3].into()));
+    assert_eq!(state.alloc(&AllocId::from_uuid(uuid(990))).unwrap().mesh_ip.unwrap().to_string(), "10.9.0.4/16");
+    assert!(state.has_expired_mesh_addresses(state.now().plus(Nanos::from_secs(24 * 3600))));
+    let intentions: Vec<_> = state.intentions().map(ToString::to_string).collect();
+    assert_eq!(intentions, ["* => default/db:5432 (deny)", "apps/web => default/db:5432 (allow)"]);
 }
 
 fn check_enrolment(state: &State) {

@@ -40,6 +40,8 @@ use uuid::Uuid;
 
 #[path = "csi.rs"]
 mod csi;
+#[path = "mesh.rs"]
+mod mesh;
 #[path = "recovery.rs"]
 mod recovery;
 #[path = "regions.rs"]
@@ -160,6 +162,7 @@ pub(crate) fn history() -> Vec<Entry> {
         csi::commands(150),
         volume_moves::commands(158),
         recovery::commands(),
+        mesh::commands(181),
     ];
     let commands = [first_commands()].into_iter().chain(later);
     let entry = |second: i64, command| Entry::new(RULES, Timestamp(second * 1_000_000_000), command);

@@ -10,6 +10,7 @@ use orch_model::evaluation::{EvalOutcome, EvalStatus, Evaluation, Trigger};
 use orch_model::ids::{AclRoleId, ClusterId, PlanId, RaftId, VolumeClaimId};
 use orch_model::job::JobType;
 use orch_model::keyring::{RecoverableKey, RootKeyState, Sealed, SealedRecord};
+use orch_model::mesh::{Intention, IntentionAction, MeshName, MeshSettings};
 use orch_model::node::DrainDeadline;
 use orch_model::operator::SchedulerConfig;
 use orch_model::plan::{DeploymentUpdate, FollowUp, InPlaceUpdate, Placement, Plan, Stop};
@@ -404,6 +405,28 @@ fn of_acl() -> impl Strategy<Value = Command> {
         1 => token().prop_map(|token| ChangeAcl::DeleteTokens { accessors: vec![token.accessor] }),
     ]
     .prop_map(|change| Command::ChangeAcl(Box::new(change)))
+}
+
+pub(crate) fn of_mesh() -> impl Strategy<Value = Command> {
+    let range = prop::sample::select(vec!["10.112.0.0/29", "10.112.0.4/30", "10.112.0.0/12", "255.255.255.255/32"]);
+    let maintain = (range, any::<[bool; 2]>()).prop_map(|(range, [isolates_namespaces, closes_sidecar_ports])| {
+        let settings = MeshSettings { range: range.parse().unwrap(), isolates_namespaces, closes_sidecar_ports };
+        Command::MaintainMesh(MaintainMesh { settings })
+    });
+    let name =
+        || prop::sample::select(vec!["db", "*", "other/db"]).prop_map(|name| MeshName::destination(name, "default"));
+    let action = || prop_oneof![Just(IntentionAction::Allow), Just(IntentionAction::Deny)];
+    let intention = || (action(), name(), name()).prop_map(|(action, from, to)| Intention::new(action, from, to));
+    let change = prop_oneof![
+        intention().prop_map(IntentionChange::Create),
+        intention().prop_map(IntentionChange::Put),
+        intention().prop_map(|intention| IntentionChange::Delete(intention.key())),
+        (name(), prop::collection::vec(intention(), 0..3))
+            .prop_map(|(destination, intentions)| IntentionChange::Replace { destination, intentions }),
+    ];
+    let command =
+        |change| Command::ChangeIntentions(Box::new(ChangeIntentions { namespace: "default".into(), change }));
+    prop_oneof![maintain, change.prop_map(command)]
 }
 
 pub(crate) fn delete_step() -> impl Strategy<Value = DeleteStep> {

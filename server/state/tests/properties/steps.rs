@@ -90,6 +90,8 @@ pub(crate) enum Step {
     },
     /// Try to garbage collect all records.
     Reap,
+    /// A command about the mesh, after an upgrade to its rules.
+    Mesh(Box<Command>),
     /// A command with invalid or surprising values.
     Arbitrary(Box<Command>),
 }
@@ -107,6 +109,7 @@ pub(crate) struct Spec {
     all_at_once: bool,
     env: u8,
     second_group: bool,
+    in_mesh: bool,
     /// Number of a host volume's name, and how the job uses it.
     volume: Option<(u8, VolumeUse)>,
 }
@@ -143,6 +146,7 @@ impl Spec {
         group.tasks[0].resources.as_mut().unwrap().cpu = self.cpu;
         group.tasks[0].env.insert("VERSION".into(), self.env.to_string());
         group.services = vec![Service { name: format!("web-{}", self.env % 2), ..Service::default() }];
+        group.services.extend(self.in_mesh.then(|| testing::mesh_service("db")));
         group.update = Some(UpdateStrategy {
             max_parallel: Some(i64::from(self.env)),
             progress_deadline: Some(Nanos::from_secs(600)),
@@ -196,7 +200,7 @@ impl Spec {
 }
 
 fn spec() -> impl Strategy<Value = Spec> {
-    let flags = prop::array::uniform6(prop::bool::weighted(0.3));
+    let flags = prop::array::uniform7(prop::bool::weighted(0.3));
     let kind = prop_oneof![
         Just(VolumeUse::Read),
         Just(VolumeUse::Write),
@@ -206,7 +210,7 @@ fn spec() -> impl Strategy<Value = Spec> {
     ];
     let volume = prop::option::weighted(0.4, (0..3_u8, kind));
     (0..3_u8, 0..5_i64, 1..8_i64, 0..3_u8, flags, volume).prop_map(|(number, count, cpu, env, flags, volume)| {
-        let [other_namespace, batch, every_node, static_port, all_at_once, second_group] = flags;
+        let [other_namespace, batch, every_node, static_port, all_at_once, second_group, in_mesh] = flags;
         let cpu = cpu * 250;
         Spec {
             number,
@@ -219,6 +223,7 @@ fn spec() -> impl Strategy<Value = Spec> {
             all_at_once,
             env,
             second_group,
+            in_mesh,
             volume,
         }
     })
@@ -262,6 +267,7 @@ pub(crate) fn step() -> impl Strategy<Value = Step> {
             .prop_map(|(node, name, single_writer)| Step::Volume { node, name, single_writer }),
         2 => (at(), arbitrary::delete_step()).prop_map(|(at, step)| Step::DeleteVolume { at, step }),
         1 => at().prop_map(|at| Step::DeleteClaim { at }),
+        4 => arbitrary::of_mesh().prop_map(|command| Step::Mesh(Box::new(command))),
         4 => arbitrary::command().prop_map(|command| Step::Arbitrary(Box::new(command))),
     ]
 }

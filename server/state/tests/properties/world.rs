@@ -7,6 +7,9 @@ use orch_model::allocation::{AllocServices, AllocUpdate, ServiceKey, ServiceRepo
 use orch_model::evaluation::{Evaluation, Trigger};
 use orch_model::ids::{PlanId, RaftId};
 use orch_model::job::JobType;
+use orch_model::load::ServiceName;
+use orch_model::mesh::MeshTopic;
+use orch_model::namespace::NamespaceSpec;
 use orch_model::node::NodeVolume;
 use orch_model::plan::{Plan, PlanResult};
 use orch_model::seed::Seed;
@@ -61,6 +64,7 @@ impl World {
         assert!(breaches.is_empty(), "{breaches:#?}");
         assert_eq!(applied.index, StateIndex(index));
         self.check_scopes(&before, scopes, &applied);
+        self.check_mesh_records(&before);
         self.earlier.push_back(before);
         if self.earlier.len() > REMEMBERED {
             self.earlier.pop_front();
@@ -84,6 +88,17 @@ impl World {
         }
         for scope in applied.changes.scopes.iter() {
             assert_eq!(self.state.scope_index(scope), applied.index, "{scope:?} was written");
+        }
+    }
+
+    /// A node gets a changed record only if its index rises.
+    fn check_mesh_records(&self, before: &State) {
+        let addresses = (3..9).map(|host| MeshTopic::Address([10, 112, 0, host].into()));
+        let service = MeshTopic::Service(ServiceName::new("default", "db"));
+        let policy = MeshTopic::Policy { namespace: "default".into(), names: vec!["db".into()] };
+        for topic in addresses.chain([service, policy]).filter(|_| before.rules() == RULES) {
+            let has_risen = before.mesh_record_index(&topic) < self.state.mesh_record_index(&topic);
+            assert!(has_risen || before.mesh_record(&topic) == self.state.mesh_record(&topic), "{topic:?}");
         }
     }
 
@@ -250,6 +265,14 @@ impl World {
             Step::DeleteClaim { at } => pick(self.state.volume_claims().map(|claim| claim.id).collect(), *at)
                 .map(|id| Command::DeleteVolumeClaim(DeleteVolumeClaim { id })),
             Step::Reap => Some(self.reap()),
+            Step::Mesh(command) => {
+                if self.state.rules() < RULES {
+                    self.apply(Command::RaiseVersion(RaiseVersion { version: RULES }));
+                    let namespace = NamespaceSpec::named(&"other".into()).into();
+                    self.apply(Command::PutNamespace(PutNamespace { namespace }));
+                }
+                Some((**command).clone())
+            }
             Step::Arbitrary(command) => Some(self.adapted((**command).clone())),
         };
         if let Some(command) = command {
