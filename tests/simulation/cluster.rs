@@ -45,6 +45,7 @@ mod faults;
 mod host_volumes;
 mod leadership;
 mod log;
+mod mesh;
 mod operator;
 mod regions;
 mod runners;
@@ -194,6 +195,10 @@ impl Cluster {
         let namespace = orch_model::namespace::NamespaceSpec { name: TENANTS[1].into(), ..Default::default() };
         cluster.apply(Command::PutNamespace(PutNamespace { namespace: namespace.into() }));
         cluster.add_root_key();
+        if cluster.has(Feature::Mesh) {
+            let settings = cluster.random_mesh_settings();
+            cluster.apply(Command::MaintainMesh(MaintainMesh { settings }));
+        }
         cluster.register_plugin();
         cluster.join_other_region();
         for _ in 0..scenario.nodes {
@@ -233,6 +238,8 @@ impl Cluster {
             Action::HostVolume(action) => self.act_on_host_volume(action),
             Action::Csi(action) => self.act_on_csi_volume(action),
             Action::Variable(action) => self.act_on_variable(action),
+            Action::MaintainMesh => Some(self.maintain_mesh()),
+            Action::ChangeIntentions => self.change_intentions(),
             Action::SaveBackup => Some(self.save_backup()),
             Action::RestoreBackup => self.restore_backup(),
             Action::Rehearse(rehearsal) => self.rehearse(rehearsal),

@@ -64,6 +64,9 @@ const EXPECTED: &[&str] = &[
     "order from another region",
     "restore",
     "lock",
+    "intention",
+    "reused mesh address",
+    "mesh address that only its node knows",
 ];
 
 /// How often a simulation reached each of the expected situations.
@@ -143,6 +146,7 @@ impl Coverage {
             Command::MoveVolumes(MoveVolumes::Advance { step: MoveStep::Switch { .. }, .. }) => "moved host volume",
             Command::RestoreState(_) => "restore",
             Command::ChangeVariable(it) if matches!(it.change, VariableChange::Lock { .. }) => "lock",
+            Command::ChangeIntentions(_) => "intention",
             Command::RetryJob(_) => "retry",
             _ => return,
         };

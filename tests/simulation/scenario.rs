@@ -59,6 +59,8 @@ pub(crate) enum Feature {
     /// Proposals about jobs and nodes may lack an ID, as during an upgrade, so that their commands have to recognise a
     /// repetition.
     OldServers,
+    /// Groups have addresses in the mesh, from a range so small that its counter wraps.
+    Mesh,
 }
 
 /// With the percentage of seeds that has each.
@@ -84,6 +86,8 @@ pub(crate) enum Action {
     HostVolume(HostVolumeAction),
     Csi(CsiAction),
     Variable(VariableAction),
+    MaintainMesh,
+    ChangeIntentions,
     SaveBackup,
     RestoreBackup,
     /// Once the round has settled: a dry run, and then the real command.
@@ -253,7 +257,9 @@ impl Scenario {
     pub(crate) fn of(number: u64) -> Self {
         let seed = &mut Seed::of(uuid::Uuid::nil(), number);
         let chosen = FEATURES.into_iter().filter(|(_, percent)| seed.below(100) < *percent);
-        let features: BTreeSet<_> = chosen.map(|(feature, _)| feature).collect();
+        // By number: one more draw would change the course of every seed, and the manual cites some.
+        let mesh = (number % 100 >= 80).then_some(Feature::Mesh);
+        let features: BTreeSet<_> = chosen.map(|(feature, _)| feature).chain(mesh).collect();
         let menu = random_menu(&features, seed);
         let longest_pause = draw(&[(3000, 1), (6000, 1), (15_000, 1)], seed);
         let mut steps = Vec::new();
@@ -292,8 +298,12 @@ fn random_menu(features: &BTreeSet<Feature>, seed: &mut Seed) -> Vec<(Action, u6
     if seed.below(4) == 0 {
         menu.extend(VARIABLES);
     }
+    let has_mesh = features.contains(&Feature::Mesh);
+    if has_mesh {
+        menu.extend([(Action::MaintainMesh, 1), (Action::ChangeIntentions, 4)]);
+    }
     // A restore would also take back the records by which commands without an ID recognise a repetition.
-    if seed.below(5) < 2 && !features.contains(&Feature::OldServers) {
+    if (seed.below(5) < 2 || has_mesh) && !features.contains(&Feature::OldServers) {
         menu.extend([(Action::SaveBackup, 3), (Action::RestoreBackup, 1)]);
     }
     let percent = 20 + seed.below(60);

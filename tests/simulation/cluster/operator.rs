@@ -46,6 +46,9 @@ impl Cluster {
                 if self.has(Feature::Disconnect) {
                     jobs::add_disconnect(&mut job, &mut self.seed);
                 }
+                if self.has(Feature::Mesh) {
+                    self.join_mesh(&mut job);
+                }
                 let line = format!("job run {}", jobs::describe(&job));
                 return Some(line + self.change_job(RegionalChange::Register(RegisterJob::new(job, eval_id).into())));
             }

@@ -7,6 +7,7 @@ use orch_state::{Command, Entry, Reply, State, snapshot};
 
 use crate::cluster::Cluster;
 use crate::node::Content;
+use crate::scenario::Feature;
 
 pub(crate) mod consistent_state;
 mod deletions;
@@ -15,11 +16,13 @@ mod desired_count;
 mod dry_runs;
 mod evaluations_end;
 pub(crate) mod home_nodes;
+mod intentions;
 pub(crate) mod judged_canaries;
 mod launch_overlap;
 mod launches_once;
 mod linked_disks;
 mod locks;
+mod mesh_addresses;
 mod nodes_run_desired_allocs;
 mod one_writer;
 pub(crate) mod priorities;
@@ -46,8 +49,10 @@ pub(crate) struct Ledger {
     pub(crate) contacts: reachable_nodes::ClientContacts,
     pub(crate) forecast: Forecast,
     pub(crate) locks: locks::Locks,
+    addresses: mesh_addresses::MeshAddresses,
     deletions: deletions::Deletions,
     disks: sticky_disks::StickyDisks,
+    intentions: intentions::Intentions,
     launches: launches_once::Launches,
     owners: tenants::DiskOwners,
     registrations: registrations::Registrations,
@@ -81,7 +86,8 @@ impl Change<'_> {
 }
 
 pub(crate) fn after_entry(cluster: &mut Cluster, before: &State, entry: &Entry, reply: &Reply) {
-    let Cluster { state: after, ledger, .. } = cluster;
+    let has_mesh = cluster.has(Feature::Mesh);
+    let Cluster { state: after, ledger, clients, coverage, .. } = cluster;
     let mut change = Change { before, after, command: &entry.command, reply, restore: None };
     if let Command::RestoreState(restore) = &entry.command {
         let backup = snapshot::read(&mut &restore.data[..]).unwrap();
@@ -90,6 +96,7 @@ pub(crate) fn after_entry(cluster: &mut Cluster, before: &State, entry: &Entry, 
         ledger.registrations = Default::default();
         ledger.terminal_allocs = Default::default();
         ledger.steps = Default::default();
+        ledger.intentions.restore(backup.last_index(), after.last_index());
     } else {
         linked_disks::check(before, after);
         ledger.steps.check(before, after);
@@ -104,6 +111,10 @@ pub(crate) fn after_entry(cluster: &mut Cluster, before: &State, entry: &Entry, 
     ledger.owners.check_registrations(&change);
     ledger.locks.check(&change);
     ledger.stops.check(&change);
+    if has_mesh {
+        ledger.addresses.check(&change, clients, coverage);
+        ledger.intentions.check(&change);
+    }
     ledger.deletions.follow(&change);
     ledger.disks.follow(&change);
     ledger.volumes.follow(&change);
