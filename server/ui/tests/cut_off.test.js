@@ -1,6 +1,6 @@
 // The pages of a client agent that loses its only server. SERVER is the process ID of that server.
 import assert from "node:assert/strict";
-import { api, browse, env, eventually, inspect, runJob } from "./harness.js";
+import { api, browse, env, eventually, inspect, pollOften, runJob } from "./harness.js";
 
 /** @import {Page} from "playwright-core" */
 
@@ -22,6 +22,7 @@ const banner = (page) => page.getByRole("status").getByText("This node has no co
 const ownRow = (page) => page.getByRole("table", { name: "Allocations" }).getByRole("row", { name: /till.*running/ });
 
 browse("an open page changes to the allocations of the node when its server is lost", async (page) => {
+  await pollOften(page);
   await runJob(JOB);
   await page.goto("");
   await page.getByText("1 allocation running").waitFor();
@@ -32,6 +33,7 @@ browse("an open page changes to the allocations of the node when its server is l
 });
 
 browse("a new visit reaches the log and the files of an allocation", async (page) => {
+  await pollOften(page);
   await page.goto("");
   await banner(page).waitFor();
   await ownRow(page).waitFor();

@@ -1,6 +1,6 @@
 // The page of the fleet, the stages of a deployment and holds, on a server with the nodes c1 and c2. NODE is the process ID of c2.
 import assert from "node:assert/strict";
-import { api, browse, env, eventually, inspect, orch, runJob } from "./harness.js";
+import { api, browse, env, eventually, inspect, orch, pollOften, runJob } from "./harness.js";
 
 /** @import {Locator, Page} from "playwright-core" */
 
@@ -65,7 +65,7 @@ browse("the fleet counts nodes by the label and in the pool that the address nam
 });
 
 browse("the fleet and the job show the stages of a rollout", async (page) => {
-  await runJob(job("1s"));
+  await runJob(job("10ms"));
   await eventually(
     "the first version is deployed",
     async () => (await api("/job/sensor/deployment"))?.Status === "successful",
@@ -108,6 +108,7 @@ browse("a hold shows its reason and its latest end until it is released", async 
 });
 
 browse("the open page counts a lost node as away", async (page) => {
+  await pollOften(page);
   await page.goto("fleet");
   await hasRow(table(page, "Nodes by pool"), "default", 2, 0);
   process.kill(Number(env("NODE")), "SIGKILL");

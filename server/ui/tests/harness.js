@@ -17,9 +17,25 @@ export const agent = env("ORCH_ADDR");
 const TIMEOUT_MS = 60_000;
 const AXE = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 
+const DISABLED_FEATURES = [
+  // Each window would load two hidden pages for its address bar, which cost more than the page under test.
+  "WebUIOmniboxPopup,WebUIOmniboxAimPopup",
+  // This list replaces Playwright's. Its entries that keep the browser off the network, and those that it needs to control pages:
+  "AimEnabled,LensOverlay,MediaRouter,NetworkTimeServiceQuerying,OptimizationHints,PreconnectToSearch",
+  "AvoidCorsURLLoaderRestartOnRedirect,AvoidUnnecessaryBeforeUnloadCheckSync,DestroyProfileOnBrowserClose,PaintHolding",
+  "HttpsFirstBalancedModeAutoEnable,HttpsUpgrades",
+];
+
 const browser = await chromium.launch({
   executablePath: "/usr/bin/chromium",
-  args: ["--no-sandbox", "--disable-gpu", "--disable-quic", "--disable-background-networking", "--no-proxy-server"],
+  args: [
+    "--no-sandbox",
+    "--disable-gpu",
+    "--disable-quic",
+    "--disable-background-networking",
+    "--no-proxy-server",
+    `--disable-features=${DISABLED_FEATURES}`,
+  ],
 });
 after(() => browser.close());
 
@@ -75,7 +91,7 @@ export async function eventually(what, state) {
 }
 
 /**
- * A test with a browser of its own. It fails on any uncaught error, and on whatever the content security policy refuses.
+ * A test with a browser profile of its own. It fails on any uncaught error, and on whatever the content security policy refuses.
  * @param {string} name
  * @param {(page: Page) => Promise<void>} body `page.goto("jobs")` opens `/ui/jobs`.
  * @param {BrowserContextOptions} [options]
@@ -108,6 +124,16 @@ export function browse(name, body, options) {
     assert.deepEqual(errors, []);
   });
 }
+
+/**
+ * Lets the page poll each second, for a test that waits for data without events. Call it before `goto`.
+ * @param {Page} page
+ */
+export const pollOften = (page) =>
+  page.addInitScript(() => {
+    const original = window.setInterval;
+    Reflect.set(window, "setInterval", (/** @type {() => void} */ poll, ms = 0) => original(poll, Math.min(ms, 1000)));
+  });
 
 /**
  * Checks the page as it is: axe finds nothing in light and dark, no table is cut off, and at 390 px nothing sticks out.

@@ -1,5 +1,5 @@
 // One open page while a cluster of three servers and a node falls apart. The environment has their process IDs.
-import { api, browse, env, eventually, runJob } from "./harness.js";
+import { api, browse, env, eventually, pollOften, runJob } from "./harness.js";
 
 /** @param {string} id */
 const job = (id) => `job "${id}" {
@@ -18,6 +18,7 @@ const job = (id) => `job "${id}" {
 const kill = (name) => process.kill(Number(env(name)), "SIGKILL");
 
 browse("the page goes on with a new leader, and says what is lost", async (page) => {
+  await pollOften(page);
   await runJob(job("first"));
   await page.goto("servers");
   await page
