@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::process::Command;
 
-use orch_tests::api::text;
 use orch_tests::cli::binary;
 use orch_tests::{Agent, Cluster, Role, address};
 
@@ -33,31 +32,23 @@ pub(crate) fn browse(name: &str, cluster: &Cluster, agent: &Agent, variables: &[
     assert!(status.success(), "{name}.test.js failed");
 }
 
-fn on_a_dev_agent(name: &str) {
-    let cluster = Cluster::empty();
-    browse(name, &cluster, &cluster.dev(), &[]);
-}
-
 #[test]
-fn overview_list_of_jobs_palette_and_keys() {
-    on_a_dev_agent("frame");
+fn overview_palette_keys_allocations_logs_and_the_terminal() {
+    let cluster = Cluster::empty();
+    browse("frame_and_allocation", &cluster, &cluster.dev(), &[]);
 }
 
 #[test]
 fn pages_of_a_job() {
-    on_a_dev_agent("job");
-}
-
-#[test]
-fn allocations_logs_files_and_the_terminal() {
-    on_a_dev_agent("allocation");
+    let cluster = Cluster::empty();
+    browse("job", &cluster, &cluster.dev(), &[]);
 }
 
 #[test]
 fn nodes_servers_services_variables_and_volumes() {
     let cluster = Cluster::empty();
     let mut agent = cluster.agent("dev", address::claim(), Role::Dev, "");
-    agent.configure(&format!("ingress {{\n  entrypoint \"web\" {{\n    address = \"{}:8081\"\n  }}\n}}\n", agent.ip));
+    agent.add_ingress();
     agent.start();
     browse("cluster", &cluster, &agent, &[]);
 }
@@ -85,18 +76,12 @@ fn the_fleet_stages_of_a_rollout_and_holds() {
 }
 
 #[test]
-fn a_client_without_a_server_shows_its_own_allocations() {
-    let cluster = Cluster::builder().servers(1).clients(1).start();
-    browse("cut_off", &cluster, &cluster.clients[0], &[("SERVER", cluster.servers[0].pid().to_string())]);
-}
-
-#[test]
-fn a_secured_client_without_a_server_takes_its_local_token() {
+fn a_client_without_a_server_shows_its_own_allocations_and_takes_its_local_token() {
     let mut cluster = Cluster::builder().servers(1).clients(1).start();
-    cluster.api().register(&orch_tests::jobs::sleeper("till")).unwrap();
-    cluster.api().wait_running("till", 1, crate::SOON);
+    browse("cut_off", &cluster, &cluster.clients[0], &[("SERVER", cluster.servers[0].pid().to_string())]);
+
+    // The server is dead now, and the job `till` still runs.
     cluster.clients[0].terminate();
-    cluster.servers[0].kill();
     cluster.clients[0].configure("acl { enabled = true }");
     cluster.clients[0].start();
     let file = cluster.clients[0].data_dir().join("client/local-token");
@@ -138,13 +123,4 @@ fn the_ui_can_be_switched_off() {
     let agent = dev(&cluster, "ui { enabled = false }");
     let page = orch_tests::http::get(agent.api().address(), "/ui/", SOON).unwrap();
     assert!(page.contains("switched off"), "{page}");
-}
-
-#[test]
-fn the_command_ui_finds_a_node_by_its_name() {
-    let cluster = Cluster::empty();
-    let agent = cluster.dev();
-    let node = agent.api().get("/v1/nodes").unwrap()[0].take();
-    let printed = agent.cli().ok(["ui", "-show-url", &text(&node["Name"])]);
-    assert!(printed.contains(&format!("/ui/clients/{}", text(&node["ID"]))), "{printed}");
 }

@@ -1,7 +1,6 @@
 // The pages of allocations, logs and terminals.
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
-import { after, before } from "node:test";
 import { api, browse, eventually, inspect, orch, runJob } from "./harness.js";
 
 /** @import {Page} from "playwright-core" */
@@ -112,13 +111,10 @@ const setHidden = (page, hidden) =>
     return document.dispatchEvent(new Event("visibilitychange"));
   }, hidden);
 
-before(async () => {
+browse("a job's log merges its allocations, and is searched, followed and saved", async (page) => {
+  // The later tests use these jobs too. A hook would start them before the tests of the frame.
   await Promise.all([runJob(SHOP), runJob(CRASH)]);
   [first, second] = (await allocations("shop", "running", 2)).map((it) => it.ID);
-});
-after(() => api("/job/shop?purge=true", { method: "DELETE" }));
-
-browse("a job's log merges its allocations, and is searched, followed and saved", async (page) => {
   await page.goto("logs/shop@default");
   const log = page.getByRole("log");
   await see(page, "6 lines");

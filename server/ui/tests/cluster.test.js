@@ -7,8 +7,8 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "nod
 import { createServer } from "node:http";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { after } from "node:test";
-import { agent, api, browse, eventually, inspect, orch, runJob } from "./harness.js";
+import { after, test } from "node:test";
+import { agent, api, browse, eventually, inspect, orch, pollOften, runJob } from "./harness.js";
 
 /** @import {Page} from "playwright-core" */
 
@@ -156,6 +156,7 @@ browse("a variable is created, hides its values, and is not written over a newer
 });
 
 browse("the traffic of a service is shown in the list, in charts and by router", async (page) => {
+  await pollOften(page);
   // The first request may be older than the minute that counts.
   await visitCart();
   await page.goto("services");
@@ -220,6 +221,7 @@ browse("a volume is created, freed of its claim, and deleted", async (page) => {
 });
 
 browse("a CSI volume shows why it is not attached", async (page) => {
+  await pollOften(page);
   const store = mkdtempSync(join(tmpdir(), "orch-csi-"));
   after(() => rmSync(store, { recursive: true }));
   mkdirSync(join(store, "faults"));
@@ -272,6 +274,10 @@ browse("servers show their leader and log, and give a backup", async (page) => {
   await page.getByRole("log").getByText("node metadata changed").waitFor();
   await page.goto("settings/tokens");
   await page.getByText("Access control is off").waitFor();
+});
+
+test("`orch ui` finds a node by its name", async () => {
+  assert.match(await orch(["ui", "-show-url", node.Name]), new RegExp(`/ui/clients/${node.ID}`));
 });
 
 browse("a node shows its use, takes metadata, and is drained after a preview", async (page) => {

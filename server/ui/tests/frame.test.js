@@ -1,7 +1,7 @@
 // The overview, the list of jobs, the palette and the keys.
 import assert from "node:assert/strict";
 import { fileURLToPath } from "node:url";
-import { agent, api, browse, eventually, inspect, orch, runJob } from "./harness.js";
+import { agent, api, browse, eventually, inspect, orch, pollOften, runJob } from "./harness.js";
 
 /** @import {Page} from "playwright-core" */
 
@@ -37,7 +37,7 @@ const FAILING_CHECK = `network {
 }
 service {
   provider = "nomad"
-  name     = "shop"
+  name     = "store"
   port     = "http"
   check {
     type     = "http"
@@ -70,6 +70,7 @@ browse("an empty cluster offers a first job, and shows one as soon as it runs", 
 });
 
 browse("the first page names the cause of each trouble, and the log is one click away", async (page) => {
+  await pollOften(page);
   await page.goto("");
   await Promise.all([
     runJob(job("mailer", `echo 'fatal: ${MARKUP}' >&2; exit 3`)),
@@ -77,7 +78,7 @@ browse("the first page names the cause of each trouble, and the log is one click
     runJob(job("billing", "exec sleep 900", { task: MISSING_VARIABLE })),
     runJob(job("resizer", "exec tail /dev/zero")),
     runJob(
-      job("shop", "exec python3 -m http.server -d local -b $NOMAD_IP_http $NOMAD_PORT_http", {
+      job("store", "exec python3 -m http.server -d local -b $NOMAD_IP_http $NOMAD_PORT_http", {
         group: FAILING_CHECK,
         memory: 64,
       }),
@@ -91,7 +92,7 @@ browse("the first page names the cause of each trouble, and the log is one click
     .waitFor();
   await problem(page, "billing").getByText("nomad/jobs/billing").first().waitFor();
   await problem(page, "resizer").getByText("OOM killed at 16 MiB").waitFor();
-  await problem(page, "shop")
+  await problem(page, "store")
     .getByText(/helth.*404/)
     .waitFor();
   const changes = page.getByRole("region", { name: "Last changes" });
@@ -114,13 +115,14 @@ browse("the first page names the cause of each trouble, and the log is one click
 });
 
 browse("jobs are filtered and sorted in the address, and opened by keyboard", async (page) => {
+  await pollOften(page);
   await page.goto("jobs");
   await row(page, "web").getByText("2 / 2").waitFor();
   await page.getByRole("button", { name: "Memory", exact: true }).click();
   await page
     .locator("tbody tr")
     .first()
-    .filter({ hasText: /shop.*\d MiB/ })
+    .filter({ hasText: /store.*\d MiB/ })
     .waitFor();
   await inspect(page, "jobs");
   await page.getByRole("button", { name: "Job", exact: true }).click();
@@ -142,7 +144,7 @@ browse("jobs are filtered and sorted in the address, and opened by keyboard", as
   await page
     .locator("tbody tr")
     .first()
-    .filter({ hasText: /shop.*\d MiB/ })
+    .filter({ hasText: /store.*\d MiB/ })
     .waitFor();
   await page.goto(`jobs?filter=${encodeURIComponent('ID == "none"')}`);
   await page.getByText("The filter hides all jobs").waitFor();
@@ -235,8 +237,11 @@ browse("a tab whose shared worker never answers follows the cluster too", async 
       },
     ),
   );
+  await page.clock.install();
   await page.goto("jobs");
   await row(page, "late").getByText("stopped").waitFor();
+  // The tab waits this long for its worker.
+  await page.clock.fastForward(10_000);
   await orch(["job", "stop", "-detach", "-purge", "late"]);
   await row(page, "late").waitFor({ state: "detached" });
 });
