@@ -4,6 +4,7 @@ import { generateKeyPairSync, sign } from "node:crypto";
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { agent, api, browse, eventually, inspect, orch, runJob } from "./harness.js";
+import { meshEdge, reportCalls } from "./mesh_calls.js";
 
 /** @import {Page} from "playwright-core" */
 
@@ -120,6 +121,11 @@ browse(
     await page.getByRole("dialog").getByText("Your token may not do this").waitFor();
     await confirm(page, "Cancel");
     assert.equal((await api("/nodes"))[0].Drain, false);
+    await reportCalls(page, [meshEdge("web", "db")]);
+    await page.getByRole("link", { name: "Mesh" }).click();
+    await press(page, "Deny web → db");
+    await page.getByRole("dialog", { name: "Cannot deny web → db" }).getByText("Your token may not do this").waitFor();
+    await confirm(page, "Close");
     await page.getByRole("link", { name: "Access" }).click();
     await follow(page, "Tokens");
     await page.getByText("Your token may not read tokens").waitFor();
@@ -139,6 +145,8 @@ browse(
     assert(!JSON.stringify([addresses, await storage(page), await page.content()]).includes(SecretID));
     await press(page, "Sign out");
     await heading(page, "Sign in");
+    await page.goto("mesh/intentions?namespace=default");
+    await page.getByText("This needs a valid token").waitFor();
   },
 );
 

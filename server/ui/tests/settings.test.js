@@ -4,6 +4,7 @@ import { once } from "node:events";
 import { createServer, request } from "node:http";
 import { after } from "node:test";
 import { agent, api, browse, eventually, runJob } from "./harness.js";
+import { meshEdge, reportCalls } from "./mesh_calls.js";
 
 let streams = 0;
 const proxy = createServer((asked, answer) => {
@@ -70,4 +71,9 @@ browse("label, links, policy and path are those of the configuration, and nothin
       .count(),
     0,
   );
+
+  await reportCalls(page, [meshEdge("web", "db")]);
+  await page.getByRole("link", { name: "Mesh" }).click();
+  await page.getByRole("table", { name: "Calls" }).waitFor();
+  assert.deepEqual(await page.getByRole("main").getByRole("button").allInnerTexts(), []);
 });

@@ -30,6 +30,7 @@ const ROUTES = [
   ["servers servers/:name/*tab", () => import("./pages/servers.js")],
   ["evaluations", () => import("./pages/evaluations.js")],
   ["services/*rest", () => import("./pages/services/page.js")],
+  ["mesh/*tab", () => import("./pages/mesh/page.js")],
   ["variables/*rest", () => import("./pages/variables/page.js")],
   ["storage/*rest csi/*rest", () => import("./pages/volumes.js")],
   ["administration/*rest", () => import("./pages/access/page.js")],

@@ -6,6 +6,7 @@ mod full_disk;
 mod growth;
 mod host_volumes;
 mod mesh;
+mod mesh_page;
 mod networks;
 mod outages;
 mod released;

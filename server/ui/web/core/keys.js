@@ -10,6 +10,7 @@ export const DESTINATIONS = [
   { title: "Overview", path: "topology", key: "t", icon: "overview", also: [""] },
   { title: "Jobs", path: "jobs", key: "j", icon: "jobs", also: ["allocations", "logs", "exec"] },
   { title: "Services", path: "services", key: "i", icon: "services" },
+  { title: "Mesh", path: "mesh", key: "m", icon: "mesh" },
   { title: "Variables", path: "variables", key: "v", icon: "variables" },
   { title: "Volumes", path: "storage", key: "r", icon: "storage", also: ["csi"] },
   { title: "Nodes", path: "clients", key: "c", icon: "nodes" },

@@ -1,0 +1,123 @@
+// The list of intentions, and the changes to them.
+import { namespace } from "../../core/address.js";
+import { get, put, remove } from "../../core/api.js";
+import { ask, note } from "../../core/dialog.js";
+import { FilterLine, Table } from "../../core/list.js";
+import { Action, Command, Empty, Failure, loaded, State } from "../../core/parts.js";
+import { useRead } from "../../core/read.js";
+import { html } from "../../lib/core.js";
+import { entered, Field, isSearched, pageOf } from "../cluster/parts.js";
+import { fullName, nameCell, pairKey, pairText } from "./calls.js";
+
+/** @import {Intention, MeshName} from "../../core/api_types.js" */
+/** @import {Pair} from "./calls.js" */
+
+/** @param {string} namespace That of their destinations. */
+export const useIntentions = (namespace) => useRead("/intentions", { params: { namespace }, watch: ["Intention"] });
+
+/** @param {Intention} it */
+const onPorts = (it) => (it.Ports?.length ? ` on ${it.Ports.join(", ")}` : "");
+
+/** @param {Intention} it */
+export const actionOf = (it) =>
+  html`<div><span class="mesh-name"><${State} of=${it.Action} tone=${it.Action === "allow" ? "good" : "warn"} />${onPorts(it)}</span></div>`;
+
+/** @param {Pair} it */
+const paramsOf = (it) => ({
+  namespace: it.Destination.Namespace,
+  source: fullName(it.Source),
+  destination: fullName(it.Destination),
+});
+
+/**
+ * Writes the intention for all ports of a pair, without a dialog.
+ * @param {Pair & Pick<Intention, "Action" | "Description">} intention
+ */
+export async function decide(intention) {
+  try {
+    await put("/intentions", intention, { namespace: intention.Destination.Namespace, replace: true });
+  } catch (error) {
+    return ask({
+      title: `Cannot ${intention.Action} ${pairText(intention)}`,
+      body: html`<${Failure} error=${error} />`,
+    });
+  }
+  // An intention for another name of the same group may still win.
+  const verdict = await get("/intentions/check", paramsOf(intention)).catch(() => null);
+  note(`Intention saved. ${verdict?.Reason ? `Calls are ${verdict.Reason}` : ""}`);
+}
+
+/** @type {(text: string, namespace: string) => MeshName} Reads `NAME` or `NAMESPACE/NAME`. The ID in `job:ID` may have a slash. */
+function parseName(text, namespace) {
+  const [, Namespace = namespace, Name = text] = /^(?!job:)([^/]*)\/(.*)/.exec(text) ?? [];
+  return { Namespace, Name };
+}
+
+export function createIntention() {
+  const own = namespace() === "*" ? "default" : namespace();
+  ask({
+    title: "Create an intention",
+    action: "Create",
+    body: html`<p>A name is in the namespace ${own}, unless you write <code>NAMESPACE/NAME</code>. A denial also ends open connections.</p>
+      <${Field} label="Caller" name="source" required hint="A service, job:ID, @ingress, or * for every caller" />
+      <${Field} label="Callee" name="destination" required hint="A service, job:ID, or * for the whole namespace" />
+      <div class="field-pair">
+        <${Field} label="Action" name="action" options=${[["allow"], ["deny"]]} />
+        <${Field} label="Ports" name="ports" pattern="[0-9, ]*" hint="Such as 80, 443; empty for all" />
+      </div>
+      <${Field} label="Description" name="description" />
+      <label class="choice"><input type="checkbox" name="replace" />Replace an intention for the same pair and ports</label>`,
+    run: async (form) => {
+      const source = entered(form, "source");
+      const intention = {
+        Source: parseName(source, source === "*" ? "*" : own),
+        Destination: parseName(entered(form, "destination"), own),
+        Action: /** @type {Intention["Action"]} */ (entered(form, "action")),
+        Ports: entered(form, "ports").match(/\d+/g)?.map(Number),
+        Description: entered(form, "description"),
+      };
+      await put("/intentions", intention, { namespace: intention.Destination.Namespace, replace: form.has("replace") });
+      return "Intention created";
+    },
+  });
+}
+
+/** @param {Intention} it */
+const deleteIntention = (it) =>
+  ask({
+    title: `Delete the intention ${pairText(it)}${onPorts(it)}?`,
+    body: html`<p>The other intentions, or the default, then decide about these calls. Connections that they deny are ended.</p>`,
+    action: "Delete",
+    danger: true,
+    run: () => remove("/intentions", { ...paramsOf(it), port: it.Ports?.join() }).then(() => "Intention deleted"),
+  });
+
+/** @type {import("../../core/list.js").Column<Intention>[]} */
+const COLUMNS = [
+  { title: "Caller", cell: (it) => nameCell(it.Source) },
+  { title: "Callee", cell: (it) => nameCell(it.Destination) },
+  { title: "Intention", cell: actionOf },
+  { title: "Description", kind: "wide wrap", cell: (it) => it.Description },
+  {
+    title: "Actions",
+    kind: "actions",
+    cell: (it) =>
+      html`<${Action} small kind="danger" label="Delete ${pairText(it)}${onPorts(it)}" onClick=${() => deleteIntention(it)}>Delete<//>`,
+  },
+];
+
+export const Intentions = () =>
+  loaded(useIntentions(namespace()), "intentions", (all) => {
+    if (!all.length) {
+      return html`<${Empty} title="No intentions">
+        <p>An intention allows or denies calls. Without any, a group admits all callers, or under access control those of its namespace.</p>
+        <${Command} text="orch intention create -deny '*' db" />
+      <//>`;
+    }
+    const found = all.filter((it) => isSearched(`${pairKey(it)} ${it.Action}${onPorts(it)} ${it.Description ?? ""}`));
+    const [rows, pager] = pageOf(found, "intentions");
+    const rowKey = (/** @type {Intention} */ it) => pairKey(it) + onPorts(it);
+    return html`<${FilterLine} label="Filter intentions" />
+      ${rows.length > 0 && html`<${Table} label="Intentions" columns=${COLUMNS} rows=${rows} rowKey=${rowKey} />`}${pager}
+      <p class="muted">An exact callee beats <code>*</code>, then the more exact caller does, then an intention with ports. Among equals, deny wins.</p>`;
+  });
