@@ -6,7 +6,7 @@ use orch_go_json::GoJson;
 use sha2::{Digest, Sha256};
 
 use crate::allocation::{ServiceInstance, ServiceStatus};
-use crate::mesh::MeshOptions;
+use crate::job::mesh_options::MeshOptions;
 
 /// The attribute in which a node with ingress tells the servers its default rule.
 pub const DEFAULT_RULE_ATTRIBUTE: &str = "orch.ingress.default_rule";

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use super::{Allocation, ClientStatus, StopReason, TaskRunState, TaskState};
 use crate::hash::Fnv;
 use crate::interpolation::{Inserted, replace_variables};
+use crate::job::mesh_options::MeshOptions;
 use crate::job::{NetworkMode, Service, Task, TaskGroup};
-use crate::mesh::MeshOptions;
 
 /// Status of a service of an allocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize, JsonSchema)]

@@ -26,6 +26,7 @@ mod volume;
 mod ask;
 mod cores;
 mod kinds;
+pub(crate) mod mesh_options;
 mod names;
 mod regions;
 mod version;

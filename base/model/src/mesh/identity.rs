@@ -6,8 +6,8 @@ use std::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
+use super::MeshOptions;
 use super::intention::{JOB_PREFIX, MeshName};
-use super::options::MeshOptions;
 use crate::job::{Job, TaskGroup};
 use crate::load::fixed_service_blocks;
 use crate::{AllocId, Allocation};

@@ -10,19 +10,18 @@ use serde::{Deserialize, Serialize};
 
 mod identity;
 mod intention;
-mod options;
 mod policy;
 mod records;
 mod reports;
 
 pub use self::identity::{INGRESS, INGRESS_MEMBER, MAX_GROUP_SERVICES, MeshIdentity};
 pub use self::intention::{Intention, IntentionAction, IntentionKey, MAX_INTENTIONS, MeshName};
-pub use self::options::{HttpOptions, MAX_SCOPES, MeshOptions};
 pub use self::policy::{MeshPolicy, Verdict};
 pub use self::records::{MeshAlloc, MeshOffer, MeshRecord, MeshService, MeshTopic, offered_services, offers_where};
 pub use self::reports::{
     CheckStep, CheckStepKind, MAX_EDGES, MeshEdge, OTHER, RendezvousOrder, RendezvousRequest, RendezvousToken,
 };
+pub use crate::job::mesh_options::{HttpOptions, MAX_SCOPES, MeshOptions};
 use crate::job::{Service, TaskGroup};
 
 /// The network mode of a group that joins the mesh: `bridge`, plus an address in the mesh.

@@ -9,8 +9,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
+use super::MeshOptions;
 use super::identity::MeshIdentity;
-use super::options::MeshOptions;
 use super::policy::MeshPolicy;
 use crate::job::{Job, Service, TaskGroup};
 use crate::load::{ServiceName, ServiceOwner, fixed_service_blocks};
