@@ -11,16 +11,7 @@ use crate::links::{add_local_route, index_of};
 use crate::namespace;
 use crate::netlink::Netlink;
 use crate::table::Table;
-
-#[derive(Debug, Clone)]
-pub struct MeshNetwork {
-    /// The allocation's address, with the prefix of the range.
-    pub address: Ipv4Net,
-    /// Where the relay listens in the namespace.
-    pub relay: SocketAddrV4,
-    /// The ports that callers outside the mesh may reach.
-    pub open_ports: BTreeSet<u16>,
-}
+pub use crate::table::mesh::MeshNetwork;
 
 /// Adds the rules and the route. The namespace must have its address already.
 pub fn join(namespace: &Path, network: MeshNetwork) -> io::Result<()> {

@@ -20,7 +20,7 @@ use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessa
 use crate::netlink::Netlink;
 use crate::{FURTHER, FurtherAddresses, PortForward};
 
-mod mesh;
+pub(crate) mod mesh;
 
 const SUBSYSTEM: u16 = 10;
 /// The type of a port, as the `nft` program knows it.

@@ -1,7 +1,10 @@
 //! The rules in the namespace of an allocation in the mesh. They hand its calls to the relay, and keep other callers out.
 
+use std::collections::BTreeSet;
 use std::io;
+use std::net::SocketAddrV4;
 
+use ipnet::Ipv4Net;
 use netlink_packet_netfilter::nftables::{
     DataAttribute, Expressions, Immediate, InetHookNumber, MetaKey, Operator, Register,
 };
@@ -10,13 +13,22 @@ use super::{
     ACCEPT, CT_STATE, DROP, ESTABLISHED, IPV4, Message, NETWORK_HEADER, RELATED, TRANSPORT_HEADER, Table, compare,
     connection_bits, equals, interface, mask, meta, other, payload, transaction, verdict,
 };
-use crate::mesh::MeshNetwork;
 use crate::netlink::Netlink;
 
 const TCP: u8 = 6;
 const UDP: u8 = 17;
 
 type Part = Vec<Expressions>;
+
+#[derive(Debug, Clone)]
+pub struct MeshNetwork {
+    /// The allocation's address, with the prefix of the range.
+    pub address: Ipv4Net,
+    /// Where the relay listens in the namespace.
+    pub relay: SocketAddrV4,
+    /// The ports that callers outside the mesh may reach.
+    pub open_ports: BTreeSet<u16>,
+}
 
 impl Table<'_> {
     /// Replaces the table.
