@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use http::request::Parts;
 use http::uri::PathAndQuery;
@@ -111,7 +111,8 @@ async fn answer(
 ) -> Result<Response<ResponseBody<OpenExchange>>, Infallible> {
     let began = Instant::now();
     let upgrade = take_upgrade(&mut request);
-    let attempt = SendRequest { target: &target, request: TaskRequest::new(request, upgrade) };
+    let request = TaskRequest::new(request, upgrade);
+    let attempt = SendRequest { target: &target, request, was_retried: AtomicBool::new(false) };
     let mut exchange = OpenExchange { in_flight: InFlight::default(), _tracked: target.caller.context.tasks.token() };
     let route = target.known_route();
     // An error means that there is no debt.
@@ -151,6 +152,7 @@ async fn answer(
 struct SendRequest<'a> {
     target: &'a Target,
     request: TaskRequest,
+    was_retried: AtomicBool,
 }
 
 impl SendRequest<'_> {
@@ -159,6 +161,7 @@ impl SendRequest<'_> {
         let borrow = |debt| Some(debt + RETRY_COST).filter(|debt| *debt <= MAX_RETRY_DEBT);
         route.http.as_ref().is_some_and(|options| options.retried_statuses.contains(&status.as_u16()))
             && self.request.is_repeatable()
+            && !self.was_retried.swap(true, Ordering::Relaxed)
             && self.target.retry_debt.fetch_update(Ordering::Relaxed, Ordering::Relaxed, borrow).is_ok()
     }
 }
