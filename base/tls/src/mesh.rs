@@ -16,6 +16,7 @@ use rustls::{
     SignatureScheme,
 };
 use serde::{Deserialize, Serialize};
+use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio_rustls::{LazyConfigAcceptor, StartHandshake, TlsConnector};
 
@@ -29,7 +30,12 @@ use crate::workload::{WorkloadCertificate, WorkloadName};
 /// Makes the ID of an allocation a host name.
 const SNI_SUFFIX: &str = ".alloc";
 
-pub type LinkStream = tokio_rustls::TlsStream<TcpStream>;
+pub type LinkStream = tokio_rustls::TlsStream<BufReader<TcpStream>>;
+
+/// By itself, rustls takes a system call for every 4 KiB.
+fn buffered(stream: TcpStream) -> BufReader<TcpStream> {
+    BufReader::with_capacity(32 << 10, stream)
+}
 
 /// A node's trust bundle for the mesh: CAs, revoked nodes and the time, from the last answer of a server.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -191,12 +197,12 @@ pub async fn connect_link(
     config.alpn_protocols = vec![MESH.to_vec()];
     config.resumption = Resumption::disabled();
     let name = ServerName::try_from(format!("{callee}{SNI_SUFFIX}")).map_err(io::Error::other)?;
-    let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await?.into();
+    let stream = TlsConnector::from(Arc::new(config)).connect(name, buffered(stream)).await?.into();
     LinkPeer::of(&stream).map(|peer| (stream, peer))
 }
 
 /// A link whose caller has named the callee. The caller of both steps limits the time that they take.
-pub struct IncomingLink(StartHandshake<TcpStream>);
+pub struct IncomingLink(StartHandshake<BufReader<TcpStream>>);
 
 impl std::fmt::Debug for IncomingLink {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -207,7 +213,7 @@ impl std::fmt::Debug for IncomingLink {
 impl IncomingLink {
     /// Returns the link with the ID of the allocation that it asks for.
     pub async fn read_hello(stream: TcpStream) -> io::Result<(Self, String)> {
-        let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+        let start = LazyConfigAcceptor::new(Acceptor::default(), buffered(stream)).await?;
         let callee =
             start.client_hello().server_name().and_then(|name| name.strip_suffix(SNI_SUFFIX)).map(str::to_owned);
         Ok((Self(start), callee.ok_or_else(|| refused("the connection names no allocation"))?))

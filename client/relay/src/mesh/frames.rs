@@ -8,8 +8,8 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 const HEADER_BYTES: usize = 3;
 
-/// The most data that fits into one TLS record.
-pub(super) const DATA_BYTES: usize = (16 << 10) - HEADER_BYTES;
+/// The data of a frame that fills four TLS records.
+pub(super) const DATA_BYTES: usize = (64 << 10) - HEADER_BYTES;
 
 const OPEN: u8 = 1;
 const ACCEPTED: u8 = 2;
@@ -69,7 +69,7 @@ impl<'a> Frame<'a> {
             Self::Certificate(chain) => (CERTIFICATE, chain.as_bytes()),
         };
         let [high, low] = u16::try_from(body.len()).map_err(io::Error::other)?.to_be_bytes();
-        // One vectored write makes one TLS record.
+        // In one vectored write, the header gets no TLS record of its own.
         link.write_all_buf(&mut bytes::Buf::chain([kind, high, low].as_slice(), body)).await?;
         link.flush().await
     }

@@ -27,6 +27,9 @@ pub(super) const OPEN_TIMEOUT: Duration = CONNECT_TIMEOUT.saturating_add(Duratio
 /// Time for a peer to send a new certificate after its CA was retired. Its node may hear of the rotation later than this one.
 pub(super) const RENEWAL_GRACE: Duration = Duration::from_secs(60);
 
+/// Only a connection that fills this buffer gets one for a whole frame.
+const FIRST_BUFFER_BYTES: usize = 4 << 10;
+
 type VerifierReceiver = watch::Receiver<Option<Arc<MeshVerifier>>>;
 type CertificateReceiver = watch::Receiver<Option<WorkloadCertificate>>;
 
@@ -91,7 +94,7 @@ impl MeshLink {
     /// Asks the callee for a connection to `port`. Only after [`CallError::Link`] is the link unusable.
     pub(super) async fn open(&mut self, port: u16, lost_after: Duration) -> Result<(), CallError> {
         if self.lost_after.replace(lost_after) != Some(lost_after) {
-            configure_opened(self.stream.get_ref().0, lost_after)?;
+            configure_opened(self.stream.get_ref().0.get_ref(), lost_after)?;
         }
         Frame::Open(port).write(&mut self.stream).await?;
         match timeout(OPEN_TIMEOUT, Frame::read(&mut self.stream, &mut Vec::new())).await.map_err(io::Error::from)?? {
@@ -164,10 +167,14 @@ async fn send_data(
     link: &tokio::sync::Mutex<impl AsyncWrite + Unpin>,
     ends: &Ends,
 ) -> io::Result<()> {
-    let mut data = Vec::with_capacity(DATA_BYTES);
+    let mut data = Vec::with_capacity(FIRST_BUFFER_BYTES);
     while task.read_buf(&mut data).await? > 0 {
         Frame::Data(&data).write(&mut *link.lock().await).await?;
+        let was_full = data.len() == data.capacity();
         data.clear();
+        if was_full {
+            data.reserve_exact(DATA_BYTES);
+        }
     }
     Frame::End.write(&mut *link.lock().await).await?;
     ends.is_sent.store(true, Ordering::Relaxed);
