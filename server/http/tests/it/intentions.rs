@@ -128,3 +128,16 @@ async fn a_check_reveals_nothing_of_a_namespace_that_the_token_cannot_read() {
         assert_eq!(check("default", query).await.status, status, "{query}");
     }
 }
+
+#[tokio::test]
+async fn a_denial_names_the_open_port_of_a_sidecar() {
+    let servers = Servers::new();
+    let mut job = mesh_job("db", json!([{ "Name": "db", "PortLabel": "sql", "Connect": { "SidecarService": {} } }]));
+    let network = json!({ "Mode": "bridge", "DynamicPorts": [{ "Label": "sql" }] });
+    job.task_groups[0].networks[0] = serde_json::from_value(network).unwrap();
+    servers.register(job, 1);
+    let router = router(Some(servers), None);
+    client_with(router.clone(), &["deny * db"]).await;
+    let check = get(&router, "/v1/intentions/check?source=@ingress&destination=db").await.json();
+    assert!(check["Reason"].as_str().unwrap().contains("but not at the open port"), "{check}");
+}

@@ -135,12 +135,20 @@ async fn job_why_says_in_words_what_a_node_needs_for_the_mesh() {
     let router = router(Some(servers.clone()), None);
     let registered = put(&router, "/v1/jobs", &json!({ "Job": mesh_job("shop", json!([])) }).to_string()).await;
     assert_eq!(registered.status, 200, "{}", registered.body);
-    let state = servers.state();
-    let row = state.jobs().next().unwrap();
-    let unplaced = orch_scheduler::unplaced(&state, &row.job.key(), Timestamp(0), Seed::new(1), &mut Memo::default());
-    let why = orch_explain::explain_job(&state, &orch_explain::drains(&state), row, &unplaced, Timestamp(0));
-    let why = json!(why).to_string();
-    assert!(why.contains("as root, a kernel with tproxy") && !why.contains("orch.features"), "{why}");
+    let assert_says = |words: &str| {
+        let state = servers.state();
+        let row = state.jobs().next().unwrap();
+        let unplaced =
+            orch_scheduler::unplaced(&state, &row.job.key(), Timestamp(0), Seed::new(1), &mut Memo::default());
+        let why = orch_explain::explain_job(&state, &orch_explain::drains(&state), row, &unplaced, Timestamp(0));
+        let why = json!(why).to_string();
+        assert!(why.contains(words) && !why.contains("${attr"), "{why}");
+    };
+    assert_says("no mesh (they need an agent as root");
+    for plugin in ["bridge", "firewall", "host-local", "loopback", "portmap"] {
+        add_attributes(&servers, 1, &[(&format!("plugins.cni.version.{plugin}"), "1.0.0")]);
+    }
+    assert_says("a kernel with tproxy, and a recent orch");
 }
 
 /// Node 1 asks for a link to node 2, under access control.

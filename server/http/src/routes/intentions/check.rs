@@ -38,7 +38,19 @@ pub(super) fn decide(
     let pairs = callers.iter().flat_map(|caller| reached_by(caller, &callees).map(move |callee| (caller, callee)));
     let verdicts = pairs.map(|(caller, callee)| policy.decide(caller, &callee.identity, listening_port(callee, port)));
     let verdict = verdicts.min_by_key(|verdict| verdict.is_allowed()).unwrap_or(Verdict::AllowedByDefault);
-    Ok(IntentionCheck { allowed: verdict.is_allowed(), reason: verdict.to_string() })
+    let mut reason = verdict.to_string();
+    if !verdict.is_allowed() && callees.iter().any(|callee| has_open_sidecar(state, callee)) {
+        reason.push_str(", but not at the open port of its sidecar, which the ingress uses");
+    }
+    Ok(IntentionCheck { allowed: verdict.is_allowed(), reason })
+}
+
+fn has_open_sidecar(state: &State, MeshOffer { owner, identity, .. }: &MeshOffer) -> bool {
+    let job = state.job(&JobKey::new(&identity.namespace.as_str().into(), &owner.job.as_str().into()));
+    let groups = job.into_iter().flat_map(|job| &job.task_groups);
+    groups
+        .filter(|group| group.name == owner.group && !group.has_mesh_address())
+        .any(|group| group.services.iter().any(|service| group.has_open_sidecar(service)))
 }
 
 /// The groups in the mesh that have a name, each with all its names.
