@@ -10,7 +10,7 @@ use crate::inputs::{
     list_of, nested, pattern, patterns, reading_template, recommendation, routers, tagged, template,
 };
 use crate::target::{Outcome, Setup, Target, outcome};
-use crate::{connections, proxy};
+use crate::{connections, intentions, proxy};
 
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
@@ -434,6 +434,22 @@ pub(crate) const TABLE: &[Row] = table! {
             .on(Setup::Node),
             between("file for a template", (16 * MIB - KIB, 16 * MIB + 1), "16 MiB", |target, n| target.run(&reading_template(n)))
                 .on(Setup::Node),
+        ],
+    }
+    "Intentions" {
+        "Intentions of a namespace": "10,000" => [
+            exact("intentions", 10_000, "10000 intentions", intentions::replace),
+        ],
+        "Name of a service; ports; description": "63 bytes; 32; 512 bytes" => [
+            exact("name in an intention", 63, "up to 63", |target, n| intentions::create(target, "Source", json!({ "Name": letters(n) }))),
+            exact("ports of an intention", 32, "32 ports", |target, n| intentions::create(target, "Ports", (1..=n).collect())),
+            exact("note of an intention", 512, "512 bytes", |target, n| intentions::create(target, "Description", letters(n).into())),
+        ],
+        "File of `intention apply`": "1 MiB" => [
+            exact("file of intentions", MIB, "larger than 1 MiB", intentions::apply),
+        ],
+        "Groups behind the source of `intention check`, times those behind its destination, times their intentions": "10 million" => [
+            exact("groups of intention check", 31, "too many groups", intentions::check),
         ],
     }
     "CSI volumes" {

@@ -7,6 +7,7 @@ mod cases;
 mod connections;
 mod http2;
 mod inputs;
+mod intentions;
 mod proxy;
 mod target;
 
