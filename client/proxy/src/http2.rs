@@ -1,16 +1,15 @@
-//! The HTTP/2 client for instances: one connection to each, which all requests of a thread share.
+//! The HTTP/2 client for instances: one connection to each, which all requests of a pool share.
 //!
 //! hyper's pooling client connects to the authority of a request. Here the authority is the host that the client has asked for, not
 //! the address of the instance (RFC 9113, 8.3.1).
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{Builder, SendRequest};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::OnceCell;
@@ -19,16 +18,18 @@ use tokio_util::either::Either;
 
 use crate::FastMap;
 use crate::body::RequestBody;
-use crate::connect::{CONNECT_TIMEOUT, Encryption, Remote, STREAM_LOST_AFTER, SendError};
+use crate::connect::{CONNECT_TIMEOUT, Encryption, LOST_AFTER, Remote, SendError};
 
-/// A node that is gone ends no connection, so one with open requests is pinged.
-const PING_INTERVAL: Duration = Duration::from_secs(5);
-const PING_TIMEOUT: Duration = Duration::from_secs(7);
+/// Unread bytes of one response, and of all. The second is so large that slow readers stall no other request.
+const STREAM_WINDOW: u32 = 512 << 10;
+const CONNECTION_WINDOW: u32 = 1 << 30;
+/// gRPC sends the details of an error in a trailer.
+const MAX_HEADER_BYTES: u32 = 64 << 10;
 
 /// Empty while the connection is being opened.
 type Slot = Arc<OnceCell<SendRequest<RequestBody>>>;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Pool {
     /// By address of the instance.
     connections: Mutex<FastMap<String, Slot>>,
@@ -69,7 +70,8 @@ impl Pool {
     }
 
     async fn connect(self: &Arc<Self>, remote: Remote<'_>, slot: &Slot) -> io::Result<SendRequest<RequestBody>> {
-        let stream = remote.open(STREAM_LOST_AFTER).await?;
+        // The kernel notices a lost machine. Pings would, too, but gRPC servers close the connection after a few.
+        let stream = remote.open(LOST_AFTER).await?;
         let stream = match &self.tls {
             Some(tls) => Either::Left(tls.connect(stream).await?),
             None => Either::Right(stream),
@@ -87,18 +89,19 @@ impl Pool {
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let mut builder = Builder::new(TokioExecutor::new());
-        builder.timer(TokioTimer::new()).keep_alive_interval(PING_INTERVAL).keep_alive_timeout(PING_TIMEOUT);
+        builder.initial_stream_window_size(STREAM_WINDOW).initial_connection_window_size(CONNECTION_WINDOW);
+        builder.max_header_list_size(MAX_HEADER_BYTES);
         // Frames for requests that clients have cancelled count as errors, and would end the connection of all others.
         builder.max_local_error_reset_streams(None);
         let (sender, connection) = builder.handshake(TokioIo::new(stream)).await?;
         // Weak, because the connection ends when its last sender is dropped.
-        let pool = Arc::clone(self);
+        let pool = Arc::downgrade(self);
         let address = address.to_owned();
         let slot = Arc::downgrade(slot);
         tokio::spawn(async move {
             // Its requests get the error.
             drop(connection.await);
-            slot.upgrade().inspect(|slot| pool.remove(&address, slot));
+            pool.upgrade().zip(slot.upgrade()).inspect(|(pool, slot)| pool.remove(&address, slot));
         });
         Ok(sender)
     }
