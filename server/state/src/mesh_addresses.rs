@@ -20,6 +20,8 @@ pub(crate) struct MeshAddresses {
     pub(crate) services: OrdMap<ServiceName, ServiceAddress>,
     /// The jobs that offer each service, and are not stopped; derived.
     pub(crate) offers: OrdSet<(ServiceName, JobId)>,
+    /// The same for stopped jobs with addresses in the mesh.
+    pub(crate) stopped_offers: OrdSet<(ServiceName, JobId)>,
     /// Derived. An allocation holds its address until it is collected, because a lost one may return.
     pub(crate) holders: OrdMap<Ipv4Addr, Holder>,
 }
@@ -92,7 +94,15 @@ impl MeshAddresses {
     }
 
     pub(crate) fn jobs_of(&self, name: &ServiceName) -> impl Iterator<Item = &JobId> {
-        let from = self.offers.range((name.clone(), JobId::new(""))..);
-        from.take_while(move |(other, _)| other == name).map(|(_, job)| job)
+        jobs_in(&self.offers, name)
     }
+
+    pub(crate) fn stopped_jobs_of(&self, name: &ServiceName) -> impl Iterator<Item = &JobId> {
+        jobs_in(&self.stopped_offers, name)
+    }
+}
+
+fn jobs_in<'a>(offers: &'a OrdSet<(ServiceName, JobId)>, name: &ServiceName) -> impl Iterator<Item = &'a JobId> {
+    let from = offers.range((name.clone(), JobId::new(""))..);
+    from.take_while(move |(other, _)| other == name).map(|(_, job)| job)
 }

@@ -1,18 +1,25 @@
 //! Answers the topics that nodes follow about the mesh.
 
+use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use orch_model::job::Service;
 use orch_model::load::ServiceName;
 use orch_model::mesh::{
-    ENDPOINT_ATTRIBUTE, MeshAlloc, MeshIdentity, MeshOffer, MeshRecord, MeshService, MeshTopic, offers_where,
+    ENDPOINT_ATTRIBUTE, MeshAlloc, MeshIdentity, MeshName, MeshOffer, MeshPolicy, MeshRecord, MeshService, MeshTopic,
+    offers_where,
 };
-use orch_model::{JobKey, NodeId, StateIndex};
+use orch_model::{JobId, JobKey, NodeId, StateIndex};
 
 use crate::mesh_addresses::Holder;
 use crate::scope::{Scope, Table};
 use crate::state::State;
 use crate::tables::mesh::may_run;
+
+/// Limits of the rules that callers get with each name or address. Without them, the lookups of one tenant could fill the
+/// memory of a node.
+const MAX_CALLER_INTENTIONS: usize = 100;
+const MAX_CALLER_NAME_BYTES: usize = 8 << 10;
 
 impl State {
     /// The tables from which the records of the mesh are made.
@@ -40,8 +47,12 @@ impl State {
 
     /// The blocks that declare a service in the mesh, in jobs that are not stopped.
     pub fn mesh_offers(&self, name: &ServiceName) -> Vec<MeshOffer> {
+        self.offers_in(self.mesh.jobs_of(name), name)
+    }
+
+    fn offers_in<'a>(&self, jobs: impl Iterator<Item = &'a JobId>, name: &ServiceName) -> Vec<MeshOffer> {
         let namespace = name.namespace.as_str().into();
-        let jobs = self.mesh.jobs_of(name).filter_map(|id| self.job(&JobKey::new(&namespace, id)));
+        let jobs = jobs.filter_map(|id| self.job(&JobKey::new(&namespace, id)));
         jobs.flat_map(|job| offers_where(job, &|own| own == name.name)).map(|(_, offer)| offer).collect()
     }
 
@@ -57,12 +68,25 @@ impl State {
         let name = ServiceName::new(namespace.name.as_str(), &asked.name);
         let offers = self.mesh_offers(&name);
         let ip = self.mesh_service_ip(&name);
-        if ip.is_none() && offers.is_empty() {
+        let stopped = self.offers_in(self.mesh.stopped_jobs_of(&name), &name).into_iter();
+        let stopped: Vec<_> = stopped
+            .map(|offer| (offer.owner.job, offer.options.scopes))
+            .filter(|(_, scopes)| !scopes.is_empty())
+            .collect();
+        if ip.is_none() && offers.is_empty() && stopped.is_empty() {
             return None;
         }
         let policy =
-            self.mesh_policy(&name.namespace, offers.iter().flat_map(|offer| offer.identity.names()).collect());
-        Some(MeshService { namespace: name.namespace, ip, offers, policy })
+            self.policy_for_callers(&name.namespace, offers.iter().flat_map(|offer| offer.identity.names()).collect());
+        Some(MeshService { namespace: name.namespace, ip, offers, stopped, policy })
+    }
+
+    fn policy_for_callers(&self, namespace: &str, names: BTreeSet<String>) -> Option<MeshPolicy> {
+        let destinations = names.iter().map(String::as_str).chain([MeshName::ANY]);
+        let mut stored = destinations.flat_map(|name| self.intentions_for(MeshName::new(namespace, name)));
+        let first = stored.by_ref().take(MAX_CALLER_INTENTIONS).flat_map(|rule| [&rule.source, &rule.destination]);
+        let bytes: usize = first.map(|name| name.namespace.len() + name.name.len()).sum();
+        (bytes <= MAX_CALLER_NAME_BYTES && stored.next().is_none()).then(|| self.mesh_policy(namespace, names.clone()))
     }
 
     fn mesh_holder(&self, ip: Ipv4Addr) -> Option<MeshRecord> {
@@ -72,7 +96,7 @@ impl State {
         };
         let identity = MeshIdentity::of_alloc(alloc)?;
         let has_sidecar = alloc.task_group()?.services.iter().any(Service::has_sidecar);
-        let policy = (!has_sidecar).then(|| self.mesh_policy(&identity.namespace, identity.names().collect()));
+        let policy = self.policy_for_callers(&identity.namespace, identity.names().collect()).filter(|_| !has_sidecar);
         let endpoint = self.mesh_endpoint(&alloc.node_id);
         Some(MeshRecord::Alloc(MeshAlloc { id: alloc.id, node: alloc.node_id, endpoint, identity, policy }))
     }

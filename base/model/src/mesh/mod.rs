@@ -67,6 +67,11 @@ impl TaskGroup {
         self.has_mesh_address() || self.services.iter().any(Service::has_sidecar)
     }
 
+    /// Whether the service has a sidecar, and a port on its node at which no intentions apply.
+    pub fn has_open_sidecar(&self, service: &Service) -> bool {
+        service.has_sidecar() && !service.published_label().is_empty() && !self.has_closed_sidecar(service)
+    }
+
     /// Whether the service has a sidecar, and only the mesh reaches its port.
     pub fn has_closed_sidecar(&self, service: &Service) -> bool {
         let mut ports = self.networks.iter().flat_map(|network| network.ports());

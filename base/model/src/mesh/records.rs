@@ -64,8 +64,10 @@ pub struct MeshService {
     pub ip: Option<Ipv4Addr>,
     /// Empty if its jobs are stopped.
     pub offers: Vec<MeshOffer>,
-    /// The rules for the groups of all offers.
-    pub policy: MeshPolicy,
+    /// Stopped jobs, with the scopes in which they had the service. Their callers must not fall back to a stranger's.
+    pub stopped: Vec<(String, BTreeSet<String>)>,
+    /// The rules for the groups of all offers; `None` if they are so many that only their nodes get them.
+    pub policy: Option<MeshPolicy>,
 }
 
 /// A `service` block of a group in the mesh.
@@ -91,7 +93,7 @@ pub struct MeshAlloc {
     pub node: NodeId,
     pub endpoint: Option<SocketAddr>,
     pub identity: MeshIdentity,
-    /// `None` if the group has a sidecar: only its node knows which service is at a port.
+    /// As for a service. Also `None` if the group has a sidecar: only its node knows which service is at a port.
     pub policy: Option<MeshPolicy>,
 }
 

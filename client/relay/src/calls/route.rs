@@ -73,7 +73,7 @@ impl Route {
         let mut route = Self::new(caller, name);
         let identity = &caller.member.spec().identity;
         let offers = offers_at(&view, port);
-        let policy = view.service.map(|service| &service.policy);
+        let policy = view.service.and_then(|service| service.policy.as_ref());
         let verdicts: BTreeMap<_, _> = offers
             .iter()
             .filter_map(|(owner, at)| Some((*owner, policy?.decide(identity, &at.offer.identity, at.port))))
@@ -89,7 +89,9 @@ impl Route {
         let is_in_mesh = |owner: &ServiceOwner| {
             view.service.is_some_and(|service| service.offers.iter().any(|offer| offer.owner == *owner))
         };
-        let may_wake = |owner: &ServiceOwner| is_allowed(owner).unwrap_or_else(|| port.is_none() && !is_in_mesh(owner));
+        let may_wake = |owner: &ServiceOwner| {
+            is_allowed(owner).unwrap_or_else(|| offers.contains_key(owner) || port.is_none() && !is_in_mesh(owner))
+        };
         let wakeable = metered.iter().filter(|group| group.service.owner.as_ref().is_none_or(may_wake));
         route.candidates.awaited = Metered::awaited(wakeable).cloned();
 

@@ -46,8 +46,12 @@ impl<'a> ServiceView<'a> {
         let instances = in_namespace(instances, namespace).iter();
         let instances =
             instances.filter_map(|instance| Some((distance(&instance.job_id, &instance.scopes())?, instance)));
-        let nearest =
-            offers.clone().map(|(distance, _)| distance).chain(instances.clone().map(|(distance, _)| distance)).min();
+        let stopped = service.into_iter().flat_map(|service| &service.stopped);
+        let nearest = stopped
+            .filter_map(|(job, scopes)| distance(job, scopes))
+            .chain(offers.clone().map(|(distance, _)| distance))
+            .chain(instances.clone().map(|(distance, _)| distance))
+            .min();
         Self {
             service,
             offers: offers.filter(|(distance, _)| Some(*distance) == nearest).map(|(_, offer)| offer).collect(),

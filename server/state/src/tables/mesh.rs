@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use orch_model::allocation::ClientStatus;
+use orch_model::job::TaskGroup;
 use orch_model::load::ServiceName;
 use orch_model::mesh::{Ipv4Net, MAX_SERVICE_ADDRESSES, MeshSettings, offered_services};
-use orch_model::{AllocId, Allocation, Job, Timestamp};
+use orch_model::{AllocId, Allocation, Job, JobId, Timestamp};
 
 use super::SnapshotLoader;
 use crate::digest::DigestTag;
@@ -61,6 +62,12 @@ fn offered_names(job: &Job) -> BTreeSet<ServiceName> {
     names.into_iter().map(|name| ServiceName::new(job.namespace.as_str(), &name)).collect()
 }
 
+fn stopped_offers(job: &Job) -> impl Iterator<Item = (ServiceName, JobId)> {
+    let counts = job.stop && job.task_groups.iter().any(TaskGroup::has_mesh_address);
+    let names = counts.then(|| offered_services(job)).into_iter().flatten();
+    names.map(|name| (ServiceName::new(job.namespace.as_str(), &name), job.id.clone()))
+}
+
 impl Tx<'_> {
     /// Updates the services of the mesh for a job that was added, changed or removed.
     pub(crate) fn index_mesh_services(&mut self, old: Option<&Job>, new: Option<&Job>) {
@@ -76,6 +83,14 @@ impl Tx<'_> {
             }
         }
         self.settle_addresses_of(before.union(&after));
+        for offer in old.into_iter().flat_map(stopped_offers) {
+            self.state.mesh.stopped_offers.remove(&offer);
+            self.touch(Table::MeshServices, Some(&job.namespace));
+        }
+        for offer in new.into_iter().flat_map(stopped_offers) {
+            self.state.mesh.stopped_offers.insert(offer);
+            self.touch(Table::MeshServices, Some(&job.namespace));
+        }
     }
 
     /// Frees the addresses that have expired or are outside the range, and gives each offered service one.
@@ -162,6 +177,7 @@ impl Tx<'_> {
 /// Adds a job that was read from a snapshot.
 pub(crate) fn add_job(state: &mut State, job: &Job) {
     state.mesh.offers.extend(offered_names(job).into_iter().map(|name| (name, job.id.clone())));
+    state.mesh.stopped_offers.extend(stopped_offers(job));
 }
 
 /// Adds an allocation that was read from a snapshot.
@@ -180,7 +196,8 @@ pub(crate) fn check(state: &State, breaches: &mut Vec<String>) {
             breaches.push(format!("the mesh address {ip} is held by {other:?} and {holder:?}"));
         }
     }
-    let [kept, made] = [state, &rebuilt].map(|state| (&state.mesh.holders, &state.mesh.offers));
+    let [kept, made] =
+        [state, &rebuilt].map(|state| (&state.mesh.holders, &state.mesh.offers, &state.mesh.stopped_offers));
     if kept != made {
         breaches.push(format!("the indexes of the mesh are {kept:?}, but should be {made:?}"));
     }

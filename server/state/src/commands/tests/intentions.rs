@@ -146,3 +146,16 @@ fn a_restore_takes_back_intentions_but_not_the_isolation() {
     assert!(log.state.mesh_settings().isolates_namespaces);
     assert_eq!(log.listed_rules(), ["cache", "db", "vault"].map(|name| format!("other/web => {name} (allow)")));
 }
+
+#[test]
+fn the_record_of_a_service_stays_small_with_any_intentions() {
+    let mut log = Log::with_rules(&[]);
+    log.run_job(super::mesh::mesh_job("shop", &["db"]));
+    for number in 0..100 {
+        log.put_rule(&format!("allow s{number} *"));
+    }
+    assert_eq!(log.change_rules("default", Put(rule("allow more *"))), Some(RejectionKind::TooMany));
+    assert_eq!(log.db_record().policy.unwrap().intentions.len(), 100);
+    log.put_rule("allow more db");
+    assert_eq!(log.db_record().policy, None);
+}

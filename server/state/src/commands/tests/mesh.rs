@@ -71,6 +71,12 @@ impl Log {
         self.state.mesh_service_ip(&ServiceName::new("default", name)).map(|ip| ip.octets()[3])
     }
 
+    pub(super) fn db_record(&self) -> MeshService {
+        let record = self.state.mesh_record(&MeshTopic::Service(ServiceName::new("default", "db")));
+        let MeshRecord::Service(service) = record else { panic!("{record:?}") };
+        service
+    }
+
     fn is_maintenance_due(&self) -> bool {
         self.state.has_expired_mesh_addresses(Timestamp(self.now * 1_000_000_000))
     }
@@ -255,11 +261,12 @@ fn the_record_of_a_service_has_its_offers_and_the_rules_for_their_groups() {
     for destination in ["*", "admin", "db", "job:shop", "other", "job:other"] {
         log.put_rule(&format!("deny web {destination}"));
     }
-    let MeshService { namespace, ip, offers, policy } = log.service_record("DEFAULT", "db");
+    let MeshService { namespace, ip, offers, policy, .. } = log.service_record("DEFAULT", "db");
     assert_eq!((namespace.as_str(), ip), ("default", Some([10, 9, 0, 3].into())));
     let offers: Vec<_> = offers.iter().map(|offer| (offer.owner.job.as_str(), offer.port, offer.has_sidecar)).collect();
     assert_eq!(offers, [("db", 80, true), ("shop", 0, false)]);
-    let destinations: Vec<_> = policy.intentions.iter().map(|rule| rule.destination.name.as_str()).collect();
+    let destinations: Vec<_> =
+        policy.as_ref().unwrap().intentions.iter().map(|rule| rule.destination.name.as_str()).collect();
     assert_eq!(destinations, ["*", "admin", "db", "job:shop"]);
     log.apply(deregister("shop", false, 100));
     assert_eq!(log.service_record("default", "admin").offers, []);
@@ -281,4 +288,15 @@ fn the_record_of_an_allocation_follows_an_update_in_place_and_ends_with_it() {
     assert_eq!(record.identity.services, ["renamed"]);
     log.report(1, ClientStatus::Complete);
     assert_eq!(log.host_record(4), MeshRecord::Missing);
+}
+
+#[test]
+fn a_stopped_job_keeps_its_name_in_its_scopes() {
+    let mut log = Log::with_range(ROOMY);
+    let mut job = mesh_job("blog", &["db"]);
+    job.task_groups[0].services[0].meta.insert("orch_scope".into(), "own".into());
+    log.run_job(Job { stop: true, ..job.clone() });
+    assert_eq!(log.db_record().stopped, [("blog".to_owned(), ["own".to_owned()].into())]);
+    log.run_job(job);
+    assert_eq!(log.db_record().stopped, []);
 }
