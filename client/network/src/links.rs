@@ -160,12 +160,15 @@ pub(crate) fn add_local_route(netlink: &mut Netlink, index: u32, address: Ipv4Ne
         kind: RouteType::Local,
         ..RouteHeader::default()
     };
-    message.attributes = vec![
-        RouteAttribute::Destination(RouteAddress::Inet(address.network())),
-        RouteAttribute::PrefSource(RouteAddress::Inet(address.addr())),
-        RouteAttribute::Oif(index),
-    ];
-    ignore_existing(netlink.request(RouteNetlinkMessage::NewRoute(message), NEW))
+    message.attributes =
+        vec![RouteAttribute::Destination(RouteAddress::Inet(address.network())), RouteAttribute::Oif(index)];
+    // The first route goes with the interface that has the address. The last bytes of an ended task take the second.
+    for attribute in [RouteAttribute::PrefSource(RouteAddress::Inet(address.addr())), RouteAttribute::Priority(1)] {
+        let mut route = message.clone();
+        route.attributes.push(attribute);
+        ignore_existing(netlink.request(RouteNetlinkMessage::NewRoute(route), NEW))?;
+    }
+    Ok(())
 }
 
 fn ignore_existing(result: io::Result<()>) -> io::Result<()> {

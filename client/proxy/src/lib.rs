@@ -17,6 +17,7 @@ pub mod backend;
 pub mod body;
 pub mod child;
 pub mod connect;
+pub mod cut;
 pub mod dispatch;
 pub mod headers;
 pub mod http1;

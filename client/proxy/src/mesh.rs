@@ -2,7 +2,8 @@
 //!
 //! The agent gives the ingress and the relay the two ends of a socket. It has no address, so no task can call as the ingress.
 //! For each connection, the ingress sends a [`Handover`] with one end of a new stream. The relay answers on that stream with
-//! an [`Answer`], and then carries it.
+//! an [`Answer`], and then carries it. Such a stream has no reset: the relay ends it by shutting down its own direction only,
+//! and cuts it by closing it.
 
 use std::io;
 use std::net::SocketAddr;
@@ -13,11 +14,13 @@ use std::time::Duration;
 use orch_model::mesh::MeshName;
 use orch_model::service::ServiceRegistration;
 use orch_model::{AllocId, NodeId};
+use rustix::net::{SendFlags, send};
 use serde::{Deserialize, Serialize};
 use socket2::{Domain, Socket, Type};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Interest};
 use tokio::net::{UnixDatagram, UnixStream};
 
+use crate::cut::CutAware;
 use crate::link::descriptors;
 
 const MAX_HANDOVER_BYTES: usize = 2048;
@@ -86,7 +89,7 @@ impl HandoverSocket {
     }
 
     /// The ingress's side. The caller limits the time that it takes.
-    pub async fn connect(&self, handover: &Handover) -> io::Result<UnixStream> {
+    pub async fn connect(&self, handover: &Handover) -> io::Result<CutAware<UnixStream>> {
         let (own, other) = StdUnixStream::pair()?;
         let message = serde_json::to_vec(handover)?;
         let other = [other.into()];
@@ -96,7 +99,7 @@ impl HandoverSocket {
         let mut answer = vec![0; stream.read_u16().await?.into()];
         stream.read_exact(&mut answer).await?;
         match serde_json::from_slice(&answer)? {
-            Answer::Open => Ok(stream),
+            Answer::Open => Ok(CutAware::noticing(stream, |stream| send(stream, &[], SendFlags::NOSIGNAL).is_err())),
             Answer::Denied(reason) => Err(io::Error::new(io::ErrorKind::PermissionDenied, reason)),
             Answer::Failed(reason) => Err(io::Error::other(reason)),
         }

@@ -60,7 +60,7 @@ impl ExposedPort {
         let task = LoopbackDialer { owner: &self.owner, address: (Ipv4Addr::LOCALHOST, *port).into() };
         let remote = Remote { address: &task.address.to_string(), dialer: Some(&task) };
         // Without a change of protocol, after which any path could follow.
-        let sent = TaskRequest::new(request, None).send(&self.clients, remote).await;
+        let sent = TaskRequest::new(request, None).send(&self.clients.http1, &self.clients.http2, remote).await;
         sent.unwrap_or_else(|_| own_reply(StatusCode::SERVICE_UNAVAILABLE, "the task did not answer"))
     }
 }

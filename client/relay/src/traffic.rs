@@ -61,6 +61,8 @@ impl EdgeReport {
 pub(crate) struct EdgeCounter {
     counts: Mutex<EdgeCounts>,
     pub(crate) bytes: AtomicU64,
+    /// Each open connection has a clone, so that an idle pool stays in the graph.
+    pub(crate) open: Arc<()>,
 }
 
 impl EdgeCounter {
@@ -98,7 +100,7 @@ impl Traffic {
             let is_used = Arc::strong_count(counter) > 1;
             let counts = std::mem::take(&mut *counter.counts.lock());
             let bytes = counter.bytes.swap(0, Ordering::Relaxed);
-            if bytes > 0 || counts != EdgeCounts::default() {
+            if bytes > 0 || counts != EdgeCounts::default() || Arc::strong_count(&counter.open) > 1 {
                 reports.push(EdgeReport { key: key.clone(), counts, bytes });
             }
             is_used
@@ -110,6 +112,16 @@ impl Traffic {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_pair_is_reported_while_a_connection_is_open() {
+        let traffic = Traffic::default();
+        let edge = traffic.edge(other_edge());
+        let open = Arc::clone(&edge.open);
+        assert_eq!(traffic.take().len(), 1);
+        drop(open);
+        assert!(traffic.take().is_empty());
+    }
 
     #[test]
     fn pairs_beyond_the_limit_are_counted_together() {

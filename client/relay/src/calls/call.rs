@@ -75,7 +75,6 @@ impl Target {
             biased;
             result = self.call(attempt, &mut in_flight) => result,
             () = tokio::time::sleep(HOLD_TIMEOUT) => Err(CallFailure::Unavailable),
-            () = self.caller.member.ended() => Err(CallFailure::Unavailable),
         };
         route.edge.count_connection(match &result {
             Ok(_) => CallResult::Connected,

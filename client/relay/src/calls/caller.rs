@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use orch_catalog::{Catalog, Instances, Interest};
 use orch_model::mesh::{MeshRecord, MeshTopic};
-use orch_proxy::AddressPolicy;
 use orch_proxy::meter::MeteredServices;
 use orch_proxy::transport::Clients;
+use orch_proxy::{AddressPolicy, http1};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -80,7 +80,7 @@ pub(crate) struct Caller {
     pub(crate) member: Arc<LocalMember>,
     pub(crate) context: Arc<CallContext>,
     /// Never shared between callers, because a connection has the identity of one.
-    pub(super) clients: LazyLock<Clients>,
+    pub(super) http1: LazyLock<http1::Client>,
     /// By the name of their service.
     pub(super) upstreams: Mutex<BTreeMap<String, Destination>>,
     followed: Mutex<RecentMap<String, Interest>>,
@@ -89,11 +89,10 @@ pub(crate) struct Caller {
 
 impl Caller {
     pub(crate) fn new(member: Arc<LocalMember>, context: Arc<CallContext>) -> Self {
-        let clients: LazyLock<Clients> = LazyLock::new(Clients::plain);
         Self {
             member,
             context,
-            clients,
+            http1: LazyLock::new(|| Clients::plain().http1),
             upstreams: Mutex::default(),
             followed: Mutex::default(),
             events: Mutex::default(),

@@ -14,7 +14,7 @@ use super::caller::Caller;
 use super::target::{Target, TargetKind, UNKNOWN};
 use crate::mesh::stream::CallError;
 
-const NO_SERVER: &str = "this node does not know it, and no server answers";
+const NO_SERVER: &str = "no server answers about it, or the allocation has reached its limit of names";
 
 type Finding = (CheckStepKind, String);
 
@@ -36,7 +36,11 @@ async fn try_call(caller: &Arc<Caller>, host: &str, port: u16, passed: &mut Vec<
     passed.push((Rule, route.rule.clone().map_err(|rule| (Rule, rule))?));
     let Some(backend) = choose(&route.candidates.backends, &[]) else {
         let sleeps = route.candidates.awaited.as_ref().is_some_and(Metered::is_on_demand);
-        let hint = if sleeps { "a real call would wake one" } else { "see `orch job why`" };
+        let hint = if sleeps {
+            "a real call would wake one"
+        } else {
+            "its task must listen on all addresses; see `orch job why`"
+        };
         return Err((Listener, format!("{} has no ready instance: {hint}", route.destination)));
     };
     let outside =
@@ -74,7 +78,8 @@ async fn find(caller: &Caller, host: &str, port: u16) -> Result<(TargetKind, Str
     let address = match host.parse() {
         Ok(address) => address,
         Err(_) => {
-            let name = MeshHost::search(host, &caller.namespace()).ok_or("it is not a name of the mesh")?;
+            let name = MeshHost::search(host, &caller.namespace())
+                .ok_or("use an address of the mesh, or a name such as `db` or `db.NAMESPACE.svc`")?;
             let addresses = caller.resolve(&name).await.map_err(|_| NO_SERVER)?;
             let missing = || format!("the caller sees no such service or instance in the namespace {}", name.namespace);
             addresses.first().copied().ok_or_else(missing)?

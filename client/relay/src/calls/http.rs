@@ -13,6 +13,7 @@ use hyper::upgrade::OnUpgrade;
 use orch_proxy::backend::Backend;
 use orch_proxy::body::{RequestBody, is_grpc};
 use orch_proxy::connect::{Remote, SendError};
+use orch_proxy::cut::CutAware;
 use orch_proxy::dispatch::{FailedAttempt, InFlight};
 use orch_proxy::headers::{for_instance, remove_hop_by_hop, take_upgrade};
 use orch_proxy::http1::InstanceRequest;
@@ -21,7 +22,7 @@ use orch_proxy::response::{
     Content, Reply, RequestRecord, ResponseBody, body_kind, grpc_refusal, is_invalid_switch, is_server_error,
     switch_protocols,
 };
-use orch_proxy::transport::Clients;
+use orch_proxy::{http1, http2};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 use tokio_util::task::task_tracker::TaskTrackerToken;
@@ -29,6 +30,7 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use super::call::{Attempt, CallFailure, refusal};
 use super::route::Route;
 use super::target::Target;
+use crate::mesh::stream::TaskStream;
 
 /// A retry after a status costs as much as so many requests pay off: retries add at most a fifth to a failing service's load.
 const RETRY_COST: u32 = 5;
@@ -49,16 +51,21 @@ impl TaskRequest {
     }
 
     /// Sends the request in the version of HTTP in which it came, as the task would have without the relay.
-    pub(crate) async fn send(&self, clients: &Clients, remote: Remote<'_>) -> Result<Reply, SendError> {
+    pub(crate) async fn send(
+        &self,
+        http1: &http1::Client,
+        http2: &Arc<http2::Pool>,
+        remote: Remote<'_>,
+    ) -> Result<Reply, SendError> {
         let Self { head, body, upgrade } = self;
         if head.version == Version::HTTP_2 {
-            let sent = Box::pin(clients.http2.send(remote, Request::from_parts(head.clone(), body.clone())));
+            let sent = Box::pin(http2.send(remote, Request::from_parts(head.clone(), body.clone())));
             return Ok(sent.await?.map(Content::Passed));
         }
         let root = PathAndQuery::from_static("/");
         let path = head.uri.path_and_query().unwrap_or(&root);
         let headers = &*for_instance(&head.headers, upgrade.is_some());
-        let sent = clients.http1.send(InstanceRequest { remote, method: &head.method, path, headers, body });
+        let sent = http1.send(InstanceRequest { remote, method: &head.method, path, headers, body });
         let mut reply = sent.await?.map(Content::Http1);
         if is_invalid_switch(upgrade.as_ref(), &reply) {
             return Err(SendError::Broken(std::io::Error::other("it has changed the protocol unasked")));
@@ -96,7 +103,10 @@ impl RequestRecord for OpenExchange {
 /// A replaced relay closes the connection after its open requests, because it learns of no new instances.
 pub(super) async fn serve(target: Arc<Target>, task: TcpStream) {
     let caller = Arc::clone(&target.caller);
-    let service = service_fn(move |request| answer(Arc::clone(&target), request));
+    // Not shared, because an instance limits the streams of each connection.
+    let http2 = Arc::default();
+    let service = service_fn(move |request| answer(Arc::clone(&target), Arc::clone(&http2), request));
+    let task = CutAware::signalling(task, TaskStream::reset);
     tokio::select! {
         biased;
         // An error means that the task has gone, or did not speak HTTP.
@@ -107,12 +117,13 @@ pub(super) async fn serve(target: Arc<Target>, task: TcpStream) {
 
 async fn answer(
     target: Arc<Target>,
+    http2: Arc<http2::Pool>,
     mut request: Request<Incoming>,
 ) -> Result<Response<ResponseBody<OpenExchange>>, Infallible> {
     let began = Instant::now();
     let upgrade = take_upgrade(&mut request);
     let request = TaskRequest::new(request, upgrade);
-    let attempt = SendRequest { target: &target, request, was_retried: AtomicBool::new(false) };
+    let attempt = SendRequest { target: &target, http2, request, was_retried: AtomicBool::new(false) };
     let mut exchange = OpenExchange { in_flight: InFlight::default(), _tracked: target.caller.context.tasks.token() };
     let route = target.known_route();
     // An error means that there is no debt.
@@ -151,6 +162,7 @@ async fn answer(
 
 struct SendRequest<'a> {
     target: &'a Target,
+    http2: Arc<http2::Pool>,
     request: TaskRequest,
     was_retried: AtomicBool,
 }
@@ -176,7 +188,7 @@ impl Attempt for SendRequest<'_> {
         metered: &mut MeteredRequest,
     ) -> Result<Reply, FailedAttempt<CallFailure>> {
         let answered = |reply| CallFailure::Answered(Box::new(reply));
-        let sent = match self.request.send(&self.target.caller.clients, backend.remote()).await {
+        let sent = match self.request.send(&self.target.caller.http1, &self.http2, backend.remote()).await {
             Err(SendError::Refused(error)) => return Err(refusal(error, route, backend, metered)),
             Err(SendError::Broken(_)) if self.request.body.has_failed() => {
                 metered.excuse();

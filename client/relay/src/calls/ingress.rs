@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use orch_proxy::mesh::{Answer, Handover, HandoverSocket};
+use tokio::io::AsyncReadExt as _;
 use tokio::net::UnixStream;
 
 use super::caller::Caller;
@@ -31,5 +32,7 @@ async fn carry(caller: Arc<Caller>, Handover { callee, service, lost_after }: Ha
     edge.count_connection(result);
     if let (Ok(()), Ok((_quota, connection))) = (answer.write(&mut stream).await, connected) {
         context.mesh.carry(member, &mut stream, connection, &edge.bytes).await;
+        // The ingress would take an earlier close for a cut.
+        drop(stream.read_u8().await);
     }
 }

@@ -24,12 +24,8 @@ pub(crate) async fn pass_on(target: Arc<Target>, mut task: TcpStream) {
         target.known_route().inspect(|route| route.edge.count_connection(CallResult::Failed));
         return task.reset();
     };
-    let route = tokio::select! {
-        biased;
-        route = target.route() => route,
-        () = member.ended() => None,
-    };
-    let Some(route) = route else { return task.reset() };
+    let Some(route) = target.route().await else { return task.reset() };
+    let _open = Arc::clone(&route.edge.open);
     // Without the option, the connection is only slower.
     drop(task.set_nodelay(true));
     if route.http.is_some() && route.rule.is_ok() {

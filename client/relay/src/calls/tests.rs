@@ -7,7 +7,7 @@ use orch_catalog::{ChangedServices, ServiceChange};
 use orch_dns::{MeshDirectory as _, MeshHost};
 use orch_model::allocation::ServiceStatus;
 use orch_model::load::{MeteredService, OnDemand, ServiceName, ServiceOwner};
-use orch_model::mesh::{HttpOptions, MeshIdentity, MeshOffer, MeshOptions, MeshRecord, MeshService, MeshTopic};
+use orch_model::mesh::{MeshIdentity, MeshOffer, MeshOptions, MeshRecord, MeshService, MeshTopic};
 use orch_model::service::ServiceRegistration;
 use orch_proxy::AddressPolicy;
 use orch_proxy::meter::Meters;
@@ -22,6 +22,8 @@ use crate::listener::Destination;
 use crate::mesh::member::MemberSpec;
 use crate::mesh::tests::{add_member, alloc_id, deny, identity, listen, new_mesh};
 use crate::messages::RelayMessage;
+
+mod http;
 
 const SERVICE_IP: Ipv4Addr = Ipv4Addr::new(10, 112, 0, 100);
 const PORT: u16 = 8080;
@@ -181,6 +183,17 @@ async fn the_own_job_comes_before_a_shared_scope_and_that_before_none() {
 }
 
 #[tokio::test]
+async fn a_stopped_service_in_the_scope_still_hides_the_one_without() {
+    let mut site = Site::new();
+    site.start("open", ServiceStatus::Passing, &[]).await;
+    for (scope, expected) in [("blog", 1), ("shop", 0)] {
+        site.service.stopped.push(("other".into(), scoped(scope).scopes));
+        site.publish();
+        assert_eq!(callees(&site.target(PORT)).len(), expected);
+    }
+}
+
+#[tokio::test]
 async fn each_instance_maps_ports_as_its_own_version_says() {
     let mut site = Site::new();
     site.start("new", ServiceStatus::Passing, &[("orch_ports", "80:3000")]).await;
@@ -214,7 +227,7 @@ async fn a_connection_to_a_sleeping_service_is_held_until_it_has_an_instance_or_
 #[tokio::test]
 async fn a_denied_call_is_reset_and_reported_once_and_not_metered() {
     let mut site = Site::new();
-    site.service.policy = deny("web", "db");
+    site.service.policy = Some(deny("web", "db"));
     site.offer("a", MeshOptions::default());
     let mut meters = site.put_to_sleep("a", None);
     for _ in 0..2 {
@@ -232,7 +245,7 @@ async fn a_denied_call_is_reset_and_reported_once_and_not_metered() {
 #[tokio::test]
 async fn of_two_groups_with_one_service_only_the_one_that_allows_the_caller_is_called_or_woken() {
     let mut site = Site::new();
-    site.service.policy = deny("web", "job:closed");
+    site.service.policy = Some(deny("web", "job:closed"));
     for job in ["closed", "open"] {
         site.offer(job, MeshOptions::default());
         site.start(job, ServiceStatus::Passing, &[]).await;
@@ -240,41 +253,4 @@ async fn of_two_groups_with_one_service_only_the_one_that_allows_the_caller_is_c
     site.put_to_sleep("closed", None);
     assert_eq!(callees(&site.target(PORT)), ["open:8080"]);
     assert!(site.target(PORT).known_route().unwrap().candidates.awaited.is_none());
-}
-
-async fn status_of(target: &Arc<Target>, method: &str) -> String {
-    let mut task = connect(target).await;
-    task.write_all(format!("{method} / HTTP/1.1\r\nHost: db\r\n\r\n").as_bytes()).await.unwrap();
-    let mut start = [0; 12];
-    task.read_exact(&mut start).await.unwrap();
-    String::from_utf8_lossy(&start[9..]).into_owned()
-}
-
-#[tokio::test]
-async fn retries_are_for_idempotent_requests_and_add_a_fifth_after_a_burst() {
-    let mut site = Site::new();
-    site.offer(
-        "a",
-        MeshOptions {
-            http: Some(HttpOptions { retried_statuses: [503].into(), timeout: None }),
-            ..MeshOptions::default()
-        },
-    );
-    let instance = site.start("a", ServiceStatus::Passing, &[]).await;
-    let (seen, requests) = tokio::sync::watch::channel(0);
-    tokio::spawn(async move {
-        while let Ok((mut stream, _)) = instance.accept().await {
-            assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
-            seen.send_modify(|count| *count += 1);
-            stream.write_all(b"HTTP/1.1 503 No\r\nConnection: close\r\n\r\n").await.unwrap();
-        }
-    });
-    let target = site.target(PORT);
-    for (method, count, total) in [("POST", 1, 1), ("GET", 12, 25), ("GET", 50, 85)] {
-        for _ in 0..count {
-            assert_eq!(status_of(&target, method).await, "503");
-        }
-        assert_eq!(*requests.borrow(), total);
-    }
-    assert!(site.target(PORT + 1).known_route().unwrap().http.is_none(), "other ports carry bytes");
 }

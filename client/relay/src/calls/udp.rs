@@ -51,7 +51,10 @@ pub(crate) async fn serve(caller: Arc<Caller>, mut sockets: mpsc::Receiver<StdUd
                 continue;
             }
             next = sockets.recv() => {
-                let Some(next) = next else { return Ok(()) };
+                let Some(next) = next else {
+                    member.flows.reader_ended.notify_waiters();
+                    return Ok(());
+                };
                 socket = UdpSocket::from_std(next)?;
                 continue;
             }

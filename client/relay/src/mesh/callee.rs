@@ -46,7 +46,7 @@ impl Mesh {
                     link.reply(Ok(())).await?;
                     let cut = callee.wait_until_cut(&caller, port, link.renewed_identity());
                     // The caller's node counts the bytes.
-                    link.carry(&mut *task, &AtomicU64::default(), cut).await?;
+                    link.carry(&callee, &mut *task, &AtomicU64::default(), cut).await?;
                 }
                 Err(error) => link.reply(Err(error)).await?,
             }
@@ -85,7 +85,8 @@ impl Mesh {
                 let both = async move { arrivals.recv().await.zip(arrivals.recv().await) };
                 tasks.spawn(async move {
                     let Ok(Some((mut one, mut other))) = timeout(RENDEZVOUS_TIMEOUT, both).await else { return };
-                    stream::join(&mut one, &mut other, &AtomicU64::default(), std::future::pending()).await;
+                    stream::join((&mut one, None), (&mut other, None), &AtomicU64::default(), std::future::pending())
+                        .await;
                 });
             }
         }
@@ -140,7 +141,9 @@ impl Mesh {
 /// Serves the callee's end of a channel for datagrams.
 fn open_channel(callee: Arc<LocalMember>, caller: &MeshIdentity) -> Result<Box<dyn TaskStream>, CallError> {
     let own = callee.spec().address.ok_or_else(|| CallError::Refused("a sidecar takes no UDP".to_owned()))?;
-    let source = caller.source_in(own);
+    // Replies to the allocation's own address would bypass the relay, and so not come from the address that was called.
+    let is_own_caller = caller.ip == Some(own.addr());
+    let source = if is_own_caller { MeshIdentity::default().source_in(own) } else { caller.source_in(own) };
     let (queue, replies) = mpsc::channel(flows::QUEUE);
     let channel = ReplyChannel { caller: Arc::new(caller.clone()), queue };
     let (near, far) = stream::pipe();

@@ -13,7 +13,7 @@ use orch_model::mesh::MeshIdentity;
 use parking_lot::Mutex;
 use socket2::Socket;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::Instant;
 
 pub(crate) const DATAGRAM_PORT: u16 = 0;
@@ -51,6 +51,8 @@ pub(crate) struct Flows {
     raw: Mutex<Option<Socket>>,
     incoming: Mutex<IncomingFlows>,
     memory: Arc<Semaphore>,
+    /// Ends the channels of callers when this relay stops reading the allocation's replies, so that they move to its successor.
+    pub(crate) reader_ended: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -62,7 +64,12 @@ struct IncomingFlows {
 
 impl Default for Flows {
     fn default() -> Self {
-        Self { raw: Mutex::default(), incoming: Mutex::default(), memory: Arc::new(Semaphore::new(QUEUED_BYTES)) }
+        Self {
+            raw: Mutex::default(),
+            incoming: Mutex::default(),
+            memory: Arc::new(Semaphore::new(QUEUED_BYTES)),
+            reader_ended: Notify::new(),
+        }
     }
 }
 

@@ -5,30 +5,29 @@
 use std::future::pending;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use orch_model::mesh::MeshIdentity;
 use orch_proxy::connect::{CONNECT_TIMEOUT, configure_opened};
 use orch_tls::{IncomingLink, LinkPeer, LinkStream, MeshVerifier, WorkloadCertificate, connect_link};
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::io::{InspectReader, InspectWriter};
 
-use super::frames::{DATA_BYTES, Frame, unexpected};
-use super::stream::{CallError, TaskStream, count};
+use super::direction::Direction;
+use super::frames::{Frame, unexpected};
+use super::member::LocalMember;
+use super::stream::{CallError, TaskStream, close, count};
 
 /// Time for the callee's answer, which includes its own attempt to connect.
 pub(super) const OPEN_TIMEOUT: Duration = CONNECT_TIMEOUT.saturating_add(Duration::from_secs(2));
 
 /// Time for a peer to send a new certificate after its CA was retired. Its node may hear of the rotation later than this one.
 pub(super) const RENEWAL_GRACE: Duration = Duration::from_secs(60);
-
-/// Only a connection that fills this buffer gets one for a whole frame.
-const FIRST_BUFFER_BYTES: usize = 4 << 10;
 
 type VerifierReceiver = watch::Receiver<Option<Arc<MeshVerifier>>>;
 type CertificateReceiver = watch::Receiver<Option<WorkloadCertificate>>;
@@ -121,10 +120,11 @@ impl MeshLink {
         }
     }
 
-    /// Carries the connection of a task until both directions have ended, or until `cut`. After an error, the link must be
-    /// dropped, which resets the other task.
+    /// Carries the connection of a task of `member` until it or both directions have ended, or until `cut`. After an error, the
+    /// link must be dropped, which resets the other task.
     pub(super) async fn carry(
         &mut self,
+        member: &LocalMember,
         task: &mut dyn TaskStream,
         bytes: &AtomicU64,
         cut: impl Future<Output = ()>,
@@ -134,51 +134,36 @@ impl MeshLink {
         let to_task = InspectWriter::new(to_task, |data| count(bytes, data));
         let (from_peer, to_peer) = tokio::io::split(&mut self.stream);
         let to_peer = tokio::sync::Mutex::new(to_peer);
-        let ends = Ends::default();
+        let sent = Direction::default();
+        let received = Direction::default();
         let result = tokio::select! {
             // The direction that ends last returns at once: the next frame may belong to the next connection.
             biased;
-            result = send_data(from_task, &to_peer, &ends) => result,
-            result = receive_data(from_peer, to_task, &self.peer, &ends) => result,
+            result = send_data(from_task, &to_peer, [&sent, &received]) => result,
+            result = receive_data(from_peer, to_task, &self.peer, [&sent, &received]) => result,
             result = send_certificates(self.credentials.certificate.clone(), &to_peer) => result,
+            () = sent.wait_until_drained(Some(member)) => Err(io::Error::other("the allocation has ended")),
             () = cut => Err(io::Error::other("the connection was cut")),
             () = wait_distrusted(self.credentials.verifier.clone(), &self.peer) => {
                 Err(io::Error::other("the other allocation is not trusted any more"))
             }
         };
-        // An orderly close would pass a cut stream off as a complete one. But a reset would discard the rest of a complete
-        // one, which a slow task has yet to read.
-        if result.is_err() && !ends.is_received.load(Ordering::Relaxed) {
-            task.reset();
-        }
+        close(task, &received);
         result
     }
-}
-
-/// The directions of a connection that have ended with [`Frame::End`].
-#[derive(Default)]
-struct Ends {
-    is_sent: AtomicBool,
-    is_received: AtomicBool,
 }
 
 async fn send_data(
     mut task: impl AsyncRead + Unpin,
     link: &tokio::sync::Mutex<impl AsyncWrite + Unpin>,
-    ends: &Ends,
+    [sent, received]: [&Direction; 2],
 ) -> io::Result<()> {
-    let mut data = Vec::with_capacity(FIRST_BUFFER_BYTES);
-    while task.read_buf(&mut data).await? > 0 {
-        Frame::Data(&data).write(&mut *link.lock().await).await?;
-        let was_full = data.len() == data.capacity();
-        data.clear();
-        if was_full {
-            data.reserve_exact(DATA_BYTES);
-        }
+    let mut data = Vec::new();
+    while received.read_back(&mut task, &mut data).await? {
+        sent.write(async { Frame::Data(&data).write(&mut *link.lock().await).await }).await?;
     }
-    Frame::End.write(&mut *link.lock().await).await?;
-    ends.is_sent.store(true, Ordering::Relaxed);
-    if ends.is_received.load(Ordering::Relaxed) { Ok(()) } else { pending().await }
+    sent.end(async { Frame::End.write(&mut *link.lock().await).await }).await?;
+    if received.is_complete() { Ok(()) } else { pending().await }
 }
 
 /// Reads on after the peer's end, for its certificates and its reset.
@@ -186,17 +171,16 @@ async fn receive_data(
     mut link: impl AsyncRead + Unpin,
     mut task: impl AsyncWrite + Unpin,
     peer: &Mutex<LinkPeer>,
-    ends: &Ends,
+    [sent, received]: [&Direction; 2],
 ) -> io::Result<()> {
     let mut body = Vec::new();
     loop {
-        let is_open = !ends.is_received.load(Ordering::Relaxed);
+        let is_open = !received.is_complete();
         match Frame::read(&mut link, &mut body).await? {
-            Frame::Data(data) if is_open => task.write_all(data).await?,
+            Frame::Data(data) if is_open => received.write(task.write_all(data)).await?,
             Frame::End if is_open => {
-                task.shutdown().await?;
-                ends.is_received.store(true, Ordering::Relaxed);
-                if ends.is_sent.load(Ordering::Relaxed) {
+                received.end(task.shutdown()).await?;
+                if sent.is_complete() {
                     return Ok(());
                 }
             }

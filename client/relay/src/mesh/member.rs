@@ -18,8 +18,8 @@ use tokio_util::sync::CancellationToken;
 use super::flows::Flows;
 use super::stream::CallError;
 
-/// How long connections outlast their allocation, so that its last bytes arrive. An idle relay stays for longer.
-const LAST_BYTES_TIME: Duration = Duration::from_secs(2);
+/// How long a connection waits for more bytes of a task that has ended or stopped reading.
+pub(super) const LAST_BYTES_TIME: Duration = Duration::from_secs(2);
 /// How long a call waits for the rules of an allocation that has just started.
 const RULES_TIMEOUT: Duration = Duration::from_millis(1500);
 
@@ -143,7 +143,7 @@ impl LocalMember {
         }
     }
 
-    /// Returns when an admitted connection must end: the rules deny it now, or the allocation has ended.
+    /// Returns when an admitted connection must end: the rules deny it now.
     ///
     /// `renewed` gives the caller's identity after an update in place.
     pub(super) async fn wait_until_cut(
@@ -162,7 +162,7 @@ impl LocalMember {
         tokio::select! {
             // Each datagram is judged by its own port.
             () = denied, if port != super::flows::DATAGRAM_PORT => {}
-            () = self.ended() => {}
+            () = self.flows.reader_ended.notified(), if port == super::flows::DATAGRAM_PORT => {}
         }
     }
 

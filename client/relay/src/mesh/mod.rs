@@ -5,6 +5,7 @@
 //! node, that last step is all.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::pending;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
 mod callee;
+mod direction;
 pub(crate) mod flows;
 mod frames;
 mod handshakes;
@@ -196,19 +198,16 @@ impl Mesh {
         bytes: &AtomicU64,
     ) {
         match connection {
-            Connection::Plain(mut instance) => stream::join(own, &mut instance, bytes, caller.ended()).await,
+            Connection::Plain(mut instance) => {
+                stream::join((own, Some(caller)), (&mut instance, None), bytes, pending()).await
+            }
             Connection::Local { mut task, callee, port } => {
                 let spec = caller.spec();
-                let cut = async {
-                    tokio::select! {
-                        () = caller.ended() => {}
-                        () = callee.wait_until_cut(&spec.identity, port, || Some(caller.spec().identity.clone())) => {}
-                    }
-                };
-                stream::join(own, &mut *task, bytes, cut).await;
+                let cut = callee.wait_until_cut(&spec.identity, port, || Some(caller.spec().identity.clone()));
+                stream::join((own, Some(caller)), (&mut *task, Some(&callee)), bytes, cut).await;
             }
             Connection::Linked(pair, mut link) => {
-                if link.carry(own, bytes, caller.ended()).await.is_ok() {
+                if link.carry(caller, own, bytes, pending()).await.is_ok() {
                     self.kept.keep(pair, link);
                 }
             }

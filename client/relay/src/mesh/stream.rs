@@ -1,13 +1,18 @@
 //! The two ends of a connection in the mesh.
 
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::net::Shutdown;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use orch_proxy::cut::CutAware;
 use socket2::SockRef;
-use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, DuplexStream};
 use tokio::net::{TcpStream, UnixStream};
-use tokio_util::io::{InspectReader, InspectWriter};
+
+use super::direction::Direction;
+use super::member::LocalMember;
 
 /// Bytes that a pipe within the relay holds in each direction.
 const PIPE_BYTES: usize = 64 << 10;
@@ -24,11 +29,22 @@ impl TaskStream for TcpStream {
     }
 }
 
-impl TaskStream for UnixStream {}
-impl TaskStream for DuplexStream {}
+impl TaskStream for UnixStream {
+    fn reset(&self) {
+        drop(SockRef::from(self).shutdown(Shutdown::Both));
+    }
+}
 
-pub(crate) fn pipe() -> (DuplexStream, DuplexStream) {
-    tokio::io::duplex(PIPE_BYTES)
+impl TaskStream for CutAware<DuplexStream> {}
+
+/// The first end reads a reset if the second is dropped without a shutdown.
+pub(crate) fn pipe() -> (CutAware<DuplexStream>, CutAware<DuplexStream>) {
+    let (near, far) = tokio::io::duplex(PIPE_BYTES);
+    let was_cut = Arc::new(AtomicBool::new(false));
+    let mark = Arc::clone(&was_cut);
+    let near = CutAware::noticing(near, move |_| was_cut.load(Ordering::Acquire));
+    let far = CutAware::signalling(far, move |_| mark.store(true, Ordering::Release));
+    (near, far)
 }
 
 /// The step at which a call has failed.
@@ -58,22 +74,51 @@ pub(super) fn count(bytes: &AtomicU64, data: &[u8]) {
     bytes.fetch_add(u64::try_from(data.len()).unwrap_or(0), Ordering::Relaxed);
 }
 
-/// Copies both directions until they have ended, or until `cut`.
+/// One of two streams that are joined, with its allocation if that is on this node.
+pub(super) type Side<'a> = (&'a mut dyn TaskStream, Option<&'a LocalMember>);
+
+/// Copies both directions until they or an allocation have ended, or until `cut`.
 pub(super) async fn join(
-    caller: &mut dyn TaskStream,
-    callee: &mut dyn TaskStream,
+    (caller, calling_member): Side<'_>,
+    (callee, called_member): Side<'_>,
     bytes: &AtomicU64,
     cut: impl Future<Output = ()>,
 ) {
-    let add = |data: &[u8]| count(bytes, data);
-    let mut counted = InspectWriter::new(InspectReader::new(&mut *caller, add), add);
-    let is_complete = tokio::select! {
+    let (from_caller, to_caller) = tokio::io::split(&mut *caller);
+    let (from_callee, to_callee) = tokio::io::split(&mut *callee);
+    let forth = Direction::default();
+    let back = Direction::default();
+    tokio::select! {
         biased;
-        copied = tokio::io::copy_bidirectional(&mut counted, callee) => copied.is_ok(),
-        () = cut => false,
-    };
-    if !is_complete {
-        caller.reset();
-        callee.reset();
+        _ = copy(from_caller, to_callee, [&forth, &back], bytes) => {}
+        _ = copy(from_callee, to_caller, [&back, &forth], bytes) => {}
+        () = forth.wait_until_drained(calling_member) => {}
+        () = back.wait_until_drained(called_member) => {}
+        () = cut => {}
+    }
+    close(callee, &forth);
+    close(caller, &back);
+}
+
+async fn copy(
+    mut sender: impl AsyncRead + Unpin,
+    mut receiver: impl AsyncWrite + Unpin,
+    [own, opposite]: [&Direction; 2],
+    bytes: &AtomicU64,
+) -> io::Result<()> {
+    let mut data = Vec::new();
+    while opposite.read_back(&mut sender, &mut data).await? {
+        count(bytes, &data);
+        own.write(receiver.write_all(&data)).await?;
+    }
+    own.end(receiver.shutdown()).await?;
+    if opposite.is_complete() { Ok(()) } else { std::future::pending().await }
+}
+
+/// An orderly close would pass a cut stream off as a complete one. But a reset would discard the rest of a complete one,
+/// which a slow task has yet to read.
+pub(super) fn close(task: &dyn TaskStream, to_task: &Direction) {
+    if !to_task.is_complete() {
+        task.reset();
     }
 }

@@ -269,6 +269,46 @@ async fn a_slow_callee_gets_all_that_an_ended_caller_has_sent() {
     assert_eq!(callee.read_to_end(&mut Vec::new()).await.unwrap(), BYTES);
 }
 
+/// Writes until all buffers on the way are full, and returns the number of bytes.
+async fn fill(task: &TcpStream) -> usize {
+    let mut total = 0;
+    while timeout(Duration::from_millis(100), task.writable()).await.is_ok() {
+        total += task.try_write(&[1; 16 << 10]).unwrap_or(0);
+    }
+    total
+}
+
+#[tokio::test]
+async fn bytes_that_wait_for_a_slow_callee_outlast_the_allocation_of_their_sender() {
+    for is_local in [false, true] {
+        let [web, mut db] = Node::pair(&authority("a")).await;
+        if is_local {
+            db = Node::with_mesh(Arc::clone(&web.mesh), 2, "db").await;
+        }
+        let Call { caller, mut callee, carried } = web.call(&db).await;
+        let sent = fill(&caller).await;
+        drop(caller);
+        web.mesh.retain_members(&[db.alloc].into());
+        let_time_pass().await;
+        assert_eq!(callee.read_to_end(&mut Vec::new()).await.unwrap(), sent);
+        let_time_pass().await;
+        assert!(carried.is_finished());
+    }
+}
+
+#[tokio::test]
+async fn the_answer_of_a_callee_that_stops_an_upload_arrives_before_the_reset() {
+    let [web, db] = Node::pair(&authority("a")).await;
+    for other in [&web, &db] {
+        let Call { mut caller, mut callee, .. } = web.call(other).await;
+        fill(&caller).await;
+        callee.write_u8(7).await.unwrap();
+        drop(callee);
+        assert_eq!(caller.read_u8().await.unwrap(), 7);
+        assert_reset(&mut caller).await;
+    }
+}
+
 #[tokio::test]
 async fn a_call_on_one_node_needs_neither_link_nor_certificate() {
     let web = Node::without_certificate(1, "web").await;

@@ -1,0 +1,112 @@
+//! Requests to a service with `orch_protocol`, and connections of the ingress.
+
+use std::time::Duration;
+
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use orch_model::mesh::HttpOptions;
+use orch_proxy::mesh::{Callee, Handover, HandoverSocket};
+
+use super::*;
+use crate::calls::ingress;
+use crate::mesh::stream::TaskStream as _;
+
+/// A service that repeats requests after 503, and its instance.
+async fn start() -> (Site, TcpListener) {
+    let mut site = Site::new();
+    let http = Some(HttpOptions { retried_statuses: [503].into(), timeout: None });
+    site.offer("a", MeshOptions { http, ..MeshOptions::default() });
+    let instance = site.start("a", ServiceStatus::Passing, &[]).await;
+    (site, instance)
+}
+
+async fn status_of(target: &Arc<Target>, method: &str) -> String {
+    let mut task = connect(target).await;
+    task.write_all(format!("{method} / HTTP/1.1\r\nHost: db\r\n\r\n").as_bytes()).await.unwrap();
+    let mut start = [0; 12];
+    task.read_exact(&mut start).await.unwrap();
+    String::from_utf8_lossy(&start[9..]).into_owned()
+}
+
+#[tokio::test]
+async fn retries_are_for_idempotent_requests_and_add_a_fifth_after_a_burst() {
+    let (site, instance) = start().await;
+    let (seen, requests) = tokio::sync::watch::channel(0);
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = instance.accept().await {
+            assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
+            seen.send_modify(|count| *count += 1);
+            stream.write_all(b"HTTP/1.1 503 No\r\nConnection: close\r\n\r\n").await.unwrap();
+        }
+    });
+    let target = site.target(PORT);
+    for (method, count, total) in [("POST", 1, 1), ("GET", 12, 25), ("GET", 50, 85)] {
+        for _ in 0..count {
+            assert_eq!(status_of(&target, method).await, "503");
+        }
+        assert_eq!(*requests.borrow(), total);
+    }
+    assert!(site.target(PORT + 1).known_route().unwrap().http.is_none(), "other ports carry bytes");
+}
+
+#[tokio::test]
+async fn an_answer_without_a_length_ends_as_its_instance_has_ended_it() {
+    let (site, instance) = start().await;
+    for (version, is_cut) in [("1.0", false), ("1.0", true), ("1.1", false), ("1.1", true)] {
+        let mut task = connect(&site.target(PORT)).await;
+        task.write_all(format!("GET / HTTP/{version}\r\nConnection: close\r\n\r\n").as_bytes()).await.unwrap();
+        let (mut served, _) = instance.accept().await.unwrap();
+        assert!(served.read(&mut [0; 1024]).await.unwrap() > 0);
+        served.write_all(b"HTTP/1.0 200 OK\r\n\r\nabc").await.unwrap();
+        task.read_u8().await.unwrap();
+        if is_cut {
+            served.reset();
+        }
+        drop(served);
+        assert_eq!(task.read_to_end(&mut Vec::new()).await.is_err(), is_cut, "{version}");
+    }
+}
+
+#[tokio::test]
+async fn the_ingress_tells_a_reset_from_an_end() {
+    let (site, instance) = start().await;
+    let (near, far) = HandoverSocket::pair().unwrap();
+    tokio::spawn(ingress::serve(Arc::clone(&site.caller), HandoverSocket::new(far).unwrap()));
+    let relay = HandoverSocket::new(near).unwrap();
+    let callee = Callee::of(&site.instances[0], PORT).unwrap();
+    let handover = Handover { callee, service: identity("db").label(), lost_after: Duration::ZERO };
+    for is_cut in [false, true] {
+        let mut stream = relay.connect(&handover).await.unwrap();
+        let (served, _) = instance.accept().await.unwrap();
+        if is_cut {
+            served.reset();
+        }
+        drop(served);
+        assert_eq!(stream.read_to_end(&mut Vec::new()).await.is_err(), is_cut);
+    }
+}
+
+/// Sends a request on a new connection, and returns the instance's end of the connection on which it arrives.
+async fn send_http2(target: &Arc<Target>, instance: &TcpListener) -> TcpStream {
+    let stream = TokioIo::new(connect(target).await);
+    let (mut sender, connection) = hyper::client::conn::http2::handshake(TokioExecutor::new(), stream).await.unwrap();
+    tokio::spawn(connection);
+    tokio::spawn(
+        async move { sender.send_request(hyper::Request::get("http://db/").body(String::new()).unwrap()).await },
+    );
+    instance.accept().await.unwrap().0
+}
+
+#[tokio::test]
+async fn each_http2_connection_gets_its_own_to_the_instance_which_is_not_pinged() {
+    const PING: [u8; 9] = [0, 0, 8, 6, 0, 0, 0, 0, 0];
+    let (site, instance) = start().await;
+    let target = site.target(PORT);
+    let mut first = send_http2(&target, &instance).await;
+    let _second = send_http2(&target, &instance).await;
+    tokio::time::pause();
+    let mut received = Vec::new();
+    for _ in 0..30 {
+        tokio::time::timeout(Duration::from_secs(1), first.read_to_end(&mut received)).await.unwrap_err();
+    }
+    assert!(received.starts_with(b"PRI") && !received.windows(PING.len()).any(|frame| frame == PING));
+}
