@@ -115,7 +115,9 @@ impl Reader<'_> {
             let problem = match parts[..] {
                 ["enable" | "port" | "tags"] | ["frontend", "rule" | "entrypoints"] => continue,
                 ["nomad" | "consulcatalog", "canary"] => continue,
-                ["consulcatalog", "connect"] => "has no effect: there is no mesh",
+                ["consulcatalog", "connect"] => {
+                    "has no effect: the ingress uses the mesh unless the sidecar has an open port"
+                }
                 ["http" | "tcp", "routers", _, setting]
                     if ROUTER_KEYS.contains(&setting) || setting.starts_with("tls.") =>
                 {

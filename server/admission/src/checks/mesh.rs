@@ -5,9 +5,9 @@ use std::net::Ipv4Addr;
 
 use orch_model::Job;
 use orch_model::admission::{self, Report};
-use orch_model::job::{Service, TaskGroup};
+use orch_model::job::{Port, Service, TaskGroup};
 use orch_model::load::ServiceName;
-use orch_model::mesh::{MAX_SERVICE_ADDRESSES, offered_services};
+use orch_model::mesh::{MAX_SERVICE_ADDRESSES, MeshOptions, offered_services};
 
 use super::field_error;
 use crate::inputs::Inputs;
@@ -34,13 +34,50 @@ pub(super) fn check_addresses(&Inputs { state, .. }: &Inputs<'_>, job: &mut Job,
     }
 }
 
+/// The labels of the dynamic ports behind a `transparent_proxy` that the job has not exempted, apart from those of sidecars.
+fn ports_that_consul_guards(group: &TaskGroup) -> impl Iterator<Item = &String> {
+    let proxies = group.services.iter().filter_map(Service::sidecar_proxy);
+    let transparent = proxies.clone().filter_map(|proxy| proxy.transparent_proxy.as_ref());
+    let excluded = transparent.flat_map(|transparent| transparent.exclude_inbound_ports.clone());
+    let exposed = proxies.filter_map(|proxy| proxy.expose.as_ref()).flat_map(|expose| &expose.paths);
+    let sidecars = group.services.iter().filter(|service| service.has_sidecar());
+    let known: BTreeSet<_> = excluded
+        .chain(exposed.map(|path| path.listener_port.clone()))
+        .chain(sidecars.map(|service| service.published_label().to_string()))
+        .collect();
+    let is_transparent = group.services.iter().any(Service::is_transparent);
+    let ports = group.networks.iter().flat_map(|network| &network.dynamic_ports);
+    ports.map(|port| &port.label).filter(move |label| is_transparent && !known.contains(*label))
+}
+
+/// A warning if the service has a static port that its name no longer leads to when it joins the mesh.
+fn lost_port(group: &TaskGroup, service: &Service) -> Option<String> {
+    let mut ports = group.networks.iter().flat_map(|network| &network.reserved_ports);
+    let Port { value, to, .. } =
+        ports.find(|port| port.label == service.port_label && port.to > 0 && port.to != port.value)?;
+    let is_mapped = MeshOptions::ports_in(&service.meta).ok()?.iter().any(|(from, _)| i64::from(*from) == *value);
+    (!is_mapped && !service.has_sidecar()).then(|| {
+        let name = &service.name;
+        format!("callers in the mesh now reach service {name:?} at port {to}: keep {value} with `meta {{ orch_ports = \"{value}:{to}\" }}`")
+    })
+}
+
 pub(super) fn warnings(&Inputs { state, .. }: &Inputs<'_>, job: &Job) -> Vec<String> {
     let range = state.mesh_settings().range;
     let mut warnings = Vec::new();
+    let former_groups = state.job(&job.key()).into_iter().flat_map(|former| &former.task_groups);
+    let outside: BTreeSet<_> =
+        former_groups.filter(|group| !group.has_mesh_address()).map(|group| &group.name).collect();
     for group in &job.task_groups {
+        if group.has_mesh_address() && outside.contains(&group.name) {
+            warnings.extend(group.all_services().filter_map(|(_, service)| lost_port(group, service)));
+        }
+        warnings.extend(ports_that_consul_guards(group).map(|label| {
+            format!("unlike in Consul's mesh, port {label:?} is open to all that reach its node, without encryption or intentions")
+        }));
         for (_, service) in group.all_services() {
             let name = &service.name;
-            if service.has_sidecar() && !service.published_label().is_empty() && !group.has_closed_sidecar(service) {
+            if group.has_open_sidecar(service) {
                 let remedy = match service.unpublished_port() {
                     Some(_) => "set `open_sidecar_ports = false` on the servers",
                     None => "give the service a port number, and remove the `port` block",

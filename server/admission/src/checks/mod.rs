@@ -39,6 +39,8 @@ const CHECKS: &[Check] = &[
     Always(multiregion::check),
     Always(namespace::check),
     Always(node_pool::check),
+    // Not `Warn`: `migrate -dry-run` must name open ports, although it has not created the job's namespace.
+    Always(|inputs, job, report| report.warnings.extend(mesh::warnings(inputs, job))),
     IfValid(dependencies::check),
     IfValid(autoscaling::check),
     IfValid(mesh::check_addresses),
@@ -46,7 +48,6 @@ const CHECKS: &[Check] = &[
     Warn(host_volumes::warnings),
     Warn(ingress_routes::warnings),
     Warn(upstreams::warnings),
-    Warn(mesh::warnings),
     Warn(csi::warnings),
     Warn(kill_timeout::warnings),
     Warn(variables::warnings),

@@ -1,4 +1,4 @@
-use orch_model::job::Service;
+use orch_model::job::{ConsulTransparentProxy, Port, Service};
 use orch_model::testing::node;
 use orch_state::commands::{RaiseVersion, RegisterNode};
 
@@ -58,4 +58,33 @@ fn a_namespace_with_all_its_addresses_takes_only_known_services() {
     }
     assert!(cluster.errors(in_mesh("s1-1")).is_empty());
     assert!(cluster.errors(in_mesh("new"))[0].contains("more than 10000 services"));
+}
+
+#[test]
+fn a_dynamic_port_behind_a_transparent_proxy_is_warned_of_unless_it_is_excluded() {
+    let mut job = service_job("db", Some(Vec::new()));
+    let group = &mut job.task_groups[0];
+    let transparent = ConsulTransparentProxy { exclude_inbound_ports: vec!["metrics".into()], ..Default::default() };
+    let sidecar = group.services[0].connect.as_mut().unwrap().sidecar_service.as_mut().unwrap();
+    sidecar.proxy.get_or_insert_default().transparent_proxy = Some(transparent);
+    let ports = ["admin", "metrics"].map(|label| Port { label: label.into(), ..Port::default() });
+    group.networks[0].dynamic_ports.extend(ports);
+    let warnings = Cluster::new(RULES).warnings(job);
+    assert!(warnings.contains("port \"admin\" is open") && !warnings.contains("metrics"), "{warnings}");
+}
+
+#[test]
+fn a_service_that_joins_is_warned_of_the_static_port_that_its_callers_lose() {
+    let mut cluster = Cluster::new(RULES);
+    let [before, mut after] = [service_job("db", None), in_mesh("db")].map(|mut job| {
+        let group = &mut job.task_groups[0];
+        group.networks[0].reserved_ports.push(Port { label: "sql".into(), value: 9100, to: 9000, ..Port::default() });
+        group.services[0].port_label = "sql".into();
+        job
+    });
+    assert_eq!(cluster.warnings(after.clone()), "");
+    cluster.store(before);
+    assert!(cluster.warnings(after.clone()).contains("9100:9000"));
+    after.task_groups[0].services[0].meta.insert("orch_ports".into(), "9100:9000".into());
+    assert_eq!(cluster.warnings(after), "");
 }
