@@ -13,7 +13,7 @@ use orch_state::State;
 /// One thing that a restore would touch.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Consequence {
-    /// `launch`, `disk`, `volume`, `node`, `region` or a kind of record of access control.
+    /// `launch`, `disk`, `volume`, `node`, `region`, `intention` or a kind of record of access control.
     pub kind: &'static str,
     pub name: String,
     pub effect: String,
@@ -31,6 +31,7 @@ pub(super) fn find(current: &State, backup: &State, restored: &State) -> Vec<Con
     found.volumes(backup);
     found.regions();
     found.access();
+    found.intentions();
     found.all.into_iter().collect()
 }
 
@@ -62,6 +63,17 @@ impl Findings<'_> {
                 self.add("launch", key, "is unfinished in the backup, and may run again");
             } else if row.status != JobStatus::Dead && is_interrupted {
                 self.add("launch", key, "has started since the backup: it is stopped, and starts again");
+            }
+        }
+    }
+
+    fn intentions(&mut self) {
+        for difference in self.restored.changed_intentions(self.current) {
+            match (difference.old, difference.new) {
+                (Some(old), Some(new)) if old.action == new.action => {}
+                (_, Some(new)) => self.add("intention", new, "applies again"),
+                (Some(old), None) => self.add("intention", old, "is deleted"),
+                (None, None) => {}
             }
         }
     }

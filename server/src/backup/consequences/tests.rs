@@ -1,6 +1,7 @@
 use orch_model::allocation::{AllocUpdate, ClientStatus};
 use orch_model::ids::ClusterId;
 use orch_model::job::PeriodicConfig;
+use orch_model::mesh::{Intention, IntentionAction, MeshName};
 use orch_model::node::NodeStatus;
 use orch_model::seed::Seed;
 use orch_model::volume::VolumeState;
@@ -8,8 +9,8 @@ use orch_model::{EvalId, HostVolume, Job, NodeId, RaftId, Timestamp, testing};
 use orch_scheduler::what_if::commit;
 use orch_scheduler::{Memo, Overlay, Request, schedule};
 use orch_state::commands::{
-    ApplyPlans, DeleteHostVolume, DeleteStep, FormCluster, LaunchJob, NodeTransition, NodeTransitions, PutHostVolume,
-    RegisterJob, RegisterNode, UpdateAllocs,
+    ApplyPlans, ChangeIntentions, DeleteHostVolume, DeleteStep, FormCluster, IntentionChange, LaunchJob,
+    NodeTransition, NodeTransitions, PutHostVolume, RegisterJob, RegisterNode, UpdateAllocs,
 };
 use orch_state::{Command, RULES, Reply, State};
 use uuid::Uuid;
@@ -127,4 +128,14 @@ fn a_sticky_disk_is_named_if_it_was_collected_or_its_node_is_old_or_silent() {
         found[0].effect.contains("upgrade that node first") && found[1].effect.contains("may run twice"),
         "{found:?}"
     );
+}
+
+#[test]
+fn a_denial_since_the_backup_is_named() {
+    let backup = cluster(1);
+    let mut current = backup.clone();
+    let [web, db] = ["web", "db"].map(|name| MeshName::new("default", name));
+    let change = IntentionChange::Put(Intention::new(IntentionAction::Deny, web, db));
+    commit(&mut current, Command::ChangeIntentions(ChangeIntentions { namespace: "default".into(), change }.into()));
+    assert_eq!(named(&current, &backup), ["intention default/web => default/db (deny)"]);
 }
