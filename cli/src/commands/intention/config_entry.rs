@@ -33,16 +33,22 @@ fn intention(block: &Block<'_>, destination: &MeshName) -> Option<Intention> {
     refuse(&mut body, "Permissions", "intentions decide about connections, not about HTTP requests");
     refuse(&mut body, "Peer", "the mesh ends at its region");
     refuse(&mut body, "SamenessGroup", "the mesh ends at its region");
-    let source = name(&mut body, &destination.namespace, MeshName::source);
     let description = text(&mut body, "Description");
     let action = match text(&mut body, "Action").as_str() {
         "allow" => Ok(IntentionAction::Allow),
         "deny" => Ok(IntentionAction::Deny),
         _ => Err("a source needs the `Action` \"allow\" or \"deny\"".to_owned()),
     };
+    // In Consul, `*` stays within the namespace. Only a denial may mean more than that.
+    let parse = if action == Ok(IntentionAction::Deny) { MeshName::source } else { within_namespace };
+    let source = name(&mut body, &destination.namespace, parse);
     body.finish();
     let read = action.map(|action| Intention { description, ..Intention::new(action, source, destination.clone()) });
     read.and_then(Intention::canonical).map_err(|problem| block.error(problem)).ok()
+}
+
+fn within_namespace(text: &str, namespace: &str) -> MeshName {
+    if text == MeshName::ANY { MeshName::new(namespace, text) } else { MeshName::source(text, namespace) }
 }
 
 fn name(body: &mut BodyReader<'_>, default_namespace: &str, parse: fn(&str, &str) -> MeshName) -> MeshName {
@@ -107,6 +113,7 @@ mod tests {
         let sources = r#"[{ Name = "web", Action = "allow" }, { Name = "*", Namespace = "lab", Action = "deny" }]"#;
         let read = entry(&format!("Namespace = \"bank\"\nSources = {sources}")).unwrap();
         assert_eq!(read, ["bank/web => bank/db (allow)", "lab/* => bank/db (deny)"]);
+        assert_eq!(entry(r#"Sources = [{ Name = "*", Action = "allow" }]"#).unwrap(), ["shop/* => shop/db (allow)"]);
     }
 
     #[test]
