@@ -82,6 +82,8 @@ fn table(graph: &MeshGraph) -> Table {
 
 async fn check(context: &Context, args: MeshCheckArgs) -> CommandResult {
     let alloc = calling_alloc(context, &args.source).await?;
+    // Several jobs can have a service of that name.
+    terminal::err(format!("Calling from allocation {alloc:.8}"));
     let steps = context.client.check_mesh(&alloc, &args.destination).await?;
     steps.iter().for_each(|step| terminal::line(step_line(step, context.style)));
     Ok(if steps.iter().all(|step| step.passed) { SUCCESS } else { CALL_FAILS })

@@ -1,6 +1,7 @@
 //! `orch operator secure` and `orch operator rpc`.
 
 use clap::Subcommand;
+use orch_api::mesh::MeshEdge;
 
 use super::keyring::advise_recovery_key;
 use crate::commands::acl;
@@ -18,6 +19,7 @@ pub(crate) enum RpcCommand {
 }
 
 pub(super) async fn close(context: &Context) -> CommandResult {
+    let crossing = calls_between_namespaces(context).await;
     // Never repeated if the outcome is unknown: the token would be lost.
     let closed = retry::write(async || context.client.close_cluster().await).await?;
     let who = if closed.agents.is_empty() { "requests" } else { "requests and new agents" };
@@ -50,8 +52,26 @@ pub(super) async fn close(context: &Context) -> CommandResult {
     for warning in &closed.warnings {
         terminal::err(format!("\nWarning: {warning}"));
     }
+    if !crossing.is_empty() {
+        terminal::err(
+            "\nWarning: calls between namespaces need an intention now. Check these, from the last minute, with `orch intention check`:",
+        );
+    }
+    for MeshEdge { source, destination, .. } in crossing {
+        terminal::err(format!("  {source} => {destination}"));
+    }
     advise_recovery_key();
     Ok(SUCCESS)
+}
+
+/// Empty if the servers cannot tell, as those of a release without the mesh.
+async fn calls_between_namespaces(context: &Context) -> Vec<MeshEdge> {
+    let mut edges = context.client.in_namespace("*").mesh_graph().await.map(|graph| graph.edges).unwrap_or_default();
+    // The ingress is in no namespace.
+    edges.retain(|edge| {
+        edge.denials == 0 && !["", &edge.destination.namespace].contains(&edge.source.namespace.as_str())
+    });
+    edges
 }
 
 pub(super) async fn rpc(context: &Context, command: RpcCommand) -> CommandResult {
