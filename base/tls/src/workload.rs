@@ -52,6 +52,8 @@ impl WorkloadName {
         params.distinguished_name.push(DnType::CommonName, &self.alloc);
         params.distinguished_name.push(DnType::OrganizationalUnitName, &self.node);
         params.distinguished_name.push(DnType::from_oid(&DESCRIPTION), &self.claims);
+        // SPIFFE asks for the extension.
+        params.is_ca = rcgen::IsCa::ExplicitNoCa;
         set_leaf_usage(&mut params, now);
         Ok(params)
     }
