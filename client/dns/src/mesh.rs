@@ -60,7 +60,9 @@ impl MeshHost {
                 (host, *namespace, false)
             }
             [_, "virtual", namespace, "ns", .., "consul"] => (&labels[..1], *namespace, false),
-            [_, "virtual", "consul"] | [_, "virtual", _, "consul"] => (&labels[..1], own_namespace, false),
+            [_, "virtual", "consul"] | [_, "virtual", _, "consul"] | [_, "virtual", _, "dc", "consul"] => {
+                (&labels[..1], own_namespace, false)
+            }
             [.., "consul" | "nomad"] if labels.len() > 1 => return None,
             [prefix, _] if selection(prefix).is_some() => (labels, own_namespace, true),
             // Not other namespaces: each name such as `example.com` would cost a question to the servers.
