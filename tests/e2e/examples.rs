@@ -31,6 +31,7 @@ fn every_example_file_is_tested() {
         "container.hcl",
         "export.hcl",
         "java.hcl",
+        "mesh.hcl",
         "migration.hcl",
         "mixed.hcl",
         "multiregion.hcl",
@@ -64,7 +65,7 @@ fn every_example_file_is_tested() {
     assert_eq!(files(&directory().join("volumes")), ["dumps.hcl", "pgdata.hcl"].map(str::to_owned).into());
 }
 
-// `mixed.hcl` and `podman.hcl` run in `needs_docker`, `java.hcl` and `qemu.hcl` in `needs_root`,
+// `mixed.hcl` and `podman.hcl` run in `needs_docker`, `java.hcl`, `mesh.hcl` and `qemu.hcl` in `needs_root`,
 // `shop.hcl` in `ingress`, `autoscaled.hcl` in `autoscaling`, `broken.hcl` and
 // `clock.hcl` in `ui`, `migration.hcl` and `pipeline.hcl` in `dependencies`, and those with commands in `README.md` in `manual`.
 #[test]

@@ -43,6 +43,12 @@ fn the_page_on_volumes_keeps_its_data() {
 }
 
 #[test]
+fn the_page_on_the_mesh_makes_its_calls() {
+    enter_empty_network();
+    follow("docs/mesh.md", None);
+}
+
+#[test]
 fn the_page_on_edge_fleets_rolls_out_and_holds() {
     enter_empty_network();
     follow("docs/edge.md", None);
