@@ -8,12 +8,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
+use anyhow::Result;
+use nix::sched::{CloneFlags, unshare};
 use nix::sys::signal::Signal;
 
 use crate::api::{Api, HTTP_PORT};
 use crate::cli::{self, Cli, binary};
-use crate::processes;
 use crate::wait::try_wait_for;
+use crate::{lan, processes};
 
 /// The RPC port of all agents. Each has an address of its own.
 pub const RPC_PORT: u16 = 4647;
@@ -125,6 +127,21 @@ impl Agent {
     pub fn start(&mut self) {
         self.spawn();
         self.wait_up();
+    }
+
+    /// Starts the process with another boot ID. Needs root.
+    pub fn boot(&mut self) -> Result<()> {
+        let boot_id = self.dir.join("boot_id");
+        fs::write(&boot_id, fs::read("/proc/sys/kernel/random/uuid")?)?;
+        let boot = || -> Result<()> {
+            unshare(CloneFlags::CLONE_NEWNS)?;
+            let file = boot_id.display();
+            lan::shell(&format!("mount --make-rslave /; mount --bind '{file}' /proc/sys/kernel/random/boot_id"))?;
+            self.start();
+            Ok(())
+        };
+        // In a thread of its own, which alone gets the new mount namespace.
+        std::thread::scope(|scope| scope.spawn(boot).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }
 
     /// Starts the process without waiting for it.

@@ -51,7 +51,7 @@ impl Alloc {
         self.desired == "run" && self.client == "running"
     }
 
-    fn of(stub: &Value) -> Self {
+    pub fn of(stub: &Value) -> Self {
         let states = stub["TaskStates"].as_object().into_iter().flatten();
         Self {
             id: text(&stub["ID"]),

@@ -19,6 +19,8 @@ pub struct Lan(());
 pub struct Machine {
     pub ip: Ipv4Addr,
     namespace: File,
+    /// Set for a machine behind NAT.
+    pub router: Option<Box<Machine>>,
 }
 
 impl Lan {
@@ -33,19 +35,49 @@ impl Lan {
 
     /// Connects a machine, with a number from 2 to 9.
     pub fn machine(&self, number: u8) -> Result<Machine> {
-        let created = std::thread::spawn(|| {
-            unshare(CloneFlags::CLONE_NEWNET)?;
-            own_namespace()
-        });
-        let machine = Machine { ip: Ipv4Addr::new(10, 77, 0, number), namespace: created.join().expect("no panic")? };
-        let path = format!("/proc/{}/fd/{}", std::process::id(), machine.namespace.as_raw_fd());
+        let machine = Machine::new(Ipv4Addr::new(10, 77, 0, number))?;
+        let path = machine.path();
         shell(&format!("ip link add port{number} up master lan type veth peer name lan netns {path}"))?;
         machine.shell(&format!("{}; ip route add default via {}", configuration(number), Self::ADDRESS))?;
         Ok(machine)
     }
+
+    /// Connects a router that masquerades, and returns the machine behind it. As in homes, all have the same address.
+    pub fn machine_behind_nat(&self, number: u8) -> Result<Machine> {
+        let router = self.machine(number)?;
+        let machine = Machine::new(Ipv4Addr::new(192, 168, 0, 2))?;
+        router.shell(&format!(
+            "ip link add home up type veth peer name lan netns {}; ip address add 192.168.0.1/24 dev home
+             echo 1 > /proc/sys/net/ipv4/ip_forward
+             iptables -t nat -A POSTROUTING -o lan -j MASQUERADE",
+            machine.path()
+        ))?;
+        machine.shell(
+            "ip address add 192.168.0.2/24 dev lan; ip link set lan up; ip link set lo up
+             ip route add default via 192.168.0.1",
+        )?;
+        Ok(Machine { router: Some(Box::new(router)), ..machine })
+    }
 }
 
 impl Machine {
+    fn new(ip: Ipv4Addr) -> Result<Self> {
+        let created = std::thread::spawn(|| {
+            unshare(CloneFlags::CLONE_NEWNET)?;
+            own_namespace()
+        });
+        Ok(Self { ip, namespace: created.join().expect("no panic")?, router: None })
+    }
+
+    /// The network of a process, such as a task, that has the address `ip`.
+    pub fn of_process(pid: i32, ip: Ipv4Addr) -> Result<Self> {
+        Ok(Self { ip, namespace: File::open(format!("/proc/{pid}/ns/net"))?, router: None })
+    }
+
+    fn path(&self) -> String {
+        format!("/proc/{}/fd/{}", std::process::id(), self.namespace.as_raw_fd())
+    }
+
     /// Runs `work` on this machine. Processes that it starts and sockets that it opens stay there.
     pub fn within<T>(&self, work: impl FnOnce() -> T) -> T {
         let before = own_namespace().expect("a thread has a namespace");

@@ -1,16 +1,14 @@
 //! A client far from its server: all that it sends and downloads goes over a [`Link`].
 
-use std::fs;
 use std::net::{Ipv4Addr, TcpListener};
 use std::time::Duration;
 
 use anyhow::Result;
-use nix::sched::{CloneFlags, unshare};
 
 use crate::agent::RPC_PORT;
 use crate::file_server::FileServer;
 use crate::link::Link;
-use crate::{Agent, Cluster, Role, address, lan, processes};
+use crate::{Agent, Cluster, Role, address, processes};
 
 /// A server, and a client behind a link.
 #[derive(Debug)]
@@ -60,16 +58,6 @@ impl Outpost {
 
     /// Starts the agent with another boot ID. Needs root.
     pub fn boot(&mut self) -> Result<()> {
-        let boot_id = self.cluster.dir().join("boot_id");
-        fs::write(&boot_id, fs::read("/proc/sys/kernel/random/uuid")?)?;
-        let boot = || -> Result<()> {
-            unshare(CloneFlags::CLONE_NEWNS)?;
-            let file = boot_id.display();
-            lan::shell(&format!("mount --make-rslave /; mount --bind '{file}' /proc/sys/kernel/random/boot_id"))?;
-            self.client.start();
-            Ok(())
-        };
-        // In a thread of its own, which alone gets the new mount namespace.
-        std::thread::scope(|scope| scope.spawn(boot).join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        self.client.boot()
     }
 }

@@ -5,7 +5,7 @@ use std::fs;
 use anyhow::{Result, ensure};
 use orch_tests::api::Alloc;
 use orch_tests::lan::{Lan, Machine, shell};
-use orch_tests::{Cluster, Role, jobs, processes, wait_for};
+use orch_tests::{Agent, Cluster, Role, jobs, processes, wait_for};
 
 use crate::SOON;
 
@@ -39,10 +39,16 @@ pub(super) struct Site {
 impl Site {
     /// Starts the server, on the machine of the test.
     pub(super) fn start() -> Self {
+        Self::with_server("")
+    }
+
+    /// The same with further configuration.
+    pub(super) fn with_server(hcl: &str) -> Self {
         let lan = Lan::enter().unwrap();
         let mut cluster = Cluster::empty();
         fs::write(cluster.dir().join("server.py"), SERVER).unwrap();
         let mut server = cluster.agent("s1", Lan::ADDRESS, Role::Server { expect: 1, join: Vec::new() }, "");
+        server.configure(hcl);
         server.start();
         cluster.servers.push(server);
         Self { cluster, machines: Vec::new(), lan }
@@ -50,11 +56,16 @@ impl Site {
 
     /// Starts the client `cN` at `10.77.0.N`, from 2 on, with further configuration.
     pub(super) fn add_client(&mut self, hcl: &str) {
+        self.add_client_on(Lan::machine, |agent| agent.configure(hcl));
+    }
+
+    /// The same for a machine that `connect` creates. `prepare` gets the agent before its start.
+    pub(super) fn add_client_on(&mut self, connect: fn(&Lan, u8) -> Result<Machine>, prepare: impl FnOnce(&mut Agent)) {
         let number = u8::try_from(self.machines.len()).unwrap() + 2;
-        let machine = self.lan.machine(number).unwrap();
+        let machine = connect(&self.lan, number).unwrap();
         let mut agent =
             self.cluster.agent(&format!("c{number}"), machine.ip, Role::Client { servers: vec![Lan::ADDRESS] }, "");
-        agent.configure(hcl);
+        prepare(&mut agent);
         machine.within(|| agent.start());
         self.cluster.clients.push(agent);
         self.machines.push(machine);
