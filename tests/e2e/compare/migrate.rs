@@ -221,9 +221,7 @@ fn move_in(cluster: &Cluster, target_name: &str, source: Api) {
     assert_eq!(to_target.requests().lines().find(is_write), None);
     let first = run(&[]);
     assert_eq!(format!("{}\nThis was a dry run: nothing was written.\n", first.stdout), dry.stdout);
-    for note in
-        ["priority", "differs in: Meta[password]", "differs in: Items", "without its lock", "no intentions apply"]
-    {
+    for note in ["priority", "differs in: Meta[password]", "differs in: Items", "without its lock", "is open to all"] {
         assert!(first.stdout.contains(note), "{note}: {}", first.stdout);
     }
     assert!(!first.stdout.contains("does not know the field"), "{}", first.stdout);
