@@ -12,7 +12,7 @@ DEBUG_BIN := $(CARGO_TARGET_DIR)/debug/orch
 RELEASE_BIN := $(CARGO_TARGET_DIR)/release/orch
 PACKAGES ?= $(CARGO_TARGET_DIR)/packages
 
-.PHONY: help setup setup-tests setup-system check doc test test-system cost test-wasm-toolchains test-guest test-reboot test-kms test-upgrade test-limits compare fuzz dist test-dist weight bench bench-nomad bench-ui ui-long simulate test-mutants chaos churn density edge demo demo-stop clean
+.PHONY: help setup setup-tests setup-system check doc test test-system cost test-wasm-toolchains test-guest test-reboot test-kms test-upgrade test-limits compare fuzz dist test-dist weight bench bench-mesh bench-nomad bench-ui ui-long simulate test-mutants chaos churn density edge demo demo-stop clean
 
 help:
 	@echo 'make demo       build, start a development agent with some examples, and print the address of its web UI'
@@ -34,6 +34,7 @@ help:
 	@echo 'make cost       instructions of the hot operations; BESIDE=path/to/orch for ratios, PROFILE=release for that profile'
 	@echo 'make bench      the benchmarks, with a release build'
 	@echo 'make bench-nomad  one of them: the table of the README, beside Nomad'
+	@echo 'make bench-mesh  one of them: the relays of the mesh, beside a pair of HAProxy with mutual TLS'
 	@echo 'make bench-ui   one of them: the web UI with 10,000 allocations, beside that of Nomad'
 	@echo 'make ui-long    the same, with 10 minutes of changes before the heap is measured'
 	@echo 'make simulate   200 seeds of the simulation; SEEDS=200..5000 for others'
@@ -143,8 +144,14 @@ cost: setup
 
 # The other benchmarks take minutes, this one half an hour and more.
 bench: setup-system
+	@.ci/setup haproxy
 	cargo build --release --locked -p orch
 	ORCH_BIN=$(RELEASE_BIN) FAULTS=10 cargo bench --locked -p orch-tests
+
+bench-mesh: setup-system
+	@.ci/setup haproxy
+	cargo build --release --locked -p orch
+	ORCH_BIN=$(RELEASE_BIN) cargo bench --locked -p orch-tests --bench mesh
 
 bench-nomad bench-ui: setup-system
 	@.ci/setup peers $(CARGO_TARGET_DIR)/peers

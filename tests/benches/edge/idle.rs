@@ -9,13 +9,25 @@ use anyhow::{Context as _, Result};
 use orch_tests::agent::RPC_PORT;
 use orch_tests::lan::{self, Lan, Machine};
 use orch_tests::link::{Link, Speed};
-use orch_tests::{Agent, Cluster, Role, processes, report};
+use orch_tests::{Agent, Cluster, Role, jobs, processes, report};
 
 /// Until the records of a new task are written.
 const SETTLE_TIME: Duration = Duration::from_secs(120);
 /// Four of the long intervals.
 const DURATION: Duration = Duration::from_secs(4 * 270);
 const ETHERNET_HEADER_BYTES: u64 = 14;
+const RARE_HEARTBEATS: &str = "heartbeat_interval = \"270s\"";
+/// A further group on one client. Its task follows its own service.
+const IN_MESH: &str = r#"
+constraint {
+  attribute = "${node.unique.name}"
+  value     = "270s-mesh"
+}
+network { mode = "mesh" }
+service {
+  name = "till"
+  meta { orch_local = "true" }
+}"#;
 
 pub(crate) fn run() -> Result<()> {
     let lan = Lan::enter()?;
@@ -30,7 +42,7 @@ pub(crate) fn run() -> Result<()> {
     server.start();
     cluster.servers.push(server);
     let mut clients = Vec::new();
-    for (number, name, extra) in [(2, "default", ""), (3, "270s", "heartbeat_interval = \"270s\"")] {
+    for (number, name, extra) in [(2, "default", ""), (3, "270s", RARE_HEARTBEATS), (4, "270s-mesh", RARE_HEARTBEATS)] {
         let machine = lan.machine(number)?;
         silence_network(&machine)?;
         let mut client = cluster.agent(name, machine.ip, Role::Client { servers: vec![Lan::ADDRESS] }, extra);
@@ -43,6 +55,8 @@ pub(crate) fn run() -> Result<()> {
     }
     cluster.run_job(&super::system_job(0, ""));
     cluster.api().wait_running("app", clients.len(), SETTLE_TIME);
+    cluster.run_job(&jobs::shell("till", 1, "getent hosts till && exec sleep 36000", IN_MESH));
+    cluster.api().wait_running("till", 1, SETTLE_TIME);
     // Early, before a kernel that reclaims unused pages has made the agent look smaller.
     std::thread::sleep(Duration::from_secs(25));
     for (_, client) in &clients {
