@@ -41,6 +41,9 @@ job "shop" {
           # sidecar_service
           proxy {
             # proxy
+            transparent_proxy {
+              # transparent_proxy
+            }
             upstreams {
               destination_name = "db"
               local_bind_port  = 5432

@@ -1,25 +1,30 @@
 //! Upstreams to services with a sidecar, between machines.
 
-use std::fs;
 use std::time::Duration;
 
 use anyhow::ensure;
 use nix::sys::signal::Signal;
 use orch_tests::api::Alloc;
+use orch_tests::http::{self, Connection};
 use orch_tests::lan::{Capture, shell};
-use orch_tests::{Agent, processes, wait_for};
+use orch_tests::{processes, wait_for};
 use serde_json::Value;
 
-use super::networks::{APPLICATION, DATABASE, connect_to_upstream, relay};
-use super::site::{CURL, Site, in_task, wait_for_output};
+use super::jobs::Job;
+use super::member::Answer;
+use super::{assert_fails, orch, run_cases, state_file, two_nodes};
 use crate::SOON;
+use crate::needs_root::networks::{APPLICATION, DATABASE, connect_to_upstream, relay};
+use crate::needs_root::site::{CURL, Site, in_task, wait_for_output};
 
 /// What the database answers to a caller in the mesh: the address that it sees.
 const LOOPBACK: &str = "127.0.0.1";
 
+const OPEN_PORT_WARNING: &str = "open_sidecar_ports";
+
 /// The database on the first client, and its caller on the second.
-fn start_site(first_client: &str) -> (Site, Alloc) {
-    let mut site = Site::start();
+fn start_site(server: &str, first_client: &str) -> (Site, Alloc) {
+    let mut site = Site::with_server(server);
     site.add_client(first_client);
     site.add_client("");
     site.run("db", "c2", "127.0.0.1 9001", DATABASE);
@@ -31,16 +36,14 @@ fn query(app: &Alloc, path: &str) -> anyhow::Result<String> {
     in_task(app, &format!("{CURL} --max-time 30 http://127.0.0.1:5432{path}"))
 }
 
-fn state_file(agent: &Agent, name: &str) -> anyhow::Result<String> {
-    Ok(fs::read_to_string(agent.data_dir().join("client").join(name))?)
-}
-
 #[test]
 fn upstreams_are_encrypted_between_nodes() {
-    let (site, app) = start_site("ports { mesh = 4750 }");
+    let (site, app) = start_site("server { open_sidecar_ports = true }", "ports { mesh = 4750 }");
     wait_for_output(LOOPBACK, || query(&app, "/"));
     let instance = &site.cluster.api().get("/v1/service/count-db").unwrap()[0];
     assert_eq!(instance["MeshEndpoint"], "10.77.0.2:4750");
+
+    assert!(with_sidecar("warned", "").submit(&site).contains(OPEN_PORT_WARNING));
 
     let capture = Capture::start().unwrap();
     site.machines[1].shell(&format!("{CURL} http://10.77.0.2:{}/a-plain-secret", instance["Port"])).unwrap();
@@ -55,8 +58,8 @@ fn upstreams_are_encrypted_between_nodes() {
     let relay = relay(&site.cluster.clients[0]).unwrap();
     let socket_maker = shell(&format!("pgrep -P {relay}")).unwrap();
     let privileges = |pid: &str| shell(&format!("awk '/^(Uid|CapPrm)/ {{ print $2 }}' /proc/{pid}/status")).unwrap();
-    assert_eq!(privileges(&relay.to_string()), "65534\n0000000000000000");
-    assert_eq!(privileges(&socket_maker), "65534\n0000000000200000", "only CAP_SYS_ADMIN");
+    assert_eq!(privileges(&relay.to_string()), "65531\n0000000000000000");
+    assert_eq!(privileges(&socket_maker), "65531\n0000000000200000", "only CAP_SYS_ADMIN");
     processes::signal(socket_maker.parse().unwrap(), Signal::SIGKILL);
     assert_eq!(query(&app, "/").unwrap(), LOOPBACK, "the call waits for the next relay");
 }
@@ -70,7 +73,6 @@ fn a_node_whose_mesh_port_is_taken_says_so_and_is_not_called_until_it_is_free() 
     site.run("db", "c2", "127.0.0.1 9001", DATABASE);
     let app = site.run("app", "c3", ":: 80", APPLICATION);
     wait_for_output("true", || Ok(site.cluster.clients[0].log().contains("set another ports.mesh").to_string()));
-    // The caller tries the port, not the published one.
     other_program.set_nonblocking(true).unwrap();
     let call = std::thread::spawn(move || query(&app, "/"));
     wait_for("the caller opens a link", SOON, || Ok(other_program.accept().map(drop)?));
@@ -80,7 +82,7 @@ fn a_node_whose_mesh_port_is_taken_says_so_and_is_not_called_until_it_is_free() 
 
 #[test]
 fn calls_go_on_through_a_rotation_of_the_authority_and_end_with_a_revocation() {
-    let (site, app) = start_site("");
+    let (site, app) = start_site("", "");
     wait_for_output(LOOPBACK, || query(&app, "/"));
     let mut kept = connect_to_upstream(&app);
     let former = site.cluster.cli().ok(["tls", "ca", "show"]);
@@ -111,7 +113,7 @@ fn calls_go_on_through_a_rotation_of_the_authority_and_end_with_a_revocation() {
 
 #[test]
 fn new_agents_and_relays_open_links_without_a_server() {
-    let (mut site, app) = start_site("");
+    let (mut site, app) = start_site("", "");
     wait_for_output(LOOPBACK, || query(&app, "/"));
     wait_for("the nodes have saved what they know", SOON, || {
         let services = state_file(&site.cluster.clients[1], "services.json")?;
@@ -129,4 +131,63 @@ fn new_agents_and_relays_open_links_without_a_server() {
         machine.within(|| client.spawn());
     }
     wait_for_output(LOOPBACK, || query(&app, "/"));
+}
+
+/// A callee on `c2` with a bridge network. `proxy` is HCL for that block of its sidecar.
+fn with_sidecar(id: &'static str, proxy: &str) -> Job {
+    let connect = format!("connect {{\n sidecar_service {{\n proxy {{\n{proxy}\n}}\n}}\n}}");
+    Job { mode: "bridge", ..Job::callee(id, "c2").service(&connect) }
+}
+
+fn upstream(name: &str, port: u16) -> String {
+    format!("upstreams {{\n destination_name = \"{name}\"\n local_bind_port = {port}\n}}\n")
+}
+
+#[test]
+fn files_written_for_consul_join_the_mesh() {
+    run_cases(
+        &two_nodes(""),
+        &[
+            only_allowed_upstreams_reach_a_closed_sidecar,
+            a_transparent_proxy_leads_any_port_to_that_of_the_service,
+            only_an_exposed_path_is_served_at_its_listener,
+        ],
+    );
+}
+
+fn only_allowed_upstreams_reach_a_closed_sidecar(site: &Site) {
+    let job = with_sidecar("closed", "config { protocol = \"http\" }");
+    assert!(!job.submit(site).contains(OPEN_PORT_WARNING));
+    let closed = job.wait_ready(site).remove(0);
+    site.cluster.api().port(&closed.alloc.id, "connect_80").unwrap_err();
+    Job::callee("meshed", "c2").run(site);
+    let upstreams = upstream("closed", 5001) + &upstream("meshed", 5002);
+    let app = Job { nodes: "c3", ..with_sidecar("app", &upstreams) }.run(site);
+    assert_eq!(app.call("127.0.0.1:5002").unwrap().caller, "10.112.0.2");
+    let mut kept = app.within(|| Connection::open(([127, 0, 0, 1], 5001).into(), SOON)).unwrap();
+    assert_eq!(Answer::on(&mut kept).unwrap().caller, LOOPBACK);
+    orch(site, "intention create -deny app closed");
+    wait_for_output("403", || Ok(kept.send("GET", "/", b"")?.status.to_string()));
+    app.wait_denied("127.0.0.1:5001");
+}
+
+fn a_transparent_proxy_leads_any_port_to_that_of_the_service(site: &Site) {
+    let job = with_sidecar("counter", "transparent_proxy { exclude_inbound_ports = [\"81\"] }");
+    let counter = Job { port: "82", ..job }.run(site);
+    let dashboard = Job { nodes: "c3", ..with_sidecar("dashboard", "transparent_proxy {}") }.run(site);
+    for url in ["counter.virtual.consul", "counter:1234"] {
+        let answer = dashboard.call(url).unwrap();
+        assert_eq!((&answer.caller, answer.port), (&dashboard.ip, 82));
+    }
+    let is_open = |port: u16| site.machines[0].shell(&format!("{CURL} http://{}:{port}/", counter.bridge_ip())).is_ok();
+    assert_eq!([80, 81].map(is_open), [false, true]);
+}
+
+fn only_an_exposed_path_is_served_at_its_listener(site: &Site) {
+    let path = "path = \"/metrics\"\nprotocol = \"http\"\nlocal_path_port = 82\nlistener_port = \"metrics\"";
+    let job = with_sidecar("exposed", &format!("expose {{\n path {{\n{path}\n}}\n}}"));
+    let exposed = Job { network: "port \"metrics\" {}", ..job }.run(site);
+    let listener = site.cluster.api().port(&exposed.alloc.id, "metrics").unwrap();
+    assert_eq!(http::get(listener, "/metrics", SOON).unwrap().parse::<Answer>().unwrap().port, 82);
+    assert_fails(http::get(listener, "/", SOON), "404");
 }

@@ -1,0 +1,62 @@
+"""Tells each caller who has called whom: by HTTP at 80, 81 and 127.0.0.1:82, and by UDP at 80. Port 7 echoes.
+
+The argument is its version. `bad` answers with status 500, and `grpc` also serves gRPC at 90.
+"""
+import http.server, json, os, socket, socketserver, sys, threading
+
+VERSION = sys.argv[1]
+
+
+def answer(caller, port):
+    instance = os.environ.get("NOMAD_ALLOC_IP", "")
+    return json.dumps({"caller": caller, "instance": instance, "port": port, "version": VERSION}).encode()
+
+
+class Http(http.server.BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+    wbufsize = -1  # One packet: no proxy can repeat a response that is cut after its head.
+
+    def do_GET(self):
+        if self.path == "/hang":
+            threading.Event().wait()
+        statuses = {"/private": 401, "/fail": 503, "/fail/" + os.environ["NOMAD_ALLOC_INDEX"]: 503}
+        body = answer(self.client_address[0], self.server.server_address[1])
+        self.send_response(500 if VERSION == "bad" else statuses.get(self.path, 200))
+        self.send_header("Content-Length", len(body))
+        self.end_headers()
+        self.wfile.write(body)
+
+    do_POST = do_GET
+
+
+class Datagram(socketserver.DatagramRequestHandler):
+    def handle(self):
+        self.wfile.write(answer(self.client_address[0], 80))
+
+
+class Echo(socketserver.StreamRequestHandler):
+    def handle(self):
+        self.wfile.write(self.rfile.read())
+
+
+def call(request, context):
+    if request == b"fail":
+        context.abort(grpc.StatusCode.NOT_FOUND, "no such thing")
+    return answer("", 90)
+
+
+if VERSION == "grpc":
+    import concurrent.futures, grpc
+
+    service = grpc.method_handlers_generic_handler("Test", {"Call": grpc.unary_unary_rpc_method_handler(call)})
+    rpc = grpc.server(concurrent.futures.ThreadPoolExecutor(), [service])
+    rpc.add_insecure_port("0.0.0.0:90")
+    rpc.start()
+
+socket.getfqdn = str
+servers = [socketserver.UDPServer(("", 80), Datagram), socketserver.TCPServer(("", 7), Echo)]
+# Port 80 is the last, because it makes the instance ready.
+servers += [http.server.ThreadingHTTPServer(address, Http) for address in [("127.0.0.1", 82), ("", 81), ("", 80)]]
+for server in servers:
+    threading.Thread(target=server.serve_forever, args=[None], daemon=True).start()
+threading.Event().wait()
