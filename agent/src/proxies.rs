@@ -18,7 +18,10 @@ use tracing::warn;
 
 /// Raise it when the messages between agent and proxy or relay change. Builds of one version then replace each other's
 /// processes, which could not read them.
-const MESSAGES_REVISION: u32 = 3;
+const MESSAGES_REVISION: u32 = 4;
+
+/// Processes with equal settings at one time. A rollback can bring settings back while their process still has connections.
+const MAX_GENERATIONS: u64 = 16;
 
 const LOG_FILES: u32 = 2;
 const LOG_BYTES: u64 = 10 << 20;
@@ -72,12 +75,13 @@ struct SupervisedProxy {
 #[async_trait]
 impl Launcher for SupervisedProxy {
     async fn ensure_running(&self, config: &str) -> Result<Launched, String> {
-        let key = self.key_of(config);
-        let socket = self.dir.join(format!("{key}.sock"));
         let running = self.running().await?;
-        if running.contains(&key) {
-            return Ok(Launched { socket, is_new: false });
+        if let Some(key) = self.serving(config, &running) {
+            return Ok(Launched { socket: self.socket_of(&key), is_new: false });
         }
+        let key =
+            self.keys_of(config).find(|key| !running.contains(key)).ok_or("too many of its predecessors still run")?;
+        let socket = self.socket_of(&key);
         std::fs::create_dir_all(&self.dir).map_err(|error| format!("cannot create {}: {error}", self.dir.display()))?;
         let exe = std::env::current_exe().map_err(|error| error.to_string())?;
         // The settings go in a file, because every user can read the arguments of a process.
@@ -88,17 +92,18 @@ impl Launcher for SupervisedProxy {
     }
 
     async fn stop_others(&self, config: Option<&str>) -> Result<(), String> {
-        let wanted = config.map(|config| self.key_of(config));
+        let running = self.running().await?;
+        let wanted = config.and_then(|config| self.serving(config, &running));
         let terminate = signals::number("SIGTERM").unwrap_or(15);
         // The old proxies close their ports at once, and end after their last request.
-        for key in self.running().await?.iter().filter(|key| wanted.as_ref() != Some(key)) {
+        for key in running.iter().filter(|key| wanted.as_ref() != Some(key)) {
             self.supervisor.signal(key, terminate).await.map_err(describe)?;
         }
         let own = wanted.map(|key| format!("{key}.sock")).unwrap_or_default();
         for file in std::fs::read_dir(&self.dir).into_iter().flatten().flatten() {
             let name = file.file_name();
             if name.to_string_lossy().ends_with(".sock") && name.to_string_lossy() != own {
-                // A stale socket file does no harm.
+                // An error means that the file is gone.
                 drop(std::fs::remove_file(file.path()));
             }
         }
@@ -138,11 +143,20 @@ impl SupervisedProxy {
         Ok(running)
     }
 
-    /// Names one configuration of one version of the program.
-    fn key_of(&self, config: &str) -> TaskKey {
+    /// The process with this configuration, unless it only finishes its connections: then it has no socket any more.
+    fn serving(&self, config: &str, running: &[TaskKey]) -> Option<TaskKey> {
+        self.keys_of(config).find(|key| running.contains(key) && self.socket_of(key).exists())
+    }
+
+    fn socket_of(&self, key: &TaskKey) -> PathBuf {
+        self.dir.join(format!("{key}.sock"))
+    }
+
+    /// Names for the processes with one configuration of one version of the program.
+    fn keys_of(&self, config: &str) -> impl Iterator<Item = TaskKey> {
         let mut hash = DefaultHasher::new();
         (crate::VERSION, MESSAGES_REVISION, config).hash(&mut hash);
-        TaskKey::new(&format!("{}{:016x}", self.prefix, hash.finish()))
+        (0..MAX_GENERATIONS).map(move |number| TaskKey::new(&format!("{}{:016x}", self.prefix, hash.finish() ^ number)))
     }
 
     fn spawn_spec(&self, key: TaskKey, exe: PathBuf, files: [&Path; 2], replaces: bool) -> SpawnSpec {

@@ -78,16 +78,17 @@ fn connections_outlive_agents_and_known_calls_outlive_servers_and_a_reboot() {
         site.start_client(position);
         assert_calls();
 
-        // Another RPC port replaces the relay in the same way as another version.
-        let client = &mut site.cluster.clients[position];
-        let sockets = format!("ls {}/client/relay/*.sock", client.data_dir().display());
-        let former = shell(&sockets).unwrap();
-        client.terminate();
-        shell(&format!("sed -i 's/= 4647/= 4747/' {}/agent.hcl", client.dir.display())).unwrap();
-        site.start_client(position);
-        wait_for_output("false", || Ok(std::fs::exists(&former)?.to_string()));
-        assert_calls();
-        Answer::on(&mut kept).unwrap();
+        // Another RPC port replaces the relay in the same way as another version. The first is still there at the rollback.
+        for change in ["s/= 4647/= 4747/", "s/= 4747/= 4647/"] {
+            let client = &mut site.cluster.clients[position];
+            let former = shell(&format!("ls {}/client/relay/*.sock", client.data_dir().display())).unwrap();
+            client.terminate();
+            shell(&format!("sed -i '{change}' {}/agent.hcl", client.dir.display())).unwrap();
+            site.start_client(position);
+            wait_for_output("false", || Ok(std::fs::exists(&former)?.to_string()));
+            assert_calls();
+            Answer::on(&mut kept).unwrap();
+        }
     }
     wait_for("the caller's node has saved the callee", SOON, || {
         let saved = state_file(&site.cluster.clients[1], "services.json")?;
