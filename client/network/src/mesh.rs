@@ -16,7 +16,7 @@ pub use crate::table::mesh::MeshNetwork;
 /// Adds the rules and the route. The namespace must have its address already.
 pub fn join(namespace: &Path, network: MeshNetwork) -> io::Result<()> {
     namespace::enter(namespace, move || {
-        Table::without_bridge("orch-mesh").rebuild_for_mesh(&mut Netlink::netfilter()?, &network)?;
+        Table::without_bridge("orch-mesh").rebuild_for_mesh(&network)?;
         add_local_route(&mut Netlink::route()?, index_of("lo")?, network.address)?;
         // Calls never leave the loopback interface, so a port can be used again at once.
         fs::write("/proc/sys/net/ipv4/tcp_tw_reuse", "1")

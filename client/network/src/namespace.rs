@@ -96,7 +96,7 @@ pub fn read_table(namespace: &Path, name: &str) -> io::Result<String> {
 /// Forwards IPv4 ports within a namespace, also to its loopback addresses. Replaces the rules of an earlier call.
 pub fn redirect(namespace: &Path, ports: Vec<PortForward>) -> io::Result<()> {
     enter(namespace, move || {
-        Table::without_bridge("orch").rebuild(&mut Netlink::netfilter()?, &ports)?;
+        Table::without_bridge("orch").rebuild_inside(&ports)?;
         fs::write("/proc/sys/net/ipv4/conf/all/route_localnet", "1")
     })
 }

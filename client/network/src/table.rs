@@ -7,7 +7,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use ipnet::IpNet;
-use netlink_packet_core::{DefaultNla, NLM_F_APPEND, NLM_F_CREATE};
+use netlink_packet_core::{DefaultNla, NLM_F_APPEND, NLM_F_CREATE, NLM_F_EXCL};
 use netlink_packet_netfilter::nftables::{
     Bitwise, ChainAttribute, ChainMessage, Cmp, DataAttribute, Expressions, GenAttribute, GenMessage, Hook, Immediate,
     InetHookNumber, ListAttribute, Lookup, Meta, MetaKey, NfTablesMessage, Operator, Payload, Register, RuleAttribute,
@@ -122,7 +122,28 @@ impl<'a> Table<'a> {
 
     fn replace(&self, netlink: &mut Netlink, ports: &[PortForward], table: Message) -> io::Result<()> {
         // Deleting a table that does not exist would fail, but creating an existing table is harmless.
-        let mut messages = vec![self.table(true), self.table(false), table];
+        transaction(netlink, [vec![self.table(true), self.table(false), table], self.contents(ports)].concat())
+    }
+
+    /// Like [`Self::rebuild`] in the namespace of an allocation.
+    pub(crate) fn rebuild_inside(&self, ports: &[PortForward]) -> io::Result<()> {
+        self.create_or_replace(self.contents(ports))
+    }
+
+    /// Deletes the table only if it exists, because the kernel takes some ten milliseconds after any deletion.
+    fn create_or_replace(&self, contents: Vec<Message>) -> io::Result<()> {
+        let (table, flags) = self.table(true);
+        let commit = |start: &[Message]| transaction(&mut Netlink::netfilter()?, [start, &contents].concat());
+        match commit(&[(table, flags | NLM_F_EXCL)]) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+                commit(&[self.table(false), self.table(true)])
+            }
+            result => result,
+        }
+    }
+
+    fn contents(&self, ports: &[PortForward]) -> Vec<Message> {
+        let mut messages = Vec::new();
         messages.extend(self.maps().map(|(family, name, _)| self.map(family, name)));
         messages.extend(self.maps().flat_map(|(family, name, _)| self.elements(family, name, ports, true)));
         messages.extend([
@@ -133,7 +154,7 @@ impl<'a> Table<'a> {
             self.chain("postrouting", "nat", InetHookNumber::PostRouting, 100),
         ]);
         messages.extend(self.rules());
-        transaction(netlink, messages)
+        messages
     }
 
     /// Family, name and protocol of each map.

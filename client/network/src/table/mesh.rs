@@ -32,20 +32,17 @@ pub struct MeshNetwork {
 
 impl Table<'_> {
     /// Replaces the table.
-    pub(crate) fn rebuild_for_mesh(&self, netlink: &mut Netlink, network: &MeshNetwork) -> io::Result<()> {
-        transaction(netlink, self.mesh_messages(network))
+    pub(crate) fn rebuild_for_mesh(&self, network: &MeshNetwork) -> io::Result<()> {
+        self.create_or_replace(self.mesh_messages(network))
     }
 
     /// Fails if the kernel lacks a part of the rules. No packet ever sees them.
     pub(crate) fn try_mesh(&self, netlink: &mut Netlink, network: &MeshNetwork) -> io::Result<()> {
-        transaction(netlink, [self.mesh_messages(network), vec![self.table(false)]].concat())
+        transaction(netlink, [vec![self.table(true)], self.mesh_messages(network), vec![self.table(false)]].concat())
     }
 
     fn mesh_messages(&self, network: &MeshNetwork) -> Vec<Message> {
         let mut messages = vec![
-            self.table(true),
-            self.table(false),
-            self.table(true),
             self.chain("prerouting", "filter", InetHookNumber::PreRouting, -150),
             self.chain("input", "filter", InetHookNumber::LocalIn, 0),
             self.chain("output", "filter", InetHookNumber::LocalOut, -300),
