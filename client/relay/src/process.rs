@@ -82,16 +82,15 @@ struct Relay {
 
 struct ServedMember {
     caller: Arc<Caller>,
-    /// The key of the topic with the rules for calls to it.
-    policy_key: String,
-    _policy_interest: Interest,
+    /// By the keys of the topics with the rules for calls to it.
+    policies: BTreeMap<String, Interest>,
 }
 
 impl ServedMember {
     /// After an update in place, the former rules hold until those for the new names are known.
     fn update_rules(&self) {
-        if let Some(record) = self.caller.context.catalog.mesh_record(&self.policy_key) {
-            self.caller.member.set_rules(record);
+        if let Some(records) = self.policies.keys().map(|key| self.caller.context.catalog.mesh_record(key)).collect() {
+            self.caller.member.set_rules(records);
         }
     }
 }
@@ -221,11 +220,12 @@ impl Relay {
     }
 
     fn put_member(&mut self, alloc: AllocId, namespace: Option<OwnedFd>, spec: Arc<MemberSpec>) {
-        let policy_key = spec.policy_topic().key();
+        let policies =
+            spec.policy_topics().map(|topic| (topic.key(), self.context.catalog.follow(&topic.key()))).collect();
         let member = self.context.mesh.put_member(alloc, namespace, spec);
         let known = self.members.get(&alloc).map(|known| Arc::clone(&known.caller));
         let caller = known.unwrap_or_else(|| Arc::new(Caller::new(member, Arc::clone(&self.context))));
-        let served = ServedMember { caller, _policy_interest: self.context.catalog.follow(&policy_key), policy_key };
+        let served = ServedMember { caller, policies };
         served.update_rules();
         self.members.insert(alloc, served);
         self.context.mark_changed();

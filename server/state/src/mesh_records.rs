@@ -20,6 +20,8 @@ use crate::tables::mesh::may_run;
 /// memory of a node.
 const MAX_CALLER_INTENTIONS: usize = 100;
 const MAX_CALLER_NAME_BYTES: usize = 8 << 10;
+/// The names of all groups with a service.
+const MAX_CALLER_NAMES: usize = 200;
 
 impl State {
     /// The tables from which the records of the mesh are made.
@@ -29,8 +31,8 @@ impl State {
         match topic {
             MeshTopic::Service(name) => self.mesh_service(name).map(MeshRecord::Service).unwrap_or_default(),
             MeshTopic::Address(ip) => self.mesh_holder(*ip).unwrap_or_default(),
-            MeshTopic::Policy { namespace, names } => {
-                MeshRecord::Policy(self.mesh_policy(namespace, names.iter().cloned().collect()))
+            MeshTopic::Policy(destination) => {
+                MeshRecord::Policy(self.policy_of(self.intentions_for(destination.clone())))
             }
         }
     }
@@ -38,7 +40,7 @@ impl State {
     /// An index that rises whenever the record of the topic may have changed.
     pub fn mesh_record_index(&self, topic: &MeshTopic) -> StateIndex {
         let tables: &[Table] = match topic {
-            MeshTopic::Policy { .. } => &[Table::Intentions],
+            MeshTopic::Policy(_) => &[Table::Intentions],
             MeshTopic::Service(_) => &[Table::Intentions, Table::MeshServices],
             MeshTopic::Address(_) => &Self::MESH_TABLES,
         };
@@ -66,7 +68,7 @@ impl State {
             || self.namespaces().find(|namespace| namespace.name.as_str().eq_ignore_ascii_case(&asked.namespace));
         let namespace = self.namespace(&asked.namespace.as_str().into()).or_else(alike)?;
         let name = ServiceName::new(namespace.name.as_str(), &asked.name);
-        let offers = self.mesh_offers(&name);
+        let mut offers = self.mesh_offers(&name);
         let ip = self.mesh_service_ip(&name);
         let stopped = self.offers_in(self.mesh.stopped_jobs_of(&name), &name).into_iter();
         let stopped: Vec<_> = stopped
@@ -76,8 +78,14 @@ impl State {
         if ip.is_none() && offers.is_empty() && stopped.is_empty() {
             return None;
         }
-        let policy =
-            self.policy_for_callers(&name.namespace, offers.iter().flat_map(|offer| offer.identity.names()).collect());
+        let names: Vec<_> = offers.iter().flat_map(|offer| offer.identity.names()).take(MAX_CALLER_NAMES + 1).collect();
+        let is_small = names.len() <= MAX_CALLER_NAMES;
+        let policy = self.policy_for_callers(&name.namespace, names.into_iter().collect()).filter(|_| is_small);
+        for offer in &mut offers {
+            // Identities serve only the policy, and a caller that sees an offer is in one of its group's scopes.
+            let identity = Some(std::mem::take(&mut offer.identity)).filter(|_| policy.is_some()).unwrap_or_default();
+            offer.identity = MeshIdentity { is_scoped: false, scopes: BTreeSet::new(), ..identity };
+        }
         Some(MeshService { namespace: name.namespace, ip, offers, stopped, policy })
     }
 

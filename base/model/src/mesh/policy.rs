@@ -58,6 +58,12 @@ fn matches(pattern: &MeshName, identity: &MeshIdentity) -> bool {
 }
 
 impl Verdict<'_> {
+    /// Of the verdicts of the parts of a policy, the highest decides.
+    pub fn precedence(&self) -> impl Ord + use<> {
+        let by_intention = if let Self::ByIntention(intention) = self { Some(intention.precedence()) } else { None };
+        (by_intention, !self.is_allowed())
+    }
+
     pub fn is_allowed(self) -> bool {
         match self {
             Self::ByIntention(intention) => intention.action == IntentionAction::Allow,

@@ -9,9 +9,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
-use super::MeshOptions;
 use super::identity::MeshIdentity;
 use super::policy::MeshPolicy;
+use super::{MeshName, MeshOptions};
 use crate::job::{Job, Service, TaskGroup};
 use crate::load::{ServiceName, ServiceOwner, fixed_service_blocks};
 use crate::{AllocId, NodeId};
@@ -25,8 +25,8 @@ pub enum MeshTopic {
     Service(ServiceName),
     /// Answered by [`MeshRecord::ServiceAddress`] or [`MeshRecord::Alloc`].
     Address(Ipv4Addr),
-    /// The rules for a group with these names. Answered by [`MeshRecord::Policy`].
-    Policy { namespace: String, names: Vec<String> },
+    /// The rules with exactly this destination, which all groups of a node share. Answered by [`MeshRecord::Policy`].
+    Policy(MeshName),
 }
 
 impl MeshTopic {

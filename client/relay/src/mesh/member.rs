@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orch_model::AllocId;
-use orch_model::mesh::{Ipv4Net, MeshIdentity, MeshRecord, MeshTopic};
+use orch_model::mesh::{Ipv4Net, MeshIdentity, MeshName, MeshRecord, MeshTopic, Verdict};
 use orch_tls::WorkloadCertificate;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -44,10 +44,10 @@ pub struct SidecarPort {
 }
 
 impl MemberSpec {
-    pub(crate) fn policy_topic(&self) -> MeshTopic {
+    pub(crate) fn policy_topics(&self) -> impl Iterator<Item = MeshTopic> {
         let of_sidecars = self.sidecars.values().flat_map(|sidecar| sidecar.services.clone());
-        let names: BTreeSet<_> = self.identity.names().chain(of_sidecars).collect();
-        MeshTopic::Policy { namespace: self.identity.namespace.clone(), names: names.into_iter().collect() }
+        let names: BTreeSet<_> = self.identity.names().chain(of_sidecars).chain([MeshName::ANY.to_owned()]).collect();
+        names.into_iter().map(|name| MeshTopic::Policy(MeshName::new(&self.identity.namespace, &name)))
     }
 
     /// Where a call to `port` leads. Other ports on loopback stay private.
@@ -56,19 +56,23 @@ impl MemberSpec {
     }
 }
 
-/// The record of [`MemberSpec::policy_topic`], with the description that it belongs to.
+/// The records of [`MemberSpec::policy_topics`], with the description that they belong to.
 #[derive(Debug, PartialEq)]
 struct Rules {
     spec: Arc<MemberSpec>,
-    record: Arc<MeshRecord>,
+    records: Vec<Arc<MeshRecord>>,
 }
 
 impl Rules {
     fn denial(&self, caller: &MeshIdentity, port: u16) -> Option<String> {
-        // Servers that send no policy know no intentions.
-        let MeshRecord::Policy(policy) = &*self.record else { return None };
         let narrowed = self.spec.sidecars.get(&port).map(|sidecar| self.spec.identity.narrowed_to(&sidecar.services));
-        policy.decide(caller, narrowed.as_ref().unwrap_or(&self.spec.identity), port).denial()
+        let callee = narrowed.as_ref().unwrap_or(&self.spec.identity);
+        let verdicts = self.records.iter().filter_map(|record| {
+            // Servers that send no policy know no intentions.
+            let MeshRecord::Policy(policy) = &**record else { return None };
+            Some(policy.decide(caller, callee, port))
+        });
+        verdicts.max_by_key(Verdict::precedence)?.denial()
     }
 }
 
@@ -115,8 +119,8 @@ impl LocalMember {
     }
 
     /// Takes the rules for the present description.
-    pub(crate) fn set_rules(&self, record: Arc<MeshRecord>) {
-        let rules = Some(Rules { spec: self.spec(), record });
+    pub(crate) fn set_rules(&self, records: Vec<Arc<MeshRecord>>) {
+        let rules = Some(Rules { spec: self.spec(), records });
         self.rules.send_if_modified(|current| std::mem::replace(current, rules) != *current);
     }
 

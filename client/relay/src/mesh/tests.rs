@@ -93,7 +93,7 @@ impl Node {
         let alloc = alloc_id(number);
         let task = listen().await;
         let member = add_member(&mesh, alloc, name, PORT, task.local_addr().unwrap());
-        member.set_rules(Arc::default());
+        member.set_rules(Vec::new());
         let port = listen().await;
         let node = Self {
             name,
@@ -200,6 +200,10 @@ async fn let_time_pass() {
         tokio::time::sleep(RENEWAL_GRACE / 50).await;
     }
     tokio::time::resume();
+}
+
+fn rules<const N: usize>(parts: [MeshPolicy; N]) -> Vec<Arc<MeshRecord>> {
+    parts.map(|part| Arc::new(MeshRecord::Policy(part))).into()
 }
 
 fn authority(id: &str) -> Authority {
@@ -387,9 +391,9 @@ async fn the_callee_names_the_rule_that_denies_a_call_and_ends_open_connections(
     // Over a link, and on one node.
     for caller in [&web, &db] {
         let mut open = caller.call(&db).await;
-        db.member.set_rules(Arc::new(MeshRecord::Policy(deny("other", "db"))));
+        db.member.set_rules(rules([deny("other", "db")]));
         open.exchange().await;
-        db.member.set_rules(Arc::new(MeshRecord::Policy(deny(caller.name, "db"))));
+        db.member.set_rules(rules([deny(caller.name, "db"), MeshPolicy::default()]));
         assert_reset(&mut open.caller).await;
         let Err(CallError::Denied(rule)) = caller.connect(&db, PORT).await else { panic!("not denied") };
         assert_eq!(rule, format!("denied by the intention default/{} => default/db (deny)", caller.name));
@@ -453,4 +457,12 @@ async fn a_connection_with_an_unknown_token_is_closed() {
     let hub = Node::without_certificate(1, "hub").await;
     let mut stream = rendezvous::dial_with_token(hub.endpoint, [7; 16]).await.unwrap();
     assert_eq!(stream.read(&mut [0]).await.unwrap(), 0);
+}
+
+#[tokio::test]
+async fn an_unfinished_handshake_is_closed() {
+    let db = Node::without_certificate(1, "db").await;
+    let mut silent = TcpStream::connect(db.endpoint).await.unwrap();
+    let_time_pass().await;
+    assert_eq!(silent.read(&mut [0]).await.unwrap(), 0);
 }

@@ -317,9 +317,9 @@ fn only_its_own_node_hears_of_an_instance_with_orch_local() {
 fn a_node_gets_only_the_intentions_of_the_names_that_it_follows() {
     let mut world = World::new("");
     let feed = ServiceFeed::default();
-    let node = following(&feed, &MeshTopic::Policy { namespace: "default".into(), names: vec!["db".into()] }.key(), 0);
+    let node = following(&feed, &MeshTopic::Policy(MeshName::new("default", "db")).key(), 0);
     assert_eq!(world.frames(&feed, &node).len(), 1);
-    for (destination, expected) in [("other", None), ("db", Some(1)), ("*", Some(2))] {
+    for (destination, expected) in [("other", None), ("db", Some(1)), ("*", None)] {
         let [source, destination] = ["web", destination].map(|name| MeshName::new("default", name));
         let change = IntentionChange::Put(Intention::new(IntentionAction::Deny, source, destination));
         world.write(Command::ChangeIntentions(Box::new(ChangeIntentions { namespace: "default".into(), change })));

@@ -10,9 +10,6 @@ use super::{Rejection, RejectionKind, Reply};
 use crate::state::State;
 use crate::tx::Tx;
 
-/// Intentions for a whole namespace. A node gets a copy of them for each of its groups.
-const MAX_WILDCARD_INTENTIONS: usize = 100;
-
 /// Store the leader's settings of the mesh, and free the addresses of services that have ended a day ago.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MaintainMesh {
@@ -94,19 +91,9 @@ impl ChangeIntentions {
             return Some(Reply::not_found(format!("intention not found: {} => {}", key.source, key.destination)));
         }
         let added = written.iter().filter(|key| state.intention(key).is_none()).count().saturating_sub(removed);
-        let whole = MeshName::new(self.namespace.as_str(), MeshName::ANY);
-        let is_for_whole = written.first().is_some_and(|key| key.destination == whole);
-        let message = if added == 0 {
-            return None;
-        } else if is_for_whole && state.intentions_for(whole).count() + added > MAX_WILDCARD_INTENTIONS {
-            format!(
-                "at most {MAX_WILDCARD_INTENTIONS} intentions of a namespace have the destination `*`: name the services"
-            )
-        } else if state.intentions_in(self.namespace.as_str()).count() + added > MAX_INTENTIONS {
-            format!("a namespace has at most {MAX_INTENTIONS} intentions: delete some, or use `*`")
-        } else {
-            return None;
-        };
-        Some(Reply::Rejected(Rejection { kind: RejectionKind::TooMany, message }))
+        (added > 0 && state.intentions_in(self.namespace.as_str()).count() + added > MAX_INTENTIONS).then(|| {
+            let message = format!("a namespace has at most {MAX_INTENTIONS} intentions: delete some, or use `*`");
+            Reply::Rejected(Rejection { kind: RejectionKind::TooMany, message })
+        })
     }
 }

@@ -40,10 +40,14 @@ impl State {
         self.intentions.range(IntentionKey { destination, ..IntentionKey::default() }..).map(|(_, intention)| intention)
     }
 
-    /// The rules for groups with these names. Descriptions and indexes are left out, because nodes do not need them.
+    /// The rules for groups with these names.
     pub fn mesh_policy(&self, namespace: &str, mut names: BTreeSet<String>) -> MeshPolicy {
         names.insert(MeshName::ANY.to_owned());
-        let stored = names.iter().flat_map(|name| self.intentions_for(MeshName::new(namespace, name)));
+        self.policy_of(names.iter().flat_map(|name| self.intentions_for(MeshName::new(namespace, name))))
+    }
+
+    /// Descriptions and indexes are left out, because nodes do not need them.
+    pub(crate) fn policy_of<'a>(&self, stored: impl Iterator<Item = &'a Arc<Intention>>) -> MeshPolicy {
         let bare = stored.map(|stored| Intention {
             ports: stored.ports.clone(),
             ..Intention::new(stored.action, stored.source.clone(), stored.destination.clone())

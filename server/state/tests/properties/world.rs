@@ -95,7 +95,7 @@ impl World {
     fn check_mesh_records(&self, before: &State) {
         let addresses = (3..9).map(|host| MeshTopic::Address([10, 112, 0, host].into()));
         let service = MeshTopic::Service(ServiceName::new("default", "db"));
-        let policy = MeshTopic::Policy { namespace: "default".into(), names: vec!["db".into()] };
+        let policy = MeshTopic::Policy(orch_model::mesh::MeshName::new("default", "db"));
         for topic in addresses.chain([service, policy]).filter(|_| before.rules() == RULES) {
             let has_risen = before.mesh_record_index(&topic) < self.state.mesh_record_index(&topic);
             assert!(has_risen || before.mesh_record(&topic) == self.state.mesh_record(&topic), "{topic:?}");

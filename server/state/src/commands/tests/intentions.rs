@@ -154,7 +154,6 @@ fn the_record_of_a_service_stays_small_with_any_intentions() {
     for number in 0..100 {
         log.put_rule(&format!("allow s{number} *"));
     }
-    assert_eq!(log.change_rules("default", Put(rule("allow more *"))), Some(RejectionKind::TooMany));
     assert_eq!(log.db_record().policy.unwrap().intentions.len(), 100);
     log.put_rule("allow more db");
     assert_eq!(log.db_record().policy, None);

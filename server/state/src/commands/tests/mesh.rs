@@ -72,9 +72,7 @@ impl Log {
     }
 
     pub(super) fn db_record(&self) -> MeshService {
-        let record = self.state.mesh_record(&MeshTopic::Service(ServiceName::new("default", "db")));
-        let MeshRecord::Service(service) = record else { panic!("{record:?}") };
-        service
+        self.service_record("default", "db")
     }
 
     fn is_maintenance_due(&self) -> bool {
@@ -299,4 +297,17 @@ fn a_stopped_job_keeps_its_name_in_its_scopes() {
     assert_eq!(log.db_record().stopped, [("blog".to_owned(), ["own".to_owned()].into())]);
     log.run_job(job);
     assert_eq!(log.db_record().stopped, []);
+}
+
+#[test]
+fn the_record_of_a_service_leaves_out_the_names_of_many_large_groups() {
+    let mut log = Log::with_range(ROOMY);
+    let others: Vec<_> = (1..100).map(|number| format!("s{number}")).collect();
+    let services: Vec<_> = others.iter().map(String::as_str).chain(["db"]).collect();
+    for (job, names) in [("a", 101), ("b", 0)] {
+        log.run_job(mesh_job(job, &services));
+        let MeshService { offers, policy, .. } = log.db_record();
+        assert_eq!(offers.iter().map(|offer| offer.identity.services.len()).sum::<usize>(), names);
+        assert_eq!(policy.is_some(), names > 0);
+    }
 }
