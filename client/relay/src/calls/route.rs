@@ -102,9 +102,14 @@ impl Route {
             let own_mapping = |port| mapped(&MeshOptions::ports_in(&instance.meta).unwrap_or_default(), port);
             port.filter(|_| !has_sidecar).map_or(instance.mesh_port, own_mapping)
         };
-        if port.is_some() {
-            // The address of a service never leads to plain text. Of the blocks of an allocation, the called port's counts.
-            view.instances.retain(ServiceRegistration::is_in_mesh);
+        if let Some(called) = port {
+            // The address of a service leads to plain text only while its group joins the mesh, or after it has left.
+            let is_moving = |instance: &ServiceRegistration| match offers.get(&ServiceOwner::of(instance)) {
+                Some(at) => at.is_service_port || called == instance.port,
+                None => offers.is_empty() && called == instance.port,
+            };
+            view.instances.retain(|instance| instance.is_in_mesh() || is_moving(instance));
+            // Of the blocks of an allocation, the called port's counts.
             view.instances
                 .sort_by_cached_key(|instance| (instance.alloc_id.clone(), port_of(instance) != instance.mesh_port));
             view.instances.dedup_by(|one, other| one.alloc_id == other.alloc_id);

@@ -67,7 +67,7 @@ impl Site {
         let number = self.instances.len() + 1;
         let task = listen().await;
         add_member(&self.caller.context.mesh, alloc_id(number), "db", PORT, task.local_addr().unwrap())
-            .set_rules(Arc::default());
+            .set_rules(Vec::new());
         self.instances.push(ServiceRegistration {
             id: job.into(),
             namespace: "default".into(),
@@ -191,6 +191,28 @@ async fn a_stopped_service_in_the_scope_still_hides_the_one_without() {
         site.publish();
         assert_eq!(callees(&site.target(PORT)).len(), expected);
     }
+}
+
+#[tokio::test]
+async fn an_instance_outside_the_mesh_is_called_only_while_its_group_joins_or_after_it_has_left() {
+    let mut site = Site::new();
+    site.start("a", ServiceStatus::Passing, &[]).await;
+    let inside = site.instances.remove(0);
+    site.instances.push(ServiceRegistration {
+        mesh_ip: String::new(),
+        mesh_port: 0,
+        address: "192.0.2.1".into(),
+        port: 9100,
+        ..inside
+    });
+    site.publish();
+    let reached =
+        |site: &Site| [9100, PORT, 22].map(|port| site.target(port).known_route().unwrap().candidates.backends.len());
+    assert_eq!(reached(&site), [1, 0, 0]);
+    site.offer("other", MeshOptions::default());
+    assert_eq!(reached(&site), [0, 0, 0]);
+    site.offer("a", MeshOptions::default());
+    assert_eq!(reached(&site), [1, 1, 0]);
 }
 
 #[tokio::test]
