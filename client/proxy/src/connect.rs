@@ -10,7 +10,7 @@ use rustls::pki_types::ServerName;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
@@ -18,7 +18,7 @@ use tokio_util::either::Either;
 /// Time for an instance to accept a connection.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time without an acknowledgement from an instance's machine after which a connection is lost.
-pub(crate) const LOST_AFTER: Duration = Duration::from_secs(12);
+pub const LOST_AFTER: Duration = Duration::from_secs(12);
 /// [`LOST_AFTER`] for connections that carry much data. The kernel also gives up an instance that lives but does not read.
 pub const STREAM_LOST_AFTER: Duration = Duration::from_secs(300);
 
@@ -46,6 +46,17 @@ pub trait Dialer: std::fmt::Debug + Send + Sync {
     async fn dial(&self, lost_after: Duration) -> io::Result<Box<dyn ByteStream>>;
 }
 
+const MESH_CONNECTION_AGE: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Retirement(Option<Instant>);
+
+impl Retirement {
+    pub(crate) fn is_due(self) -> bool {
+        self.0.is_some_and(|at| at <= Instant::now())
+    }
+}
+
 /// The way to an instance.
 #[derive(Debug, Clone, Copy)]
 pub struct Remote<'a> {
@@ -55,6 +66,12 @@ pub struct Remote<'a> {
 }
 
 impl Remote<'_> {
+    /// When a connection that is opened now takes no further requests. One through the mesh would otherwise stay for ever with
+    /// a replaced relay, which learns of no new intentions.
+    pub(crate) fn retirement(self) -> Retirement {
+        Retirement(self.dialer.map(|_| Instant::now() + MESH_CONNECTION_AGE))
+    }
+
     pub(crate) async fn open(self, lost_after: Duration) -> io::Result<InstanceStream> {
         match self.dialer {
             Some(dialer) => dialer.dial(lost_after).await.map(Either::Right),

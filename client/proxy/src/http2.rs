@@ -18,7 +18,7 @@ use tokio_util::either::Either;
 
 use crate::FastMap;
 use crate::body::RequestBody;
-use crate::connect::{CONNECT_TIMEOUT, Encryption, LOST_AFTER, Remote, SendError};
+use crate::connect::{CONNECT_TIMEOUT, Encryption, LOST_AFTER, Remote, Retirement, SendError};
 
 /// Unread bytes of one response, and of all. The second is so large that slow readers stall no other request.
 const STREAM_WINDOW: u32 = 512 << 10;
@@ -27,7 +27,7 @@ const CONNECTION_WINDOW: u32 = 1 << 30;
 const MAX_HEADER_BYTES: u32 = 64 << 10;
 
 /// Empty while the connection is being opened.
-type Slot = Arc<OnceCell<SendRequest<RequestBody>>>;
+type Slot = Arc<OnceCell<(SendRequest<RequestBody>, Retirement)>>;
 
 #[derive(Debug, Default)]
 pub struct Pool {
@@ -48,11 +48,11 @@ impl Pool {
         request: Request<RequestBody>,
     ) -> Result<Response<Incoming>, SendError> {
         let address = remote.address;
-        let slot = Arc::clone(self.connections.lock().entry(address.to_owned()).or_default());
+        let slot = self.slot(address);
         // The timeout includes the wait for another request's attempt.
         let connected = timeout(2 * CONNECT_TIMEOUT, slot.get_or_try_init(|| self.connect(remote, &slot))).await;
         let mut sender = match connected.unwrap_or_else(|elapsed| Err(elapsed.into())) {
-            Ok(sender) => sender.clone(),
+            Ok((sender, _)) => sender.clone(),
             Err(error) => {
                 self.remove(address, &slot);
                 return Err(SendError::Refused(error));
@@ -69,14 +69,28 @@ impl Pool {
         })
     }
 
-    async fn connect(self: &Arc<Self>, remote: Remote<'_>, slot: &Slot) -> io::Result<SendRequest<RequestBody>> {
+    /// A retired connection ends with its last response.
+    fn slot(&self, address: &str) -> Slot {
+        let mut connections = self.connections.lock();
+        let slot = connections.entry(address.to_owned()).or_default();
+        if slot.get().is_some_and(|(_, retirement)| retirement.is_due()) {
+            *slot = Slot::default();
+        }
+        Arc::clone(slot)
+    }
+
+    async fn connect(
+        self: &Arc<Self>,
+        remote: Remote<'_>,
+        slot: &Slot,
+    ) -> io::Result<(SendRequest<RequestBody>, Retirement)> {
         // The kernel notices a lost machine. Pings would, too, but gRPC servers close the connection after a few.
         let stream = remote.open(LOST_AFTER).await?;
         let stream = match &self.tls {
             Some(tls) => Either::Left(tls.connect(stream).await?),
             None => Either::Right(stream),
         };
-        self.handshake(stream, remote.address, slot).await.map_err(io::Error::other)
+        Ok((self.handshake(stream, remote.address, slot).await.map_err(io::Error::other)?, remote.retirement()))
     }
 
     async fn handshake<S>(

@@ -14,7 +14,7 @@ use tokio_util::either::Either;
 use tokio_util::io::poll_read_buf;
 
 use crate::FastMap;
-use crate::connect::{CONNECT_TIMEOUT, Encryption, Remote};
+use crate::connect::{CONNECT_TIMEOUT, Encryption, Remote, Retirement};
 
 /// How often idle connections are checked for having been closed.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,6 +34,7 @@ pub(super) struct Reader {
     pub(super) unread: Bytes,
     last_read: usize,
     address: String,
+    retirement: Retirement,
 }
 
 impl Reader {
@@ -93,7 +94,13 @@ impl Pool {
             (Either::Right(stream), None) => boxed(tokio::io::split(stream)),
         };
         Ok((
-            Box::new(Reader { stream, unread: Bytes::new(), last_read: 0, address: remote.address.to_owned() }),
+            Box::new(Reader {
+                stream,
+                unread: Bytes::new(),
+                last_read: 0,
+                address: remote.address.to_owned(),
+                retirement: remote.retirement(),
+            }),
             writer,
         ))
     }
@@ -103,6 +110,7 @@ impl Pool {
         let mut connections = self.connections.lock();
         let idle = connections.idle.get_mut(address)?;
         std::iter::from_fn(|| idle.pop())
+            .filter(|idle| !idle.reader.retirement.is_due())
             .find_map(|mut idle| idle.reader.is_quiet().then_some((idle.reader, idle.writer)))
     }
 

@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 use nix::sys::socket::{ControlMessageOwned, MsgFlags, SockaddrIn, recvmsg};
 use orch_model::AllocId;
 use orch_proxy::backend::Backend;
-use orch_proxy::connect::{Dialer as _, STREAM_LOST_AFTER};
+use orch_proxy::connect::{Dialer as _, LOST_AFTER};
 use orch_proxy::dispatch::FailedAttempt;
 use orch_proxy::mesh::Callee;
 use orch_proxy::meter::MeteredRequest;
@@ -170,7 +170,7 @@ impl Channel {
         let flows = ChannelFlows::default();
         let channel = Self { queue, flows: Arc::clone(&flows), opened };
         tokio::spawn(async move {
-            let stream = dialer.dial(STREAM_LOST_AFTER).await;
+            let stream = dialer.dial(LOST_AFTER).await;
             result.send_replace(Some(stream.as_ref().map(drop).map_err(ToString::to_string)));
             // Only replies pass: the callee must not reach other ports of its caller through the channel.
             let receive = |instance_port, task_port, payload: &[u8]| {
