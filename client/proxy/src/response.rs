@@ -24,6 +24,11 @@ pub trait RequestRecord: Send + Unpin + 'static {
 
     /// Counts bytes of the response's body.
     fn add_bytes(&mut self, _count: u64) {}
+
+    /// If so, a response that breaks off ends with the status `UNAVAILABLE`, after which clients connect again.
+    fn is_grpc(&self) -> bool {
+        false
+    }
 }
 
 impl RequestRecord for InFlight {
@@ -102,6 +107,11 @@ impl<R: RequestRecord> Body for ResponseBody<R> {
                 Ok(frame) if frame.trailers_ref().is_some_and(has_grpc_error) => exchange.metered().failed(),
                 Ok(frame) => {
                     exchange.add_bytes(frame.data_ref().map_or(0, |data| u64::try_from(data.len()).unwrap_or(0)));
+                }
+                Err(_) if exchange.is_grpc() => {
+                    exchange.metered().failed();
+                    let status = (HeaderName::from_static("grpc-status"), HeaderValue::from_static("14"));
+                    return Poll::Ready(Some(Ok(Frame::trailers(HeaderMap::from_iter([status])))));
                 }
                 Err(_) => exchange.metered().failed(),
             }

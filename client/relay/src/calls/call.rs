@@ -19,6 +19,8 @@ pub(super) enum CallFailure {
     /// With a phrase that names the rule.
     Denied(String),
     Unavailable,
+    /// The instance has not processed a request of HTTP/2, so its caller may send it again.
+    StreamRefused,
     /// The response to a request that is not tried again.
     Answered(Box<Reply>),
 }
@@ -79,7 +81,7 @@ impl Target {
         route.edge.count_connection(match &result {
             Ok(_) => CallResult::Connected,
             Err(CallFailure::Denied(_)) => CallResult::Denied,
-            Err(CallFailure::Unavailable | CallFailure::Answered(_)) => CallResult::Failed,
+            Err(CallFailure::Unavailable | CallFailure::StreamRefused | CallFailure::Answered(_)) => CallResult::Failed,
         });
         Some((result.ok()?, in_flight))
     }

@@ -1,6 +1,6 @@
 //! Passes the HTTP requests of tasks on one by one, for a service with `orch_protocol`.
 
-use std::convert::Infallible;
+use std::error::Error as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -90,6 +90,7 @@ pub(crate) fn own_reply(status: StatusCode, text: &str) -> Reply {
 
 struct OpenExchange {
     in_flight: InFlight,
+    is_grpc: bool,
     /// Keeps a replaced relay running for a WebSocket, which outlives the task of its connection.
     _tracked: TaskTrackerToken,
 }
@@ -97,6 +98,10 @@ struct OpenExchange {
 impl RequestRecord for OpenExchange {
     fn metered(&mut self) -> &mut MeteredRequest {
         &mut self.in_flight.metered
+    }
+
+    fn is_grpc(&self) -> bool {
+        self.is_grpc
     }
 }
 
@@ -119,12 +124,14 @@ async fn answer(
     target: Arc<Target>,
     http2: Arc<http2::Pool>,
     mut request: Request<Incoming>,
-) -> Result<Response<ResponseBody<OpenExchange>>, Infallible> {
+) -> Result<Response<ResponseBody<OpenExchange>>, h2::Error> {
     let began = Instant::now();
+    let is_grpc = request.version() == Version::HTTP_2 && is_grpc(request.headers());
     let upgrade = take_upgrade(&mut request);
     let request = TaskRequest::new(request, upgrade);
     let attempt = SendRequest { target: &target, http2, request, was_retried: AtomicBool::new(false) };
-    let mut exchange = OpenExchange { in_flight: InFlight::default(), _tracked: target.caller.context.tasks.token() };
+    let mut exchange =
+        OpenExchange { in_flight: InFlight::default(), is_grpc, _tracked: target.caller.context.tasks.token() };
     let route = target.known_route();
     // An error means that there is no debt.
     _ = target.retry_debt.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |debt| debt.checked_sub(1));
@@ -136,6 +143,7 @@ async fn answer(
     let reply = match result {
         Ok(Ok(reply)) => reply,
         Ok(Err(CallFailure::Answered(reply))) => *reply,
+        Ok(Err(CallFailure::StreamRefused)) => return Err(h2::Reason::REFUSED_STREAM.into()),
         Ok(Err(CallFailure::Unavailable)) => {
             own_reply(StatusCode::SERVICE_UNAVAILABLE, "the service has no instance that can answer")
         }
@@ -151,13 +159,19 @@ async fn answer(
         }
     };
     route.inspect(|route| route.edge.count_request(reply.status().as_u16(), began.elapsed()));
-    let TaskRequest { head, upgrade, .. } = attempt.request;
     if reply.status() == StatusCode::SWITCHING_PROTOCOLS {
-        return Ok(switch_protocols(upgrade, reply, exchange));
+        return Ok(switch_protocols(attempt.request.upgrade, reply, exchange));
     }
-    let reply =
-        if matches!(reply.body(), Content::Own(_)) && is_grpc(&head.headers) { grpc_refusal(&reply) } else { reply };
+    let reply = if matches!(reply.body(), Content::Own(_)) && is_grpc { grpc_refusal(&reply) } else { reply };
     Ok(reply.map(|content| ResponseBody { content, exchange: Some(exchange) }))
+}
+
+/// Whether the instance has refused the stream, as it does while it recycles a connection (RFC 9113, 8.7).
+fn is_unprocessed(error: &std::io::Error) -> bool {
+    let cause = error.source().and_then(|cause| cause.downcast_ref::<h2::Error>()).filter(|cause| cause.is_remote());
+    cause.is_some_and(|cause| {
+        cause.reason() == Some(if cause.is_go_away() { h2::Reason::NO_ERROR } else { h2::Reason::REFUSED_STREAM })
+    })
 }
 
 struct SendRequest<'a> {
@@ -196,6 +210,12 @@ impl Attempt for SendRequest<'_> {
                     StatusCode::BAD_REQUEST,
                     "the request has broken off",
                 ))));
+            }
+            Err(SendError::Broken(error)) if is_unprocessed(&error) => {
+                metered.excuse();
+                let failed =
+                    if self.request.body.is_empty() { FailedAttempt::Repeatable } else { FailedAttempt::Final };
+                return Err(failed(CallFailure::StreamRefused));
             }
             sent => sent,
         };

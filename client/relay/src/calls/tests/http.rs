@@ -67,8 +67,9 @@ async fn an_answer_without_a_length_ends_as_its_instance_has_ended_it() {
 }
 
 #[tokio::test]
-async fn the_ingress_tells_a_reset_from_an_end() {
+async fn the_ingress_tells_a_reset_from_an_end_and_its_hop_is_not_metered() {
     let (site, instance) = start().await;
+    let mut meters = site.put_to_sleep("a", None);
     let (near, far) = HandoverSocket::pair().unwrap();
     tokio::spawn(ingress::serve(Arc::clone(&site.caller), HandoverSocket::new(far).unwrap()));
     let relay = HandoverSocket::new(near).unwrap();
@@ -83,6 +84,7 @@ async fn the_ingress_tells_a_reset_from_an_end() {
         drop(served);
         assert_eq!(stream.read_to_end(&mut Vec::new()).await.is_err(), is_cut);
     }
+    assert_eq!(meters.next_report().await, []);
 }
 
 /// Sends a request on a new connection, and returns the instance's end of the connection on which it arrives.
@@ -109,4 +111,47 @@ async fn each_http2_connection_gets_its_own_to_the_instance_which_is_not_pinged(
         tokio::time::timeout(Duration::from_secs(1), first.read_to_end(&mut received)).await.unwrap_err();
     }
     assert!(received.starts_with(b"PRI") && !received.windows(PING.len()).any(|frame| frame == PING));
+}
+
+#[tokio::test]
+async fn a_grpc_caller_learns_that_it_may_repeat_a_refused_call_and_reopen_a_broken_stream() {
+    let (site, instance) = start().await;
+    let (mut sender, connection) = h2::client::handshake(connect(&site.target(PORT)).await).await.unwrap();
+    tokio::spawn(connection);
+    let server = tokio::spawn(async move {
+        let mut served = h2::server::handshake(instance.accept().await.unwrap().0).await.unwrap();
+        served.accept().await.unwrap().unwrap().1.send_reset(h2::Reason::REFUSED_STREAM);
+        let _stream = served.accept().await.unwrap().unwrap().1.send_response(hyper::Response::new(()), false);
+        served.accept().await;
+    });
+    let request = hyper::Request::post("http://db/").header("content-type", "application/grpc").body(()).unwrap();
+    let (refused, _body) = sender.send_request(request.clone(), false).unwrap();
+    assert_eq!(refused.await.unwrap_err().reason(), Some(h2::Reason::REFUSED_STREAM));
+    let (response, _body) = sender.send_request(request, false).unwrap();
+    let mut stream = response.await.unwrap().into_body();
+    server.abort();
+    assert_eq!(stream.trailers().await.unwrap().unwrap()["grpc-status"], "14");
+}
+
+#[tokio::test]
+async fn a_busy_connection_to_an_instance_is_replaced_after_a_while() {
+    let (site, instance) = start().await;
+    let target = site.target(PORT);
+    tokio::spawn(async move {
+        for status in [200, 201] {
+            let (mut served, _) = instance.accept().await.unwrap();
+            while served.read(&mut [0; 1024]).await.is_ok_and(|count| count > 0) {
+                served
+                    .write_all(format!("HTTP/1.1 {status} OK\r\nContent-Length: 0\r\n\r\n").as_bytes())
+                    .await
+                    .unwrap();
+            }
+        }
+    });
+    for (seconds, expected) in [(0, "200"), (1, "200"), (30, "201")] {
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(seconds)).await;
+        tokio::time::resume();
+        assert_eq!(status_of(&target, "GET").await, expected);
+    }
 }
