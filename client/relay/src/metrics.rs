@@ -65,3 +65,20 @@ impl MeshMetrics {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use orch_model::mesh::MeshName;
+
+    use super::*;
+
+    #[test]
+    fn pairs_beyond_the_limit_get_no_series() {
+        let mut metrics = MeshMetrics::new();
+        for number in 0..=MAX_EDGES {
+            let name = MeshName::new("default", &number.to_string());
+            metrics.record(&EdgeReport { key: (name.clone(), name), counts: Default::default(), bytes: 1 });
+        }
+        assert_eq!(metrics.0.len(), MAX_EDGES);
+    }
+}

@@ -25,6 +25,7 @@ async fn only_the_leader_shows_the_last_run_of_each_task() {
         "issue_service_certificates",
         "launch_jobs",
         "maintain_certificates",
+        "maintain_mesh",
         "maintain_root_keys",
         "recommend_sizes",
         "reseal_secrets",

@@ -39,6 +39,12 @@ fn nodes_behind_nat_dial_back_or_meet_at_a_hub() {
     }
     Job::caller("rootless", "c6").submit(&site);
     site.cluster.cli().wait_shown(&["job", "why", "rootless"], &["mesh", "as root"]);
+
+    let mut kept = [home.connect("shop", 80), public.connect("home", 80)];
+    assert!(kept.iter_mut().all(|connection| Answer::on(connection).is_ok()));
+    site.cluster.servers[0].kill();
+    assert!(kept.iter_mut().all(|connection| Answer::on(connection).is_ok()), "only a new link needs a server");
+    assert_reaches(&home, "public");
 }
 
 #[track_caller]

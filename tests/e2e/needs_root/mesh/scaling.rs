@@ -1,10 +1,15 @@
 //! The autoscaler and the analysis of canaries, with calls between services.
 
+use std::time::Duration;
+
+use orch_tests::http;
 use orch_tests::steady_load::SteadyLoad;
+use orch_tests::stop::StopFlag;
 
 use super::jobs::{HTTP, Job};
 use super::member::Answer;
 use super::{orch, run_cases, two_nodes};
+use crate::SOON;
 use crate::needs_root::site::{Site, wait_for_output};
 
 const TO_ZERO: &str = r#"
@@ -36,7 +41,10 @@ update {
 
 #[test]
 fn calls_in_the_mesh_scale_groups_and_judge_canaries() {
-    run_cases(&two_nodes(""), &[only_allowed_calls_to_a_service_wake_it, canaries_are_judged_by_requests]);
+    run_cases(
+        &two_nodes(""),
+        &[only_allowed_calls_to_a_service_wake_it, canaries_are_judged_by_requests, canaries_are_judged_by_connections],
+    );
 }
 
 fn only_allowed_calls_to_a_service_wake_it(site: &Site) {
@@ -68,7 +76,6 @@ fn only_allowed_calls_to_a_service_wake_it(site: &Site) {
 }
 
 fn canaries_are_judged_by_requests(site: &Site) {
-    assert!(Job::callee("pooled", "none").group(JUDGED).submit(site).contains("count by connection"));
     let job = Job::callee("judged", "c2").meta(&[HTTP]).group(JUDGED);
     assert!(!job.submit(site).contains("count by connection"));
     let caller = Job::caller("judge", "c3").run(site);
@@ -81,4 +88,26 @@ fn canaries_are_judged_by_requests(site: &Site) {
     let description = job.wait_deployment(site, 2, "failed")["StatusDescription"].to_string();
     assert!(description.contains("failed (100.0%)"), "{description}");
     load.finish();
+}
+
+/// Without `orch_protocol`, the statuses of the version `bad` are not seen.
+fn canaries_are_judged_by_connections(site: &Site) {
+    let job = Job::callee("pooled", "c2").group(JUDGED);
+    assert!(job.submit(site).contains("count by connection"));
+    let caller = Job::caller("pool", "c3").run(site);
+    job.wait_deployment(site, 0, "successful");
+    let address = caller.address("pooled", 80);
+    let stop = StopFlag::default();
+    let connect_repeatedly = || {
+        while !stop.is_set() {
+            drop(http::get(address, "/", SOON));
+            std::thread::sleep(Duration::from_millis(25));
+        }
+    };
+    std::thread::scope(|scope| {
+        let _stop = stop.set_on_drop();
+        scope.spawn(|| caller.within(connect_repeatedly));
+        job.clone().version("bad").submit(site);
+        job.wait_deployment(site, 1, "successful");
+    });
 }

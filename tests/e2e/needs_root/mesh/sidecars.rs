@@ -60,6 +60,11 @@ fn upstreams_are_encrypted_between_nodes() {
     let privileges = |pid: &str| shell(&format!("awk '/^(Uid|CapPrm)/ {{ print $2 }}' /proc/{pid}/status")).unwrap();
     assert_eq!(privileges(&relay.to_string()), "65531\n0000000000000000");
     assert_eq!(privileges(&socket_maker), "65531\n0000000000200000", "only CAP_SYS_ADMIN");
+    let key = site.cluster.clients[0].data_dir().join("client/mesh.json");
+    for command in [format!("kill -0 {relay}"), format!(": < /proc/{relay}/mem"), format!(": < {}", key.display())] {
+        let as_user = |id| shell(&format!("setpriv --reuid {id} --regid {id} --clear-groups sh -c '{command}'"));
+        assert!(as_user(0).is_ok() && as_user(65534).is_err(), "{command}");
+    }
     processes::signal(socket_maker.parse().unwrap(), Signal::SIGKILL);
     assert_eq!(query(&app, "/").unwrap(), LOOPBACK, "the call waits for the next relay");
 }
