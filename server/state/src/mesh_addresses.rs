@@ -2,15 +2,19 @@
 
 use std::net::Ipv4Addr;
 use std::ops::Range;
+use std::sync::Arc;
 
-use imbl::{OrdMap, OrdSet};
+use imbl::OrdMap;
 use orch_model::load::ServiceName;
-use orch_model::mesh::{MeshSettings, RESERVED_ADDRESSES};
-use orch_model::{AllocId, JobId, Nanos, Timestamp};
+use orch_model::mesh::{MeshOffer, MeshSettings, RESERVED_ADDRESSES};
+use orch_model::{AllocId, Job, JobId, Nanos, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// How long a service keeps its address after its last job. Programs such as nginx resolve a name only once.
 const KEPT_FOR: Nanos = Nanos::from_secs(24 * 3600);
+
+/// Filled when a job is written, so that the record of one service costs nothing for the job's others.
+pub(crate) type OfferIndex = OrdMap<(ServiceName, JobId), Arc<[MeshOffer]>>;
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct MeshAddresses {
@@ -18,10 +22,10 @@ pub(crate) struct MeshAddresses {
     /// Runs over the range again and again, so that a freed address is the last to be used.
     pub(crate) counter: u64,
     pub(crate) services: OrdMap<ServiceName, ServiceAddress>,
-    /// The jobs that offer each service, and are not stopped; derived.
-    pub(crate) offers: OrdSet<(ServiceName, JobId)>,
-    /// The same for stopped jobs with addresses in the mesh.
-    pub(crate) stopped_offers: OrdSet<(ServiceName, JobId)>,
+    /// Of the jobs that are not stopped; derived.
+    pub(crate) offers: OfferIndex,
+    /// The same for stopped jobs.
+    pub(crate) stopped_offers: OfferIndex,
     /// Derived. An allocation holds its address until it is collected, because a lost one may return.
     pub(crate) holders: OrdMap<Ipv4Addr, Holder>,
 }
@@ -93,16 +97,17 @@ impl MeshAddresses {
         }
     }
 
-    pub(crate) fn jobs_of(&self, name: &ServiceName) -> impl Iterator<Item = &JobId> {
-        jobs_in(&self.offers, name)
+    pub(crate) fn is_offered(&self, name: &ServiceName) -> bool {
+        offers_in(&self.offers, name).next().is_some()
     }
 
-    pub(crate) fn stopped_jobs_of(&self, name: &ServiceName) -> impl Iterator<Item = &JobId> {
-        jobs_in(&self.stopped_offers, name)
+    /// The index in which the offers of a job are.
+    pub(crate) fn index_for(&mut self, job: &Job) -> &mut OfferIndex {
+        if job.stop { &mut self.stopped_offers } else { &mut self.offers }
     }
 }
 
-fn jobs_in<'a>(offers: &'a OrdSet<(ServiceName, JobId)>, name: &ServiceName) -> impl Iterator<Item = &'a JobId> {
-    let from = offers.range((name.clone(), JobId::new(""))..);
-    from.take_while(move |(other, _)| other == name).map(|(_, job)| job)
+pub(crate) fn offers_in<'a>(index: &'a OfferIndex, name: &ServiceName) -> impl Iterator<Item = &'a MeshOffer> {
+    let from = index.range((name.clone(), JobId::new(""))..);
+    from.take_while(move |((other, _), _)| other == name).flat_map(|(_, offers)| offers.iter())
 }

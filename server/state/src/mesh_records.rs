@@ -7,11 +7,10 @@ use orch_model::job::Service;
 use orch_model::load::ServiceName;
 use orch_model::mesh::{
     ENDPOINT_ATTRIBUTE, MeshAlloc, MeshIdentity, MeshName, MeshOffer, MeshPolicy, MeshRecord, MeshService, MeshTopic,
-    offers_where,
 };
-use orch_model::{JobId, JobKey, NodeId, StateIndex};
+use orch_model::{NodeId, StateIndex};
 
-use crate::mesh_addresses::Holder;
+use crate::mesh_addresses::{Holder, offers_in};
 use crate::scope::{Scope, Table};
 use crate::state::State;
 use crate::tables::mesh::may_run;
@@ -49,13 +48,7 @@ impl State {
 
     /// The blocks that declare a service in the mesh, in jobs that are not stopped.
     pub fn mesh_offers(&self, name: &ServiceName) -> Vec<MeshOffer> {
-        self.offers_in(self.mesh.jobs_of(name), name)
-    }
-
-    fn offers_in<'a>(&self, jobs: impl Iterator<Item = &'a JobId>, name: &ServiceName) -> Vec<MeshOffer> {
-        let namespace = name.namespace.as_str().into();
-        let jobs = jobs.filter_map(|id| self.job(&JobKey::new(&namespace, id)));
-        jobs.flat_map(|job| offers_where(job, &|own| own == name.name)).map(|(_, offer)| offer).collect()
+        offers_in(&self.mesh.offers, name).cloned().collect()
     }
 
     /// Where a node takes links.
@@ -70,9 +63,8 @@ impl State {
         let name = ServiceName::new(namespace.name.as_str(), &asked.name);
         let mut offers = self.mesh_offers(&name);
         let ip = self.mesh_service_ip(&name);
-        let stopped = self.offers_in(self.mesh.stopped_jobs_of(&name), &name).into_iter();
-        let stopped: Vec<_> = stopped
-            .map(|offer| (offer.owner.job, offer.options.scopes))
+        let stopped: Vec<_> = offers_in(&self.mesh.stopped_offers, &name)
+            .map(|offer| (offer.owner.job.clone(), offer.options.scopes.clone()))
             .filter(|(_, scopes)| !scopes.is_empty())
             .collect();
         if ip.is_none() && offers.is_empty() && stopped.is_empty() {
@@ -83,8 +75,9 @@ impl State {
         let policy = self.policy_for_callers(&name.namespace, names.into_iter().collect()).filter(|_| is_small);
         for offer in &mut offers {
             // Identities serve only the policy, and a caller that sees an offer is in one of its group's scopes.
-            let identity = Some(std::mem::take(&mut offer.identity)).filter(|_| policy.is_some()).unwrap_or_default();
-            offer.identity = MeshIdentity { is_scoped: false, scopes: BTreeSet::new(), ..identity };
+            let identity =
+                if policy.is_some() { MeshIdentity::clone(&offer.identity) } else { MeshIdentity::default() };
+            offer.identity = MeshIdentity { is_scoped: false, scopes: BTreeSet::new(), ..identity }.into();
         }
         Some(MeshService { namespace: name.namespace, ip, offers, stopped, policy })
     }

@@ -4,8 +4,9 @@
 //! of services, and their copy on disk.
 
 use std::cell::LazyCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -75,8 +76,8 @@ pub struct MeshService {
 #[serde(default)]
 pub struct MeshOffer {
     pub owner: ServiceOwner,
-    /// The callee, as intentions see it.
-    pub identity: MeshIdentity,
+    /// The callee, as intentions see it. The offers of a group share it.
+    pub identity: Arc<MeshIdentity>,
     /// The port inside; 0 if it has none, or if each allocation has another.
     pub port: u16,
     /// If so, any port of the service's address leads to the service's port.
@@ -102,21 +103,21 @@ pub fn offered_services(job: &Job) -> BTreeSet<String> {
     job.task_groups.iter().flat_map(|group| offered_blocks(job, group)).map(|(name, _)| name).collect()
 }
 
-/// The offers with wanted names. Each has a copy of its group's identity, so all offers of a large job are costly.
-pub fn offers_where(job: &Job, is_wanted: &dyn Fn(&str) -> bool) -> Vec<(String, MeshOffer)> {
-    let mut offers = Vec::new();
+/// The offers of a job, by the names of their services in lower case.
+pub fn offers_of(job: &Job) -> BTreeMap<String, Vec<MeshOffer>> {
+    let mut offers: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for group in &job.task_groups {
-        let identity = LazyCell::new(|| MeshIdentity::of_group(job, group));
+        let identity = LazyCell::new(|| Arc::new(MeshIdentity::of_group(job, group)));
         let has_address = group.has_mesh_address();
-        for (name, service) in offered_blocks(job, group).filter(|(name, _)| is_wanted(name)) {
+        for (name, service) in offered_blocks(job, group) {
             let has_sidecar = service.has_sidecar() && !service.published_label().is_empty();
             let options = MeshOptions::parse(service).unwrap_or_default();
             let offer = MeshOffer {
                 owner: ServiceOwner::new(job.id.as_str(), &group.name),
                 identity: if has_sidecar {
-                    identity.narrowed_to(std::slice::from_ref(&name))
+                    Arc::new(identity.narrowed_to(std::slice::from_ref(&name)))
                 } else {
-                    (*identity).clone()
+                    Arc::clone(&identity)
                 },
                 port: fixed_port(group, service).unwrap_or(0),
                 has_sidecar,
@@ -127,7 +128,7 @@ pub fn offers_where(job: &Job, is_wanted: &dyn Fn(&str) -> bool) -> Vec<(String,
                     MeshOptions { http: options.http, ..MeshOptions::default() }
                 },
             };
-            offers.push((name, offer));
+            offers.entry(name).or_default().push(offer);
         }
     }
     offers

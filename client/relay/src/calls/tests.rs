@@ -51,7 +51,7 @@ impl Site {
 
     /// Declares the service in a job.
     fn offer(&mut self, job: &str, options: MeshOptions) {
-        let identity = MeshIdentity { job: job.into(), ..identity("db") };
+        let identity = Arc::new(MeshIdentity { job: job.into(), ..identity("db") });
         self.service.offers.push(MeshOffer {
             owner: ServiceOwner::new(job, ""),
             identity,

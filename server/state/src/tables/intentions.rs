@@ -63,7 +63,7 @@ impl State {
         let name = &upstream.destination_name;
         let offering = self.namespaces.keys().filter_map(|namespace| {
             let oldest = self.allocs_of_service(namespace, name).map(|alloc| alloc.create_index).min();
-            let is_offered = self.mesh.jobs_of(&ServiceName::new(namespace.as_str(), name)).next().is_some();
+            let is_offered = self.mesh.is_offered(&ServiceName::new(namespace.as_str(), name));
             let rank =
                 (*namespace != job.namespace, namespace.as_str() != Namespace::DEFAULT, oldest.is_none(), oldest);
             (oldest.is_some() || is_offered).then_some((rank, namespace))

@@ -4,10 +4,9 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use orch_model::allocation::ClientStatus;
-use orch_model::job::TaskGroup;
 use orch_model::load::ServiceName;
-use orch_model::mesh::{Ipv4Net, MAX_SERVICE_ADDRESSES, MeshSettings, offered_services};
-use orch_model::{AllocId, Allocation, Job, JobId, Timestamp};
+use orch_model::mesh::{Ipv4Net, MAX_SERVICE_ADDRESSES, MeshSettings, offered_services, offers_of};
+use orch_model::{AllocId, Allocation, Job, Timestamp};
 
 use super::SnapshotLoader;
 use crate::digest::DigestTag;
@@ -44,7 +43,7 @@ impl State {
     /// Whether [`MaintainMesh`](crate::commands::MaintainMesh) would free the address of a service, or give an address that
     /// has become free to a service that found the range full.
     pub fn has_expired_mesh_addresses(&self, now: Timestamp) -> bool {
-        let waiting = self.mesh.offers.iter().filter(|(name, _)| !self.mesh.services.contains_key(name));
+        let waiting = self.mesh.offers.keys().filter(|(name, _)| !self.mesh.services.contains_key(name));
         let namespaces: BTreeSet<_> = waiting.map(|(name, _)| name.namespace.as_str()).collect();
         let has_room = |namespace: &str| self.mesh_service_count(namespace) < MAX_SERVICE_ADDRESSES;
         self.mesh.services.values().any(|address| address.has_expired(now))
@@ -58,51 +57,36 @@ pub(crate) fn may_run(alloc: &Allocation) -> bool {
 }
 
 fn offered_names(job: &Job) -> BTreeSet<ServiceName> {
-    let names = if job.stop || job.is_template() { BTreeSet::new() } else { offered_services(job) };
+    let names = if job.is_template() { BTreeSet::new() } else { offered_services(job) };
     names.into_iter().map(|name| ServiceName::new(job.namespace.as_str(), &name)).collect()
-}
-
-fn stopped_offers(job: &Job) -> impl Iterator<Item = (ServiceName, JobId)> {
-    let counts = job.stop && job.task_groups.iter().any(TaskGroup::has_mesh_address);
-    let names = counts.then(|| offered_services(job)).into_iter().flatten();
-    names.map(|name| (ServiceName::new(job.namespace.as_str(), &name), job.id.clone()))
 }
 
 impl Tx<'_> {
     /// Updates the services of the mesh for a job that was added, changed or removed.
     pub(crate) fn index_mesh_services(&mut self, old: Option<&Job>, new: Option<&Job>) {
-        let Some(job) = new.or(old) else { return };
-        let before = old.map(offered_names).unwrap_or_default();
-        let after = new.map(offered_names).unwrap_or_default();
-        for name in before.union(&after) {
-            let offer = (name.clone(), job.id.clone());
-            if after.contains(name) {
-                self.state.mesh.offers.insert(offer);
-            } else {
-                self.state.mesh.offers.remove(&offer);
+        let mut names = new.map(offered_names).unwrap_or_default();
+        if let Some(old) = old {
+            for name in offered_names(old) {
+                self.state.mesh.index_for(old).remove(&(name.clone(), old.id.clone()));
+                names.insert(name);
             }
         }
-        self.settle_addresses_of(before.union(&after));
-        for offer in old.into_iter().flat_map(stopped_offers) {
-            self.state.mesh.stopped_offers.remove(&offer);
-            self.touch(Table::MeshServices, Some(&job.namespace));
+        if let Some(new) = new {
+            add_job(self.state, new);
         }
-        for offer in new.into_iter().flat_map(stopped_offers) {
-            self.state.mesh.stopped_offers.insert(offer);
-            self.touch(Table::MeshServices, Some(&job.namespace));
-        }
+        self.settle_addresses_of(names.iter());
     }
 
     /// Frees the addresses that have expired or are outside the range, and gives each offered service one.
     pub(crate) fn settle_mesh_services(&mut self) {
         let mesh = self.state.mesh.clone();
         for (name, address) in &mesh.services {
-            let is_abandoned = address.has_expired(self.now) && mesh.jobs_of(name).next().is_none();
+            let is_abandoned = address.has_expired(self.now) && !mesh.is_offered(name);
             if is_abandoned || !mesh.assignable().contains(&address.ip) {
                 self.state.mesh.remove_service(name);
             }
         }
-        let names: BTreeSet<_> = mesh.services.keys().chain(mesh.offers.iter().map(|(name, _)| name)).collect();
+        let names: BTreeSet<_> = mesh.services.keys().chain(mesh.offers.keys().map(|(name, _)| name)).collect();
         self.settle_addresses_of(names.into_iter());
     }
 
@@ -113,7 +97,7 @@ impl Tx<'_> {
         }
         let mut room: Option<(&str, usize)> = None;
         for name in names {
-            let is_offered = self.state.mesh.jobs_of(name).next().is_some();
+            let is_offered = self.state.mesh.is_offered(name);
             if let Some(address) = self.state.mesh.services.get_mut(name) {
                 address.idle_since = address.idle_since.or(Some(self.now)).filter(|_| !is_offered);
             } else if is_offered {
@@ -174,10 +158,15 @@ impl Tx<'_> {
     }
 }
 
-/// Adds a job that was read from a snapshot.
+/// Adds the offers of a job that was written, or read from a snapshot.
 pub(crate) fn add_job(state: &mut State, job: &Job) {
-    state.mesh.offers.extend(offered_names(job).into_iter().map(|name| (name, job.id.clone())));
-    state.mesh.stopped_offers.extend(stopped_offers(job));
+    if job.is_template() {
+        return;
+    }
+    for (name, offers) in offers_of(job) {
+        let key = (ServiceName::new(job.namespace.as_str(), &name), job.id.clone());
+        state.mesh.index_for(job).insert(key, offers.into());
+    }
 }
 
 /// Adds an allocation that was read from a snapshot.

@@ -28,7 +28,8 @@ pub(super) fn decide(
     let mut callees = state.mesh_offers(&ServiceName::new(&destination.namespace, &destination.name));
     if callees.is_empty() {
         let groups = or_name_alone(groups_named(state, destination), destination);
-        callees.extend(groups.into_iter().map(|identity| MeshOffer { identity, ..MeshOffer::default() }));
+        callees
+            .extend(groups.into_iter().map(|identity| MeshOffer { identity: identity.into(), ..MeshOffer::default() }));
     }
     let names = callees.iter().flat_map(|callee| callee.identity.names());
     let policy = state.mesh_policy(&destination.namespace, names.collect());
