@@ -126,8 +126,12 @@ fn an_edge_node_gets_only_its_rules_and_holds_no_idle_link() {
     Job::callee("centre", "c2").run(&site);
     Job::caller("till", "c3").run(&site).call("centre").unwrap();
     let links = || site.machines[1].shell("ss -Hnto state established dport 4650");
-    let link = links().unwrap();
-    assert!(link.contains("keepalive,4min"), "{link}");
+    // The kernel shows another timer until the last bytes are acknowledged.
+    wait_for("the link waits for its first probe", SOON, || {
+        let link = links()?;
+        ensure!(link.contains("keepalive,4min"), "{link}");
+        Ok(())
+    });
 
     Job::caller("office", "c2").run(&site).call("centre").unwrap();
     let count =
