@@ -142,7 +142,12 @@ async fn promote(context: &LeaderContext, members: &[MemberStatus]) -> Result<()
 }
 
 async fn raise_rules(context: &LeaderContext, members: &[MemberStatus]) -> Result<(), ConsensusError> {
-    let known = context.store.snapshot().meta().version;
+    let state = context.store.snapshot();
+    if state.meta().cluster_id.is_none() {
+        // Tasks that wait for the rules would take the new cluster for an upgraded one, and overwrite its defaults.
+        return Ok(());
+    }
+    let known = state.meta().version;
     let supported = supported_by_all(members.iter().map(|status| &status.member));
     if let Some(version) = supported.filter(|rules| *rules > known) {
         context.consensus.propose(Command::RaiseVersion(RaiseVersion { version })).await?;
@@ -160,7 +165,7 @@ fn supported_by_all<'a>(members: impl Iterator<Item = &'a Member>) -> Option<u16
 mod tests {
     use std::sync::Arc;
 
-    use orch_state::commands::SetAutopilot;
+    use orch_state::commands::{FormCluster, SetAutopilot};
 
     use super::*;
     use crate::config::AutopilotConfig;
@@ -185,6 +190,24 @@ mod tests {
             MaintainMembers::default().run(&context).await.unwrap();
             assert_eq!(server.members.lock()[1].voter, is_voter, "{max_trailing_logs}");
         }
+    }
+
+    #[tokio::test]
+    async fn the_rules_are_raised_only_after_the_cluster_is_formed() {
+        let dir = tempfile::tempdir().unwrap();
+        let server = Arc::new(SoleServer::new(1, None));
+        let context = context(&server, dir.path(), |_| {});
+        let member = Member { rules: orch_state::RULES, ..Member::default() };
+        let members =
+            [MemberStatus { id: RaftId(1), member, voter: true, leader: true, matched: None, last_heard: None }];
+        let rules = || context.store.snapshot().meta().version;
+        let first = rules();
+        raise_rules(&context, &members).await.unwrap();
+        assert_eq!(rules(), first);
+        let form = FormCluster { cluster_id: Default::default(), version: first };
+        context.consensus.propose(Command::FormCluster(form)).await.unwrap();
+        raise_rules(&context, &members).await.unwrap();
+        assert_eq!(rules(), orch_state::RULES);
     }
 
     #[tokio::test]
