@@ -8,7 +8,7 @@ use orch_model::load::ServiceName;
 use orch_model::mesh::{
     ENDPOINT_ATTRIBUTE, MeshAlloc, MeshIdentity, MeshName, MeshOffer, MeshPolicy, MeshRecord, MeshService, MeshTopic,
 };
-use orch_model::{NodeId, StateIndex};
+use orch_model::{Allocation, Namespace, NodeId, StateIndex};
 
 use crate::mesh_addresses::{Holder, offers_in};
 use crate::scope::{Scope, Table};
@@ -37,13 +37,32 @@ impl State {
     }
 
     /// An index that rises whenever the record of the topic may have changed.
+    ///
+    /// Records with rules are costly to make, so the writes of other namespaces leave their indexes alone.
     pub fn mesh_record_index(&self, topic: &MeshTopic) -> StateIndex {
-        let tables: &[Table] = match topic {
-            MeshTopic::Policy(_) => &[Table::Intentions],
-            MeshTopic::Service(_) => &[Table::Intentions, Table::MeshServices],
-            MeshTopic::Address(_) => &Self::MESH_TABLES,
+        let within = |table, namespace: Option<&Namespace>| {
+            namespace.map_or(Scope::Table(table), |namespace| Scope::Namespace(table, namespace.clone()))
         };
-        tables.iter().map(|table| self.scope_index(&Scope::Table(*table))).max().unwrap_or_default()
+        let mut scopes = vec![Scope::Table(Table::Namespaces)];
+        match topic {
+            MeshTopic::Policy(MeshName { namespace, .. }) => {
+                let namespace = self.namespace(&namespace.as_str().into()).map(|namespace| &namespace.name);
+                scopes.push(within(Table::Intentions, namespace));
+            }
+            MeshTopic::Service(name) => {
+                let namespace = self.asked_namespace(name);
+                scopes.extend([Table::Intentions, Table::MeshServices].map(|table| within(table, namespace)));
+            }
+            MeshTopic::Address(ip) => match self.alloc_at(*ip) {
+                Some(alloc) => scopes.extend([
+                    within(Table::Intentions, Some(&alloc.job.namespace)),
+                    Scope::Alloc(alloc.id),
+                    Scope::Node(Table::Nodes, alloc.node_id),
+                ]),
+                None => scopes.extend(Self::MESH_TABLES.map(Scope::Table)),
+            },
+        }
+        scopes.iter().map(|scope| self.scope_index(scope)).max().unwrap_or_default()
     }
 
     /// The blocks that declare a service in the mesh, in jobs that are not stopped.
@@ -56,11 +75,20 @@ impl State {
         self.node(node)?.described.attributes.get(ENDPOINT_ATTRIBUTE)?.parse().ok()
     }
 
-    fn mesh_service(&self, asked: &ServiceName) -> Option<MeshService> {
+    /// DNS does not distinguish case.
+    fn asked_namespace(&self, asked: &ServiceName) -> Option<&Namespace> {
         let alike =
             || self.namespaces().find(|namespace| namespace.name.as_str().eq_ignore_ascii_case(&asked.namespace));
-        let namespace = self.namespace(&asked.namespace.as_str().into()).or_else(alike)?;
-        let name = ServiceName::new(namespace.name.as_str(), &asked.name);
+        self.namespace(&asked.namespace.as_str().into()).or_else(alike).map(|namespace| &namespace.name)
+    }
+
+    fn alloc_at(&self, ip: Ipv4Addr) -> Option<&Allocation> {
+        let Holder::Alloc(id) = self.mesh.holders.get(&ip)? else { return None };
+        self.alloc(id).map(|alloc| &**alloc).filter(|alloc| may_run(alloc))
+    }
+
+    fn mesh_service(&self, asked: &ServiceName) -> Option<MeshService> {
+        let name = ServiceName::new(self.asked_namespace(asked)?.as_str(), &asked.name);
         let mut offers = self.mesh_offers(&name);
         let ip = self.mesh_service_ip(&name);
         let stopped: Vec<_> = offers_in(&self.mesh.stopped_offers, &name)
@@ -91,10 +119,10 @@ impl State {
     }
 
     fn mesh_holder(&self, ip: Ipv4Addr) -> Option<MeshRecord> {
-        let alloc = match self.mesh.holders.get(&ip)? {
-            Holder::Service(name) => return Some(MeshRecord::ServiceAddress(name.clone())),
-            Holder::Alloc(id) => self.alloc(id).filter(|alloc| may_run(alloc))?,
-        };
+        if let Holder::Service(name) = self.mesh.holders.get(&ip)? {
+            return Some(MeshRecord::ServiceAddress(name.clone()));
+        }
+        let alloc = self.alloc_at(ip)?;
         let identity = MeshIdentity::of_alloc(alloc)?;
         let has_sidecar = alloc.task_group()?.services.iter().any(Service::has_sidecar);
         let policy = self.policy_for_callers(&identity.namespace, identity.names().collect()).filter(|_| !has_sidecar);

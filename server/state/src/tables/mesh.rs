@@ -151,6 +151,9 @@ impl Tx<'_> {
         if isolates_namespaces != former.isolates_namespaces {
             // It is part of each policy.
             self.touch(Table::Intentions, None);
+            for namespace in self.state.namespaces.clone().keys() {
+                self.touch(Table::Intentions, Some(namespace));
+            }
             if isolates_namespaces {
                 self.allow_present_upstreams();
             }

@@ -273,6 +273,23 @@ fn the_record_of_a_service_has_its_offers_and_the_rules_for_their_groups() {
 }
 
 #[test]
+fn writes_in_another_namespace_do_not_call_for_new_records() {
+    let mut log = Log::with_range(ROOMY);
+    log.apply(register_node(1, testing::node(1).description()));
+    log.place_in_mesh(1);
+    let foreign = |id| Job { namespace: "other".into(), ..mesh_job(id, &["db"]) };
+    log.run_job(foreign("first"));
+    let topics = [MeshTopic::Service(ServiceName::new("default", "db")), MeshTopic::Address([10, 9, 0, 4].into())];
+    let indexes = |log: &Log| topics.each_ref().map(|topic| log.state.mesh_record_index(topic));
+    let before = indexes(&log);
+    log.run_job(foreign("second"));
+    log.put_rule("deny web other/*");
+    assert_eq!(indexes(&log), before);
+    log.put_rule("deny web *");
+    assert_eq!(indexes(&log), [log.state.last_index(); 2]);
+}
+
+#[test]
 fn the_record_of_an_allocation_follows_an_update_in_place_and_ends_with_it() {
     let mut log = Log::with_range(ROOMY);
     log.apply(register_node(1, testing::node(1).attribute(ENDPOINT_ATTRIBUTE, "10.0.0.1:4650").description()));
