@@ -31,11 +31,12 @@ const IDLE_TIMEOUT: Duration = KEEP_FOR.saturating_add(Duration::from_secs(5));
 impl Mesh {
     /// Serves a link from another node. After `port_closed`, it ends with its current connection.
     pub(crate) async fn serve(&self, stream: TcpStream, port_closed: CancellationToken) -> io::Result<()> {
-        let handshake = self.handshakes.begin(stream.peer_addr()?.ip())?;
-        let Some((callee, mut link)) = timeout(HANDSHAKE_TIMEOUT, Box::pin(self.accept(stream))).await?? else {
-            return Ok(());
+        let place = self.handshakes.begin(stream.peer_addr()?.ip());
+        let accepted = tokio::select! {
+            accepted = timeout(HANDSHAKE_TIMEOUT, Box::pin(self.accept(stream))) => accepted??,
+            _ = place => return Err(io::Error::other("too many unfinished handshakes")),
         };
-        drop(handshake);
+        let Some((callee, mut link)) = accepted else { return Ok(()) };
         let _quota = callee.reserve_connection()?;
         let caller = link.peer_identity()?;
         let mut port = timeout(OPEN_TIMEOUT, link.next_port()).await??;
