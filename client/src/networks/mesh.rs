@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
-use orch_model::mesh::{INGRESS_MEMBER, MeshIdentity};
+use orch_model::mesh::{INGRESS_MEMBER, MeshIdentity, services_in_scopes};
 use orch_model::{AllocId, Allocation};
 use orch_relay::{IssuedCertificate, MemberSpec, SidecarPort};
 use orch_tls::MeshTrust;
@@ -19,7 +19,8 @@ use crate::state::StoredNetwork;
 pub(crate) fn member_spec(alloc: &Allocation, sidecars: BTreeMap<u16, SidecarPort>) -> Option<Arc<MemberSpec>> {
     let identity = MeshIdentity::of_alloc(alloc)?;
     let task_names = alloc.task_group()?.tasks.iter().map(|task| task.name.clone()).collect();
-    Some(Arc::new(MemberSpec { identity, address: alloc.mesh_ip, sidecars, task_names }))
+    let own_services = services_in_scopes(&alloc.job, &identity.scopes);
+    Some(Arc::new(MemberSpec { identity, address: alloc.mesh_ip, sidecars, task_names, own_services }))
 }
 
 impl Networks {

@@ -103,6 +103,14 @@ pub fn offered_services(job: &Job) -> BTreeSet<String> {
     job.task_groups.iter().flat_map(|group| offered_blocks(job, group)).map(|(name, _)| name).collect()
 }
 
+/// Those of [`offered_services`] that are in one of `scopes`.
+pub fn services_in_scopes(job: &Job, scopes: &BTreeSet<String>) -> BTreeSet<String> {
+    let groups = job.task_groups.iter().filter(|group| !scopes.is_empty() && group.has_mesh_address());
+    let blocks = groups.flat_map(|group| offered_blocks(job, group));
+    let scoped = blocks.filter(|(_, service)| !MeshOptions::scopes_in(&service.meta).is_disjoint(scopes));
+    scoped.map(|(name, _)| name).collect()
+}
+
 /// The offers of a job, by the names of their services in lower case.
 pub fn offers_of(job: &Job) -> BTreeMap<String, Vec<MeshOffer>> {
     let mut offers: BTreeMap<_, Vec<_>> = BTreeMap::new();

@@ -46,9 +46,10 @@ impl Caller {
 
     /// `None` until the service is known.
     fn service_addresses(&self, host: &MeshHost) -> Option<Vec<IpAddr>> {
-        let topic = MeshTopic::Service(ServiceName::new(&host.namespace, &host.service));
+        let name = ServiceName::new(&host.namespace, &host.service);
+        let topic = MeshTopic::Service(name.clone());
         let (record, instances) = self.record(&topic).zip(self.instances(&host.service))?;
-        let view = ServiceView::new(&self.member.spec().identity, &host.namespace, &record, &instances);
+        let view = ServiceView::new(&self.member.spec(), &name, &record, &instances);
         // While a job leaves the mesh, its old instances are still reached at the service's address.
         let is_in_mesh = !view.offers.is_empty() || view.usable().iter().any(|instance| instance.is_in_mesh());
         let has_own_address = is_in_mesh && !view.offers.iter().any(|offer| offer.options.is_headless);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use orch_catalog::{Instances, in_namespace, in_nearest_namespace};
 use orch_model::Namespace;
 use orch_model::load::ServiceName;
-use orch_model::mesh::{MeshIdentity, MeshName, MeshRecord, MeshTopic};
+use orch_model::mesh::{MeshName, MeshRecord, MeshTopic};
 use orch_model::service::ServiceRegistration;
 use orch_proxy::dispatch::HOLD_TIMEOUT;
 use orch_proxy::meter::Metered;
@@ -161,7 +161,7 @@ impl Target {
 
     fn build(&self, RouteInputs { spec, record, service, metered }: &RouteInputs) -> Route {
         let caller = &self.caller;
-        let Some((ServiceName { namespace, name }, instances)) = service else {
+        let Some((service @ ServiceName { namespace, name }, instances)) = service else {
             return match (&**record, &self.kind) {
                 (MeshRecord::Alloc(alloc), TargetKind::Address(address)) => {
                     Route::to_alloc(caller, alloc, address.port())
@@ -172,12 +172,12 @@ impl Target {
         let destination = MeshName::new(namespace, name);
         match &self.kind {
             TargetKind::Address(address) => {
-                let view = ServiceView::new(&spec.identity, namespace, record, instances);
+                let view = ServiceView::new(spec, service, record, instances);
                 Route::to_service(caller, destination, Some(address.port()), view, metered)
             }
             TargetKind::Upstream(Destination { datacenter, .. }) => {
                 // An upstream is in no scope.
-                let mut view = ServiceView::new(&MeshIdentity::default(), namespace, record, instances);
+                let mut view = ServiceView::new(&MemberSpec::default(), service, record, instances);
                 view.instances.retain(|instance| datacenter.is_empty() || instance.datacenter == *datacenter);
                 let mut route = Route::to_service(caller, destination, None, view, metered);
                 // A service that was withdrawn gets no instance again, unless it only sleeps.

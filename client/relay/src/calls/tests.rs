@@ -194,6 +194,17 @@ async fn a_stopped_service_in_the_scope_still_hides_the_one_without() {
 }
 
 #[tokio::test]
+async fn the_service_of_the_own_job_hides_the_one_without_a_scope_after_a_purge() {
+    let mut site = Site::new();
+    let spec = MemberSpec { own_services: ["db".into()].into(), ..MemberSpec::clone(&site.caller.member.spec()) };
+    site.caller.context.mesh.put_member(alloc_id(99), None, Arc::new(spec));
+    site.offer("open", MeshOptions::default());
+    site.start("open", ServiceStatus::Passing, &[]).await;
+    assert_eq!(callees(&site.target(PORT)), [""; 0]);
+    assert_eq!(site.resolve("tasks.db").await, [""; 0]);
+}
+
+#[tokio::test]
 async fn an_instance_outside_the_mesh_is_called_only_while_its_group_joins_or_after_it_has_left() {
     let mut site = Site::new();
     site.start("a", ServiceStatus::Passing, &[]).await;

@@ -3,8 +3,11 @@
 use std::collections::BTreeSet;
 
 use orch_catalog::in_namespace;
-use orch_model::mesh::{MeshIdentity, MeshOffer, MeshRecord, MeshService};
+use orch_model::load::ServiceName;
+use orch_model::mesh::{MeshOffer, MeshRecord, MeshService};
 use orch_model::service::{ServiceRegistration, usable};
+
+use crate::mesh::member::MemberSpec;
 
 /// Only the nearest groups that offer a name count, so that each project gets its own `db`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,13 +29,15 @@ pub(super) struct ServiceView<'a> {
 impl<'a> ServiceView<'a> {
     /// `instances` are those of all namespaces.
     pub(super) fn new(
-        caller: &MeshIdentity,
-        namespace: &str,
+        member: &MemberSpec,
+        ServiceName { namespace, name }: &ServiceName,
         record: &'a MeshRecord,
         instances: &[ServiceRegistration],
     ) -> Self {
         let service = if let MeshRecord::Service(service) = record { Some(service) } else { None };
         let namespace = service.map_or(namespace, |service| &service.namespace);
+        let caller = &member.identity;
+        let is_own = *namespace == caller.namespace && member.own_services.contains(name);
         let distance = |job: &str, scopes: &BTreeSet<String>| {
             let scoped = if job == caller.job { Distance::OwnJob } else { Distance::SharedScope };
             if scopes.is_empty() {
@@ -51,6 +56,7 @@ impl<'a> ServiceView<'a> {
             .filter_map(|(job, scopes)| distance(job, scopes))
             .chain(offers.clone().map(|(distance, _)| distance))
             .chain(instances.clone().map(|(distance, _)| distance))
+            .chain(is_own.then_some(Distance::OwnJob))
             .min();
         Self {
             service,
