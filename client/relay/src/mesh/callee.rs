@@ -45,7 +45,7 @@ impl Mesh {
             match self.admit(&callee, &caller, port).await {
                 Ok(mut task) => {
                     link.reply(Ok(())).await?;
-                    let cut = callee.wait_until_cut(&caller, port, link.renewed_identity());
+                    let cut = callee.wait_until_cut(&caller, port, link.renewals(), link.renewed_identity());
                     // The caller's node counts the bytes.
                     link.carry(&callee, &mut *task, &AtomicU64::default(), cut).await?;
                 }

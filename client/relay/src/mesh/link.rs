@@ -11,7 +11,6 @@ use std::time::Duration;
 use orch_model::mesh::MeshIdentity;
 use orch_proxy::connect::{CONNECT_TIMEOUT, configure_opened};
 use orch_tls::{IncomingLink, LinkPeer, LinkStream, MeshVerifier, WorkloadCertificate, connect_link};
-use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -51,7 +50,7 @@ impl LinkCredentials {
 #[derive(Debug)]
 pub(crate) struct MeshLink {
     stream: LinkStream,
-    peer: Arc<Mutex<LinkPeer>>,
+    peer: watch::Sender<LinkPeer>,
     /// As the socket has it.
     lost_after: Option<Duration>,
     /// Their values of the handshake are marked as seen.
@@ -62,13 +61,13 @@ impl MeshLink {
     pub(super) async fn connect(stream: TcpStream, mut credentials: LinkCredentials, callee: &str) -> io::Result<Self> {
         let (certificate, verifier) = credentials.wait().await?;
         let (stream, peer) = connect_link(stream, &certificate, verifier, callee).await?;
-        Ok(Self { stream, peer: Arc::new(Mutex::new(peer)), credentials, lost_after: None })
+        Ok(Self { stream, peer: watch::Sender::new(peer), credentials, lost_after: None })
     }
 
     pub(super) async fn accept(incoming: IncomingLink, mut credentials: LinkCredentials) -> io::Result<Self> {
         let (certificate, verifier) = credentials.wait().await?;
         let (stream, peer) = incoming.accept(&certificate, verifier).await?;
-        Ok(Self { stream, peer: Arc::new(Mutex::new(peer)), credentials, lost_after: None })
+        Ok(Self { stream, peer: watch::Sender::new(peer), credentials, lost_after: None })
     }
 
     /// Whether the handshake still counts. An outdated link finishes its connection, but takes no other.
@@ -79,15 +78,20 @@ impl MeshLink {
 
     /// The identity that the peer has proven in the handshake.
     pub(super) fn peer_identity(&self) -> io::Result<MeshIdentity> {
-        MeshIdentity::from_claims(&self.peer.lock().name.claims)
+        MeshIdentity::from_claims(&self.peer.borrow().name.claims)
             .ok_or_else(|| io::Error::other("the certificate has no claims"))
+    }
+
+    /// Changes when the peer shows a new certificate.
+    pub(super) fn renewals(&self) -> watch::Receiver<LinkPeer> {
+        self.peer.subscribe()
     }
 
     /// Reads the identity in the peer's newest valid certificate, also while the link carries a connection.
     pub(super) fn renewed_identity(&self) -> impl Fn() -> Option<MeshIdentity> + use<> {
-        let peer = Arc::clone(&self.peer);
+        let peer = self.peer.subscribe();
         let verifier = self.credentials.verifier.clone();
-        move || MeshIdentity::from_claims(&verifier.borrow().as_ref()?.current_name(&peer.lock())?.claims)
+        move || MeshIdentity::from_claims(&verifier.borrow().as_ref()?.current_name(&peer.borrow())?.claims)
     }
 
     /// Asks the callee for a connection to `port`. Only after [`CallError::Link`] is the link unusable.
@@ -170,7 +174,7 @@ async fn send_data(
 async fn receive_data(
     mut link: impl AsyncRead + Unpin,
     mut task: impl AsyncWrite + Unpin,
-    peer: &Mutex<LinkPeer>,
+    peer: &watch::Sender<LinkPeer>,
     [sent, received]: [&Direction; 2],
 ) -> io::Result<()> {
     let mut body = Vec::new();
@@ -184,7 +188,11 @@ async fn receive_data(
                     return Ok(());
                 }
             }
-            Frame::Certificate(chain) => peer.lock().renew(chain)?,
+            Frame::Certificate(chain) => {
+                let mut renewed = Ok(());
+                peer.send_modify(|peer| renewed = peer.renew(chain));
+                renewed?;
+            }
             Frame::Open(_) | Frame::Accepted | Frame::Refused(_) | Frame::Denied(_) | Frame::Data(_) | Frame::End => {
                 return Err(unexpected());
             }
@@ -207,10 +215,11 @@ async fn send_certificates(
 }
 
 /// Returns when the peer's node is revoked, or its certificate has stayed invalid for [`RENEWAL_GRACE`].
-async fn wait_distrusted(mut verifier: VerifierReceiver, peer: &Mutex<LinkPeer>) {
-    let accepts = |verifier: &Option<Arc<MeshVerifier>>| verifier.as_ref().is_some_and(|now| now.accepts(&peer.lock()));
+async fn wait_distrusted(mut verifier: VerifierReceiver, peer: &watch::Sender<LinkPeer>) {
+    let accepts =
+        |verifier: &Option<Arc<MeshVerifier>>| verifier.as_ref().is_some_and(|now| now.accepts(&peer.borrow()));
     let revokes =
-        |verifier: &Option<Arc<MeshVerifier>>| verifier.as_ref().is_some_and(|now| now.has_revoked(&peer.lock()));
+        |verifier: &Option<Arc<MeshVerifier>>| verifier.as_ref().is_some_and(|now| now.has_revoked(&peer.borrow()));
     while verifier.changed().await.is_ok() {
         if accepts(&verifier.borrow_and_update()) {
             continue;

@@ -84,7 +84,7 @@ pub(crate) type QuotaPermit = [OwnedSemaphorePermit; 2];
 #[derive(Debug)]
 pub(crate) struct LocalMember {
     pub(crate) alloc: AllocId,
-    pub(super) spec: Mutex<Arc<MemberSpec>>,
+    pub(super) spec: watch::Sender<Arc<MemberSpec>>,
     pub(super) namespace: Mutex<Option<Arc<OwnedFd>>>,
     pub(super) certificate: watch::Sender<Option<WorkloadCertificate>>,
     /// `None` until they are known. Until then, no call is admitted.
@@ -99,7 +99,7 @@ impl LocalMember {
     pub(super) fn new(alloc: AllocId, max_connections: usize, namespace_quota: Arc<Semaphore>) -> Self {
         Self {
             alloc,
-            spec: Mutex::default(),
+            spec: watch::Sender::default(),
             namespace: Mutex::default(),
             certificate: watch::Sender::default(),
             rules: watch::Sender::default(),
@@ -111,7 +111,7 @@ impl LocalMember {
     }
 
     pub(crate) fn spec(&self) -> Arc<MemberSpec> {
-        Arc::clone(&self.spec.lock())
+        Arc::clone(&self.spec.borrow())
     }
 
     pub(crate) fn set_certificate(&self, certificate: WorkloadCertificate) {
@@ -151,17 +151,23 @@ impl LocalMember {
 
     /// Returns when an admitted connection must end: the rules deny it now.
     ///
-    /// `renewed` gives the caller's identity after an update in place.
-    pub(super) async fn wait_until_cut(
+    /// `renewed` gives the caller's identity after an update in place, and `renewals` changes with it.
+    pub(super) async fn wait_until_cut<T>(
         &self,
         caller: &MeshIdentity,
         port: u16,
+        mut renewals: watch::Receiver<T>,
         renewed: impl Fn() -> Option<MeshIdentity>,
     ) {
         let denied = async {
             let mut changes = self.rules.subscribe();
             let mut newest = None;
-            while self.denial(newest.as_ref().unwrap_or(caller), port).is_none() && changes.changed().await.is_ok() {
+            while self.denial(newest.as_ref().unwrap_or(caller), port).is_none() {
+                tokio::select! {
+                    Ok(()) = changes.changed() => {}
+                    Ok(()) = renewals.changed() => {}
+                    else => return,
+                }
                 newest = renewed();
             }
         };

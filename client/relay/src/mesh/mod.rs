@@ -116,7 +116,7 @@ impl Mesh {
             Arc::new(LocalMember::new(alloc, if alloc == INGRESS_MEMBER { half } else { half / 2 }, shared))
         });
         *member.namespace.lock() = namespace.map(Arc::new);
-        *member.spec.lock() = spec;
+        member.spec.send_replace(spec);
         members.insert(alloc, Arc::clone(&member));
         member
     }
@@ -203,7 +203,8 @@ impl Mesh {
             }
             Connection::Local { mut task, callee, port } => {
                 let spec = caller.spec();
-                let cut = callee.wait_until_cut(&spec.identity, port, || Some(caller.spec().identity.clone()));
+                let renewed = || Some(caller.spec().identity.clone());
+                let cut = callee.wait_until_cut(&spec.identity, port, caller.spec.subscribe(), renewed);
                 stream::join((own, Some(caller)), (&mut *task, Some(&callee)), bytes, cut).await;
             }
             Connection::Linked(pair, mut link) => {

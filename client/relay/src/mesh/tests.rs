@@ -386,6 +386,18 @@ async fn a_connection_outlasts_its_authority_only_if_both_sides_get_a_new_certif
 }
 
 #[tokio::test]
+async fn a_connection_ends_when_its_caller_gets_a_name_that_is_denied() {
+    let authority = authority("a");
+    let [mut web, db] = Node::pair(&authority).await;
+    db.member.set_rules(vec![Arc::new(MeshRecord::Policy(deny("renamed", "db")))]);
+    let mut call = web.call(&db).await;
+    call.exchange().await;
+    web.name = "renamed";
+    web.certify(&authority, web.alloc);
+    assert_reset(&mut call.callee).await;
+}
+
+#[tokio::test]
 async fn the_callee_names_the_rule_that_denies_a_call_and_ends_open_connections() {
     let [web, db] = Node::pair(&authority("a")).await;
     // Over a link, and on one node.
