@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{self, UnixDatagram};
 
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt::Ipv4OrigDstAddr;
@@ -59,11 +61,14 @@ pub struct Listener {
     pub(crate) purpose: Purpose,
     /// One for TCP, then for DNS and calls one for UDP, then for calls a raw one.
     pub(crate) sockets: Vec<OwnedFd>,
+    /// Stays with the agent.
+    _claim: Option<UnixDatagram>,
 }
 
 impl Listener {
     /// Opens a port in the network namespace of this thread.
     pub fn bind(purpose: Purpose, address: SocketAddr) -> io::Result<Self> {
+        let claim = (purpose == Purpose::Links).then(|| claim(address)).transpose()?;
         let tcp = bind(&purpose, address, Type::STREAM)?;
         tcp.listen(BACKLOG)?;
         let sockets = match purpose {
@@ -76,14 +81,28 @@ impl Listener {
             }
             Purpose::Upstream { .. } | Purpose::Links | Purpose::Exposed(..) | Purpose::Ingress => vec![tcp.into()],
         };
-        Ok(Self { purpose, sockets })
+        Ok(Self { purpose, sockets, _claim: claim })
     }
 
     /// The listener for the ingress, with the ingress's end of it.
     pub fn for_ingress() -> io::Result<(Self, OwnedFd)> {
         let (own, other) = HandoverSocket::pair()?;
-        Ok((Self { purpose: Purpose::Ingress, sockets: vec![own] }, other))
+        Ok((Self { purpose: Purpose::Ingress, sockets: vec![own], _claim: None }, other))
     }
+}
+
+/// Keeps other agents of the machine from `address`. They could share it, as an agent does with its last run, and each would get
+/// some of the other's links.
+fn claim(address: SocketAddr) -> io::Result<UnixDatagram> {
+    let name = net::SocketAddr::from_abstract_name(format!("orch/mesh/{address}"))?;
+    UnixDatagram::bind_addr(&name).map_err(|error| {
+        let is_taken = error.kind() == io::ErrorKind::AddrInUse;
+        if is_taken {
+            io::Error::other("another agent has the port: give each its own `ports { mesh }`")
+        } else {
+            error
+        }
+    })
 }
 
 fn bind(purpose: &Purpose, address: SocketAddr, kind: Type) -> io::Result<Socket> {
@@ -104,4 +123,18 @@ fn bind(purpose: &Purpose, address: SocketAddr, kind: Type) -> io::Result<Socket
     }
     socket.bind(&address.into())?;
     Ok(socket)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_agents_do_not_share_a_port_for_links() {
+        let free = bind(&Purpose::Links, ([127, 0, 0, 1], 0).into(), Type::STREAM).unwrap();
+        let address = free.local_addr().unwrap().as_socket().unwrap();
+        let _first = Listener::bind(Purpose::Links, address).unwrap();
+        let refused = Listener::bind(Purpose::Links, address).unwrap_err();
+        assert!(refused.to_string().contains("ports { mesh }"), "{refused}");
+    }
 }
