@@ -49,6 +49,10 @@ pub(super) async fn keep_on_disk(services: Arc<NodeServices>, file: PathBuf) {
         });
         let saved = saved.await.unwrap_or_else(|error| Err(error.into()));
         outage.record(&saved, |error| warn!(%error, "cannot save the catalogue of services"));
+        if saved.is_err() {
+            // The file may still allow what an intention has denied since.
+            changes.mark_changed();
+        }
     }
 }
 
