@@ -19,7 +19,7 @@ use tokio_util::either::Either;
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time without an acknowledgement from an instance's machine after which a connection is lost.
 pub const LOST_AFTER: Duration = Duration::from_secs(12);
-/// [`LOST_AFTER`] for connections that carry much data. The kernel also gives up an instance that lives but does not read.
+/// [`LOST_AFTER`] for connections that carry much data. Their instances may stop reading for as long as they like.
 pub const STREAM_LOST_AFTER: Duration = Duration::from_secs(300);
 
 /// An instance has not answered.
@@ -95,7 +95,8 @@ pub async fn open_stream(address: &str) -> io::Result<TcpStream> {
 /// Sets up the caller's end of a connection.
 pub fn configure_opened(stream: &TcpStream, lost_after: Duration) -> io::Result<()> {
     configure_accepted(stream, lost_after)?;
-    SockRef::from(stream).set_tcp_user_timeout(Some(lost_after))
+    // This limit also ends a connection whose instance lives but does not read.
+    SockRef::from(stream).set_tcp_user_timeout(Some(lost_after).filter(|limit| *limit < STREAM_LOST_AFTER))
 }
 
 /// Sets up the callee's end. It gets no limit for unread data: a caller may pause for as long as it likes.
@@ -134,4 +135,19 @@ pub fn is_tls_failure(error: &io::Error) -> bool {
 /// Whether a [`Dialer`] has failed because of an intention. A firewall's refusal has the same kind, but comes from the kernel.
 pub fn is_denial(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::PermissionDenied && error.raw_os_error().is_none()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_stream_has_no_limit_for_data_that_its_instance_does_not_read() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        for (lost_after, limit) in [(LOST_AFTER, Some(LOST_AFTER)), (STREAM_LOST_AFTER, None)] {
+            configure_opened(&stream, lost_after).unwrap();
+            assert_eq!(SockRef::from(&stream).tcp_user_timeout().unwrap(), limit);
+        }
+    }
 }
