@@ -45,7 +45,9 @@ impl Client {
     pub async fn send(&self, request: InstanceRequest<'_>) -> Result<Response<InstanceBody>, SendError> {
         let is_small = request.body.size_hint().upper().is_some_and(|bytes| bytes <= SMALL_BODY);
         let pool = if is_small && !request.headers.contains_key(UPGRADE) { &self.small } else { &self.streams };
-        let mut idle = pool.take(request.remote.address);
+        let is_repeatable = request.method.is_idempotent() && request.body.is_empty();
+        // In the mesh, the close of an idle connection passes two relays, so that a request crosses it more often.
+        let mut idle = pool.take(request.remote.address, !is_repeatable && request.remote.dialer.is_some());
         loop {
             let is_reused = idle.is_some();
             let (reader, writer) = match idle.take() {
@@ -54,8 +56,7 @@ impl Client {
             };
             match exchange(pool, reader, writer, &request).await {
                 // The instance may have closed the connection while the request was on its way, and its other idle ones too.
-                Err(error)
-                    if is_reused && is_closed(&error) && request.method.is_idempotent() && request.body.is_empty() => {}
+                Err(error) if is_reused && is_repeatable && is_closed(&error) => {}
                 answered => return answered.map_err(SendError::Broken),
             }
         }

@@ -105,12 +105,13 @@ impl Pool {
         ))
     }
 
-    /// Takes the most recently used idle connection, and discards closed ones.
-    pub(super) fn take(&self, address: &str) -> Option<(Box<Reader>, Writer)> {
+    /// Takes the most recently used idle connection, and discards closed ones. A fresh one was used within the last
+    /// second, before which no server closes it.
+    pub(super) fn take(&self, address: &str, must_be_fresh: bool) -> Option<(Box<Reader>, Writer)> {
         let mut connections = self.connections.lock();
         let idle = connections.idle.get_mut(address)?;
         std::iter::from_fn(|| idle.pop())
-            .filter(|idle| !idle.reader.retirement.is_due())
+            .filter(|idle| !idle.reader.retirement.is_due() && (idle.sweeps == 0 || !must_be_fresh))
             .find_map(|mut idle| idle.reader.is_quiet().then_some((idle.reader, idle.writer)))
     }
 
