@@ -37,6 +37,14 @@ pub fn is_usual_connection(value: &HeaderValue) -> bool {
     [&b"keep-alive"[..], b"close", b"upgrade"].iter().any(|usual| value.as_bytes().eq_ignore_ascii_case(usual))
 }
 
+/// Whether a body has no transfer coding but `chunked`. Another would be passed on without the header that names it.
+pub fn is_plainly_coded(headers: &HeaderMap) -> bool {
+    let codings = headers.get_all(TRANSFER_ENCODING).iter().flat_map(|value| value.as_bytes().split(|b| *b == b','));
+    let is_plain =
+        |coding: &[u8]| [&b"chunked"[..], b"identity"].iter().any(|plain| coding.eq_ignore_ascii_case(plain));
+    codings.map(<[u8]>::trim_ascii).all(is_plain)
+}
+
 pub fn remove_hop_by_hop(headers: &mut HeaderMap) {
     if !headers.get_all(CONNECTION).iter().all(is_usual_connection) {
         let values = headers.get_all(CONNECTION).iter().filter_map(|value| value.to_str().ok());

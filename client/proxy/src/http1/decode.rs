@@ -119,6 +119,9 @@ fn framing(response: &mut Response<()>, method: &Method) -> io::Result<(BodyDeco
         return Ok((BodyDecoder::Done, true));
     }
     if let Some(coding) = tokens(response.headers(), TRANSFER_ENCODING).last() {
+        if !crate::headers::is_plainly_coded(response.headers()) {
+            return Err(invalid("Transfer-Encoding is not chunked"));
+        }
         let is_chunked = coding.eq_ignore_ascii_case(b"chunked");
         let had_length = response.headers_mut().remove(CONTENT_LENGTH).is_some();
         return Ok(if is_chunked { (BodyDecoder::ChunkSize, !had_length) } else { (BodyDecoder::UntilClose, false) });
@@ -255,7 +258,7 @@ mod tests {
                 Done,
                 false,
             ),
-            ("1.1 200 OK\r\nTransfer-Encoding: chunked, gzip", "hello", "hello", UntilClose, false),
+            ("1.1 200 OK\r\nTransfer-Encoding: identity", "hello", "hello", UntilClose, false),
         ] {
             let text = format!("HTTP/{start}\r\n\r\n{rest}");
             for step in 1..=text.len() {
@@ -279,6 +282,7 @@ mod tests {
         let chunked = "Transfer-Encoding: chunked\r\n\r\n";
         for rest in [
             "Content-Length: 5\r\nContent-Length: 6\r\n\r\n",
+            "Transfer-Encoding: gzip, chunked\r\n\r\n",
             "Content-Length: +5\r\n\r\n",
             "Content-Length: \r\n\r\n",
             "Content-Length: 18446744073709551616\r\n\r\n",

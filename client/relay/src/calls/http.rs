@@ -15,7 +15,7 @@ use orch_proxy::body::{RequestBody, is_grpc};
 use orch_proxy::connect::{Remote, SendError};
 use orch_proxy::cut::CutAware;
 use orch_proxy::dispatch::{FailedAttempt, InFlight};
-use orch_proxy::headers::{for_instance, remove_hop_by_hop, take_upgrade};
+use orch_proxy::headers::{for_instance, is_plainly_coded, remove_hop_by_hop, take_upgrade};
 use orch_proxy::http1::InstanceRequest;
 use orch_proxy::meter::MeteredRequest;
 use orch_proxy::response::{
@@ -125,6 +125,10 @@ async fn answer(
     http2: Arc<http2::Pool>,
     mut request: Request<Incoming>,
 ) -> Result<Response<ResponseBody<OpenExchange>>, h2::Error> {
+    if !is_plainly_coded(request.headers()) {
+        let reply = own_reply(StatusCode::NOT_IMPLEMENTED, "the only Transfer-Encoding that passes is chunked");
+        return Ok(reply.map(|content| ResponseBody { content, exchange: None }));
+    }
     let began = Instant::now();
     let is_grpc = request.version() == Version::HTTP_2 && is_grpc(request.headers());
     let upgrade = take_upgrade(&mut request);
