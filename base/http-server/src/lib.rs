@@ -32,6 +32,16 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 /// Size limit of the headers of an HTTP/2 request. hyper's 16 KiB are too few for the cookies of some logins.
 const MAX_HTTP2_HEADERS: u32 = 64 << 10;
 
+/// Unread bytes that a client of HTTP/2 may send: in one request, and in all of a connection.
+#[derive(Debug, Clone, Copy)]
+pub struct Windows {
+    pub stream: u32,
+    pub connection: u32,
+}
+
+/// Enough for an upload from far away, and little for each of many clients.
+const USUAL_WINDOWS: Windows = Windows { stream: 1 << 20, connection: 1 << 20 };
+
 pub type BoxError = Box<dyn Error + Send + Sync>;
 
 /// Sets the options of an accepted connection. The connection works without them, so failures are ignored.
@@ -52,13 +62,31 @@ where
     S: Service<Request<Incoming>, Response = Response<B>, Error: Into<BoxError>, Future: Send + 'static>,
     B: Body<Data: Send, Error: Into<BoxError>> + Send + 'static,
 {
+    serve_with(stream, service, stop, USUAL_WINDOWS).await
+}
+
+/// [`serve`] with other windows.
+///
+/// # Errors
+/// As for [`serve`].
+pub async fn serve_with<I, S, B>(
+    stream: I,
+    service: S,
+    stop: &CancellationToken,
+    windows: Windows,
+) -> Result<(), BoxError>
+where
+    I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    S: Service<Request<Incoming>, Response = Response<B>, Error: Into<BoxError>, Future: Send + 'static>,
+    B: Body<Data: Send, Error: Into<BoxError>> + Send + 'static,
+{
     let was_used = Arc::new(AtomicBool::new(false));
     let mark = Arc::clone(&was_used);
     let service = service_fn(move |request| {
         mark.store(true, Ordering::Relaxed);
         service.call(request)
     });
-    let builder = builder();
+    let builder = builder(windows);
     let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
     tokio::select! {
         biased;
@@ -70,11 +98,12 @@ where
     connection.await
 }
 
-fn builder() -> Builder<TokioExecutor> {
+fn builder(windows: Windows) -> Builder<TokioExecutor> {
     let mut builder = Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT);
     let mut http2 = builder.http2();
     http2.timer(TokioTimer::new()).max_header_list_size(MAX_HTTP2_HEADERS);
+    http2.initial_stream_window_size(windows.stream).initial_connection_window_size(windows.connection);
     // A graceful shutdown of HTTP/2 waits for the client's answer.
     http2.keep_alive_interval(2 * PROBE_INTERVAL).keep_alive_timeout(2 * PROBE_INTERVAL);
     builder

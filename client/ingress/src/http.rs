@@ -149,7 +149,7 @@ impl Proxy {
         let clients = self.clients(&service.target)?;
         Some(if service.target.scheme == Scheme::H2c || is_grpc(&request.headers) {
             let request = outgoing.to_http2(request, service, &backend.address)?;
-            Box::pin(clients.http2.send(backend.remote(), request)).await.map(|response| response.map(Content::Passed))
+            Box::pin(clients.http2.send(backend.remote(), request)).await.map(|response| response.map(Content::Http2))
         } else {
             let ClientRequest { method, body, .. } = request;
             let Outgoing { path, headers, .. } = &*outgoing;

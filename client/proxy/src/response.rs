@@ -15,8 +15,8 @@ use tokio::time::timeout;
 
 use crate::connect::CONNECT_TIMEOUT;
 use crate::dispatch::InFlight;
-use crate::http1::InstanceBody;
 use crate::meter::{BodyKind, MeteredRequest};
+use crate::{http1, http2};
 
 /// The record of a request. It is dropped after the last byte of the response.
 pub trait RequestRecord: Send + Unpin + 'static {
@@ -49,8 +49,10 @@ pub enum Content {
     /// Written by the proxy.
     Own(Bytes),
     /// From an instance that speaks HTTP/1.
-    Http1(InstanceBody),
-    /// From an instance that speaks HTTP/2, or from the server of a `forwardauth`.
+    Http1(http1::InstanceBody),
+    /// From an instance that speaks HTTP/2.
+    Http2(http2::InstanceBody),
+    /// From the server of a `forwardauth`.
     Passed(Incoming),
 }
 
@@ -60,7 +62,7 @@ pub type Reply = Response<Content>;
 /// Whether the head of a response says that the instance has failed.
 pub fn is_server_error(reply: &Reply) -> bool {
     // gRPC needs HTTP/2, and has its status in the head if there is no message.
-    reply.status().is_server_error() || matches!(reply.body(), Content::Passed(_)) && has_grpc_error(reply.headers())
+    reply.status().is_server_error() || matches!(reply.body(), Content::Http2(_)) && has_grpc_error(reply.headers())
 }
 
 pub fn body_kind(reply: &Reply) -> BodyKind {
@@ -94,6 +96,7 @@ impl<R: RequestRecord> Body for ResponseBody<R> {
             Content::Own(bytes) if bytes.is_empty() => Poll::Ready(None),
             Content::Own(bytes) => Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes))))),
             Content::Http1(body) => Pin::new(body).poll_frame(context),
+            Content::Http2(body) => Pin::new(body).poll_frame(context),
             Content::Passed(incoming) => Pin::new(incoming).poll_frame(context).map_err(io::Error::other),
         };
         match &mut self.exchange {
@@ -123,6 +126,7 @@ impl<R: RequestRecord> Body for ResponseBody<R> {
         match &self.content {
             Content::Own(bytes) => bytes.is_empty(),
             Content::Http1(body) => body.is_end_stream(),
+            Content::Http2(body) => body.is_end_stream(),
             Content::Passed(incoming) => incoming.is_end_stream(),
         }
     }
@@ -131,6 +135,7 @@ impl<R: RequestRecord> Body for ResponseBody<R> {
         match &self.content {
             Content::Own(bytes) => SizeHint::with_exact(u64::try_from(bytes.len()).unwrap_or(u64::MAX)),
             Content::Http1(body) => body.size_hint(),
+            Content::Http2(body) => body.size_hint(),
             Content::Passed(incoming) => incoming.size_hint(),
         }
     }

@@ -1,6 +1,5 @@
 //! Passes the HTTP requests of tasks on one by one, for a service with `orch_protocol`.
 
-use std::error::Error as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -10,6 +9,7 @@ use http::{Request, Response, StatusCode, Version};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper::upgrade::OnUpgrade;
+use orch_http_server::Windows;
 use orch_proxy::backend::Backend;
 use orch_proxy::body::{RequestBody, is_grpc};
 use orch_proxy::connect::{Remote, SendError};
@@ -36,6 +36,8 @@ use crate::mesh::stream::TaskStream;
 const RETRY_COST: u32 = 5;
 /// The retries of a burst, which a service with few requests needs.
 const MAX_RETRY_DEBT: u32 = 10 * RETRY_COST;
+/// With them, 31 uploads that their instances do not read stall no other request of a connection.
+const WINDOWS: Windows = Windows { stream: 128 << 10, connection: 4 << 20 };
 
 /// A request as all its attempts share it.
 pub(crate) struct TaskRequest {
@@ -60,7 +62,7 @@ impl TaskRequest {
         let Self { head, body, upgrade } = self;
         if head.version == Version::HTTP_2 {
             let sent = Box::pin(http2.send(remote, Request::from_parts(head.clone(), body.clone())));
-            return Ok(sent.await?.map(Content::Passed));
+            return Ok(sent.await?.map(Content::Http2));
         }
         let root = PathAndQuery::from_static("/");
         let path = head.uri.path_and_query().unwrap_or(&root);
@@ -115,7 +117,7 @@ pub(super) async fn serve(target: Arc<Target>, task: TcpStream) {
     tokio::select! {
         biased;
         // An error means that the task has gone, or did not speak HTTP.
-        _ = orch_http_server::serve(task, service, &caller.context.draining) => {}
+        _ = orch_http_server::serve_with(task, service, &caller.context.draining, WINDOWS) => {}
         () = caller.member.ended() => {}
     }
 }
@@ -172,7 +174,7 @@ async fn answer(
 
 /// Whether the instance has refused the stream, as it does while it recycles a connection (RFC 9113, 8.7).
 fn is_unprocessed(error: &std::io::Error) -> bool {
-    let cause = error.source().and_then(|cause| cause.downcast_ref::<h2::Error>()).filter(|cause| cause.is_remote());
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<h2::Error>()).filter(|cause| cause.is_remote());
     cause.is_some_and(|cause| {
         cause.reason() == Some(if cause.is_go_away() { h2::Reason::NO_ERROR } else { h2::Reason::REFUSED_STREAM })
     })

@@ -155,3 +155,66 @@ async fn a_busy_connection_to_an_instance_is_replaced_after_a_while() {
         assert_eq!(status_of(&target, "GET").await, expected);
     }
 }
+
+#[tokio::test]
+async fn an_upload_that_is_not_read_stalls_no_other_call_and_can_be_cancelled() {
+    let (site, instance) = start().await;
+    let (mut sender, connection) = h2::client::handshake(connect(&site.target(PORT)).await).await.unwrap();
+    tokio::spawn(connection);
+    let (calls, mut arrived) = mpsc::channel(2);
+    tokio::spawn(async move {
+        let mut server = h2::server::Builder::new();
+        let accepted = instance.accept().await.unwrap().0;
+        let mut served = server.initial_connection_window_size(1 << 20).handshake::<_, &[u8]>(accepted).await.unwrap();
+        while let Some(Ok(call)) = served.accept().await {
+            calls.send(call).await.unwrap();
+        }
+    });
+    let request = hyper::Request::post("http://db/").header("content-type", "application/grpc").body(()).unwrap();
+    let (_response, mut upload) = sender.send_request(request.clone(), false).unwrap();
+    upload.send_data(vec![0; 8 << 20].into(), false).unwrap();
+    let (mut unread, mut reply) = arrived.recv().await.unwrap();
+    let mut window = 65_535;
+    while window > 0 {
+        window -= unread.body_mut().data().await.unwrap().unwrap().len();
+    }
+
+    let (_response, mut other) = sender.ready().await.unwrap().send_request(request, false).unwrap();
+    other.send_data("other".into(), true).unwrap();
+    let (mut other, _reply) = arrived.recv().await.unwrap();
+    assert_eq!(other.body_mut().data().await.unwrap().unwrap(), "other");
+
+    upload.send_reset(h2::Reason::CANCEL);
+    assert_eq!(std::future::poll_fn(|context| reply.poll_reset(context)).await.unwrap(), h2::Reason::CANCEL);
+}
+
+#[tokio::test]
+async fn a_body_in_a_coding_that_would_be_lost_is_refused() {
+    let (site, _instance) = start().await;
+    let mut task = connect(&site.target(PORT)).await;
+    task.write_all(b"POST / HTTP/1.1\r\nHost: db\r\nTransfer-Encoding: gzip, chunked\r\n\r\n0\r\n\r\n").await.unwrap();
+    let mut start = [0; 12];
+    task.read_exact(&mut start).await.unwrap();
+    assert_eq!(&start, b"HTTP/1.1 501");
+}
+
+#[tokio::test]
+async fn a_request_that_cannot_be_repeated_takes_no_connection_that_its_instance_may_be_closing() {
+    let (site, instance) = start().await;
+    let target = site.target(PORT);
+    tokio::spawn(async move {
+        for status in [200, 201] {
+            let (mut served, _) = instance.accept().await.unwrap();
+            let response = format!("HTTP/1.1 {status} OK\r\nContent-Length: 0\r\n\r\n");
+            while served.read(&mut [0; 1024]).await.is_ok_and(|count| count > 0) {
+                served.write_all(response.as_bytes()).await.unwrap();
+            }
+        }
+    });
+    for (method, expected) in [("POST", "200"), ("GET", "200"), ("POST", "201")] {
+        assert_eq!(status_of(&target, method).await, expected);
+        tokio::time::pause();
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        tokio::time::resume();
+    }
+}

@@ -3,31 +3,36 @@
 //! hyper's pooling client connects to the authority of a request. Here the authority is the host that the client has asked for, not
 //! the address of the instance (RFC 9113, 8.3.1).
 
+mod exchange;
+
 use std::io;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 
+use bytes::Bytes;
+use h2::client::{Builder, SendRequest};
 use http::{Request, Response};
-use hyper::body::Incoming;
-use hyper::client::conn::http2::{Builder, SendRequest};
-use hyper_util::rt::{TokioExecutor, TokioIo};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
 use tokio_util::either::Either;
 
+pub use self::exchange::InstanceBody;
 use crate::FastMap;
 use crate::body::RequestBody;
-use crate::connect::{CONNECT_TIMEOUT, Encryption, LOST_AFTER, Remote, Retirement, SendError};
+use crate::connect::{CONNECT_TIMEOUT, Encryption, LOST_AFTER, Remote, Retirement, STREAM_LOST_AFTER, SendError};
 
 /// Unread bytes of one response, and of all. The second is so large that slow readers stall no other request.
 const STREAM_WINDOW: u32 = 512 << 10;
 const CONNECTION_WINDOW: u32 = 1 << 30;
 /// gRPC sends the details of an error in a trailer.
 const MAX_HEADER_BYTES: u32 = 64 << 10;
+/// Streams that are opened before the instance has named its limit. RFC 9113 recommends that it allows so many.
+const FIRST_STREAMS: usize = 100;
 
 /// Empty while the connection is being opened.
-type Slot = Arc<OnceCell<(SendRequest<RequestBody>, Retirement)>>;
+type Slot = Arc<OnceCell<(SendRequest<Bytes>, Retirement)>>;
 
 #[derive(Debug, Default)]
 pub struct Pool {
@@ -46,34 +51,30 @@ impl Pool {
         self: &Arc<Self>,
         remote: Remote<'_>,
         request: Request<RequestBody>,
-    ) -> Result<Response<Incoming>, SendError> {
-        let address = remote.address;
-        let slot = self.slot(address);
-        // The timeout includes the wait for another request's attempt.
-        let connected = timeout(2 * CONNECT_TIMEOUT, slot.get_or_try_init(|| self.connect(remote, &slot))).await;
-        let mut sender = match connected.unwrap_or_else(|elapsed| Err(elapsed.into())) {
-            Ok((sender, _)) => sender.clone(),
-            Err(error) => {
-                self.remove(address, &slot);
-                return Err(SendError::Refused(error));
-            }
-        };
-        let response = sender.try_send_request(request).await;
-        response.map_err(|mut failed| {
-            let was_sent = failed.take_message().is_none();
-            let error = io::Error::other(failed.into_error());
-            if sender.is_closed() {
-                self.remove(address, &slot);
-            }
-            if was_sent { SendError::Broken(error) } else { SendError::Refused(error) }
-        })
+    ) -> Result<Response<InstanceBody>, SendError> {
+        let ready = self.sender(remote).await?.ready().await;
+        let sender = ready.map_err(|error| SendError::Refused(io::Error::other(error)))?;
+        exchange::exchange(sender, request).await
     }
 
-    /// A retired connection ends with its last response.
+    async fn sender(self: &Arc<Self>, remote: Remote<'_>) -> Result<SendRequest<Bytes>, SendError> {
+        let slot = self.slot(remote.address);
+        // The timeout includes the wait for another request's attempt.
+        let connected = timeout(2 * CONNECT_TIMEOUT, slot.get_or_try_init(|| self.connect(remote, &slot))).await;
+        match connected.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+            Ok((sender, _)) => Ok(sender.clone()),
+            Err(error) => {
+                self.remove(remote.address, &slot);
+                Err(SendError::Refused(error))
+            }
+        }
+    }
+
+    /// A connection that is retired, or that the instance recycles, ends with its last response.
     fn slot(&self, address: &str) -> Slot {
         let mut connections = self.connections.lock();
         let slot = connections.entry(address.to_owned()).or_default();
-        if slot.get().is_some_and(|(_, retirement)| retirement.is_due()) {
+        if slot.get().is_some_and(|(sender, retirement)| retirement.is_due() || is_closing(sender)) {
             *slot = Slot::default();
         }
         Arc::clone(slot)
@@ -83,9 +84,10 @@ impl Pool {
         self: &Arc<Self>,
         remote: Remote<'_>,
         slot: &Slot,
-    ) -> io::Result<(SendRequest<RequestBody>, Retirement)> {
+    ) -> io::Result<(SendRequest<Bytes>, Retirement)> {
         // The kernel notices a lost machine. Pings would, too, but gRPC servers close the connection after a few.
-        let stream = remote.open(LOST_AFTER).await?;
+        // A link of the mesh carries each caller's own connection, whose instance may be too busy to read for a while.
+        let stream = remote.open(if remote.dialer.is_some() { STREAM_LOST_AFTER } else { LOST_AFTER }).await?;
         let stream = match &self.tls {
             Some(tls) => Either::Left(tls.connect(stream).await?),
             None => Either::Right(stream),
@@ -98,16 +100,17 @@ impl Pool {
         stream: S,
         address: &str,
         slot: &Slot,
-    ) -> hyper::Result<SendRequest<RequestBody>>
+    ) -> Result<SendRequest<Bytes>, h2::Error>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let mut builder = Builder::new(TokioExecutor::new());
-        builder.initial_stream_window_size(STREAM_WINDOW).initial_connection_window_size(CONNECTION_WINDOW);
+        let mut builder = Builder::new();
+        builder.enable_push(false).initial_max_send_streams(FIRST_STREAMS);
+        builder.initial_window_size(STREAM_WINDOW).initial_connection_window_size(CONNECTION_WINDOW);
         builder.max_header_list_size(MAX_HEADER_BYTES);
         // Frames for requests that clients have cancelled count as errors, and would end the connection of all others.
         builder.max_local_error_reset_streams(None);
-        let (sender, connection) = builder.handshake(TokioIo::new(stream)).await?;
+        let (sender, connection) = builder.handshake(stream).await?;
         // Weak, because the connection ends when its last sender is dropped.
         let pool = Arc::downgrade(self);
         let address = address.to_owned();
@@ -127,4 +130,8 @@ impl Pool {
             connections.remove(address);
         }
     }
+}
+
+fn is_closing(sender: &SendRequest<Bytes>) -> bool {
+    matches!(sender.clone().poll_ready(&mut Context::from_waker(Waker::noop())), Poll::Ready(Err(_)))
 }
