@@ -59,10 +59,12 @@ impl MeshHost {
             [host @ .., namespace, "svc", "cluster", "local"] | [host @ .., namespace, "svc"] => {
                 (host, *namespace, false)
             }
-            [_, "virtual", namespace, "ns", .., "consul"] => (&labels[..1], *namespace, false),
-            [_, "virtual", "consul"] | [_, "virtual", _, "consul"] | [_, "virtual", _, "dc", "consul"] => {
-                (&labels[..1], own_namespace, false)
+            // A peer is another cluster, whose service of that name is not ours.
+            [_, "virtual", .., "peer", "consul"] => return None,
+            [_, "virtual", namespace, "ns", .., "consul"] | [_, "virtual", namespace, "consul"] => {
+                (&labels[..1], *namespace, false)
             }
+            [_, "virtual", "consul"] | [_, "virtual", _, "dc", "consul"] => (&labels[..1], own_namespace, false),
             [.., "consul" | "nomad"] if labels.len() > 1 => return None,
             [prefix, _] if selection(prefix).is_some() => (labels, own_namespace, true),
             // Not other namespaces: each name such as `example.com` would cost a question to the servers.
@@ -114,7 +116,10 @@ mod tests {
         for name in ["my_db", "my-db.shop", "my-db.shop.svc.cluster.local", "my-db.virtual.consul"] {
             assert_eq!(read(name), Some(("Shop/my-db".into(), Selection::Service)), "{name}");
         }
-        assert_eq!(read("db.virtual.bank.ns.consul"), Some(("bank/db".into(), Selection::Service)));
+        for name in ["db.virtual.bank.ns.consul", "db.virtual.bank.consul"] {
+            assert_eq!(read(name), Some(("bank/db".into(), Selection::Service)), "{name}");
+        }
+        assert_eq!(read("db.virtual.bank.ns.east.peer.consul"), None);
         assert_eq!(read("tasks.db.bank.svc"), Some(("bank/db".into(), Selection::AllInstances)));
         assert_eq!(read("pg-a-10.db"), Some(("Shop/db".into(), Selection::Instance { job: "pg-a".into(), index: 10 })));
     }

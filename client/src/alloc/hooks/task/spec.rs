@@ -122,7 +122,6 @@ fn provided_resolver(setup: &TaskSetup, own: Option<&DnsConfig>) -> Option<DnsCo
         if alloc.mesh_ip.is_some() {
             provided.searches.splice(..0, [format!("{namespace}.svc.cluster.local"), "svc.cluster.local".to_owned()]);
             provided.options.push("ndots:1".to_owned());
-            return Some(provided);
         }
         // Last, so that a service hides no machine. With the namespace, so that a bare name never leads to another tenant.
         provided.searches.push(format!("{namespace}.service.nomad"));
