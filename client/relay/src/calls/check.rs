@@ -39,7 +39,7 @@ async fn try_call(caller: &Arc<Caller>, host: &str, port: u16, passed: &mut Vec<
         let hint = if sleeps {
             "a real call would wake one"
         } else {
-            "its task must listen on all addresses; see `orch job why`"
+            "its checks fail, its task does not listen on all addresses, or its scope hides it; see `orch job why`"
         };
         return Err((Listener, format!("{} has no ready instance: {hint}", route.destination)));
     };
