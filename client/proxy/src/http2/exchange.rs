@@ -130,11 +130,8 @@ impl Body for InstanceBody {
     type Error = io::Error;
 
     fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
-        Poll::Ready(match ready!(self.poll_stream(context)) {
-            // With this, an instance that has answered declines the rest of the request (RFC 9113, 8.1).
-            Err(error) if error.is_reset() && error.reason() == Some(Reason::NO_ERROR) => None,
-            frame => frame.map_err(io::Error::other).transpose(),
-        })
+        // Any reset before the end is an error, also one with the code NO_ERROR.
+        self.poll_stream(context).map(|frame| frame.map_err(io::Error::other).transpose())
     }
 
     fn is_end_stream(&self) -> bool {

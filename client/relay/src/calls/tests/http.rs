@@ -218,3 +218,18 @@ async fn a_request_that_cannot_be_repeated_takes_no_connection_that_its_instance
         tokio::time::resume();
     }
 }
+
+#[tokio::test]
+async fn a_reset_without_an_error_code_does_not_complete_a_response() {
+    let (site, instance) = start().await;
+    let (mut sender, connection) = h2::client::handshake(connect(&site.target(PORT)).await).await.unwrap();
+    tokio::spawn(connection);
+    let (response, _) = sender.send_request(hyper::Request::get("http://db/").body(()).unwrap(), true).unwrap();
+    let mut served = h2::server::handshake(instance.accept().await.unwrap().0).await.unwrap();
+    let (_request, mut reply) = served.accept().await.unwrap().unwrap();
+    tokio::spawn(async move { served.accept().await.is_some() });
+    let mut sent = reply.send_response(hyper::Response::new(()), false).unwrap();
+    let mut received = response.await.unwrap().into_body();
+    sent.send_reset(h2::Reason::NO_ERROR);
+    received.data().await.unwrap().unwrap_err();
+}
