@@ -17,6 +17,7 @@ use orch_proxy::connect::{SendError, is_denial, is_tls_failure};
 use orch_proxy::dispatch::{Candidates, Dispatch, FailedAttempt, InFlight, dispatch};
 use orch_proxy::headers::remove_hop_by_hop;
 use orch_proxy::http1::InstanceRequest;
+use orch_proxy::http2::is_unprocessed;
 use orch_proxy::response::{
     ResponseBody, body_kind, grpc_refusal, is_invalid_switch, is_server_error, switch_protocols,
 };
@@ -233,6 +234,7 @@ impl<'a> Dispatch for HttpDispatch<'a> {
             // A request whose body has broken off is the client's fault.
             _ if request.body.has_failed() || request.body.is_too_large() => metered.excuse(),
             Some(Err(SendError::Refused(error))) if is_denial(error) => metered.excuse(),
+            Some(Err(SendError::Broken(error))) if is_unprocessed(error) => metered.excuse(),
             Some(Ok(reply)) if !is_server_error(reply) => {
                 metered.answered();
                 metered.watch_body(|| body_kind(reply));
@@ -260,6 +262,9 @@ impl<'a> Dispatch for HttpDispatch<'a> {
                 Err(FailedAttempt::Rejected(reply))
             }
             Some(Err(SendError::Refused(_))) => Err(FailedAttempt::Refused),
+            Some(Err(SendError::Broken(error))) if is_unprocessed(&error) && request.body.is_empty() => {
+                Err(FailedAttempt::Repeatable(refuse(StatusCode::BAD_GATEWAY)))
+            }
             Some(Err(SendError::Broken(_))) | None => Err(if request.body.is_too_large() {
                 FailedAttempt::Final(refuse(StatusCode::PAYLOAD_TOO_LARGE))
             } else if request.body.has_failed() {

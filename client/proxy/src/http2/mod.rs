@@ -28,8 +28,8 @@ const STREAM_WINDOW: u32 = 512 << 10;
 const CONNECTION_WINDOW: u32 = 1 << 30;
 /// gRPC sends the details of an error in a trailer.
 const MAX_HEADER_BYTES: u32 = 64 << 10;
-/// Streams that are opened before the instance has named its limit. RFC 9113 recommends that it allows so many.
-const FIRST_STREAMS: usize = 100;
+/// Streams that are opened before the instance has named its limit. It would refuse those beyond the limit.
+const FIRST_STREAMS: usize = 1;
 
 /// Empty while the connection is being opened.
 type Slot = Arc<OnceCell<(SendRequest<Bytes>, Retirement)>>;
@@ -134,4 +134,12 @@ impl Pool {
 
 fn is_closing(sender: &SendRequest<Bytes>) -> bool {
     matches!(sender.clone().poll_ready(&mut Context::from_waker(Waker::noop())), Poll::Ready(Err(_)))
+}
+
+/// Whether the instance has refused the stream, as it does while it recycles a connection (RFC 9113, 8.7).
+pub fn is_unprocessed(error: &io::Error) -> bool {
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<h2::Error>()).filter(|cause| cause.is_remote());
+    cause.is_some_and(|cause| {
+        cause.reason() == Some(if cause.is_go_away() { h2::Reason::NO_ERROR } else { h2::Reason::REFUSED_STREAM })
+    })
 }

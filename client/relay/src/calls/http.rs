@@ -172,14 +172,6 @@ async fn answer(
     Ok(reply.map(|content| ResponseBody { content, exchange: Some(exchange) }))
 }
 
-/// Whether the instance has refused the stream, as it does while it recycles a connection (RFC 9113, 8.7).
-fn is_unprocessed(error: &std::io::Error) -> bool {
-    let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<h2::Error>()).filter(|cause| cause.is_remote());
-    cause.is_some_and(|cause| {
-        cause.reason() == Some(if cause.is_go_away() { h2::Reason::NO_ERROR } else { h2::Reason::REFUSED_STREAM })
-    })
-}
-
 struct SendRequest<'a> {
     target: &'a Target,
     http2: Arc<http2::Pool>,
@@ -217,7 +209,7 @@ impl Attempt for SendRequest<'_> {
                     "the request has broken off",
                 ))));
             }
-            Err(SendError::Broken(error)) if is_unprocessed(&error) => {
+            Err(SendError::Broken(error)) if http2::is_unprocessed(&error) => {
                 metered.excuse();
                 let failed =
                     if self.request.body.is_empty() { FailedAttempt::Repeatable } else { FailedAttempt::Final };
