@@ -122,6 +122,8 @@ fn provided_resolver(setup: &TaskSetup, own: Option<&DnsConfig>) -> Option<DnsCo
         if alloc.mesh_ip.is_some() {
             provided.searches.splice(..0, [format!("{namespace}.svc.cluster.local"), "svc.cluster.local".to_owned()]);
             provided.options.push("ndots:1".to_owned());
+            // Not the zone below: it knows no scopes, so a project whose `db` is gone would get a stranger's.
+            return Some(provided);
         }
         // Last, so that a service hides no machine. With the namespace, so that a bare name never leads to another tenant.
         provided.searches.push(format!("{namespace}.service.nomad"));
