@@ -20,7 +20,8 @@ pub(crate) fn member_spec(alloc: &Allocation, sidecars: BTreeMap<u16, SidecarPor
     let identity = MeshIdentity::of_alloc(alloc)?;
     let task_names = alloc.task_group()?.tasks.iter().map(|task| task.name.clone()).collect();
     let own_services = services_in_scopes(&alloc.job, &identity.scopes);
-    Some(Arc::new(MemberSpec { identity, address: alloc.mesh_ip, sidecars, task_names, own_services }))
+    let job_id = alloc.job.id.to_string();
+    Some(Arc::new(MemberSpec { identity, address: alloc.mesh_ip, sidecars, task_names, job_id, own_services }))
 }
 
 impl Networks {

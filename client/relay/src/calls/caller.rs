@@ -1,10 +1,11 @@
 //! An allocation as a caller: the services and records that it follows, and its connections to instances.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use orch_catalog::{Catalog, Instances, Interest};
+use orch_model::load::ServiceName;
 use orch_model::mesh::{MeshRecord, MeshTopic};
 use orch_proxy::meter::MeteredServices;
 use orch_proxy::transport::Clients;
@@ -83,6 +84,8 @@ pub(crate) struct Caller {
     pub(super) http1: LazyLock<http1::Client>,
     /// By the name of their service.
     pub(super) upstreams: Mutex<BTreeMap<String, Destination>>,
+    /// For each name that has meant a scoped service, the jobs that offered it.
+    pub(super) scoped_owners: Mutex<BTreeMap<ServiceName, BTreeSet<String>>>,
     followed: Mutex<RecentMap<String, Interest>>,
     events: Mutex<BTreeMap<String, Instant>>,
 }
@@ -94,6 +97,7 @@ impl Caller {
             context,
             http1: LazyLock::new(|| Clients::plain().http1),
             upstreams: Mutex::default(),
+            scoped_owners: Mutex::default(),
             followed: Mutex::default(),
             events: Mutex::default(),
         }

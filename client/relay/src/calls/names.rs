@@ -10,7 +10,6 @@ use orch_model::mesh::MeshTopic;
 use orch_model::service::ServiceRegistration;
 
 use super::caller::Caller;
-use super::view::ServiceView;
 
 /// Time for the servers to answer about a name that is asked for the first time.
 const FIRST_ANSWER: Duration = Duration::from_secs(2);
@@ -49,7 +48,7 @@ impl Caller {
         let name = ServiceName::new(&host.namespace, &host.service);
         let topic = MeshTopic::Service(name.clone());
         let (record, instances) = self.record(&topic).zip(self.instances(&host.service))?;
-        let view = ServiceView::new(&self.member.spec(), &name, &record, &instances);
+        let view = self.view(&name, &record, &instances);
         // While a job leaves the mesh, its old instances are still reached at the service's address.
         let is_in_mesh = !view.offers.is_empty() || view.usable().iter().any(|instance| instance.is_in_mesh());
         let has_own_address = is_in_mesh && !view.offers.iter().any(|offer| offer.options.is_headless);

@@ -1,5 +1,6 @@
 //! What a task connects to: an address of the mesh, or an upstream. It caches its route.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddrV4;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
@@ -172,12 +173,12 @@ impl Target {
         let destination = MeshName::new(namespace, name);
         match &self.kind {
             TargetKind::Address(address) => {
-                let view = ServiceView::new(spec, service, record, instances);
+                let view = caller.view(service, record, instances);
                 Route::to_service(caller, destination, Some(address.port()), view, metered)
             }
             TargetKind::Upstream(Destination { datacenter, .. }) => {
                 // An upstream is in no scope.
-                let mut view = ServiceView::new(&MemberSpec::default(), service, record, instances);
+                let mut view = ServiceView::new(&MemberSpec::default(), service, record, instances, &BTreeSet::new());
                 view.instances.retain(|instance| datacenter.is_empty() || instance.datacenter == *datacenter);
                 let mut route = Route::to_service(caller, destination, None, view, metered);
                 // A service that was withdrawn gets no instance again, unless it only sleeps.

@@ -41,7 +41,8 @@ impl Site {
         let (mesh, _) = new_mesh();
         let identity =
             MeshIdentity { scopes: ["shop".into()].into(), ip: Some([10, 112, 0, 99].into()), ..identity("web") };
-        let spec = MemberSpec { identity, task_names: vec!["db".into()], ..MemberSpec::default() };
+        let spec =
+            MemberSpec { identity, job_id: "web".into(), task_names: vec!["db".into()], ..MemberSpec::default() };
         let member = mesh.put_member(alloc_id(99), None, Arc::new(spec));
         let (sender, to_agent) = mpsc::channel(8);
         let caller = Arc::new(Caller::new(member, Arc::new(CallContext::new(mesh, AddressPolicy::default(), sender))));
@@ -202,6 +203,31 @@ async fn the_service_of_the_own_job_hides_the_one_without_a_scope_after_a_purge(
     site.start("open", ServiceStatus::Passing, &[]).await;
     assert_eq!(callees(&site.target(PORT)), [""; 0]);
     assert_eq!(site.resolve("tasks.db").await, [""; 0]);
+}
+
+#[tokio::test]
+async fn a_name_that_was_scoped_stays_with_its_job() {
+    let mut site = Site::new();
+    site.start("open", ServiceStatus::Passing, &[]).await;
+    site.start("shared", ServiceStatus::Passing, &[("orch_scope", "shop")]).await;
+    assert_eq!(callees(&site.target(1)), ["shared:1"]);
+    site.instances.pop();
+    site.publish();
+    assert_eq!(callees(&site.target(1)), [""; 0]);
+    site.start("shared", ServiceStatus::Passing, &[]).await;
+    assert_eq!(callees(&site.target(1)), ["shared:1"]);
+}
+
+#[tokio::test]
+async fn a_dispatched_job_reaches_its_own_service_and_not_that_of_a_sibling() {
+    let mut site = Site::new();
+    let own_services = ["db".into()].into();
+    let spec = MemberSpec { job_id: "web/1".into(), own_services, ..MemberSpec::clone(&site.caller.member.spec()) };
+    site.caller.context.mesh.put_member(alloc_id(99), None, Arc::new(spec));
+    for job in ["web/1", "web/2"] {
+        site.start(job, ServiceStatus::Passing, &[("orch_scope", "shop")]).await;
+    }
+    assert_eq!(callees(&site.target(1)), ["web/1:1"]);
 }
 
 #[tokio::test]

@@ -7,6 +7,7 @@ use orch_model::load::ServiceName;
 use orch_model::mesh::{MeshOffer, MeshRecord, MeshService};
 use orch_model::service::{ServiceRegistration, usable};
 
+use super::caller::Caller;
 use crate::mesh::member::MemberSpec;
 
 /// Only the nearest groups that offer a name count, so that each project gets its own `db`.
@@ -27,21 +28,22 @@ pub(super) struct ServiceView<'a> {
 }
 
 impl<'a> ServiceView<'a> {
-    /// `instances` are those of all namespaces.
+    /// `instances` are those of all namespaces. `former_owners` are the jobs in whose scope the caller has last seen the name.
     pub(super) fn new(
         member: &MemberSpec,
         ServiceName { namespace, name }: &ServiceName,
         record: &'a MeshRecord,
         instances: &[ServiceRegistration],
+        former_owners: &BTreeSet<String>,
     ) -> Self {
         let service = if let MeshRecord::Service(service) = record { Some(service) } else { None };
         let namespace = service.map_or(namespace, |service| &service.namespace);
         let caller = &member.identity;
         let is_own = *namespace == caller.namespace && member.own_services.contains(name);
         let distance = |job: &str, scopes: &BTreeSet<String>| {
-            let scoped = if job == caller.job { Distance::OwnJob } else { Distance::SharedScope };
+            let scoped = if job == member.job_id { Distance::OwnJob } else { Distance::SharedScope };
             if scopes.is_empty() {
-                Some(Distance::Unscoped)
+                (former_owners.is_empty() || former_owners.contains(job)).then_some(Distance::Unscoped)
             } else {
                 caller.is_in_scope(namespace, scopes).then_some(scoped)
             }
@@ -73,5 +75,29 @@ impl<'a> ServiceView<'a> {
     pub(super) fn usable(&self) -> Vec<&ServiceRegistration> {
         let usable: Vec<_> = usable(&self.instances).collect();
         if usable.is_empty() && self.is_scoped { self.instances.iter().collect() } else { usable }
+    }
+}
+
+impl Caller {
+    /// A name that has meant a scoped service never comes to mean a stranger's, also when the servers have forgotten its job.
+    pub(super) fn view<'a>(
+        &self,
+        name: &ServiceName,
+        record: &'a MeshRecord,
+        instances: &[ServiceRegistration],
+    ) -> ServiceView<'a> {
+        let mut scoped_owners = self.scoped_owners.lock();
+        let none = BTreeSet::new();
+        let former_owners = scoped_owners.get(name).unwrap_or(&none);
+        let view = ServiceView::new(&self.member.spec(), name, record, instances, former_owners);
+        let of_offers = view.offers.iter().map(|offer| offer.owner.job.clone());
+        let owners: BTreeSet<_> = of_offers.chain(view.instances.iter().map(|it| it.job_id.clone())).collect();
+        if view.is_scoped && !owners.is_empty() {
+            scoped_owners.insert(name.clone(), owners);
+        } else if !owners.is_empty() {
+            // The job has given up its scope.
+            scoped_owners.remove(name);
+        }
+        view
     }
 }

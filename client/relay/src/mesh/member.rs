@@ -32,6 +32,8 @@ pub struct MemberSpec {
     pub address: Option<Ipv4Net>,
     pub sidecars: BTreeMap<u16, SidecarPort>,
     pub task_names: Vec<String>,
+    /// For a launched or dispatched job, not the ID in `identity`.
+    pub job_id: String,
     /// The services of its own job that are in its scopes. They hide others also after the servers have forgotten the job.
     pub own_services: BTreeSet<String>,
 }

@@ -84,6 +84,11 @@ fn each_scope_has_its_own_service(site: &Site) {
     assert_eq!(Job::caller("stranger", "c3").meta(&["orch_scope = \"blog\""]).run(site).ip, stranger.ip);
     stranger.wait_allowed(&blog_db.ip);
     assert_eq!(stranger.call("mysql").unwrap().instance, blog_db.ip);
+
+    Job { name: "mysql", ..Job::callee("open-db", "c2") }.run(site);
+    orch(site, "job stop -purge shop-db");
+    // The bare name, so that all search domains are tried.
+    wait_for_output("{}", || Ok(format!("{:?}", shop.resolve("mysql"))));
 }
 
 fn mesh_check_names_the_step_that_fails(site: &Site) {
