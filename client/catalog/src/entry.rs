@@ -22,6 +22,8 @@ pub(crate) struct Entry {
     pub(crate) version: u64,
     pub(crate) looked_up: Instant,
     pub(crate) interests: usize,
+    /// Whether a lookup has added it.
+    pub(crate) is_from_lookup: bool,
 }
 
 impl Entry {
@@ -34,6 +36,7 @@ impl Entry {
             version: 0,
             looked_up: Instant::now(),
             interests: 0,
+            is_from_lookup: false,
         }
     }
 

@@ -56,6 +56,8 @@ pub struct Catalog {
 struct CatalogState {
     /// In lower case.
     names: BTreeMap<String, Entry>,
+    /// The names that lookups have added. Groups in the mesh have limits of their own, and must not use up this one.
+    from_lookups: usize,
     follows_list: bool,
     /// `None` until the servers have answered.
     list: Option<Arc<[NamespaceServices]>>,
@@ -111,8 +113,9 @@ impl Catalog {
             let listed = entry.instances.clone()?;
             return Some(known.unlisted.add_to_instances(&name, listed));
         }
-        if known.names.len() < MAX_NAMES && name.len() <= MAX_NAME_BYTES {
-            known.names.insert(name.into_owned(), Entry::new());
+        if known.from_lookups < MAX_NAMES && name.len() <= MAX_NAME_BYTES {
+            known.names.entry(name.into_owned()).or_insert_with(Entry::new).is_from_lookup = true;
+            known.from_lookups += 1;
             self.wants_more.notify_one();
         }
         None
@@ -186,6 +189,7 @@ impl Catalog {
         let mut known = self.known.lock();
         let now = Instant::now();
         known.names.retain(|_, entry| entry.interests > 0 || now - entry.looked_up < FOLLOWED);
+        known.from_lookups = known.names.values().filter(|entry| entry.is_from_lookup).count();
         let names = known.names.iter().map(|(name, entry)| (name.clone(), entry.version)).collect();
         FollowedServices { names, list: known.follows_list }
     }
@@ -339,6 +343,15 @@ mod tests {
         (0..=MAX_NAMES).for_each(|number| drop(catalog.look_up(&number.to_string())));
         let _interest = catalog.follow("db");
         assert_eq!(catalog.followed().names.len(), MAX_NAMES + 1);
+        catalog.apply(answer("db", 7));
+        assert_eq!(ids(&catalog).unwrap(), "a");
+    }
+
+    #[test]
+    fn many_followed_names_keep_no_lookup_from_its_service() {
+        let catalog = Arc::new(Catalog::default());
+        (0..MAX_NAMES).for_each(|number| drop(catalog.follow(&number.to_string())));
+        assert_eq!(ids(&catalog), None);
         catalog.apply(answer("db", 7));
         assert_eq!(ids(&catalog).unwrap(), "a");
     }
