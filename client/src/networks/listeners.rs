@@ -17,6 +17,7 @@ use orch_relay::{Destination, Duties, Listener, Member, MemberSpec, Purpose};
 use tokio::sync::watch;
 use tracing::debug;
 
+use super::port_quota::PortQuota;
 use crate::config::{Config, MeshConfig};
 use crate::state::StoredNetwork;
 
@@ -40,6 +41,7 @@ pub(super) struct Listeners {
     mesh: MeshConfig,
     /// Has the node's endpoint, which appears late after a boot without a link.
     node: watch::Receiver<Arc<NodeDescription>>,
+    quota: Arc<PortQuota>,
     pub(super) duties: watch::Sender<Duties>,
 }
 
@@ -49,6 +51,7 @@ impl Listeners {
             gateway: config.bridge.subnet.gateway().into(),
             mesh: config.mesh,
             node,
+            quota: Arc::new(PortQuota::of_process()),
             duties: watch::Sender::default(),
         };
         // For a hub. A loop repeats and logs a failure.
@@ -86,6 +89,7 @@ impl Listeners {
 
     /// Opens the ports of an allocation whose namespace is at `path`. Blocks.
     pub(super) fn open(&self, alloc: AllocId, path: &Path, network: &StoredNetwork) -> Result<(), String> {
+        self.quota.take(alloc, &network.owner, network.upstreams.len() + network.exposed.len())?;
         // First, because an upstream calls as a member.
         self.join_mesh(alloc, path, network)?;
         let upstream =
@@ -158,6 +162,7 @@ impl Listeners {
     }
 
     pub(super) fn close(&self, alloc: AllocId, network: &StoredNetwork) {
+        self.quota.release(alloc);
         let prefix = alloc.to_string();
         let addresses = network.addresses();
         self.duties.send_modify(|duties| {

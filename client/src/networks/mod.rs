@@ -3,6 +3,7 @@
 mod certificates;
 mod listeners;
 mod mesh;
+mod port_quota;
 mod set_up;
 
 use std::collections::{BTreeMap, BTreeSet};
