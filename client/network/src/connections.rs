@@ -12,7 +12,7 @@ use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessa
 use parking_lot::Mutex;
 
 use crate::netlink::Netlink;
-use crate::{FURTHER, PortForward};
+use crate::{EVERYWHERE, FURTHER, PortForward};
 
 /// Ends the translation of connections to an address.
 pub(crate) fn forget(address: IpAddr) -> io::Result<()> {
@@ -90,7 +90,8 @@ fn has_address(tuple: &[Tuple], address: &IPTuple) -> bool {
 fn is_udp_to(tuple: &[Tuple], to: SocketAddr) -> bool {
     let wanted = [ProtoTuple::Protocol(Protocol::Udp), ProtoTuple::DestinationPort(to.port())];
     let has_port = |part: &Tuple| matches!(part, Tuple::Proto(parts) if wanted.iter().all(|wanted_part| parts.contains(wanted_part)));
-    let is_meant = |address: IpAddr| address == to.ip() || to.ip() == FURTHER && UdpSocket::bind((address, 0)).is_ok();
+    let is_stand_in = [FURTHER, EVERYWHERE].contains(&to.ip());
+    let is_meant = |address: IpAddr| address == to.ip() || is_stand_in && UdpSocket::bind((address, 0)).is_ok();
     let is_destination = |part: &IPTuple| matches!(part, IPTuple::DestinationAddress(address) if is_meant(*address));
     tuple.iter().any(has_port)
         && tuple.iter().any(|part| matches!(part, Tuple::Ip(parts) if parts.iter().any(is_destination)))

@@ -95,6 +95,9 @@ pub struct PortForward {
 /// As the address of a port of the host, it stands for the bridge's [`FurtherAddresses`].
 pub const FURTHER: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 0));
 
+/// As the address of a port of the host, it stands for every IPv4 address.
+pub const EVERYWHERE: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+
 /// The addresses of the host at which a port is open, unless another allocation has it at that very address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum FurtherAddresses {
@@ -169,6 +172,8 @@ struct State {
     firewall_warnings: BTreeSet<String>,
     /// The connection that owns the packet filter table.
     table_owner: Option<Netlink>,
+    /// Whether the table has the rules for [`EVERYWHERE`]. They need a kernel module, so they come with the first such port.
+    has_wildcard_rules: bool,
 }
 
 impl State {
@@ -311,7 +316,8 @@ impl Bridge {
         if std::mem::replace(&mut state.generation, generation) != generation {
             self.admit(&mut state);
         }
-        let is_complete = Netlink::netfilter().and_then(|mut netlink| self.table().is_complete(&mut netlink));
+        let table = Table { has_wildcard_rules: state.has_wildcard_rules, ..self.table() };
+        let is_complete = Netlink::netfilter().and_then(|mut netlink| table.is_complete(&mut netlink));
         let is_complete = is_complete.map_err(failed(format!("read the packet filter table {}", self.name)))?;
         let forwards = self.gateways().all(|gateway| sysctl::is_on(sysctl::forwarding(gateway.addr())));
         if is_complete && forwards && links::is_up(&self.name) {
@@ -343,7 +349,8 @@ impl Bridge {
     fn rebuild(&self, state: &mut State) -> Result<(), Error> {
         let ports: Vec<_> = state.attached.values().flat_map(Attachment::forwards).collect();
         state.table_owner = None;
-        let rebuilt = self.table().rebuild_protected(&ports);
+        state.has_wildcard_rules |= ports.iter().any(|port| port.from.ip() == EVERYWHERE);
+        let rebuilt = Table { has_wildcard_rules: state.has_wildcard_rules, ..self.table() }.rebuild_protected(&ports);
         state.table_owner = Some(rebuilt.map_err(failed(format!("write the packet filter table {}", self.name)))?);
         self.flows.sweep(ports);
         Ok(())
@@ -355,6 +362,7 @@ impl Bridge {
             networks: self.gateways().collect(),
             is_private: self.subnet == Subnet::DEFAULT,
             further: self.further,
+            has_wildcard_rules: false,
         }
     }
 
@@ -386,6 +394,11 @@ impl Bridge {
         ports.retain(|(host, _)| host.ip() != FURTHER || !is_taken(*host));
         if !state.is_up {
             self.bring_up(&mut state)?;
+        }
+        if !state.has_wildcard_rules && ports.iter().any(|(host, _)| host.ip() == EVERYWHERE) {
+            state.has_wildcard_rules = true;
+            // A failed transaction leaves the table as it was.
+            self.rebuild(&mut state).inspect_err(|_| state.has_wildcard_rules = false)?;
         }
         let address = self.free_address(&mut state)?;
         let attachment =

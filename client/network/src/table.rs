@@ -18,7 +18,7 @@ use netlink_packet_netfilter::none::ControlMessage;
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily};
 
 use crate::netlink::Netlink;
-use crate::{FURTHER, FurtherAddresses, PortForward};
+use crate::{EVERYWHERE, FURTHER, FurtherAddresses, PortForward};
 
 pub(crate) mod mesh;
 
@@ -94,11 +94,19 @@ pub(crate) struct Table<'a> {
     /// Whether other machines reach the IPv4 addresses on the bridge only through forwarded ports.
     pub(crate) is_private: bool,
     pub(crate) further: FurtherAddresses,
+    /// Whether ports may have the address [`EVERYWHERE`].
+    pub(crate) has_wildcard_rules: bool,
 }
 
 impl<'a> Table<'a> {
     pub(crate) fn without_bridge(name: &'a str) -> Self {
-        Self { name, networks: Vec::new(), is_private: false, further: FurtherAddresses::None }
+        Self {
+            name,
+            networks: Vec::new(),
+            is_private: false,
+            further: FurtherAddresses::None,
+            has_wildcard_rules: false,
+        }
     }
 
     /// Replaces the table by one with these ports.
@@ -177,7 +185,10 @@ impl<'a> Table<'a> {
                 rules.push(self.rule(chain, forward(family, name, protocol, destination)));
             }
             for (name, protocol) in IPV4.maps {
-                rules.extend(self.further_key(chain).map(|key| self.rule(chain, forward(&IPV4, name, protocol, key))));
+                let wildcard = self.has_wildcard_rules.then_some((FurtherAddresses::All, EVERYWHERE));
+                let keys = [(self.further, FURTHER)].into_iter().chain(wildcard);
+                let keys = keys.filter_map(|(addresses, stand_in)| Self::shared_key(chain, addresses, stand_in));
+                rules.extend(keys.map(|key| self.rule(chain, forward(&IPV4, name, protocol, key))));
             }
         }
         let masquerading = self.networks.iter().flat_map(|network| self.masquerade(*network));
@@ -185,13 +196,13 @@ impl<'a> Table<'a> {
         rules
     }
 
-    /// Matches packets for one of the further addresses, and loads the address under which maps have their ports.
-    fn further_key(&self, chain: &str) -> Option<Vec<Expressions>> {
+    /// Matches packets for one of `addresses`, and loads `stand_in`, under which the maps have their ports.
+    fn shared_key(chain: &str, addresses: FurtherAddresses, stand_in: IpAddr) -> Option<Vec<Expressions>> {
         // `fib daddr type local`
         const ADDRESS_TYPE: u32 = 3;
         const OF_DESTINATION: u32 = 2;
         const LOCAL: u32 = 2;
-        let [address, test] = match self.further {
+        let [address, test] = match addresses {
             FurtherAddresses::Loopback if chain == "output" => {
                 [payload(NETWORK_HEADER, IPV4.destination, 4), equals(Ipv4Addr::LOCALHOST.octets().into())]
             }
@@ -201,7 +212,7 @@ impl<'a> Table<'a> {
             FurtherAddresses::None | FurtherAddresses::Loopback => return None,
         };
         let key =
-            [Immediate::DestinationRegister(Register::Reg1), Immediate::Data(DataAttribute::Value(octets(FURTHER)))];
+            [Immediate::DestinationRegister(Register::Reg1), Immediate::Data(DataAttribute::Value(octets(stand_in)))];
         Some(vec![address, test, Expressions::Immediate(key.into())])
     }
 

@@ -2,13 +2,12 @@
 
 use std::net::IpAddr;
 
-use orch_model::Node;
 use orch_model::allocation::AllocPort;
 use orch_model::job::PortAsk;
 use orch_model::plan::Misfit;
 use orch_model::seed::Seed;
 use orch_state::NodeRow;
-use orch_state::fits::is_reserved;
+use orch_state::fits::{collide, is_reserved};
 use smallvec::SmallVec;
 
 use crate::obstacle::Obstacle;
@@ -30,16 +29,21 @@ pub(crate) struct PortUsage<'a> {
 }
 
 impl PortUsage<'_> {
+    fn collides(&self, one: (IpAddr, u16), other: (IpAddr, u16)) -> bool {
+        one.1 == other.1 && collide(self.row, one.0, other.0)
+    }
+
     fn is_free(&self, address: IpAddr, value: u16) -> bool {
-        if self.planned.contains(&(address, value)) {
+        let collides = |other: (IpAddr, u16)| self.collides(other, (address, value));
+        if self.planned.iter().copied().any(collides) {
             return false;
         }
         // With `ignore_collision`, several allocations may hold a port: it is free once all of them hand it over.
-        let same = |port: &&AllocPort| port.address == address && port.value == value;
-        let leaving = self.handed_over.iter().filter(same).count()
-            + self.released.iter().filter(|port| **port == (address, value)).count();
+        let handed_over = self.handed_over.iter().map(|port| (port.address, port.value));
+        let leaving = handed_over.chain(self.released.iter().copied()).filter(|port| collides(*port)).count();
+        let holders = self.row.ports.count_where(value, |other| collides((other, value)));
         let port = AllocPort { ask: 0, value, address, ignore_collision: false };
-        self.row.ports.count(address, value) <= leaving && (leaving > 0 || !is_reserved(self.row, &port))
+        holders <= leaving && (leaving > 0 || !is_reserved(self.row, &port))
     }
 }
 
@@ -48,7 +52,7 @@ pub(crate) fn static_ports_fit(asks: &[PortAsk], usage: &PortUsage<'_>) -> Resul
     let Some(node) = &usage.row.node else { return Err(Obstacle::Exhausted(Misfit::NodeGone)) };
     for ask in asks.iter().filter(|ask| !ask.ignore_collision) {
         if let Some(value) = ask.value
-            && !addresses(node, &ask.host_network).any(|address| usage.is_free(address, value))
+            && !node.described.port_addresses(&ask.host_network).any(|address| usage.is_free(address, value))
         {
             return Err(Obstacle::Exhausted(Misfit::Port(value)));
         }
@@ -67,16 +71,19 @@ pub(crate) fn assign_ports(
     let mut ports: SmallVec<[AllocPort; 1]> = SmallVec::new();
     for (ask, number) in asks.iter().zip(0_u16..) {
         let free = |address: IpAddr, value: u16, ports: &[AllocPort]| {
-            !ports.iter().any(|port| port.address == address && port.value == value) && usage.is_free(address, value)
+            let is_own = |port: &AllocPort| usage.collides((port.address, port.value), (address, value));
+            !ports.iter().any(is_own) && usage.is_free(address, value)
         };
         let (address, value) = match ask.value {
             Some(value) => {
-                let found = addresses(node, &ask.host_network)
+                let found = node
+                    .described
+                    .port_addresses(&ask.host_network)
                     .find(|address| ask.ignore_collision || free(*address, value, &ports));
                 (found.ok_or(Obstacle::Exhausted(Misfit::Port(value)))?, value)
             }
             None => {
-                let address = addresses(node, &ask.host_network).next().ok_or(Obstacle::NoAddress)?;
+                let address = node.described.port_addresses(&ask.host_network).next().ok_or(Obstacle::NoAddress)?;
                 let range = node.described.resources.dynamic_ports;
                 let value = pick_dynamic(range.first, range.len(), seed, |value| free(address, value, &ports))?;
                 (address, value)
@@ -85,11 +92,6 @@ pub(crate) fn assign_ports(
         ports.push(AllocPort { ask: number, value, address, ignore_collision: ask.ignore_collision });
     }
     Ok(ports)
-}
-
-fn addresses<'n>(node: &'n Node, alias: &'n str) -> impl Iterator<Item = IpAddr> + use<'n> {
-    let networks = node.described.resources.networks.iter().flat_map(|network| &network.addresses);
-    networks.filter(move |address| address.alias == alias).filter_map(|address| address.address.parse().ok())
 }
 
 /// A random free port among the `len` ports that begin at `first`.
@@ -108,7 +110,7 @@ fn pick_dynamic(first: u16, len: u32, seed: &mut Seed, is_free: impl Fn(u16) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use orch_model::node::PortRange;
+    use orch_model::node::{NodeAddress, PortRange};
     use orch_model::testing::node;
     use orch_state::UsageView;
     use std::sync::Arc;
@@ -135,7 +137,7 @@ mod tests {
     #[test]
     fn a_port_gets_the_address_of_its_host_network_and_none_of_its_reserved_ports() {
         let mut described = node(1).description();
-        described.resources.networks[0].addresses.push(orch_model::node::NodeAddress {
+        described.resources.networks[0].addresses.push(NodeAddress {
             alias: "public".into(),
             address: "192.0.2.1".into(),
             reserved_ports: "53".parse().unwrap(),
@@ -151,6 +153,46 @@ mod tests {
             let ports = assign_ports(&asks, &usage, &mut Seed::new(1)).ok();
             assert_eq!(ports.map(|ports| ports[0].address.to_string()).as_deref(), expected, "{network} {port}");
         }
+    }
+
+    /// The address that a static port gets on `row`.
+    fn address_on(row: &NodeRow, host_network: &str, port: u16) -> Option<String> {
+        let usage = PortUsage { row, planned: &[], released: &[], handed_over: &[] };
+        let asks = [PortAsk { host_network: host_network.into(), ..ask(Some(port), false) }];
+        Some(assign_ports(&asks, &usage, &mut Seed::new(1)).ok()?[0].address.to_string())
+    }
+
+    #[test]
+    fn a_port_at_a_chosen_address_collides_with_those_that_are_open_there() {
+        let mut row = row();
+        Arc::make_mut(&mut row.ports).insert("10.0.0.1".parse().unwrap(), 80);
+        Arc::make_mut(&mut row.ports).insert("127.0.0.1".parse().unwrap(), 5432);
+        for (network, address) in [("0.0.0.0", "10.0.0.1"), ("10.0.0.1", "10.0.0.1"), ("127.0.0.1", "127.0.0.1")] {
+            assert_eq!(address_on(&row, network, 81).as_deref(), Some(address));
+            for taken in [22, 80, 5432] {
+                assert_eq!(address_on(&row, network, taken), None, "{network} {taken}");
+            }
+        }
+        assert_eq!(address_on(&row, "10.0.0.2", 81), None);
+
+        let port = AllocPort { ask: 0, value: 80, address: "127.0.0.1".parse().unwrap(), ignore_collision: false };
+        let demand = orch_state::fits::Demand { ports: &[port], ..Default::default() };
+        assert_eq!(orch_state::fits::fits(&row, &demand), Err(Misfit::Port(80)));
+    }
+
+    #[test]
+    fn no_address_leads_into_a_named_host_network() {
+        let mut described = node(1).description();
+        for (alias, address) in [("public", "192.0.2.1"), ("private", "127.0.0.1")] {
+            let named = NodeAddress { alias: alias.into(), address: address.into(), ..NodeAddress::default() };
+            described.resources.networks[0].addresses.push(named);
+        }
+        let node = Arc::new(node(1).described(described).build());
+        let view = UsageView::rebuild([&node].into_iter(), [].into_iter(), [].into_iter());
+        let mut row = view.row(&node.id).cloned().unwrap();
+        assert_eq!(["192.0.2.1", "127.0.0.1"].map(|address| address_on(&row, address, 80)), [None, None]);
+        Arc::make_mut(&mut row.ports).insert("10.0.0.1".parse().unwrap(), 80);
+        assert_eq!(address_on(&row, "private", 80).as_deref(), Some("127.0.0.1"));
     }
 
     #[test]

@@ -170,3 +170,6 @@ pub(crate) const RULES_WITH_OVERLAPPING_MOVES: u16 = 10;
 
 /// The mesh: its addresses, intentions and settings, and the reports of clients about services in it.
 pub const RULES_WITH_MESH: u16 = 10;
+
+/// Ports at a chosen address, containers without a limit on memory, and volumes that begin with the files of an image.
+pub const RULES_WITH_COMPOSE: u16 = 10;

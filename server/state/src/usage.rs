@@ -258,6 +258,12 @@ impl PortsInUse {
         held.partition_point(|other| *other <= port) - held.partition_point(|other| *other < port)
     }
 
+    /// Number of allocations that hold `port` on the addresses for which `collides` holds.
+    pub fn count_where(&self, port: u16, collides: impl Fn(IpAddr) -> bool) -> usize {
+        let holders = self.addresses.iter().map(|(address, _)| (*address, self.count(*address, port)));
+        holders.filter(|(address, count)| *count > 0 && collides(*address)).map(|(_, count)| count).sum()
+    }
+
     /// The ports held on `address`, sorted.
     pub fn on(&self, address: IpAddr) -> &[u16] {
         self.addresses.iter().find(|(other, _)| *other == address).map_or(&[], |(_, ports)| ports.as_slice())

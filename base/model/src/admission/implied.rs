@@ -4,6 +4,7 @@
 //! shows, which is Nomad's; each is derived from the written constraints.
 
 use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 
 use crate::job::{ChangeMode, Constraint, Job, NetworkMode, Operator, Service, Task, TaskGroup};
 
@@ -87,6 +88,7 @@ enum Cause {
     TransparentProxy,
     Schedule,
     Identities,
+    PortAddress,
     /// Clients of an earlier orch would ignore a part of the job.
     OlderClients,
 }
@@ -142,6 +144,7 @@ fn group_constraints(group: &TaskGroup) -> Vec<Implied> {
     } else if group.services.iter().any(|service| group.has_closed_sidecar(service)) {
         implied.push(Implied::contains(Cause::OlderClients, "orch.features", "mesh_links"));
     }
+    add_address_constraints(group, &mut implied);
     for task in &group.tasks {
         add_task_constraints(task, &mut implied);
     }
@@ -150,6 +153,17 @@ fn group_constraints(group: &TaskGroup) -> Vec<Implied> {
         implied.push(Implied::contains(Cause::Signals, "os.signals", &Vec::from_iter(signals).join(",")));
     }
     implied
+}
+
+fn add_address_constraints(group: &TaskGroup, implied: &mut Vec<Implied>) {
+    for address in group.chosen_addresses() {
+        implied.push(Implied::contains(Cause::OlderClients, "orch.features", "port_addresses"));
+        if !address.is_unspecified() && address != Ipv4Addr::LOCALHOST {
+            let constraint =
+                Constraint::new("${attr.unique.network.ip-address}", Operator::Equal, &address.to_string());
+            implied.push(Implied { cause: Cause::PortAddress, constraint, unless: Unless::Equal });
+        }
+    }
 }
 
 fn add_service_constraints(group: &TaskGroup, implied: &mut Vec<Implied>) {

@@ -1,10 +1,11 @@
 //! Networks and ports.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use orch_go_json::GoJson;
 
-use super::NetworkMode;
+use super::{NetworkMode, TaskGroup};
 
 /// The host network of a port that names none.
 pub const DEFAULT_HOST_NETWORK: &str = "default";
@@ -57,12 +58,27 @@ pub struct Port {
     /// number.
     #[json(omit_empty)]
     pub to: i64,
-    /// Host network of the port; default: `default`.
+    /// Host network of the port, or an address of the node; default: `default`.
     #[json(omit_empty)]
     pub host_network: String,
     /// Whether other allocations on the host may use the same port.
     #[json(omit_empty)]
     pub ignore_collision: bool,
+}
+
+impl Port {
+    /// The address that `host_network` gives in place of a name.
+    pub fn chosen_address(&self) -> Option<IpAddr> {
+        self.host_network.parse().ok()
+    }
+}
+
+impl TaskGroup {
+    /// The addresses that its ports give in place of a host network.
+    pub fn chosen_addresses(&self) -> BTreeSet<IpAddr> {
+        let of_tasks = self.tasks.iter().flat_map(|task| &task.resources).flat_map(|resources| &resources.networks);
+        self.networks.iter().chain(of_tasks).flat_map(NetworkResource::ports).filter_map(Port::chosen_address).collect()
+    }
 }
 
 /// DNS configuration of an allocation.

@@ -19,6 +19,7 @@ mod devices;
 mod drain;
 mod heartbeat;
 mod listed;
+mod port_addresses;
 mod ports;
 pub mod secret;
 

@@ -124,7 +124,10 @@ fn describe_agent(config: &Config, node: &mut NodeDescription) {
     let has_mesh = orch_network::mesh::is_possible()
         .inspect_err(|error| debug!(%error, "this node cannot run groups in the mesh"));
     let mesh = if has_mesh.is_ok() { ",mesh" } else { "" };
-    attributes.insert("orch.features".to_owned(), format!("depends_on,task_ports,mesh_links{mesh}"));
+    attributes.insert(
+        "orch.features".to_owned(),
+        format!("depends_on,task_ports,port_addresses,container_options,mesh_links{mesh}"),
+    );
     attributes.extend(config.mesh.is_hub.then(|| (orch_model::mesh::HUB_ATTRIBUTE.to_owned(), "true".to_owned())));
     attributes.extend(config.ingress_default_rule.clone().map(|rule| (DEFAULT_RULE_ATTRIBUTE.to_owned(), rule)));
     let max_kill_timeout = orch_model::Nanos::from(config.max_kill_timeout);

@@ -148,7 +148,9 @@ impl GroupRules {
                 orch_model::mesh::MESH_MODE => "bridge",
                 other => other,
             };
-            let ports = rules.ask.ports.iter().map(|port| (port.label.clone(), port.host_network.clone())).collect();
+            // Nodes of one class differ in their addresses. An implied constraint asks for an address.
+            let named = rules.ask.ports.iter().filter(|port| port.host_network.parse::<std::net::IpAddr>().is_err());
+            let ports = named.map(|port| (port.label.clone(), port.host_network.clone())).collect();
             rules.checks.push(ClassCheck::Network { mode: mode.to_owned(), ports });
         }
         Ok(rules)

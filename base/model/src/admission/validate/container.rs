@@ -80,7 +80,7 @@ fn port_settings(published: &str) -> Option<String> {
     let host = parts.next().and_then(first_of_range).map(|host| format!("`static = {host}` and ")).unwrap_or_default();
     let others = if inside.contains('-') { "; each further port of the range needs a `port` of its own" } else { "" };
     let address = match parts.next().filter(|address| *address != "0.0.0.0") {
-        Some(_) => ", and a `host_network` of the node for that address: without it, the port is open to the network",
+        Some(_) => ", and that address as `host_network`: without it, the port is open to the network",
         None => "",
     };
     Some(format!("{host}`to = {to}`{address}{others}"))

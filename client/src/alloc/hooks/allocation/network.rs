@@ -42,8 +42,9 @@ impl AllocHook for NetworkHook {
     }
 
     async fn prerun(&self, setup: &TaskSetup, _prepared: &mut PreparedAlloc) -> Result<(), PrepareError> {
-        let conflict =
-            self.port_conflict.get_or_init(|| ports::conflict(&setup.alloc, &setup.context.node.foreign_ports));
+        let conflict = self
+            .port_conflict
+            .get_or_init(|| ports::conflict(&setup.alloc, &setup.context.config, &setup.context.node.foreign_ports));
         if let Some(conflict) = conflict {
             return Err(PrepareError::Unplaceable(conflict.clone()));
         }
@@ -79,6 +80,7 @@ fn network_ask(setup: &TaskSetup, network: &NetworkResource) -> Result<NetworkAs
     drivers.dedup_by_key(|driver| driver.name());
     let variables = setup.variables(&BTreeMap::new())?;
     let ports: Vec<_> = ports_of(alloc).collect();
+    let listen_address = |port: &LabelledPort| SocketAddr::new(port.listen_ip(&context.config), port.host_port);
     let upstreams = group.services.iter().flat_map(Service::upstreams);
     let transparent = group.services.iter().filter_map(|service| service.sidecar_proxy()?.transparent_proxy.as_ref());
     Ok(NetworkAsk {
@@ -86,8 +88,8 @@ fn network_ask(setup: &TaskSetup, network: &NetworkResource) -> Result<NetworkAs
         owner: alloc.job.namespace.clone(),
         mode: network.mode().unwrap_or(NetworkMode::None),
         hostname: hostname(network, &variables)?,
-        ports: ports.iter().map(|port| (SocketAddr::new(port.host_ip, port.host_port), port.task_port)).collect(),
-        further_ports: open_elsewhere(alloc),
+        ports: ports.iter().map(|port| (listen_address(port), port.task_port)).collect(),
+        further_ports: open_elsewhere(alloc, &context.config),
         local_services: group
             .services
             .iter()
@@ -203,7 +205,13 @@ mod tests {
 
     #[test]
     fn the_proxy_block_says_where_the_task_of_a_service_listens() {
-        let ports = [LabelledPort { label: "http".into(), host_ip: [10, 0, 0, 7].into(), host_port: 1, task_port: 80 }];
+        let ports = [LabelledPort {
+            label: "http".into(),
+            host_ip: [10, 0, 0, 7].into(),
+            host_port: 1,
+            task_port: 80,
+            reach: ports::Reach::Default,
+        }];
         let sidecar = |proxy| json!({"SidecarService": {"Proxy": proxy}});
         for (connect, expected) in [
             (json!(null), None),

@@ -17,6 +17,7 @@ use crate::alloc::hooks::env;
 use crate::alloc::hooks::interpolate::Variables;
 use crate::alloc::own_network;
 use crate::alloc::ports::{LabelledPort, ports_of_task};
+use crate::config::Config;
 
 /// Combines the results of all hooks.
 pub(super) fn build(setup: &TaskSetup, prepared: PreparedTask) -> Result<TaskSpec, PrepareError> {
@@ -48,7 +49,7 @@ pub(super) fn build(setup: &TaskSetup, prepared: PreparedTask) -> Result<TaskSpe
         logs: log_spec(dir, task.log_config.as_ref()),
         mounts: prepared.mounts,
         devices: prepared.devices,
-        ports: ports(alloc, task),
+        ports: ports(alloc, task, &setup.context.config),
         network,
         dns,
         env: prepared.variables.env,
@@ -84,10 +85,10 @@ fn log_spec(dir: &AllocDir, config: Option<&LogConfig>) -> LogSpec {
     }
 }
 
-fn ports(alloc: &Allocation, task: &Task) -> Vec<TaskPort> {
+fn ports(alloc: &Allocation, task: &Task, config: &Config) -> Vec<TaskPort> {
     let port = |port: LabelledPort| TaskPort {
+        host_ip: port.listen_ip(config),
         label: port.label,
-        host_ip: port.host_ip,
         host: port.host_port,
         inside: port.task_port,
     };
