@@ -69,6 +69,8 @@ pub struct TaskMount {
     pub task_path: PathBuf,
     pub read_only: bool,
     pub propagation: Propagation,
+    /// Whether an empty directory first gets what the task's image has at `task_path`. Only for containers.
+    pub copies_image: bool,
 }
 
 /// A device file of the host that a task may use.
@@ -98,7 +100,7 @@ pub enum Propagation {
 pub struct TaskPort {
     /// The port's label in the job.
     pub label: String,
-    /// The host address that it is allocated on.
+    /// The host address to listen at: the one that it is allocated on, or `0.0.0.0`.
     pub host_ip: IpAddr,
     /// The port on the host.
     pub host: u16,

@@ -33,10 +33,11 @@ use crate::launch::{force_removal, launch};
 use crate::listing::{FORGOTTEN_PREFIX, ListedContainer};
 use crate::logs::LogFileWatcher;
 use crate::plan::{self, NODE_ID_LABEL, NodeContext};
+use crate::planning::plan_container;
 use crate::table::TaskTable;
 use crate::task::{Task, TaskContainer};
 use crate::task_config::TaskConfig;
-use crate::{NodeIdentity, exec, fingerprint, libpod, network, pin, podman, prepare, stats, time};
+use crate::{NodeIdentity, copy_image, exec, fingerprint, libpod, network, pin, podman, stats, time};
 
 /// Stop signal if neither the request nor the image specifies one.
 const DEFAULT_STOP_SIGNAL: &str = "SIGTERM";
@@ -204,18 +205,8 @@ impl DriverCore {
         let identity = self.identity.clone();
         let cores = Quota::processors();
         let prepared = spawn_blocking(move || {
-            let refused = |message| Error::StartFailed { message, recoverable: false };
-            prepare::check_devices(&task, &config).map_err(refused)?;
             let node = NodeContext { config: &config, identity: &identity, cores };
-            let mut plan = match config.dialect {
-                Dialect::Docker => {
-                    prepare::inline_seccomp_profiles(&mut task, &spec, &config).map_err(refused)?;
-                    plan::container(&spec, &task, node)?
-                }
-                Dialect::Podman => podman::plan_container(&spec, &mut task, node)?,
-            };
-            network::mount_names(&mut plan, &spec, &task.network)?;
-            prepare::check_confined(&plan.confined_sources, &spec.dirs).map_err(refused)?;
+            let plan = plan_container(&spec, &mut task, node)?;
             Ok::<_, Error>((spec, task, plan))
         });
         let (spec, task, mut plan) =
@@ -234,6 +225,7 @@ impl DriverCore {
         if task.image.is_empty() {
             plan.body.image = Some(image.id().to_owned());
         }
+        copy_image::fill_volumes(&docker, self.config.dialect, &plan, &spec.mounts).await?;
         // Checked again, because the other tasks of the group have run while the image was pulled.
         let dirs = spec.dirs.clone();
         let pinned = spawn_blocking(move || {

@@ -94,7 +94,10 @@ impl Images {
             return Ok(Some(Box::new(())));
         }
         let reference = Reference::parse(&task.image);
-        if task.force_pull || self.is_mutable(&reference) || self.find(&reference, &task.platform).await?.is_none() {
+        if task.force_pull
+            || task.pull_latest && reference.is_mutable()
+            || self.find(&reference, &task.platform).await?.is_none()
+        {
             match from {
                 FetchFrom::Cache => return Ok(None),
                 FetchFrom::Network => self.pull(&reference, spec, task).await?,
@@ -104,11 +107,6 @@ impl Images {
         Ok(image.map(|image| Box::new(self.acquire(image, &prefetch_id(&spec.id))) as DownloadGuard))
     }
 
-    /// Whether each start pulls the image. Not with Podman, where `latest` often names an image that was built on the node.
-    fn is_mutable(&self, reference: &Reference) -> bool {
-        self.0.config.dialect == Dialect::Docker && reference.is_mutable()
-    }
-
     /// Pulls an image, unless the one on this node will do.
     async fn update(&self, reference: &Reference, spec: &TaskSpec, task: &TaskConfig) -> Result<(), Error> {
         let Some(cached) = self.find(reference, &task.platform).await? else {
@@ -116,7 +114,8 @@ impl Images {
         };
         let is_prefetched = spec.id.run == 0
             && matches!(self.lock().get(&cached), Some(ImageUse::Tasks(tasks)) if tasks.contains(&prefetch_id(&spec.id)));
-        if !task.force_pull && !self.is_mutable(reference) || is_prefetched || *self.0.is_cut_off.borrow() {
+        let asks_registry = task.force_pull || task.pull_latest && reference.is_mutable();
+        if !asks_registry || is_prefetched || *self.0.is_cut_off.borrow() {
             return Ok(());
         }
         match self.pull(reference, spec, task).await {
@@ -230,8 +229,8 @@ impl Images {
             return Ok(());
         };
         // A restart continues with the local image.
-        if local.is_some() && self.is_mutable(reference) && !task.force_pull && spec.id.run == 0 {
-            message.push_str("; the node has it, but `latest` is always pulled: give a local image another tag");
+        if local.is_some() && task.pull_latest && reference.is_mutable() && !task.force_pull && spec.id.run == 0 {
+            message.push_str("; the node has it, but `latest` is always pulled: give a local image another tag, or set pull_latest = false");
         }
         Err(Error::StartFailed { message, recoverable: true })
     }

@@ -13,6 +13,7 @@
 mod auth;
 mod clamp;
 mod config;
+mod copy_image;
 mod dialect;
 mod driver;
 mod engine;
@@ -26,6 +27,7 @@ mod logs;
 mod network;
 mod pin;
 mod plan;
+mod planning;
 mod platform;
 mod podman;
 mod prepare;

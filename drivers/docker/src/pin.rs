@@ -9,7 +9,7 @@
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd};
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
 use bollard::models::HostConfig;
@@ -64,9 +64,10 @@ pub(crate) fn pin_sources(
             }
         };
         let stable = stable.display().to_string();
-        // A link's target could add fields to `source:target:mode`.
-        if stable.matches(':').count() > text.matches(':').count() {
-            return Err(format!("cannot mount {text}: it leads to a path with a colon"));
+        // A link's target could add fields to `source:target:mode`, or to a mount of Podman.
+        let adds = |separator: char| stable.matches(separator).count() > text.matches(separator).count();
+        if adds(':') || adds(',') {
+            return Err(format!("cannot mount {text}: it leads to a path with a colon or a comma"));
         }
         for bind in container.binds.iter_mut().flatten().filter(|bind| is_source(bind)) {
             bind.replace_range(..text.len(), &stable);
@@ -80,6 +81,24 @@ pub(crate) fn pin_sources(
     }
     mount_all(&dir, &pins).map_err(|error| format!("cannot prepare the mounts in {}: {error}", dir.display()))?;
     Ok(Some(PinnedSources(dir)))
+}
+
+/// Makes a directory at `source`, unless something is there. Below the shared directory, every user may write to it.
+pub(crate) fn create_source(source: &Path, dirs: &TaskDirs) -> Result<(), String> {
+    let create = || match (source.strip_prefix(&dirs.shared), source.strip_prefix(&dirs.task)) {
+        _ if source.exists() => Ok(()),
+        (Ok(below), _) => {
+            let opened = open_below(&dirs.shared, below, true)?;
+            // Another task may have put a hard link to a file there since the check.
+            if file_type(&opened)? != FileType::Directory {
+                return Ok(());
+            }
+            fs::set_permissions(format!("/proc/self/fd/{}", opened.as_raw_fd()), fs::Permissions::from_mode(0o777))
+        }
+        (_, Ok(below)) => open_below(&dirs.task, below, true).map(drop),
+        (Err(_), Err(_)) => fs::create_dir_all(source),
+    };
+    create().map_err(|error| format!("mount: cannot create {}: {error}", source.display()))
 }
 
 /// A source below the shared directory.

@@ -15,7 +15,16 @@ fn host(path: &str) -> HostPath {
 
 fn volume(host_path: &str, task_path: &str) -> (TaskMount, bool) {
     let propagation = Propagation::Private;
-    (TaskMount { host_path: host_path.into(), task_path: task_path.into(), read_only: false, propagation }, true)
+    (
+        TaskMount {
+            host_path: host_path.into(),
+            task_path: task_path.into(),
+            read_only: false,
+            propagation,
+            copies_image: false,
+        },
+        true,
+    )
 }
 
 fn plan_of(chroot: &[HostPath], mounts: &[(TaskMount, bool)], mode: NamespaceMode) -> Result<SandboxPlan, PlanError> {

@@ -147,7 +147,13 @@ pub(super) async fn mounts_appear_at_their_paths(bench: &mut Bench<'_>) -> Check
         let made = std::fs::create_dir(&host_path).and_then(|()| std::fs::write(host_path.join("file"), name));
         ensure!(made.is_ok(), "cannot create {}: {made:?}", host_path.display());
         let task_path = Path::new("/mounted").join(name);
-        spec.mounts.push(TaskMount { host_path, task_path, read_only, propagation: Propagation::Private });
+        spec.mounts.push(TaskMount {
+            host_path,
+            task_path,
+            read_only,
+            propagation: Propagation::Private,
+            copies_image: false,
+        });
     }
     bench.start(&spec).await?;
     for mount in spec.mounts.clone() {

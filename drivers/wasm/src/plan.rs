@@ -153,7 +153,7 @@ fn task_dirs(spec: &TaskSpec) -> impl Iterator<Item = TaskDir<'_>> {
     let standard = [("/alloc", &spec.dirs.shared), ("/local", &spec.dirs.local), ("/secrets", &spec.dirs.secrets)];
     let standard =
         standard.into_iter().map(|(guest, host)| TaskDir { guest: Path::new(guest), host, read_only: false });
-    standard.chain(spec.mounts.iter().map(|TaskMount { host_path, task_path, read_only, propagation: _ }| TaskDir {
+    standard.chain(spec.mounts.iter().map(|TaskMount { host_path, task_path, read_only, .. }| TaskDir {
         guest: task_path,
         host: host_path,
         read_only: *read_only,
@@ -274,6 +274,7 @@ mod tests {
                     task_path: "/data".into(),
                     read_only: true,
                     propagation: orch_driver::Propagation::Private,
+                    copies_image: false,
                 }],
                 ports: vec![TaskPort {
                     label: "http".to_owned(),

@@ -44,5 +44,6 @@ block!(VolumeMount {
     destination: "destination",
     read_only: "read_only",
     propagation_mode: "propagation_mode",
-    selinux_label: "selinux_label"
+    selinux_label: "selinux_label",
+    copy_image: "copy_image"
 });

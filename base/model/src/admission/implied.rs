@@ -205,6 +205,9 @@ fn add_task_constraints(task: &Task, implied: &mut Vec<Implied>) {
         // Clients of 0.1.0 would start the task without its payload, or at any time.
         implied.push(Implied::at_least(Cause::OlderClients, "orch.version", "0.2.0"));
     }
+    if task.has_recent_container_options() {
+        implied.push(Implied::contains(Cause::OlderClients, "orch.features", "container_options"));
+    }
     if task.schedule.is_some() {
         implied.push(Implied::at_least(Cause::Schedule, "nomad.version", "1.8.0-dev"));
     }

@@ -7,6 +7,7 @@
 
 mod analysis;
 mod connect;
+mod container;
 mod dependency;
 mod disconnect;
 mod group;

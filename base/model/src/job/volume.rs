@@ -50,6 +50,9 @@ pub struct VolumeMount {
     /// SELinux label: `z` (shared) or `Z` (private); default: none.
     #[json(rename = "SELinuxLabel")]
     pub selinux_label: String,
+    /// Whether an empty volume first gets the files and the owner that the task's image has at the destination.
+    #[json(omit_empty)]
+    pub copy_image: bool,
 }
 
 /// Mount options of a CSI volume.

@@ -1,13 +1,18 @@
+use std::time::Duration;
+
 use bollard::models::HostConfig;
 use orch_driver::TaskSpec;
 use orch_host::cgroup::Quota;
 use orch_model::MebiBytes;
 
 use super::{NodeContext, some_map, some_of};
-use crate::task_config::Limits;
+use crate::task_config::{Limits, MemoryLimit};
 
 /// Valid values of the engine's `cpu_shares`.
 const SHARES: std::ops::RangeInclusive<u64> = 2..=262_144;
+
+/// The least CPU time for a period that the kernel takes.
+const MIN_QUOTA: Duration = Duration::from_millis(1);
 
 pub(super) fn apply(
     container: &mut HostConfig,
@@ -21,11 +26,16 @@ pub(super) fn apply(
     if cpu > 0 {
         container.cpu_shares = i64::try_from(shares(cpu, node_cpu)).ok();
     }
+    let period = task.cpu_cfs_period.and_then(|period| u64::try_from(period).ok()).unwrap_or(Quota::PERIOD_US);
     if task.cpu_hard_limit {
-        let period = task.cpu_cfs_period.and_then(|period| u64::try_from(period).ok()).unwrap_or(Quota::PERIOD_US);
         let quota = Quota::of(cpu, node_cpu, node.cores, period);
         container.cpu_period = i64::try_from(period).ok();
         container.cpu_quota = quota.and_then(|quota| i64::try_from(quota.time_us).ok());
+    } else if let Some(cores) = task.cpus {
+        // Not `nano_cpus`, which the engine refuses on a node with fewer cores.
+        let quota = Duration::from_micros(period).mul_f64(cores).max(MIN_QUOTA);
+        container.cpu_period = i64::try_from(period).ok();
+        container.cpu_quota = i64::try_from(quota.as_micros()).ok();
     }
     container.cpuset_cpus = if spec.limits.cpuset_cores.is_empty() {
         task.cpuset_cpus.clone()
@@ -52,8 +62,16 @@ pub(crate) fn cpuset(cores: &[u16]) -> String {
 /// If that is more than the reserved memory, the kernel reclaims the surplus when the host runs short of memory.
 fn memory(container: &mut HostConfig, spec: &TaskSpec, task: &Limits) -> Result<(), String> {
     let reserved = spec.limits.memory;
-    let highest = spec.limits.memory_max.into_iter().chain(task.memory_hard_limit.map(MebiBytes)).max();
-    if let Some(limit) = task.memory_hard_limit.filter(|limit| *limit < reserved.0) {
+    let hard_limit = match task.memory_hard_limit {
+        Some(MemoryLimit::Unlimited) => {
+            container.memory_reservation = bytes(reserved);
+            return Ok(());
+        }
+        Some(MemoryLimit::MebiBytes(limit)) => Some(limit),
+        None => None,
+    };
+    let highest = spec.limits.memory_max.into_iter().chain(hard_limit.map(MebiBytes)).max();
+    if let Some(limit) = hard_limit.filter(|limit| *limit < reserved.0) {
         return Err(format!("memory_hard_limit of {limit} MiB is less than the {} MiB of its resources", reserved.0));
     }
     let limit = highest.unwrap_or(reserved).max(reserved);

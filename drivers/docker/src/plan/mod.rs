@@ -22,7 +22,7 @@ use crate::task_config::TaskConfig;
 
 pub(crate) use labels::{NODE_ID_LABEL, TaskLabel, task_label};
 pub(crate) use limits::cpuset;
-pub(crate) use storage::{ENABLE_VOLUMES, enable_volumes};
+pub(crate) use storage::{ENABLE_VOLUMES, bind_sources, enable_volumes};
 
 /// Log drivers that write rotated files.
 const FILE_LOG_DRIVERS: [&str; 2] = ["json-file", "local"];

@@ -9,7 +9,8 @@ use orch_driver::{Propagation, TaskMount, TaskSpec};
 
 use super::{some_map, some_of};
 use crate::config::Config;
-use crate::task_config::{MountKind, Storage, TaskMountConfig};
+use crate::task_config::Storage;
+use crate::task_config::mounts::{MountKind, TaskMountConfig};
 
 /// Advice in errors about mounts that the node does not allow.
 pub(crate) const ENABLE_VOLUMES: &str = "set volumes { enabled = true } in the node's plugin";
@@ -126,6 +127,14 @@ fn resolve(
     Ok(path)
 }
 
+/// The sources of the `mount` blocks of type `bind`, each with whether it is created if it is missing.
+pub(crate) fn bind_sources<'a>(spec: &'a TaskSpec, task: &'a Storage) -> impl Iterator<Item = (PathBuf, bool)> + 'a {
+    task.mounts.iter().filter_map(|mount| match mount.kind {
+        MountKind::Bind { create, .. } => Some((normalize(&spec.dirs.task.join(&mount.source)), create)),
+        MountKind::Volume { .. } | MountKind::Tmpfs { .. } => None,
+    })
+}
+
 /// Removes `.` and `..` from `path`, without resolving links.
 fn normalize(path: &Path) -> PathBuf {
     let mut normalized = PathBuf::new();
@@ -142,16 +151,17 @@ fn normalize(path: &Path) -> PathBuf {
 /// Mount for a `volume_mount` block of the job.
 fn volume_mount(mount: &TaskMount) -> Result<Mount, String> {
     let propagation = match mount.propagation {
-        Propagation::Private => MountBindOptionsPropagationEnum::RPRIVATE,
-        Propagation::HostToTask => MountBindOptionsPropagationEnum::RSLAVE,
-        Propagation::Bidirectional => MountBindOptionsPropagationEnum::RSHARED,
+        // The engine's default. It refuses to be told so for a path in its own directory, such as a volume taken over.
+        Propagation::Private => None,
+        Propagation::HostToTask => Some(MountBindOptionsPropagationEnum::RSLAVE),
+        Propagation::Bidirectional => Some(MountBindOptionsPropagationEnum::RSHARED),
     };
     Ok(Mount {
         typ: Some(MountType::BIND),
         source: Some(text(&mount.host_path)?.to_owned()),
         target: Some(text(&mount.task_path)?.to_owned()),
         read_only: Some(mount.read_only),
-        bind_options: Some(MountBindOptions { propagation: Some(propagation), ..MountBindOptions::default() }),
+        bind_options: Some(MountBindOptions { propagation, ..MountBindOptions::default() }),
         ..Mount::default()
     })
 }
@@ -189,7 +199,7 @@ fn config_mount(
                 ..body
             }
         }
-        MountKind::Bind { propagation } => Mount {
+        MountKind::Bind { propagation, create: _ } => Mount {
             typ: Some(MountType::BIND),
             source: Some(text(&resolve("mount", (&mount.source, &mount.target), spec, node, confined)?)?.to_owned()),
             bind_options: propagation

@@ -235,6 +235,7 @@ fn volumes_binds_and_tmpfs_are_mounted() {
         task_path: "/data".into(),
         read_only: true,
         propagation: Propagation::HostToTask,
+        copies_image: false,
     }];
     let host = plan_on(&open_node(), &with_volume, config.clone()).unwrap().body.host_config.unwrap();
     let [own, volume, bind, tmpfs] = &host.mounts.unwrap()[..] else { panic!("four mounts") };
@@ -427,4 +428,11 @@ fn the_name_of_a_container_has_only_characters_that_the_engine_takes() {
         let id = TaskId { task: task.to_owned(), ..TaskId::default() };
         assert_eq!(name(&id), format!("{expected}-{}", id.alloc_id));
     }
+}
+
+#[test]
+fn memory_can_be_unlimited_and_cpu_limited_in_cores() {
+    let host = host(json!({"image": "web:1", "memory_hard_limit": -1, "cpus": 2.5}));
+    assert_eq!((host.memory, host.memory_swap, host.memory_reservation), (None, None, Some(64 << 20)));
+    assert_eq!((host.cpu_quota, host.cpu_period), (Some(250_000), Some(100_000)));
 }

@@ -1,6 +1,8 @@
 //! The container of a task of `podman`: the container that `docker` would create, adapted to Podman. Without I/O.
 
-use bollard::models::{HostConfig, HostConfigLogConfig};
+use std::path::PathBuf;
+
+use bollard::models::{HostConfig, HostConfigLogConfig, MountType};
 use orch_driver::{Error, Propagation, TaskId, TaskSpec};
 
 use super::plugin::FILE_LOG_DRIVER;
@@ -37,6 +39,8 @@ pub(crate) fn plan_container(
         host.network_mode = Some("podman".to_owned());
     }
     bind_recursively(host, spec);
+    open_tmpfs(host);
+    refuse_commas(host).map_err(Error::permanent)?;
     memory(host, task).map_err(Error::permanent)?;
     host.tmpfs = plan::some_map(&task.podman.tmpfs);
     host.log_config = Some(logging(spec, task, node.config));
@@ -62,10 +66,27 @@ fn bind_recursively(host: &mut HostConfig, spec: &TaskSpec) {
     }
 }
 
+/// Through Docker's API, Podman takes a missing mode for 000.
+fn open_tmpfs(host: &mut HostConfig) {
+    for mount in host.mounts.iter_mut().flatten().filter(|mount| mount.typ == Some(MountType::TMPFS)) {
+        mount.tmpfs_options.get_or_insert_default().mode.get_or_insert(0o1777);
+    }
+}
+
+/// Podman joins the fields of a mount with commas and splits them again, so a path could add a field such as `src=/`.
+fn refuse_commas(host: &HostConfig) -> Result<(), String> {
+    let mut paths = host.mounts.iter().flatten().flat_map(|mount| [&mount.source, &mount.target]).flatten();
+    match paths.find(|path| path.contains(',')) {
+        Some(path) => Err(format!("Podman cannot mount {path:?}: it has a comma")),
+        None => Ok(()),
+    }
+}
+
 /// Through Docker's API, Podman would create a missing path of the host, and a database would start empty.
 fn check_sources(spec: &TaskSpec, task: &TaskConfig) -> Result<(), Error> {
-    let sources = task.storage.volumes.iter().filter_map(|volume| volume.split(':').next()).map(std::path::Path::new);
-    let mut of_host = sources.filter(|source| {
+    let of_volumes = task.storage.volumes.iter().filter_map(|volume| volume.split(':').next()).map(PathBuf::from);
+    let of_mounts = plan::bind_sources(spec, &task.storage).filter(|(_, is_created)| !is_created);
+    let mut of_host = of_volumes.chain(of_mounts.map(|(source, _)| source)).filter(|source| {
         source.is_absolute() && !source.starts_with(&spec.dirs.task) && !source.starts_with(&spec.dirs.shared)
     });
     match of_host.find(|source| source.try_exists().is_ok_and(|exists| !exists)) {

@@ -12,7 +12,8 @@ use crate::config::{Config, caps, oom_score};
 use crate::dialect::PodmanOptions;
 use crate::size;
 use crate::task_config::{
-    Limits, Network, Privileges, Process, Storage, TaskAuth, TaskConfig, cfs_period, natural, text, ulimits,
+    Limits, Network, Privileges, Process, Storage, TaskAuth, TaskConfig, cfs_period, cpus, memory_limit, mounts,
+    natural, text, ulimits,
 };
 
 /// Valid keys in the `config` block of a task.
@@ -27,23 +28,28 @@ pub const PODMAN_OPTIONS: &[&str] = &[
     "command",
     "cpu_cfs_period",
     "cpu_hard_limit",
+    "cpus",
     "devices",
     "entrypoint",
     "extra_hosts",
     "force_pull",
+    "group_add",
     "hostname",
     "image",
     "image_pull_timeout",
     "init",
     "init_path",
+    "interactive",
     "ipc_mode",
     "ipv4_address",
     "ipv6_address",
     "labels",
     "logging",
+    "memory_hard_limit",
     "memory_reservation",
     "memory_swap",
     "memory_swappiness",
+    "mount",
     "network_mode",
     "oom_score_adj",
     "os",
@@ -116,13 +122,14 @@ fn read(reader: &mut ConfigReader<'_>, entrypoint: Vec<String>, node: &Config) -
             work_dir: text(reader, "working_dir"),
             init: reader.boolean("init"),
             tty: reader.boolean("tty"),
-            interactive: false,
+            interactive: reader.boolean("interactive"),
         },
         limits: limits(reader),
         privileges: privileges(reader),
         network: network(reader),
         storage: Storage {
             volumes: reader.texts("volumes"),
+            mounts: mounts::read(reader, "mount"),
             readonly_rootfs: reader.boolean("readonly_rootfs"),
             ..Storage::default()
         },
@@ -183,6 +190,8 @@ fn limits(reader: &mut ConfigReader<'_>) -> Limits {
     Limits {
         cpu_hard_limit: reader.boolean("cpu_hard_limit"),
         cpu_cfs_period: cfs_period(reader),
+        cpus: cpus(reader),
+        memory_hard_limit: memory_limit(reader),
         oom_score_adj: oom_score(reader),
         pids_limit: if reader.integer("pids_limit") == Some(-1) { Some(-1) } else { natural(reader, "pids_limit") },
         shm_size: bytes(reader, "shm_size"),
@@ -211,6 +220,7 @@ fn privileges(reader: &mut ConfigReader<'_>) -> Privileges {
         cap_add: caps(reader, "cap_add"),
         cap_drop: caps(reader, "cap_drop"),
         devices: reader.texts("devices").iter().filter_map(|entry| device(reader, entry)).collect(),
+        group_add: reader.texts("group_add"),
         ipc_mode: text(reader, "ipc_mode"),
         userns_mode: text(reader, "userns"),
         security_opt,

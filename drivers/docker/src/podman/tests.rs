@@ -115,3 +115,24 @@ fn a_missing_path_of_the_host_is_not_created() {
     assert!(message.contains("/no/such/path does not exist"), "{message}");
     plan(&json!({}), json!({"volumes": ["/data/1/alloc/new:/data", "new:/other"]})).unwrap();
 }
+
+#[test]
+fn podman_reads_mounts_and_limits_as_docker_does() {
+    let bind = |source| json!([{"type": "bind", "source": source, "target": "/a", "bind_options": {"create": true}}]);
+    let task = json!({"image": "redis", "mount": bind("local/a"), "cpus": 0.5, "memory_hard_limit": -1});
+    let of_docker = crate::task_config::TaskConfig::read(&from_value(task.clone()).unwrap()).unwrap();
+    let of_podman =
+        read_task(&from_value(task.clone()).unwrap(), &podman_config(&Default::default()).unwrap()).unwrap();
+    assert_eq!(format!("{:?}", of_podman.storage.mounts), format!("{:?}", of_docker.storage.mounts));
+    let host = host(&json!({}), task);
+    assert_eq!((host.memory, host.cpu_quota), (None, Some(50_000)));
+
+    let in_memory = self::host(&json!({}), json!({"mount": [{"type": "tmpfs", "target": "/a"}]})).mounts.unwrap();
+    assert_eq!(in_memory[0].tmpfs_options.as_ref().unwrap().mode, Some(0o1777));
+
+    let strict = json!({"volumes": {"enabled": false}});
+    for (source, cause) in [("/etc", "volumes"), ("local/a,src=/", "comma")] {
+        let message = plan(&strict, json!({"mount": bind(source)})).unwrap_err();
+        assert!(message.contains(cause), "{message}");
+    }
+}

@@ -21,6 +21,7 @@ mod namespace;
 mod node_pool;
 mod parent;
 mod periodic;
+mod quota;
 mod server_versions;
 mod specification;
 mod upstreams;
@@ -39,6 +40,7 @@ const CHECKS: &[Check] = &[
     Always(multiregion::check),
     Always(namespace::check),
     Always(node_pool::check),
+    Always(quota::check_memory_limits),
     // Not `Warn`: `migrate -dry-run` must name open ports, although it has not created the job's namespace.
     Always(|inputs, job, report| report.warnings.extend(mesh::warnings(inputs, job))),
     IfValid(dependencies::check),

@@ -4,9 +4,9 @@ use orch_model::Job;
 use orch_model::admission::{self, FieldError, Report};
 use orch_model::job::{JobType, Schedule, Task, TaskGroup, UpdateStrategy};
 use orch_state::{
-    RULES_WITH_CANARIES, RULES_WITH_CANARY_ANALYSIS, RULES_WITH_CLIENT_LIMITS, RULES_WITH_CSI, RULES_WITH_CSI_OWNERS,
-    RULES_WITH_DEVICES, RULES_WITH_DISPATCH, RULES_WITH_EXTENDED_CRON, RULES_WITH_FLEETS, RULES_WITH_KEYRING,
-    RULES_WITH_MESH, RULES_WITH_PERIODIC_JOBS, RULES_WITH_SYSTEM_JOBS, RULES_WITH_TASK_PORTS,
+    RULES_WITH_CANARIES, RULES_WITH_CANARY_ANALYSIS, RULES_WITH_CLIENT_LIMITS, RULES_WITH_COMPOSE, RULES_WITH_CSI,
+    RULES_WITH_CSI_OWNERS, RULES_WITH_DEVICES, RULES_WITH_DISPATCH, RULES_WITH_EXTENDED_CRON, RULES_WITH_FLEETS,
+    RULES_WITH_KEYRING, RULES_WITH_MESH, RULES_WITH_PERIODIC_JOBS, RULES_WITH_SYSTEM_JOBS, RULES_WITH_TASK_PORTS,
 };
 
 use super::field_error;
@@ -34,6 +34,8 @@ const VERSION_GATES: &[VersionGate] = &[
     ("csi", RULES_WITH_CSI, |job| any_group(job, TaskGroup::has_csi_volumes) || job.csi_plugins().next().is_some()),
     ("csi_plugin.fences", RULES_WITH_CSI_OWNERS, |job| job.csi_plugins().any(|plugin| plugin.fences.is_some())),
     ("network.mode", RULES_WITH_MESH, |job| any_group(job, TaskGroup::has_mesh_address)),
+    ("port.host_network", RULES_WITH_COMPOSE, |job| any_group(job, |group| !group.chosen_addresses().is_empty())),
+    ("volume_mount.copy_image", RULES_WITH_COMPOSE, |job| any_task(job, Task::copies_image)),
     ("periodic", RULES_WITH_PERIODIC_JOBS, Job::is_periodic),
     ("periodic.crons", RULES_WITH_EXTENDED_CRON, |job| {
         job.periodic.iter().flat_map(Schedule::parse).any(|schedule| schedule.has_extended_syntax())

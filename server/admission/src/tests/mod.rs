@@ -11,6 +11,7 @@ use crate::{AdmittedJob, Inputs, Permissions, Refusal, Settings, admit};
 
 mod ingress_routes;
 mod mesh;
+mod quotas;
 mod server_versions;
 mod upstreams;
 

@@ -171,6 +171,7 @@ fn mounts(checks: &mut Checks<'_>, group: &TaskGroup, task: &Task) {
         let modes = ["private", "host-to-task", "bidirectional"];
         checks.choice("propagation_mode", &mount.propagation_mode, &modes);
         checks.choice("selinux_label", &mount.selinux_label, &["", "z", "Z"]);
+        checks.refuse_if(mount.copy_image && !task.is_container(), "copy_image", "needs the driver docker or podman");
     });
 }
 

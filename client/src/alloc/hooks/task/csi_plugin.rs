@@ -34,8 +34,13 @@ impl TaskHook for CsiPluginHook {
         let failed = |error| PrepareError::Setup(format!("cannot prepare the directories of the CSI plugin: {error}"));
         let PluginDirs { mut socket, volumes } = dirs.map_err(failed)?;
         if let Some(inside) = inside {
-            let mount =
-                |host_path, task_path, propagation| TaskMount { host_path, task_path, read_only: false, propagation };
+            let mount = |host_path, task_path, propagation| TaskMount {
+                host_path,
+                task_path,
+                read_only: false,
+                propagation,
+                copies_image: false,
+            };
             let on_host = std::mem::replace(&mut socket, Path::new("/").join(&config.mount_dir));
             prepared.mounts.extend([
                 mount(on_host, socket.clone(), Propagation::Private),

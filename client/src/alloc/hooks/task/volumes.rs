@@ -32,7 +32,7 @@ async fn resolve(setup: &TaskSetup, mount: &VolumeMount, prepared: &PreparedTask
     let group = setup.group()?;
     let variables = &prepared.variables;
     let invalid = PrepareError::Invalid;
-    let VolumeMount { volume, destination, read_only, propagation_mode, selinux_label: _ } = mount;
+    let VolumeMount { volume, destination, read_only, propagation_mode, selinux_label: _, copy_image } = mount;
     let request = group.volumes.get(volume).ok_or_else(|| invalid(format!("the group has no volume {volume:?}")))?;
     let found = match prepared.alloc.csi_paths.get(volume) {
         Some(path) => MountableVolume { path: path.clone(), read_only: false, is_partial: false },
@@ -52,6 +52,8 @@ async fn resolve(setup: &TaskSetup, mount: &VolumeMount, prepared: &PreparedTask
         task_path: absolute(&variables.interpolate(destination)),
         read_only: *read_only || request.read_only || found.read_only,
         propagation,
+        // The copy writes to the volume, also if the task itself mounts it read-only.
+        copies_image: *copy_image && !request.read_only && !found.read_only,
     })
 }
 

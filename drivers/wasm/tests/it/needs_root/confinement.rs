@@ -90,6 +90,7 @@ fn prepare(spec: &mut TaskSpec, volume: &std::path::Path) {
         task_path: "/data".into(),
         read_only: true,
         propagation: orch_driver::Propagation::Private,
+        copies_image: false,
     });
 }
 

@@ -1,14 +1,17 @@
 //! Parses the `config` block of a task. Checks that need the engine or the node's settings are made later, in `plan`
 //! and `prepare`.
 
+pub(crate) mod mounts;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bollard::models::{DeviceMapping, MountBindOptionsPropagationEnum, ResourcesUlimits};
+use bollard::models::{DeviceMapping, ResourcesUlimits};
 use orch_driver::{ConfigReader, Error};
 use orch_model::ids::Secret;
 use serde_json::Value;
 
+use self::mounts::TaskMountConfig;
 use crate::config::{Logging, caps, count, oom_score};
 use crate::dialect::PodmanOptions;
 
@@ -25,6 +28,7 @@ pub const OPTIONS: &[&str] = &[
     "container_exists_attempts",
     "cpu_cfs_period",
     "cpu_hard_limit",
+    "cpus",
     "cpuset_cpus",
     "devices",
     "dns_options",
@@ -60,6 +64,7 @@ pub const OPTIONS: &[&str] = &[
     "port_map",
     "ports",
     "privileged",
+    "pull_latest",
     "readonly_rootfs",
     "runtime",
     "security_opt",
@@ -85,6 +90,8 @@ pub(crate) struct TaskConfig {
     /// Archive in the task's directory to load the image from.
     pub(crate) load: Option<String>,
     pub(crate) force_pull: bool,
+    /// Whether the tag `latest` is pulled before each start. Never with Podman, where it often names an image of the node.
+    pub(crate) pull_latest: bool,
     pub(crate) image_pull_timeout: Option<Duration>,
     pub(crate) auth: Option<TaskAuth>,
     pub(crate) auth_soft_fail: bool,
@@ -127,14 +134,21 @@ pub(crate) struct Limits {
     /// Microseconds.
     pub(crate) cpu_cfs_period: Option<i64>,
     pub(crate) cpuset_cpus: Option<String>,
-    /// MiB.
-    pub(crate) memory_hard_limit: Option<u64>,
+    /// A limit in cores.
+    pub(crate) cpus: Option<f64>,
+    pub(crate) memory_hard_limit: Option<MemoryLimit>,
     pub(crate) oom_score_adj: Option<i64>,
     pub(crate) pids_limit: Option<i64>,
     /// Bytes.
     pub(crate) shm_size: Option<i64>,
     pub(crate) ulimits: Vec<ResourcesUlimits>,
     pub(crate) sysctl: BTreeMap<String, String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum MemoryLimit {
+    MebiBytes(u64),
+    Unlimited,
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -184,22 +198,6 @@ pub(crate) struct Storage {
     pub(crate) storage_opt: BTreeMap<String, String>,
 }
 
-/// One `mount` block.
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) struct TaskMountConfig {
-    pub(crate) target: String,
-    pub(crate) source: String,
-    pub(crate) read_only: bool,
-    pub(crate) kind: MountKind,
-}
-
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) enum MountKind {
-    Volume { no_copy: bool, labels: BTreeMap<String, String>, driver: Option<(String, BTreeMap<String, String>)> },
-    Bind { propagation: Option<MountBindOptionsPropagationEnum> },
-    Tmpfs { size: Option<i64>, mode: Option<i64> },
-}
-
 impl TaskConfig {
     pub(crate) fn read(config: &BTreeMap<String, Value>) -> Result<Self, Error> {
         let mut reader = ConfigReader::new(config, OPTIONS);
@@ -220,6 +218,7 @@ fn read(reader: &mut ConfigReader<'_>) -> TaskConfig {
         platform: reader.text("platform").unwrap_or_default(),
         load: text(reader, "load"),
         force_pull: reader.boolean("force_pull"),
+        pull_latest: reader.boolean_or("pull_latest", true),
         image_pull_timeout: reader.duration("image_pull_timeout").filter(|timeout| !timeout.is_zero()),
         auth: auth(reader),
         auth_soft_fail: reader.boolean("auth_soft_fail"),
@@ -272,13 +271,33 @@ fn limits(reader: &mut ConfigReader<'_>) -> Limits {
         cpu_hard_limit: reader.boolean("cpu_hard_limit"),
         cpu_cfs_period: cfs_period(reader),
         cpuset_cpus: text(reader, "cpuset_cpus"),
-        memory_hard_limit: natural(reader, "memory_hard_limit").and_then(|mib| u64::try_from(mib).ok()),
+        cpus: cpus(reader),
+        memory_hard_limit: memory_limit(reader),
         oom_score_adj: oom_score(reader),
         pids_limit: natural(reader, "pids_limit"),
         shm_size: natural(reader, "shm_size"),
         ulimits: ulimits(reader),
         sysctl: reader.text_map("sysctl"),
     }
+}
+
+pub(crate) fn cpus(reader: &mut ConfigReader<'_>) -> Option<f64> {
+    let text = text(reader, "cpus")?;
+    let cores = text.trim().parse().ok().filter(|cores| (0.01..=100_000.0).contains(cores));
+    if cores.is_none() {
+        reader.refuse("cpus", format_args!("must be a number of cores from 0.01 on, not {text:?}"));
+    }
+    if reader.boolean("cpu_hard_limit") {
+        reader.refuse("cpus", "and cpu_hard_limit both limit the CPU: set only one of them");
+    }
+    cores
+}
+
+pub(crate) fn memory_limit(reader: &mut ConfigReader<'_>) -> Option<MemoryLimit> {
+    if reader.integer("memory_hard_limit")? == -1 {
+        return Some(MemoryLimit::Unlimited);
+    }
+    natural(reader, "memory_hard_limit").and_then(|mib| u64::try_from(mib).ok()).map(MemoryLimit::MebiBytes)
 }
 
 /// `nofile = "1024"` sets the soft and the hard limit, `"1024:4096"` sets them separately.
@@ -374,8 +393,8 @@ fn is_user_defined(mode: &str) -> bool {
 }
 
 fn storage(reader: &mut ConfigReader<'_>) -> Storage {
-    let mut mounts = reader.blocks("mount", &MOUNT_KEYS, mount);
-    mounts.extend(reader.blocks("mounts", &MOUNT_KEYS, mount));
+    let mut mounts = mounts::read(reader, "mount");
+    mounts.extend(mounts::read(reader, "mounts"));
     Storage {
         volumes: reader.texts("volumes"),
         volume_driver: text(reader, "volume_driver"),
@@ -383,76 +402,6 @@ fn storage(reader: &mut ConfigReader<'_>) -> Storage {
         readonly_rootfs: reader.boolean("readonly_rootfs"),
         storage_opt: reader.text_map("storage_opt"),
     }
-}
-
-const MOUNT_KEYS: [&str; 7] =
-    ["type", "target", "source", "readonly", "bind_options", "tmpfs_options", "volume_options"];
-
-fn mount(reader: &mut ConfigReader<'_>) -> TaskMountConfig {
-    let target = reader.required_text("target");
-    let source = reader.text("source").unwrap_or_default();
-    let read_only = reader.boolean("readonly");
-    let kind = text(reader, "type").unwrap_or_else(|| "volume".to_owned());
-    let (valid_options, kind) = match kind.as_str() {
-        "volume" => ("volume_options", volume(reader)),
-        "bind" => ("bind_options", bind(reader)),
-        "tmpfs" => ("tmpfs_options", tmpfs(reader)),
-        other => {
-            reader.refuse("type", format_args!("must be volume, bind or tmpfs, not {other:?}"));
-            ("", MountKind::Volume { no_copy: false, labels: BTreeMap::new(), driver: None })
-        }
-    };
-    for options in ["volume_options", "bind_options", "tmpfs_options"] {
-        if !valid_options.is_empty() && options != valid_options && reader.has(options) {
-            reader.refuse(options, "is not valid for this type of mount");
-        }
-    }
-    match &kind {
-        MountKind::Bind { .. } if source.is_empty() => reader.refuse("source", "is required for type bind"),
-        MountKind::Tmpfs { .. } if !source.is_empty() => reader.refuse("source", "is not valid for type tmpfs"),
-        MountKind::Bind { .. } | MountKind::Tmpfs { .. } | MountKind::Volume { .. } => {}
-    }
-    TaskMountConfig { target, source, read_only, kind }
-}
-
-fn volume(reader: &mut ConfigReader<'_>) -> MountKind {
-    let read = reader.block("volume_options", &["no_copy", "labels", "driver_config"], |options| MountKind::Volume {
-        no_copy: options.boolean("no_copy"),
-        labels: options.text_map("labels"),
-        driver: options.block("driver_config", &["name", "options"], |driver| {
-            (driver.required_text("name"), driver.text_map("options"))
-        }),
-    });
-    read.unwrap_or(MountKind::Volume { no_copy: false, labels: BTreeMap::new(), driver: None })
-}
-
-fn bind(reader: &mut ConfigReader<'_>) -> MountKind {
-    let propagation = reader.block("bind_options", &["propagation"], |options| {
-        let name = text(options, "propagation")?;
-        let propagation = match name.as_str() {
-            "private" => MountBindOptionsPropagationEnum::PRIVATE,
-            "rprivate" => MountBindOptionsPropagationEnum::RPRIVATE,
-            "shared" => MountBindOptionsPropagationEnum::SHARED,
-            "rshared" => MountBindOptionsPropagationEnum::RSHARED,
-            "slave" => MountBindOptionsPropagationEnum::SLAVE,
-            "rslave" => MountBindOptionsPropagationEnum::RSLAVE,
-            other => {
-                let names = "private, rprivate, shared, rshared, slave or rslave";
-                options.refuse("propagation", format_args!("must be {names}, not {other:?}"));
-                return None;
-            }
-        };
-        Some(propagation)
-    });
-    MountKind::Bind { propagation: propagation.flatten() }
-}
-
-fn tmpfs(reader: &mut ConfigReader<'_>) -> MountKind {
-    let read = reader.block("tmpfs_options", &["size", "mode"], |options| MountKind::Tmpfs {
-        size: natural(options, "size"),
-        mode: natural(options, "mode"),
-    });
-    read.unwrap_or(MountKind::Tmpfs { size: None, mode: None })
 }
 
 fn logging(reader: &mut ConfigReader<'_>) -> Option<Logging> {
