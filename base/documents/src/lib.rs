@@ -1,12 +1,13 @@
 //! Parses JSON and YAML within a limit on memory.
 //!
 //! A parsed document can be far larger than its text: `{"a":0}` takes 100 times its size, and a YAML alias any amount. So a
-//! first pass, which keeps nothing, estimates the memory.
+//! first pass, which keeps nothing, estimates the memory. [`tree`] is a second reader of YAML, whose values know their lines.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
 mod brackets;
 mod estimate;
+pub mod tree;
 
 use serde::Deserialize as _;
 

@@ -81,6 +81,7 @@ pub use number::Number;
 pub use orch_go_syntax::duration;
 pub use scope::{FileAccess, Scope, UnknownRoots};
 pub use source::{Position, Source, Span};
+pub use suggest::did_you_mean;
 pub use syntax::{Document, ParsedExpression, parse, parse_expression, parse_hcl1};
 pub use tree::Label;
 pub use types::{Field, Type};
