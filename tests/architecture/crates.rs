@@ -31,6 +31,8 @@ pub(crate) const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-fetch", &["orch-failure", "orch-host"]),
     ("base2histogram", &[]),
     ("orch-jobspec", &["orch-model", "orch-hcl"]),
+    // A pure function from files to job files. Only the command line calls it.
+    ("orch-compose", &["orch-documents", "orch-go-syntax", "orch-hcl", "orch-jobspec", "orch-model"]),
     ("orch-proto", &[]),
     // Jobs are indexed by the routes in their tags.
     ("orch-state", &["orch-ingress-tags", "orch-model"]),
@@ -269,6 +271,7 @@ pub(crate) const BANNED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-autoscaler", &["tokio", "openraft", "rand"]),
     ("orch-explain", &["tokio", "axum", "rand"]),
     ("orch-client-rules", &["tokio", "rand"]),
+    ("orch-compose", &["tokio", "rand"]),
     ("orch-api", &["axum"]),
 ];
 
@@ -314,6 +317,7 @@ pub(crate) const WITHOUT_CYCLES: &[&str] = &[
     "drivers/supervisor",
     "drivers/wasm",
     "jobspec",
+    "import/compose",
     "proto",
     "server",
     "server/acl",

@@ -16,6 +16,14 @@ pub(crate) const DOCUMENTS: &[&str] = &[
     r#"{"a": [1, 2.5e3, {"b": null}], "c": "\u00e9\n", "d": true}"#,
 ];
 
+pub(crate) const COMPOSE: &[&str] = &[
+    include_str!("../../examples/compose/compose.yaml"),
+    "x-a: &a\n  image: ${A:-a}\n  environment: [B=$$B, C]\nservices:\n  a:\n    <<: *a\n    ports: ['[::1]:80-81:8-9/udp']\n    \
+     mem_limit: 1.5g\n    restart: on-failure:3\n  b:\n    extends: a\n    tmpfs: /t:size=1k\n    volumes: !override [./a:/a:ro]\n    \
+     deploy: {replicas: 2, update_config: {delay: 1m5s}}\n",
+    "A=a #b\nexport B=\"${A:+$A}\\n\"\nC='$A\n'\nD\nE=${F-${G:-{}}}\n",
+];
+
 pub(crate) const GO_SYNTAX: &[&str] =
     &[r"^(?:a|b)[0-9]{2}\.example\.(com|org)$", r"(?i)\Qa.b\E[^\d\s]+?\x41\b", "1h30m15.5s", "-250ms", "9223372036s"];
 

@@ -117,6 +117,14 @@ fn yaml_and_json_documents() {
 }
 
 #[test]
+fn compose_files() {
+    let words = [
+        "${", "${A:-", "$$", "}", "&a ", "*a", "<<: *a", "!reset ", "%{", "{{", "\"", "'", "\\", ": ", "\n  ", "-65535",
+    ];
+    fuzz(targets::compose, &corpus::of(corpus::COMPOSE), &words);
+}
+
+#[test]
 fn patterns_and_durations() {
     let words =
         ["(", "(?i)", "[", "[^", "{1000}", "{0,999}", "|", "\\pL", "\\Q", "\\E", "[[:alpha:]]", "(?P<n>", "h", "µs"];

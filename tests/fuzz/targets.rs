@@ -1,6 +1,8 @@
 //! Each target does with its input what an agent would.
 
+use std::io;
 use std::net::Ipv4Addr;
+use std::path::Path;
 
 use orch_go_template::Limits;
 use orch_ingress_tags::{Operator, Subject};
@@ -41,6 +43,30 @@ pub(crate) fn policy(text: &str) {
 pub(crate) fn documents(text: &str) {
     drop(orch_documents::json(text, 64 << 20));
     drop(orch_documents::yaml(text, 64 << 20));
+}
+
+/// The text is the Compose file, and then the file `.env` of another.
+pub(crate) fn compose(text: &str) {
+    struct Texts<'a>([&'a str; 2]);
+    impl orch_compose::Files for Texts<'_> {
+        fn read(&self, path: &Path, _: usize) -> io::Result<Vec<u8>> {
+            let position = ["compose.yaml", ".env"].iter().position(|name| path.ends_with(name));
+            Ok(self.0[position.ok_or(io::ErrorKind::NotFound)?].into())
+        }
+
+        fn list(&self, _: &Path, _: &Path, _: usize) -> io::Result<Vec<orch_compose::ListedFile>> {
+            Err(io::ErrorKind::NotFound.into())
+        }
+    }
+    let options = orch_compose::LoadOptions { working_directory: "/app".into(), ..Default::default() };
+    for files in [Texts([text, ""]), Texts(["services: {web: {image: $A, env_file: .env}}", text])] {
+        let Ok(project) = orch_compose::load(&files, &options) else { continue };
+        assert!(!project.print(orch_compose::Format::Yaml).is_empty());
+        for job in project.convert(&files, &Default::default()).into_iter().flat_map(|conversion| conversion.jobs) {
+            let parsed = orch_hcl::parse(Source::new("job.hcl", &job.text));
+            assert!(parsed.is_ok(), "a text of the file has become syntax:\n{}", job.text);
+        }
+    }
 }
 
 pub(crate) fn go_syntax(text: &str) {

@@ -1,0 +1,109 @@
+//! The health check of a service.
+
+use orch_model::Nanos;
+use orch_model::job::{Service, ServiceCheck, UpdateStrategy};
+use serde_json::json;
+
+use super::network::dns_name;
+use super::{Draft, Engine, Translator, literal};
+use crate::item::Item;
+
+/// The engine's defaults.
+const DEFAULT_PERIOD: Nanos = Nanos::from_secs(30);
+const DEFAULT_RETRIES: i64 = 3;
+
+/// The least that admission takes.
+const MIN_PERIOD: Nanos = Nanos::from_secs(1);
+/// The default `healthy_deadline`, which also has to cover the pull of the image.
+pub(super) const USUAL_DEADLINE: Nanos = Nanos::from_secs(300);
+
+/// Lengthens the deadlines, if an instance may need more than the usual time to become healthy.
+pub(super) fn allow_time(update: &mut UpdateStrategy, needed: Nanos) {
+    if needed > update.healthy_deadline.unwrap_or(USUAL_DEADLINE) {
+        update.healthy_deadline = Some(needed);
+        update.progress_deadline = Some(Nanos(needed.0.saturating_add(USUAL_DEADLINE.0)));
+    }
+}
+
+impl Translator<'_> {
+    pub(super) fn health(&mut self, draft: &mut Draft<'_>) {
+        let place = draft.keys.get("healthcheck").map_or(draft.keys.place, |check| check.place);
+        let is_declared = draft.keys.get("healthcheck").is_some_and(|check| !check.is_zero());
+        let mut take = |key: &str| draft.keys.take(&format!("healthcheck.{key}")).unwrap_or_default();
+        let test = take("test");
+        let is_disabled = !take("disable").is_zero();
+        let retries = take("retries").int().filter(|retries| *retries > 0).unwrap_or(DEFAULT_RETRIES);
+        let start_period = take("start_period").int().unwrap_or_default();
+        let [interval, timeout] = ["interval", "timeout"]
+            .map(|key| take(key).int().filter(|period| *period > 0).map_or(DEFAULT_PERIOD, Nanos).max(MIN_PERIOD));
+
+        let words: Vec<String> = test.list().iter().map(|word| literal(word.text())).collect();
+        let mut command = match words.split_first() {
+            _ if is_disabled => return self.disable_check(draft),
+            Some((kind, _)) if kind == "NONE" => return self.disable_check(draft),
+            Some((kind, script)) if kind == "CMD-SHELL" => [&["/bin/sh".to_owned(), "-c".to_owned()], script].concat(),
+            Some((_, command)) => command.to_vec(),
+            // The image's own check, if it has one or something needs it.
+            None if self.options.images.get(draft.name).is_some_and(|image| image.has_check) => Vec::new(),
+            None if is_declared || self.is_awaited(draft.name, "service_healthy") => Vec::new(),
+            None => return,
+        };
+        if self.options.one_off.is_some() {
+            return;
+        }
+        if command.is_empty() && self.options.engine == Engine::Podman {
+            return self.report.refuse(
+                "healthcheck",
+                place,
+                "the driver podman cannot run the image's check: write a `test`",
+            );
+        }
+        let check = ServiceCheck {
+            r#type: "exec".to_owned(),
+            task_name: if draft.is_guest || self.has_guests(draft.name) {
+                draft.name.to_owned()
+            } else {
+                String::new()
+            },
+            command: if command.is_empty() { String::new() } else { command.remove(0) },
+            args: command,
+            interval,
+            timeout,
+            failures_before_critical: retries,
+            ..ServiceCheck::default()
+        };
+        if draft.group.services.is_empty() {
+            // Outside the mesh, no scope keeps the names of two projects apart.
+            let name = dns_name(&format!("{}-{}", draft.job, draft.group.name));
+            draft.group.services.push(Service { name, ..Service::default() });
+        }
+        draft.group.services[0].checks.push(check);
+
+        let until_unhealthy = interval.0.saturating_mul(retries).saturating_add(start_period).saturating_add(timeout.0);
+        allow_time(draft.group.update.get_or_insert_default(), Nanos(until_unhealthy));
+    }
+
+    fn disable_check(&self, draft: &mut Draft<'_>) {
+        if self.options.engine == Engine::Docker {
+            draft.add_block("healthchecks", json!({"disable": true}));
+        }
+    }
+
+    /// Whether another service waits for the service `name` with that condition.
+    pub(super) fn is_awaited(&self, name: &str, condition: &str) -> bool {
+        let mut dependencies = self.services().filter_map(|service| service.get("depends_on")?.get(name));
+        dependencies.any(|dependency| dependency.text_at("condition") == condition)
+    }
+
+    pub(super) fn is_depended_on(&self, name: &str) -> bool {
+        self.services().any(|service| service.get("depends_on").is_some_and(|others| others.get(name).is_some()))
+    }
+
+    fn has_guests(&self, name: &str) -> bool {
+        self.services().any(|service| service.text_at("network_mode").strip_prefix("service:") == Some(name))
+    }
+
+    fn services(&self) -> impl Iterator<Item = &Item> {
+        self.project.root.entries_at("services").map(|(_, service)| service)
+    }
+}

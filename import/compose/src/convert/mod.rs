@@ -1,0 +1,327 @@
+//! A project → job files, volume files and secrets.
+//!
+//! Each part takes the keys that it translates out of its copy of the service. Then `report` goes through the rest, so no key
+//! is dropped in silence.
+
+mod container;
+pub(crate) mod fates;
+mod files;
+mod health;
+mod lifecycle;
+mod network;
+mod placement;
+mod report;
+mod resources;
+mod sizes;
+mod storage;
+mod upload;
+
+use std::collections::BTreeMap;
+
+use orch_hcl::Severity;
+use orch_model::job::{Job, Task, TaskGroup, UpdateStrategy};
+use orch_model::{JobId, Nanos};
+use serde_json::Value as Json;
+
+use self::report::Report;
+pub use self::storage::{Volume, VolumeKind};
+use crate::item::Item;
+use crate::problem::{Message, quoted};
+use crate::{Files, Project, schema};
+
+/// The key in the `meta` of a job whose value names the project that the job comes from.
+pub const PROJECT_META: &str = "orch.compose";
+
+/// The driver of the tasks.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Engine {
+    #[default]
+    Docker,
+    Podman,
+}
+
+impl Engine {
+    /// The name of the driver, and of the engine's command.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Docker => "docker",
+            Self::Podman => "podman",
+        }
+    }
+
+    /// The name under which the engine pulls `image`. Podman does not assume Docker Hub.
+    pub fn qualified(self, image: String) -> String {
+        match image.split_once('/') {
+            _ if self == Self::Docker => image,
+            Some((first, _)) if first.contains(['.', ':']) || first == "localhost" => image,
+            Some(_) => format!("docker.io/{image}"),
+            None => format!("docker.io/library/{image}"),
+        }
+    }
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct ConvertOptions {
+    pub engine: Engine,
+    /// Whether warnings are errors.
+    pub is_strict: bool,
+    /// Keys whose refusal is a warning.
+    pub ignored: Vec<String>,
+    /// The name of the node that has the project's files, and the images that were built for it.
+    pub home_node: Option<String>,
+    /// Whether that node lacks the files in the project's directory.
+    pub is_home_remote: bool,
+    /// Whether bind mounts in the project's directory travel in the job.
+    pub uploads: bool,
+    /// The services whose image only the home node has.
+    pub local_images: Vec<String>,
+    /// What is known about the image of each service.
+    pub images: BTreeMap<String, ImageFacts>,
+    /// Set to translate one service into a batch job.
+    pub one_off: Option<OneOff>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct ImageFacts {
+    /// Another ID replaces the service.
+    pub id: String,
+    /// `REPOSITORY@DIGEST`, if a registry has it.
+    pub published: Option<String>,
+    pub has_check: bool,
+    /// The paths of its `VOLUME` lines.
+    pub volumes: Vec<String>,
+}
+
+/// A command of `compose run`.
+#[derive(Debug, Clone, Default)]
+pub struct OneOff {
+    pub job: String,
+    pub service: String,
+    /// Empty for the service's own.
+    pub command: Vec<String>,
+    pub environment: BTreeMap<String, String>,
+    pub entrypoint: Option<Vec<String>>,
+    pub user: Option<String>,
+}
+
+#[derive(Debug, Default)]
+pub struct Conversion {
+    pub jobs: Vec<JobFile>,
+    pub volumes: Vec<Volume>,
+    pub secrets: Vec<Secrets>,
+    pub warnings: Vec<Message>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct JobFile {
+    pub name: String,
+    /// HCL
+    pub text: String,
+}
+
+/// The variable from which a service gets its secrets.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Secrets {
+    pub path: String,
+    pub items: BTreeMap<String, String>,
+    /// The keys that the user has to write.
+    pub external: Vec<String>,
+}
+
+impl std::fmt::Debug for Secrets {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Secrets").field("path", &self.path).finish_non_exhaustive()
+    }
+}
+
+/// What the translation of all services shares.
+struct Translator<'a> {
+    project: &'a Project,
+    files: &'a dyn Files,
+    options: &'a ConvertOptions,
+    report: Report<'a>,
+    /// The bytes of secrets, configs and uploads so far.
+    embedded_bytes: usize,
+    secrets: Vec<Secrets>,
+}
+
+/// A service on its way into a task of `group`.
+struct Draft<'a> {
+    name: &'a str,
+    /// The keys that are not translated yet.
+    keys: Item,
+    job: &'a str,
+    group: &'a mut TaskGroup,
+    task: Task,
+    /// Whether the task has joined the group of another service.
+    is_guest: bool,
+    /// Whether it runs on every node.
+    is_global: bool,
+}
+
+impl Draft<'_> {
+    /// Sets an option of the driver.
+    fn set(&mut self, option: &str, value: impl Into<Json>) {
+        self.task.config.insert(option.to_owned(), value.into());
+    }
+
+    /// Adds a block, or an element of a list, to the options of the driver.
+    fn add_block(&mut self, option: &str, block: Json) {
+        if let Json::Array(blocks) = self.task.config.entry(option.to_owned()).or_insert(Json::Array(Vec::new())) {
+            blocks.push(block);
+        }
+    }
+}
+
+/// The text as a job must have it for a task to get it unchanged: the node would replace `${NAME}`.
+fn literal(text: &str) -> String {
+    text.replace("${", "$${")
+}
+
+impl Project {
+    /// The job of the services, and that of the global ones.
+    pub fn job_names(&self) -> [String; 2] {
+        [self.name().to_owned(), format!("{}-global", self.name())]
+    }
+
+    /// The job and the group in which a service is a task.
+    pub fn location<'a>(&'a self, mut service: &'a str) -> (String, &'a str) {
+        // These are dependencies, so they have no cycle.
+        while let Some(host) =
+            self.service(service).and_then(|own| own.text_at("network_mode").strip_prefix("service:"))
+        {
+            service = host;
+        }
+        let [ordinary, global] = self.job_names();
+        let is_global = self.service(service).is_some_and(|own| own.text_at("deploy.mode") == "global");
+        (if is_global { global } else { ordinary }, service)
+    }
+
+    /// Translates the project. `files` has the files of its secrets and configs.
+    ///
+    /// # Errors
+    /// All messages, if at least one of them is a refusal.
+    pub fn convert(&self, files: &dyn Files, options: &ConvertOptions) -> Result<Conversion, Vec<Message>> {
+        let report = Report::new(options);
+        let mut translator =
+            Translator { project: self, files, options, report, embedded_bytes: 0, secrets: Vec::new() };
+        if !translator.check_sizes() {
+            return Err(translator.report.finish(&self.sources).0);
+        }
+        let jobs = translator.jobs();
+        let mut declarations = self.root.clone();
+        let volumes = translator.volumes(&mut declarations);
+        translator.finish_declarations(declarations);
+
+        let (mut messages, is_refused) = translator.report.finish(&self.sources);
+        if is_refused {
+            return Err(messages);
+        }
+        let mut conversion = Conversion { volumes, secrets: translator.secrets, ..Conversion::default() };
+        for job in jobs {
+            match orch_jobspec::write(&job) {
+                Ok(text) => conversion.jobs.push(JobFile { name: job.name, text }),
+                Err(error) => {
+                    messages.push(Message::General(Severity::Error, error.to_string()));
+                    return Err(messages);
+                }
+            }
+        }
+        Ok(Conversion { warnings: messages, ..conversion })
+    }
+}
+
+impl Translator<'_> {
+    fn jobs(&mut self) -> Vec<Job> {
+        let project = self.project;
+        if let Some(one_off) = &self.options.one_off {
+            let mut job = self.empty_job(&one_off.job, "batch");
+            self.add_service(&mut job, &one_off.service, &one_off.service);
+            return vec![job];
+        }
+        self.check_names();
+        let [ordinary, global] = project.job_names();
+        let mut jobs = [self.empty_job(&ordinary, ""), self.empty_job(&global, "system")];
+        // In the order of the files, and each guest after its host.
+        let mut services: Vec<_> = project.root.entries_at("services").collect();
+        services.sort_by_key(|(name, service)| (project.location(name).1 != *name, service.place));
+        for (name, _) in services {
+            let (job, group) = project.location(name);
+            self.add_service(&mut jobs[usize::from(job == global)], group, name);
+        }
+        jobs.into_iter().filter(|job| !job.task_groups.is_empty()).collect()
+    }
+
+    fn empty_job(&self, name: &str, kind: &str) -> Job {
+        // As in Compose, a container counts as soon as it runs and is healthy.
+        let min_healthy_time = (kind != "batch").then_some(Nanos::ZERO);
+        Job {
+            id: JobId::new(name),
+            name: name.to_owned(),
+            r#type: kind.to_owned(),
+            meta: [(PROJECT_META.to_owned(), self.project.name().to_owned())].into(),
+            update: UpdateStrategy { min_healthy_time, ..UpdateStrategy::default() },
+            ..Job::default()
+        }
+    }
+
+    /// Adds the service `name` as a task to `group_name`.
+    fn add_service(&mut self, job: &mut Job, group_name: &str, name: &str) {
+        let is_guest = group_name != name;
+        if !is_guest {
+            job.task_groups.push(TaskGroup { name: name.to_owned(), count: 1, ..TaskGroup::default() });
+        }
+        let Some(group) = job.task_groups.iter_mut().find(|group| group.name == group_name) else { return };
+        let keys = self.project.service(name).cloned().unwrap_or_default();
+        let task = Task { name: name.to_owned(), driver: self.options.engine.name().to_owned(), ..Task::default() };
+        let mut draft = Draft { name, keys, job: &job.name, group, task, is_guest, is_global: job.r#type == "system" };
+
+        draft.keys.take("profiles");
+        self.placement(&mut draft);
+        self.network(&mut draft);
+        self.health(&mut draft);
+        self.container(&mut draft);
+        self.resources(&mut draft);
+        self.storage(&mut draft);
+        self.secrets_and_configs(&mut draft);
+        self.lifecycle(&mut draft);
+        self.report.leftovers("", &draft.keys, schema::SERVICE);
+        draft.group.tasks.push(draft.task);
+    }
+
+    /// Refuses two services whose names differ only in what DNS does not tell apart.
+    fn check_names(&mut self) {
+        let mut seen = BTreeMap::new();
+        for (name, service) in self.project.root.entries_at("services") {
+            if let Some(other) = seen.insert(network::dns_name(name), name) {
+                self.report.fail(
+                    "services",
+                    service.place,
+                    format!("this name and {} are the same in DNS", quoted(other)),
+                );
+            }
+        }
+    }
+
+    /// Reports what is left of the project's networks, volumes, secrets and configs.
+    fn finish_declarations(&mut self, mut declarations: Item) {
+        declarations.fields_mut().retain(|key, _| !["name", "services"].contains(&key.as_str()));
+        for kind in ["networks", "secrets", "configs"] {
+            for (_, declared) in declarations.entries_mut(kind) {
+                let is_closing =
+                    |(name, _): &(&str, &Item)| name.ends_with(".host_binding_ipv4") || name.ends_with(".enable_icc");
+                if let Some((_, option)) = declared.entries_at("driver_opts").find(is_closing) {
+                    let reason = "ports and services that it closes would be open: give each port its address";
+                    self.report.refuse("networks.driver_opts", option.place, reason);
+                }
+                let is_like_mesh = kind == "networks" && ["bridge", "overlay"].contains(&declared.text_at("driver"));
+                let is_translated = |key: &str| match key {
+                    "driver" => is_like_mesh,
+                    _ => ["name", "external", "file", "environment", "content"].contains(&key),
+                };
+                declared.fields_mut().retain(|key, _| !is_translated(key));
+            }
+        }
+        self.report.leftovers("", &declarations, schema::PROJECT);
+    }
+}

@@ -1,0 +1,41 @@
+//! Names and lists that the translation copies for each service. They are checked first, because their product has no other bound.
+
+use super::Translator;
+
+const MAX_NAME_BYTES: usize = 128;
+/// The scopes of a group.
+const MAX_NETWORKS: usize = 32;
+/// The services of a group.
+const MAX_ALIASES: usize = 100;
+
+impl Translator<'_> {
+    /// Returns whether the translation can go on.
+    pub(super) fn check_sizes(&mut self) -> bool {
+        let root = &self.project.root;
+        let mut problems = Vec::new();
+        let declared = ["networks", "volumes", "secrets", "configs"]
+            .into_iter()
+            .flat_map(|kind| root.entries_at(kind).map(move |(_, declared)| (kind, declared)));
+        for (kind, named) in declared.chain([("name", root)]) {
+            let name = named.text_at("name");
+            let place = named.get("name").map_or(named.place, |name| name.place);
+            if name.len() > MAX_NAME_BYTES {
+                problems.push((kind, place, format!("a name can have {MAX_NAME_BYTES} bytes")));
+            } else if kind == "networks" && name.contains(|letter: char| letter == ',' || letter.is_whitespace()) {
+                problems.push((kind, place, "a name can have no comma and no space".to_owned()));
+            }
+        }
+        for (_, service) in root.entries_at("services") {
+            let aliases: usize = service.entries_at("networks").map(|(_, own)| own.list_at("aliases").len()).sum();
+            for (key, count, limit) in [
+                ("networks", service.entries_at("networks").count(), MAX_NETWORKS),
+                ("networks.aliases", aliases, MAX_ALIASES),
+                ("links", service.list_at("links").len(), MAX_ALIASES),
+            ] {
+                problems.extend((count > limit).then(|| (key, service.place, format!("a service can have {limit}"))));
+            }
+        }
+        problems.iter().for_each(|(key, place, reason)| self.report.fail(key, *place, reason));
+        problems.is_empty()
+    }
+}

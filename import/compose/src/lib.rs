@@ -1,0 +1,34 @@
+//! Translates the files of Docker Compose into jobs.
+//!
+//! [`load()`] gives the [`Project`] that Compose 5 would load, [`Project::print`] prints it as `config` does, and
+//! [`Project::convert`] makes job files of it. All input comes through [`Files`] and the options: the crate reads neither the
+//! disk nor the environment.
+//!
+//! A project is a tree of items, each with the line that it comes from. `schema` has Compose's keys, which reading, merging
+//! and printing follow. The translation takes keys out of the tree, and `convert::fates` says what becomes of the rest.
+
+#![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
+
+mod item;
+mod paths;
+mod problem;
+mod project;
+mod scalar;
+mod schema;
+
+mod build;
+mod convert;
+mod load;
+mod print;
+
+#[cfg(test)]
+mod tests;
+
+pub use self::build::Build;
+pub use self::convert::{
+    Conversion, ConvertOptions, Engine, ImageFacts, JobFile, OneOff, PROJECT_META, Secrets, Volume, VolumeKind,
+};
+pub use self::load::{Files, ListedFile, LoadOptions, load};
+pub use self::print::Format;
+pub use self::problem::Message;
+pub use self::project::Project;

@@ -1,0 +1,124 @@
+//! A loaded project, and what commands ask of it.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::PathBuf;
+
+use orch_hcl::{Severity, Source};
+
+use crate::item::Item;
+use crate::problem::{Message, Problem};
+
+/// The enabled services of a project, and the networks, volumes, secrets and configs that they use.
+pub struct Project {
+    pub(crate) root: Item,
+    /// The files that the places of items refer to.
+    pub(crate) sources: Vec<Source>,
+    /// Those of all services, also of disabled ones.
+    pub(crate) profiles: Vec<String>,
+    pub(crate) directory: PathBuf,
+    /// Empty for the default one.
+    pub(crate) namespace: String,
+    /// The variables of the shell and of `.env`.
+    pub(crate) environment: BTreeMap<String, String>,
+    pub(crate) warnings: Vec<Problem>,
+}
+
+/// Without the variables, which may be secrets.
+impl fmt::Debug for Project {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Project").field("name", &self.name()).finish_non_exhaustive()
+    }
+}
+
+impl Project {
+    pub fn name(&self) -> &str {
+        self.root.text_at("name")
+    }
+
+    /// What is probably not as the author meant it, in the order of the files.
+    pub fn warnings(&self) -> Vec<Message> {
+        let mut warnings = self.warnings.clone();
+        warnings.sort_by_key(|warning| warning.place);
+        warnings.into_iter().map(|warning| warning.describe(Severity::Warning, &self.sources)).collect()
+    }
+
+    pub fn services(&self) -> Vec<String> {
+        self.names("services")
+    }
+
+    pub fn volumes(&self) -> Vec<String> {
+        self.names("volumes")
+    }
+
+    pub fn networks(&self) -> Vec<String> {
+        self.names("networks")
+    }
+
+    pub fn profiles(&self) -> Vec<String> {
+        self.profiles.clone()
+    }
+
+    /// The image of each service.
+    pub fn images(&self) -> Vec<String> {
+        self.root.entries_at("services").map(|(name, _)| self.image(name)).collect()
+    }
+
+    /// A service that is only built gets the name that Compose gives its image. Other namespaces have tags of their own,
+    /// because they may have a project of the same name on the same engine.
+    pub fn image(&self, service: &str) -> String {
+        match self.setting(service, "image") {
+            "" if self.namespace.is_empty() => format!("{}-{}", self.name(), service.to_lowercase()),
+            "" => format!("{}-{}:in-{}", self.name(), service.to_lowercase(), self.namespace),
+            image => image.to_owned(),
+        }
+    }
+
+    /// Whether the service has an `image`, as opposed to only `build`.
+    pub fn names_image(&self, service: &str) -> bool {
+        !self.setting(service, "image").is_empty()
+    }
+
+    /// Empty if the service has none.
+    pub fn pull_policy(&self, service: &str) -> &str {
+        self.setting(service, "pull_policy")
+    }
+
+    pub fn platform(&self, service: &str) -> Option<&str> {
+        Some(self.setting(service, "platform")).filter(|platform| !platform.is_empty())
+    }
+
+    /// The names that the volumes have in the cluster.
+    pub fn volume_names(&self) -> Vec<String> {
+        self.root.entries_at("volumes").map(|(_, volume)| volume.text_at("name").to_owned()).collect()
+    }
+
+    /// Those of the volumes that are not external.
+    pub fn own_volume_names(&self) -> Vec<String> {
+        let own = self.root.entries_at("volumes").filter(|(_, volume)| !volume.is_true("external"));
+        own.map(|(_, volume)| volume.text_at("name").to_owned()).collect()
+    }
+
+    fn setting(&self, service: &str, key: &str) -> &str {
+        self.service(service).map_or("", |service| service.text_at(key))
+    }
+
+    pub fn replicas(&self, service: &str) -> i64 {
+        let replicas = self.service(service).and_then(|service| service.get("scale").or(service.at("deploy.replicas")));
+        replicas.and_then(Item::int).unwrap_or(1)
+    }
+
+    /// The services that `service` depends on directly.
+    pub fn dependencies(&self, service: &str) -> Vec<String> {
+        let names = self.service(service).into_iter().flat_map(|service| service.entries_at("depends_on"));
+        names.filter(|(name, _)| self.service(name).is_some()).map(|(name, _)| name.to_owned()).collect()
+    }
+
+    pub(crate) fn service(&self, name: &str) -> Option<&Item> {
+        self.root.get("services")?.get(name)
+    }
+
+    fn names(&self, kind: &str) -> Vec<String> {
+        self.root.entries_at(kind).map(|(name, _)| name.to_owned()).collect()
+    }
+}

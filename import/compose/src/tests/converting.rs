@@ -1,0 +1,229 @@
+use orch_jobspec::{ParseOptions, Source};
+use orch_model::Job;
+use orch_model::admission::AdmissionContext;
+use serde_json::json;
+
+use super::*;
+use crate::{Engine, ImageFacts, VolumeKind};
+
+const CONTEXT: AdmissionContext<'static> = AdmissionContext::new(&["docker", "podman"]);
+
+/// The jobs as `job run` reads them from their files. They must be valid.
+fn jobs(folder: &Folder, options: &ConvertOptions) -> Vec<Job> {
+    let read = |text: &str| {
+        let checked = orch_jobspec::check(Source::new("job.hcl", text), &ParseOptions::default(), &CONTEXT);
+        assert!(!checked.diagnostics.has_errors(), "{}\n{text}", checked.diagnostics);
+        checked.parsed.unwrap().job
+    };
+    folder.convert(options).unwrap().jobs.iter().map(|file| read(&file.text)).collect()
+}
+
+fn group(keys: &str) -> orch_model::job::TaskGroup {
+    jobs(&Folder::of_service(keys), &ConvertOptions::default()).remove(0).task_groups.remove(0)
+}
+
+#[test]
+fn the_example_becomes_the_job_beside_it() {
+    let folder = Folder::new(include_str!("../../../../examples/compose/compose.yaml"));
+    let conversion = folder.convert(&ConvertOptions { is_strict: true, ..ConvertOptions::default() }).unwrap();
+    assert_file_has("examples/compose/visits.nomad.hcl", &conversion.jobs[0].text);
+    let volumes: Vec<_> = conversion.volumes.iter().map(|volume| (volume.name.as_str(), volume.kind)).collect();
+    assert_eq!(volumes, [("visits_data", VolumeKind::Created)]);
+    for engine in [Engine::Docker, Engine::Podman] {
+        assert_eq!(jobs(&folder, &ConvertOptions { engine, ..ConvertOptions::default() }).len(), 1);
+    }
+}
+
+#[test]
+fn text_reaches_the_task_as_text() {
+    let web = group(r#"environment: {A: "$${NOMAD_JOB_ID} %{if} \" \n"}, command: [sh, -c, "echo $${HOME}"]"#);
+    assert_eq!(web.tasks[0].env["A"], "$${NOMAD_JOB_ID} %{if} \" \n");
+    assert_eq!(web.tasks[0].config["args"], json!(["sh", "-c", "echo $${HOME}"]));
+}
+
+#[test]
+fn a_port_is_open_everywhere_unless_it_has_an_address() {
+    let web = group("ports: [8080:80, 8080:80/udp, '127.0.0.1:5432:5432', 9000]");
+    let ports: Vec<_> = web.networks[0].ports().map(|port| (&*port.host_network, port.value, port.to)).collect();
+    assert_eq!(ports, [("0.0.0.0", 8080, 80), ("127.0.0.1", 5432, 5432), ("0.0.0.0", 0, 9000)]);
+}
+
+#[test]
+fn each_name_is_a_service_in_the_scopes_of_its_networks() {
+    let compose = "
+services:
+  My_Web: {image: a, networks: {front: {aliases: [www]}, back: }}
+networks: {front: {name: proxy, external: true}, back: }
+";
+    let services = &jobs(&Folder::new(compose), &ConvertOptions::default())[0].task_groups[0].services;
+    let scopes: Vec<_> = services.iter().map(|service| (&*service.name, &*service.meta["orch_scope"])).collect();
+    assert_eq!(scopes, [("my-web", "myapp_1_back,proxy"), ("www", "proxy")]);
+    let twins = Folder::new("services: {a_b: {image: a}, a-b: {image: a}}");
+    assert_fails(twins.convert(&ConvertOptions::default()), &["the same in DNS"]);
+}
+
+#[test]
+fn a_secret_is_in_a_variable_and_not_in_the_job() {
+    let compose = "services: {web: {image: a, secrets: [key]}}\nsecrets: {key: {file: ./key.txt}}";
+    let folder = Folder::new(compose).with("key.txt", "hunter2\n");
+    let conversion = folder.convert(&ConvertOptions::default()).unwrap();
+    assert_eq!(conversion.secrets[0].path, "nomad/jobs/myapp_1/web");
+    assert!(conversion.secrets[0].items.values().eq(["hunter2\n"]));
+    let task = &jobs(&folder, &ConvertOptions::default())[0].task_groups[0].tasks[0];
+    assert_eq!(task.templates[0].change_mode, "rollout");
+    assert!(!conversion.jobs[0].text.contains("hunter2") && conversion.jobs[0].text.contains("/run/secrets/key"));
+}
+
+#[test]
+fn a_global_service_is_a_system_job_and_a_guest_a_second_task() {
+    let compose = "
+services:
+  agent: {image: a, deploy: {mode: global}}
+  app: {image: a, network_mode: 'service:vpn'}
+  vpn: {image: a}
+";
+    let jobs = jobs(&Folder::new(compose), &ConvertOptions::default());
+    let tasks = |job: &Job| job.task_groups[0].tasks.iter().map(|task| task.name.clone()).collect::<Vec<_>>();
+    assert_eq!((&*jobs[0].name, tasks(&jobs[0])), ("myapp_1", vec!["vpn".to_owned(), "app".to_owned()]));
+    assert_eq!((&*jobs[1].name, &*jobs[1].r#type), ("myapp_1-global", "system"));
+}
+
+#[test]
+fn start_first_is_a_canary_that_promotes_itself() {
+    let web = group("deploy: {replicas: 3, update_config: {order: start-first, failure_action: rollback}}");
+    let update = web.update.unwrap();
+    assert_eq!(
+        (web.count, update.canary, update.auto_promote, update.auto_revert),
+        (3, Some(1), Some(true), Some(true))
+    );
+}
+
+#[test]
+fn a_refusal_can_be_ignored_and_a_warning_made_strict() {
+    let refused = Folder::new("services: {web: {image: a}}\nnetworks:\n  default: {internal: true}");
+    assert_fails(refused.convert(&ConvertOptions::default()), &["compose.yaml:3:", "-ignore networks.internal"]);
+    let ignoring = ConvertOptions { ignored: vec!["networks.internal".into()], ..ConvertOptions::default() };
+    assert_eq!(refused.convert(&ignoring).unwrap().warnings.len(), 1);
+    let warned = Folder::of_service("cpu_shares: 512");
+    assert_eq!(warned.convert(&ConvertOptions::default()).unwrap().warnings.len(), 1);
+    assert_fails(warned.convert(&ConvertOptions { is_strict: true, ..ConvertOptions::default() }), &["`cpu_shares`"]);
+}
+
+#[test]
+fn uploaded_files_are_templates_that_render_as_they_are() {
+    let options = ConvertOptions { uploads: true, is_home_remote: true, ..ConvertOptions::default() };
+    let folder = || Folder::of_service("volumes: [./conf:/conf]");
+    let files = folder().with("conf/a/page", "{{ key }} <%").with("conf/run", "");
+    assert_fails(files.convert(&ConvertOptions { uploads: false, ..options.clone() }), &["-upload"]);
+    let task = jobs(&files, &options).remove(0).task_groups.remove(0).tasks.remove(0);
+    let templates = task.templates.iter().map(|it| [&it.dest_path, &it.perms, &it.left_delim, &it.embedded_tmpl]);
+    let expected =
+        [["local/upload-0/a/page", "0444", "[%%", "{{ key }} <%"], ["local/upload-0/run", "0555", "", r#"{{ "" }}"#]];
+    assert_eq!(templates.collect::<Vec<_>>(), expected);
+    assert_eq!(task.config["mount"][0]["readonly"], true);
+
+    assert_fails(folder().convert(&options), &["named volume"]);
+    assert_fails(folder().with("conf/binary", [0xff]).convert(&options), &["binary", "UTF-8"]);
+    assert_fails(folder().with("conf/large", " ".repeat((1 << 20) + 1)).convert(&options), &["1 MiB"]);
+}
+
+#[test]
+fn what_works_otherwise_here_gets_a_warning() {
+    for (keys, warning) in [
+        ("ports: [5353:53/udp]", "TCP too"),
+        ("ports: ['53:53']", "port 53"),
+        ("hostname: db.lan", "has a dot"),
+        ("hostname: my_db", "`-` instead"),
+        ("stop_grace_period: 2m", "max_kill_timeout"),
+    ] {
+        let strict = ConvertOptions { is_strict: true, ..ConvertOptions::default() };
+        assert_fails(Folder::of_service(keys).convert(&strict), &[warning]);
+        assert_eq!(group(keys).name, "web");
+    }
+}
+
+#[test]
+fn what_a_file_closes_stays_closed() {
+    let bound = |flags| {
+        let volume = format!("{{driver_opts: {{type: none, device: /srv, o: '{flags}'}}}}");
+        Folder::new(format!("services: {{web: {{image: a, volumes: [data:/data]}}}}\nvolumes: {{data: {volume}}}"))
+    };
+    let options = ConvertOptions::default();
+    assert!(jobs(&bound("bind,ro"), &options)[0].task_groups[0].tasks[0].volume_mounts[0].read_only);
+    assert_fails(bound("bind,noexec").convert(&options), &["`volumes.driver_opts`"]);
+    for network in ["driver_opts: {com.docker.network.bridge.host_binding_ipv4: 127.0.0.1}", "name: 'one,two'"] {
+        let folder = Folder::new(format!("services: {{web: {{image: a}}}}\nnetworks: {{default: {{{network}}}}}"));
+        assert_fails(folder.convert(&options), &["error: `networks"]);
+    }
+}
+
+#[test]
+fn unusual_settings_give_valid_jobs() {
+    assert_eq!(group("stop_signal: '3'").tasks[0].kill_signal, "SIGQUIT");
+    assert_eq!(
+        group("security_opt: ['seccomp:p.json']").tasks[0].config["security_opt"][0],
+        "seccomp=/srv/My.App_1/p.json"
+    );
+    assert!(group("deploy: {update_config: {delay: 10m}}").update.unwrap().healthy_deadline.is_some());
+    let guest = Folder::new("services: {a: {image: a}, b: {image: a, restart: 'no', network_mode: 'service:a'}}");
+    assert_eq!(jobs(&guest, &ConvertOptions::default())[0].task_groups[0].tasks.len(), 2);
+}
+
+#[test]
+fn a_service_that_may_fail_for_good_fails_no_deployment() {
+    assert_eq!(group("restart: 'no'").update.unwrap().max_parallel, Some(0));
+}
+
+#[test]
+fn the_check_and_the_volumes_of_an_image_count() {
+    let image = ImageFacts { has_check: true, volumes: vec!["/data".into(), "/cache".into()], ..ImageFacts::default() };
+    let options = ConvertOptions { images: [("web".into(), image)].into(), ..ConvertOptions::default() };
+    let folder = Folder::of_service("tmpfs: /cache");
+    assert_eq!(jobs(&folder, &options)[0].task_groups[0].services[0].checks.len(), 1);
+    let warnings = folder.convert(&options).unwrap().warnings;
+    assert!(matches!(&warnings[..], [warning] if warning.to_string().contains("/data")), "{warnings:?}");
+}
+
+#[test]
+fn a_server_can_listen_at_its_own_name() {
+    let hosts = &group("container_name: kafka, extra_hosts: ['a:10.0.0.1']").tasks[0].config["extra_hosts"];
+    assert_eq!(*hosts, json!(["web:${NOMAD_ALLOC_IP}", "kafka:${NOMAD_ALLOC_IP}", "a:10.0.0.1"]));
+}
+
+#[test]
+fn each_namespace_builds_its_own_image() {
+    let folder = Folder::new("services: {web: {build: .}}");
+    let image =
+        |namespace: &str| folder.load_with(|options| options.namespace = namespace.into()).unwrap().image("web");
+    assert_eq!([image(""), image("Test")], ["myapp_1-web", "myapp_1-web:in-Test"]);
+}
+
+#[test]
+fn only_the_items_that_up_writes_are_the_projects() {
+    let compose = "
+services: {web: {image: a, secrets: [own, given], configs: [page]}, plain: {image: a, configs: [page]}}
+secrets: {own: {environment: SET}, given: {external: true}}
+configs: {page: {content: text}}
+";
+    let own = Folder::new(compose).load().unwrap().own_items();
+    assert_eq!(own, [("nomad/jobs/myapp_1/web".to_owned(), vec!["own".to_owned()])]);
+}
+
+#[test]
+fn an_image_that_was_built_and_pushed_is_named_by_its_digest() {
+    let image = ImageFacts { published: Some("nginx@sha256:1".into()), ..ImageFacts::default() };
+    let options = ConvertOptions { images: [("web".into(), image)].into(), ..ConvertOptions::default() };
+    for (keys, expected) in [("build: .", "nginx@sha256:1"), ("", "nginx")] {
+        assert_eq!(jobs(&Folder::of_service(keys), &options)[0].task_groups[0].tasks[0].config["image"], expected);
+    }
+}
+
+#[test]
+fn a_secret_keeps_the_permissions_of_its_file() {
+    for (file, expected) in [("private", ("0400", Some(1000))), ("run", ("0555", None)), ("key", ("0444", None))] {
+        let compose = format!("services: {{web: {{image: a, secrets: [key]}}}}\nsecrets: {{key: {{file: {file}}}}}");
+        let jobs = jobs(&Folder::new(compose).with(file, "text"), &ConvertOptions::default());
+        let template = &jobs[0].task_groups[0].tasks[0].templates[0];
+        assert_eq!((template.perms.as_str(), template.uid), expected);
+    }
+}
