@@ -1,6 +1,7 @@
 //! Jobs that combine several task drivers, with a real Docker engine.
 
 mod checks;
+mod compose;
 mod csi;
 mod networks;
 mod podman;

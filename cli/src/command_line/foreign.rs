@@ -1,4 +1,4 @@
-//! Commands and flags of Nomad that have no meaning here. Scripts may still contain them.
+//! Commands and flags of Nomad and Compose that have no meaning here. Scripts may still contain them.
 
 const RAFT_FILES: &str =
     "the Raft log has another format here; `orch operator snapshot inspect` shows what a backup holds";
@@ -40,12 +40,15 @@ pub(super) const FLAGS: &[(&str, &str, &[&str])] = &[
     ),
     ("event-index= event-topic=", "events have job specifications, which may hold secrets", &["operator debug"]),
     ("eventlog eventlog-level=", "they are for Windows", &["agent"]),
+    ("i interactive", "the command always gets the input", &["compose exec"]),
     ("pprof-interval=", "the archive has one profile of each agent", &["operator debug"]),
     (
         "policy-override",
         "there are no Sentinel policies",
         &["job plan", "job run", "plan", "recommendation apply", "run", "volume create", "volume register"],
     ),
+    ("T no-tty no-TTY", "the command gets no terminal", &["compose run"]),
+    ("rm", "the container is always removed", &["compose run"]),
     (
         "verbose",
         "the command has nothing more to show",

@@ -14,6 +14,7 @@ const EXPECTED: &[&str] = &[
     "acl role create",
     "acl token create",
     "agent",
+    "compose up",
     "intention create",
     "job run",
     "job status",

@@ -82,6 +82,9 @@ fn write_command(page: &mut String, heading: &str, command: &Command) {
     assert!(!about.is_empty(), "{name} has no description");
     writeln!(page, "\n{heading} {name}\n\n{}.", escape(about.trim_end_matches('.'))).unwrap();
     if command.has_subcommands() {
+        let general = Cli::command();
+        let is_own = |argument: &&Arg| general.get_arguments().all(|other| other.get_id() != argument.get_id());
+        write_arguments(page, command.get_arguments().filter(is_own).filter(|argument| argument.get_id() != "help"));
         return subcommands(command).for_each(|command| write_command(page, "###", command));
     }
     let usage = with_single_dashes(&command.clone().render_usage().to_string());

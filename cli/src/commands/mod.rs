@@ -8,6 +8,7 @@ mod agent;
 mod agent_info;
 mod alloc;
 mod completion;
+mod compose;
 mod config;
 mod deployment;
 mod dns;
@@ -95,6 +96,8 @@ enum Command {
         #[command(subcommand)]
         command: alloc::AllocCommand,
     },
+    /// Run the files of Docker Compose
+    Compose(Box<compose::ComposeArgs>),
     /// Check the configuration of agents
     Config {
         #[command(subcommand)]
@@ -277,6 +280,7 @@ pub(crate) fn run(cli: Cli, failure: u8) -> u8 {
         Command::Agent(args) => return agent::run(&args, general.region.as_deref()),
         Command::Version => version::run(),
         Command::Completion(args) => completion::run(&args),
+        Command::Compose(args) => compose::run(&general, *args),
         Command::Config { command } => config::run(command),
         Command::Fmt(args) => fmt::run(&args),
         Command::Tls { command } => tls::run(*command, &general),
@@ -371,6 +375,7 @@ async fn dispatch(context: &Context, command: Command) -> CommandResult {
         Command::Agent(_)
         | Command::Version
         | Command::Completion(_)
+        | Command::Compose(_)
         | Command::Config { .. }
         | Command::Fmt(_)
         | Command::Migrate(_)

@@ -69,6 +69,12 @@ impl InteractiveArgs {
 }
 
 impl SessionOptions {
+    /// A session with input and without an escape character. Without `tty`, it has a terminal if this command has one.
+    pub(crate) fn with_input(tty: Option<bool>) -> Self {
+        let tty = tty.unwrap_or_else(|| io::stdin().is_terminal() && io::stdout().is_terminal());
+        Self { input: true, tty, escape: None }
+    }
+
     /// Forwards input and output until the command ends. Returns its exit code.
     pub(crate) async fn run(self, exec: Exec) -> CommandResult {
         let raw = if self.tty && io::stdin().is_terminal() { Some(RawMode::enter()?) } else { None };

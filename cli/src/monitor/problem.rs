@@ -33,7 +33,7 @@ impl Problem {
     /// The present problem of a job. `known` is the last problem, whose log is not read again.
     ///
     /// Errors count as no problem: servers of older releases do not explain, and a token may lack `read-logs`.
-    pub(super) async fn of_job(context: &Context, job: &str, known: Option<&Self>) -> Option<Self> {
+    pub(crate) async fn of_job(context: &Context, job: &str, known: Option<&Self>) -> Option<Self> {
         let reasons = context.client.job_reasons(job).await.ok()?;
         let outlook = reasons.failing_deployment;
         let is_held = reasons.groups.iter().any(|group| group.unplaced > 0 || group.stage == "waiting");
@@ -82,13 +82,18 @@ impl Problem {
         Some(Self { reason, output: last_output(context, &cause).await, cause: Some(cause), outlook: None })
     }
 
+    /// Whether a task has crashed or is unhealthy, as opposed to waiting.
+    pub(crate) fn has_cause(&self) -> bool {
+        self.cause.as_ref().is_some_and(|cause| cause.has_exited) || self.outlook.is_some()
+    }
+
     /// The reason, the task's output, the outlook and their commands, a line each.
     pub(crate) fn render(&self, style: Style) -> String {
         self.render_after(None, style)
     }
 
     /// Like [`Self::render`], without the parts that were shown for `earlier`.
-    pub(super) fn render_after(&self, earlier: Option<&Self>, style: Style) -> String {
+    pub(crate) fn render_after(&self, earlier: Option<&Self>, style: Style) -> String {
         let Self { reason, output, outlook, cause: _ } = self;
         let mut text = String::new();
         if earlier.is_none_or(|earlier| !earlier.reason.text.starts_with(&reason.text)) {

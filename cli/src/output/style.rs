@@ -36,6 +36,13 @@ impl Style {
         self.paint(styling::Style::new().bold(), &printable(text.to_owned()))
     }
 
+    /// One of several colours that tell sources apart. Only for output that is not escaped.
+    pub(crate) fn nth_colour(self, number: usize, text: &str) -> String {
+        const COLOURS: [AnsiColor; 5] =
+            [AnsiColor::Cyan, AnsiColor::Yellow, AnsiColor::Green, AnsiColor::Magenta, AnsiColor::Blue];
+        self.paint(COLOURS[number % COLOURS.len()].on_default(), text)
+    }
+
     pub(crate) fn green(self, text: &str) -> String {
         self.paint(AnsiColor::Green.on_default(), text)
     }

@@ -10,6 +10,7 @@ use orch_model::Job;
 use orch_model::admission::AdmissionContext;
 
 use crate::commands::{key_value, spec_file};
+use crate::output::shell_word;
 use crate::terminal;
 use orch_agent::{DRIVER_OPTIONS, DRIVERS};
 
@@ -76,47 +77,25 @@ impl JobFileArgs {
     /// Mistakes in the file are returned as [`Diagnostics`](orch_jobspec::Diagnostics).
     pub(crate) fn read(&self) -> anyhow::Result<ReadJob> {
         let source = spec_file::read(&self.path)?;
-        let mut read = if self.json { self.read_json(&source)? } else { self.read_hcl(source)? };
+        let mut read = if self.json {
+            self.read_json(&source)?
+        } else {
+            let base = std::env::current_dir().context("cannot find the working directory")?;
+            let options = ParseOptions { variables: self.variables()?, file_access: FileAccess::Base(base) };
+            read_hcl(source, options, self.path.clone()).map_err(|error| self.or_compose_hint(error))?
+        };
         read.job.consul_namespace = self.consul_namespace.clone().unwrap_or(read.job.consul_namespace);
         read.job.vault_namespace = self.vault_namespace.clone().unwrap_or(read.job.vault_namespace);
         Ok(read)
     }
 
-    fn read_hcl(&self, source: Source) -> anyhow::Result<ReadJob> {
-        let text = source.text().to_owned();
-        let base = std::env::current_dir().context("cannot find the working directory")?;
-        let options = ParseOptions { variables: self.variables()?, file_access: FileAccess::Base(base) };
-        // Servers check the limits of their cluster themselves, and may know keys that this version does not.
-        let context = AdmissionContext {
-            max_priority: i64::MAX,
-            max_count: 0,
-            memory_oversubscription: true,
-            driver_options: DRIVER_OPTIONS,
-            servers_decide: true,
-            ..AdmissionContext::new(DRIVERS)
-        };
-        let checked = check(source, &options, &context);
-        let mut advice = checked.diagnostics.to_vec();
-        let job = match checked.parsed {
-            Some(parsed) if !checked.diagnostics.has_errors() => {
-                let of_parser = parsed.warnings.to_vec();
-                advice.retain(|warning| !of_parser.contains(warning));
-                for warning in of_parser {
-                    terminal::err(warning.to_string());
-                }
-                parsed.job
-            }
-            _ => return Err(checked.diagnostics.into()),
-        };
-        let Variables { flags, files, .. } = options.variables;
-        let submission = JobSubmission {
-            source: text,
-            format: "hcl2".to_owned(),
-            variable_flags: flags.into_iter().collect(),
-            variables: files.iter().map(Source::text).collect::<Vec<_>>().join("\n"),
-            ..JobSubmission::default()
-        };
-        Ok(ReadJob { job, submission, path: self.path.clone(), advice, doubts: checked.doubts.into_vec() })
+    /// For a file of Docker Compose, the errors of HCL would only mislead.
+    fn or_compose_hint(&self, error: anyhow::Error) -> anyhow::Error {
+        if !self.path.extension().is_some_and(|extension| extension == "yaml" || extension == "yml") {
+            return error;
+        }
+        let path = shell_word(&self.path.display().to_string());
+        anyhow::anyhow!("a job file is HCL, not YAML. For a file of Docker Compose: orch compose -f {path} up")
     }
 
     fn read_json(&self, source: &Source) -> anyhow::Result<ReadJob> {
@@ -145,6 +124,47 @@ impl JobFileArgs {
             allow_undeclared: !self.hcl2_strict,
         })
     }
+}
+
+/// Reads and checks a job file that a command has made.
+pub(crate) fn read_text(source: Source) -> anyhow::Result<ReadJob> {
+    let path = source.name().into();
+    read_hcl(source, ParseOptions::default(), path)
+}
+
+fn read_hcl(source: Source, options: ParseOptions, path: PathBuf) -> anyhow::Result<ReadJob> {
+    let text = source.text().to_owned();
+    // Servers check the limits of their cluster themselves, and may know keys that this version does not.
+    let context = AdmissionContext {
+        max_priority: i64::MAX,
+        max_count: 0,
+        memory_oversubscription: true,
+        driver_options: DRIVER_OPTIONS,
+        servers_decide: true,
+        ..AdmissionContext::new(DRIVERS)
+    };
+    let checked = check(source, &options, &context);
+    let mut advice = checked.diagnostics.to_vec();
+    let job = match checked.parsed {
+        Some(parsed) if !checked.diagnostics.has_errors() => {
+            let of_parser = parsed.warnings.to_vec();
+            advice.retain(|warning| !of_parser.contains(warning));
+            for warning in of_parser {
+                terminal::err(warning.to_string());
+            }
+            parsed.job
+        }
+        _ => return Err(checked.diagnostics.into()),
+    };
+    let Variables { flags, files, .. } = options.variables;
+    let submission = JobSubmission {
+        source: text,
+        format: "hcl2".to_owned(),
+        variable_flags: flags.into_iter().collect(),
+        variables: files.iter().map(Source::text).collect::<Vec<_>>().join("\n"),
+        ..JobSubmission::default()
+    };
+    Ok(ReadJob { job, submission, path, advice, doubts: checked.doubts.into_vec() })
 }
 
 /// HCL variables from the environment: `ORCH_VAR_name`, else `NOMAD_VAR_name`.

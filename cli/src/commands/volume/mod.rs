@@ -11,7 +11,7 @@ mod init;
 mod lookup;
 mod relocate;
 mod snapshot;
-mod spec;
+pub(super) mod spec;
 mod status;
 mod trash;
 mod write;

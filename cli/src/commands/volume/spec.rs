@@ -11,13 +11,13 @@ use crate::commands::spec_file;
 
 /// The contents of a volume's file.
 #[derive(Debug)]
-pub(super) enum VolumeSpec {
+pub(crate) enum VolumeSpec {
     Host(Box<HostVolume>),
     Csi(Box<CsiVolume>),
 }
 
 /// Decodes a volume specification.
-pub(super) fn decode(source: Source) -> anyhow::Result<VolumeSpec> {
+pub(crate) fn decode(source: Source) -> anyhow::Result<VolumeSpec> {
     let name = source.name().to_owned();
     spec_file::decode_hcl(source, |body| match body.opt_string("type").unwrap_or_default().to_lowercase().as_str() {
         "host" => Ok(VolumeSpec::Host(Box::new(fields(body)))),

@@ -1,0 +1,218 @@
+//! The container engine of this machine, through its own command. That has the user's credentials and builders.
+
+use std::collections::BTreeMap;
+use std::process::Stdio;
+
+use anyhow::{Context as _, bail, ensure};
+use futures::future::join_all;
+use orch_compose::{Build, ConvertOptions, Engine, ImageFacts, Project};
+use tokio::io::AsyncWriteExt as _;
+use tokio::process::Command;
+
+use super::home::Home;
+use super::project::{ProjectFlags, TranslationFlags};
+use super::running::Deployed;
+use super::{report, volumes};
+use crate::context::Context;
+use crate::exit::{CommandResult, SUCCESS};
+use crate::terminal;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct LocalEngine(Engine);
+
+impl LocalEngine {
+    /// `None` if the home node is another machine, or this user cannot reach its engine.
+    pub(super) async fn of(home: &Home) -> Option<Self> {
+        let engine = Some(Self(home.engine)).filter(|_| home.is_this_machine)?;
+        if engine.ask(&["version"]).await.is_none() {
+            terminal::err(format!(
+                "warning: `{} version` fails, so images are not built, and no volume of Compose is taken over",
+                home.engine.name()
+            ));
+            return None;
+        }
+        Some(engine)
+    }
+
+    /// The output of a command; `None` if it fails.
+    async fn ask(self, arguments: &[&str]) -> Option<String> {
+        let output = Command::new(self.0.name()).args(arguments).stdin(Stdio::null()).output().await.ok()?;
+        output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    }
+
+    /// Runs a command whose progress the user sees.
+    async fn show(self, arguments: &[String], input: &str) -> anyhow::Result<()> {
+        let program = self.0.name();
+        let mut command = Command::new(program);
+        // Standard output is for the logs of services.
+        command.args(arguments).stdin(Stdio::piped()).stdout(std::io::stderr());
+        let mut child = command.spawn().with_context(|| format!("cannot run {program}"))?;
+        if let Some(mut stdin) = child.stdin.take() {
+            // A command that has ended early reports why.
+            drop(stdin.write_all(input.as_bytes()).await);
+        }
+        ensure!(child.wait().await?.success(), "`{program} {}` has failed", arguments[0]);
+        Ok(())
+    }
+
+    async fn image(self, name: &str) -> Option<ImageFacts> {
+        let format = "--format={{.Id}}{{range .RepoDigests}} {{.}}{{end}}|{{json .Config}}";
+        let answer = self.ask(&["image", "inspect", format, "--", name]).await?;
+        let (names, config) = answer.split_once('|')?;
+        let config: serde_json::Value = serde_json::from_str(config).ok()?;
+        // The driver `podman` cannot run it.
+        let test = config["Healthcheck"]["Test"][0].as_str().filter(|_| self.0 == Engine::Docker);
+        let has_check = test.is_some_and(|kind| kind != "NONE");
+        let mut words = names.split(' ');
+        let id = words.next()?.trim_start_matches("sha256:").chars().take(12).collect();
+        let volumes = config["Volumes"].as_object().into_iter().flat_map(|paths| paths.keys().cloned()).collect();
+        let is_own = |digest: &&str| repository(digest) == repository(name) && !digest.starts_with("localhost/");
+        Some(ImageFacts { id, published: words.find(is_own).map(str::to_owned), has_check, volumes })
+    }
+
+    async fn pull(self, project: &Project, service: &str) -> anyhow::Result<()> {
+        let mut arguments = vec!["pull".to_owned()];
+        arguments.extend(project.platform(service).map(|platform| format!("--platform={platform}")));
+        arguments.extend(["--".to_owned(), self.0.qualified(project.image(service))]);
+        self.show(&arguments, "").await
+    }
+
+    /// Returns the word for the report.
+    async fn build(self, build: &Build) -> anyhow::Result<&'static str> {
+        self.show(&build.arguments, &build.input).await.map(|()| "Built")
+    }
+
+    /// Builds or pulls the images that are missing, and notes in `options` which ones the services get.
+    pub(super) async fn provide_images(
+        self,
+        context: &Context,
+        project: &Project,
+        rebuilds: &[String],
+        options: &mut ConvertOptions,
+    ) -> anyhow::Result<()> {
+        let mut names = project.images();
+        names.sort();
+        names.dedup();
+        let found = join_all(names.iter().map(|name| self.image(name))).await;
+        let mut images: BTreeMap<String, Option<ImageFacts>> = names.into_iter().zip(found).collect();
+        let mut services = project.services();
+        // One service may build the image that another only names.
+        services.sort_by_key(|service| project.build(service).is_none());
+        let mut renewed = Vec::new();
+        for service in &services {
+            let name = project.image(service);
+            let is_missing = images[&name].is_none();
+            let policy = project.pull_policy(service);
+            let action = match project.build(service) {
+                _ if renewed.contains(&name) => continue,
+                Some(build) if policy == "build" || rebuilds.contains(service) => self.build(&build).await,
+                Some(build) if is_missing || policy == "always" => {
+                    let may_pull = project.names_image(service) && policy != "never";
+                    if may_pull && self.pull(project, service).await.is_ok() {
+                        Ok("Pulled")
+                    } else {
+                        self.build(&build).await
+                    }
+                }
+                None if is_missing && policy == "never" => {
+                    bail!("the image {name:?} is missing, and `pull_policy` is never")
+                }
+                None if is_missing || policy == "always" => self.pull(project, service).await.map(|()| "Pulled"),
+                Some(_) | None => continue,
+            };
+            report(context, "Image", &name, action.with_context(|| format!("service {service:?} has no image"))?);
+            images.insert(name.clone(), self.image(&name).await);
+            renewed.push(name);
+        }
+        for service in services {
+            let Some(image) = &images[&project.image(&service)] else { continue };
+            if image.published.is_none() || !project.names_image(&service) {
+                options.local_images.push(service.clone());
+            }
+            options.images.insert(service, image.clone());
+        }
+        Ok(())
+    }
+
+    /// Whether this machine's `engine` has a volume of that name, whichever node is the project's home.
+    pub(super) async fn has_volume(engine: Engine, name: &str) -> bool {
+        Self(engine).ask(&["volume", "inspect", "--", name]).await.is_some()
+    }
+
+    /// The directory of the engine's volume `name`, if it has one. An error while a container uses it.
+    pub(super) async fn volume_directory(self, name: &str) -> anyhow::Result<Option<String>> {
+        let format = "--format={{.Driver}} {{len .Options}} {{.Mountpoint}}";
+        let Some(answer) = self.ask(&["volume", "inspect", format, "--", name]).await else { return Ok(None) };
+        let Some(directory) = answer.strip_prefix("local 0 ") else {
+            bail!("the engine's volume {name:?} is no plain directory, so it cannot be taken over");
+        };
+        let users = self.ask(&["ps", "--format={{.Names}}", &format!("--filter=volume={name}")]).await;
+        let users = users.context("cannot list the engine's containers")?.replace('\n', ", ");
+        ensure!(
+            users.is_empty(),
+            "the volume {name:?} is in use by {users}: run `docker compose down` first, without -v"
+        );
+        Ok(Some(directory.to_owned()))
+    }
+}
+
+/// An image's name without its tag, its digest, and what stands for Docker Hub.
+fn repository(image: &str) -> &str {
+    let name = image.split('@').next().unwrap_or(image);
+    let name = name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(name, |(name, _)| name);
+    name.trim_start_matches("docker.io/").trim_start_matches("library/")
+}
+
+/// The project with the engine of its home node, and the services that the user means.
+async fn at_home(
+    context: &Context,
+    named: &[String],
+    flags: &ProjectFlags,
+) -> anyhow::Result<(Project, LocalEngine, Vec<String>)> {
+    let deployed = Deployed::find(context, flags, named).await?;
+    let home = Home::choose(context, &deployed, &TranslationFlags::default(), &volumes::list(context).await?).await?;
+    let engine = LocalEngine::of(&home).await.with_context(|| {
+        format!("the engine of node {:?} is out of reach: run this there, or use a registry", home.node.name)
+    })?;
+    let services = if named.is_empty() { deployed.project.services() } else { named.to_vec() };
+    Ok((deployed.project, engine, services))
+}
+
+pub(super) async fn build(context: &Context, named: &[String], flags: &ProjectFlags) -> CommandResult {
+    let (project, engine, services) = at_home(context, named, flags).await?;
+    for service in services {
+        if let Some(build) = project.build(&service) {
+            report(context, "Image", &project.image(&service), engine.build(&build).await?);
+        }
+    }
+    Ok(SUCCESS)
+}
+
+pub(super) async fn pull(context: &Context, named: &[String], flags: &ProjectFlags) -> CommandResult {
+    let (project, engine, services) = at_home(context, named, flags).await?;
+    for service in services {
+        let is_wanted = project.names_image(&service) && !["never", "build"].contains(&project.pull_policy(&service));
+        let pulled = if is_wanted { Some(engine.pull(&project, &service).await) } else { None };
+        let state = match pulled {
+            Some(Ok(())) => "Pulled",
+            Some(Err(error)) if project.build(&service).is_none() => return Err(error),
+            // `up` builds it.
+            Some(Err(_)) | None => "Skipped",
+        };
+        report(context, "Image", &project.image(&service), state);
+    }
+    Ok(SUCCESS)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tag_and_a_digest_name_the_same_repository() {
+        for image in ["redis", "redis:8", "docker.io/library/redis@sha256:1"] {
+            assert_eq!(repository(image), "redis");
+        }
+        assert_eq!(repository("host:5000/web"), "host:5000/web");
+    }
+}

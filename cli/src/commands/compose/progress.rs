@@ -1,0 +1,212 @@
+//! Follows the services of a project until they have started, with a line for each change.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use orch_api::client::QueryOptions;
+use orch_api::why::GroupReasons;
+use orch_model::Job;
+use orch_model::allocation::{ClientStatus, DesiredStatus};
+use orch_model::deployment::DeploymentStatus;
+use orch_model::evaluation::EvalStatus;
+use orch_model::job::TaskGroup;
+
+use super::running::{Deployed, Instance, allocations, instances_of};
+use crate::context::Context;
+use crate::monitor::{Problem, WAIT};
+use crate::{retry, terminal};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Goal {
+    Started,
+    Healthy,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Stage {
+    Waiting,
+    Starting,
+    Started,
+    Healthy,
+    Exited,
+    Stopped,
+    Failed(String),
+}
+
+impl Stage {
+    fn has_reached(&self, goal: Goal) -> bool {
+        match self {
+            Self::Waiting | Self::Starting | Self::Failed(_) => false,
+            Self::Started => goal == Goal::Started,
+            Self::Healthy | Self::Exited | Self::Stopped => true,
+        }
+    }
+}
+
+/// A job at one moment.
+struct Moment<'a> {
+    job: &'a Job,
+    instances: Vec<Instance>,
+    groups: Vec<GroupReasons>,
+    /// That of the job's version.
+    deployment: Option<DeploymentStatus>,
+}
+
+/// Returns whether all services have reached `goal`. If not, the cause has been printed.
+pub(super) async fn follow(
+    context: &Context,
+    deployed: &Deployed,
+    evaluations: &[String],
+    goal: Goal,
+) -> anyhow::Result<bool> {
+    let began = Instant::now();
+    for evaluation in evaluations.iter().filter(|id| !id.is_empty()) {
+        wait_scheduled(context, evaluation).await?;
+    }
+    let services = deployed.project.services();
+    let width = services.iter().map(String::len).max().unwrap_or(0);
+    let mut shown = BTreeMap::new();
+    for job in &deployed.jobs {
+        let mut index = 0;
+        let mut known: Option<Problem> = None;
+        loop {
+            let moment = Moment::read(context, job, &mut index).await?;
+            let mut stages = moment.stages();
+            stages.retain(|(service, _)| services.iter().any(|wanted| wanted == service));
+            for (service, stage) in &stages {
+                if shown.insert(*service, stage.clone()).as_ref() != Some(stage) {
+                    print_stage(context, &format!("{service:width$}"), stage, goal, began);
+                }
+            }
+            if stages.iter().all(|(_, stage)| stage.has_reached(goal)) {
+                break;
+            }
+            let has_failed = stages.iter().any(|(_, stage)| matches!(stage, Stage::Failed(_)));
+            let is_over =
+                has_failed || matches!(moment.deployment, Some(DeploymentStatus::Failed | DeploymentStatus::Cancelled));
+            let problem = Problem::of_job(context, job.id.as_str(), known.as_ref()).await;
+            if let Some(problem) = problem.filter(|problem| is_over || problem.has_cause()) {
+                terminal::err_bytes(terminal::escaped(&problem.render_after(known.as_ref(), context.style)).as_bytes());
+                known = Some(problem);
+            }
+            if is_over {
+                terminal::err(format!(
+                    "Not all services have started. `orch job why {}` says more; `down` removes them",
+                    job.name
+                ));
+                return Ok(false);
+            }
+        }
+    }
+    Ok(true)
+}
+
+pub(super) async fn wait_scheduled(context: &Context, evaluation: &str) -> anyhow::Result<()> {
+    let mut options = QueryOptions { wait: Some(WAIT), ..QueryOptions::default() };
+    loop {
+        let (found, meta) = retry::read(async || context.client.evaluation(evaluation, &options).await).await?;
+        if found.status != EvalStatus::Pending {
+            return Ok(());
+        }
+        options.index = meta.index;
+    }
+}
+
+fn print_stage(context: &Context, service: &str, stage: &Stage, goal: Goal, began: Instant) {
+    let style = context.style;
+    let (mark, text) = match stage {
+        Stage::Failed(cause) => (style.red("✘"), format!("Error: {cause}")),
+        _ if stage.has_reached(goal) => (style.green("✔"), format!("{stage:?}  {:.1}s", began.elapsed().as_secs_f32())),
+        _ => (" ".to_owned(), format!("{stage:?}")),
+    };
+    terminal::err(format!(" {mark} Service {service}  {text}"));
+}
+
+impl<'a> Moment<'a> {
+    /// Waits a moment for a change after `index`, and advances it.
+    async fn read(context: &Context, job: &'a Job, index: &mut u64) -> anyhow::Result<Self> {
+        let id = job.id.as_str();
+        let (allocs, newest) = allocations(context, id, *index).await?;
+        *index = newest;
+        let options = QueryOptions::default();
+        let (deployment, _) = retry::read(async || context.client.job_latest_deployment(id, &options).await).await?;
+        // A later deployment means that this version is reverted or replaced.
+        let deployment =
+            deployment.filter(|deployment| deployment.job_create_index == job.create_index.0).and_then(|deployment| {
+                match deployment.job_version.cmp(&job.version) {
+                    std::cmp::Ordering::Less => None,
+                    std::cmp::Ordering::Equal => Some(deployment.status),
+                    std::cmp::Ordering::Greater => Some(DeploymentStatus::Cancelled),
+                }
+            });
+        let groups = retry::read(async || context.client.job_reasons(id).await).await?.groups;
+        Ok(Self { job, instances: instances_of(job, allocs), groups, deployment })
+    }
+
+    fn stages(&self) -> Vec<(&'a str, Stage)> {
+        let tasks = self.job.task_groups.iter().flat_map(|group| group.tasks.iter().map(move |task| (group, task)));
+        tasks.map(|(group, task)| (task.name.as_str(), self.stage(group, &task.name))).collect()
+    }
+
+    fn stage(&self, group: &TaskGroup, service: &str) -> Stage {
+        let Some(reasons) = self.groups.iter().find(|reasons| reasons.name == group.name) else {
+            return Stage::Starting;
+        };
+        if group.count == 0 {
+            return Stage::Stopped;
+        }
+        if reasons.stage == "waiting" {
+            return Stage::Waiting;
+        }
+        if reasons.stage == "completed" {
+            return Stage::Exited;
+        }
+        if reasons.unplaced > 0 {
+            return Stage::Failed("no node can run it".to_owned());
+        }
+        // While a deployment runs, the instances of older versions are yet to be replaced.
+        let is_settled = self.deployment.is_none_or(|status| status == DeploymentStatus::Successful);
+        let is_current = |instance: &&Instance| {
+            let alloc = &instance.alloc;
+            let is_wanted = alloc.desired_status == DesiredStatus::Run && alloc.next_allocation.is_empty();
+            instance.service == service && is_wanted && (is_settled || alloc.job_version == self.job.version)
+        };
+        let mut dependencies = self.job.task_groups.iter().flat_map(|other| &other.depends_on);
+        let is_awaited = dependencies.any(|wanted| wanted.group == group.name && wanted.condition == "healthy");
+        if let Some(code) = self.instances.iter().filter(is_current).find_map(crash_code).filter(|_| is_awaited) {
+            return Stage::Failed(format!("it keeps exiting with code {code}"));
+        }
+        let stages: Vec<Stage> =
+            self.instances.iter().filter(is_current).map(|instance| stage_of(instance, is_settled)).collect();
+        let is_complete = u64::try_from(stages.len()).is_ok_and(|count| count >= reasons.desired);
+        let least = [Stage::Starting, Stage::Started, Stage::Healthy, Stage::Exited]
+            .into_iter()
+            .find(|stage| stages.contains(stage));
+        let failure = stages.into_iter().find(|stage| matches!(stage, Stage::Failed(_)));
+        failure.or(least.filter(|_| is_complete)).unwrap_or(Stage::Starting)
+    }
+}
+
+/// The exit code of an instance that has failed several times without having been healthy.
+fn crash_code(instance: &Instance) -> Option<i64> {
+    const PATIENCE: u64 = 3;
+    let was_healthy = instance.alloc.deployment_status.as_ref().is_none_or(|status| status.healthy == Some(true));
+    let is_crashing = !was_healthy && !instance.is_running() && instance.task()?.restarts >= PATIENCE;
+    instance.exit_code().filter(|code| is_crashing && *code != 0)
+}
+
+fn stage_of(instance: &Instance, is_settled: bool) -> Stage {
+    let is_healthy = instance.alloc.deployment_status.as_ref().and_then(|status| status.healthy);
+    match (instance.alloc.client_status, instance.start_error(), instance.exit_code()) {
+        (_, Some(cause), _) => Stage::Failed(cause.to_owned()),
+        (ClientStatus::Failed, _, Some(code)) => Stage::Failed(format!("it has exited with code {code}")),
+        (ClientStatus::Failed, ..) => Stage::Failed(instance.alloc.client_description.clone()),
+        _ if is_healthy == Some(false) => Stage::Failed("it is unhealthy".to_owned()),
+        _ if instance.is_running() && (is_settled || is_healthy == Some(true)) => Stage::Healthy,
+        _ if instance.is_running() => Stage::Started,
+        (.., Some(0)) => Stage::Exited,
+        // It has run, and waits for its restart.
+        (.., Some(_)) => Stage::Started,
+        _ => Stage::Starting,
+    }
+}

@@ -1,0 +1,143 @@
+//! Loads and translates the project that the flags name.
+
+use std::path::PathBuf;
+
+use anyhow::{Context as _, bail};
+use clap::ValueEnum;
+use orch_compose::{Conversion, ConvertOptions, Engine, LoadOptions, Project};
+use orch_hcl::Source;
+
+use super::disk::Disk;
+use crate::commands::job::file::{ReadJob, read_text};
+use crate::terminal;
+
+#[derive(Debug, clap::Args)]
+pub(super) struct FileFlag {
+    /// Compose file (- for standard input); repeatable [default: compose.yaml, and compose.override.yaml]
+    #[arg(short = 'f', long = "file", value_name = "path")]
+    paths: Vec<PathBuf>,
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct ProjectFlags {
+    #[command(flatten)]
+    files: FileFlag,
+    /// Name of the project, and of its job [default: name of its directory]
+    #[arg(short = 'p', long, global = true, value_name = "name")]
+    project_name: Option<String>,
+    /// Directory that relative paths begin in [default: that of the first file]
+    #[arg(long, global = true, value_name = "path")]
+    project_directory: Option<PathBuf>,
+    /// File with variables for the Compose files; repeatable [default: .env]
+    #[arg(long, global = true, value_name = "path")]
+    env_file: Vec<PathBuf>,
+    /// Also enable the services of this profile; repeatable
+    #[arg(long, global = true, value_name = "name")]
+    profile: Vec<String>,
+    /// Empty for the default one.
+    #[arg(skip)]
+    pub(super) namespace: String,
+}
+
+impl ProjectFlags {
+    pub(super) fn add_files(&mut self, files: FileFlag) {
+        self.files.paths.extend(files.paths);
+    }
+
+    /// Loads the project with only `services` and their dependencies, if any are named. Prints its warnings.
+    pub(super) fn load(&self, services: &[String]) -> anyhow::Result<Project> {
+        let project = self.load_with(services, Vec::new())?;
+        project.warnings().iter().for_each(|warning| terminal::err(warning.to_string()));
+        Ok(project)
+    }
+
+    /// Like [`Self::load`] without the warnings, and also with the services that are `running`.
+    pub(super) fn load_with(&self, services: &[String], running: Vec<String>) -> anyhow::Result<Project> {
+        let environment = std::env::vars_os();
+        let options = LoadOptions {
+            working_directory: std::env::current_dir().context("cannot find the working directory")?,
+            environment: environment
+                .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
+                .collect(),
+            files: self.files.paths.clone(),
+            env_files: self.env_file.clone(),
+            project_directory: self.project_directory.clone(),
+            project_name: self.project_name.clone(),
+            namespace: self.namespace.clone(),
+            profiles: self.profile.clone(),
+            services: services.to_vec(),
+            running,
+        };
+        Ok(orch_compose::load(&Disk, &options)?)
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(super) enum Driver {
+    Docker,
+    Podman,
+}
+
+impl From<Driver> for Engine {
+    fn from(driver: Driver) -> Self {
+        match driver {
+            Driver::Docker => Self::Docker,
+            Driver::Podman => Self::Podman,
+        }
+    }
+}
+
+#[derive(Debug, Default, clap::Args)]
+pub(super) struct TranslationFlags {
+    /// Driver of the tasks [default: docker, or podman if no node has Docker]
+    #[arg(long, value_name = "name")]
+    pub(super) driver: Option<Driver>,
+    /// Name of the node that gets new volumes, and the services with bind mounts [default: the agent's own]
+    #[arg(long, value_name = "name")]
+    pub(super) node: Option<String>,
+    /// Send the files of bind mounts in the project's directory with the job, read-only, so that any node has them
+    #[arg(long)]
+    upload: bool,
+    /// Refuse a key that would get a warning
+    #[arg(long)]
+    strict: bool,
+    /// Go on without a key that would be refused, such as networks.internal; repeatable
+    #[arg(long, value_name = "key")]
+    ignore: Vec<String>,
+}
+
+impl TranslationFlags {
+    pub(super) fn options(&self) -> ConvertOptions {
+        ConvertOptions {
+            engine: self.driver.map(Engine::from).unwrap_or_default(),
+            uploads: self.upload,
+            is_strict: self.strict,
+            ignored: self.ignore.clone(),
+            home_node: self.node.clone(),
+            ..ConvertOptions::default()
+        }
+    }
+}
+
+/// A project's files, and its jobs as `job run` would read them from those.
+pub(super) struct Translation {
+    pub(super) conversion: Conversion,
+    pub(super) jobs: Vec<ReadJob>,
+}
+
+impl Translation {
+    pub(super) fn new(project: &Project, options: &ConvertOptions) -> anyhow::Result<Self> {
+        let conversion = match project.convert(&Disk, options) {
+            Ok(conversion) => conversion,
+            Err(messages) => bail!("{}", messages.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")),
+        };
+        let read =
+            conversion.jobs.iter().map(|job| read_text(Source::new(format!("{}.nomad.hcl", job.name), &job.text)));
+        let jobs = read.collect::<anyhow::Result<_>>().context("the project gives no valid job")?;
+        Ok(Self { conversion, jobs })
+    }
+
+    pub(super) fn print_warnings(&self) {
+        self.conversion.warnings.iter().for_each(|warning| terminal::err(warning.to_string()));
+    }
+}

@@ -1,0 +1,194 @@
+//! What the cluster has of a project.
+
+use std::sync::Arc;
+
+use anyhow::{Context as _, bail, ensure};
+use orch_api::allocation::{AllocatedPortMapping, TaskState};
+use orch_api::client::QueryOptions;
+use orch_api::job::JobRegisterRequest;
+use orch_api::{AllocListStub, JobSubmission};
+use orch_compose::{PROJECT_META, Project};
+use orch_model::Job;
+use orch_model::allocation::{ClientStatus, TaskRunState};
+use orch_model::job::NetworkResource;
+
+use super::project::ProjectFlags;
+use crate::context::Context;
+use crate::{retry, terminal};
+
+/// A project, with the jobs that `up` has made of it.
+pub(super) struct Deployed {
+    pub(super) project: Project,
+    pub(super) jobs: Vec<Job>,
+}
+
+/// The task of a service in one allocation.
+pub(super) struct Instance {
+    pub(super) service: String,
+    pub(super) alloc: AllocListStub,
+}
+
+impl Deployed {
+    /// Loads the project with `services` and all that run, so that a command without `-profile` still sees those.
+    pub(super) async fn find(context: &Context, flags: &ProjectFlags, services: &[String]) -> anyhow::Result<Self> {
+        let mut project = flags.load(services)?;
+        let jobs = stored_jobs(context, &project).await?;
+        let tasks = jobs.iter().flat_map(|job| &job.task_groups).flat_map(|group| &group.tasks);
+        let running: Vec<String> = tasks.map(|task| task.name.clone()).collect();
+        let loaded = project.services();
+        if running.iter().any(|service| !loaded.contains(service)) {
+            project = flags.load_with(services, running)?;
+        }
+        Ok(Self { project, jobs })
+    }
+
+    /// Like [`Self::find`], for a command that needs the project to be up.
+    pub(super) async fn expect(context: &Context, flags: &ProjectFlags, services: &[String]) -> anyhow::Result<Self> {
+        let deployed = Self::find(context, flags, services).await?;
+        let name = deployed.project.name();
+        ensure!(!deployed.jobs.is_empty(), "the project {name:?} is not up: run `orch compose up`");
+        Ok(deployed)
+    }
+
+    /// Reads the jobs again, after a change.
+    pub(super) async fn refresh(&mut self, context: &Context) -> anyhow::Result<()> {
+        self.jobs = stored_jobs(context, &self.project).await?;
+        Ok(())
+    }
+
+    /// Fails if services run that the files lack. They may belong to another directory that gives the same name.
+    pub(super) fn refuse_orphans(&self) -> anyhow::Result<()> {
+        let services = self.project.services();
+        let groups = self.jobs.iter().filter(|job| !job.stop).flat_map(|job| &job.task_groups);
+        let orphans = groups.flat_map(|group| &group.tasks).filter(|task| !services.contains(&task.name));
+        let orphans = orphans.map(|task| task.name.as_str()).collect::<Vec<_>>().join(", ");
+        let name = self.project.name();
+        ensure!(
+            orphans.is_empty(),
+            "the project {name:?} runs services that these files lack: {orphans}. -remove-orphans removes them"
+        );
+        Ok(())
+    }
+
+    /// The instances of `services`, or of all, by service and number. Allocations that have a replacement are left out.
+    pub(super) async fn instances(&self, context: &Context, services: &[String]) -> anyhow::Result<Vec<Instance>> {
+        let mut instances = Vec::new();
+        for job in &self.jobs {
+            instances.extend(instances_of(job, allocations(context, job.id.as_str(), 0).await?.0));
+        }
+        instances.retain(|instance| services.is_empty() || services.contains(&instance.service));
+        instances.retain(|instance| instance.alloc.next_allocation.is_empty() || instance.is_running());
+        instances.sort_by_key(|instance| (instance.service.clone(), instance.number(), instance.alloc.create_index));
+        Ok(instances)
+    }
+}
+
+async fn stored_jobs(context: &Context, project: &Project) -> anyhow::Result<Vec<Job>> {
+    let mut jobs = Vec::new();
+    for name in project.job_names() {
+        match context.client.job(&name, &QueryOptions::default()).await {
+            Ok((job, _)) if job.meta.get(PROJECT_META).is_some_and(|owner| owner == project.name()) => jobs.push(job),
+            Ok(_) if project.services().iter().all(|service| project.location(service).0 != name) => {}
+            Ok(_) => bail!("the job {name:?} exists, and does not come from this project: choose another name with -p"),
+            Err(error) if error.is_not_found() => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(jobs)
+}
+
+/// The allocations of a job and their index. Waits a moment for an index above `seen`.
+pub(super) async fn allocations(context: &Context, job: &str, seen: u64) -> anyhow::Result<(Vec<AllocListStub>, u64)> {
+    let options =
+        QueryOptions { index: seen, wait: Some(std::time::Duration::from_millis(500)), ..QueryOptions::default() };
+    let (allocs, meta) = retry::read(async || context.client.job_allocations(job, false, &options).await).await?;
+    Ok((allocs, meta.index))
+}
+
+pub(super) fn instances_of(job: &Job, allocs: Vec<AllocListStub>) -> Vec<Instance> {
+    let mut instances = Vec::new();
+    for alloc in allocs {
+        let tasks =
+            job.task_groups.iter().filter(|group| group.name == alloc.task_group).flat_map(|group| &group.tasks);
+        instances.extend(tasks.map(|task| Instance { service: task.name.clone(), alloc: alloc.clone() }));
+    }
+    instances
+}
+
+/// Compose counts from 1.
+pub(super) fn number_of(alloc: &AllocListStub) -> u32 {
+    let index = alloc.name.rsplit_once('[').and_then(|(_, index)| index.trim_end_matches(']').parse::<u32>().ok());
+    index.unwrap_or(0) + 1
+}
+
+pub(super) fn has_ended(alloc: &AllocListStub) -> bool {
+    !matches!(alloc.client_status, ClientStatus::Pending | ClientStatus::Running)
+}
+
+impl Instance {
+    pub(super) fn number(&self) -> u32 {
+        number_of(&self.alloc)
+    }
+
+    pub(super) fn name(&self) -> String {
+        format!("{}-{}", self.service, self.number())
+    }
+
+    pub(super) fn task(&self) -> Option<&TaskState> {
+        self.alloc.task_states.get(&self.service)
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        !has_ended(&self.alloc) && self.task().is_some_and(|task| task.state == TaskRunState::Running)
+    }
+
+    /// The code of its last exit. As in a shell, that of a signal is 128 more.
+    pub(super) fn exit_code(&self) -> Option<i64> {
+        let exit = self.task()?.events.iter().rfind(|event| event.r#type == "Terminated")?;
+        Some(if exit.exit_code == 0 && exit.signal > 0 { 128 + exit.signal } else { exit.exit_code })
+    }
+
+    /// Why its container did not start at the last attempt.
+    pub(super) fn start_error(&self) -> Option<&str> {
+        let is_failure = |kind: &str| ["Driver Failure", "Setup Failure", "Failed Validation"].contains(&kind);
+        let last = self.task()?.events.iter().rfind(|event| event.r#type == "Started" || is_failure(&event.r#type))?;
+        is_failure(&last.r#type).then_some(last.display_message.as_str())
+    }
+
+    pub(super) async fn ports(&self, context: &Context) -> anyhow::Result<Vec<PublishedPort>> {
+        if self.service != self.alloc.task_group {
+            return Ok(Vec::new());
+        }
+        let (alloc, _) = context.client.allocation(&self.alloc.id, &QueryOptions::default()).await?;
+        let groups = alloc.job.iter().flat_map(|job| &job.task_groups).filter(|group| group.name == self.service);
+        let written: Vec<_> = groups.flat_map(|group| &group.networks).flat_map(NetworkResource::ports).collect();
+        let published = |port: &AllocatedPortMapping| {
+            let chosen = written.iter().find(|own| own.label == port.label).and_then(|own| own.chosen_address());
+            let open_at = chosen.map_or_else(|| port.host_ip.clone(), |address| address.to_string());
+            PublishedPort {
+                address: format!("{}:{}", port.host_ip, port.value),
+                mapping: format!("{open_at}:{}->{}", port.value, port.to),
+            }
+        };
+        Ok(alloc.allocated_resources.iter().flat_map(|resources| &resources.shared.ports).map(published).collect())
+    }
+}
+
+pub(super) struct PublishedPort {
+    /// One address at which it answers.
+    pub(super) address: String,
+    /// Where it is open, and where it leads: `0.0.0.0:8080->80`.
+    pub(super) mapping: String,
+}
+
+/// Registers a job, prints its warnings, and returns the ID of its evaluation.
+pub(super) async fn register(context: &Context, job: Job, submission: Option<JobSubmission>) -> anyhow::Result<String> {
+    let name = job.name.clone();
+    let request = JobRegisterRequest { job: Some(Arc::new(job)), submission, ..JobRegisterRequest::default() };
+    let registered = retry::idempotent_write(async || context.client.register_job(&request).await).await;
+    let response = registered.with_context(|| format!("cannot register the job {name:?}"))?;
+    if !response.warnings.is_empty() {
+        terminal::err(context.style.yellow(response.warnings.trim_end()));
+    }
+    Ok(response.eval_id)
+}

@@ -1,0 +1,152 @@
+//! `orch compose`, with both engines.
+
+use std::fs;
+use std::path::PathBuf;
+
+use anyhow::ensure;
+use orch_tests::cli::{self, Output};
+use orch_tests::engine::{Engine, IMAGE};
+use orch_tests::{Agent, Cluster, Role, address, http, wait_for};
+
+use crate::SOON;
+
+/// The image has its programs in `/bin`, so the service starts only if the volume gets them.
+const PROBE: &str = r#"
+services:
+  probe:
+    image: local/probe:latest
+    command: sleep 1000
+    init: true
+    stdin_open: true
+    group_add: ["77"]
+    environment:
+      TEXT: $${NOMAD_JOB_ID}
+    volumes:
+      - programs:/bin
+      - ./made:/made
+    secrets: [key]
+    ports: ["127.0.0.1:8081:80"]
+secrets:
+  key:
+    file: ./key.txt
+volumes:
+  programs:
+"#;
+
+/// The example, on an agent that allows bind mounts.
+struct Project {
+    agent: Agent,
+    directory: PathBuf,
+    engine: Engine,
+    _cluster: Cluster,
+}
+
+impl Project {
+    fn new(engine: Engine) -> Self {
+        engine.enter_network();
+        for name in ["docker.io/library/busybox:1.36", "docker.io/local/probe:latest"] {
+            engine.docker(&["tag", IMAGE, name]);
+        }
+        let cluster = Cluster::empty();
+        let directory = cluster.dir().join("project");
+        fs::create_dir(&directory).unwrap();
+        fs::write(directory.join("compose.yaml"), include_str!("../../../examples/compose/compose.yaml")).unwrap();
+        let mut agent = cluster.agent("both", address::claim(), Role::Both, "");
+        agent.configure(&engine.agent_hcl().replace("config {", "config {\n    volumes { enabled = true }"));
+        agent.start();
+        wait_for("the node has found its engine", SOON, || {
+            let nodes = agent.api().get("/v1/nodes")?;
+            let is_healthy = |driver| nodes[0]["Drivers"][driver]["Healthy"] == true;
+            ensure!(nodes[0]["Status"] == "ready" && ["docker", "podman"].into_iter().any(is_healthy), "{nodes}");
+            Ok(())
+        });
+        Self { agent, directory, engine, _cluster: cluster }
+    }
+
+    fn run(&self, args: &[&str]) -> Output {
+        let mut command = self.agent.cli().command([&["compose"], args].concat());
+        let engine = self.engine.endpoint();
+        cli::output(command.current_dir(&self.directory).env("DOCKER_HOST", &engine).env("CONTAINER_HOST", &engine))
+    }
+
+    #[track_caller]
+    fn ok(&self, args: &[&str]) -> String {
+        let output = self.run(args);
+        assert_eq!(output.status, Some(0), "{args:?}: {output:?}");
+        output.stdout
+    }
+
+    fn containers(&self) -> String {
+        super::containers(&self.engine)
+    }
+}
+
+fn visit() -> String {
+    http::get(([127, 0, 0, 1], 8080).into(), "/", SOON).unwrap()
+}
+
+fn keeps_its_data_until_it_is_removed(project: &Project) {
+    project.ok(&["up", "--wait"]);
+    assert_eq!(visit(), "Visit 1\n");
+    let containers = project.containers();
+    project.ok(&["up", "--wait"]);
+    assert_eq!(project.containers(), containers, "a second `up` has replaced a container");
+    let counted = project.run(&["run", "--rm", "counter", "sh", "-c", "wc -l < /data/visits; exit 3"]);
+    assert_eq!((counted.status, counted.stdout.as_str()), (Some(3), "1\n"), "{counted:?}");
+
+    project.ok(&["down"]);
+    project.ok(&["up", "--wait"]);
+    assert_eq!(visit(), "Visit 2\n");
+    project.ok(&["down", "-v"]);
+    project.agent.cli().wait_shown(&["volume", "trash", "list"], &["visits_data"]);
+}
+
+fn gives_a_container_what_the_file_says(project: &Project) {
+    fs::write(project.directory.join("compose.override.yaml"), PROBE).unwrap();
+    fs::write(project.directory.join("key.txt"), "secret\n").unwrap();
+    project.ok(&["up", "--wait"]);
+    assert_eq!(visit(), "Visit 1\n");
+    let script = "echo $TEXT; cat /run/secrets/key; id -G | grep -ow 77; readlink /proc/1/fd/0 | grep -vc null; touch /made/file; grep -w probe /etc/hosts | grep -cF $NOMAD_ALLOC_IP";
+    assert_eq!(project.ok(&["exec", "-T", "probe", "sh", "-c", script]), "${NOMAD_JOB_ID}\nsecret\n77\n1\n1\n");
+    assert!(project.directory.join("made/file").exists());
+    let listed = project.ok(&["ps"]);
+    assert!(listed.contains("127.0.0.1:8081") && listed.contains("0.0.0.0:8080"), "{listed}");
+
+    project.ok(&["up", "--wait", "-upload"]);
+    let uploaded = project.run(&["exec", "-T", "probe", "sh", "-c", "ls /made; touch /made/other"]);
+    assert_eq!((uploaded.status, uploaded.stdout.as_str()), (Some(1), "file\n"), "{uploaded:?}");
+    project.ok(&["down"]);
+}
+
+fn takes_over_the_volume_of_the_engine(project: &Project) {
+    project.engine.docker(&[
+        "run",
+        "--rm",
+        "--net=none",
+        "-v",
+        "visits_data:/data",
+        IMAGE,
+        "sh",
+        "-c",
+        "seq 6 > /data/visits",
+    ]);
+    project.ok(&["up", "--wait", "web"]);
+    assert_eq!(visit(), "Visit 7\n");
+    project.ok(&["down"]);
+}
+
+#[test]
+fn a_compose_project_runs_with_docker() {
+    let project = Project::new(Engine::start());
+    keeps_its_data_until_it_is_removed(&project);
+    gives_a_container_what_the_file_says(&project);
+    project.ok(&["down", "-v"]);
+    takes_over_the_volume_of_the_engine(&project);
+}
+
+#[test]
+fn a_compose_project_runs_with_podman() {
+    let project = Project::new(Engine::podman());
+    keeps_its_data_until_it_is_removed(&project);
+    gives_a_container_what_the_file_says(&project);
+}
