@@ -45,6 +45,7 @@ job "visits" {
 
       config {
         args              = ["httpd", "-f", "-p", "80", "-h", "/www"]
+        extra_hosts       = ["web:${NOMAD_ALLOC_IP}"]
         image             = "busybox:1.36"
         init              = true
         memory_hard_limit = -1
@@ -60,6 +61,7 @@ job "visits" {
       template {
         destination = "local/0-page"
         perms       = "0555"
+        change_mode = ""
 
         data = <<-EOT
           #!/bin/sh
@@ -125,6 +127,7 @@ job "visits" {
           "echo >> /data/visits; wc -l < /data/visits",
         ]
 
+        extra_hosts       = ["counter:${NOMAD_ALLOC_IP}"]
         image             = "busybox:1.36"
         init              = true
         memory_hard_limit = -1
