@@ -7,7 +7,7 @@ use orch_model::job::PortAsk;
 use orch_model::plan::Misfit;
 use orch_model::seed::Seed;
 use orch_state::NodeRow;
-use orch_state::fits::{collide, is_reserved};
+use orch_state::fits::is_reserved;
 use smallvec::SmallVec;
 
 use crate::obstacle::Obstacle;
@@ -29,8 +29,9 @@ pub(crate) struct PortUsage<'a> {
 }
 
 impl PortUsage<'_> {
+    /// Stricter than `fits`, whose verdict on the plans of released versions must not change.
     fn collides(&self, one: (IpAddr, u16), other: (IpAddr, u16)) -> bool {
-        one.1 == other.1 && collide(self.row, one.0, other.0)
+        one.1 == other.1 && self.row.node.as_ref().is_some_and(|node| node.described.ports_collide(one.0, other.0))
     }
 
     fn is_free(&self, address: IpAddr, value: u16) -> bool {
@@ -174,10 +175,6 @@ mod tests {
             }
         }
         assert_eq!(address_on(&row, "10.0.0.2", 81), None);
-
-        let port = AllocPort { ask: 0, value: 80, address: "127.0.0.1".parse().unwrap(), ignore_collision: false };
-        let demand = orch_state::fits::Demand { ports: &[port], ..Default::default() };
-        assert_eq!(orch_state::fits::fits(&row, &demand), Err(Misfit::Port(80)));
     }
 
     #[test]

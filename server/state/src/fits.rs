@@ -7,8 +7,6 @@
 //! same node may take them over, and starts when the old allocation has ended. Reserved cores and devices belong to one
 //! allocation at a time.
 
-use std::net::IpAddr;
-
 use orch_model::allocation::{AllocDevice, AllocPort};
 use orch_model::plan::{Misfit, Placement};
 use orch_model::units::Usage;
@@ -143,20 +141,15 @@ pub fn fits_space(row: &NodeRow, used: Usage, allocs: u32, demand: &Demand<'_>) 
 /// Checks that the ports are free.
 fn fits_ports(row: &NodeRow, demand: &Demand<'_>) -> Result<(), Misfit> {
     for port in demand.ports.iter().filter(|port| !port.ignore_collision) {
-        let same = |other: &&AllocPort| other.value == port.value && collide(row, other.address, port.address);
+        let same = |other: &&AllocPort| other.value == port.value && other.address == port.address;
         let taken_over = demand.handed_over_ports.iter().filter(same).count();
         let is_duplicate = demand.ports.iter().filter(same).count() > 1;
-        let is_held = row.ports.count_where(port.value, |other| collide(row, other, port.address)) > taken_over;
+        let is_held = row.ports.count(port.address, port.value) > taken_over;
         if is_duplicate || is_held || (taken_over == 0 && is_reserved(row, port)) {
             return Err(Misfit::Port(port.value));
         }
     }
     Ok(())
-}
-
-/// Whether two ports with the same number at these addresses of the node collide.
-pub fn collide(row: &NodeRow, one: IpAddr, other: IpAddr) -> bool {
-    row.node.as_ref().map_or(one == other, |node| node.described.ports_collide(one, other))
 }
 
 /// Checks that the cores can be reserved and are free.
@@ -232,7 +225,7 @@ pub fn is_reserved(row: &NodeRow, port: &AllocPort) -> bool {
     node.described.reserved.ports.contains(port.value)
         || node.described.resources.networks.iter().flat_map(|network| &network.addresses).any(|address| {
             address.reserved_ports.contains(port.value)
-                && address.address.parse().is_ok_and(|ip: IpAddr| ip == port.address)
+                && address.address.parse().is_ok_and(|ip: std::net::IpAddr| ip == port.address)
         })
 }
 

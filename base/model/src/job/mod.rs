@@ -14,6 +14,7 @@ mod group;
 mod network;
 mod placement;
 mod policies;
+mod port_addresses;
 mod resources;
 mod schedule;
 mod service;

@@ -19,7 +19,6 @@ mod devices;
 mod drain;
 mod heartbeat;
 mod listed;
-mod port_addresses;
 mod ports;
 pub mod secret;
 

@@ -23,7 +23,7 @@ fn ports_and_volumes_as_in_compose_get_the_block_to_write() {
     let volumes = |mount: &str| container(json!({"volumes": [mount]}));
     judge(vec![
         ("numbers", ports("8080:80"), Refused("`static = 8080` and `to = 80`")),
-        ("address and protocol", ports("127.0.0.1:53:5353/udp"), Refused("53` and `to = 5353`, and a `host_network`")),
+        ("address and protocol", ports("127.0.0.1:53:5353/udp"), Refused("53` and `to = 5353`, and that address as")),
         ("one port", ports("80"), Refused("which has `to = 80`")),
         ("a number", container(json!({"ports": [8080]})), Refused("which has `to = 8080`")),
         ("range", ports("8000-8010:9000-9010"), Refused("`static = 8000` and `to = 9000`; each further port")),

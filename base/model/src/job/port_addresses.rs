@@ -2,8 +2,8 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use super::{NodeAddress, NodeDescription};
-use crate::job::DEFAULT_HOST_NETWORK;
+use super::DEFAULT_HOST_NETWORK;
+use crate::node::{NodeAddress, NodeDescription};
 
 const LOCALHOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
