@@ -59,18 +59,9 @@ pub(crate) async fn fill_volumes(
 
 /// The next attempt would take a part of the files for the volume's data.
 async fn discard_partial_copy(directory: &Path) {
-    let discard = async {
-        let mut entries = tokio::fs::read_dir(directory).await?;
-        while let Some(entry) = entries.next_entry().await? {
-            if entry.file_type().await?.is_dir() {
-                tokio::fs::remove_dir_all(entry.path()).await?;
-            } else {
-                tokio::fs::remove_file(entry.path()).await?;
-            }
-        }
-        std::io::Result::Ok(())
-    };
-    if let Err(error) = discard.await {
+    let path = directory.to_owned();
+    let discard = move || std::fs::read_dir(path)?.try_for_each(|entry| orch_host::tree::remove(&entry?.path()));
+    if let Err(error) = tokio::task::spawn_blocking(discard).await.unwrap_or_else(|error| Err(error.into())) {
         tracing::warn!(%error, directory = %directory.display(), "cannot remove a partial copy of an image's files");
     }
 }

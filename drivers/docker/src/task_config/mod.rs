@@ -442,7 +442,7 @@ mod tests {
     #[test]
     fn only_the_image_is_required() {
         let config = read(json!({"image": "redis:7"})).unwrap();
-        assert_eq!(config, TaskConfig { image: "redis:7".to_owned(), ..TaskConfig::default() });
+        assert_eq!(config, TaskConfig { image: "redis:7".to_owned(), pull_latest: true, ..TaskConfig::default() });
         let empty =
             json!({"image": "redis:7", "command": "", "labels": [], "mount": [], "pids_limit": 0, "load": null});
         assert_eq!(read(empty).unwrap(), config);
