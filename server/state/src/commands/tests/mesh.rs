@@ -4,6 +4,7 @@ use orch_model::allocation::StopReason;
 use orch_model::job::{NetworkResource, Service};
 use orch_model::load::ServiceName;
 use orch_model::mesh::{ENDPOINT_ATTRIBUTE, MAX_SERVICE_ADDRESSES, MeshRecord, MeshService, MeshSettings, MeshTopic};
+use orch_model::namespace::NamespaceSpec;
 use orch_model::plan::{InPlaceUpdate, Stop};
 use serde_json::{Value, json};
 
@@ -277,6 +278,7 @@ fn writes_in_another_namespace_do_not_call_for_new_records() {
     let mut log = Log::with_range(ROOMY);
     log.apply(register_node(1, testing::node(1).description()));
     log.place_in_mesh(1);
+    log.apply(Command::PutNamespace(PutNamespace { namespace: NamespaceSpec::named(&"other".into()).into() }));
     let foreign = |id| Job { namespace: "other".into(), ..mesh_job(id, &["db"]) };
     log.run_job(foreign("first"));
     let topics = [MeshTopic::Service(ServiceName::new("default", "db")), MeshTopic::Address([10, 9, 0, 4].into())];
