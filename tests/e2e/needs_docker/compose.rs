@@ -1,7 +1,7 @@
 //! `orch compose`, with both engines.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
 use orch_tests::cli::{self, Output};
@@ -42,12 +42,14 @@ struct Project {
 }
 
 impl Project {
-    fn new(engine: Engine) -> Self {
+    /// The engine must see the file systems in memory that the agent mounts for secrets.
+    fn new(start_sharing: fn(&Path) -> Engine) -> Self {
+        let cluster = Cluster::empty();
+        let engine = start_sharing(cluster.dir());
         engine.enter_network();
         for name in ["docker.io/library/busybox:1.36", "docker.io/local/probe:latest"] {
             engine.docker(&["tag", IMAGE, name]);
         }
-        let cluster = Cluster::empty();
         let directory = cluster.dir().join("project");
         fs::create_dir(&directory).unwrap();
         fs::write(directory.join("compose.yaml"), include_str!("../../../examples/compose/compose.yaml")).unwrap();
@@ -137,7 +139,7 @@ fn takes_over_the_volume_of_the_engine(project: &Project) {
 
 #[test]
 fn a_compose_project_runs_with_docker() {
-    let project = Project::new(Engine::start());
+    let project = Project::new(Engine::sharing);
     keeps_its_data_until_it_is_removed(&project);
     gives_a_container_what_the_file_says(&project);
     project.ok(&["down", "-v"]);
@@ -146,7 +148,7 @@ fn a_compose_project_runs_with_docker() {
 
 #[test]
 fn a_compose_project_runs_with_podman() {
-    let project = Project::new(Engine::podman());
+    let project = Project::new(Engine::podman_sharing);
     keeps_its_data_until_it_is_removed(&project);
     gives_a_container_what_the_file_says(&project);
 }
