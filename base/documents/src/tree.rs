@@ -5,7 +5,7 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, HashMap};
 
-use saphyr_parser::{Event, Parser, ScalarStyle, Span, StrInput, Tag};
+use granit_parser::{Event, Options, Parser, ScalarStyle, Span, StrInput, Tag};
 
 /// Levels of lists and maps, with those that aliases bring.
 pub const MAX_DEPTH: usize = 128;
@@ -89,13 +89,17 @@ impl Budget {
 /// # Errors
 /// Bad syntax, a key that a map has twice, or a limit.
 pub fn read(text: &str, budget: &mut Budget) -> Result<Vec<Node>, TreeError> {
-    let mut reader = Reader { parser: Parser::new_from_str(text), anchors: HashMap::new(), budget };
+    // Compose and Kubernetes read YAML as libyaml does. The parser's defaults follow it in all else that files depend on.
+    let mut options = Options::default();
+    options.block_scalar_eof_without_line_feed = true;
+    let parser = Parser::new_from_str_with_options(text, options);
+    let mut reader = Reader { parser, anchors: HashMap::new(), budget };
     let mut documents = Vec::new();
     loop {
         let (event, span) = reader.next_event()?;
         match event {
-            Event::StreamEnd => return Ok(documents),
-            Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd => {}
+            Event::StreamEnd { .. } => return Ok(documents),
+            Event::StreamStart { .. } | Event::DocumentStart { .. } | Event::DocumentEnd { .. } => {}
             event => documents.push(reader.node(event, span.into(), 0)?),
         }
     }
@@ -109,7 +113,8 @@ struct Reader<'a> {
 
 impl<'a> Reader<'a> {
     fn next_event(&mut self) -> Result<(Event<'a>, Span), TreeError> {
-        let event = self.parser.next_event().unwrap_or(Ok((Event::StreamEnd, Span::default())));
+        let event =
+            self.parser.next_event().ok_or_else(|| error(Position::default(), "invalid YAML: it ends early"))?;
         event.map_err(|cause| error(Span::empty(*cause.marker()).into(), format!("invalid YAML: {}", cause.info())))
     }
 
@@ -118,16 +123,16 @@ impl<'a> Reader<'a> {
             return Err(too_deep(position));
         }
         let (content, anchor, tag) = match event {
-            Event::Alias(anchor) => return self.alias(anchor, position, depth),
-            Event::Scalar(text, style, anchor, tag) => {
-                self.spend(text.len(), position)?;
-                (scalar(text.into_owned(), style, tag.as_deref()), anchor, tag)
+            Event::Alias { anchor_id, .. } => return self.alias(anchor_id, position, depth),
+            Event::Scalar { value, style, anchor_id, tag, .. } => {
+                self.spend(value.len(), position)?;
+                (scalar(value.into_owned(), style, tag.as_deref()), anchor_id, tag)
             }
-            Event::SequenceStart(anchor, tag) => (self.list(depth)?, anchor, tag),
-            Event::MappingStart(anchor, tag) => (self.map(depth)?, anchor, tag),
+            Event::SequenceStart { anchor_id, tag, .. } => (self.list(depth)?, anchor_id, tag),
+            Event::MappingStart { anchor_id, tag, .. } => (self.map(depth)?, anchor_id, tag),
             _ => return Err(error(position, "invalid YAML: a value is missing")),
         };
-        let tag = tag.filter(|tag| !tag.is_yaml_core_schema()).map(|tag| tag.suffix.clone());
+        let tag = tag.filter(|tag| !tag.is_yaml_core_schema()).map(|tag| tag.suffix().to_owned());
         self.spend(NODE_BYTES + tag.as_ref().map_or(0, String::len), position)?;
         let node = Node { content, tag, position };
         // The parser gives 0 to a node without an anchor.
@@ -152,7 +157,7 @@ impl<'a> Reader<'a> {
         let mut nodes = Vec::new();
         loop {
             match self.next_event()? {
-                (Event::SequenceEnd, _) => return Ok(Content::List(nodes)),
+                (Event::SequenceEnd { .. }, _) => return Ok(Content::List(nodes)),
                 (event, span) => nodes.push(self.node(event, span.into(), depth + 1)?),
             }
         }
@@ -162,7 +167,7 @@ impl<'a> Reader<'a> {
         let mut entries = BTreeMap::new();
         loop {
             let (event, span) = self.next_event()?;
-            if event == Event::MappingEnd {
+            if matches!(event, Event::MappingEnd { .. }) {
                 break;
             }
             let position = span.into();
@@ -189,8 +194,8 @@ impl<'a> Reader<'a> {
 
 fn scalar(text: String, style: ScalarStyle, tag: Option<&Tag>) -> Content {
     let is_plain = match tag.filter(|tag| tag.is_yaml_core_schema()) {
-        Some(tag) => tag.suffix != "str",
-        None => style == ScalarStyle::Plain,
+        Some(tag) => tag.suffix() != "str",
+        None => matches!(style, ScalarStyle::Plain { .. }),
     };
     if is_plain { Content::Plain(text) } else { Content::Text(text) }
 }
@@ -275,6 +280,17 @@ mod tests {
         let top = document("a: &a {x: a, y: a}\nb: &b {x: b, y: b, z: b}\nc: {<<: [*a, *b], y: c}").unwrap();
         let values = ["x", "y", "z"].map(|key| entry(entry(&top, "c"), key).content.clone());
         assert_eq!(values, ["a", "c", "b"].map(|text| Content::Plain(text.into())));
+    }
+
+    #[test]
+    fn brackets_and_quotes_may_go_on_at_the_indentation_of_their_key() {
+        let content =
+            |value: &str| entry(entry(&document(&format!("a:\n  b: {value}")).unwrap(), "a"), "b").content.clone();
+        for list in ["[\n    1,\n    2\n  ]", "[\n  1,\n  2]"] {
+            assert!(matches!(content(list), Content::List(nodes) if nodes.len() == 2), "{list}");
+        }
+        assert_eq!(content("\"one\n  two\""), Content::Text("one two".into()));
+        assert_eq!(content("|\n    no line end"), Content::Text("no line end".into()));
     }
 
     #[test]
