@@ -1,7 +1,5 @@
 //! The engines that speak Docker's API, each with a driver of its name.
 
-use std::collections::BTreeMap;
-
 /// The kind of engine. It decides the options of tasks, and the workarounds for the engine's API.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Dialect {
@@ -38,8 +36,6 @@ pub(crate) struct PodmanOptions {
     /// Bytes of memory and swap together.
     pub(crate) memory_swap: Option<i64>,
     pub(crate) memory_swappiness: Option<i64>,
-    /// Mount options by path.
-    pub(crate) tmpfs: BTreeMap<String, String>,
     /// Whether the registry may use plain HTTP, or a certificate that cannot be verified.
     pub(crate) is_registry_insecure: bool,
 }

@@ -22,7 +22,7 @@ impl Task {
     /// Whether it has options that clients of 0.3.0 would refuse or ignore.
     pub(crate) fn has_recent_container_options(&self) -> bool {
         let recent: &[&str] = match self.driver.as_str() {
-            "docker" => &["cpus", "pull_latest"],
+            "docker" => &["cpus", "pull_latest", "tmpfs"],
             "podman" => &["cpus", "group_add", "interactive", "memory_hard_limit", "mount"],
             _ => return false,
         };

@@ -51,6 +51,7 @@ pub(super) fn apply(
     container.binds = some_of(binds);
     mounts.extend(confined.covers);
     container.mounts = some_of(mounts);
+    container.tmpfs = some_map(&task.tmpfs);
     container.volume_driver = task.volume_driver.clone();
     container.readonly_rootfs = Some(task.readonly_rootfs);
     container.storage_opt = some_map(&task.storage_opt);

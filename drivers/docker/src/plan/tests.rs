@@ -354,6 +354,7 @@ fn rare_options_of_a_task_reach_the_engine() {
         (json!({"userns_mode": "host"}), "/HostConfig/UsernsMode", json!("host")),
         (json!({"uts_mode": "host"}), "/HostConfig/UTSMode", json!("host")),
         (json!({"cpu_cfs_period": 5000}), "/HostConfig/CpuPeriod", json!(5000)),
+        (json!({"tmpfs": ["/run:exec,uid=7", "/t"]}), "/HostConfig/Tmpfs", json!({"/run": "exec,uid=7", "/t": ""})),
         (json!({"storage_opt": {"size": "1G"}}), "/HostConfig/StorageOpt/size", json!("1G")),
         (json!({"logging": {"type": "syslog"}}), "/HostConfig/LogConfig/Type", json!("syslog")),
         (json!({"ipv6_address": "fd00::9"}), address, json!("fd00::9")),

@@ -42,7 +42,6 @@ pub(crate) fn plan_container(
     open_tmpfs(host);
     refuse_commas(host).map_err(Error::permanent)?;
     memory(host, task).map_err(Error::permanent)?;
-    host.tmpfs = plan::some_map(&task.podman.tmpfs);
     host.log_config = Some(logging(spec, task, node.config));
     Ok(plan)
 }

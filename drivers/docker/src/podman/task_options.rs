@@ -130,6 +130,7 @@ fn read(reader: &mut ConfigReader<'_>, entrypoint: Vec<String>, node: &Config) -
         storage: Storage {
             volumes: reader.texts("volumes"),
             mounts: mounts::read(reader, "mount"),
+            tmpfs: mounts::tmpfs_paths(reader),
             readonly_rootfs: reader.boolean("readonly_rootfs"),
             ..Storage::default()
         },
@@ -173,12 +174,7 @@ fn own_options(reader: &mut ConfigReader<'_>) -> PodmanOptions {
     if let Some(value) = memory_swappiness.filter(|value| !(0..=100).contains(value)) {
         reader.refuse("memory_swappiness", format_args!("must be from 0 to 100, not {value}"));
     }
-    let tmpfs = reader.texts("tmpfs").into_iter().map(|entry| match entry.split_once(':') {
-        Some((path, options)) => (path.to_owned(), options.to_owned()),
-        None => (entry, String::new()),
-    });
     PodmanOptions {
-        tmpfs: tmpfs.collect(),
         memory_reservation: bytes(reader, "memory_reservation"),
         memory_swap: bytes(reader, "memory_swap"),
         memory_swappiness,

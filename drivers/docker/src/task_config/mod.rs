@@ -71,6 +71,7 @@ pub const OPTIONS: &[&str] = &[
     "shm_size",
     "storage_opt",
     "sysctl",
+    "tmpfs",
     "tty",
     "ulimit",
     "userns_mode",
@@ -194,6 +195,8 @@ pub(crate) struct Storage {
     pub(crate) volumes: Vec<String>,
     pub(crate) volume_driver: Option<String>,
     pub(crate) mounts: Vec<TaskMountConfig>,
+    /// Mount options by path.
+    pub(crate) tmpfs: BTreeMap<String, String>,
     pub(crate) readonly_rootfs: bool,
     pub(crate) storage_opt: BTreeMap<String, String>,
 }
@@ -399,6 +402,7 @@ fn storage(reader: &mut ConfigReader<'_>) -> Storage {
         volumes: reader.texts("volumes"),
         volume_driver: text(reader, "volume_driver"),
         mounts,
+        tmpfs: mounts::tmpfs_paths(reader),
         readonly_rootfs: reader.boolean("readonly_rootfs"),
         storage_opt: reader.text_map("storage_opt"),
     }

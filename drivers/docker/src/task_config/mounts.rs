@@ -104,6 +104,15 @@ fn propagation(options: &mut ConfigReader<'_>) -> Option<MountBindOptionsPropaga
     })
 }
 
+/// The option `tmpfs`, a list of `PATH[:OPTIONS]`. Unlike a `mount` block, it takes all options of the file system.
+pub(crate) fn tmpfs_paths(reader: &mut ConfigReader<'_>) -> BTreeMap<String, String> {
+    let split = |entry: String| match entry.split_once(':') {
+        Some((path, options)) => (path.to_owned(), options.to_owned()),
+        None => (entry, String::new()),
+    };
+    reader.texts("tmpfs").into_iter().map(split).collect()
+}
+
 fn tmpfs(reader: &mut ConfigReader<'_>) -> MountKind {
     let read = reader.block("tmpfs_options", &["size", "mode"], |options| MountKind::Tmpfs {
         size: natural(options, "size"),
