@@ -8,7 +8,7 @@ use axum::routing::{get, put};
 use futures::StreamExt;
 use http::header;
 use orch_model::Nanos;
-use orch_model::allocation::ClientStatus;
+use orch_model::allocation::{AllocUpdate, ClientStatus, DesiredStatus, EventKind};
 use orch_node_api::local::{
     AllocControl as _, FileAccess as _, LogKind, LogRequest, Origin, Position, RestartTarget, ServerLink as _,
     UsageReports as _,
@@ -58,6 +58,24 @@ async fn tasks_can_be_signalled_restarted_and_measured() {
     assert_eq!(handle.signal(alloc_id(1), None, "SIGNONE").await.unwrap_err().kind(), Kind::Invalid);
     assert_eq!(handle.list(alloc_id(9), "/").await.unwrap_err().kind(), Kind::NotFound);
     assert_eq!(handle.gc_alloc(alloc_id(1)).await.unwrap_err().kind(), Kind::Conflict);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_task_that_ignores_its_kill_signal_can_be_signalled() {
+    let server = Server::start().await;
+    let machine = Machine::new();
+    let node = machine.start(&server).await;
+    let mut stubborn = job("web", &[json!({"kill_after": "1h"})]);
+    stubborn.task_groups[0].tasks[0].kill_timeout = Nanos::from_secs(30);
+    server.put(alloc(1, &stubborn)).await;
+    server.wait_status(alloc_id(1), ClientStatus::Running).await;
+    server.modify(alloc_id(1), |alloc| alloc.desired = DesiredStatus::Stop).await;
+    let is_killing = |update: &AllocUpdate| {
+        update.tasks[0].events.iter().any(|event| matches!(event.kind, EventKind::Killing { .. }))
+    };
+    server.wait("the kill signal", |state| state.last(alloc_id(1)).is_some_and(is_killing)).await;
+    node.handle.signal(alloc_id(1), Some("app"), "SIGKILL").await.unwrap();
     node.stop().await;
 }
 

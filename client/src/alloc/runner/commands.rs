@@ -18,12 +18,14 @@ impl AllocRunner {
             AllocCommand::Restart { task, dead, reply } => {
                 let _requester_gone = reply.send(self.restart(task.as_deref(), dead));
             }
-            AllocCommand::Signal { task, signal, reply } => match self.running_indexes(task.as_deref()) {
-                Ok(indexes) => self.signal(&indexes, signal, reply),
-                Err(error) => {
-                    let _requester_gone = reply.send(Err(error));
+            AllocCommand::Signal { task, signal, reply } => {
+                match self.indexes_where(task.as_deref(), TaskMachine::is_alive) {
+                    Ok(indexes) => self.signal(&indexes, signal, reply),
+                    Err(error) => {
+                        let _requester_gone = reply.send(Err(error));
+                    }
                 }
-            },
+            }
             AllocCommand::OverrideSchedule { task, wanted, reply } => {
                 let _requester_gone = reply.send(self.override_schedule(&task, wanted));
             }
@@ -131,7 +133,7 @@ impl AllocRunner {
             let reason = "User requested task to be signaled".to_owned();
             self.step(AllocInput::Task(*index, TaskInput::Signaling { signal: signal.clone(), reason }));
         }
-        let targets: Vec<_> = indexes.iter().filter_map(|index| self.running_task(*index)).collect();
+        let targets: Vec<_> = indexes.iter().filter_map(|index| self.latest_run(*index)).collect();
         self.io.push(Box::pin(async move {
             let mut outcome = Ok(());
             for target in targets {
@@ -173,7 +175,12 @@ impl AllocRunner {
 
     /// The task at this position, if it is running.
     pub(super) fn running_task(&self, index: usize) -> Option<RunningTask> {
-        let run = self.machine.tasks().get(index)?.machine.running()?;
+        self.machine.tasks().get(index)?.machine.running()?;
+        self.latest_run(index)
+    }
+
+    fn latest_run(&self, index: usize) -> Option<RunningTask> {
+        let run = self.machine.tasks().get(index)?.machine.run();
         let driver = Arc::clone(hooks::driver(&self.context, self.task(index)?).ok()?);
         Some(RunningTask { id: self.task_id(index, run), driver })
     }

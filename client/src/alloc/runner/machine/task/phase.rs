@@ -10,6 +10,11 @@ impl TaskMachine {
         matches!(self.phase, TaskPhase::Running | TaskPhase::Delaying { .. }).then_some(self.run)
     }
 
+    /// Whether the task runs, or has yet to exit after its kill signal.
+    pub(crate) fn is_alive(&self) -> bool {
+        self.running().is_some() || matches!(&self.phase, TaskPhase::Stopping(progress) if !progress.exited)
+    }
+
     /// The number of the latest run, of which the driver may still hold resources.
     pub(crate) fn run(&self) -> u32 {
         self.run
