@@ -28,6 +28,16 @@ pub struct Build {
     pub input: String,
 }
 
+impl Build {
+    /// The call with further flags, which win over those of the file.
+    #[must_use]
+    pub fn with_flags(mut self, flags: &[String]) -> Self {
+        let end = self.arguments.iter().position(|argument| argument == "--").unwrap_or(self.arguments.len());
+        self.arguments.splice(end..end, flags.iter().cloned());
+        self
+    }
+}
+
 impl Project {
     /// `None` for a service without `build`.
     pub fn build(&self, name: &str) -> Option<Build> {

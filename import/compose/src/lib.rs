@@ -26,9 +26,10 @@ mod tests;
 
 pub use self::build::Build;
 pub use self::convert::{
-    Conversion, ConvertOptions, Engine, ImageFacts, JobFile, OneOff, PROJECT_META, Secrets, Volume, VolumeKind,
+    Conversion, ConvertOptions, Engine, HOME_ATTRIBUTE, ImageFacts, JobFile, OneOff, PROJECT_META, Secrets, Volume,
+    VolumeKind,
 };
-pub use self::load::{Files, ListedFile, LoadOptions, load};
+pub use self::load::{Files, ListedFile, LoadOptions, load, split_command};
 pub use self::print::Format;
 pub use self::problem::Message;
 pub use self::project::Project;

@@ -6,12 +6,14 @@ use std::path::PathBuf;
 
 use orch_hcl::{Severity, Source};
 
-use crate::item::Item;
+use crate::item::{Fields, Item};
 use crate::problem::{Message, Problem};
 
 /// The enabled services of a project, and the networks, volumes, secrets and configs that they use.
 pub struct Project {
     pub(crate) root: Item,
+    /// The enabled services that the command does not concern. They may run, and call the others or wait for them.
+    pub(crate) unselected: Fields,
     /// The files that the places of items refer to.
     pub(crate) sources: Vec<Source>,
     /// Those of all services, also of disabled ones.
@@ -97,6 +99,17 @@ impl Project {
     pub fn own_volume_names(&self) -> Vec<String> {
         let own = self.root.entries_at("volumes").filter(|(_, volume)| !volume.is_true("external"));
         own.map(|(_, volume)| volume.text_at("name").to_owned()).collect()
+    }
+
+    /// Whether a service mounts a path of its node.
+    pub fn has_bind_mounts(&self) -> bool {
+        let mut mounts = self.all_services().flat_map(|service| service.list_at("volumes"));
+        mounts.any(|mount| mount.text_at("type") == "bind")
+    }
+
+    /// The selected services and the others.
+    pub(crate) fn all_services(&self) -> impl Iterator<Item = &Item> {
+        self.root.entries_at("services").map(|(_, service)| service).chain(self.unselected.values())
     }
 
     fn setting(&self, service: &str, key: &str) -> &str {

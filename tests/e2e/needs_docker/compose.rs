@@ -33,6 +33,36 @@ volumes:
   programs:
 "#;
 
+const DAILY: &str = r#"
+services:
+  keeper:
+    image: busybox:1.36
+    command: sleep 1000
+    init: true
+    volumes: [/scratch, "shared:/shared"]
+    tmpfs: ["/fast:exec,uid=7"]
+  tests:
+    image: busybox:1.36
+    command: sh -c 'echo tested; exit 4'
+    restart: "no"
+    profiles: [ci]
+  sick:
+    image: busybox:1.36
+    command: sleep 1000
+    init: true
+    healthcheck: {test: "false", interval: 1s, timeout: 1s, retries: 1}
+    profiles: [broken]
+volumes:
+  shared: {name: shared}
+"#;
+
+const GUEST: &str = r#"
+services:
+  reader: {image: "busybox:1.36", command: sleep 1000, init: true, volumes: ["shared:/shared"]}
+volumes:
+  shared: {external: true}
+"#;
+
 /// The example, on an agent that allows bind mounts.
 struct Project {
     agent: Agent,
@@ -135,6 +165,43 @@ fn takes_over_the_volume_of_the_engine(project: &Project) {
     project.ok(&["up", "--wait", "web"]);
     assert_eq!(visit(), "Visit 7\n");
     project.ok(&["down"]);
+}
+
+#[test]
+fn the_daily_commands_of_compose_keep_data_and_report_failures() {
+    let project = Project::new(Engine::sharing);
+    fs::write(project.directory.join("compose.yaml"), DAILY).unwrap();
+    fs::write(project.directory.join("guest.yaml"), GUEST).unwrap();
+    project.ok(&["up", "-d"]);
+    let script = "id -u; pwd; echo $A; stat -c %u /fast";
+    assert_eq!(
+        project.ok(&["exec", "-u", "9", "-w", "/bin", "-e", "A=b", "keeper", "sh", "-c", script]),
+        "9\n/bin\nb\n7\n"
+    );
+
+    project.ok(&["exec", "keeper", "touch", "/scratch/kept"]);
+    project.ok(&["restart"]);
+    let before = project.ok(&["ps", "-q"]);
+    project.ok(&["up", "--wait", "--force-recreate"]);
+    let recreated = project.ok(&["ps", "-q"]);
+    project.ok(&["up", "--wait"]);
+    assert!(before != recreated && project.ok(&["ps", "-q"]) == recreated);
+    assert_eq!(project.ok(&["exec", "keeper", "ls", "/scratch"]), "kept\n");
+
+    for _ in 0..2 {
+        let tested = project.run(&["up", "--exit-code-from", "tests", "tests"]);
+        assert!(tested.status == Some(4) && tested.stdout.contains("tested"), "{tested:?}");
+    }
+    assert_eq!(project.ok(&["ps", "--services"]), "keeper\n");
+    let sick = project.run(&["up", "--wait", "sick"]);
+    assert!(sick.status == Some(1) && sick.stderr.contains("unhealthy"), "{sick:?}");
+
+    let guest = |verb: &[&str]| project.ok(&[&["-p", "guest", "-f", "guest.yaml"], verb].concat());
+    guest(&["up", "-d"]);
+    guest(&["stop"]);
+    project.ok(&["down", "-v"]);
+    let volumes = project.agent.api().get("/v1/volumes?type=host").unwrap();
+    assert!(volumes[0]["Name"] == "shared" && volumes[1].is_null(), "{volumes}");
 }
 
 #[test]

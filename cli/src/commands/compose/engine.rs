@@ -12,10 +12,52 @@ use tokio::process::Command;
 use super::home::Home;
 use super::project::{ProjectFlags, TranslationFlags};
 use super::running::Deployed;
-use super::{report, volumes};
+use super::{Services, report, volumes};
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::terminal;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum PullPolicy {
+    Always,
+    Missing,
+    Never,
+}
+
+#[derive(Debug, Default, clap::Args)]
+pub(super) struct ImageFlags {
+    /// Build images also if they exist
+    #[arg(long)]
+    build: bool,
+    /// Build no image, even if it is missing
+    #[arg(long, conflicts_with = "build")]
+    no_build: bool,
+    /// When this machine pulls an image [default: the service's pull_policy]
+    #[arg(long, value_name = "when")]
+    pull: Option<PullPolicy>,
+}
+
+impl ImageFlags {
+    /// Whether they ask for more than a node does by itself.
+    pub(super) fn need_engine(&self) -> bool {
+        self.build || self.pull.is_some_and(|policy| policy != PullPolicy::Missing)
+    }
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct BuildArgs {
+    #[command(flatten)]
+    only: Services,
+    /// Set a variable of the build; repeatable
+    #[arg(long, value_name = "key=value")]
+    build_arg: Vec<String>,
+    /// Use no layers of earlier builds
+    #[arg(long)]
+    no_cache: bool,
+    /// Pull the images that the builds begin with
+    #[arg(long)]
+    pull: bool,
+}
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LocalEngine(Engine);
@@ -87,7 +129,7 @@ impl LocalEngine {
         self,
         context: &Context,
         project: &Project,
-        rebuilds: &[String],
+        flags: &ImageFlags,
         options: &mut ConvertOptions,
     ) -> anyhow::Result<()> {
         let mut names = project.images();
@@ -102,10 +144,15 @@ impl LocalEngine {
         for service in &services {
             let name = project.image(service);
             let is_missing = images[&name].is_none();
-            let policy = project.pull_policy(service);
-            let action = match project.build(service) {
+            let policy = match flags.pull {
+                Some(PullPolicy::Always) => "always",
+                Some(PullPolicy::Missing) => "missing",
+                Some(PullPolicy::Never) => "never",
+                None => project.pull_policy(service),
+            };
+            let action = match project.build(service).filter(|_| !flags.no_build) {
                 _ if renewed.contains(&name) => continue,
-                Some(build) if policy == "build" || rebuilds.contains(service) => self.build(&build).await,
+                Some(build) if policy == "build" || flags.build => self.build(&build).await,
                 Some(build) if is_missing || policy == "always" => {
                     let may_pull = project.names_image(service) && policy != "never";
                     if may_pull && self.pull(project, service).await.is_ok() {
@@ -114,16 +161,19 @@ impl LocalEngine {
                         self.build(&build).await
                     }
                 }
-                None if is_missing && policy == "never" => {
-                    bail!("the image {name:?} is missing, and `pull_policy` is never")
+                None if is_missing && (policy == "never" || !project.names_image(service)) => {
+                    bail!("the image {name:?} is missing, and may be neither pulled nor built")
                 }
-                None if is_missing || policy == "always" => self.pull(project, service).await.map(|()| "Pulled"),
+                None if is_missing || policy == "always" && project.names_image(service) => {
+                    self.pull(project, service).await.map(|()| "Pulled")
+                }
                 Some(_) | None => continue,
             };
             report(context, "Image", &name, action.with_context(|| format!("service {service:?} has no image"))?);
             images.insert(name.clone(), self.image(&name).await);
             renewed.push(name);
         }
+        options.local_images.clear();
         for service in services {
             let Some(image) = &images[&project.image(&service)] else { continue };
             if image.published.is_none() || !project.names_image(&service) {
@@ -132,6 +182,11 @@ impl LocalEngine {
             options.images.insert(service, image.clone());
         }
         Ok(())
+    }
+
+    /// Whether this machine's `engine` has a container of that name.
+    pub(super) async fn has_container(engine: Engine, name: &str) -> bool {
+        Self(engine).ask(&["container", "inspect", "--", name]).await.is_some()
     }
 
     /// Whether this machine's `engine` has a volume of that name, whichever node is the project's home.
@@ -178,10 +233,13 @@ async fn at_home(
     Ok((deployed.project, engine, services))
 }
 
-pub(super) async fn build(context: &Context, named: &[String], flags: &ProjectFlags) -> CommandResult {
-    let (project, engine, services) = at_home(context, named, flags).await?;
+pub(super) async fn build(context: &Context, args: &BuildArgs, flags: &ProjectFlags) -> CommandResult {
+    let (project, engine, services) = at_home(context, &args.only.names, flags).await?;
+    let mut further: Vec<String> = args.build_arg.iter().map(|variable| format!("--build-arg={variable}")).collect();
+    further.extend(args.no_cache.then(|| "--no-cache".to_owned()));
+    further.extend(args.pull.then(|| "--pull".to_owned()));
     for service in services {
-        if let Some(build) = project.build(&service) {
+        if let Some(build) = project.build(&service).map(|build| build.with_flags(&further)) {
             report(context, "Image", &project.image(&service), engine.build(&build).await?);
         }
     }
@@ -200,6 +258,18 @@ pub(super) async fn pull(context: &Context, named: &[String], flags: &ProjectFla
             Some(Err(_)) | None => "Skipped",
         };
         report(context, "Image", &project.image(&service), state);
+    }
+    Ok(SUCCESS)
+}
+
+pub(super) async fn push(context: &Context, named: &[String], flags: &ProjectFlags) -> CommandResult {
+    let (project, engine, services) = at_home(context, named, flags).await?;
+    for service in services.iter().filter(|service| project.build(service).is_some()) {
+        let image = project.image(service);
+        if project.names_image(service) {
+            engine.show(&["push".to_owned(), "--".to_owned(), image.clone()], "").await?;
+        }
+        report(context, "Image", &image, if project.names_image(service) { "Pushed" } else { "Skipped" });
     }
     Ok(SUCCESS)
 }

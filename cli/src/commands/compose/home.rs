@@ -3,11 +3,13 @@
 use anyhow::{Context as _, bail};
 use orch_api::client::QueryOptions;
 use orch_api::{HostVolumeStub, NodeListStub};
-use orch_compose::Engine;
+use orch_compose::{Engine, HOME_ATTRIBUTE, Project, Secrets};
+use orch_model::Job;
 use orch_model::node::NodeStatus;
 
 use super::project::TranslationFlags;
 use super::running::Deployed;
+use super::secrets;
 use crate::context::Context;
 use crate::resolve;
 
@@ -28,16 +30,12 @@ impl Home {
         volumes: &[HostVolumeStub],
     ) -> anyhow::Result<Self> {
         let (nodes, _) = context.client.nodes(&QueryOptions::default()).await.context("cannot list the nodes")?;
-        let groups = || deployed.jobs.iter().flat_map(|job| &job.task_groups);
         let has_engine = |node: &&NodeListStub, engine: Engine| {
             node.status == NodeStatus::Ready && node.drivers.get(engine.name()).is_some_and(|driver| driver.healthy)
         };
         let engines = [Engine::Docker, Engine::Podman];
-        let in_use = engines
-            .into_iter()
-            .find(|engine| groups().flat_map(|group| &group.tasks).any(|task| task.driver == engine.name()));
         let available = || engines.into_iter().find(|engine| nodes.iter().any(|node| has_engine(&node, *engine)));
-        let Some(engine) = flags.driver.map(Engine::from).or(in_use).or_else(available) else {
+        let Some(engine) = flags.driver.map(Engine::from).or(deployed.engine()).or_else(available) else {
             bail!("no node has Docker or Podman: `orch node status -verbose NODE` says why its drivers do not work");
         };
 
@@ -51,11 +49,17 @@ impl Home {
         let node = if let Some(name) = &flags.node {
             named(name).with_context(|| format!("no node has the name {name:?}"))?
         } else {
-            let pinned =
-                groups().flat_map(|group| &group.constraints).find(|rule| rule.l_target == "${node.unique.name}");
+            let pinned = pinned_node(&deployed.jobs).map(str::to_owned);
+            let remembered =
+                if pinned.is_some() { pinned } else { remembered_node(context, &deployed.project).await? };
+            let of_files = remembered.map(|name| {
+                named(&name).with_context(|| format!("the project's node {name:?} is gone: choose another with -node"))
+            });
             let wanted = deployed.project.volume_names();
-            let of_volumes = volumes.iter().find(|volume| wanted.contains(&volume.name));
-            (pinned.and_then(|rule| named(&rule.r_target)))
+            let of_volumes = volumes
+                .iter()
+                .find(|volume| wanted.contains(&volume.name) || deployed.project.is_unnamed_volume(&volume.name));
+            (of_files.transpose()?)
                 .or_else(|| with_id(&of_volumes?.node_id))
                 .or_else(|| with_id(own.as_ref()?).filter(|node| has_engine(node, engine)))
                 .or_else(|| nodes.iter().find(|node| has_engine(node, engine)))
@@ -64,6 +68,32 @@ impl Home {
         let is_this_machine = own.as_ref() == Some(&node.id) && has_own_hostname(context, &node.id).await?;
         Ok(Self { node: node.clone(), engine, is_this_machine, has_other_nodes: nodes.len() > 1 })
     }
+}
+
+fn pinned_node(jobs: &[Job]) -> Option<&str> {
+    let mut constraints = jobs.iter().flat_map(|job| &job.task_groups).flat_map(|group| &group.constraints);
+    constraints.find(|rule| rule.l_target == HOME_ATTRIBUTE).map(|rule| rule.r_target.as_str())
+}
+
+/// The item of the variable that names the node of a project's bind mounts.
+const NODE_ITEM: &str = "home";
+
+fn variable_path(project: &Project) -> String {
+    format!("compose/{}", project.name())
+}
+
+async fn remembered_node(context: &Context, project: &Project) -> anyhow::Result<Option<String>> {
+    if !project.has_bind_mounts() {
+        return Ok(None);
+    }
+    Ok(secrets::read(context, &variable_path(project)).await?.items.remove(NODE_ITEM))
+}
+
+/// The record of the node that has the bind mounts of `jobs`. It outlives `down`, as the data in those paths does.
+pub(super) fn record(project: &Project, jobs: &[Job]) -> Option<Secrets> {
+    let node = pinned_node(jobs).filter(|_| project.has_bind_mounts())?;
+    let items = [(NODE_ITEM.to_owned(), node.to_owned())].into();
+    Some(Secrets { path: variable_path(project), items, external: Vec::new() })
 }
 
 /// The agent's address does not tell: a tunnel leads from loopback to another machine.

@@ -1,26 +1,50 @@
 //! `orch compose down`, `stop`, `start` and `restart`.
 
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
 use anyhow::{Context as _, ensure};
-use orch_api::allocation::AllocRestartRequest;
+use orch_api::allocation::{AllocRestartRequest, AllocSignalRequest};
 use orch_api::client::DeregisterOptions;
+use orch_compose::{PROJECT_META, Project};
 use orch_model::Job;
+use orch_model::job::JobStatus;
 
 use super::progress::{self, Goal};
-use super::project::ProjectFlags;
-use super::running::{Deployed, allocations, has_ended, register};
-use super::{report, secrets, volumes};
+use super::project::{ProjectFlags, Selection};
+use super::running::{
+    Deployed, Instance, allocations, has_ended, instances_of, jobs_with_prefix, register, stored_jobs,
+};
+use super::{Services, report, run, secrets, volumes};
 use crate::context::Context;
 use crate::exit::{CommandResult, FAILURE, SUCCESS};
 use crate::retry;
 
+#[derive(Debug, Clone, Copy, Default, clap::Args)]
+pub(super) struct Grace {
+    /// Kill the containers after this many seconds, if that is before their stop_grace_period ends
+    #[arg(short = 't', long, value_name = "seconds")]
+    timeout: Option<u64>,
+}
+
 #[derive(Debug, clap::Args)]
 pub(super) struct DownArgs {
-    /// Also move the project's volumes into the trash, except external ones
+    /// Also move the project's named volumes into the trash, except external ones
     #[arg(short = 'v', long)]
     volumes: bool,
-    /// Remove the project also if it runs services that the files do not have
+    /// Also remove the services that the files do not have, and the commands of run that have not ended
     #[arg(long)]
     remove_orphans: bool,
+    #[command(flatten)]
+    grace: Grace,
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct StopArgs {
+    #[command(flatten)]
+    only: Services,
+    #[command(flatten)]
+    grace: Grace,
 }
 
 pub(super) async fn down(context: &Context, args: &DownArgs, flags: &ProjectFlags) -> CommandResult {
@@ -28,25 +52,38 @@ pub(super) async fn down(context: &Context, args: &DownArgs, flags: &ProjectFlag
     if !args.remove_orphans {
         deployed.refuse_orphans()?;
     }
-    stop_jobs(context, &deployed.jobs).await?;
-    for job in &deployed.jobs {
+    let Deployed { project, mut jobs } = deployed;
+    jobs.extend(abandoned_runs(context, &project, args).await?);
+    stop_jobs(context, &jobs, args.grace).await?;
+    let mut items = project.own_items();
+    for job in &jobs {
         purge(context, job.id.as_str()).await?;
         report(context, "Job", &job.name, "Removed");
+        items.extend(project.items_of_run(job));
     }
-    secrets::delete(context, deployed.project.own_items()).await?;
-    if args.volumes {
-        volumes::delete(context, &deployed.project).await?;
-    }
+    secrets::delete(context, items).await?;
+    let named = if args.volumes { project.own_volume_names() } else { Vec::new() };
+    volumes::delete(context, &project, &named).await?;
     Ok(SUCCESS)
 }
 
+/// The jobs of `run` whose command was killed before it could remove them.
+async fn abandoned_runs(context: &Context, project: &Project, args: &DownArgs) -> anyhow::Result<Vec<Job>> {
+    let mut found = jobs_with_prefix(context, run::job_prefix(project)).await?;
+    found.retain(|(stub, job)| {
+        job.meta.get(PROJECT_META).is_some_and(|owner| owner == project.name())
+            && (args.remove_orphans || stub.status == JobStatus::Dead)
+    });
+    Ok(found.into_iter().map(|(_, job)| job).collect())
+}
+
 /// Stops the jobs, and waits until their tasks have ended.
-pub(super) async fn stop_jobs(context: &Context, jobs: &[Job]) -> anyhow::Result<()> {
+async fn stop_jobs(context: &Context, jobs: &[Job], grace: Grace) -> anyhow::Result<()> {
     for job in jobs {
         deregister(context, job.id.as_str(), DeregisterOptions::default()).await?;
     }
     for job in jobs {
-        wait_ended(context, job, job.task_groups.iter().map(|group| group.name.as_str()).collect()).await?;
+        wait_ended(context, job, job.task_groups.iter().map(|group| group.name.as_str()).collect(), grace).await?;
     }
     Ok(())
 }
@@ -60,7 +97,8 @@ async fn deregister(context: &Context, job: &str, options: DeregisterOptions) ->
     stopped.map(drop).with_context(|| format!("cannot stop the job {job:?}"))
 }
 
-async fn wait_ended(context: &Context, job: &Job, mut groups: Vec<&str>) -> anyhow::Result<()> {
+async fn wait_ended(context: &Context, job: &Job, mut groups: Vec<&str>, grace: Grace) -> anyhow::Result<()> {
+    let mut stopping_since = BTreeMap::new();
     let mut index = 0;
     let mut began = None;
     while !groups.is_empty() {
@@ -73,27 +111,51 @@ async fn wait_ended(context: &Context, job: &Job, mut groups: Vec<&str>) -> anyh
         for group in groups.extract_if(.., |group| !is_active(group)) {
             report(context, "Service", group, "Stopped");
         }
+        let Some(timeout) = grace.timeout.map(Duration::from_secs) else { continue };
+        // A service is asked to stop only after those that depend on it.
+        for instance in instances_of(job, active().cloned().collect()).iter().filter(|instance| instance.is_stopping())
+        {
+            let key = (instance.alloc.id.clone(), instance.service.clone());
+            if stopping_since.entry(key).or_insert_with(Instant::now).elapsed() >= timeout {
+                let request = AllocSignalRequest { task: instance.service.clone(), signal: "SIGKILL".to_owned() };
+                // It may have ended meanwhile. Otherwise the next round tries again.
+                drop(context.client.signal_allocation(&instance.alloc.id, &request).await);
+            }
+        }
     }
     Ok(())
 }
 
-pub(super) async fn stop(context: &Context, services: &[String], flags: &ProjectFlags) -> CommandResult {
-    let deployed = Deployed::expect(context, flags, services).await?;
-    if services.is_empty() {
-        return stop_jobs(context, &deployed.jobs).await.map(|()| SUCCESS);
-    }
+pub(super) async fn stop(context: &Context, args: &StopArgs, flags: &ProjectFlags) -> CommandResult {
+    let services = &args.only.names;
+    let deployed = Deployed::find(context, flags, services).await?;
     for service in services {
         let (job, group) = deployed.project.location(service);
         ensure!(group == service, "service {service:?} stops only with {group:?}, whose network it uses");
         ensure!(job == deployed.project.name(), "service {service:?} is global, so it stops only with the project");
     }
-    for job in deployed.jobs.iter().filter(|job| !job.stop && job.name == deployed.project.name()) {
+    stop_services(context, &deployed, services, args.grace).await.map(|()| SUCCESS)
+}
+
+/// Stops `services`, or the whole project if none is named. A global service has no count, so it stops only with the project.
+pub(super) async fn stop_services(
+    context: &Context,
+    deployed: &Deployed,
+    services: &[String],
+    grace: Grace,
+) -> anyhow::Result<()> {
+    if services.is_empty() {
+        return stop_jobs(context, &deployed.jobs, grace).await;
+    }
+    // An attached `up` has read the job long ago.
+    let jobs = stored_jobs(context, &deployed.project).await?;
+    for job in jobs.iter().filter(|job| !job.stop && job.name == deployed.project.name()) {
         let mut scaled = job.clone();
         scaled.task_groups.iter_mut().filter(|group| services.contains(&group.name)).for_each(|group| group.count = 0);
         register(context, scaled, None).await?;
-        wait_ended(context, job, services.iter().map(String::as_str).collect()).await?;
+        wait_ended(context, job, services.iter().map(String::as_str).collect(), grace).await?;
     }
-    Ok(SUCCESS)
+    Ok(())
 }
 
 pub(super) async fn start(context: &Context, services: &[String], flags: &ProjectFlags) -> CommandResult {
@@ -102,7 +164,7 @@ pub(super) async fn start(context: &Context, services: &[String], flags: &Projec
     let wanted = if services.is_empty() {
         deployed.project.services()
     } else {
-        flags.load_with(services, Vec::new())?.services()
+        flags.load_with(&Selection::named(services))?.services()
     };
     let mut evaluations = Vec::new();
     for stored in &deployed.jobs {
@@ -123,18 +185,36 @@ pub(super) async fn start(context: &Context, services: &[String], flags: &Projec
 }
 
 pub(super) async fn restart(context: &Context, services: &[String], flags: &ProjectFlags) -> CommandResult {
-    let deployed = Deployed::expect(context, flags, services).await?;
+    let deployed = Deployed::find(context, flags, services).await?;
     let mut instances = deployed.instances(context, services).await?;
-    instances.retain(|instance| instance.is_running());
-    ensure!(
-        !instances.is_empty(),
-        "nothing runs that could be restarted: `orch compose start` starts stopped services"
-    );
-    for instance in instances {
+    instances.retain(Instance::is_running);
+    // All instances of a service at once would be an outage, so each waits for the one before it.
+    for instance in &instances {
         let request = AllocRestartRequest { task_name: instance.service.clone(), all_tasks: false };
         let restarted = context.client.restart_allocation(&instance.alloc.id, &request).await;
         restarted.with_context(|| format!("cannot restart {}", instance.name()))?;
+        wait_restarted(context, instance).await?;
         report(context, "Service", &instance.name(), "Restarted");
     }
-    Ok(SUCCESS)
+    let is_stopped = |job: &Job| {
+        let mut groups = job.task_groups.iter().filter(|group| services.is_empty() || services.contains(&group.name));
+        groups.any(|group| job.stop || group.count == 0)
+    };
+    if deployed.jobs.iter().any(is_stopped) { start(context, services, flags).await } else { Ok(SUCCESS) }
+}
+
+async fn wait_restarted(context: &Context, before: &Instance) -> anyhow::Result<()> {
+    let started_at = |instance: &Instance| instance.task().map(|task| task.started_at.0);
+    let mut index = 0;
+    loop {
+        let (allocs, newest) = allocations(context, &before.alloc.job_id, index).await?;
+        index = newest;
+        let alloc = allocs.into_iter().find(|alloc| alloc.id == before.alloc.id);
+        let now = Instance { service: before.service.clone(), alloc: alloc.context("the project was removed")? };
+        if started_at(&now) != started_at(before) {
+            return Ok(());
+        }
+        let cause = now.start_error().or(has_ended(&now.alloc).then_some("it was stopped"));
+        ensure!(cause.is_none(), "{} has not started again: {}", now.name(), cause.unwrap_or_default());
+    }
 }

@@ -9,7 +9,7 @@ use orch_model::Job;
 
 use super::Services;
 use super::project::ProjectFlags;
-use super::running::{Deployed, allocations, has_ended, number_of};
+use super::running::{Deployed, Instance, allocations, has_ended, number_of};
 use crate::commands::alloc::follow::until_interrupted;
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
@@ -23,7 +23,7 @@ pub(super) struct LogsArgs {
     /// Keep printing new output until interrupted
     #[arg(short = 'f', long)]
     follow: bool,
-    /// Number of lines to show from the end of each service's log, or all
+    /// Number of lines to show from the end of each instance's log (with -f: each service's), or all
     #[arg(short = 'n', long, value_name = "lines", value_parser = tail)]
     tail: Option<u32>,
     /// Show only lines since then: a duration such as 10m, or a time in RFC 3339
@@ -42,8 +42,8 @@ fn tail(text: &str) -> Result<u32, std::num::ParseIntError> {
 }
 
 pub(super) async fn run(context: &Context, args: &LogsArgs, flags: &ProjectFlags) -> CommandResult {
-    let deployed = Deployed::expect(context, flags, &args.only.names).await?;
-    until_interrupted(show(context, &deployed.jobs, args)).await?;
+    let deployed = Deployed::find(context, flags, &args.only.names).await?;
+    until_interrupted(show(context, &deployed, args)).await?;
     Ok(SUCCESS)
 }
 
@@ -56,18 +56,24 @@ pub(super) async fn follow_to_end(
 ) -> anyhow::Result<()> {
     let only = Services { names: services.to_vec() };
     let args = LogsArgs { only, follow: true, since: Some(since.to_string()), ..LogsArgs::default() };
-    let ended = try_join_all(deployed.jobs.iter().map(|job| wait_dead(context, job)));
+    let mut selected = deployed.project.services();
+    // A global dependency goes on when the named services have stopped.
+    let is_awaited =
+        |name: &String| services.contains(name) || deployed.project.location(name).0 == deployed.project.name();
+    selected.retain(|name| services.is_empty() || is_awaited(name));
+    let ended = try_join_all(deployed.jobs.iter().map(|job| wait_dead(context, job, &selected)));
     tokio::select! {
-        result = show(context, &deployed.jobs, &args) => result,
+        result = show(context, deployed, &args) => result,
         result = ended => result.map(drop),
     }
 }
 
 /// Returns once no allocation has run for one whole poll, which gives the last lines time to arrive.
-async fn wait_dead(context: &Context, job: &Job) -> anyhow::Result<()> {
+async fn wait_dead(context: &Context, job: &Job, groups: &[String]) -> anyhow::Result<()> {
     let mut index = 0;
     loop {
-        let (allocs, newest) = allocations(context, job.id.as_str(), index).await?;
+        let (mut allocs, newest) = allocations(context, job.id.as_str(), index).await?;
+        allocs.retain(|alloc| groups.contains(&alloc.task_group));
         let is_replaced_later =
             |alloc: &orch_api::AllocListStub| !alloc.followup_eval_id.is_empty() && alloc.next_allocation.is_empty();
         if newest == index && allocs.iter().all(|alloc| has_ended(alloc) && !is_replaced_later(alloc)) {
@@ -77,20 +83,26 @@ async fn wait_dead(context: &Context, job: &Job) -> anyhow::Result<()> {
     }
 }
 
-async fn show(context: &Context, jobs: &[Job], args: &LogsArgs) -> anyhow::Result<()> {
+async fn show(context: &Context, deployed: &Deployed, args: &LogsArgs) -> anyhow::Result<()> {
+    let jobs = &deployed.jobs;
     let tasks = jobs
         .iter()
         .flat_map(|job| job.task_groups.iter().flat_map(move |group| group.tasks.iter().map(move |task| (job, task))));
     let mut services: Vec<&str> = tasks.clone().map(|(_, task)| task.name.as_str()).collect();
     services.retain(|service| args.only.names.is_empty() || args.only.names.iter().any(|name| name == service));
-    // One merged log keeps the order of the lines. It cannot choose several tasks, or count lines for each.
-    let streams: Vec<(&Job, &str)> = if args.only.names.is_empty() && args.tail.is_none() {
-        jobs.iter().map(|job| (job, "")).collect()
-    } else {
-        tasks.map(|(job, task)| (job, task.name.as_str())).filter(|(_, task)| services.contains(task)).collect()
-    };
     let printer = Printer { context, args, services: &services };
-    try_join_all(streams.into_iter().map(|(job, task)| printer.copy(job.id.as_str(), task))).await.map(drop)
+    // One merged log keeps the order of the lines. It cannot choose several tasks, or count lines for each.
+    if args.only.names.is_empty() && args.tail.is_none() {
+        try_join_all(jobs.iter().map(|job| printer.copy(job.id.as_str(), "", ""))).await?;
+    } else if args.tail.is_some() && !args.follow {
+        for Instance { service, alloc } in deployed.instances(context, &args.only.names).await? {
+            printer.copy(&alloc.job_id, &service, &alloc.id).await?;
+        }
+    } else {
+        let tasks = tasks.filter(|(_, task)| services.contains(&task.name.as_str()));
+        try_join_all(tasks.map(|(job, task)| printer.copy(job.id.as_str(), &task.name, ""))).await?;
+    }
+    Ok(())
 }
 
 struct Printer<'a> {
@@ -101,9 +113,10 @@ struct Printer<'a> {
 }
 
 impl Printer<'_> {
-    async fn copy(&self, job: &str, task: &str) -> anyhow::Result<()> {
+    async fn copy(&self, job: &str, task: &str, allocation: &str) -> anyhow::Result<()> {
         let options = JobLogOptions {
             task: task.to_owned(),
+            allocation: allocation.to_owned(),
             since: self.args.since.clone().unwrap_or_default(),
             tail: Some(self.args.tail.unwrap_or(MAX_TAIL)),
             follow: self.args.follow,

@@ -5,9 +5,11 @@ mod convert;
 mod disk;
 mod engine;
 mod exec;
+mod exits;
 mod home;
 mod lifecycle;
 mod logs;
+mod prepare;
 mod progress;
 mod project;
 mod ps;
@@ -51,16 +53,18 @@ enum Verb {
     Exec(WithFiles<exec::ExecArgs>),
     /// Run a command in a new container of a service, and exit with its code
     Run(WithFiles<run::RunArgs>),
-    /// Restart the containers of services
+    /// Restart the containers of services, one after the other
     Restart(WithFiles<Services>),
     /// Stop services, without removing them
-    Stop(WithFiles<Services>),
+    Stop(WithFiles<lifecycle::StopArgs>),
     /// Start stopped services again
     Start(WithFiles<Services>),
     /// Build the images of services on this machine; the next up replaces the services whose image has changed
-    Build(WithFiles<Services>),
+    Build(WithFiles<engine::BuildArgs>),
     /// Pull the images of services on this machine; the next up replaces the services whose image has changed
     Pull(WithFiles<Services>),
+    /// Push the images that were built on this machine, so that other nodes can run them after the next up
+    Push(WithFiles<Services>),
     /// Print the project with its files merged and its variables replaced
     Config(WithFiles<config::ConfigArgs>),
     /// Print the job files that up would submit
@@ -112,10 +116,11 @@ async fn dispatch(context: &Context, mut flags: ProjectFlags, verb: Verb) -> Com
         Verb::Exec(verb) => exec::run(context, verb.add_to(&mut flags), &flags).await,
         Verb::Run(verb) => run::run(context, verb.add_to(&mut flags), &flags).await,
         Verb::Restart(verb) => lifecycle::restart(context, &verb.add_to(&mut flags).names, &flags).await,
-        Verb::Stop(verb) => lifecycle::stop(context, &verb.add_to(&mut flags).names, &flags).await,
+        Verb::Stop(verb) => lifecycle::stop(context, &verb.add_to(&mut flags), &flags).await,
         Verb::Start(verb) => lifecycle::start(context, &verb.add_to(&mut flags).names, &flags).await,
-        Verb::Build(verb) => engine::build(context, &verb.add_to(&mut flags).names, &flags).await,
+        Verb::Build(verb) => engine::build(context, &verb.add_to(&mut flags), &flags).await,
         Verb::Pull(verb) => engine::pull(context, &verb.add_to(&mut flags).names, &flags).await,
+        Verb::Push(verb) => engine::push(context, &verb.add_to(&mut flags).names, &flags).await,
         Verb::Config(_) | Verb::Convert(_) => unreachable!("`run` handles these"),
     }
 }

@@ -3,15 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use futures::future::join_all;
 use orch_api::client::QueryOptions;
 use orch_api::why::GroupReasons;
+use orch_compose::Project;
 use orch_model::Job;
 use orch_model::allocation::{ClientStatus, DesiredStatus};
 use orch_model::deployment::DeploymentStatus;
 use orch_model::evaluation::EvalStatus;
 use orch_model::job::TaskGroup;
 
-use super::running::{Deployed, Instance, allocations, instances_of};
+use super::running::{Deployed, Health, Instance, allocations, instances_of};
 use crate::context::Context;
 use crate::monitor::{Problem, WAIT};
 use crate::{retry, terminal};
@@ -50,6 +52,11 @@ struct Moment<'a> {
     groups: Vec<GroupReasons>,
     /// That of the job's version.
     deployment: Option<DeploymentStatus>,
+    /// The ID of that deployment, while it can be failed.
+    running_deployment: Option<String>,
+    /// By the IDs of allocations, for the instances whose check counts.
+    health: BTreeMap<String, Health>,
+    goal: Goal,
 }
 
 /// Returns whether all services have reached `goal`. If not, the cause has been printed.
@@ -70,7 +77,8 @@ pub(super) async fn follow(
         let mut index = 0;
         let mut known: Option<Problem> = None;
         loop {
-            let moment = Moment::read(context, job, &mut index).await?;
+            let mut moment = Moment::read(context, job, goal, &mut index).await?;
+            moment.read_health(context, &deployed.project).await;
             let mut stages = moment.stages();
             stages.retain(|(service, _)| services.iter().any(|wanted| wanted == service));
             for (service, stage) in &stages {
@@ -90,6 +98,7 @@ pub(super) async fn follow(
                 known = Some(problem);
             }
             if is_over {
+                moment.roll_back(context, &stages).await?;
                 terminal::err(format!(
                     "Not all services have started. `orch job why {}` says more; `down` removes them",
                     job.name
@@ -124,23 +133,61 @@ fn print_stage(context: &Context, service: &str, stage: &Stage, goal: Goal, bega
 
 impl<'a> Moment<'a> {
     /// Waits a moment for a change after `index`, and advances it.
-    async fn read(context: &Context, job: &'a Job, index: &mut u64) -> anyhow::Result<Self> {
+    async fn read(context: &Context, job: &'a Job, goal: Goal, index: &mut u64) -> anyhow::Result<Self> {
         let id = job.id.as_str();
         let (allocs, newest) = allocations(context, id, *index).await?;
         *index = newest;
         let options = QueryOptions::default();
         let (deployment, _) = retry::read(async || context.client.job_latest_deployment(id, &options).await).await?;
-        // A later deployment means that this version is reverted or replaced.
-        let deployment =
-            deployment.filter(|deployment| deployment.job_create_index == job.create_index.0).and_then(|deployment| {
-                match deployment.job_version.cmp(&job.version) {
-                    std::cmp::Ordering::Less => None,
-                    std::cmp::Ordering::Equal => Some(deployment.status),
-                    std::cmp::Ordering::Greater => Some(DeploymentStatus::Cancelled),
-                }
-            });
-        let groups = retry::read(async || context.client.job_reasons(id).await).await?.groups;
-        Ok(Self { job, instances: instances_of(job, allocs), groups, deployment })
+        let deployment = deployment.filter(|deployment| deployment.job_create_index == job.create_index.0);
+        let status = deployment.as_ref().and_then(|deployment| match deployment.job_version.cmp(&job.version) {
+            std::cmp::Ordering::Less => None,
+            std::cmp::Ordering::Equal => Some(deployment.status),
+            // This version is reverted or replaced.
+            std::cmp::Ordering::Greater => Some(DeploymentStatus::Cancelled),
+        });
+        let is_running = status == Some(DeploymentStatus::Running);
+        Ok(Self {
+            job,
+            instances: instances_of(job, allocs),
+            groups: retry::read(async || context.client.job_reasons(id).await).await?.groups,
+            deployment: status,
+            running_deployment: deployment.filter(|_| is_running).map(|deployment| deployment.id),
+            health: BTreeMap::new(),
+            goal,
+        })
+    }
+
+    /// Asks the nodes, because a deployment gives an instance five minutes, and does not judge it again afterwards.
+    async fn read_health(&mut self, context: &Context, project: &Project) {
+        let groups = self.job.task_groups.iter().filter(|group| is_checked(group) && self.needs_health(group));
+        let groups: Vec<&str> = groups.map(|group| group.name.as_str()).collect();
+        let wanted = self.instances.iter().filter(|instance| groups.contains(&instance.alloc.task_group.as_str()));
+        let read =
+            async |instance: &Instance| Some((instance.alloc.id.clone(), instance.health(context, project).await?));
+        self.health = join_all(wanted.map(read)).await.into_iter().flatten().collect();
+    }
+
+    /// Whether the command fails if the group does not become healthy.
+    fn needs_health(&self, group: &TaskGroup) -> bool {
+        let mut dependencies = self.job.task_groups.iter().flat_map(|other| &other.depends_on);
+        self.goal == Goal::Healthy
+            || dependencies.any(|wanted| wanted.group == group.name && wanted.condition == "healthy")
+    }
+
+    /// Ends the deployment if a failed service asks for a rollback, which would otherwise wait for a deadline.
+    async fn roll_back(&self, context: &Context, stages: &[(&str, Stage)]) -> anyhow::Result<()> {
+        let has_failed = |group: &TaskGroup| {
+            stages.iter().any(|(name, stage)| *name == group.name && matches!(stage, Stage::Failed(_)))
+        };
+        let reverts = |group: &TaskGroup| group.update.as_ref().is_some_and(|update| update.auto_revert == Some(true));
+        let is_wanted = self.job.task_groups.iter().any(|group| has_failed(group) && reverts(group));
+        if let Some(id) = self.running_deployment.as_ref().filter(|_| is_wanted)
+            && let Some(version) = context.client.fail_deployment(id).await?.reverted_job_version
+        {
+            terminal::err(format!("Rolling back to version {version} of the job"));
+        }
+        Ok(())
     }
 
     fn stages(&self) -> Vec<(&'a str, Stage)> {
@@ -171,13 +218,20 @@ impl<'a> Moment<'a> {
             let is_wanted = alloc.desired_status == DesiredStatus::Run && alloc.next_allocation.is_empty();
             instance.service == service && is_wanted && (is_settled || alloc.job_version == self.job.version)
         };
-        let mut dependencies = self.job.task_groups.iter().flat_map(|other| &other.depends_on);
-        let is_awaited = dependencies.any(|wanted| wanted.group == group.name && wanted.condition == "healthy");
-        if let Some(code) = self.instances.iter().filter(is_current).find_map(crash_code).filter(|_| is_awaited) {
+        let crash = self.instances.iter().filter(is_current).find_map(crash_code);
+        if let Some(code) = crash.filter(|_| self.needs_health(group)) {
             return Stage::Failed(format!("it keeps exiting with code {code}"));
         }
-        let stages: Vec<Stage> =
-            self.instances.iter().filter(is_current).map(|instance| stage_of(instance, is_settled)).collect();
+        let stage_of = |instance: &Instance| {
+            let health = self.health.get(&instance.alloc.id).copied();
+            // Without an answer of the node, a check that counts has not passed.
+            let unknown = (is_checked(group) && self.needs_health(group)).then_some(Health::Starting);
+            match stage_of(instance, health.or(unknown), is_settled) {
+                Stage::Healthy if !self.needs_health(group) => Stage::Started,
+                stage => stage,
+            }
+        };
+        let stages: Vec<Stage> = self.instances.iter().filter(is_current).map(stage_of).collect();
         let is_complete = u64::try_from(stages.len()).is_ok_and(|count| count >= reasons.desired);
         let least = [Stage::Starting, Stage::Started, Stage::Healthy, Stage::Exited]
             .into_iter()
@@ -185,6 +239,10 @@ impl<'a> Moment<'a> {
         let failure = stages.into_iter().find(|stage| matches!(stage, Stage::Failed(_)));
         failure.or(least.filter(|_| is_complete)).unwrap_or(Stage::Starting)
     }
+}
+
+fn is_checked(group: &TaskGroup) -> bool {
+    group.services.iter().any(|service| !service.checks.is_empty())
 }
 
 /// The exit code of an instance that has failed several times without having been healthy.
@@ -195,14 +253,16 @@ fn crash_code(instance: &Instance) -> Option<i64> {
     instance.exit_code().filter(|code| is_crashing && *code != 0)
 }
 
-fn stage_of(instance: &Instance, is_settled: bool) -> Stage {
+fn stage_of(instance: &Instance, health: Option<Health>, is_settled: bool) -> Stage {
     let is_healthy = instance.alloc.deployment_status.as_ref().and_then(|status| status.healthy);
+    let is_accepted = is_settled || is_healthy == Some(true);
     match (instance.alloc.client_status, instance.start_error(), instance.exit_code()) {
         (_, Some(cause), _) => Stage::Failed(cause.to_owned()),
         (ClientStatus::Failed, _, Some(code)) => Stage::Failed(format!("it has exited with code {code}")),
         (ClientStatus::Failed, ..) => Stage::Failed(instance.alloc.client_description.clone()),
+        _ if health == Some(Health::Unhealthy) => Stage::Failed("it is unhealthy".to_owned()),
         _ if is_healthy == Some(false) => Stage::Failed("it is unhealthy".to_owned()),
-        _ if instance.is_running() && (is_settled || is_healthy == Some(true)) => Stage::Healthy,
+        _ if instance.is_running() && health != Some(Health::Starting) && is_accepted => Stage::Healthy,
         _ if instance.is_running() => Stage::Started,
         (.., Some(0)) => Stage::Exited,
         // It has run, and waits for its restart.

@@ -39,6 +39,22 @@ pub(super) struct ProjectFlags {
     pub(super) namespace: String,
 }
 
+/// The services that a command concerns.
+#[derive(Debug, Default)]
+pub(super) struct Selection {
+    /// None stands for all.
+    pub(super) named: Vec<String>,
+    pub(super) skips_dependencies: bool,
+    /// Further services, which may belong to an inactive profile.
+    pub(super) running: Vec<String>,
+}
+
+impl Selection {
+    pub(super) fn named(services: &[String]) -> Self {
+        Self { named: services.to_vec(), ..Self::default() }
+    }
+}
+
 impl ProjectFlags {
     pub(super) fn add_files(&mut self, files: FileFlag) {
         self.files.paths.extend(files.paths);
@@ -46,13 +62,13 @@ impl ProjectFlags {
 
     /// Loads the project with only `services` and their dependencies, if any are named. Prints its warnings.
     pub(super) fn load(&self, services: &[String]) -> anyhow::Result<Project> {
-        let project = self.load_with(services, Vec::new())?;
+        let project = self.load_with(&Selection::named(services))?;
         project.warnings().iter().for_each(|warning| terminal::err(warning.to_string()));
         Ok(project)
     }
 
-    /// Like [`Self::load`] without the warnings, and also with the services that are `running`.
-    pub(super) fn load_with(&self, services: &[String], running: Vec<String>) -> anyhow::Result<Project> {
+    /// Like [`Self::load`], without the warnings.
+    pub(super) fn load_with(&self, selection: &Selection) -> anyhow::Result<Project> {
         let environment = std::env::vars_os();
         let options = LoadOptions {
             working_directory: std::env::current_dir().context("cannot find the working directory")?,
@@ -65,8 +81,9 @@ impl ProjectFlags {
             project_name: self.project_name.clone(),
             namespace: self.namespace.clone(),
             profiles: self.profile.clone(),
-            services: services.to_vec(),
-            running,
+            services: selection.named.clone(),
+            skips_dependencies: selection.skips_dependencies,
+            running: selection.running.clone(),
         };
         Ok(orch_compose::load(&Disk, &options)?)
     }

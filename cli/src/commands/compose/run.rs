@@ -1,11 +1,13 @@
 //! `orch compose run`.
 
-use anyhow::{Context as _, bail};
-use orch_compose::OneOff;
+use anyhow::{Context as _, anyhow, bail};
+use orch_compose::{ConvertOptions, OneOff, Project, split_command};
 use orch_model::Job;
 
+use super::engine::ImageFlags;
+use super::prepare::prepare;
 use super::progress::{self, Goal};
-use super::project::{ProjectFlags, TranslationFlags};
+use super::project::{ProjectFlags, Selection, TranslationFlags};
 use super::running::{Deployed, Instance, allocations, has_ended, instances_of, register};
 use super::up::Others;
 use super::{lifecycle, secrets, up};
@@ -31,9 +33,14 @@ pub(super) struct RunArgs {
     /// User to run as
     #[arg(short = 'u', long, value_name = "name")]
     user: Option<String>,
+    /// Directory to run in
+    #[arg(short = 'w', long, value_name = "path")]
+    workdir: Option<String>,
     /// Do not start the services that it depends on
     #[arg(long)]
     no_deps: bool,
+    #[command(flatten)]
+    images: ImageFlags,
     #[command(flatten)]
     translation: TranslationFlags,
 }
@@ -47,17 +54,18 @@ pub(super) async fn run(context: &Context, args: RunArgs, flags: &ProjectFlags) 
         )),
     };
     let environment = args.environment.iter().filter_map(with_value).collect();
-    let entrypoint = args.entrypoint.map(|words| words.split_whitespace().map(str::to_owned).collect());
-    let deployed = Deployed::find(context, flags, std::slice::from_ref(&args.service)).await?;
+    let entrypoint = args.entrypoint.as_deref().map(split_command).transpose();
+    let entrypoint = entrypoint.map_err(|cause| anyhow!("-entrypoint: {cause}"))?;
+    let service = std::slice::from_ref(&args.service);
+    let mut deployed = Deployed::find(context, flags, service).await?;
     let dependencies = deployed.project.dependencies(&args.service);
-    if !args.no_deps
-        && !dependencies.is_empty()
-        && !start_missing(context, flags, &args.translation, &deployed, &dependencies).await?
-    {
+    if !args.no_deps && !start_missing(context, flags, &args, &mut deployed, &dependencies).await? {
         return Ok(FAILURE);
     }
 
-    let name = format!("{}-run-{}", deployed.project.name(), &uuid::Uuid::new_v4().simple().to_string()[..8]);
+    // The images and volumes of the others are not needed.
+    deployed.project = flags.load_with(&Selection { skips_dependencies: true, ..Selection::named(service) })?;
+    let name = format!("{}{}", job_prefix(&deployed.project), &uuid::Uuid::new_v4().simple().to_string()[..8]);
     let one_off = OneOff {
         job: name.clone(),
         service: args.service,
@@ -65,8 +73,10 @@ pub(super) async fn run(context: &Context, args: RunArgs, flags: &ProjectFlags) 
         environment,
         entrypoint,
         user: args.user,
+        working_directory: args.workdir,
     };
-    let translation = up::prepare(context, &deployed, &args.translation, &[], Some(one_off)).await?;
+    let options = ConvertOptions { one_off: Some(one_off), ..args.translation.options() };
+    let translation = prepare(context, &deployed, &args.translation, &args.images, options).await?;
     let read = translation.jobs.into_iter().next().context("the service gives no job")?;
     let job = read.job.clone();
     let running = async {
@@ -79,17 +89,20 @@ pub(super) async fn run(context: &Context, args: RunArgs, flags: &ProjectFlags) 
         _ = tokio::signal::ctrl_c() => Ok(INTERRUPTED),
     };
     lifecycle::purge(context, &name).await?;
-    let written = translation.conversion.secrets.into_iter().map(|own| (own.path, own.items.into_keys().collect()));
-    secrets::delete(context, written.collect()).await?;
+    secrets::delete(context, Vec::from_iter(deployed.project.items_of_run(&job))).await?;
     result
+}
+
+pub(super) fn job_prefix(project: &Project) -> String {
+    format!("{}-run-", project.name())
 }
 
 /// Starts the dependencies unless the project has them. Returns whether they are healthy.
 async fn start_missing(
     context: &Context,
     flags: &ProjectFlags,
-    translation: &TranslationFlags,
-    deployed: &Deployed,
+    args: &RunArgs,
+    deployed: &mut Deployed,
     dependencies: &[String],
 ) -> anyhow::Result<bool> {
     let groups =
@@ -98,10 +111,10 @@ async fn start_missing(
     if dependencies.iter().all(|dependency| running.contains(dependency)) {
         return Ok(true);
     }
-    let mut needed = Deployed { project: flags.load_with(dependencies, Vec::new())?, jobs: deployed.jobs.clone() };
-    let translation = up::prepare(context, &needed, translation, &[], None).await?;
-    let evaluations = up::submit(context, &mut needed, translation, Others::Kept).await?;
-    progress::follow(context, &needed, &evaluations, Goal::Healthy).await
+    deployed.narrow(flags, Selection::named(dependencies))?;
+    let translation = prepare(context, deployed, &args.translation, &args.images, args.translation.options()).await?;
+    let evaluations = up::submit(context, deployed, translation, Others::Kept).await?;
+    progress::follow(context, deployed, &evaluations, Goal::Healthy).await
 }
 
 /// Copies the output of the job's task, and returns its exit code.

@@ -1,18 +1,20 @@
 //! What the cluster has of a project.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use orch_api::allocation::{AllocatedPortMapping, TaskState};
 use orch_api::client::QueryOptions;
 use orch_api::job::JobRegisterRequest;
-use orch_api::{AllocListStub, JobSubmission};
-use orch_compose::{PROJECT_META, Project};
+use orch_api::{AllocListStub, JobListStub, JobSubmission};
+use orch_compose::{Engine, PROJECT_META, Project};
 use orch_model::Job;
 use orch_model::allocation::{ClientStatus, TaskRunState};
 use orch_model::job::NetworkResource;
 
-use super::project::ProjectFlags;
+use super::project::{ProjectFlags, Selection};
 use crate::context::Context;
 use crate::{retry, terminal};
 
@@ -37,7 +39,7 @@ impl Deployed {
         let running: Vec<String> = tasks.map(|task| task.name.clone()).collect();
         let loaded = project.services();
         if running.iter().any(|service| !loaded.contains(service)) {
-            project = flags.load_with(services, running)?;
+            project = flags.load_with(&Selection { running, ..Selection::named(services) })?;
         }
         Ok(Self { project, jobs })
     }
@@ -48,6 +50,28 @@ impl Deployed {
         let name = deployed.project.name();
         ensure!(!deployed.jobs.is_empty(), "the project {name:?} is not up: run `orch compose up`");
         Ok(deployed)
+    }
+
+    /// Reduces the project to `selection`, and to the services that run in the same groups: a group is replaced whole.
+    pub(super) fn narrow(&mut self, flags: &ProjectFlags, mut selection: Selection) -> anyhow::Result<()> {
+        loop {
+            self.project = flags.load_with(&selection)?;
+            let selected = self.project.services();
+            let groups = self.jobs.iter().flat_map(|job| &job.task_groups);
+            let tasks = groups.filter(|group| selected.contains(&group.name)).flat_map(|group| &group.tasks);
+            let is_missing = |name: &String| !selected.contains(name) && !selection.running.contains(name);
+            let guests: Vec<String> = tasks.map(|task| task.name.clone()).filter(is_missing).collect();
+            if guests.is_empty() {
+                return Ok(());
+            }
+            selection.running.extend(guests);
+        }
+    }
+
+    /// The engine that runs the services.
+    pub(super) fn engine(&self) -> Option<Engine> {
+        let task = self.jobs.iter().flat_map(|job| &job.task_groups).flat_map(|group| &group.tasks).next()?;
+        [Engine::Docker, Engine::Podman].into_iter().find(|engine| task.driver == engine.name())
     }
 
     /// Reads the jobs again, after a change.
@@ -70,20 +94,23 @@ impl Deployed {
         Ok(())
     }
 
-    /// The instances of `services`, or of all, by service and number. Allocations that have a replacement are left out.
+    /// The instances of `services`, or of all, by service and number. Those that have ended and have a successor are left out.
     pub(super) async fn instances(&self, context: &Context, services: &[String]) -> anyhow::Result<Vec<Instance>> {
         let mut instances = Vec::new();
         for job in &self.jobs {
             instances.extend(instances_of(job, allocations(context, job.id.as_str(), 0).await?.0));
         }
         instances.retain(|instance| services.is_empty() || services.contains(&instance.service));
-        instances.retain(|instance| instance.alloc.next_allocation.is_empty() || instance.is_running());
         instances.sort_by_key(|instance| (instance.service.clone(), instance.number(), instance.alloc.create_index));
+        let newest: BTreeMap<String, u64> =
+            instances.iter().map(|instance| (instance.name(), instance.alloc.create_index)).collect();
+        instances
+            .retain(|instance| !has_ended(&instance.alloc) || newest[&instance.name()] == instance.alloc.create_index);
         Ok(instances)
     }
 }
 
-async fn stored_jobs(context: &Context, project: &Project) -> anyhow::Result<Vec<Job>> {
+pub(super) async fn stored_jobs(context: &Context, project: &Project) -> anyhow::Result<Vec<Job>> {
     let mut jobs = Vec::new();
     for name in project.job_names() {
         match context.client.job(&name, &QueryOptions::default()).await {
@@ -95,6 +122,20 @@ async fn stored_jobs(context: &Context, project: &Project) -> anyhow::Result<Vec
         }
     }
     Ok(jobs)
+}
+
+/// The jobs of the namespace whose ID begins with `prefix`, without the children of other jobs.
+pub(super) async fn jobs_with_prefix(context: &Context, prefix: String) -> anyhow::Result<Vec<(JobListStub, Job)>> {
+    const PARALLEL_READS: usize = 16;
+    let options = QueryOptions { prefix, ..QueryOptions::default() };
+    let (stubs, _) = context.client.jobs(&options).await.context("cannot list the jobs")?;
+    let read = async |stub: JobListStub| match context.client.job(&stub.id, &QueryOptions::default()).await {
+        Err(error) if error.is_not_found() => Ok(None),
+        found => found.map(|(job, _)| Some((stub, job))),
+    };
+    let reads = stream::iter(stubs.into_iter().filter(|stub| stub.parent_id.is_empty())).map(read);
+    let jobs: Vec<_> = reads.buffered(PARALLEL_READS).try_collect().await?;
+    Ok(jobs.into_iter().flatten().collect())
 }
 
 /// The allocations of a job and their index. Waits a moment for an index above `seen`.
@@ -125,6 +166,14 @@ pub(super) fn has_ended(alloc: &AllocListStub) -> bool {
     !matches!(alloc.client_status, ClientStatus::Pending | ClientStatus::Running)
 }
 
+/// What the check of a service says, in the terms of Compose.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Health {
+    Starting,
+    Healthy,
+    Unhealthy,
+}
+
 impl Instance {
     pub(super) fn number(&self) -> u32 {
         number_of(&self.alloc)
@@ -142,10 +191,25 @@ impl Instance {
         !has_ended(&self.alloc) && self.task().is_some_and(|task| task.state == TaskRunState::Running)
     }
 
-    /// The code of its last exit. As in a shell, that of a signal is 128 more.
+    /// Whether it has got its stop signal, and still runs.
+    pub(super) fn is_stopping(&self) -> bool {
+        let mut events = self.task().into_iter().flat_map(|task| &task.events);
+        self.is_running()
+            && events
+                .rfind(|event| ["Killing", "Started"].contains(&&*event.r#type))
+                .is_some_and(|event| event.r#type == "Killing")
+    }
+
+    /// The time and code of each exit. As in a shell, the code of a signal is 128 more.
+    pub(super) fn exits(&self) -> impl Iterator<Item = (i64, i64)> {
+        let exits = self.task().into_iter().flat_map(|task| &task.events).filter(|event| event.r#type == "Terminated");
+        exits.map(|exit| {
+            (exit.time, if exit.exit_code == 0 && exit.signal > 0 { 128 + exit.signal } else { exit.exit_code })
+        })
+    }
+
     pub(super) fn exit_code(&self) -> Option<i64> {
-        let exit = self.task()?.events.iter().rfind(|event| event.r#type == "Terminated")?;
-        Some(if exit.exit_code == 0 && exit.signal > 0 { 128 + exit.signal } else { exit.exit_code })
+        self.exits().last().map(|(_, code)| code)
     }
 
     /// Why its container did not start at the last attempt.
@@ -153,6 +217,20 @@ impl Instance {
         let is_failure = |kind: &str| ["Driver Failure", "Setup Failure", "Failed Validation"].contains(&kind);
         let last = self.task()?.events.iter().rfind(|event| event.r#type == "Started" || is_failure(&event.r#type))?;
         is_failure(&last.r#type).then_some(last.display_message.as_str())
+    }
+
+    /// `None` if it has no check, does not run, or its node does not answer.
+    pub(super) async fn health(&self, context: &Context, project: &Project) -> Option<Health> {
+        let started = self.task().filter(|_| self.is_running())?.started_at.0.0;
+        let checks = context.client.allocation_checks(&self.alloc.id).await.ok()?;
+        // Both times are from the node's clock.
+        let deadline = started.saturating_add(project.until_unhealthy(&self.service).0) / 1_000_000_000;
+        let check = checks.values().max_by_key(|check| check.status != "success")?;
+        Some(match check.status.as_str() {
+            "success" => Health::Healthy,
+            "failure" if check.timestamp > deadline => Health::Unhealthy,
+            _ => Health::Starting,
+        })
     }
 
     pub(super) async fn ports(&self, context: &Context) -> anyhow::Result<Vec<PublishedPort>> {
@@ -167,7 +245,9 @@ impl Instance {
             let open_at = chosen.map_or_else(|| port.host_ip.clone(), |address| address.to_string());
             PublishedPort {
                 address: format!("{}:{}", port.host_ip, port.value),
-                mapping: format!("{open_at}:{}->{}", port.value, port.to),
+                open_at,
+                published: port.value,
+                target: port.to,
             }
         };
         Ok(alloc.allocated_resources.iter().flat_map(|resources| &resources.shared.ports).map(published).collect())
@@ -177,8 +257,10 @@ impl Instance {
 pub(super) struct PublishedPort {
     /// One address at which it answers.
     pub(super) address: String,
-    /// Where it is open, and where it leads: `0.0.0.0:8080->80`.
-    pub(super) mapping: String,
+    /// May be `0.0.0.0`.
+    pub(super) open_at: String,
+    pub(super) published: u64,
+    pub(super) target: u64,
 }
 
 /// Registers a job, prints its warnings, and returns the ID of its evaluation.

@@ -56,7 +56,7 @@ pub(super) async fn delete(context: &Context, items: Vec<(String, Vec<String>)>)
 }
 
 /// A missing variable has no items.
-async fn read(context: &Context, path: &str) -> anyhow::Result<Variable> {
+pub(super) async fn read(context: &Context, path: &str) -> anyhow::Result<Variable> {
     match context.client.variable(path, &QueryOptions::default()).await {
         Err(error) if error.is_not_found() => Ok(Variable::default()),
         found => Ok(found.with_context(|| format!("cannot read the variable {path}"))?.0),

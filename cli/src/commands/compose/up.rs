@@ -1,20 +1,20 @@
 //! `orch compose up`.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use orch_compose::{ConvertOptions, ImageFacts};
+use orch_compose::{ConvertOptions, Project};
 use orch_model::Job;
 use orch_model::job::TaskGroup;
 
-use super::engine::LocalEngine;
-use super::home::Home;
+use super::engine::ImageFlags;
+use super::exits::Exits;
+use super::lifecycle::Grace;
+use super::prepare::prepare;
 use super::progress::{self, Goal};
-use super::project::{ProjectFlags, Translation, TranslationFlags};
+use super::project::{ProjectFlags, Selection, Translation, TranslationFlags};
 use super::running::{Deployed, register};
-use super::{Services, lifecycle, logs, report, secrets, volumes};
+use super::{Services, lifecycle, logs, report};
 use crate::context::Context;
 use crate::exit::{CommandResult, FAILURE, INTERRUPTED, SUCCESS};
 use crate::terminal;
@@ -32,9 +32,23 @@ pub(super) struct UpArgs {
     /// Fail if the services need more seconds to start
     #[arg(long, value_name = "seconds")]
     wait_timeout: Option<u64>,
-    /// Build images also if they exist
+    #[command(flatten)]
+    images: ImageFlags,
+    /// Replace the named services, or all, also if they have not changed. Those that have completed run again
     #[arg(long)]
-    build: bool,
+    force_recreate: bool,
+    /// Leave the services that the named ones depend on as they are
+    #[arg(long)]
+    no_deps: bool,
+    /// Number of instances of a service, until the next up; repeatable
+    #[arg(long, value_name = "service=n", value_parser = scale)]
+    scale: Vec<(String, u16)>,
+    /// Stop the services once one exits that no other waits for, and exit with its code
+    #[arg(long, conflicts_with_all = ["detach", "wait"])]
+    abort_on_container_exit: bool,
+    /// Like -abort-on-container-exit, with the code of this service
+    #[arg(long, value_name = "service", conflicts_with_all = ["detach", "wait"])]
+    exit_code_from: Option<String>,
     /// Remove the services that the files no longer have
     #[arg(long)]
     remove_orphans: bool,
@@ -42,22 +56,44 @@ pub(super) struct UpArgs {
     translation: TranslationFlags,
 }
 
+fn scale(text: &str) -> Result<(String, u16), &'static str> {
+    let parsed = text.split_once('=').and_then(|(service, count)| Some((service.to_owned(), count.parse().ok()?)));
+    parsed.ok_or("write it as web=3")
+}
+
+impl UpArgs {
+    fn options(&self, project: &Project) -> anyhow::Result<ConvertOptions> {
+        let services = project.services();
+        for name in self.scale.iter().map(|(name, _)| name).chain(&self.exit_code_from) {
+            ensure!(services.contains(name), "this command starts no service {name:?}");
+        }
+        let mut options = self.translation.options();
+        options.replicas = self.scale.iter().map(|(name, count)| (name.clone(), i64::from(*count))).collect();
+        // A service that has completed in an earlier command would never exit in this one.
+        if self.force_recreate || self.exit_code_from.is_some() {
+            let now = jiff::Timestamp::now().to_string();
+            let named = if self.only.names.is_empty() { &services } else { &self.only.names };
+            let recreated = named.iter().filter(|_| self.force_recreate).chain(&self.exit_code_from);
+            options.recreated = recreated.map(|name| (name.clone(), now.clone())).collect();
+        }
+        Ok(options)
+    }
+}
+
 pub(super) async fn run(context: &Context, args: &UpArgs, flags: &ProjectFlags) -> CommandResult {
     let mut deployed = Deployed::find(context, flags, &args.only.names).await?;
     ensure!(!deployed.project.services().is_empty(), "the project has no service to start: is a -profile missing?");
     let others = if args.only.names.is_empty() { Others::Removed } else { Others::Kept };
     if others == Others::Kept {
-        deployed.project = flags.load_with(&args.only.names, Vec::new())?;
+        deployed.narrow(flags, Selection { skips_dependencies: args.no_deps, ..Selection::named(&args.only.names) })?;
     } else if !args.remove_orphans {
         deployed.refuse_orphans()?;
     }
-    let rebuilds = match (args.build, &args.only.names[..]) {
-        (false, _) => Vec::new(),
-        (true, []) => deployed.project.services(),
-        (true, named) => named.to_vec(),
-    };
-    let translation = prepare(context, &deployed, &args.translation, &rebuilds, None).await?;
+    let options = args.options(&deployed.project)?;
+    let translation = prepare(context, &deployed, &args.translation, &args.images, options).await?;
     let since = jiff::Timestamp::now();
+    let aborts = args.abort_on_container_exit || args.exit_code_from.is_some();
+    let earlier = if aborts { Exits::before(context, &deployed).await? } else { Exits::default() };
     let evaluations = submit(context, &mut deployed, translation, others).await?;
 
     let goal = if args.wait { Goal::Healthy } else { Goal::Started };
@@ -73,101 +109,37 @@ pub(super) async fn run(context: &Context, args: &UpArgs, flags: &ProjectFlags) 
     if args.detach || args.wait {
         return Ok(if start.await? { SUCCESS } else { FAILURE });
     }
+    let started = if others == Others::Kept { deployed.project.services() } else { Vec::new() };
+    let stop = || lifecycle::stop_services(context, &deployed, &started, Grace::default());
     let attach = async {
-        if !start.await? {
-            return Ok(FAILURE);
+        let has_started = start.await?;
+        let logs = logs::follow_to_end(context, &deployed, &args.only.names, since);
+        if !aborts {
+            return if has_started { logs.await.map(|()| SUCCESS) } else { Ok(FAILURE) };
         }
-        logs::follow_to_end(context, &deployed, &args.only.names, since).await.map(|()| SUCCESS)
+        let abort = async {
+            if has_started {
+                earlier.wait_for_next(context, &deployed).await?;
+            }
+            let first = earlier.code(context, &deployed, None).await?;
+            stop().await?;
+            match &args.exit_code_from {
+                Some(service) => earlier.code(context, &deployed, Some(service)).await,
+                None => Ok(first),
+            }
+        };
+        tokio::try_join!(abort, logs).map(|(code, ())| code.filter(|code| has_started || *code != 0).unwrap_or(FAILURE))
     };
     tokio::select! {
         result = attach => result,
         _ = tokio::signal::ctrl_c() => {
             terminal::err("Stopping the services. Press Ctrl-C again to leave that to the cluster");
             tokio::select! {
-                stopped = lifecycle::stop_jobs(context, &deployed.jobs) => stopped.map(|()| INTERRUPTED),
+                stopped = stop() => stopped.map(|()| INTERRUPTED),
                 _ = tokio::signal::ctrl_c() => Ok(INTERRUPTED),
             }
         }
     }
-}
-
-/// Translates the project, and provides its images, volumes and secrets. Nothing is written before all of them are checked.
-pub(super) async fn prepare(
-    context: &Context,
-    deployed: &Deployed,
-    flags: &TranslationFlags,
-    rebuilds: &[String],
-    one_off: Option<orch_compose::OneOff>,
-) -> anyhow::Result<Translation> {
-    let project = &deployed.project;
-    let existing = volumes::list(context).await?;
-    let home = Home::choose(context, deployed, flags, &existing).await?;
-    let mut options = ConvertOptions {
-        engine: home.engine,
-        home_node: Some(home.node.name.clone()),
-        is_home_remote: !home.is_this_machine,
-        one_off,
-        ..flags.options()
-    };
-    options.images = stored_images(deployed);
-    let engine = LocalEngine::of(&home).await;
-    if let Some(engine) = engine {
-        // A refusal should not come after a long build.
-        let unbuilt = project.services().into_iter().filter(|service| !project.names_image(service)).collect();
-        Translation::new(project, &ConvertOptions { local_images: unbuilt, ..options.clone() })?;
-        engine.provide_images(context, project, rebuilds, &mut options).await?;
-    } else if let Some(service) = project.services().iter().find(|service| !project.names_image(service)) {
-        let node = &home.node.name;
-        anyhow::bail!(
-            "service {service:?} cannot be built for node {node:?} from here: push its image, and name it in `image`"
-        );
-    }
-    let translation = Translation::new(project, &options)?;
-    translation.print_warnings();
-    if home.has_other_nodes && !options.local_images.is_empty() {
-        terminal::err(format!(
-            "note: only node {:?} has the images of {}. To let other nodes run them, push them to a registry under their `image`",
-            home.node.name,
-            options.local_images.join(", ")
-        ));
-    }
-
-    for read in &translation.jobs {
-        let verdict = context.client.validate_job(Arc::new(read.job.clone())).await.context("cannot check the job")?;
-        ensure!(
-            verdict.error.is_empty(),
-            "the cluster refuses the job {:?}: {}",
-            read.job.name,
-            verdict.error.trim_end()
-        );
-    }
-    let missing = volumes::find_missing(context, &translation.conversion.volumes, &existing, &home, engine).await?;
-    let changed = secrets::find_changed(context, &translation.conversion.secrets).await?;
-    volumes::provide(context, missing).await?;
-    secrets::write(context, &changed).await?;
-    Ok(translation)
-}
-
-/// What the last `up` has seen of the images. Without it, an `up` that cannot ask the engine would replace all services.
-fn stored_images(deployed: &Deployed) -> BTreeMap<String, ImageFacts> {
-    let mut images = BTreeMap::new();
-    for group in deployed.jobs.iter().flat_map(|job| &job.task_groups) {
-        for task in &group.tasks {
-            let image = deployed.project.image(&task.name);
-            let stored = task.config.get("image").and_then(|stored| stored.as_str()).unwrap_or_default();
-            // With a digest, the stored name does not tell whether the file has another tag now.
-            if stored.contains('@') || !stored.ends_with(&image) {
-                continue;
-            }
-            let mut checks = group.services.iter().flat_map(|service| &service.checks);
-            let has_check =
-                checks.any(|check| check.command.is_empty() && ["", &task.name].contains(&&*check.task_name));
-            let facts =
-                |id: &String| (task.name.clone(), ImageFacts { id: id.clone(), has_check, ..ImageFacts::default() });
-            images.extend(task.meta.get("image").map(facts));
-        }
-    }
-    images
 }
 
 /// What becomes of the stored services that a translation lacks.
@@ -219,7 +191,8 @@ fn with_other_groups(mut job: Job, stored: &Job) -> Job {
 }
 
 async fn print_addresses(context: &Context, deployed: &Deployed) -> anyhow::Result<()> {
-    let groups = deployed.jobs.iter().flat_map(|job| &job.task_groups);
+    let selected = deployed.project.services();
+    let groups = deployed.jobs.iter().flat_map(|job| &job.task_groups).filter(|group| selected.contains(&group.name));
     let publishing = groups.filter(|group| group.networks.iter().any(|network| network.ports().next().is_some()));
     let services: Vec<String> = publishing.map(|group| group.name.clone()).collect();
     if services.is_empty() {

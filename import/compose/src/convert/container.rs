@@ -3,13 +3,13 @@
 use orch_model::Nanos;
 use serde_json::{Map, Value as Json, json};
 
-use super::{Draft, Engine, ImageFacts, Translator, fates, literal};
+use super::{Draft, Engine, Translator, fates, literal, recall};
 use crate::item::{Item, Value};
 use crate::paths::clean;
 use crate::problem::quoted;
 
 /// Keys whose value an option takes as it is: the key, and the option of Docker and of Podman, which may lack it.
-const OPTIONS: [(&str, &str, Option<&str>); 22] = [
+const OPTIONS: [(&str, &str, Option<&str>); 23] = [
     ("working_dir", "work_dir", Some("working_dir")),
     ("cap_add", "cap_add", Some("cap_add")),
     ("cap_drop", "cap_drop", Some("cap_drop")),
@@ -29,6 +29,7 @@ const OPTIONS: [(&str, &str, Option<&str>); 22] = [
     ("stdin_open", "interactive", Some("interactive")),
     ("storage_opt", "storage_opt", None),
     ("sysctls", "sysctl", Some("sysctl")),
+    ("tmpfs", "tmpfs", Some("tmpfs")),
     ("tty", "tty", Some("tty")),
     ("userns_mode", "userns_mode", Some("userns")),
     ("uts", "uts_mode", None),
@@ -67,6 +68,12 @@ impl Translator<'_> {
                 Some(option) => draft.set(option, as_option(&item)),
                 None => self.report.refuse(key, item.place, "the driver podman has no such option"),
             }
+        }
+        if let Some(directory) = self.options.one_off.as_ref().and_then(|one_off| one_off.working_directory.as_ref()) {
+            draft.set(
+                if self.options.engine == Engine::Docker { "work_dir" } else { "working_dir" },
+                literal(directory),
+            );
         }
         self.devices(draft);
         self.logging(draft);
@@ -127,9 +134,7 @@ impl Translator<'_> {
             "" | "always" | "missing" | "never" | "build" => {}
             _ => self.report.warn("pull_policy", policy.place, "an image is pulled only if the node lacks it"),
         }
-        if let Some(ImageFacts { id, .. }) = self.options.images.get(draft.name) {
-            draft.task.meta.insert("image".to_owned(), id.clone());
-        }
+        recall::note(&mut draft.task, self.project, self.options, &image);
         let platform = draft.keys.take("platform").unwrap_or_default();
         if self.options.engine == Engine::Podman {
             draft.set("image", literal(&if is_local || !is_named { image } else { Engine::Podman.qualified(image) }));

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use orch_model::job::Template;
+use orch_model::job::{Job, Template};
 use serde_json::json;
 
 use super::{Draft, Secrets, Translator, literal};
@@ -26,19 +26,30 @@ fn variable_path(job: &str, group: &str, service: &str) -> String {
 impl Project {
     /// The variables that `up` may write, each with the keys of its items. Users may keep others there.
     pub fn own_items(&self) -> Vec<(String, Vec<String>)> {
-        let own = |(name, service): (&str, &Item)| {
-            let keys = ["secrets", "configs"].into_iter().flat_map(|kind| {
-                let is_own = move |key: &&str| {
-                    let declared = self.root.get(kind).and_then(|declared| declared.get(key));
-                    declared.is_some_and(|declared| is_item(kind, declared))
-                };
-                service.list_at(kind).iter().map(|mount| mount.text_at("source")).filter(is_own)
-            });
-            let keys: Vec<String> = keys.map(str::to_owned).collect();
+        let of_service = |(name, _): (&str, &Item)| {
             let (job, group) = self.location(name);
-            (!keys.is_empty() && !name.contains('.')).then(|| (variable_path(&job, group, name), keys))
+            self.items(variable_path(&job, group, name), name)
         };
-        self.root.entries_at("services").filter_map(own).collect()
+        self.root.entries_at("services").filter_map(of_service).collect()
+    }
+
+    /// Like [`Self::own_items`], for a job of `run`.
+    pub fn items_of_run(&self, job: &Job) -> Option<(String, Vec<String>)> {
+        let service = &job.task_groups.first().filter(|_| job.is_batch())?.name;
+        self.items(variable_path(&job.name, service, service), service)
+    }
+
+    fn items(&self, path: String, service: &str) -> Option<(String, Vec<String>)> {
+        let service = self.service(service)?;
+        let keys = ["secrets", "configs"].into_iter().flat_map(|kind| {
+            let is_own = move |key: &&str| {
+                let declared = self.root.get(kind).and_then(|declared| declared.get(key));
+                declared.is_some_and(|declared| is_item(kind, declared))
+            };
+            service.list_at(kind).iter().map(|mount| mount.text_at("source")).filter(is_own)
+        });
+        let keys: Vec<String> = keys.map(str::to_owned).collect();
+        (!keys.is_empty() && !path.contains('.')).then_some((path, keys))
     }
 }
 

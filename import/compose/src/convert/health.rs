@@ -6,6 +6,7 @@ use serde_json::json;
 
 use super::network::dns_name;
 use super::{Draft, Engine, Translator, literal};
+use crate::Project;
 use crate::item::Item;
 
 /// The engine's defaults.
@@ -25,17 +26,52 @@ pub(super) fn allow_time(update: &mut UpdateStrategy, needed: Nanos) {
     }
 }
 
+#[derive(Debug, Clone, Copy)]
+struct Timing {
+    interval: Nanos,
+    timeout: Nanos,
+    retries: i64,
+    start_period: Nanos,
+}
+
+impl Timing {
+    fn of(service: &Item) -> Self {
+        let positive = |key: &str| service.get("healthcheck")?.get(key)?.int().filter(|number| *number > 0);
+        let period = |key: &str| positive(key).map_or(DEFAULT_PERIOD, Nanos).max(MIN_PERIOD);
+        Self {
+            interval: period("interval"),
+            timeout: period("timeout"),
+            retries: positive("retries").unwrap_or(DEFAULT_RETRIES),
+            start_period: Nanos(positive("start_period").unwrap_or(0)),
+        }
+    }
+
+    /// The engine pauses for the interval after each attempt, and an attempt may take until its timeout.
+    fn until_unhealthy(self) -> Nanos {
+        let attempts = self.interval.0.saturating_add(self.timeout.0).saturating_mul(self.retries);
+        Nanos(attempts.saturating_add(self.start_period.0))
+    }
+}
+
+impl Project {
+    /// The time after its start at which Compose has given up on a container whose check never passes.
+    pub fn until_unhealthy(&self, service: &str) -> Nanos {
+        Timing::of(self.service(service).unwrap_or(&Item::default())).until_unhealthy()
+    }
+}
+
 impl Translator<'_> {
     pub(super) fn health(&mut self, draft: &mut Draft<'_>) {
         let place = draft.keys.get("healthcheck").map_or(draft.keys.place, |check| check.place);
         let is_declared = draft.keys.get("healthcheck").is_some_and(|check| !check.is_zero());
+        let timing = Timing::of(&draft.keys);
         let mut take = |key: &str| draft.keys.take(&format!("healthcheck.{key}")).unwrap_or_default();
         let test = take("test");
         let is_disabled = !take("disable").is_zero();
-        let retries = take("retries").int().filter(|retries| *retries > 0).unwrap_or(DEFAULT_RETRIES);
-        let start_period = take("start_period").int().unwrap_or_default();
-        let [interval, timeout] = ["interval", "timeout"]
-            .map(|key| take(key).int().filter(|period| *period > 0).map_or(DEFAULT_PERIOD, Nanos).max(MIN_PERIOD));
+        let Timing { interval, timeout, retries, .. } = timing;
+        for key in ["interval", "timeout", "retries", "start_period"] {
+            take(key);
+        }
 
         let words: Vec<String> = test.list().iter().map(|word| literal(word.text())).collect();
         let mut command = match words.split_first() {
@@ -79,8 +115,7 @@ impl Translator<'_> {
         }
         draft.group.services[0].checks.push(check);
 
-        let until_unhealthy = interval.0.saturating_mul(retries).saturating_add(start_period).saturating_add(timeout.0);
-        allow_time(draft.group.update.get_or_insert_default(), Nanos(until_unhealthy));
+        allow_time(draft.group.update.get_or_insert_default(), timing.until_unhealthy());
     }
 
     fn disable_check(&self, draft: &mut Draft<'_>) {
@@ -91,19 +126,19 @@ impl Translator<'_> {
 
     /// Whether another service waits for the service `name` with that condition.
     pub(super) fn is_awaited(&self, name: &str, condition: &str) -> bool {
-        let mut dependencies = self.services().filter_map(|service| service.get("depends_on")?.get(name));
+        let mut dependencies = self.project.all_services().filter_map(|service| service.get("depends_on")?.get(name));
         dependencies.any(|dependency| dependency.text_at("condition") == condition)
     }
 
     pub(super) fn is_depended_on(&self, name: &str) -> bool {
-        self.services().any(|service| service.get("depends_on").is_some_and(|others| others.get(name).is_some()))
+        self.project
+            .all_services()
+            .any(|service| service.get("depends_on").is_some_and(|others| others.get(name).is_some()))
     }
 
     fn has_guests(&self, name: &str) -> bool {
-        self.services().any(|service| service.text_at("network_mode").strip_prefix("service:") == Some(name))
-    }
-
-    fn services(&self) -> impl Iterator<Item = &Item> {
-        self.project.root.entries_at("services").map(|(_, service)| service)
+        self.project
+            .all_services()
+            .any(|service| service.text_at("network_mode").strip_prefix("service:") == Some(name))
     }
 }

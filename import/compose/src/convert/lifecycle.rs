@@ -108,8 +108,7 @@ impl Translator<'_> {
         if attempts.is_some() && !draft.is_global {
             let never = ReschedulePolicy { attempts: Some(0), unlimited: Some(false), ..ReschedulePolicy::default() };
             draft.group.reschedule_policy = Some(never);
-            let is_checked = draft.group.services.iter().any(|service| !service.checks.is_empty());
-            if !is_checked && !self.is_depended_on(draft.name) && self.options.one_off.is_none() {
+            if !self.is_depended_on(draft.name) && self.options.one_off.is_none() {
                 // Outside the deployment, whose failure would keep all services that still wait from starting.
                 draft.group.update.get_or_insert_default().max_parallel = Some(0);
             }

@@ -10,21 +10,24 @@ mod health;
 mod lifecycle;
 mod network;
 mod placement;
+mod recall;
 mod report;
 mod resources;
 mod sizes;
 mod storage;
 mod upload;
+mod volumes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use orch_hcl::Severity;
 use orch_model::job::{Job, Task, TaskGroup, UpdateStrategy};
 use orch_model::{JobId, Nanos};
 use serde_json::Value as Json;
 
+pub use self::placement::HOME_ATTRIBUTE;
 use self::report::Report;
-pub use self::storage::{Volume, VolumeKind};
+pub use self::volumes::{Volume, VolumeKind};
 use crate::item::Item;
 use crate::problem::{Message, quoted};
 use crate::{Files, Project, schema};
@@ -77,13 +80,17 @@ pub struct ConvertOptions {
     pub local_images: Vec<String>,
     /// What is known about the image of each service.
     pub images: BTreeMap<String, ImageFacts>,
+    /// Numbers of instances in place of those in the files.
+    pub replicas: BTreeMap<String, i64>,
+    /// When each service was last recreated by force. Another text replaces the service.
+    pub recreated: BTreeMap<String, String>,
     /// Set to translate one service into a batch job.
     pub one_off: Option<OneOff>,
 }
 
 #[derive(Debug, Clone, Default)]
 pub struct ImageFacts {
-    /// Another ID replaces the service.
+    /// Another ID replaces the service. Empty if it is unknown.
     pub id: String,
     /// `REPOSITORY@DIGEST`, if a registry has it.
     pub published: Option<String>,
@@ -102,6 +109,7 @@ pub struct OneOff {
     pub environment: BTreeMap<String, String>,
     pub entrypoint: Option<Vec<String>>,
     pub user: Option<String>,
+    pub working_directory: Option<String>,
 }
 
 #[derive(Debug, Default)]
@@ -143,6 +151,8 @@ struct Translator<'a> {
     /// The bytes of secrets, configs and uploads so far.
     embedded_bytes: usize,
     secrets: Vec<Secrets>,
+    /// The names of the volumes that the files give no name.
+    unnamed_volumes: BTreeSet<String>,
 }
 
 /// A service on its way into a task of `group`.
@@ -203,14 +213,21 @@ impl Project {
     /// All messages, if at least one of them is a refusal.
     pub fn convert(&self, files: &dyn Files, options: &ConvertOptions) -> Result<Conversion, Vec<Message>> {
         let report = Report::new(options);
-        let mut translator =
-            Translator { project: self, files, options, report, embedded_bytes: 0, secrets: Vec::new() };
+        let mut translator = Translator {
+            project: self,
+            files,
+            options,
+            report,
+            embedded_bytes: 0,
+            secrets: Vec::new(),
+            unnamed_volumes: BTreeSet::new(),
+        };
         if !translator.check_sizes() {
             return Err(translator.report.finish(&self.sources).0);
         }
         let jobs = translator.jobs();
         let mut declarations = self.root.clone();
-        let volumes = translator.volumes(&mut declarations);
+        let volumes = translator.volumes(&mut declarations, &jobs);
         translator.finish_declarations(declarations);
 
         let (mut messages, is_refused) = translator.report.finish(&self.sources);
@@ -280,9 +297,9 @@ impl Translator<'_> {
         self.placement(&mut draft);
         self.network(&mut draft);
         self.health(&mut draft);
+        self.storage(&mut draft);
         self.container(&mut draft);
         self.resources(&mut draft);
-        self.storage(&mut draft);
         self.secrets_and_configs(&mut draft);
         self.lifecycle(&mut draft);
         self.report.leftovers("", &draft.keys, schema::SERVICE);

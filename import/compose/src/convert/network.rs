@@ -100,7 +100,7 @@ impl Translator<'_> {
                 written.push(("networks.aliases", alias.clone(), [scope(network)].into()));
             }
         }
-        for link in project.root.entries_at("services").flat_map(|(_, caller)| caller.list_at("links")) {
+        for link in project.all_services().flat_map(|caller| caller.list_at("links")) {
             if let Some((_, alias)) = link.text().split_once(':').filter(|(callee, _)| *callee == draft.name) {
                 written.push(("links", Item::new(alias, link.place), all.clone()));
             }

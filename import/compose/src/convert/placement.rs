@@ -3,9 +3,10 @@
 use orch_model::job::{Constraint, Spread};
 
 use super::{Draft, Translator};
-use crate::item::Item;
+use crate::item::{Item, Value};
 
-const HOME: &str = "${node.unique.name}";
+/// The attribute of the constraint that keeps a group on the home node.
+pub const HOME_ATTRIBUTE: &str = "${node.unique.name}";
 
 impl Translator<'_> {
     pub(super) fn placement(&mut self, draft: &mut Draft<'_>) {
@@ -14,7 +15,9 @@ impl Translator<'_> {
             self.report.refuse("deploy.mode", mode.place, "a service that is to run once needs `restart: no` instead");
         }
         let replicas = [draft.keys.take("scale"), draft.keys.take("deploy.replicas")].into_iter().flatten().next();
-        match replicas.filter(|_| self.options.one_off.is_none()) {
+        let of_flag =
+            self.options.replicas.get(draft.name).map(|count| Item::new(Value::Int(*count), draft.keys.place));
+        match of_flag.or(replicas).filter(|_| self.options.one_off.is_none()) {
             Some(replicas) if draft.is_guest || draft.is_global => {
                 self.report.warn("deploy.replicas", replicas.place, "it has no effect for this service");
             }
@@ -66,7 +69,7 @@ impl Translator<'_> {
 
     /// Keeps the group on the node that has the project's files. A global service finds them on each node.
     pub(super) fn keep_at_home(&self, draft: &mut Draft<'_>) {
-        let at_home = self.options.home_node.iter().map(|node| constraint(HOME, "=", node));
+        let at_home = self.options.home_node.iter().map(|node| constraint(HOME_ATTRIBUTE, "=", node));
         let missing = at_home.filter(|_| !draft.is_global).find(|at_home| !draft.group.constraints.contains(at_home));
         draft.group.constraints.extend(missing);
     }

@@ -7,6 +7,9 @@ const MAX_NAME_BYTES: usize = 128;
 const MAX_NETWORKS: usize = 32;
 /// The services of a group.
 const MAX_ALIASES: usize = 100;
+pub(super) const MAX_VOLUMES: usize = 1000;
+pub(super) const MAX_CONSTRAINTS: usize = 32;
+const MAX_CONSTRAINT_BYTES: usize = 512;
 
 impl Translator<'_> {
     /// Returns whether the translation can go on.
@@ -25,11 +28,20 @@ impl Translator<'_> {
                 problems.push((kind, place, "a name can have no comma and no space".to_owned()));
             }
         }
-        for (_, service) in root.entries_at("services") {
+        if let Some((_, volume)) = root.entries_at("volumes").nth(MAX_VOLUMES) {
+            problems.push(("volumes", volume.place, format!("a project can have {MAX_VOLUMES}")));
+        }
+        for service in self.project.all_services() {
+            let constraints = service.list_at("deploy.placement.constraints");
+            if let Some(long) = constraints.iter().find(|rule| rule.text().len() > MAX_CONSTRAINT_BYTES) {
+                let reason = format!("one can have {MAX_CONSTRAINT_BYTES} bytes");
+                problems.push(("deploy.placement.constraints", long.place, reason));
+            }
             let aliases: usize = service.entries_at("networks").map(|(_, own)| own.list_at("aliases").len()).sum();
             for (key, count, limit) in [
                 ("networks", service.entries_at("networks").count(), MAX_NETWORKS),
                 ("networks.aliases", aliases, MAX_ALIASES),
+                ("deploy.placement.constraints", constraints.len(), MAX_CONSTRAINTS),
                 ("links", service.list_at("links").len(), MAX_ALIASES),
             ] {
                 problems.extend((count > limit).then(|| (key, service.place, format!("a service can have {limit}"))));

@@ -1,55 +1,24 @@
-//! Volumes and other mounts.
+//! The mounts of a service.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
-use orch_hcl::BodyWriter;
 use orch_model::job::{VolumeMount, VolumeRequest};
 use serde_json::{Map, Value as Json, json};
 
+use super::sizes::MAX_VOLUMES;
+use super::volumes::{SHARED_ACCESS, is_share, is_valid_name};
 use super::{Draft, Translator, literal};
-use crate::item::Item;
-use crate::load::bytes;
+use crate::item::{Item, Place};
 use crate::paths::is_of_windows;
 use crate::problem::quoted;
 
-const SHARED_ACCESS: &str = "multi-node-multi-writer";
-
-/// A named volume of the project.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Volume {
-    pub name: String,
-    pub kind: VolumeKind,
-    /// Its file for `orch volume create` or `register`, in HCL. That of a share may have a password.
-    pub text: String,
-}
-
-impl std::fmt::Debug for Volume {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Volume").field("name", &self.name).field("kind", &self.kind).finish_non_exhaustive()
-    }
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum VolumeKind {
-    /// A host volume that belongs to the project.
-    Created,
-    /// A host volume that must exist, and that outlives the project.
-    External,
-    /// A host volume at a given path.
-    Registered,
-    /// A directory of an NFS or SMB server.
-    Share,
-}
-
-fn is_share(declared: &Item) -> bool {
-    ["nfs", "nfs4", "cifs"].contains(&declared.text_at("driver_opts.type"))
-}
+/// An image may declare these as volumes, but programs expect nothing of them after a restart.
+const TEMPORARY: [&str; 4] = ["/tmp", "/run", "/var/run", "/var/tmp"];
 
 impl Translator<'_> {
     pub(super) fn storage(&mut self, draft: &mut Draft<'_>) {
-        self.warn_of_image_volumes(draft);
-        let Some(mut mounts) = draft.keys.take("volumes") else { return self.tmpfs(draft) };
+        let of_image = self.uncovered_image_volumes(draft);
+        let mut mounts = draft.keys.take("volumes").unwrap_or_default();
         for mount in mounts.elements_mut() {
             let kind = mount.take("type").unwrap_or_default();
             let source = mount.take("source").unwrap_or_default();
@@ -81,13 +50,12 @@ impl Translator<'_> {
                     continue;
                 }
                 "volume" => {
-                    self.report.warn("volumes", target.place, "a volume without a name loses its data at each restart");
-                    Map::from_iter(
-                        mount
-                            .take("volume.nocopy")
-                            .filter(|flag| !flag.is_zero())
-                            .map(|_| ("no_copy".to_owned(), json!(true))),
-                    )
+                    let copy_image = mount.take("volume.nocopy").unwrap_or_default().is_zero();
+                    let wanted = VolumeMount { read_only, copy_image, ..Default::default() };
+                    if self.mount_unnamed(draft, target.text(), wanted, target.place) {
+                        continue;
+                    }
+                    Map::from_iter((!copy_image).then(|| ("no_copy".to_owned(), json!(true))))
                 }
                 "bind" if self.options.uploads && Path::new(source.text()).starts_with(&self.project.directory) => {
                     match self.upload(draft, Path::new(source.text())) {
@@ -118,24 +86,48 @@ impl Translator<'_> {
             draft.add_block("mount", block.into());
         }
         draft.keys.fields_mut().insert("volumes".to_owned(), mounts);
-        self.tmpfs(draft);
-    }
-
-    /// Compose keeps such a volume for as long as the service, and a new container here gets a new one.
-    fn warn_of_image_volumes(&mut self, draft: &Draft<'_>) {
-        let mounts = draft.keys.list_at("volumes").iter().map(|mount| mount.text_at("target"));
-        let in_memory = draft.keys.list_at("tmpfs").iter().filter_map(|entry| entry.text().split(':').next());
-        let targets: Vec<&Path> = mounts.chain(in_memory).map(Path::new).collect();
-        for path in self.options.images.get(draft.name).into_iter().flat_map(|image| &image.volumes) {
-            if !targets.iter().any(|target| target.starts_with(path)) {
-                let reason =
-                    format!("the image keeps data in {}, which each restart loses: mount a named volume", quoted(path));
-                self.report.warn("volumes", draft.keys.place, reason);
-            }
+        for path in of_image {
+            self.mount_unnamed(draft, &path, VolumeMount { copy_image: true, ..Default::default() }, draft.keys.place);
         }
     }
 
-    fn mount_volume(&self, draft: &mut Draft<'_>, mount: VolumeMount) {
+    /// The paths in the image's `VOLUME` lines at which the service mounts nothing.
+    fn uncovered_image_volumes(&self, draft: &Draft<'_>) -> Vec<String> {
+        let mounts = draft.keys.list_at("volumes").iter().map(|mount| mount.text_at("target"));
+        let in_memory = draft.keys.list_at("tmpfs").iter().filter_map(|entry| entry.text().split(':').next());
+        let covered: Vec<&Path> = mounts.chain(in_memory).chain(TEMPORARY).map(Path::new).collect();
+        let declared = self.options.images.get(draft.name).into_iter().flat_map(|image| &image.volumes);
+        declared.filter(|path| path.starts_with('/') && !covered.contains(&Path::new(path))).cloned().collect()
+    }
+
+    /// Gives `path` a host volume, because a restart makes a new container, whose own volumes are empty.
+    ///
+    /// Returns false if the engine has to make the volume: two instances would share a host volume.
+    fn mount_unnamed(&mut self, draft: &mut Draft<'_>, path: &str, mount: VolumeMount, place: Place) -> bool {
+        if self.options.one_off.is_some() {
+            return false;
+        }
+        let label = format!("{}{}", draft.name, path.trim_end_matches('/').replace('/', "."));
+        let source = self.project.unnamed_volume(&label);
+        let may_run_twice = draft.is_global
+            || draft.group.count > 1
+            || draft.keys.text_at("deploy.update_config.order") == "start-first";
+        let is_possible = is_valid_name(&source) && self.unnamed_volumes.len() < MAX_VOLUMES;
+        if may_run_twice || !is_possible || !self.unnamed_volumes.insert(source.clone()) {
+            self.report.warn("volumes", place, format!("each restart loses the data in {}", quoted(path)));
+            return false;
+        }
+        let request = VolumeRequest { name: source.clone(), r#type: "host".to_owned(), source, ..Default::default() };
+        draft.task.volume_mounts.push(VolumeMount {
+            volume: request.name.clone(),
+            destination: literal(path),
+            ..mount
+        });
+        draft.group.volumes.insert(request.name.clone(), request);
+        true
+    }
+
+    fn mount_volume(&mut self, draft: &mut Draft<'_>, mount: VolumeMount) {
         let Some(declared) = self.project.root.get("volumes").and_then(|volumes| volumes.get(&mount.volume)) else {
             return;
         };
@@ -146,6 +138,8 @@ impl Translator<'_> {
             request.r#type = "csi".to_owned();
             request.access_mode = SHARED_ACCESS.to_owned();
             request.attachment_mode = "file-system".to_owned();
+        } else if draft.is_global {
+            self.report.warn("volumes", draft.keys.place, "a global service runs only on the node that has its volume");
         }
         draft.group.volumes.insert(mount.volume.clone(), request);
         let read_only = mount.read_only || declared.text_at("driver_opts.o").split(',').any(|flag| flag == "ro");
@@ -179,141 +173,4 @@ impl Translator<'_> {
             mount.take("bind.propagation").map(|mode| ("propagation".to_owned(), json!(literal(mode.text()))));
         is_created.then(|| ("create".to_owned(), json!(true))).into_iter().chain(propagation).collect()
     }
-
-    /// `PATH[:OPTIONS]`
-    fn tmpfs(&mut self, draft: &mut Draft<'_>) {
-        for entry in draft.keys.take("tmpfs").unwrap_or_default().list() {
-            let (target, written) = entry.text().split_once(':').unwrap_or((entry.text(), ""));
-            let mut block = json!({"type": "tmpfs", "target": literal(target)});
-            let mut options = Map::new();
-            for option in written.split_terminator(',') {
-                let (name, value) = option.split_once('=').unwrap_or((option, ""));
-                match (name, bytes(value), i64::from_str_radix(value, 8)) {
-                    ("size", Some(number), _) | ("mode", _, Ok(number)) => {
-                        drop(options.insert(name.to_owned(), json!(number)))
-                    }
-                    ("ro", ..) => block["readonly"] = json!(true),
-                    ("uid" | "gid", ..) => {
-                        options.entry("mode").or_insert(json!(0o1777));
-                        self.report.warn("tmpfs", entry.place, "root owns it; without a `mode`, any user may write");
-                    }
-                    // The engine's defaults.
-                    ("rw" | "noexec" | "nosuid" | "nodev", ..) => {}
-                    _ => self.report.warn("tmpfs", entry.place, "only the options size, mode and ro have an effect"),
-                }
-            }
-            if !options.is_empty() {
-                block["tmpfs_options"] = json!([options]);
-            }
-            draft.add_block("mount", block);
-        }
-    }
-
-    /// The files of the project's volumes. Takes their keys out of `declarations`.
-    pub(super) fn volumes(&mut self, declarations: &mut Item) -> Vec<Volume> {
-        declarations.entries_mut("volumes").map(|(_, declared)| self.volume(declared)).collect()
-    }
-
-    fn volume(&mut self, declared: &mut Item) -> Volume {
-        let is_shared = is_share(declared);
-        let [name, external, driver, options] =
-            ["name", "external", "driver", "driver_opts"].map(|key| declared.take(key).unwrap_or_default());
-        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-        if !name.text().bytes().all(is_allowed) || !name.text().starts_with(|first: char| first.is_ascii_alphanumeric())
-        {
-            self.report.fail(
-                "volumes.name",
-                name.place,
-                "it takes letters, digits, `.`, `_` and `-`, and a letter or digit first",
-            );
-        }
-        if !["", "local"].contains(&driver.text()) {
-            self.report.refuse(
-                "volumes.driver",
-                driver.place,
-                "orch has no plugins of the engine: use a CSI volume in a job",
-            );
-        }
-        let is_bound = options.text_at("o").split(',').any(|flag| flag == "bind" || flag == "rbind");
-        let kind = if is_shared {
-            VolumeKind::Share
-        } else if is_bound && options.text_at("device").starts_with('/') {
-            VolumeKind::Registered
-        } else if external.is_zero() {
-            VolumeKind::Created
-        } else {
-            VolumeKind::External
-        };
-        if kind == VolumeKind::Created && !options.is_zero() {
-            self.report.refuse(
-                "volumes.driver_opts",
-                options.place,
-                "orch mounts nfs, cifs, and `bind` of an absolute path",
-            );
-        }
-        let is_known = |flag: &str| ["bind", "rbind", "ro", "rw"].contains(&flag);
-        if kind == VolumeKind::Registered && !options.text_at("o").split(',').all(is_known) {
-            self.report.refuse("volumes.driver_opts", options.place, "with `bind`, only the flag `ro` has an effect");
-        }
-        let text = orch_hcl::write(|file| match kind {
-            VolumeKind::Share => write_share(file, name.text(), &options),
-            _ => write_host_volume(
-                file,
-                name.text(),
-                Some(options.text_at("device")).filter(|_| kind == VolumeKind::Registered),
-            ),
-        });
-        Volume { name: name.text().to_owned(), kind, text }
-    }
-}
-
-fn write_host_volume(file: &mut BodyWriter, name: &str, path: Option<&str>) {
-    file.attribute("type", &"host".into());
-    file.attribute("name", &name.into());
-    if let Some(path) = path {
-        file.attribute("host_path", &path.into());
-    } else {
-        file.attribute("plugin_id", &"mkdir".into());
-        file.attribute("migrate", &true.into());
-        file.block("parameters", |parameters| parameters.attribute("mode", &"0755".into()));
-    }
-    write_capability(file, "single-node-writer");
-}
-
-/// `o` has the options of `mount`, and `device` is `:/PATH` for NFS and `//SERVER/SHARE` for SMB.
-fn write_share(file: &mut BodyWriter, name: &str, options: &Item) {
-    let is_smb = options.text_at("type") == "cifs";
-    let device = options.text_at("device");
-    let parts = if is_smb { device.trim_start_matches('/').split_once('/') } else { device.split_once(':') };
-    let (server, share) = parts.unwrap_or(("", device));
-    let mut context = BTreeMap::from([("server".to_owned(), server.into()), ("share".to_owned(), share.into())]);
-    let mut secrets = BTreeMap::new();
-    let mut flags = Vec::new();
-    for flag in options.text_at("o").split_terminator(',') {
-        match flag.split_once('=') {
-            Some(("addr", address)) => drop(context.insert("server".to_owned(), address.into())),
-            Some((key @ ("username" | "password" | "domain"), value)) => {
-                drop(secrets.insert(key.to_owned(), value.into()))
-            }
-            _ => flags.push(flag.into()),
-        }
-    }
-    file.attribute("type", &"csi".into());
-    file.attribute("id", &name.into());
-    file.attribute("plugin_id", &if is_smb { "builtin-smb" } else { "builtin-nfs" }.into());
-    file.map_or_block("context", context);
-    if !secrets.is_empty() {
-        file.map_or_block("secrets", secrets);
-    }
-    if !flags.is_empty() {
-        file.block("mount_options", |mount| mount.attribute("mount_flags", &flags.into()));
-    }
-    write_capability(file, SHARED_ACCESS);
-}
-
-fn write_capability(file: &mut BodyWriter, access_mode: &str) {
-    file.block("capability", |capability| {
-        capability.attribute("access_mode", &access_mode.into());
-        capability.attribute("attachment_mode", &"file-system".into());
-    });
 }

@@ -25,7 +25,8 @@ use orch_hcl::Severity;
 use self::combine::{Combiner, Scope};
 use self::inputs::Inputs;
 pub use self::inputs::{Files, ListedFile};
-pub(crate) use self::units::{bytes, whole};
+pub(crate) use self::units::whole;
+pub use self::words::split_command;
 use crate::Project;
 use crate::problem::{Message, Problem};
 
@@ -48,6 +49,8 @@ pub struct LoadOptions {
     pub profiles: Vec<String>,
     /// Only these services, and those that they depend on.
     pub services: Vec<String>,
+    /// Whether `services` come without their dependencies, except for a service whose network they use.
+    pub skips_dependencies: bool,
     /// Services that stay in the project whatever the two selections above say, because they run. Unknown ones are skipped.
     pub running: Vec<String>,
 }
@@ -83,13 +86,14 @@ fn read(inputs: &mut Inputs<'_>, options: &LoadOptions) -> Result<Project, Probl
     }
     let disabled = select::apply_profiles(&mut root, &active, &options.services, &options.running)?;
     consistency::check(&root, &disabled)?;
-    select::keep_named(&mut root, &options.services, &options.running);
+    let unselected = select::keep_named(&mut root, options);
     select::drop_unused_resources(&mut root);
     for (_, service) in root.entries_mut("services") {
         complete::read_env_files(inputs, service, &found.environment)?;
     }
     Ok(Project {
         root,
+        unselected,
         sources: Vec::new(),
         profiles,
         directory: found.directory,

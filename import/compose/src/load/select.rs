@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::LoadOptions;
 use crate::item::{Fields, Item};
 use crate::problem::{Problem, quoted};
 
@@ -27,21 +28,23 @@ pub(super) fn apply_profiles(
     Ok(services.extract_if(.., |name, service| !is_enabled(service) && !running.contains(name)).collect())
 }
 
-/// Keeps the named and the running services, and those that they depend on; all if none is named.
-pub(super) fn keep_named(project: &mut Item, named: &[String], running: &[String]) {
-    if named.is_empty() {
-        return;
+/// Keeps the named and the running services, and those that they depend on; all if none is named. Returns the others.
+pub(super) fn keep_named(project: &mut Item, options: &LoadOptions) -> Fields {
+    if options.services.is_empty() {
+        return Fields::new();
     }
     let services = project.or_insert("services", "").fields_mut();
-    let mut wanted = [named, running].concat();
+    let mut wanted = [&options.services[..], &options.running].concat();
     let mut kept = Fields::new();
     while let Some(name) = wanted.pop() {
         if let Some(service) = services.remove(&name) {
-            wanted.extend(service.entries_at("depends_on").map(|(name, _)| name.to_owned()));
+            let host = service.text_at("network_mode").strip_prefix("service:");
+            let is_needed = |name: &&str| !options.skips_dependencies || host == Some(name);
+            wanted.extend(service.entries_at("depends_on").map(|(name, _)| name).filter(is_needed).map(str::to_owned));
             kept.insert(name, service);
         }
     }
-    *services = kept;
+    std::mem::replace(services, kept)
 }
 
 /// What a service refers to: the project's key for that kind, the name, and the item that has the name.

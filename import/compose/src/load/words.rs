@@ -8,6 +8,14 @@ pub(super) struct Words {
     pub(super) cut_at: Option<char>,
 }
 
+/// The words of a command that a user has given as one text.
+///
+/// # Errors
+/// The reason why the text cannot be split.
+pub fn split_command(command: &str) -> Result<Vec<String>, &'static str> {
+    split(command).map(|split| split.words)
+}
+
 pub(super) fn split(command: &str) -> Result<Words, &'static str> {
     let mut result = Words::default();
     let mut word: Option<String> = None;

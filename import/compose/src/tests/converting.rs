@@ -171,17 +171,95 @@ fn unusual_settings_give_valid_jobs() {
 
 #[test]
 fn a_service_that_may_fail_for_good_fails_no_deployment() {
-    assert_eq!(group("restart: 'no'").update.unwrap().max_parallel, Some(0));
+    for keys in ["restart: 'no'", "restart: 'no', healthcheck: {test: 'true'}"] {
+        assert_eq!(group(keys).update.unwrap().max_parallel, Some(0));
+    }
+}
+
+fn with_image(image: ImageFacts) -> ConvertOptions {
+    ConvertOptions { images: [("web".into(), image)].into(), ..ConvertOptions::default() }
 }
 
 #[test]
-fn the_check_and_the_volumes_of_an_image_count() {
-    let image = ImageFacts { has_check: true, volumes: vec!["/data".into(), "/cache".into()], ..ImageFacts::default() };
-    let options = ConvertOptions { images: [("web".into(), image)].into(), ..ConvertOptions::default() };
-    let folder = Folder::of_service("tmpfs: /cache");
-    assert_eq!(jobs(&folder, &options)[0].task_groups[0].services[0].checks.len(), 1);
-    let warnings = folder.convert(&options).unwrap().warnings;
-    assert!(matches!(&warnings[..], [warning] if warning.to_string().contains("/data")), "{warnings:?}");
+fn the_check_of_an_image_counts() {
+    let options = with_image(ImageFacts { has_check: true, ..ImageFacts::default() });
+    assert_eq!(jobs(&Folder::of_service(""), &options)[0].task_groups[0].services[0].checks.len(), 1);
+}
+
+#[test]
+fn data_without_a_named_volume_outlives_a_restart_unless_the_service_may_run_twice() {
+    let volumes = ["/var/lib/db", "/cache", "/tmp"].map(String::from).into();
+    let options = with_image(ImageFacts { volumes, ..ImageFacts::default() });
+    let keys = "tmpfs: /cache, volumes: [/app/modules/]";
+    let conversion = Folder::of_service(keys).convert(&ConvertOptions { is_strict: true, ..options.clone() }).unwrap();
+    let names: Vec<_> = conversion.volumes.iter().map(|volume| volume.name.as_str()).collect();
+    assert_eq!(names, ["myapp_1.unnamed.web.app.modules", "myapp_1.unnamed.web.var.lib.db"]);
+    let mounts = &jobs(&Folder::of_service(keys), &options)[0].task_groups[0].tasks[0].volume_mounts;
+    assert!(mounts.len() == 2 && mounts.iter().all(|mount| mount.copy_image), "{mounts:?}");
+
+    for deploy in ["replicas: 2", "mode: global", "update_config: {order: start-first}"] {
+        let conversion = Folder::of_service(&format!("{keys}, deploy: {{{deploy}}}")).convert(&options).unwrap();
+        assert_eq!((conversion.volumes.len(), conversion.warnings.len()), (0, 2), "{deploy}");
+    }
+}
+
+#[test]
+fn a_volume_has_the_constraints_and_the_neighbours_of_its_services() {
+    let compose = "
+services: {db: {image: a, volumes: ['data:/a', 'log:/b'], deploy: {placement: {constraints: [node.labels.disk==ssd]}}}}
+volumes: {data: , log: }
+";
+    let volume = Folder::new(compose).convert(&ConvertOptions::default()).unwrap().volumes.remove(0);
+    assert!(volume.text.contains("meta.disk") && volume.neighbours.contains(&"myapp_1_log".into()), "{}", volume.text);
+}
+
+#[test]
+fn a_command_that_cannot_ask_the_engine_gives_the_same_job() {
+    let known = ImageFacts { id: "1a".into(), volumes: vec!["/data".into()], ..ImageFacts::default() };
+    let published = ImageFacts { published: Some("nginx@sha256:1".into()), ..known.clone() };
+    for engine in [Engine::Docker, Engine::Podman] {
+        let remote = ConvertOptions { engine, home_node: Some("one".into()), ..ConvertOptions::default() };
+        for (keys, image, is_local) in
+            [("build: .", &known, true), ("build: .", &published, false), ("", &published, false)]
+        {
+            let local = ConvertOptions {
+                images: [("web".into(), image.clone())].into(),
+                local_images: Vec::from_iter(is_local.then(|| "web".into())),
+                recreated: [("web".into(), "noon".into())].into(),
+                ..remote.clone()
+            };
+            let folder = Folder::of_service(keys);
+            let stored = jobs(&folder, &local);
+            let mut recalled = remote.clone();
+            recalled.recall(&folder.load().unwrap(), &stored);
+            assert_eq!(jobs(&folder, &recalled), stored, "{engine:?} {keys}");
+
+            let newer = Folder::new(format!("services: {{web: {{image: 'nginx:2', {keys}}}}}"));
+            let mut recalled = remote.clone();
+            recalled.recall(&newer.load().unwrap(), &stored);
+            let task = jobs(&newer, &recalled).remove(0).task_groups.remove(0).tasks.remove(0);
+            assert!(task.config["image"].as_str().unwrap().ends_with("nginx:2") && task.volume_mounts.len() == 1);
+        }
+    }
+}
+
+#[test]
+fn a_service_is_the_same_without_those_that_call_it_or_wait_for_it() {
+    let compose = "
+services:
+  web: {image: a, links: ['db:sql'], depends_on: {db: {condition: service_completed_successfully}}}
+  db: {image: a}
+";
+    let folder = Folder::new(compose);
+    let only = |name: &str| {
+        let project =
+            folder.load_with(|options| (options.services, options.skips_dependencies) = (vec![name.into()], true));
+        project.unwrap().convert(&folder, &ConvertOptions::default()).unwrap().jobs.remove(0).text
+    };
+    let whole = folder.convert(&ConvertOptions::default()).unwrap().jobs.remove(0).text;
+    let group_db = |text: &str| text[text.find("group \"db\"").unwrap()..].to_owned();
+    assert_eq!(group_db(&only("db")), group_db(&whole));
+    assert!(!only("web").contains("\"db\""));
 }
 
 #[test]
@@ -212,7 +290,7 @@ configs: {page: {content: text}}
 #[test]
 fn an_image_that_was_built_and_pushed_is_named_by_its_digest() {
     let image = ImageFacts { published: Some("nginx@sha256:1".into()), ..ImageFacts::default() };
-    let options = ConvertOptions { images: [("web".into(), image)].into(), ..ConvertOptions::default() };
+    let options = with_image(image);
     for (keys, expected) in [("build: .", "nginx@sha256:1"), ("", "nginx")] {
         assert_eq!(jobs(&Folder::of_service(keys), &options)[0].task_groups[0].tasks[0].config["image"], expected);
     }

@@ -55,3 +55,16 @@ fn what_each_service_would_copy_is_limited() {
     let aliased = Folder::of_service(&format!("networks: {{default: {{aliases: [{aliases}]}}}}"));
     assert_fails(aliased.convert(&options), &["`networks.aliases`", "100"]);
 }
+
+#[test]
+fn what_each_volume_would_copy_is_limited() {
+    let options = ConvertOptions::default();
+    let placed = |rules: String| Folder::of_service(&format!("deploy: {{placement: {{constraints: [{rules}]}}}}"));
+    let many = lines(33, |at| format!("node.labels.a{at}==b,")).replace('\n', " ");
+    assert_fails(placed(many).convert(&options), &["`deploy.placement.constraints`", "32"]);
+    assert_fails(placed(format!("node.labels.a=={}", "b".repeat(512))).convert(&options), &["512 bytes"]);
+    let mounts = lines(1001, |at| format!("    - v{at}:/{at}"));
+    let declared = lines(1001, |at| format!("  v{at}:"));
+    let folder = Folder::new(format!("services:\n  web:\n    image: a\n    volumes:\n{mounts}volumes:\n{declared}"));
+    assert_fails(folder.convert(&options), &["`volumes`", "1000"]);
+}

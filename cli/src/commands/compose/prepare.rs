@@ -1,0 +1,71 @@
+//! What `up` and `run` do before they submit a job.
+
+use std::sync::Arc;
+
+use anyhow::{Context as _, bail, ensure};
+use orch_compose::ConvertOptions;
+use orch_model::Job;
+
+use super::engine::{ImageFlags, LocalEngine};
+use super::home::{self, Home};
+use super::project::{Translation, TranslationFlags};
+use super::running::Deployed;
+use super::{secrets, volumes};
+use crate::context::Context;
+use crate::terminal;
+
+/// Translates the project, and provides its images, volumes and secrets. Nothing is written before all of them are checked.
+pub(super) async fn prepare(
+    context: &Context,
+    deployed: &Deployed,
+    flags: &TranslationFlags,
+    images: &ImageFlags,
+    mut options: ConvertOptions,
+) -> anyhow::Result<Translation> {
+    let project = &deployed.project;
+    let existing = volumes::list(context).await?;
+    let home = Home::choose(context, deployed, flags, &existing).await?;
+    options.engine = home.engine;
+    options.home_node = Some(home.node.name.clone());
+    options.is_home_remote = !home.is_this_machine;
+    options.recall(project, &deployed.jobs);
+    let engine = LocalEngine::of(&home).await;
+    if let Some(engine) = engine {
+        // A refusal should not come after a long build.
+        let unbuilt = project.services().into_iter().filter(|service| !project.names_image(service)).collect();
+        Translation::new(project, &ConvertOptions { local_images: unbuilt, ..options.clone() })?;
+        engine.provide_images(context, project, images, &mut options).await?;
+    } else {
+        let node = &home.node.name;
+        ensure!(!images.need_engine(), "-build and -pull need the engine of node {node:?}: run this there");
+        let is_missing = |service: &String| !project.names_image(service) && !options.local_images.contains(service);
+        if let Some(service) = project.services().into_iter().find(is_missing) {
+            bail!(
+                "service {service:?} cannot be built for node {node:?} from here: push its image, and name it in `image`"
+            );
+        }
+    }
+    let translation = Translation::new(project, &options)?;
+    translation.print_warnings();
+    if home.has_other_nodes && engine.is_some() && !options.local_images.is_empty() {
+        terminal::err(format!(
+            "note: only node {:?} has the images of {}. To let other nodes run them, push them to a registry under their `image`",
+            home.node.name,
+            options.local_images.join(", ")
+        ));
+    }
+
+    let jobs: Vec<Job> = translation.jobs.iter().map(|read| read.job.clone()).collect();
+    let mut variables = translation.conversion.secrets.clone();
+    variables.extend(home::record(project, &jobs));
+    for job in jobs {
+        let name = job.name.clone();
+        let verdict = context.client.validate_job(Arc::new(job)).await.context("cannot check the job")?;
+        ensure!(verdict.error.is_empty(), "the cluster refuses the job {name:?}: {}", verdict.error.trim_end());
+    }
+    let missing = volumes::find_missing(context, &translation.conversion.volumes, &existing, &home, engine).await?;
+    let changed = secrets::find_changed(context, &variables).await?;
+    volumes::provide(context, missing, &existing).await?;
+    secrets::write(context, &changed).await?;
+    Ok(translation)
+}
