@@ -31,8 +31,9 @@ pub(crate) const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-fetch", &["orch-failure", "orch-host"]),
     ("base2histogram", &[]),
     ("orch-jobspec", &["orch-model", "orch-hcl"]),
+    ("orch-import", &["orch-documents", "orch-hcl", "orch-model"]),
     // A pure function from files to job files. Only the command line calls it.
-    ("orch-compose", &["orch-documents", "orch-go-syntax", "orch-hcl", "orch-jobspec", "orch-model"]),
+    ("orch-compose", &["orch-documents", "orch-go-syntax", "orch-hcl", "orch-import", "orch-jobspec", "orch-model"]),
     ("orch-proto", &[]),
     // Jobs are indexed by the routes in their tags.
     ("orch-state", &["orch-ingress-tags", "orch-model"]),
@@ -317,6 +318,7 @@ pub(crate) const WITHOUT_CYCLES: &[&str] = &[
     "drivers/supervisor",
     "drivers/wasm",
     "jobspec",
+    "import/common",
     "import/compose",
     "proto",
     "server",

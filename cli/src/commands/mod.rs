@@ -14,6 +14,7 @@ mod deployment;
 mod dns;
 mod eval;
 mod fmt;
+mod imported;
 mod intention;
 mod job;
 mod kv;

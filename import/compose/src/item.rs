@@ -2,15 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use orch_documents::tree::{NODE_BYTES, Position};
-
-/// A position in one of the files that a command has read.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Place {
-    /// The number of the file, in the order of reading.
-    pub(crate) file: usize,
-    pub(crate) position: Position,
-}
+use orch_documents::tree::NODE_BYTES;
+use orch_import::Place;
 
 pub(crate) type Fields = BTreeMap<String, Item>;
 

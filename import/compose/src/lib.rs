@@ -11,7 +11,6 @@
 
 mod item;
 mod paths;
-mod problem;
 mod project;
 mod scalar;
 mod schema;
@@ -25,11 +24,7 @@ mod print;
 mod tests;
 
 pub use self::build::Build;
-pub use self::convert::{
-    Conversion, ConvertOptions, Engine, HOME_ATTRIBUTE, ImageFacts, JobFile, OneOff, PROJECT_META, Secrets, Volume,
-    VolumeKind,
-};
+pub use self::convert::{Conversion, ConvertOptions, ImageFacts, OneOff, PROJECT_META};
 pub use self::load::{Files, ListedFile, LoadOptions, load, split_command};
 pub use self::print::Format;
-pub use self::problem::Message;
 pub use self::project::Project;

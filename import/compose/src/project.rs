@@ -5,9 +5,9 @@ use std::fmt;
 use std::path::PathBuf;
 
 use orch_hcl::{Severity, Source};
+use orch_import::{Message, Problem};
 
 use crate::item::{Fields, Item};
-use crate::problem::{Message, Problem};
 
 /// The enabled services of a project, and the networks, volumes, secrets and configs that they use.
 pub struct Project {

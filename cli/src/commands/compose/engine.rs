@@ -5,14 +5,16 @@ use std::process::Stdio;
 
 use anyhow::{Context as _, bail, ensure};
 use futures::future::join_all;
-use orch_compose::{Build, ConvertOptions, Engine, ImageFacts, Project};
+use orch_compose::{Build, ConvertOptions, ImageFacts, Project};
+use orch_import::Engine;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
 use super::home::Home;
 use super::project::{ProjectFlags, TranslationFlags};
 use super::running::Deployed;
-use super::{Services, report, volumes};
+use super::{Services, report};
+use crate::commands::imported::volumes;
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::terminal;

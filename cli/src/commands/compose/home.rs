@@ -3,13 +3,14 @@
 use anyhow::{Context as _, bail};
 use orch_api::client::QueryOptions;
 use orch_api::{HostVolumeStub, NodeListStub};
-use orch_compose::{Engine, HOME_ATTRIBUTE, Project, Secrets};
+use orch_compose::Project;
+use orch_import::{Engine, HOME_ATTRIBUTE, Secrets};
 use orch_model::Job;
 use orch_model::node::NodeStatus;
 
 use super::project::TranslationFlags;
 use super::running::Deployed;
-use super::secrets;
+use crate::commands::imported::{available_engine, has_engine, secrets};
 use crate::context::Context;
 use crate::resolve;
 
@@ -30,12 +31,8 @@ impl Home {
         volumes: &[HostVolumeStub],
     ) -> anyhow::Result<Self> {
         let (nodes, _) = context.client.nodes(&QueryOptions::default()).await.context("cannot list the nodes")?;
-        let has_engine = |node: &&NodeListStub, engine: Engine| {
-            node.status == NodeStatus::Ready && node.drivers.get(engine.name()).is_some_and(|driver| driver.healthy)
-        };
-        let engines = [Engine::Docker, Engine::Podman];
-        let available = || engines.into_iter().find(|engine| nodes.iter().any(|node| has_engine(&node, *engine)));
-        let Some(engine) = flags.driver.map(Engine::from).or(deployed.engine()).or_else(available) else {
+        let Some(engine) = flags.driver.map(Engine::from).or(deployed.engine()).or_else(|| available_engine(&nodes))
+        else {
             bail!("no node has Docker or Podman: `orch node status -verbose NODE` says why its drivers do not work");
         };
 

@@ -15,7 +15,8 @@ use super::project::{ProjectFlags, Selection};
 use super::running::{
     Deployed, Instance, allocations, has_ended, instances_of, jobs_with_prefix, register, stored_jobs,
 };
-use super::{Services, report, run, secrets, volumes};
+use super::{Services, report, run, volumes};
+use crate::commands::imported::secrets;
 use crate::context::Context;
 use crate::exit::{CommandResult, FAILURE, SUCCESS};
 use crate::retry;

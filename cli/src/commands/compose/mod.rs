@@ -15,7 +15,6 @@ mod project;
 mod ps;
 mod run;
 mod running;
-mod secrets;
 mod up;
 mod volumes;
 

@@ -9,8 +9,10 @@ use orch_model::Job;
 use super::engine::{ImageFlags, LocalEngine};
 use super::home::{self, Home};
 use super::project::{Translation, TranslationFlags};
+use super::report;
 use super::running::Deployed;
-use super::{secrets, volumes};
+use super::volumes::find_missing;
+use crate::commands::imported::{secrets, volumes};
 use crate::context::Context;
 use crate::terminal;
 
@@ -63,9 +65,9 @@ pub(super) async fn prepare(
         let verdict = context.client.validate_job(Arc::new(job)).await.context("cannot check the job")?;
         ensure!(verdict.error.is_empty(), "the cluster refuses the job {name:?}: {}", verdict.error.trim_end());
     }
-    let missing = volumes::find_missing(context, &translation.conversion.volumes, &existing, &home, engine).await?;
+    let missing = find_missing(context, &translation.conversion.volumes, &existing, &home, engine).await?;
     let changed = secrets::find_changed(context, &variables).await?;
-    volumes::provide(context, missing, &existing).await?;
+    volumes::provide(context, missing, &existing, &|name, action| report(context, "Volume", name, action)).await?;
     secrets::write(context, &changed).await?;
     Ok(translation)
 }

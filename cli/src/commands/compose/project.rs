@@ -2,12 +2,13 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context as _, bail};
-use clap::ValueEnum;
-use orch_compose::{Conversion, ConvertOptions, Engine, LoadOptions, Project};
+use anyhow::Context as _;
+use orch_compose::{Conversion, ConvertOptions, LoadOptions, Project};
 use orch_hcl::Source;
+use orch_import::Engine;
 
 use super::disk::Disk;
+use crate::commands::imported::{Driver, refusal};
 use crate::commands::job::file::{ReadJob, read_text};
 use crate::terminal;
 
@@ -89,21 +90,6 @@ impl ProjectFlags {
     }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(super) enum Driver {
-    Docker,
-    Podman,
-}
-
-impl From<Driver> for Engine {
-    fn from(driver: Driver) -> Self {
-        match driver {
-            Driver::Docker => Self::Docker,
-            Driver::Podman => Self::Podman,
-        }
-    }
-}
-
 #[derive(Debug, Default, clap::Args)]
 pub(super) struct TranslationFlags {
     /// Driver of the tasks [default: docker, or podman if no node has Docker]
@@ -144,10 +130,7 @@ pub(super) struct Translation {
 
 impl Translation {
     pub(super) fn new(project: &Project, options: &ConvertOptions) -> anyhow::Result<Self> {
-        let conversion = match project.convert(&Disk, options) {
-            Ok(conversion) => conversion,
-            Err(messages) => bail!("{}", messages.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")),
-        };
+        let conversion = project.convert(&Disk, options).map_err(|messages| refusal(&messages))?;
         let read =
             conversion.jobs.iter().map(|job| read_text(Source::new(format!("{}.nomad.hcl", job.name), &job.text)));
         let jobs = read.collect::<anyhow::Result<_>>().context("the project gives no valid job")?;

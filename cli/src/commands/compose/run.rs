@@ -10,10 +10,11 @@ use super::progress::{self, Goal};
 use super::project::{ProjectFlags, Selection, TranslationFlags};
 use super::running::{Deployed, Instance, allocations, has_ended, instances_of, register};
 use super::up::Others;
-use super::{lifecycle, secrets, up};
+use super::{lifecycle, up};
 use crate::commands::alloc::follow::{Destination, Tail};
 use crate::commands::alloc::logs::TaskLogs;
 use crate::commands::alloc::target;
+use crate::commands::imported::secrets;
 use crate::context::Context;
 use crate::exit::{CommandResult, FAILURE, INTERRUPTED};
 

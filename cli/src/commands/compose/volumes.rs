@@ -1,38 +1,23 @@
 //! Creates, takes over and deletes the volumes of a project.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{bail, ensure};
 use orch_api::client::{Error, QueryOptions};
 use orch_api::{HostVolume, HostVolumeStub};
-use orch_compose::{Project, Volume, VolumeKind};
+use orch_compose::Project;
 use orch_hcl::Source;
+use orch_import::{Volume, VolumeKind};
 use orch_model::Job;
 
 use super::engine::LocalEngine;
 use super::home::Home;
 use super::report;
 use super::running::jobs_with_prefix;
+use crate::commands::imported::volumes::{Missing, delete_host_volume, list};
 use crate::commands::volume::spec::{self, VolumeSpec};
 use crate::context::Context;
-use crate::output::short_id;
 use crate::terminal;
-
-/// The host volumes of the namespace.
-pub(super) async fn list(context: &Context) -> anyhow::Result<Vec<HostVolumeStub>> {
-    Ok(context.client.host_volumes(&QueryOptions::default(), &[]).await.context("cannot list the volumes")?.0)
-}
-
-/// A write that gives the cluster a missing volume.
-pub(super) enum Missing {
-    /// With the names of its neighbours.
-    Create(Box<HostVolume>, Vec<String>),
-    Register(Box<HostVolume>),
-    /// The engine's volume of the same name.
-    TakeOver(Box<HostVolume>),
-    Share(Box<orch_api::csi::CsiVolume>),
-}
 
 /// Decides about all volumes, before anything is written.
 pub(super) async fn find_missing(
@@ -95,64 +80,12 @@ pub(super) async fn find_missing(
                 bail!("the external volume {name:?} does not exist: `orch volume create` makes one")
             }
             (None, VolumeKind::Registered) => Missing::Register(spec),
-            (None, VolumeKind::Created | VolumeKind::Share) => Missing::Create(spec, volume.neighbours.clone()),
+            (None, VolumeKind::Created | VolumeKind::Share | VolumeKind::Provisioned) => {
+                Missing::Create(spec, volume.neighbours.clone())
+            }
         });
     }
     Ok(missing)
-}
-
-pub(super) async fn provide(
-    context: &Context,
-    mut missing: Vec<Missing>,
-    existing: &[HostVolumeStub],
-) -> anyhow::Result<()> {
-    let client = &context.client;
-    let mut nodes: BTreeMap<String, String> =
-        existing.iter().map(|volume| (volume.name.clone(), volume.node_id.clone())).collect();
-    // New volumes follow those whose node is given.
-    missing.sort_by_key(|volume| match volume {
-        Missing::Create(spec, _) => 1 + u8::from(spec.constraints.is_empty()),
-        Missing::Register(_) | Missing::TakeOver(_) | Missing::Share(_) => 0,
-    });
-    for volume in missing {
-        let (name, action, written) = match volume {
-            Missing::Create(spec, neighbours) => {
-                let beside = neighbours.iter().find_map(|name| nodes.get(name));
-                (spec.name.clone(), "Created", create(context, *spec, beside).await)
-            }
-            Missing::Register(spec) => {
-                (spec.name.clone(), "Registered", client.register_host_volume(*spec).await.map(|done| done.volume))
-            }
-            Missing::TakeOver(spec) => {
-                (spec.name.clone(), "Taken over", client.register_host_volume(*spec).await.map(|done| done.volume))
-            }
-            Missing::Share(spec) => {
-                (spec.id.clone(), "Registered", client.register_csi_volume(*spec).await.map(|_| None))
-            }
-        };
-        let written = written.with_context(|| format!("cannot provide the volume {name:?}"))?;
-        report(context, "Volume", &name, action);
-        nodes.extend(written.map(|volume| (name, volume.node_id)));
-    }
-    Ok(())
-}
-
-/// Creates a volume on the node of a neighbour; else at home; else on a node that meets its constraints.
-async fn create(context: &Context, mut spec: HostVolume, beside: Option<&String>) -> Result<Option<HostVolume>, Error> {
-    if let Some(node) = beside {
-        spec.node_id.clone_from(node);
-    }
-    let is_excluded = |error: &Error| {
-        let message = error.to_string();
-        message.contains("no node can hold") && spec.constraints.iter().any(|rule| message.contains(&rule.l_target))
-    };
-    let created = match context.client.create_host_volume(spec.clone()).await {
-        Err(error) if beside.is_none() && is_excluded(&error) => {
-            context.client.create_host_volume(HostVolume { node_id: String::new(), ..spec }).await
-        }
-        created => created,
-    };
-    Ok(created?.volume)
 }
 
 /// Deletes the project's volumes without a name, and those in `named`. Its jobs must be gone.
@@ -180,14 +113,7 @@ pub(super) async fn delete(context: &Context, project: &Project, named: &[String
             terminal::err(format!(" ! Volume  {name}  Kept, because the job {:?} uses it", user.id.as_str()));
             continue;
         }
-        let deleted = context.client.delete_host_volume(&volume.id, false).await;
-        let data = deleted.with_context(|| format!("cannot delete the volume {name:?}"))?.data.unwrap_or_default();
-        let state = match data.trashed {
-            Some(entry) => format!("Removed; to undo this: orch volume trash restore {}", short_id(&entry.volume.id)),
-            None if data.kept_path.is_empty() => "Removed".to_owned(),
-            None => format!("Deregistered; its data stays in {}", data.kept_path),
-        };
-        report(context, "Volume", name, &state);
+        report(context, "Volume", name, &delete_host_volume(context, volume).await?);
     }
     Ok(())
 }

@@ -1,12 +1,12 @@
 //! The image, the program and the options of a container.
 
+use orch_import::{Engine, literal, quoted};
 use orch_model::Nanos;
 use serde_json::{Map, Value as Json, json};
 
-use super::{Draft, Engine, Translator, fates, literal, recall};
+use super::{Draft, Translator, fates, recall};
 use crate::item::{Item, Value};
 use crate::paths::clean;
-use crate::problem::quoted;
 
 /// Keys whose value an option takes as it is: the key, and the option of Docker and of Podman, which may lack it.
 const OPTIONS: [(&str, &str, Option<&str>); 23] = [

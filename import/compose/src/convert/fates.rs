@@ -1,18 +1,6 @@
 //! What becomes of each key. The table decides about the keys that the translation leaves in the tree, and makes the manual's page.
 
-use self::Fate::{NoEffect, Refused, Translated, Warned};
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fate {
-    /// The translation takes the key out of the tree.
-    Translated,
-    /// There is nothing to do for it.
-    NoEffect,
-    /// The program runs as before without it.
-    Warned,
-    /// Without it, data could be lost, something closed would open, or another program would run.
-    Refused,
-}
+use orch_import::Fate::{self, NoEffect, Refused, Translated, Warned};
 
 /// Keys, separated by spaces; their fate; and what they become, or the reason. A key is a path without the names that users
 /// choose: `networks.aliases`. It covers the keys below it that have no row.

@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
+use orch_import::{Secrets, literal, quoted, verbatim};
 use orch_model::job::{Job, Template};
 use serde_json::json;
 
-use super::{Draft, Secrets, Translator, literal};
+use super::{Draft, Translator};
 use crate::item::Item;
-use crate::problem::quoted;
 use crate::{ListedFile, Project};
 
 /// The limit of a variable.
@@ -165,19 +165,4 @@ impl Translator<'_> {
         }
         Ok(content)
     }
-}
-
-/// A template that renders as `text`: it has delimiters that the text lacks.
-pub(super) fn verbatim(text: String) -> Template {
-    if text.is_empty() {
-        // An empty template would be taken for a missing one.
-        return Template { embedded_tmpl: r#"{{ "" }}"#.to_owned(), ..Template::default() };
-    } else if !text.contains("{{") && !text.ends_with('{') {
-        return Template { embedded_tmpl: text, ..Template::default() };
-    }
-    let longest_run = text.split(|letter| letter != '%').map(str::len).max().unwrap_or(0);
-    // A text must not end within a delimiter either.
-    let first = if text.trim_end_matches('%').ends_with('<') { '[' } else { '<' };
-    let left_delim = format!("{first}{}", "%".repeat(longest_run + 1));
-    Template { embedded_tmpl: text, left_delim, right_delim: "%>".to_owned(), ..Template::default() }
 }

@@ -1,11 +1,12 @@
 //! The health check of a service.
 
+use orch_import::{Engine, literal};
 use orch_model::Nanos;
 use orch_model::job::{Service, ServiceCheck, UpdateStrategy};
 use serde_json::json;
 
 use super::network::dns_name;
-use super::{Draft, Engine, Translator, literal};
+use super::{Draft, Translator};
 use crate::Project;
 use crate::item::Item;
 

@@ -1,15 +1,13 @@
 //! When a service starts, restarts and is replaced.
 
+use orch_import::{RESTART_DELAY, endless_restarts};
 use orch_model::Nanos;
 use orch_model::job::{Dependency, ReschedulePolicy, RestartPolicy};
 
 use super::health::{USUAL_DEADLINE, allow_time};
 use super::{Draft, Translator};
 
-const MINUTE: Nanos = Nanos::from_secs(60);
 const DAY: Nanos = Nanos::from_secs(24 * 60 * 60);
-const RESTART_DELAY: Nanos = Nanos::from_secs(1);
-const RESTARTS_A_MINUTE: i64 = 10;
 /// Time for the callers of an instance to learn that it stops.
 const SHUTDOWN_DELAY: Nanos = Nanos::from_secs(1);
 
@@ -81,21 +79,13 @@ impl Translator<'_> {
             }
         };
         let on = if is_always || self.options.one_off.is_some() { "" } else { "failure" }.to_owned();
-        let window = |attempts: i64, least: Nanos| Some(Nanos(delay.0.saturating_mul(attempts)).max(least));
         let policy = match attempts {
             Some(0) => RestartPolicy { attempts, on, ..RestartPolicy::default() },
             Some(count) => {
-                RestartPolicy { attempts, interval: window(count, DAY), delay: Some(delay), on, ..Default::default() }
+                let interval = Some(Nanos(delay.0.saturating_mul(count)).max(DAY));
+                RestartPolicy { attempts, interval, delay: Some(delay), on, ..Default::default() }
             }
-            // The default policy would pause for half an hour after the second failure.
-            None => RestartPolicy {
-                attempts: Some(RESTARTS_A_MINUTE),
-                interval: window(RESTARTS_A_MINUTE, MINUTE),
-                delay: Some(delay),
-                mode: "delay".to_owned(),
-                on,
-                ..RestartPolicy::default()
-            },
+            None => RestartPolicy { on, ..endless_restarts(delay) },
         };
         if draft.is_guest {
             // A task inherits what it leaves out.

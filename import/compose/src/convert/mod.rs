@@ -21,47 +21,17 @@ mod volumes;
 use std::collections::{BTreeMap, BTreeSet};
 
 use orch_hcl::Severity;
+use orch_import::{Engine, JobFile, Message, Secrets, Volume, quoted};
 use orch_model::job::{Job, Task, TaskGroup, UpdateStrategy};
 use orch_model::{JobId, Nanos};
 use serde_json::Value as Json;
 
-pub use self::placement::HOME_ATTRIBUTE;
 use self::report::Report;
-pub use self::volumes::{Volume, VolumeKind};
 use crate::item::Item;
-use crate::problem::{Message, quoted};
 use crate::{Files, Project, schema};
 
 /// The key in the `meta` of a job whose value names the project that the job comes from.
 pub const PROJECT_META: &str = "orch.compose";
-
-/// The driver of the tasks.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Engine {
-    #[default]
-    Docker,
-    Podman,
-}
-
-impl Engine {
-    /// The name of the driver, and of the engine's command.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Docker => "docker",
-            Self::Podman => "podman",
-        }
-    }
-
-    /// The name under which the engine pulls `image`. Podman does not assume Docker Hub.
-    pub fn qualified(self, image: String) -> String {
-        match image.split_once('/') {
-            _ if self == Self::Docker => image,
-            Some((first, _)) if first.contains(['.', ':']) || first == "localhost" => image,
-            Some(_) => format!("docker.io/{image}"),
-            None => format!("docker.io/library/{image}"),
-        }
-    }
-}
 
 #[derive(Debug, Clone, Default)]
 pub struct ConvertOptions {
@@ -120,28 +90,6 @@ pub struct Conversion {
     pub warnings: Vec<Message>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct JobFile {
-    pub name: String,
-    /// HCL
-    pub text: String,
-}
-
-/// The variable from which a service gets its secrets.
-#[derive(Clone, Default, PartialEq, Eq)]
-pub struct Secrets {
-    pub path: String,
-    pub items: BTreeMap<String, String>,
-    /// The keys that the user has to write.
-    pub external: Vec<String>,
-}
-
-impl std::fmt::Debug for Secrets {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Secrets").field("path", &self.path).finish_non_exhaustive()
-    }
-}
-
 /// What the translation of all services shares.
 struct Translator<'a> {
     project: &'a Project,
@@ -181,11 +129,6 @@ impl Draft<'_> {
             blocks.push(block);
         }
     }
-}
-
-/// The text as a job must have it for a task to get it unchanged: the node would replace `${NAME}`.
-fn literal(text: &str) -> String {
-    text.replace("${", "$${")
 }
 
 impl Project {

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
+use orch_import::{literal, quoted};
 use orch_model::job::{NetworkResource, Port, Service};
 
 use super::container::as_option;
-use super::{Draft, Translator, literal};
+use super::{Draft, Translator};
 use crate::item::{Item, Value};
-use crate::problem::quoted;
 
 /// The name under which a service is registered. DNS ignores case, and the mesh takes `_` for `-`.
 pub(super) fn dns_name(name: &str) -> String {

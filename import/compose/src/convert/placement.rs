@@ -1,12 +1,10 @@
 //! How many instances a service has, and on which nodes.
 
+use orch_import::{HOME_ATTRIBUTE, constraint};
 use orch_model::job::{Constraint, Spread};
 
 use super::{Draft, Translator};
 use crate::item::{Item, Value};
-
-/// The attribute of the constraint that keeps a group on the home node.
-pub const HOME_ATTRIBUTE: &str = "${node.unique.name}";
 
 impl Translator<'_> {
     pub(super) fn placement(&mut self, draft: &mut Draft<'_>) {
@@ -73,10 +71,6 @@ impl Translator<'_> {
         let missing = at_home.filter(|_| !draft.is_global).find(|at_home| !draft.group.constraints.contains(at_home));
         draft.group.constraints.extend(missing);
     }
-}
-
-fn constraint(attribute: &str, operator: &str, value: &str) -> Constraint {
-    Constraint { l_target: attribute.to_owned(), operand: operator.to_owned(), r_target: value.to_owned() }
 }
 
 /// The variable of a node for a property of Swarm's nodes.

@@ -3,10 +3,11 @@
 //! The next `up` may be unable to ask the engine, and lacks the flags of the last one. Without this record, it would replace
 //! services that have not changed.
 
+use orch_import::{HOME_ATTRIBUTE, literal};
 use orch_model::Job;
 use orch_model::job::{Task, TaskGroup};
 
-use super::{ConvertOptions, HOME_ATTRIBUTE, ImageFacts, literal};
+use super::{ConvertOptions, ImageFacts};
 use crate::Project;
 
 /// Keys in the `meta` of a task.

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use orch_hcl::{Severity, Source};
+use orch_import::{Fate, Message, Place, Problem};
 
 use super::ConvertOptions;
-use super::fates::{self, Fate};
-use crate::item::{Item, Place, Value};
-use crate::problem::{Message, Problem};
+use super::fates;
+use crate::item::{Item, Value};
 use crate::schema::{Shape, Shown, is_extension};
 
 /// Of each severity.

@@ -1,5 +1,6 @@
 //! Limits and reservations.
 
+use orch_import::{DEFAULT_MHZ, DEFAULT_MIB, MHZ_OF_CORE, mebibytes};
 use orch_model::job::{RequestedDevice, Resources};
 use serde_json::json;
 
@@ -7,21 +8,14 @@ use super::{Draft, Translator};
 use crate::item::{Item, Value};
 use crate::load::whole;
 
-/// What a service reserves unless it says otherwise. Small, because Compose reserves nothing.
-const DEFAULT_MHZ: i64 = 50;
-const DEFAULT_MIB: i64 = 64;
-/// The least that admission takes.
-const MIN_MIB: i64 = 10;
-const MHZ_OF_CORE: f64 = 1000.0;
-
 impl Translator<'_> {
     pub(super) fn resources(&mut self, draft: &mut Draft<'_>) {
         let mut take = |key: &str, in_deploy: &str| {
             let values = [draft.keys.take(key), draft.keys.take(&format!("deploy.resources.{in_deploy}"))];
             values.into_iter().flatten().find(|item| !item.is_zero())
         };
-        let memory_limit = take("mem_limit", "limits.memory").and_then(|bytes| mebibytes(&bytes));
-        let reserved_memory = take("mem_reservation", "reservations.memory").and_then(|bytes| mebibytes(&bytes));
+        let memory_limit = take("mem_limit", "limits.memory").and_then(|bytes| mebibytes(bytes.int()?));
+        let reserved_memory = take("mem_reservation", "reservations.memory").and_then(|bytes| mebibytes(bytes.int()?));
         let cpu_limit = take("cpus", "limits.cpus").and_then(|cpus| cores(&cpus));
         let pids_limit = take("pids_limit", "limits.pids").and_then(|pids| pids.int()).filter(|pids| *pids > 0);
         let reserved_cpu = draft.keys.take("deploy.resources.reservations.cpus").and_then(|cpus| cores(&cpus));
@@ -34,7 +28,7 @@ impl Translator<'_> {
             draft.set("pids_limit", pids);
         }
         draft.task.resources = Some(Resources {
-            cpu: reserved_cpu.and_then(|cores| whole((cores * MHZ_OF_CORE).ceil())).unwrap_or(DEFAULT_MHZ),
+            cpu: reserved_cpu.and_then(|cores| whole((cores * f64::from(MHZ_OF_CORE)).ceil())).unwrap_or(DEFAULT_MHZ),
             memory_mb: reserved_memory.unwrap_or(DEFAULT_MIB).min(memory_limit.unwrap_or(i64::MAX)),
             devices: self.gpus(draft),
             ..Resources::default()
@@ -66,11 +60,6 @@ impl Translator<'_> {
         }
         devices
     }
-}
-
-/// Rounded up; `None` for -1, which is no limit.
-fn mebibytes(bytes: &Item) -> Option<i64> {
-    bytes.int().filter(|bytes| *bytes > 0).map(|bytes| ((bytes - 1) / (1 << 20) + 1).max(MIN_MIB))
 }
 
 fn cores(cpus: &Item) -> Option<f64> {

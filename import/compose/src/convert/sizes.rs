@@ -8,7 +8,7 @@ const MAX_NETWORKS: usize = 32;
 /// The services of a group.
 const MAX_ALIASES: usize = 100;
 pub(super) const MAX_VOLUMES: usize = 1000;
-pub(super) const MAX_CONSTRAINTS: usize = 32;
+const MAX_CONSTRAINTS: usize = 32;
 const MAX_CONSTRAINT_BYTES: usize = 512;
 
 impl Translator<'_> {

@@ -2,15 +2,15 @@
 
 use std::path::Path;
 
+use orch_import::{Place, SHARED_ACCESS, literal, quoted};
 use orch_model::job::{VolumeMount, VolumeRequest};
 use serde_json::{Map, Value as Json, json};
 
 use super::sizes::MAX_VOLUMES;
-use super::volumes::{SHARED_ACCESS, is_share, is_valid_name};
-use super::{Draft, Translator, literal};
-use crate::item::{Item, Place};
+use super::volumes::{is_share, is_valid_name};
+use super::{Draft, Translator};
+use crate::item::Item;
 use crate::paths::is_of_windows;
-use crate::problem::quoted;
 
 /// An image may declare these as volumes, but programs expect nothing of them after a restart.
 const TEMPORARY: [&str; 4] = ["/tmp", "/run", "/var/run", "/var/tmp"];

@@ -2,11 +2,10 @@
 
 use std::path::Path;
 
+use orch_import::{literal, quoted, verbatim};
 use orch_model::job::Template;
 
-use super::files::verbatim;
-use super::{Draft, Translator, literal};
-use crate::problem::quoted;
+use super::{Draft, Translator};
 
 /// Of one mount. Each is a template of its task.
 const MAX_FILES: usize = 200;

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use orch_import::{Place, Problem, quoted};
+
 use super::dotenv::{self, Variables};
 use super::inputs::Inputs;
 use super::long_form::Reader;
 use super::merge::{merge, settle};
-use crate::item::{Item, Place, Value};
+use crate::item::{Item, Value};
 use crate::paths::Base;
-use crate::problem::{Problem, quoted};
 use crate::schema;
 
 /// Files that `include` and `extends` may read.

@@ -2,10 +2,11 @@
 
 use std::path::Path;
 
+use orch_import::Problem;
+
 use super::dotenv::{self, Variables};
 use super::inputs::Inputs;
 use crate::item::{Fields, Item, Value};
-use crate::problem::Problem;
 
 pub(super) fn add_defaults(project: &mut Item, name: &str, directory: &Path) {
     // It has no effect.

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use orch_import::{Problem, quoted};
+
 use super::select::references;
 use super::short_forms::MAX_PORTS;
 use crate::item::{Fields, Item};
-use crate::problem::{Problem, quoted};
 use crate::schema::is_extension;
 
 /// Pairs of keys that say the same, and so must not differ.

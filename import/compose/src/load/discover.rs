@@ -3,14 +3,13 @@
 use std::path::{Path, PathBuf};
 
 use orch_documents::tree::Content;
+use orch_import::{Place, Problem, quoted};
 
 use super::LoadOptions;
 use super::dotenv::{self, Variables};
 use super::inputs::Inputs;
 use super::units;
-use crate::item::Place;
 use crate::paths;
-use crate::problem::{Problem, quoted};
 
 /// The names of a project's file, by priority.
 const FILE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];

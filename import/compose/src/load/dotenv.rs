@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 
 use orch_documents::tree::{NODE_BYTES, Position};
+use orch_import::{Place, Problem};
 
 use super::inputs::Inputs;
-use crate::item::Place;
-use crate::problem::Problem;
 
 pub(super) type Variables = BTreeMap<String, String>;
 

@@ -6,10 +6,9 @@ use std::path::{Path, PathBuf};
 
 use orch_documents::tree::{self, Budget, Content, Node, Position};
 use orch_hcl::Source;
+use orch_import::{Place, Problem};
 
 use super::interpolate::{Lookup, interpolate};
-use crate::item::Place;
-use crate::problem::Problem;
 
 const MAX_BYTES: usize = 16 << 20;
 const MAX_TREE_BYTES: usize = 64 << 20;

@@ -1,8 +1,7 @@
 //! `$NAME`, `${NAME}` and `${NAME:-default}` in values.
 
 use orch_documents::tree::{Budget, MAX_DEPTH};
-
-use crate::problem::quoted;
+use orch_import::quoted;
 
 /// Finds the value of a variable.
 pub(super) type Lookup<'a> = &'a dyn Fn(&str) -> Option<&'a str>;

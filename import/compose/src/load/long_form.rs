@@ -5,13 +5,13 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use orch_documents::tree::{Content, NODE_BYTES, Node};
+use orch_import::{Place, Problem, quoted};
 
 use super::inputs::Inputs;
 use super::short_forms::{self, LongForm, MAX_PORTS};
 use super::{merge, units, words};
-use crate::item::{Fields, Item, Merging, Place, Value};
+use crate::item::{Fields, Item, Merging, Value};
 use crate::paths::{self, Base};
-use crate::problem::{Problem, quoted};
 use crate::scalar;
 use crate::schema::{self, Form, Identity, Key, Shape};
 

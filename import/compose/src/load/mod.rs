@@ -21,6 +21,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use orch_hcl::Severity;
+use orch_import::{Message, Problem};
 
 use self::combine::{Combiner, Scope};
 use self::inputs::Inputs;
@@ -28,7 +29,6 @@ pub use self::inputs::{Files, ListedFile};
 pub(crate) use self::units::whole;
 pub use self::words::split_command;
 use crate::Project;
-use crate::problem::{Message, Problem};
 
 /// The flags of a command, and its surroundings.
 #[derive(Debug, Clone, Default)]

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use orch_import::{Problem, quoted};
+
 use super::LoadOptions;
 use crate::item::{Fields, Item};
-use crate::problem::{Problem, quoted};
 
 /// Removes the services that no active profile enables, and returns them. Naming a service activates its profiles.
 pub(super) fn apply_profiles(

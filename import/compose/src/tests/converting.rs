@@ -1,10 +1,11 @@
+use orch_import::{Engine, VolumeKind};
 use orch_jobspec::{ParseOptions, Source};
 use orch_model::Job;
 use orch_model::admission::AdmissionContext;
 use serde_json::json;
 
 use super::*;
-use crate::{Engine, ImageFacts, VolumeKind};
+use crate::ImageFacts;
 
 const CONTEXT: AdmissionContext<'static> = AdmissionContext::new(&["docker", "podman"]);
 

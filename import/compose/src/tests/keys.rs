@@ -1,10 +1,7 @@
 //! The table of keys, against the schema and the manual.
 
-use std::fmt::Write as _;
-
 use super::*;
 use crate::convert::fates;
-use crate::convert::fates::Fate::{NoEffect, Refused, Translated, Warned};
 use crate::schema::{self, Shape};
 
 /// The keys below `parent` that neither have a row nor lie below one.
@@ -43,29 +40,7 @@ A key is written without the names that you choose: `networks.aliases` stands fo
 with `x-`, and `version`, are skipped.
 ";
 
-/// The text of `docs/compose-keys.md`.
-fn keys_page() -> String {
-    let mut page = INTRODUCTION.to_owned();
-    for (fate, heading) in [
-        (Translated, "Translated\n\n| key | becomes |"),
-        (NoEffect, "Without effect\n\n| key | reason |"),
-        (Warned, "Warned of\n\nThe program runs as before without these. `-strict` refuses them.\n\n| key | reason |"),
-        (
-            Refused,
-            "Refused\n\nWithout these, data could be lost, something closed would open, or another program would run. If that does not matter in your\nproject, `-ignore KEY` makes the refusal a warning.\n\n| key | reason |",
-        ),
-    ] {
-        _ = writeln!(page, "\n## {heading}\n| --- | --- |");
-        for (keys, _, text) in fates::ROWS.iter().filter(|(_, own, _)| *own == fate) {
-            let sentence =
-                if text.starts_with("orch ") { (*text).to_owned() } else { text[..1].to_uppercase() + &text[1..] };
-            _ = writeln!(page, "| `{}` | {sentence} |", keys.replace(' ', "`, `"));
-        }
-    }
-    page
-}
-
 #[test]
 fn the_page_is_that_of_the_table() {
-    assert_file_has("docs/compose-keys.md", &keys_page());
+    assert_file_has("docs/compose-keys.md", &format!("{INTRODUCTION}{}", orch_import::tables("key", fates::ROWS)));
 }

@@ -1,16 +1,16 @@
-//! The variables from which the services of a project get their secrets.
+//! The variables from which tasks get their secrets.
 
 use anyhow::{Context as _, bail};
 use orch_api::Variable;
 use orch_api::client::QueryOptions;
-use orch_compose::Secrets;
+use orch_import::Secrets;
 
 use crate::context::Context;
 use crate::output::shell_word;
 use crate::retry;
 
 /// The variables that differ from the stored ones. Fails if an external secret is missing.
-pub(super) async fn find_changed(context: &Context, wanted: &[Secrets]) -> anyhow::Result<Vec<Variable>> {
+pub(crate) async fn find_changed(context: &Context, wanted: &[Secrets]) -> anyhow::Result<Vec<Variable>> {
     let mut changed = Vec::new();
     for Secrets { path, items, external } in wanted {
         let stored = read(context, path).await?;
@@ -30,7 +30,7 @@ pub(super) async fn find_changed(context: &Context, wanted: &[Secrets]) -> anyho
     Ok(changed)
 }
 
-pub(super) async fn write(context: &Context, variables: &[Variable]) -> anyhow::Result<()> {
+pub(crate) async fn write(context: &Context, variables: &[Variable]) -> anyhow::Result<()> {
     for variable in variables {
         let written = retry::idempotent_write(async || context.client.put_variable(variable, None).await).await;
         written.with_context(|| format!("cannot write the variable {}", variable.path))?;
@@ -39,7 +39,7 @@ pub(super) async fn write(context: &Context, variables: &[Variable]) -> anyhow::
 }
 
 /// Removes these items of each variable, and the variable if it has no others.
-pub(super) async fn delete(context: &Context, items: Vec<(String, Vec<String>)>) -> anyhow::Result<()> {
+pub(crate) async fn delete(context: &Context, items: Vec<(String, Vec<String>)>) -> anyhow::Result<()> {
     for (path, keys) in items {
         let mut variable = read(context, &path).await?;
         if variable.items.extract_if(.., |key, _| keys.contains(key)).count() == 0 {
@@ -56,7 +56,7 @@ pub(super) async fn delete(context: &Context, items: Vec<(String, Vec<String>)>)
 }
 
 /// A missing variable has no items.
-pub(super) async fn read(context: &Context, path: &str) -> anyhow::Result<Variable> {
+pub(crate) async fn read(context: &Context, path: &str) -> anyhow::Result<Variable> {
     match context.client.variable(path, &QueryOptions::default()).await {
         Err(error) if error.is_not_found() => Ok(Variable::default()),
         found => Ok(found.with_context(|| format!("cannot read the variable {path}"))?.0),

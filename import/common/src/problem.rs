@@ -2,34 +2,42 @@
 
 use std::fmt;
 
+use orch_documents::tree::Position;
 use orch_hcl::{Diagnostic, Severity, Source};
 
-use crate::item::Place;
+/// A position in one of the files that a command has read.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Place {
+    /// The number of the file, in the order of reading.
+    pub file: usize,
+    pub position: Position,
+}
 
 /// A mistake in the files, before it has the text of its line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Problem {
+pub struct Problem {
     /// `None` for a mistake in the options, such as a file that does not exist.
-    pub(crate) place: Option<Place>,
-    pub(crate) message: String,
-    pub(crate) help: Option<String>,
+    pub place: Option<Place>,
+    pub message: String,
+    pub help: Option<String>,
 }
 
 impl Problem {
-    pub(crate) fn at(place: Place, message: impl Into<String>) -> Self {
+    pub fn at(place: Place, message: impl Into<String>) -> Self {
         Self { place: Some(place), message: message.into(), help: None }
     }
 
-    pub(crate) fn general(message: impl Into<String>) -> Self {
+    pub fn general(message: impl Into<String>) -> Self {
         Self { place: None, message: message.into(), help: None }
     }
 
-    pub(crate) fn with_help(self, help: impl Into<String>) -> Self {
+    #[must_use]
+    pub fn with_help(self, help: impl Into<String>) -> Self {
         Self { help: Some(help.into()), ..self }
     }
 
     /// `sources` are the files in the order of reading.
-    pub(crate) fn describe(self, severity: Severity, sources: &[Source]) -> Message {
+    pub fn describe(self, severity: Severity, sources: &[Source]) -> Message {
         let Some((source, place)) = self.place.and_then(|place| Some((sources.get(place.file)?, place))) else {
             let help = self.help.map(|help| format!(": {help}")).unwrap_or_default();
             return Message::General(severity, format!("{}{help}", self.message));
@@ -69,7 +77,7 @@ impl fmt::Display for Message {
 impl std::error::Error for Message {}
 
 /// Text of the user for a message: in quotes, and short.
-pub(crate) fn quoted(text: &str) -> String {
+pub fn quoted(text: &str) -> String {
     const MAX_CHARS: usize = 80;
     match text.char_indices().nth(MAX_CHARS) {
         Some((end, _)) => format!("{:?}…", &text[..end]),

@@ -1,0 +1,39 @@
+//! What the commands for other programs' files share.
+
+pub(super) mod files;
+pub(super) mod secrets;
+pub(super) mod volumes;
+
+use clap::ValueEnum;
+use orch_api::NodeListStub;
+use orch_import::{Engine, Message};
+use orch_model::node::NodeStatus;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(super) enum Driver {
+    Docker,
+    Podman,
+}
+
+impl From<Driver> for Engine {
+    fn from(driver: Driver) -> Self {
+        match driver {
+            Driver::Docker => Self::Docker,
+            Driver::Podman => Self::Podman,
+        }
+    }
+}
+
+pub(super) fn has_engine(node: &NodeListStub, engine: Engine) -> bool {
+    node.status == NodeStatus::Ready && node.drivers.get(engine.name()).is_some_and(|driver| driver.healthy)
+}
+
+/// Docker, or Podman if no node has Docker.
+pub(super) fn available_engine(nodes: &[NodeListStub]) -> Option<Engine> {
+    [Engine::Docker, Engine::Podman].into_iter().find(|engine| nodes.iter().any(|node| has_engine(node, *engine)))
+}
+
+/// The error of a translation.
+pub(super) fn refusal(messages: &[Message]) -> anyhow::Error {
+    anyhow::Error::msg(messages.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))
+}

@@ -1,0 +1,18 @@
+//! What the translations of other programs' files share: their messages, the files that they give, and their defaults.
+
+mod container;
+mod fate;
+mod output;
+mod problem;
+mod text;
+mod volume;
+
+pub use self::container::{
+    DEFAULT_MHZ, DEFAULT_MIB, Engine, HOME_ATTRIBUTE, MHZ_OF_CORE, RESTART_DELAY, constraint, endless_restarts,
+    mebibytes,
+};
+pub use self::fate::{Fate, tables};
+pub use self::output::{JobFile, Secrets};
+pub use self::problem::{Message, Place, Problem, quoted};
+pub use self::text::{literal, verbatim};
+pub use self::volume::{CsiVolumeFile, SHARED_ACCESS, Siting, Volume, VolumeKind};
