@@ -22,8 +22,8 @@ impl Task {
     /// Whether it has options that clients of 0.3.0 would refuse or ignore.
     pub(crate) fn has_recent_container_options(&self) -> bool {
         let recent: &[&str] = match self.driver.as_str() {
-            "docker" => &["cpus", "pull_latest", "tmpfs"],
-            "podman" => &["cpus", "group_add", "interactive", "memory_hard_limit", "mount"],
+            "docker" => &["cpus", "mount_task_dirs", "pull_latest", "tmpfs"],
+            "podman" => &["cpus", "group_add", "interactive", "memory_hard_limit", "mount", "mount_task_dirs"],
             _ => return false,
         };
         let mounts = ["mount", "mounts"].iter().filter_map(|key| self.config.get(*key)).flat_map(blocks);

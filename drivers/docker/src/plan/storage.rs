@@ -37,7 +37,7 @@ pub(super) fn apply(
     node: &Config,
 ) -> Result<Vec<PathBuf>, String> {
     let mut confined = Confinement::default();
-    let mut binds = task_dirs(spec, node)?;
+    let mut binds = if task.hides_task_dirs { Vec::new() } else { task_dirs(spec, node)? };
     for volume in &task.volumes {
         binds.push(bind(volume, spec, task, node, &mut confined)?);
     }

@@ -50,6 +50,7 @@ pub const PODMAN_OPTIONS: &[&str] = &[
     "memory_swap",
     "memory_swappiness",
     "mount",
+    "mount_task_dirs",
     "network_mode",
     "oom_score_adj",
     "os",
@@ -131,6 +132,7 @@ fn read(reader: &mut ConfigReader<'_>, entrypoint: Vec<String>, node: &Config) -
             volumes: reader.texts("volumes"),
             mounts: mounts::read(reader, "mount"),
             tmpfs: mounts::tmpfs_paths(reader),
+            hides_task_dirs: !reader.boolean_or("mount_task_dirs", true),
             readonly_rootfs: reader.boolean("readonly_rootfs"),
             ..Storage::default()
         },

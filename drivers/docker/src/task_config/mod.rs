@@ -54,6 +54,7 @@ pub const OPTIONS: &[&str] = &[
     "mac_address",
     "memory_hard_limit",
     "mount",
+    "mount_task_dirs",
     "mounts",
     "network_aliases",
     "network_mode",
@@ -197,6 +198,8 @@ pub(crate) struct Storage {
     pub(crate) mounts: Vec<TaskMountConfig>,
     /// Mount options by path.
     pub(crate) tmpfs: BTreeMap<String, String>,
+    /// Whether `/alloc`, `/local` and `/secrets` stay as the image has them.
+    pub(crate) hides_task_dirs: bool,
     pub(crate) readonly_rootfs: bool,
     pub(crate) storage_opt: BTreeMap<String, String>,
 }
@@ -403,6 +406,7 @@ fn storage(reader: &mut ConfigReader<'_>) -> Storage {
         volume_driver: text(reader, "volume_driver"),
         mounts,
         tmpfs: mounts::tmpfs_paths(reader),
+        hides_task_dirs: !reader.boolean_or("mount_task_dirs", true),
         readonly_rootfs: reader.boolean("readonly_rootfs"),
         storage_opt: reader.text_map("storage_opt"),
     }
