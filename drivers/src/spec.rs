@@ -71,6 +71,9 @@ pub struct TaskMount {
     pub propagation: Propagation,
     /// Whether an empty directory first gets what the task's image has at `task_path`. Only for containers.
     pub copies_image: bool,
+    /// The part of the volume to mount; empty for all. Only for containers.
+    #[serde(default)]
+    pub sub_path: PathBuf,
 }
 
 /// A device file of the host that a task may use.

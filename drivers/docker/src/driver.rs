@@ -228,9 +228,10 @@ impl DriverCore {
         copy_image::fill_volumes(&docker, self.config.dialect, &plan, &spec.mounts).await?;
         // Checked again, because the other tasks of the group have run while the image was pulled.
         let dirs = spec.dirs.clone();
+        let volumes = spec.mounts.clone();
         let pinned = spawn_blocking(move || {
             let container = plan.body.host_config.get_or_insert_default();
-            pin::pin_sources(container, &plan.confined_sources, &dirs).map(|pinned| (plan, pinned))
+            pin::pin_sources(container, &plan.confined_sources, &volumes, &dirs).map(|pinned| (plan, pinned))
         });
         let pinned = pinned.await.map_err(|error| Error::failed("checking the task's mounts failed", error))?;
         let (plan, pinned) = pinned.map_err(Error::permanent)?;

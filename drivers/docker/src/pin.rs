@@ -2,18 +2,18 @@
 //!
 //! The engine resolves the source of a mount when the container starts, and follows symbolic links. Below `alloc/`, a
 //! running task could put a link to any file of the node there after the check. So the source is opened without following
-//! links and mounted in the task's `private/`, and the engine gets that path.
+//! links and mounted in the task's `private/`, and the engine gets that path. The same holds for a `sub_path` of a volume.
 //!
 //! Beneath these mounts lie links to the sources, for an engine that does not see the agent's mounts, and for `docker cp`.
 
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd};
-use std::os::unix::fs::{PermissionsExt as _, symlink};
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
+use std::path::{Component, Path, PathBuf};
 
 use bollard::models::HostConfig;
-use orch_driver::TaskDirs;
+use orch_driver::{TaskDirs, TaskMount};
 use orch_host::mounts::unmount_below;
 use rustix::fs::{FileType, Mode, OFlags, fstat, mkdirat, open, openat};
 use rustix::io::Errno;
@@ -35,10 +35,11 @@ impl PinnedSources {
     }
 }
 
-/// Replaces `sources` in the mounts of `container` by paths that no running task can change.
+/// Replaces `sources` and the parts of `volumes` in the mounts of `container` by paths that no running task can change.
 pub(crate) fn pin_sources(
     container: &mut HostConfig,
     sources: &[PathBuf],
+    volumes: &[TaskMount],
     dirs: &TaskDirs,
 ) -> Result<Option<PinnedSources>, String> {
     let dir = dirs.task.join("private/mounts");
@@ -76,11 +77,45 @@ pub(crate) fn pin_sources(
             mount.source = Some(stable.clone());
         }
     }
+    for volume in volumes.iter().filter(|volume| !volume.sub_path.as_os_str().is_empty()) {
+        let part = volume.sub_path.display();
+        let opened = open_part(volume).map_err(|error| format!("cannot mount {part} of a volume: {error}"))?;
+        let target = dir.join(pins.len().to_string());
+        let mounts = container.mounts.iter_mut().flatten();
+        for mount in mounts.filter(|mount| mount.target.as_deref().map(Path::new) == Some(&volume.task_path)) {
+            mount.source = Some(target.display().to_string());
+        }
+        pins.push(Pin { opened, source: volume.host_path.join(&volume.sub_path), target });
+    }
     if pins.is_empty() {
         return Ok(None);
     }
     mount_all(&dir, &pins).map_err(|error| format!("cannot prepare the mounts in {}: {error}", dir.display()))?;
     Ok(Some(PinnedSources(dir)))
+}
+
+/// Opens the `sub_path` of a volume. A new directory gets the owner and the mode of the volume, so that the same users can write.
+fn open_part(volume: &TaskMount) -> io::Result<OwnedFd> {
+    // Admission has seen the path before its variables were replaced.
+    if !volume.sub_path.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir)) {
+        return Err(io::Error::other("it must be a relative path without `..`"));
+    }
+    match open_below(&volume.host_path, &volume.sub_path, false) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound && !volume.read_only => {}
+        opened => return opened,
+    }
+    let root = fs::metadata(&volume.host_path)?;
+    let opened = open_below(&volume.host_path, &volume.sub_path, true)?;
+    // Another task may have put a hard link to a file there meanwhile.
+    if file_type(&opened)? == FileType::Directory {
+        let path = format!("/proc/self/fd/{}", opened.as_raw_fd());
+        fs::set_permissions(&path, root.permissions())?;
+        // A file server may not allow it.
+        if let Err(error) = chown(&path, Some(root.uid()), Some(root.gid())) {
+            warn!(%error, "cannot give a new directory the owner of its volume");
+        }
+    }
+    Ok(opened)
 }
 
 /// Makes a directory at `source`, unless something is there. Below the shared directory, every user may write to it.
@@ -101,7 +136,7 @@ pub(crate) fn create_source(source: &Path, dirs: &TaskDirs) -> Result<(), String
     create().map_err(|error| format!("mount: cannot create {}: {error}", source.display()))
 }
 
-/// A source below the shared directory.
+/// A source below a directory that tasks write to.
 struct Pin {
     opened: OwnedFd,
     source: PathBuf,
@@ -143,7 +178,7 @@ fn open_below(root: &Path, path: &Path, creates: bool) -> io::Result<OwnedFd> {
         }
         opened = openat(&opened, part, flags | OFlags::NOFOLLOW, Mode::empty())?;
         if file_type(&opened)? == FileType::Symlink {
-            return Err(io::Error::other("it was replaced by a symbolic link"));
+            return Err(io::Error::other("it leads through a symbolic link"));
         }
     }
     Ok(opened)
@@ -170,6 +205,28 @@ mod tests {
         assert!(root.path().join("new/deep").is_dir());
     }
 
+    #[test]
+    fn a_part_of_a_volume_is_created_like_the_volume_and_stays_within_it() {
+        let root = tempfile::tempdir().unwrap();
+        fs::set_permissions(&root, fs::Permissions::from_mode(0o777)).unwrap();
+        symlink("/etc", root.path().join("link")).unwrap();
+        let part = |sub_path: &str, read_only: bool| {
+            open_part(&TaskMount {
+                host_path: root.path().into(),
+                task_path: "/data".into(),
+                read_only,
+                propagation: orch_driver::Propagation::Private,
+                copies_image: false,
+                sub_path: sub_path.into(),
+            })
+        };
+        for (sub_path, read_only) in [("link", false), ("a/../..", false), ("/etc", false), ("missing", true)] {
+            assert!(part(sub_path, read_only).is_err(), "{sub_path}");
+        }
+        part("a/b", false).unwrap();
+        assert_eq!(fs::metadata(root.path().join("a/b")).unwrap().mode() & 0o777, 0o777);
+    }
+
     mod needs_root {
         use super::*;
 
@@ -183,7 +240,7 @@ mod tests {
             fs::write(source.join("passwd"), "own").unwrap();
             let mut container =
                 HostConfig { binds: Some(vec![format!("{}:/data:ro", source.display())]), ..HostConfig::default() };
-            let pinned = pin_sources(&mut container, std::slice::from_ref(&source), &dirs).unwrap().unwrap();
+            let pinned = pin_sources(&mut container, std::slice::from_ref(&source), &[], &dirs).unwrap().unwrap();
             fs::rename(&source, dirs.shared.join("moved")).unwrap();
             symlink("/etc", &source).unwrap();
             let given = container.binds.unwrap().remove(0);

@@ -44,7 +44,17 @@ pub(crate) fn make(mut spec: TaskSpec, node: &Config) -> Result<PlannedTask, Err
         let task_path = orch_driver::resolver::HOSTS.into();
         let propagation = orch_driver::Propagation::Private;
         // First, so that a volume of the job at the same path covers this mount.
-        spec.mounts.insert(0, TaskMount { host_path, task_path, read_only: true, propagation, copies_image: false });
+        spec.mounts.insert(
+            0,
+            TaskMount {
+                host_path,
+                task_path,
+                read_only: true,
+                propagation,
+                copies_image: false,
+                sub_path: Default::default(),
+            },
+        );
     }
     let mounts =
         spec.mounts.iter().map(|mount| Ok((mount.clone(), is_dir(mount)?))).collect::<Result<Vec<_>, Error>>()?;

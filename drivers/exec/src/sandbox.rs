@@ -225,7 +225,7 @@ fn binds(input: &SandboxInput<'_>) -> Result<Vec<BindMount>, PlanError> {
         own(resolver, "/etc/resolv.conf", false, true);
     }
     for (mount, is_dir) in input.mounts {
-        let TaskMount { host_path, task_path, read_only, propagation, copies_image: _ } = mount;
+        let TaskMount { host_path, task_path, read_only, propagation, copies_image: _, sub_path: _ } = mount;
         binds.push(BindMount {
             source: host_path.clone(),
             target: task_path.clone(),

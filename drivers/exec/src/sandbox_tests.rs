@@ -22,6 +22,7 @@ fn volume(host_path: &str, task_path: &str) -> (TaskMount, bool) {
             read_only: false,
             propagation,
             copies_image: false,
+            sub_path: Default::default(),
         },
         true,
     )

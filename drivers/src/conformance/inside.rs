@@ -153,6 +153,7 @@ pub(super) async fn mounts_appear_at_their_paths(bench: &mut Bench<'_>) -> Check
             read_only,
             propagation: Propagation::Private,
             copies_image: false,
+            sub_path: Default::default(),
         });
     }
     bench.start(&spec).await?;

@@ -275,6 +275,7 @@ mod tests {
                     read_only: true,
                     propagation: orch_driver::Propagation::Private,
                     copies_image: false,
+                    sub_path: Default::default(),
                 }],
                 ports: vec![TaskPort {
                     label: "http".to_owned(),

@@ -45,5 +45,6 @@ block!(VolumeMount {
     read_only: "read_only",
     propagation_mode: "propagation_mode",
     selinux_label: "selinux_label",
-    copy_image: "copy_image"
+    copy_image: "copy_image",
+    sub_path: "sub_path"
 });

@@ -19,6 +19,10 @@ impl Task {
         self.volume_mounts.iter().any(|mount| mount.copy_image)
     }
 
+    pub fn mounts_sub_path(&self) -> bool {
+        self.volume_mounts.iter().any(|mount| !mount.sub_path.is_empty())
+    }
+
     /// Whether it has options that clients of 0.3.0 would refuse or ignore.
     pub(crate) fn has_recent_container_options(&self) -> bool {
         let recent: &[&str] = match self.driver.as_str() {
@@ -32,6 +36,7 @@ impl Task {
             || bind_options.any(|options| options.get("create").is_some())
             || self.has_unlimited_memory()
             || self.copies_image()
+            || self.mounts_sub_path()
     }
 }
 

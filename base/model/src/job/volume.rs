@@ -53,6 +53,9 @@ pub struct VolumeMount {
     /// Whether an empty volume first gets the files and the owner that the task's image has at the destination.
     #[json(omit_empty)]
     pub copy_image: bool,
+    /// A file or directory in the volume to mount in its place. A missing directory is created.
+    #[json(omit_empty)]
+    pub sub_path: String,
 }
 
 /// Mount options of a CSI volume.

@@ -236,6 +236,7 @@ fn volumes_binds_and_tmpfs_are_mounted() {
         read_only: true,
         propagation: Propagation::HostToTask,
         copies_image: false,
+        sub_path: Default::default(),
     }];
     let host = plan_on(&open_node(), &with_volume, config.clone()).unwrap().body.host_config.unwrap();
     let [own, volume, bind, tmpfs] = &host.mounts.unwrap()[..] else { panic!("four mounts") };

@@ -36,6 +36,7 @@ const VERSION_GATES: &[VersionGate] = &[
     ("network.mode", RULES_WITH_MESH, |job| any_group(job, TaskGroup::has_mesh_address)),
     ("port.host_network", RULES_WITH_COMPOSE, |job| any_group(job, |group| !group.chosen_addresses().is_empty())),
     ("volume_mount.copy_image", RULES_WITH_COMPOSE, |job| any_task(job, Task::copies_image)),
+    ("volume_mount.sub_path", RULES_WITH_COMPOSE, |job| any_task(job, Task::mounts_sub_path)),
     ("periodic", RULES_WITH_PERIODIC_JOBS, Job::is_periodic),
     ("periodic.crons", RULES_WITH_EXTENDED_CRON, |job| {
         job.periodic.iter().flat_map(Schedule::parse).any(|schedule| schedule.has_extended_syntax())

@@ -172,6 +172,12 @@ fn mounts(checks: &mut Checks<'_>, group: &TaskGroup, task: &Task) {
         checks.choice("propagation_mode", &mount.propagation_mode, &modes);
         checks.choice("selinux_label", &mount.selinux_label, &["", "z", "Z"]);
         checks.refuse_if(mount.copy_image && !task.is_container(), "copy_image", "needs the driver docker or podman");
+        if !mount.sub_path.is_empty() {
+            let leaves = mount.sub_path.starts_with('/') || mount.sub_path.split('/').any(|part| part == "..");
+            checks.refuse_if(leaves, "sub_path", "must be a relative path without `..`");
+            checks.refuse_if(!task.is_container(), "sub_path", "needs the driver docker or podman");
+            checks.refuse_if(mount.copy_image, "sub_path", "cannot be combined with copy_image");
+        }
     });
 }
 

@@ -40,6 +40,7 @@ impl TaskHook for CsiPluginHook {
                 read_only: false,
                 propagation,
                 copies_image: false,
+                sub_path: Default::default(),
             };
             let on_host = std::mem::replace(&mut socket, Path::new("/").join(&config.mount_dir));
             prepared.mounts.extend([

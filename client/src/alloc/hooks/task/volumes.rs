@@ -32,7 +32,8 @@ async fn resolve(setup: &TaskSetup, mount: &VolumeMount, prepared: &PreparedTask
     let group = setup.group()?;
     let variables = &prepared.variables;
     let invalid = PrepareError::Invalid;
-    let VolumeMount { volume, destination, read_only, propagation_mode, selinux_label: _, copy_image } = mount;
+    let VolumeMount { volume, destination, read_only, propagation_mode, selinux_label: _, copy_image, sub_path } =
+        mount;
     let request = group.volumes.get(volume).ok_or_else(|| invalid(format!("the group has no volume {volume:?}")))?;
     let found = match prepared.alloc.csi_paths.get(volume) {
         Some(path) => MountableVolume { path: path.clone(), read_only: false, is_partial: false },
@@ -54,6 +55,7 @@ async fn resolve(setup: &TaskSetup, mount: &VolumeMount, prepared: &PreparedTask
         propagation,
         // The copy writes to the volume, also if the task itself mounts it read-only.
         copies_image: *copy_image && !request.read_only && !found.read_only,
+        sub_path: variables.interpolate(sub_path).into(),
     })
 }
 

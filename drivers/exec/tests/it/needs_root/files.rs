@@ -13,7 +13,14 @@ use crate::node::{new_node, node_with_driver};
 
 fn mount(host_path: &Path, task_path: &str, read_only: bool) -> TaskMount {
     let propagation = Propagation::Private;
-    TaskMount { host_path: host_path.into(), task_path: task_path.into(), read_only, propagation, copies_image: false }
+    TaskMount {
+        host_path: host_path.into(),
+        task_path: task_path.into(),
+        read_only,
+        propagation,
+        copies_image: false,
+        sub_path: Default::default(),
+    }
 }
 
 #[tokio::test]

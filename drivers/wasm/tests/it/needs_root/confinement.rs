@@ -91,6 +91,7 @@ fn prepare(spec: &mut TaskSpec, volume: &std::path::Path) {
         read_only: true,
         propagation: orch_driver::Propagation::Private,
         copies_image: false,
+        sub_path: Default::default(),
     });
 }
 
