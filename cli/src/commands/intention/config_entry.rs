@@ -39,11 +39,16 @@ fn intention(block: &Block<'_>, destination: &MeshName) -> Option<Intention> {
         "deny" => Ok(IntentionAction::Deny),
         _ => Err("a source needs the `Action` \"allow\" or \"deny\"".to_owned()),
     };
+    // Consul's intentions have no ports.
+    let ports = body.opt_string_list(&spelling(&body, "Ports")).unwrap_or_default();
+    // `canonical` refuses 0.
+    let ports = ports.iter().map(|port| port.parse().unwrap_or(0)).collect();
     // In Consul, `*` stays within the namespace. Only a denial may mean more than that.
     let parse = if action == Ok(IntentionAction::Deny) { MeshName::source } else { within_namespace };
     let source = name(&mut body, &destination.namespace, parse);
     body.finish();
-    let read = action.map(|action| Intention { description, ..Intention::new(action, source, destination.clone()) });
+    let read =
+        action.map(|action| Intention { description, ports, ..Intention::new(action, source, destination.clone()) });
     read.and_then(Intention::canonical).map_err(|problem| block.error(problem)).ok()
 }
 
@@ -114,6 +119,14 @@ mod tests {
         let read = entry(&format!("Namespace = \"bank\"\nSources = {sources}")).unwrap();
         assert_eq!(read, ["bank/web => bank/db (allow)", "lab/* => bank/db (deny)"]);
         assert_eq!(entry(r#"Sources = [{ Name = "*", Action = "allow" }]"#).unwrap(), ["shop/* => shop/db (allow)"]);
+    }
+
+    #[test]
+    fn a_source_may_have_ports() {
+        let source =
+            |ports: &str| entry(&format!(r#"Sources = [{{ Name = "web", Action = "allow", Ports = [{ports}] }}]"#));
+        assert!(source("5432").unwrap()[0].contains("5432"));
+        assert!(source("70000").is_err());
     }
 
     #[test]
