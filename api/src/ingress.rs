@@ -11,6 +11,9 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "PascalCase", default)]
 pub struct IngressSecrets {
     pub certificates: Vec<Certificate>,
+    /// By namespace. They serve no host name that belongs to another.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub namespace_certificates: BTreeMap<String, Vec<Certificate>>,
     /// By the last part of the path that an authority asks for.
     pub http_challenges: BTreeMap<String, String>,
     /// By host name.
@@ -21,6 +24,9 @@ pub struct IngressSecrets {
 
 /// Variables with certificates are below this path in the namespace `default`, with the items `certificate` and `key`.
 pub const CERTIFICATES: &str = "ingress/certificates/";
+
+/// Like [`CERTIFICATES`], for those of one namespace, whose name is the next part of the path.
+pub const NAMESPACE_CERTIFICATES: &str = "ingress/namespaces/";
 
 /// Variables with certificates that are being issued are below this path.
 pub const ORDERS: &str = "ingress/orders/";

@@ -113,7 +113,8 @@ async fn serve(config: Config, sockets: Vec<Socket>, control: AgentPort) -> std:
                 datagrams.spawn(datagram::serve(socket, position, table.clone(), Arc::clone(&traffic)));
             }
         }
-        let settings = entry_point.is_tls.then(|| tls::config(&entry_point.name, Arc::clone(&certificates)));
+        let settings =
+            entry_point.is_tls.then(|| tls::config(&entry_point.name, Arc::clone(&certificates), table.clone()));
         tls.push(settings.transpose().map_err(std::io::Error::other)?);
     }
     let shared = Arc::new(SharedState {

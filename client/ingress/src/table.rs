@@ -132,6 +132,12 @@ impl Table {
         Self { routes, ..table }
     }
 
+    /// The namespace whose rules spell out `host`, or a wildcard for it.
+    pub(crate) fn owner(&self, host: &str) -> Option<&str> {
+        let wildcard = || self.by_host.get(&format!("*.{}", host.split_once('.')?.1));
+        self.by_host.get(host).or_else(wildcard).map(|owned| owned.namespace.as_str())
+    }
+
     /// The route for a request that came by an entry point.
     pub(crate) fn find<'t>(&'t self, entry_point: usize, is_tls: bool, subject: &Subject<'_>) -> Option<&'t Route> {
         self.matching(entry_point, is_tls, subject).find(|route| route.router.kind == RouterKind::Http)

@@ -12,18 +12,24 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{InconsistentKeys, ServerConfig};
+use tokio::sync::watch;
 use x509_parser::prelude::{FromDer as _, GeneralName, X509Certificate};
 
 use crate::messages::Certificates;
+use crate::table::Table;
 
 /// The ALPN name of ACME's TLS-ALPN-01 challenge.
 pub(crate) const ACME_PROTOCOL: &[u8] = b"acme-tls/1";
 
+/// By host name, also `*.example.com`, with the end of their validity. Of several for a name, the last to expire is used.
+#[derive(Debug, Default)]
+struct ByHost(HashMap<String, (i64, Arc<CertifiedKey>)>);
+
 /// All certificates, by the name in SNI.
 #[derive(Debug, Default)]
 pub(crate) struct CertificateStore {
-    /// By host name, also `*.example.com`, with the end of their validity. Of several for a name, the last to expire is used.
-    by_host: HashMap<String, (i64, Arc<CertifiedKey>)>,
+    of_cluster: ByHost,
+    of_namespaces: BTreeMap<String, ByHost>,
     /// The certificates in the configuration, for names without a certificate.
     by_entry_point: BTreeMap<String, Arc<CertifiedKey>>,
     /// Answers to HTTP-01 challenges, by token.
@@ -50,40 +56,61 @@ impl CertificateStore {
         };
         for certificate in &certificates.secrets.certificates {
             if let Some(key) = read("a certificate of the servers cannot be used", certificate) {
-                store.add(&key);
+                store.of_cluster.add(&key);
             }
+        }
+        for (namespace, own) in &certificates.secrets.namespace_certificates {
+            let what = format!("a certificate of namespace {namespace:?} cannot be used");
+            let by_host = store.of_namespaces.entry(namespace.clone()).or_default();
+            own.iter().filter_map(|certificate| read(&what, certificate)).for_each(|key| by_host.add(&key));
         }
         for (entry_point, certificate) in &certificates.entry_points {
             if let Some(key) = read(&format!("the certificate of {entry_point:?} cannot be used"), certificate) {
-                store.add(&key);
+                store.of_cluster.add(&key);
                 store.by_entry_point.insert(entry_point.clone(), key);
             }
         }
         (store, problems)
     }
 
+    /// `owner` is the namespace whose rules spell `name` out. No other can give the name a certificate.
+    fn find(&self, name: &str, owner: Option<&str>) -> Option<&Arc<CertifiedKey>> {
+        let of_cluster = self.of_cluster.find(name);
+        let found = match owner {
+            Some(owner) => self.of_namespaces.get(owner).and_then(|own| own.find(name)).or(of_cluster),
+            None => of_cluster.or_else(|| self.of_namespaces.values().find_map(|own| own.find(name))),
+        };
+        found.map(|(_, key)| key)
+    }
+}
+
+impl ByHost {
     fn add(&mut self, key: &Arc<CertifiedKey>) {
         let Some((_, certificate)) = key.cert.first().and_then(|first| X509Certificate::from_der(first).ok()) else {
             return;
         };
         let expires = certificate.validity().not_after.timestamp();
         for name in names(&certificate) {
-            if self.by_host.get(&name).is_none_or(|(other, _)| *other <= expires) {
-                self.by_host.insert(name, (expires, Arc::clone(key)));
+            if self.0.get(&name).is_none_or(|(other, _)| *other <= expires) {
+                self.0.insert(name, (expires, Arc::clone(key)));
             }
         }
     }
 
-    fn find(&self, name: &str) -> Option<&Arc<CertifiedKey>> {
-        let wildcard = name.split_once('.').and_then(|(_, domain)| self.by_host.get(&format!("*.{domain}")));
-        wildcard.into_iter().chain(self.by_host.get(name)).max_by_key(|(expires, _)| expires).map(|(_, key)| key)
+    fn find(&self, name: &str) -> Option<&(i64, Arc<CertifiedKey>)> {
+        let wildcard = name.split_once('.').and_then(|(_, domain)| self.0.get(&format!("*.{domain}")));
+        wildcard.into_iter().chain(self.0.get(name)).max_by_key(|(expires, _)| expires)
     }
 }
 
 /// The settings for connections to an entry point.
-pub(crate) fn config(entry_point: &str, store: Arc<ArcSwap<CertificateStore>>) -> Result<Arc<ServerConfig>, String> {
+pub(crate) fn config(
+    entry_point: &str,
+    store: Arc<ArcSwap<CertificateStore>>,
+    tables: watch::Receiver<Arc<Table>>,
+) -> Result<Arc<ServerConfig>, String> {
     let own = self_signed().map_err(|error| error.to_string())?;
-    let chooser = CertificateChooser { entry_point: entry_point.to_owned(), store, own: Arc::new(load(&own)?) };
+    let chooser = CertificateChooser { entry_point: entry_point.to_owned(), store, tables, own: Arc::new(load(&own)?) };
     let builder = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
     let builder = builder.with_safe_default_protocol_versions().map_err(|error| error.to_string())?;
     let mut config = builder.with_no_client_auth().with_cert_resolver(Arc::new(chooser));
@@ -92,12 +119,18 @@ pub(crate) fn config(entry_point: &str, store: Arc<ArcSwap<CertificateStore>>) -
 }
 
 /// Chooses the certificate for a connection.
-#[derive(Debug)]
 struct CertificateChooser {
     entry_point: String,
     store: Arc<ArcSwap<CertificateStore>>,
+    tables: watch::Receiver<Arc<Table>>,
     /// Signed by the proxy itself, where there is no other.
     own: Arc<CertifiedKey>,
+}
+
+impl std::fmt::Debug for CertificateChooser {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("CertificateChooser").field("entry_point", &self.entry_point).finish_non_exhaustive()
+    }
 }
 
 impl ResolvesServerCert for CertificateChooser {
@@ -107,7 +140,7 @@ impl ResolvesServerCert for CertificateChooser {
         if hello.alpn().is_some_and(|mut protocols| protocols.any(|protocol| protocol == ACME_PROTOCOL)) {
             return store.tls_challenges.get(&name?).cloned();
         }
-        let found = name.and_then(|name| store.find(&name).cloned());
+        let found = name.and_then(|name| store.find(&name, self.tables.borrow().owner(&name)).cloned());
         found.or_else(|| store.by_entry_point.get(&self.entry_point).cloned()).or_else(|| Some(Arc::clone(&self.own)))
     }
 }
@@ -175,10 +208,24 @@ mod tests {
             let mut certificates = Certificates::default();
             certificates.secrets.certificates = vec![expired.clone(), valid.clone(), expired.clone()];
             assert_eq!(
-                CertificateStore::load(&certificates).0.find("a.example").unwrap().cert,
+                CertificateStore::load(&certificates).0.find("a.example", None).unwrap().cert,
                 load(&valid).unwrap().cert
             );
         }
+    }
+
+    #[test]
+    fn a_namespace_gives_no_certificate_to_the_host_of_another() {
+        let own = certificate(&["a.example"]);
+        let mut certificates = Certificates::default();
+        certificates.secrets.namespace_certificates = [
+            ("other".to_owned(), vec![certificate(&["a.example", "b.example"])]),
+            ("shop".to_owned(), vec![own.clone()]),
+        ]
+        .into();
+        let (store, _) = CertificateStore::load(&certificates);
+        assert_eq!(store.find("a.example", Some("shop")).unwrap().cert, load(&own).unwrap().cert);
+        assert!(store.find("b.example", Some("shop")).is_none() && store.find("b.example", None).is_some());
     }
 
     #[test]
@@ -191,9 +238,9 @@ mod tests {
         for (name, found) in
             [("a.example", true), ("x.b.example", true), ("b.example", false), ("x.y.b.example", false)]
         {
-            assert_eq!(store.find(name).is_some(), found, "{name}");
+            assert_eq!(store.find(name, None).is_some(), found, "{name}");
         }
-        assert!(store.find("c.example").is_some());
+        assert!(store.find("c.example", None).is_some());
         let mut parameters = CertificateParams::new(["d.example".to_owned()]).unwrap();
         parameters.custom_extensions = vec![rcgen::CustomExtension::new_acme_identifier(&[0; 32])];
         let key = KeyPair::generate().unwrap();

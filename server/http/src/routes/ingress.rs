@@ -1,6 +1,6 @@
 //! Certificates for nodes that bring requests from outside to services.
 
-use orch_api::ingress::{CERTIFICATES, Certificate, ChallengeAnswer, IngressSecrets, ORDERS};
+use orch_api::ingress::{CERTIFICATES, Certificate, ChallengeAnswer, IngressSecrets, NAMESPACE_CERTIFICATES, ORDERS};
 use orch_model::variable::Variable;
 use orch_model::{Namespace, StateIndex};
 use tokio::time::Instant;
@@ -64,7 +64,8 @@ fn variables<'a>(view: &'a View, below: &'a str) -> Vec<&'a Variable> {
 /// Changes with each variable, also if one is deleted. Never 0.
 fn version(view: &View) -> u64 {
     let mix = |hash: u64, index: StateIndex| hash.wrapping_mul(0x0000_0100_0000_01b3).wrapping_add(index.0);
-    let all = [variables(view, CERTIFICATES), variables(view, ORDERS)].concat();
+    let all =
+        [variables(view, CERTIFICATES), variables(view, NAMESPACE_CERTIFICATES), variables(view, ORDERS)].concat();
     all.into_iter().fold(1, |hash, variable| mix(hash, variable.items_index)).max(1)
 }
 
@@ -74,9 +75,15 @@ fn read(control: &dyn ControlPlane, view: &View) -> IngressSecrets {
         let opened = opened_items(control, &variable.namespace, &variable.path, &variable.items);
         opened.inspect_err(|error| tracing::warn!(path = variable.path, %error, "cannot read a certificate")).ok()
     };
-    for mut items in variables(view, CERTIFICATES).into_iter().filter_map(open) {
-        if let (Some(certificate), Some(key)) = (items.remove("certificate"), items.remove("key")) {
-            found.certificates.push(Certificate { certificate, key });
+    let certificate = |variable: &Variable| {
+        let mut items = open(variable)?;
+        Some(Certificate { certificate: items.remove("certificate")?, key: items.remove("key")? })
+    };
+    found.certificates.extend(variables(view, CERTIFICATES).into_iter().filter_map(certificate));
+    for variable in variables(view, NAMESPACE_CERTIFICATES) {
+        let below = variable.path.strip_prefix(NAMESPACE_CERTIFICATES).and_then(|below| below.split_once('/'));
+        if let Some(((namespace, _), certificate)) = below.zip(certificate(variable)) {
+            found.namespace_certificates.entry(namespace.to_owned()).or_default().push(certificate);
         }
     }
     for items in variables(view, ORDERS).into_iter().filter_map(open) {

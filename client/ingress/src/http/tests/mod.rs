@@ -379,7 +379,9 @@ async fn instances_can_speak_https() {
         &[(1, listener.local_addr().unwrap())],
         &[RULE, "traefik.http.services.a.loadbalancer.server.scheme=https"],
     );
-    let acceptor = tokio_rustls::TlsAcceptor::from(crate::tls::config("web", Arc::default()).unwrap());
+    let acceptor = tokio_rustls::TlsAcceptor::from(
+        crate::tls::config("web", Arc::default(), tokio::sync::watch::channel(Arc::default()).1).unwrap(),
+    );
     tokio::spawn(async move {
         loop {
             let stream = TokioIo::new(acceptor.accept(listener.accept().await.unwrap().0).await.unwrap());
