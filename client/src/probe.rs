@@ -284,8 +284,8 @@ fn follow(attempt: redirect::Attempt<'_>) -> redirect::Action {
     let origin = |url: &Url| (url.host_str().map(str::to_owned), url.port_or_known_default());
     let is_same = attempt.previous().first().is_some_and(|first| origin(first) == origin(attempt.url()));
     if !is_same {
-        let target = attempt.url().to_string();
-        return attempt.error(format!("redirected to another host: {target}"));
+        // The service has answered, as when it sends callers to a login.
+        return attempt.stop();
     }
     if attempt.previous().len() > MAX_REDIRECTS { attempt.error("too many redirects") } else { attempt.follow() }
 }
@@ -435,14 +435,14 @@ mod tests {
 
     /// CVE-2022-29153.
     #[tokio::test]
-    async fn a_redirect_to_another_host_is_a_failed_check() {
-        let hidden = serve(Router::new().route("/", get(|| async { "secret" }))).await;
+    async fn a_redirect_to_another_host_passes_and_is_not_followed() {
+        let hidden = serve(Router::new().route("/", get(|| async { (StatusCode::IM_A_TEAPOT, "secret") }))).await;
         let away =
             move || async move { (StatusCode::FOUND, [(header::LOCATION, format!("http://127.0.0.1:{hidden}/"))]) };
         let port = serve(Router::new().route("/", get(away))).await;
-        let failed = http(port, "/", |_| {}).await;
-        assert_eq!(failed.verdict, CheckVerdict::Critical);
-        assert!(failed.output.contains("redirected to another host"), "{}", failed.output);
+        let passed = http(port, "/", |_| {}).await;
+        assert_eq!((passed.verdict, passed.status_code), (CheckVerdict::Passing, 302));
+        assert!(!passed.output.contains("secret"), "{}", passed.output);
     }
 
     #[tokio::test]
