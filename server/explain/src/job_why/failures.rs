@@ -49,7 +49,13 @@ impl Group<'_> {
     /// Failures of the current version come first, and among them the most frequent.
     pub(super) fn failures(&self) -> Vec<Failure> {
         let mut troubled = Vec::new();
-        for alloc in self.allocs.iter().filter(|alloc| alloc.next.is_none() && !alloc.desired.is_stop()) {
+        // A new version of a batch job runs again, without replacing what has ended.
+        let is_past = |alloc: &Allocation| {
+            self.job.is_batch() && alloc.job.version < self.job.version && alloc.is_client_terminal()
+        };
+        for alloc in
+            self.allocs.iter().filter(|alloc| alloc.next.is_none() && !alloc.desired.is_stop() && !is_past(alloc))
+        {
             let problem = problem_of(alloc, self.now).map(|problem| problem.with_volume_command(self.state, alloc));
             let problem =
                 problem.filter(|problem| problem.kind != ProblemKind::Check || !is_warming_up(alloc, self.now));

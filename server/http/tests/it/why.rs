@@ -255,6 +255,20 @@ async fn a_failure_of_the_current_version_comes_before_those_of_earlier_ones() {
 }
 
 #[tokio::test]
+async fn a_batch_job_is_not_judged_by_the_run_of_an_earlier_version() {
+    let servers = Servers::new();
+    for (version, status) in [(0, ClientStatus::Failed), (1, ClientStatus::Complete)] {
+        let job = Job { r#type: "batch".into(), priority: (50 + version).into(), ..testing::job("web", 1) };
+        let job = servers.register(job, 1000 + version);
+        let placements = vec![Placement { index: 0, ..placement(version + 1) }];
+        servers.commit(Plan { placements, ..servers.plan(&job.key(), 1000 + version) });
+        servers.report(version + 1, status, None);
+    }
+    let why = why_web(&servers).await;
+    assert_eq!((&why["Health"], &why["Cause"]), (&json!("complete"), &Value::Null), "{why}");
+}
+
+#[tokio::test]
 async fn a_lost_node_comes_before_the_obstacles_of_the_others() {
     let servers = small_cluster();
     lose_node(&servers);
