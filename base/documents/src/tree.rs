@@ -89,11 +89,27 @@ impl Budget {
 /// # Errors
 /// Bad syntax, a key that a map has twice, or a limit.
 pub fn read(text: &str, budget: &mut Budget) -> Result<Vec<Node>, TreeError> {
+    read_documents(text, budget, None)
+}
+
+/// Like [`read`], where the last of a repeated key wins. Adds the position of each repetition to `repeats`.
+///
+/// # Errors
+/// Bad syntax, or a limit.
+pub fn read_with_repeats(text: &str, budget: &mut Budget, repeats: &mut Vec<Position>) -> Result<Vec<Node>, TreeError> {
+    read_documents(text, budget, Some(repeats))
+}
+
+fn read_documents(
+    text: &str,
+    budget: &mut Budget,
+    repeats: Option<&mut Vec<Position>>,
+) -> Result<Vec<Node>, TreeError> {
     // Compose and Kubernetes read YAML as libyaml does. The parser's defaults follow it in all else that files depend on.
     let mut options = Options::default();
     options.block_scalar_eof_without_line_feed = true;
     let parser = Parser::new_from_str_with_options(text, options);
-    let mut reader = Reader { parser, anchors: HashMap::new(), budget };
+    let mut reader = Reader { parser, anchors: HashMap::new(), budget, repeats };
     let mut documents = Vec::new();
     loop {
         let (event, span) = reader.next_event()?;
@@ -109,6 +125,8 @@ struct Reader<'a> {
     parser: Parser<'a, StrInput<'a>>,
     anchors: HashMap<usize, Node>,
     budget: &'a mut Budget,
+    /// `None` if a repeated key is an error.
+    repeats: Option<&'a mut Vec<Position>>,
 }
 
 impl<'a> Reader<'a> {
@@ -176,10 +194,14 @@ impl<'a> Reader<'a> {
             };
             let (event, _) = self.next_event()?;
             let value = self.node(event, position, depth + 1)?;
-            match entries.entry(key) {
-                Entry::Vacant(entry) => entry.insert(value),
-                Entry::Occupied(entry) => return Err(repeated_key(entry.key(), entry.get(), position)),
-            };
+            match (entries.entry(key), &mut self.repeats) {
+                (Entry::Vacant(entry), _) => drop(entry.insert(value)),
+                (Entry::Occupied(mut entry), Some(repeats)) if entry.key() != MERGE_KEY => {
+                    repeats.push(position);
+                    entry.insert(value);
+                }
+                (Entry::Occupied(entry), _) => return Err(repeated_key(entry.key(), entry.get(), position)),
+            }
         }
         if let Some(merged) = entries.remove(MERGE_KEY) {
             merge(&mut entries, merged)?;
