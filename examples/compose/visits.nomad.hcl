@@ -49,6 +49,7 @@ job "visits" {
         image             = "busybox:1.36"
         init              = true
         memory_hard_limit = -1
+        mount_task_dirs   = false
 
         mount {
           readonly = true
@@ -61,7 +62,6 @@ job "visits" {
       template {
         destination = "local/0-page"
         perms       = "0555"
-        change_mode = ""
 
         data = <<-EOT
           #!/bin/sh
@@ -131,6 +131,11 @@ job "visits" {
         image             = "busybox:1.36"
         init              = true
         memory_hard_limit = -1
+        mount_task_dirs   = false
+      }
+
+      meta {
+        healthcheck = "2e323faa8d7d304f"
       }
 
       volume_mount {

@@ -12,7 +12,7 @@ pub use self::container::{
     mebibytes,
 };
 pub use self::fate::{Fate, tables};
-pub use self::output::{JobFile, Secrets};
+pub use self::output::{JobFile, MAX_JOB_BYTES, Secrets, group_bytes};
 pub use self::problem::{Message, Place, Problem, quoted};
-pub use self::text::{literal, verbatim};
+pub use self::text::{fingerprint, literal, plain_template, verbatim};
 pub use self::volume::{CsiVolumeFile, SHARED_ACCESS, Siting, Volume, VolumeKind};

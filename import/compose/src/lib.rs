@@ -24,7 +24,7 @@ mod print;
 mod tests;
 
 pub use self::build::Build;
-pub use self::convert::{Conversion, ConvertOptions, ImageFacts, OneOff, PROJECT_META};
+pub use self::convert::{CheckTiming, Conversion, ConvertOptions, ImageFacts, OneOff, PROJECT_META, mark_recreated};
 pub use self::load::{Files, ListedFile, LoadOptions, load, split_command};
 pub use self::print::Format;
 pub use self::project::Project;

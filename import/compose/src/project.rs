@@ -81,6 +81,40 @@ impl Project {
         !self.setting(service, "image").is_empty()
     }
 
+    /// Whether this service or another builds its image.
+    pub fn is_built(&self, service: &str) -> bool {
+        let image = self.setting(service, "image");
+        let mut builders = self.all_services().filter(|other| other.get("build").is_some());
+        image.is_empty() || builders.any(|other| other.text_at("image") == image)
+    }
+
+    /// The names under which `build` tags the image of the service, if it has an `image`.
+    pub fn pushed_names(&self, service: &str) -> Vec<String> {
+        let Some(build) = self.service(service).and_then(|service| service.get("build")) else { return Vec::new() };
+        let names = build.list_at("tags").iter().map(Item::text).chain([self.setting(service, "image")]);
+        names.filter(|name| !name.is_empty()).map(str::to_owned).collect()
+    }
+
+    /// The services, each after those that it depends on.
+    pub fn services_in_order(&self) -> Vec<String> {
+        fn visit(project: &Project, service: String, ordered: &mut Vec<String>) {
+            // Loading has refused cycles.
+            if !ordered.contains(&service) {
+                project.dependencies(&service).into_iter().for_each(|other| visit(project, other, ordered));
+                ordered.push(service);
+            }
+        }
+        let mut ordered = Vec::new();
+        self.services().into_iter().for_each(|service| visit(self, service, &mut ordered));
+        ordered
+    }
+
+    /// The `condition` on which `service` depends on `other`.
+    pub fn condition(&self, service: &str, other: &str) -> &str {
+        let dependency = self.service(service).and_then(|service| service.get("depends_on")?.get(other));
+        dependency.map_or("", |dependency| dependency.text_at("condition"))
+    }
+
     /// Empty if the service has none.
     pub fn pull_policy(&self, service: &str) -> &str {
         self.setting(service, "pull_policy")

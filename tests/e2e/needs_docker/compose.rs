@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::ensure;
 use orch_tests::cli::{self, Output};
@@ -24,6 +25,7 @@ services:
     volumes:
       - programs:/bin
       - ./made:/made
+      - /secrets
     secrets: [key]
     ports: ["127.0.0.1:8081:80"]
 secrets:
@@ -95,10 +97,15 @@ impl Project {
         Self { agent, directory, engine, _cluster: cluster }
     }
 
-    fn run(&self, args: &[&str]) -> Output {
+    fn command(&self, args: &[&str]) -> Command {
         let mut command = self.agent.cli().command([&["compose"], args].concat());
         let engine = self.engine.endpoint();
-        cli::output(command.current_dir(&self.directory).env("DOCKER_HOST", &engine).env("CONTAINER_HOST", &engine))
+        command.current_dir(&self.directory).env("DOCKER_HOST", &engine).env("CONTAINER_HOST", &engine);
+        command
+    }
+
+    fn run(&self, args: &[&str]) -> Output {
+        cli::output(&mut self.command(args))
     }
 
     #[track_caller]
@@ -125,6 +132,9 @@ fn keeps_its_data_until_it_is_removed(project: &Project) {
     assert_eq!(project.containers(), containers, "a second `up` has replaced a container");
     let counted = project.run(&["run", "--rm", "counter", "sh", "-c", "wc -l < /data/visits; exit 3"]);
     assert_eq!((counted.status, counted.stdout.as_str()), (Some(3), "1\n"), "{counted:?}");
+
+    let binary = project.command(&["run", "counter", "printf", "\\377\\n"]).output().unwrap();
+    assert_eq!(binary.status.success(), binary.stdout == [0xff, b'\n'], "{binary:?}");
 
     project.ok(&["down"]);
     project.ok(&["up", "--wait"]);
@@ -187,11 +197,16 @@ fn the_daily_commands_of_compose_keep_data_and_report_failures() {
     project.ok(&["up", "--wait"]);
     assert!(before != recreated && project.ok(&["ps", "-q"]) == recreated);
     assert_eq!(project.ok(&["exec", "keeper", "ls", "/scratch"]), "kept\n");
+    assert!(project.run(&["up", "-d", "--scale", "keeper=2"]).stderr.contains("would lose the data"));
+    project.ok(&["up", "--wait", "-V"]);
+    assert_eq!(project.ok(&["exec", "keeper", "ls", "/scratch"]), "");
 
     for _ in 0..2 {
         let tested = project.run(&["up", "--exit-code-from", "tests", "tests"]);
         assert!(tested.status == Some(4) && tested.stdout.contains("tested"), "{tested:?}");
     }
+    // The service of the inactive profile stays stopped.
+    project.ok(&["up", "--wait"]);
     assert_eq!(project.ok(&["ps", "--services"]), "keeper\n");
     let sick = project.run(&["up", "--wait", "sick"]);
     assert!(sick.status == Some(1) && sick.stderr.contains("unhealthy"), "{sick:?}");

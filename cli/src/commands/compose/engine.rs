@@ -5,8 +5,9 @@ use std::process::Stdio;
 
 use anyhow::{Context as _, bail, ensure};
 use futures::future::join_all;
-use orch_compose::{Build, ConvertOptions, ImageFacts, Project};
+use orch_compose::{Build, CheckTiming, ConvertOptions, ImageFacts, Project};
 use orch_import::Engine;
+use orch_model::Nanos;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
@@ -61,6 +62,12 @@ pub(super) struct BuildArgs {
     pull: bool,
 }
 
+struct LocalImage {
+    facts: ImageFacts,
+    /// `REPOSITORY@DIGEST`, if a registry has it.
+    digest: Option<String>,
+}
+
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LocalEngine(Engine);
 
@@ -99,19 +106,48 @@ impl LocalEngine {
         Ok(())
     }
 
-    async fn image(self, name: &str) -> Option<ImageFacts> {
+    async fn image(self, name: &str) -> Option<LocalImage> {
         let format = "--format={{.Id}}{{range .RepoDigests}} {{.}}{{end}}|{{json .Config}}";
         let answer = self.ask(&["image", "inspect", format, "--", name]).await?;
         let (names, config) = answer.split_once('|')?;
         let config: serde_json::Value = serde_json::from_str(config).ok()?;
         // The driver `podman` cannot run it.
         let test = config["Healthcheck"]["Test"][0].as_str().filter(|_| self.0 == Engine::Docker);
-        let has_check = test.is_some_and(|kind| kind != "NONE");
+        let setting = |key: &str| config["Healthcheck"][key].as_i64().unwrap_or(0);
+        let check = test.filter(|kind| *kind != "NONE").map(|_| CheckTiming {
+            interval: Nanos(setting("Interval")),
+            timeout: Nanos(setting("Timeout")),
+            retries: setting("Retries"),
+            start_period: Nanos(setting("StartPeriod")),
+        });
         let mut words = names.split(' ');
         let id = words.next()?.trim_start_matches("sha256:").chars().take(12).collect();
         let volumes = config["Volumes"].as_object().into_iter().flat_map(|paths| paths.keys().cloned()).collect();
         let is_own = |digest: &&str| repository(digest) == repository(name) && !digest.starts_with("localhost/");
-        Some(ImageFacts { id, published: words.find(is_own).map(str::to_owned), has_check, volumes })
+        let facts = ImageFacts { id, fixed_name: None, check, volumes };
+        Some(LocalImage { facts, digest: words.find(is_own).map(str::to_owned) })
+    }
+
+    /// Gives an image a tag that the next build does not move, and removes those tags of old builds.
+    async fn fix_name(self, name: &str, id: &str) -> anyhow::Result<String> {
+        const PREFIX: &str = "orch-";
+        /// Enough for a rollback past some builds that have failed.
+        const KEPT_BUILDS: usize = 10;
+        let repository = without_version(name);
+        let fixed = format!("{repository}:{PREFIX}{id}");
+        let tags = self.ask(&["images", "--format={{.Tag}}", "--", repository]).await.unwrap_or_default();
+        if !tags.lines().any(|tag| tag.strip_prefix(PREFIX) == Some(id)) {
+            self.ask(&["tag", id, &fixed]).await.with_context(|| format!("cannot tag the image {name:?}"))?;
+            // The newest come first. The engine keeps an image that a container uses.
+            for tag in tags
+                .lines()
+                .filter(|tag| tag.starts_with(PREFIX) && tag.len() == PREFIX.len() + id.len())
+                .skip(KEPT_BUILDS)
+            {
+                self.ask(&["rmi", "--", &format!("{repository}:{tag}")]).await;
+            }
+        }
+        Ok(fixed)
     }
 
     async fn pull(self, project: &Project, service: &str) -> anyhow::Result<()> {
@@ -138,8 +174,8 @@ impl LocalEngine {
         names.sort();
         names.dedup();
         let found = join_all(names.iter().map(|name| self.image(name))).await;
-        let mut images: BTreeMap<String, Option<ImageFacts>> = names.into_iter().zip(found).collect();
-        let mut services = project.services();
+        let mut images: BTreeMap<String, Option<LocalImage>> = names.into_iter().zip(found).collect();
+        let mut services = project.services_in_order();
         // One service may build the image that another only names.
         services.sort_by_key(|service| project.build(service).is_none());
         let mut renewed = Vec::new();
@@ -178,10 +214,15 @@ impl LocalEngine {
         options.local_images.clear();
         for service in services {
             let Some(image) = &images[&project.image(&service)] else { continue };
-            if image.published.is_none() || !project.names_image(&service) {
-                options.local_images.push(service.clone());
-            }
-            options.images.insert(service, image.clone());
+            let digest = image.digest.clone().filter(|_| project.names_image(&service));
+            options.local_images.extend(digest.is_none().then(|| service.clone()));
+            // The tag of a build moves: other nodes would keep what they have pulled, and a rollback would get the new code.
+            let fixed_name = match digest {
+                _ if !project.is_built(&service) => None,
+                Some(digest) => Some(digest),
+                None => Some(self.fix_name(&project.image(&service), &image.facts.id).await?),
+            };
+            options.images.insert(service, ImageFacts { fixed_name, ..image.facts.clone() });
         }
         Ok(())
     }
@@ -213,11 +254,15 @@ impl LocalEngine {
     }
 }
 
-/// An image's name without its tag, its digest, and what stands for Docker Hub.
-fn repository(image: &str) -> &str {
+/// An image's name without its tag and its digest.
+fn without_version(image: &str) -> &str {
     let name = image.split('@').next().unwrap_or(image);
-    let name = name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(name, |(name, _)| name);
-    name.trim_start_matches("docker.io/").trim_start_matches("library/")
+    name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(name, |(name, _)| name)
+}
+
+/// Like [`without_version`], and without what stands for Docker Hub.
+fn repository(image: &str) -> &str {
+    without_version(image).trim_start_matches("docker.io/").trim_start_matches("library/")
 }
 
 /// The project with the engine of its home node, and the services that the user means.
@@ -231,7 +276,9 @@ async fn at_home(
     let engine = LocalEngine::of(&home).await.with_context(|| {
         format!("the engine of node {:?} is out of reach: run this there, or use a registry", home.node.name)
     })?;
-    let services = if named.is_empty() { deployed.project.services() } else { named.to_vec() };
+    // An image may begin with that of a dependency.
+    let mut services = deployed.project.services_in_order();
+    services.retain(|service| named.is_empty() || named.contains(service));
     Ok((deployed.project, engine, services))
 }
 
@@ -266,12 +313,11 @@ pub(super) async fn pull(context: &Context, named: &[String], flags: &ProjectFla
 
 pub(super) async fn push(context: &Context, named: &[String], flags: &ProjectFlags) -> CommandResult {
     let (project, engine, services) = at_home(context, named, flags).await?;
-    for service in services.iter().filter(|service| project.build(service).is_some()) {
-        let image = project.image(service);
-        if project.names_image(service) {
-            engine.show(&["push".to_owned(), "--".to_owned(), image.clone()], "").await?;
-        }
-        report(context, "Image", &image, if project.names_image(service) { "Pushed" } else { "Skipped" });
+    let images: Vec<String> = services.iter().flat_map(|service| project.pushed_names(service)).collect();
+    ensure!(!images.is_empty(), "there is nothing to push: a service needs `build`, and an `image` in a registry");
+    for image in images {
+        engine.show(&["push".to_owned(), "--".to_owned(), image.clone()], "").await?;
+        report(context, "Image", &image, "Pushed");
     }
     Ok(SUCCESS)
 }

@@ -24,7 +24,7 @@ pub(super) struct ExecArgs {
     #[arg(long, value_name = "n")]
     index: Option<u32>,
     /// Give the command no terminal
-    #[arg(short = 'T', long = "no-tty", alias = "no-TTY")]
+    #[arg(short = 'T', long = "no-tty", aliases = ["no-TTY", "iT", "Ti"])]
     no_terminal: bool,
     /// Give the command a terminal also if this command has none
     #[arg(short = 't', long = "it", aliases = ["ti", "tty"], conflicts_with = "no_terminal")]

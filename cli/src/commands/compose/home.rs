@@ -23,7 +23,7 @@ pub(super) struct Home {
 }
 
 impl Home {
-    /// The node of `-node`; else that of earlier runs, the agent's own, or any that has the engine.
+    /// The node of `-node`; else that of its files and images, the agent's own, that of its volumes, or any that has the engine.
     pub(super) async fn choose(
         context: &Context,
         deployed: &Deployed,
@@ -57,8 +57,8 @@ impl Home {
                 .iter()
                 .find(|volume| wanted.contains(&volume.name) || deployed.project.is_unnamed_volume(&volume.name));
             (of_files.transpose()?)
-                .or_else(|| with_id(&of_volumes?.node_id))
                 .or_else(|| with_id(own.as_ref()?).filter(|node| has_engine(node, engine)))
+                .or_else(|| with_id(&of_volumes?.node_id))
                 .or_else(|| nodes.iter().find(|node| has_engine(node, engine)))
                 .with_context(|| format!("no node has the driver {}", engine.name()))?
         };

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use orch_api::allocation::{AllocRestartRequest, AllocSignalRequest};
 use orch_api::client::DeregisterOptions;
-use orch_compose::{PROJECT_META, Project};
+use orch_compose::{PROJECT_META, Project, mark_recreated};
 use orch_model::Job;
 use orch_model::job::JobStatus;
 
@@ -167,9 +167,17 @@ pub(super) async fn start(context: &Context, services: &[String], flags: &Projec
     } else {
         flags.load_with(&Selection::named(services))?.services()
     };
+    let mut ended = deployed.ended_services(context).await?;
+    ended.retain(|service, has_failed| {
+        services.is_empty() || services.contains(service) || *has_failed && wanted.contains(service)
+    });
     let mut evaluations = Vec::new();
     for stored in &deployed.jobs {
         let mut job = Job { stop: false, ..stored.clone() };
+        let tasks = job.task_groups.iter_mut().flat_map(|group| &mut group.tasks);
+        for task in tasks.filter(|task| ended.contains_key(&task.name)) {
+            mark_recreated(task, jiff::Timestamp::now().to_string());
+        }
         for group in job.task_groups.iter_mut().filter(|_| stored.name == deployed.project.name()) {
             if wanted.contains(&group.name) && group.count == 0 {
                 group.count = deployed.project.replicas(&group.name);
@@ -182,12 +190,24 @@ pub(super) async fn start(context: &Context, services: &[String], flags: &Projec
         }
     }
     deployed.refresh(context).await?;
-    Ok(if progress::follow(context, &deployed, &evaluations, Goal::Started).await? { SUCCESS } else { FAILURE })
+    Ok(
+        if progress::follow(context, &deployed, &evaluations, &|service| {
+            wanted.iter().any(|name| name == service).then_some(Goal::Started)
+        })
+        .await?
+        {
+            SUCCESS
+        } else {
+            FAILURE
+        },
+    )
 }
 
 pub(super) async fn restart(context: &Context, services: &[String], flags: &ProjectFlags) -> CommandResult {
     let deployed = Deployed::find(context, flags, services).await?;
     let mut instances = deployed.instances(context, services).await?;
+    let is_any_ended =
+        deployed.ended_services(context).await?.keys().any(|name| services.is_empty() || services.contains(name));
     instances.retain(Instance::is_running);
     // All instances of a service at once would be an outage, so each waits for the one before it.
     for instance in &instances {
@@ -201,7 +221,11 @@ pub(super) async fn restart(context: &Context, services: &[String], flags: &Proj
         let mut groups = job.task_groups.iter().filter(|group| services.is_empty() || services.contains(&group.name));
         groups.any(|group| job.stop || group.count == 0)
     };
-    if deployed.jobs.iter().any(is_stopped) { start(context, services, flags).await } else { Ok(SUCCESS) }
+    if is_any_ended || deployed.jobs.iter().any(is_stopped) {
+        start(context, services, flags).await
+    } else {
+        Ok(SUCCESS)
+    }
 }
 
 async fn wait_restarted(context: &Context, before: &Instance) -> anyhow::Result<()> {

@@ -151,6 +151,6 @@ impl Printer<'_> {
             self.context.style.nth_colour(position, &format!("{name:width$} | "))
         };
         let when = if self.args.timestamps { format!("{} ", time(line.time)) } else { String::new() };
-        format!("{prefix}{when}{}\n", line.text)
+        format!("{prefix}{when}{}{}\n", line.text, if line.truncated { "…" } else { "" })
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
+use orch_api::{HostVolumeStub, Variable};
 use orch_compose::ConvertOptions;
 use orch_model::Job;
 
@@ -16,14 +17,24 @@ use crate::commands::imported::{secrets, volumes};
 use crate::context::Context;
 use crate::terminal;
 
-/// Translates the project, and provides its images, volumes and secrets. Nothing is written before all of them are checked.
+/// A translation that the cluster accepts, and whose images exist. Nothing is written yet.
+pub(super) struct Prepared {
+    pub(super) translation: Translation,
+    /// The host volumes of the namespace.
+    pub(super) existing: Vec<HostVolumeStub>,
+    /// `None` if the images are out of sight.
+    pub(super) engine: Option<LocalEngine>,
+    home: Home,
+    changed_variables: Vec<Variable>,
+}
+
 pub(super) async fn prepare(
     context: &Context,
     deployed: &Deployed,
     flags: &TranslationFlags,
     images: &ImageFlags,
     mut options: ConvertOptions,
-) -> anyhow::Result<Translation> {
+) -> anyhow::Result<Prepared> {
     let project = &deployed.project;
     let existing = volumes::list(context).await?;
     let home = Home::choose(context, deployed, flags, &existing).await?;
@@ -65,9 +76,17 @@ pub(super) async fn prepare(
         let verdict = context.client.validate_job(Arc::new(job)).await.context("cannot check the job")?;
         ensure!(verdict.error.is_empty(), "the cluster refuses the job {name:?}: {}", verdict.error.trim_end());
     }
-    let missing = find_missing(context, &translation.conversion.volumes, &existing, &home, engine).await?;
-    let changed = secrets::find_changed(context, &variables).await?;
-    volumes::provide(context, missing, &existing, &|name, action| report(context, "Volume", name, action)).await?;
-    secrets::write(context, &changed).await?;
-    Ok(translation)
+    let changed_variables = secrets::find_changed(context, &variables).await?;
+    Ok(Prepared { translation, existing, engine, home, changed_variables })
+}
+
+impl Prepared {
+    /// Writes the volumes and secrets that the jobs need.
+    pub(super) async fn provide(self, context: &Context) -> anyhow::Result<Translation> {
+        let Self { translation, existing, engine, home, changed_variables } = self;
+        let missing = find_missing(context, &translation.conversion.volumes, &existing, &home, engine).await?;
+        volumes::provide(context, missing, &existing, &|name, action| report(context, "Volume", name, action)).await?;
+        secrets::write(context, &changed_variables).await?;
+        Ok(translation)
+    }
 }

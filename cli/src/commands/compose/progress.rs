@@ -6,7 +6,6 @@ use std::time::Instant;
 use futures::future::join_all;
 use orch_api::client::QueryOptions;
 use orch_api::why::GroupReasons;
-use orch_compose::Project;
 use orch_model::Job;
 use orch_model::allocation::{ClientStatus, DesiredStatus};
 use orch_model::deployment::DeploymentStatus;
@@ -22,7 +21,11 @@ use crate::{retry, terminal};
 pub(super) enum Goal {
     Started,
     Healthy,
+    Completed,
 }
+
+/// What each service is to reach; `None` for one that is of no interest.
+pub(super) type Goals<'a> = &'a dyn Fn(&str) -> Option<Goal>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Stage {
@@ -40,7 +43,8 @@ impl Stage {
         match self {
             Self::Waiting | Self::Starting | Self::Failed(_) => false,
             Self::Started => goal == Goal::Started,
-            Self::Healthy | Self::Exited | Self::Stopped => true,
+            Self::Healthy => goal != Goal::Completed,
+            Self::Exited | Self::Stopped => true,
         }
     }
 }
@@ -56,15 +60,15 @@ struct Moment<'a> {
     running_deployment: Option<String>,
     /// By the IDs of allocations, for the instances whose check counts.
     health: BTreeMap<String, Health>,
-    goal: Goal,
+    goals: Goals<'a>,
 }
 
-/// Returns whether all services have reached `goal`. If not, the cause has been printed.
+/// Returns whether all services have reached their goals. If not, the cause has been printed.
 pub(super) async fn follow(
     context: &Context,
     deployed: &Deployed,
     evaluations: &[String],
-    goal: Goal,
+    goals: Goals<'_>,
 ) -> anyhow::Result<bool> {
     let began = Instant::now();
     for evaluation in evaluations.iter().filter(|id| !id.is_empty()) {
@@ -77,16 +81,17 @@ pub(super) async fn follow(
         let mut index = 0;
         let mut known: Option<Problem> = None;
         loop {
-            let mut moment = Moment::read(context, job, goal, &mut index).await?;
-            moment.read_health(context, &deployed.project).await;
+            let mut moment = Moment::read(context, job, goals, &mut index).await?;
+            moment.read_health(context).await;
             let mut stages = moment.stages();
-            stages.retain(|(service, _)| services.iter().any(|wanted| wanted == service));
+            stages.retain(|(service, _)| services.iter().any(|wanted| wanted == service) && goals(service).is_some());
+            let goal_of = |service: &str| goals(service).unwrap_or(Goal::Started);
             for (service, stage) in &stages {
                 if shown.insert(*service, stage.clone()).as_ref() != Some(stage) {
-                    print_stage(context, &format!("{service:width$}"), stage, goal, began);
+                    print_stage(context, &format!("{service:width$}"), stage, goal_of(service), began);
                 }
             }
-            if stages.iter().all(|(_, stage)| stage.has_reached(goal)) {
+            if stages.iter().all(|(service, stage)| stage.has_reached(goal_of(service))) {
                 break;
             }
             let has_failed = stages.iter().any(|(_, stage)| matches!(stage, Stage::Failed(_)));
@@ -133,7 +138,7 @@ fn print_stage(context: &Context, service: &str, stage: &Stage, goal: Goal, bega
 
 impl<'a> Moment<'a> {
     /// Waits a moment for a change after `index`, and advances it.
-    async fn read(context: &Context, job: &'a Job, goal: Goal, index: &mut u64) -> anyhow::Result<Self> {
+    async fn read(context: &Context, job: &'a Job, goals: Goals<'a>, index: &mut u64) -> anyhow::Result<Self> {
         let id = job.id.as_str();
         let (allocs, newest) = allocations(context, id, *index).await?;
         *index = newest;
@@ -154,24 +159,24 @@ impl<'a> Moment<'a> {
             deployment: status,
             running_deployment: deployment.filter(|_| is_running).map(|deployment| deployment.id),
             health: BTreeMap::new(),
-            goal,
+            goals,
         })
     }
 
     /// Asks the nodes, because a deployment gives an instance five minutes, and does not judge it again afterwards.
-    async fn read_health(&mut self, context: &Context, project: &Project) {
+    async fn read_health(&mut self, context: &Context) {
         let groups = self.job.task_groups.iter().filter(|group| is_checked(group) && self.needs_health(group));
         let groups: Vec<&str> = groups.map(|group| group.name.as_str()).collect();
         let wanted = self.instances.iter().filter(|instance| groups.contains(&instance.alloc.task_group.as_str()));
         let read =
-            async |instance: &Instance| Some((instance.alloc.id.clone(), instance.health(context, project).await?));
+            async |instance: &Instance| Some((instance.alloc.id.clone(), instance.health(context, self.job).await?));
         self.health = join_all(wanted.map(read)).await.into_iter().flatten().collect();
     }
 
     /// Whether the command fails if the group does not become healthy.
     fn needs_health(&self, group: &TaskGroup) -> bool {
         let mut dependencies = self.job.task_groups.iter().flat_map(|other| &other.depends_on);
-        self.goal == Goal::Healthy
+        group.tasks.iter().any(|task| (self.goals)(&task.name) == Some(Goal::Healthy))
             || dependencies.any(|wanted| wanted.group == group.name && wanted.condition == "healthy")
     }
 

@@ -50,12 +50,14 @@ pub(super) async fn run(context: &Context, args: &PsArgs, flags: &ProjectFlags) 
     }
     let mut table = Table::new(["NAME", "IMAGE", "SERVICE", "NODE", "ALLOCATION", "STATUS", "PORTS"]);
     for instance in &instances {
-        let mut tasks = deployed.jobs.iter().flat_map(|job| &job.task_groups).flat_map(|group| &group.tasks);
+        let alloc = instance.read(context).await?;
+        let Some(job) = &alloc.job else { continue };
+        let mut tasks = job.task_groups.iter().flat_map(|group| &group.tasks);
         let image =
             tasks.find(|task| task.name == instance.service).and_then(|task| task.config.get("image")?.as_str());
-        let ports = if has_ended(&instance.alloc) { Vec::new() } else { instance.ports(context).await? };
+        let ports = instance.ports(&alloc);
         let name = format!("{}-{}", deployed.project.name(), instance.name());
-        let health = instance.health(context, &deployed.project).await;
+        let health = instance.health(context, job).await;
         let (state, status) = status(instance, health);
         let mappings = ports.iter().map(|port| format!("{}:{}->{}", port.open_at, port.published, port.target));
         let mappings = mappings.collect::<Vec<_>>().join(", ");

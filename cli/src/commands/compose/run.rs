@@ -1,22 +1,28 @@
 //! `orch compose run`.
 
+use std::collections::BTreeMap;
+use std::io::{self, IsTerminal as _};
+
 use anyhow::{Context as _, anyhow, bail};
+use orch_api::client::LogOptions;
 use orch_compose::{ConvertOptions, OneOff, Project, split_command};
+use orch_import::Engine;
 use orch_model::Job;
+use tokio::signal::unix::{SignalKind, signal};
 
 use super::engine::ImageFlags;
 use super::prepare::prepare;
 use super::progress::{self, Goal};
 use super::project::{ProjectFlags, Selection, TranslationFlags};
 use super::running::{Deployed, Instance, allocations, has_ended, instances_of, register};
-use super::up::Others;
-use super::{lifecycle, up};
+use super::{lifecycle, up, volumes};
 use crate::commands::alloc::follow::{Destination, Tail};
 use crate::commands::alloc::logs::TaskLogs;
 use crate::commands::alloc::target;
 use crate::commands::imported::secrets;
 use crate::context::Context;
 use crate::exit::{CommandResult, FAILURE, INTERRUPTED};
+use crate::terminal;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct RunArgs {
@@ -77,7 +83,8 @@ pub(super) async fn run(context: &Context, args: RunArgs, flags: &ProjectFlags) 
         working_directory: args.workdir,
     };
     let options = ConvertOptions { one_off: Some(one_off), ..args.translation.options() };
-    let translation = prepare(context, &deployed, &args.translation, &args.images, options).await?;
+    let translation =
+        prepare(context, &deployed, &args.translation, &args.images, options).await?.provide(context).await?;
     let read = translation.jobs.into_iter().next().context("the service gives no job")?;
     let job = read.job.clone();
     let running = async {
@@ -85,9 +92,13 @@ pub(super) async fn run(context: &Context, args: RunArgs, flags: &ProjectFlags) 
         progress::wait_scheduled(context, &evaluation).await?;
         attach(context, &job).await
     };
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut hang_up = signal(SignalKind::hangup())?;
     let result = tokio::select! {
         result = running => result,
         _ = tokio::signal::ctrl_c() => Ok(INTERRUPTED),
+        _ = terminate.recv() => Ok(INTERRUPTED),
+        _ = hang_up.recv() => Ok(INTERRUPTED),
     };
     lifecycle::purge(context, &name).await?;
     secrets::delete(context, Vec::from_iter(deployed.project.items_of_run(&job))).await?;
@@ -98,7 +109,7 @@ pub(super) fn job_prefix(project: &Project) -> String {
     format!("{}-run-", project.name())
 }
 
-/// Starts the dependencies unless the project has them. Returns whether they are healthy.
+/// Starts the dependencies unless the project has them. Returns whether they have met their conditions.
 async fn start_missing(
     context: &Context,
     flags: &ProjectFlags,
@@ -109,13 +120,21 @@ async fn start_missing(
     let groups =
         deployed.jobs.iter().filter(|job| !job.stop).flat_map(|job| &job.task_groups).filter(|group| group.count > 0);
     let running: Vec<String> = groups.flat_map(|group| &group.tasks).map(|task| task.name.clone()).collect();
-    if dependencies.iter().all(|dependency| running.contains(dependency)) {
-        return Ok(true);
+    let goal = |name: &String| match deployed.project.condition(&args.service, name) {
+        "service_healthy" => (name.clone(), Goal::Healthy),
+        "service_completed_successfully" => (name.clone(), Goal::Completed),
+        _ => (name.clone(), Goal::Started),
+    };
+    let goals: BTreeMap<String, Goal> = dependencies.iter().map(goal).collect();
+    let mut evaluations = Vec::new();
+    if !dependencies.iter().all(|dependency| running.contains(dependency)) {
+        deployed.narrow(flags, Selection::named(dependencies))?;
+        let prepared = prepare(context, deployed, &args.translation, &args.images, args.translation.options()).await?;
+        volumes::check_unnamed(deployed, &prepared)?;
+        let kept = up::other_groups(deployed);
+        evaluations = up::submit(context, deployed, prepared.provide(context).await?, &kept).await?;
     }
-    deployed.narrow(flags, Selection::named(dependencies))?;
-    let translation = prepare(context, deployed, &args.translation, &args.images, args.translation.options()).await?;
-    let evaluations = up::submit(context, deployed, translation, Others::Kept).await?;
-    progress::follow(context, deployed, &evaluations, Goal::Healthy).await
+    progress::follow(context, deployed, &evaluations, &|service| goals.get(service).copied()).await
 }
 
 /// Copies the output of the job's task, and returns its exit code.
@@ -127,9 +146,35 @@ async fn attach(context: &Context, job: &Job) -> CommandResult {
     let (context, alloc) = target::allocation(context, &started.alloc.id, false, None).await?;
     let tail = Tail::of(false, None, None)?;
     let logs = TaskLogs { context: &context, alloc: &alloc, task: &started.service, tail, follow: true };
-    tokio::try_join!(logs.copy("stdout", Destination::Stdout), logs.copy("stderr", Destination::Stderr))?;
+    let (has_replacements, ()) = tokio::try_join!(copy_output(&logs), logs.copy("stderr", Destination::Stderr))?;
     let ended = wait_for(&context, job, |instance| has_ended(&instance.alloc)).await?;
+    // The log of Docker has only UTF-8. A damaged archive must not pass for a backup.
+    let is_of_docker =
+        job.task_groups.iter().flat_map(|group| &group.tasks).any(|task| task.driver == Engine::Docker.name());
+    if has_replacements && is_of_docker && !io::stdout().is_terminal() {
+        bail!(
+            "the output has U+FFFD, with which Docker replaces what is not UTF-8: `orch compose exec -T` passes bytes as they are"
+        );
+    }
     Ok(ended.exit_code().and_then(|code| u8::try_from(code).ok()).unwrap_or(FAILURE))
+}
+
+/// Prints the standard output. Returns whether it has a replacement character.
+async fn copy_output(logs: &TaskLogs<'_>) -> anyhow::Result<bool> {
+    const REPLACEMENT: &[u8] = "\u{fffd}".as_bytes();
+    let task = logs.task.to_owned();
+    let options = LogOptions { task, kind: "stdout".to_owned(), origin: "start".to_owned(), offset: 0, follow: true };
+    let mut frames = logs.context.client.logs(&logs.alloc.id, &options).await?;
+    let mut has_replacements = false;
+    // With the end of the frame before, in which the character may begin.
+    let mut recent = Vec::new();
+    while let Some(frame) = frames.next().await? {
+        terminal::raw(&frame.data.0);
+        recent.drain(..recent.len().saturating_sub(REPLACEMENT.len()));
+        recent.extend_from_slice(&frame.data.0);
+        has_replacements |= recent.windows(REPLACEMENT.len()).any(|bytes| bytes == REPLACEMENT);
+    }
+    Ok(has_replacements)
 }
 
 async fn wait_for(context: &Context, job: &Job, is_reached: fn(&Instance) -> bool) -> anyhow::Result<Instance> {

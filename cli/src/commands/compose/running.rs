@@ -8,14 +8,15 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use orch_api::allocation::{AllocatedPortMapping, TaskState};
 use orch_api::client::QueryOptions;
 use orch_api::job::JobRegisterRequest;
-use orch_api::{AllocListStub, JobListStub, JobSubmission};
-use orch_compose::{PROJECT_META, Project};
+use orch_api::{AllocListStub, Allocation, JobListStub, JobSubmission};
+use orch_compose::{CheckTiming, PROJECT_META, Project};
 use orch_import::Engine;
 use orch_model::Job;
-use orch_model::allocation::{ClientStatus, TaskRunState};
+use orch_model::allocation::{ClientStatus, DesiredStatus, TaskRunState};
 use orch_model::job::NetworkResource;
 
 use super::project::{ProjectFlags, Selection};
+use crate::commands::imported::registration_error;
 use crate::context::Context;
 use crate::{retry, terminal};
 
@@ -67,6 +68,24 @@ impl Deployed {
             }
             selection.running.extend(guests);
         }
+    }
+
+    /// The services that should run and whose instances have all ended, each with whether one has failed.
+    pub(super) async fn ended_services(&self, context: &Context) -> anyhow::Result<BTreeMap<String, bool>> {
+        let mut instances = self.instances(context, &self.project.services()).await?;
+        let live: Vec<String> = instances
+            .iter()
+            .filter(|instance| !has_ended(&instance.alloc))
+            .map(|instance| instance.service.clone())
+            .collect();
+        instances.retain(|instance| {
+            instance.alloc.desired_status == DesiredStatus::Run && !live.contains(&instance.service)
+        });
+        let mut ended = BTreeMap::new();
+        for instance in instances {
+            *ended.entry(instance.service).or_default() |= instance.alloc.client_status == ClientStatus::Failed;
+        }
+        Ok(ended)
     }
 
     /// The engine that runs the services.
@@ -221,24 +240,37 @@ impl Instance {
     }
 
     /// `None` if it has no check, does not run, or its node does not answer.
-    pub(super) async fn health(&self, context: &Context, project: &Project) -> Option<Health> {
-        let started = self.task().filter(|_| self.is_running())?.started_at.0.0;
+    pub(super) async fn health(&self, context: &Context, job: &Job) -> Option<Health> {
+        let state = self.task().filter(|_| self.is_running())?;
+        let group = job.task_groups.iter().find(|group| group.name == self.alloc.task_group)?;
+        let patience = group
+            .tasks
+            .iter()
+            .filter_map(|task| CheckTiming::of_task(group, task))
+            .map(CheckTiming::until_unhealthy)
+            .max()?;
         let checks = context.client.allocation_checks(&self.alloc.id).await.ok()?;
-        // Both times are from the node's clock.
-        let deadline = started.saturating_add(project.until_unhealthy(&self.service).0) / 1_000_000_000;
         let check = checks.values().max_by_key(|check| check.status != "success")?;
+        let has_passed = state.restarts == 0
+            && self.alloc.deployment_status.as_ref().is_some_and(|status| status.healthy == Some(true));
+        // Both times are from the node's clock.
+        let is_late = check.timestamp > state.started_at.0.0.saturating_add(patience.0) / 1_000_000_000;
         Some(match check.status.as_str() {
             "success" => Health::Healthy,
-            "failure" if check.timestamp > deadline => Health::Unhealthy,
+            "failure" if has_passed || is_late => Health::Unhealthy,
             _ => Health::Starting,
         })
     }
 
-    pub(super) async fn ports(&self, context: &Context) -> anyhow::Result<Vec<PublishedPort>> {
-        if self.service != self.alloc.task_group {
-            return Ok(Vec::new());
+    /// Its allocation, with the version of the job that it runs.
+    pub(super) async fn read(&self, context: &Context) -> anyhow::Result<Allocation> {
+        Ok(context.client.allocation(&self.alloc.id, &QueryOptions::default()).await?.0)
+    }
+
+    pub(super) fn ports(&self, alloc: &Allocation) -> Vec<PublishedPort> {
+        if self.service != self.alloc.task_group || has_ended(&self.alloc) {
+            return Vec::new();
         }
-        let (alloc, _) = context.client.allocation(&self.alloc.id, &QueryOptions::default()).await?;
         let groups = alloc.job.iter().flat_map(|job| &job.task_groups).filter(|group| group.name == self.service);
         let written: Vec<_> = groups.flat_map(|group| &group.networks).flat_map(NetworkResource::ports).collect();
         let published = |port: &AllocatedPortMapping| {
@@ -251,7 +283,7 @@ impl Instance {
                 target: port.to,
             }
         };
-        Ok(alloc.allocated_resources.iter().flat_map(|resources| &resources.shared.ports).map(published).collect())
+        alloc.allocated_resources.iter().flat_map(|resources| &resources.shared.ports).map(published).collect()
     }
 }
 
@@ -266,10 +298,10 @@ pub(super) struct PublishedPort {
 
 /// Registers a job, prints its warnings, and returns the ID of its evaluation.
 pub(super) async fn register(context: &Context, job: Job, submission: Option<JobSubmission>) -> anyhow::Result<String> {
-    let name = job.name.clone();
-    let request = JobRegisterRequest { job: Some(Arc::new(job)), submission, ..JobRegisterRequest::default() };
+    let job = Arc::new(job);
+    let request = JobRegisterRequest { job: Some(Arc::clone(&job)), submission, ..JobRegisterRequest::default() };
     let registered = retry::idempotent_write(async || context.client.register_job(&request).await).await;
-    let response = registered.with_context(|| format!("cannot register the job {name:?}"))?;
+    let response = registered.map_err(|error| registration_error(error, &job))?;
     if !response.warnings.is_empty() {
         terminal::err(context.style.yellow(response.warnings.trim_end()));
     }

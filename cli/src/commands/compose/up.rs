@@ -14,7 +14,7 @@ use super::prepare::prepare;
 use super::progress::{self, Goal};
 use super::project::{ProjectFlags, Selection, Translation, TranslationFlags};
 use super::running::{Deployed, register};
-use super::{Services, lifecycle, logs, report};
+use super::{Services, lifecycle, logs, report, volumes};
 use crate::context::Context;
 use crate::exit::{CommandResult, FAILURE, INTERRUPTED, SUCCESS};
 use crate::terminal;
@@ -37,10 +37,13 @@ pub(super) struct UpArgs {
     /// Replace the named services, or all, also if they have not changed. Those that have completed run again
     #[arg(long)]
     force_recreate: bool,
+    /// Give the services empty volumes in place of those without a name
+    #[arg(short = 'V', long)]
+    renew_anon_volumes: bool,
     /// Leave the services that the named ones depend on as they are
     #[arg(long)]
     no_deps: bool,
-    /// Number of instances of a service, until the next up; repeatable
+    /// Number of instances of a service, until the next up or stop; repeatable
     #[arg(long, value_name = "service=n", value_parser = scale)]
     scale: Vec<(String, u16)>,
     /// Stop the services once one exits that no other waits for, and exit with its code
@@ -62,44 +65,56 @@ fn scale(text: &str) -> Result<(String, u16), &'static str> {
 }
 
 impl UpArgs {
-    fn options(&self, project: &Project) -> anyhow::Result<ConvertOptions> {
+    /// `failed` are the services that have ended with a failure.
+    fn options(&self, project: &Project, failed: &[String]) -> anyhow::Result<ConvertOptions> {
         let services = project.services();
         for name in self.scale.iter().map(|(name, _)| name).chain(&self.exit_code_from) {
             ensure!(services.contains(name), "this command starts no service {name:?}");
         }
         let mut options = self.translation.options();
         options.replicas = self.scale.iter().map(|(name, count)| (name.clone(), i64::from(*count))).collect();
-        // A service that has completed in an earlier command would never exit in this one.
-        if self.force_recreate || self.exit_code_from.is_some() {
-            let now = jiff::Timestamp::now().to_string();
-            let named = if self.only.names.is_empty() { &services } else { &self.only.names };
-            let recreated = named.iter().filter(|_| self.force_recreate).chain(&self.exit_code_from);
-            options.recreated = recreated.map(|name| (name.clone(), now.clone())).collect();
-        }
+        let now = jiff::Timestamp::now().to_string();
+        let named = if self.only.names.is_empty() { &services } else { &self.only.names };
+        // That of `-exit-code-from` may have completed in an earlier command, and would never exit in this one.
+        let recreated = named.iter().filter(|_| self.force_recreate).chain(&self.exit_code_from).chain(failed);
+        options.recreated = recreated.map(|name| (name.clone(), now.clone())).collect();
         Ok(options)
     }
 }
 
 pub(super) async fn run(context: &Context, args: &UpArgs, flags: &ProjectFlags) -> CommandResult {
     let mut deployed = Deployed::find(context, flags, &args.only.names).await?;
-    ensure!(!deployed.project.services().is_empty(), "the project has no service to start: is a -profile missing?");
-    let others = if args.only.names.is_empty() { Others::Removed } else { Others::Kept };
-    if others == Others::Kept {
-        deployed.narrow(flags, Selection { skips_dependencies: args.no_deps, ..Selection::named(&args.only.names) })?;
-    } else if !args.remove_orphans {
+    if args.only.names.is_empty() && !args.remove_orphans {
         deployed.refuse_orphans()?;
     }
-    let options = args.options(&deployed.project)?;
-    let translation = prepare(context, &deployed, &args.translation, &args.images, options).await?;
+    let in_files = deployed.project.services();
+    deployed.narrow(flags, Selection { skips_dependencies: args.no_deps, ..Selection::named(&args.only.names) })?;
+    let selected = deployed.project.services();
+    ensure!(!selected.is_empty(), "the project has no service to start: is a -profile missing?");
+    // Those of inactive profiles stay too.
+    let mut kept = other_groups(&deployed);
+    kept.retain(|group| !args.only.names.is_empty() || in_files.contains(group));
+
+    let mut ended = deployed.ended_services(context).await?;
+    ended.retain(|_, has_failed| *has_failed);
+    let options = args.options(&deployed.project, &Vec::from_iter(ended.into_keys()))?;
+    let mut prepared = prepare(context, &deployed, &args.translation, &args.images, options).await?;
+    if args.renew_anon_volumes {
+        volumes::discard_unnamed(context, &deployed, &mut prepared).await?;
+    } else {
+        volumes::check_unnamed(&deployed, &prepared)?;
+    }
+    let translation = prepared.provide(context).await?;
     let since = jiff::Timestamp::now();
     let aborts = args.abort_on_container_exit || args.exit_code_from.is_some();
     let earlier = if aborts { Exits::before(context, &deployed).await? } else { Exits::default() };
-    let evaluations = submit(context, &mut deployed, translation, others).await?;
+    let evaluations = submit(context, &mut deployed, translation, &kept).await?;
 
     let goal = if args.wait { Goal::Healthy } else { Goal::Started };
+    let goals = |_: &str| Some(goal);
     let start = async {
         let limit = args.wait_timeout.filter(|seconds| *seconds > 0).map_or(Duration::MAX, Duration::from_secs);
-        let followed = tokio::time::timeout(limit, progress::follow(context, &deployed, &evaluations, goal)).await;
+        let followed = tokio::time::timeout(limit, progress::follow(context, &deployed, &evaluations, &goals)).await;
         let has_started = followed.context("the services have not started within -wait-timeout")??;
         if has_started {
             print_addresses(context, &deployed).await?;
@@ -109,7 +124,7 @@ pub(super) async fn run(context: &Context, args: &UpArgs, flags: &ProjectFlags) 
     if args.detach || args.wait {
         return Ok(if start.await? { SUCCESS } else { FAILURE });
     }
-    let started = if others == Others::Kept { deployed.project.services() } else { Vec::new() };
+    let started = if kept.is_empty() { Vec::new() } else { selected };
     let stop = || lifecycle::stop_services(context, &deployed, &started, Grace::default());
     let attach = async {
         let has_started = start.await?;
@@ -142,30 +157,30 @@ pub(super) async fn run(context: &Context, args: &UpArgs, flags: &ProjectFlags) 
     }
 }
 
-/// What becomes of the stored services that a translation lacks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Others {
-    Removed,
-    Kept,
+/// The stored groups that the selected services are not in.
+pub(super) fn other_groups(deployed: &Deployed) -> Vec<String> {
+    let selected = deployed.project.services();
+    let groups = deployed.jobs.iter().flat_map(|job| &job.task_groups).map(|group| group.name.clone());
+    groups.filter(|group| !selected.contains(group)).collect()
 }
 
-/// Registers the jobs, and returns the evaluations. Updates `deployed`.
+/// Registers the jobs with the stored groups in `kept`, and returns the evaluations. Updates `deployed`.
 pub(super) async fn submit(
     context: &Context,
     deployed: &mut Deployed,
     translation: Translation,
-    others: Others,
+    kept: &[String],
 ) -> anyhow::Result<Vec<String>> {
     let names: Vec<String> = translation.jobs.iter().map(|read| read.job.name.clone()).collect();
+    let has_kept = |job: &Job| job.task_groups.iter().any(|group| kept.contains(&group.name));
     let mut evaluations = Vec::new();
     for read in translation.jobs {
-        let stored = deployed.jobs.iter().find(|stored| stored.name == read.job.name && others == Others::Kept);
-        evaluations.push(match stored {
-            Some(stored) => register(context, with_other_groups(read.job, stored), None).await?,
+        evaluations.push(match deployed.jobs.iter().find(|stored| stored.name == read.job.name && has_kept(stored)) {
+            Some(stored) => register(context, with_other_groups(read.job, stored, kept), None).await?,
             None => register(context, read.job, Some(read.submission)).await?,
         });
     }
-    for job in deployed.jobs.iter().filter(|job| !names.contains(&job.name) && others == Others::Removed) {
+    for job in deployed.jobs.iter().filter(|job| !names.contains(&job.name) && !has_kept(job)) {
         lifecycle::purge(context, job.id.as_str()).await?;
         report(context, "Job", &job.name, "Removed");
     }
@@ -173,12 +188,13 @@ pub(super) async fn submit(
     Ok(evaluations)
 }
 
-/// `job` with the groups that only `stored` has, running or stopped as they are.
-fn with_other_groups(mut job: Job, stored: &Job) -> Job {
+/// `job` with the groups of `stored` that are `kept`, running or stopped as they are.
+fn with_other_groups(mut job: Job, stored: &Job, kept: &[String]) -> Job {
     let mut changed = std::mem::take(&mut job.task_groups);
     for group in &stored.task_groups {
         match changed.iter().position(|own| own.name == group.name) {
             Some(position) => job.task_groups.push(changed.remove(position)),
+            None if !kept.contains(&group.name) => {}
             // A group of a system job has no count with which it could stay stopped.
             None if stored.stop && stored.r#type == "system" => {}
             None => {
@@ -199,7 +215,7 @@ async fn print_addresses(context: &Context, deployed: &Deployed) -> anyhow::Resu
         return Ok(());
     }
     for instance in deployed.instances(context, &services).await?.iter().filter(|instance| instance.is_running()) {
-        for port in instance.ports(context).await? {
+        for port in instance.ports(&instance.read(context).await?) {
             terminal::err(format!("   {} answers at {}", instance.name(), context.style.bold(&port.address)));
         }
     }
@@ -218,10 +234,11 @@ mod tests {
 
     #[test]
     fn up_for_one_service_leaves_the_others_as_they_are() {
-        let stored = job(&[("a", 1), ("b", 2), ("c", 0)]);
+        let stored = job(&[("a", 1), ("b", 2), ("c", 0), ("orphan", 1)]);
+        let kept = ["b", "c"].map(String::from);
         let named = || job(&[("new", 1), ("a", 3)]);
-        assert_eq!(with_other_groups(named(), &stored), job(&[("a", 3), ("b", 2), ("c", 0), ("new", 1)]));
+        assert_eq!(with_other_groups(named(), &stored, &kept), job(&[("a", 3), ("b", 2), ("c", 0), ("new", 1)]));
         let stopped = Job { stop: true, ..stored };
-        assert_eq!(with_other_groups(named(), &stopped), job(&[("a", 3), ("b", 0), ("c", 0), ("new", 1)]));
+        assert_eq!(with_other_groups(named(), &stopped, &kept), job(&[("a", 3), ("b", 0), ("c", 0), ("new", 1)]));
     }
 }

@@ -1,5 +1,6 @@
 //! Creates, takes over and deletes the volumes of a project.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{bail, ensure};
@@ -12,8 +13,10 @@ use orch_model::Job;
 
 use super::engine::LocalEngine;
 use super::home::Home;
+use super::lifecycle::{self, Grace};
+use super::prepare::Prepared;
 use super::report;
-use super::running::jobs_with_prefix;
+use super::running::{Deployed, jobs_with_prefix};
 use crate::commands::imported::volumes::{Missing, delete_host_volume, list};
 use crate::commands::volume::spec::{self, VolumeSpec};
 use crate::context::Context;
@@ -86,6 +89,45 @@ pub(super) async fn find_missing(
         });
     }
     Ok(missing)
+}
+
+/// Fails if a service would start without the data that it has in an unnamed volume.
+pub(super) fn check_unnamed(deployed: &Deployed, prepared: &Prepared) -> anyhow::Result<()> {
+    let conversion = &prepared.translation.conversion;
+    for HostVolumeStub { name, .. } in &prepared.existing {
+        let Some(service) = deployed.project.service_of_volume(name) else { continue };
+        ensure!(
+            !conversion.transient_volumes.contains(name),
+            "service {service:?} could run twice, so it would lose the data in {name:?}: use a named volume, or discard the data with -V"
+        );
+        let mut tasks = deployed.jobs.iter().flat_map(|job| &job.task_groups).flat_map(|group| &group.tasks);
+        let is_known = prepared.engine.is_some() || tasks.any(|task| task.name == service);
+        ensure!(
+            is_known || conversion.volumes.iter().any(|volume| volume.name == *name),
+            "only the image of service {service:?} tells where {name:?} belongs: run this on its node, or discard the data with -V"
+        );
+    }
+    Ok(())
+}
+
+/// Stops the selected services that have unnamed volumes, and deletes those.
+pub(super) async fn discard_unnamed(
+    context: &Context,
+    deployed: &Deployed,
+    prepared: &mut Prepared,
+) -> anyhow::Result<()> {
+    let project = &deployed.project;
+    let discarded: Vec<_> =
+        prepared.existing.extract_if(.., |volume| project.service_of_volume(&volume.name).is_some()).collect();
+    let services = discarded.iter().filter_map(|volume| project.service_of_volume(&volume.name));
+    let groups: BTreeSet<String> = services.map(|service| project.location(service).1.to_owned()).collect();
+    if !groups.is_empty() {
+        lifecycle::stop_services(context, deployed, &Vec::from_iter(groups), Grace::default()).await?;
+    }
+    for volume in &discarded {
+        report(context, "Volume", &volume.name, &delete_host_volume(context, volume).await?);
+    }
+    Ok(())
 }
 
 /// Deletes the project's volumes without a name, and those in `named`. Its jobs must be gone.

@@ -37,3 +37,14 @@ pub(super) fn available_engine(nodes: &[NodeListStub]) -> Option<Engine> {
 pub(super) fn refusal(messages: &[Message]) -> anyhow::Error {
     anyhow::Error::msg(messages.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))
 }
+
+/// Only a registration checks the right to mount a volume, and its refusal names no cause.
+pub(super) fn registration_error(error: orch_api::client::Error, job: &orch_model::Job) -> anyhow::Error {
+    let mut requests = job.task_groups.iter().flat_map(|group| group.volumes.values());
+    let is_denied = error.kind() == orch_api::client::ErrorKind::PermissionDenied;
+    let volume = requests.find(|request| is_denied && request.r#type == "host");
+    let advice = volume
+        .map(|request| format!(", which needs a `host_volume` policy for {:?}", request.source))
+        .unwrap_or_default();
+    anyhow::Error::new(error).context(format!("cannot register the job {:?}{advice}", job.name))
+}

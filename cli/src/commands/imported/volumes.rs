@@ -25,6 +25,15 @@ pub(crate) enum Missing {
     Provision(Box<orch_api::csi::CsiVolume>),
 }
 
+impl Missing {
+    pub(crate) fn name(&self) -> &str {
+        match self {
+            Self::Create(spec, _) | Self::Register(spec) | Self::TakeOver(spec) => &spec.name,
+            Self::Share(spec) | Self::Provision(spec) => &spec.id,
+        }
+    }
+}
+
 /// `report` gets the name of each volume, and what was done.
 pub(crate) async fn provide(
     context: &Context,
@@ -59,7 +68,9 @@ pub(crate) async fn provide(
                 (spec.id.clone(), "Registered", client.register_csi_volume(*spec).await.map(|_| None))
             }
         };
-        let written = written.with_context(|| format!("cannot provide the volume {name:?}"))?;
+        let is_taken = written.as_ref().is_err_and(|error| error.to_string().contains("a volume of that name"));
+        let advice = if is_taken { ", whose name another namespace has on the node: choose another name" } else { "" };
+        let written = written.with_context(|| format!("cannot provide the volume {name:?}{advice}"))?;
         report(&name, action);
         nodes.extend(written.map(|volume| (name, volume.node_id)));
     }

@@ -52,6 +52,7 @@ fn signal_name(written: &str) -> Option<String> {
 
 impl Translator<'_> {
     pub(super) fn container(&mut self, draft: &mut Draft<'_>) {
+        draft.set("mount_task_dirs", false);
         self.image(draft);
         self.program(draft);
         for key in ["ipc", "pid", "uts"] {
@@ -108,10 +109,9 @@ impl Translator<'_> {
     }
 
     fn image(&mut self, draft: &mut Draft<'_>) {
-        // The tag of an image that is built here moves, and other nodes would keep what they have pulled under it.
-        let published = self.options.images.get(draft.name).and_then(|image| image.published.clone());
-        let image =
-            published.filter(|_| draft.keys.get("build").is_some()).unwrap_or_else(|| self.project.image(draft.name));
+        let fixed_name = self.options.images.get(draft.name).and_then(|image| image.fixed_name.clone());
+        let is_fixed = fixed_name.is_some();
+        let image = fixed_name.unwrap_or_else(|| self.project.image(draft.name));
         let is_named = draft.keys.take("image").is_some_and(|image| !image.is_zero());
         let is_local = self.options.local_images.iter().any(|service| service == draft.name);
         if let Some(build) = draft.keys.get_mut("build") {
@@ -129,7 +129,10 @@ impl Translator<'_> {
             self.keep_at_home(draft);
         }
         let policy = draft.keys.take("pull_policy").unwrap_or_default();
+        // Otherwise each node would keep what it has once pulled under the tag.
+        let may_move = is_named && !is_fixed && self.options.is_home_remote && self.project.is_built(draft.name);
         match policy.text() {
+            "" | "build" if may_move && !is_local => draft.set("force_pull", true),
             "always" if !is_local => draft.set("force_pull", true),
             "" | "always" | "missing" | "never" | "build" => {}
             _ => self.report.warn("pull_policy", policy.place, "an image is pulled only if the node lacks it"),

@@ -7,7 +7,7 @@ use orch_import::Fate::{self, NoEffect, Refused, Translated, Warned};
 #[rustfmt::skip]
 pub(crate) const ROWS: &[(&str, Fate, &str)] = &[
     ("image", Translated, "`image`. For Podman, a name without a registry gets `docker.io/`"),
-    ("build", Translated, "`up` builds the image with the engine's own command, and names it `PROJECT-SERVICE`, with the tag `in-NAMESPACE` outside the default namespace. With an `image`, it first tries to pull that"),
+    ("build", Translated, "`up` builds the image with the engine's own command, and names it `PROJECT-SERVICE`, with the tag `in-NAMESPACE` outside the default namespace. With an `image`, it first tries to pull that. The job names the image by a further tag with its ID, so that a rollback finds it"),
     ("pull_policy", Translated, "`always` is `force_pull`. Otherwise an image is pulled only if the node lacks it, also with the tag `latest`"),
     ("command entrypoint working_dir user", Translated, "`args`, `entrypoint`, `work_dir`, `user`. A command that is one text is split into words, without a shell"),
     ("environment env_file", Translated, "`env`"),
@@ -17,7 +17,7 @@ pub(crate) const ROWS: &[(&str, Fate, &str)] = &[
     ("network_mode", Translated, "`host`, `none` and `bridge` are those modes. `service:NAME` makes a second task in the group of that service. Others are refused"),
     ("ports ports.name", Translated, "`port` blocks, each for TCP and UDP. Without an address, a port is open at all IPv4 addresses of its node"),
     ("dns dns_search dns_opt extra_hosts", Translated, "`dns_servers`, `dns_search_domains`, `dns_options`, `extra_hosts`. In the mesh, the first three are not used, because services would not find each other"),
-    ("depends_on", Translated, "[`depends_on`](dependencies.md). A service that has completed runs again only when it changes, after `down`, or with `--force-recreate`"),
+    ("depends_on", Translated, "[`depends_on`](dependencies.md). A service that has completed runs again only when it changes, after `down`, or with `--force-recreate`. `required: false` gets a warning: the service waits all the same"),
     ("healthcheck", Translated, "A `check` of the type `exec`. `start_period` lengthens the `healthy_deadline`"),
     ("restart deploy.restart_policy", Translated, "`restart`. Without the key, a container is restarted after a failure, unless another service waits for its completion"),
     ("stop_signal stop_grace_period", Translated, "`kill_signal`, `kill_timeout`. A node waits for at most its `max_kill_timeout`, by default 30 seconds"),

@@ -1,13 +1,12 @@
 //! The health check of a service.
 
-use orch_import::{Engine, literal};
+use orch_import::{Engine, fingerprint, literal};
 use orch_model::Nanos;
-use orch_model::job::{Service, ServiceCheck, UpdateStrategy};
+use orch_model::job::{Service, ServiceCheck, Task, TaskGroup, UpdateStrategy};
 use serde_json::json;
 
 use super::network::dns_name;
 use super::{Draft, Translator};
-use crate::Project;
 use crate::item::Item;
 
 /// The engine's defaults.
@@ -27,37 +26,53 @@ pub(super) fn allow_time(update: &mut UpdateStrategy, needed: Nanos) {
     }
 }
 
-#[derive(Debug, Clone, Copy)]
-struct Timing {
-    interval: Nanos,
-    timeout: Nanos,
-    retries: i64,
-    start_period: Nanos,
+/// The key in the `meta` of a task. A check has no such setting.
+const START_PERIOD_META: &str = "start_period";
+
+/// The times of a health check. 0 stands for the default.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct CheckTiming {
+    pub interval: Nanos,
+    pub timeout: Nanos,
+    pub retries: i64,
+    pub start_period: Nanos,
 }
 
-impl Timing {
-    fn of(service: &Item) -> Self {
-        let positive = |key: &str| service.get("healthcheck")?.get(key)?.int().filter(|number| *number > 0);
-        let period = |key: &str| positive(key).map_or(DEFAULT_PERIOD, Nanos).max(MIN_PERIOD);
+impl CheckTiming {
+    /// Each setting that the service lacks is that of the image.
+    fn of(service: &Item, of_image: Self) -> Self {
+        let setting = |key: &str, of_image: i64| {
+            let written = service.get("healthcheck").and_then(|check| check.get(key)?.int());
+            written.into_iter().chain([of_image]).find(|number| *number > 0)
+        };
+        let period =
+            |key: &str, of_image: Nanos| setting(key, of_image.0).map_or(DEFAULT_PERIOD, Nanos).max(MIN_PERIOD);
         Self {
-            interval: period("interval"),
-            timeout: period("timeout"),
-            retries: positive("retries").unwrap_or(DEFAULT_RETRIES),
-            start_period: Nanos(positive("start_period").unwrap_or(0)),
+            interval: period("interval", of_image.interval),
+            timeout: period("timeout", of_image.timeout),
+            retries: setting("retries", of_image.retries).unwrap_or(DEFAULT_RETRIES),
+            start_period: Nanos(setting("start_period", of_image.start_period.0).unwrap_or(0)),
         }
     }
 
-    /// The engine pauses for the interval after each attempt, and an attempt may take until its timeout.
-    fn until_unhealthy(self) -> Nanos {
-        let attempts = self.interval.0.saturating_add(self.timeout.0).saturating_mul(self.retries);
-        Nanos(attempts.saturating_add(self.start_period.0))
+    /// That of a task in a job that `up` has made, if it has a check.
+    pub fn of_task(group: &TaskGroup, task: &Task) -> Option<Self> {
+        let mut checks = group.services.iter().flat_map(|service| &service.checks);
+        let check = checks.find(|check| ["", &task.name].contains(&&*check.task_name))?;
+        let start_period = task.meta.get(START_PERIOD_META).and_then(|period| period.parse().ok()).unwrap_or_default();
+        Some(Self {
+            interval: check.interval,
+            timeout: check.timeout,
+            retries: check.failures_before_critical,
+            start_period,
+        })
     }
-}
 
-impl Project {
     /// The time after its start at which Compose has given up on a container whose check never passes.
-    pub fn until_unhealthy(&self, service: &str) -> Nanos {
-        Timing::of(self.service(service).unwrap_or(&Item::default())).until_unhealthy()
+    pub fn until_unhealthy(self) -> Nanos {
+        // The engine pauses for the interval after each attempt, and few attempts take longer than that.
+        let attempts = self.interval.0.saturating_add(self.timeout.0.min(self.interval.0)).saturating_mul(self.retries);
+        Nanos(attempts.saturating_add(self.start_period.0))
     }
 }
 
@@ -65,11 +80,13 @@ impl Translator<'_> {
     pub(super) fn health(&mut self, draft: &mut Draft<'_>) {
         let place = draft.keys.get("healthcheck").map_or(draft.keys.place, |check| check.place);
         let is_declared = draft.keys.get("healthcheck").is_some_and(|check| !check.is_zero());
-        let timing = Timing::of(&draft.keys);
+        let of_image = self.options.images.get(draft.name).and_then(|image| image.check);
+        let has_test = draft.keys.at("healthcheck.test").is_some_and(|test| !test.is_zero());
+        let timing = CheckTiming::of(&draft.keys, of_image.filter(|_| !has_test).unwrap_or_default());
         let mut take = |key: &str| draft.keys.take(&format!("healthcheck.{key}")).unwrap_or_default();
         let test = take("test");
         let is_disabled = !take("disable").is_zero();
-        let Timing { interval, timeout, retries, .. } = timing;
+        let CheckTiming { interval, timeout, retries, start_period } = timing;
         for key in ["interval", "timeout", "retries", "start_period"] {
             take(key);
         }
@@ -81,7 +98,7 @@ impl Translator<'_> {
             Some((kind, script)) if kind == "CMD-SHELL" => [&["/bin/sh".to_owned(), "-c".to_owned()], script].concat(),
             Some((_, command)) => command.to_vec(),
             // The image's own check, if it has one or something needs it.
-            None if self.options.images.get(draft.name).is_some_and(|image| image.has_check) => Vec::new(),
+            None if of_image.is_some() => Vec::new(),
             None if is_declared || self.is_awaited(draft.name, "service_healthy") => Vec::new(),
             None => return,
         };
@@ -109,12 +126,16 @@ impl Translator<'_> {
             failures_before_critical: retries,
             ..ServiceCheck::default()
         };
+        // A check alone is updated in place: on all instances at once, and without a rollback.
+        let settings = json!([check.command, check.args, interval.0, timeout.0, retries]);
+        draft.task.meta.insert("healthcheck".to_owned(), fingerprint(&settings.to_string()));
         if draft.group.services.is_empty() {
             // Outside the mesh, no scope keeps the names of two projects apart.
             let name = dns_name(&format!("{}-{}", draft.job, draft.group.name));
             draft.group.services.push(Service { name, ..Service::default() });
         }
         draft.group.services[0].checks.push(check);
+        draft.task.meta.extend((start_period.0 > 0).then(|| (START_PERIOD_META.to_owned(), start_period.to_string())));
 
         allow_time(draft.group.update.get_or_insert_default(), timing.until_unhealthy());
     }

@@ -98,7 +98,8 @@ impl Translator<'_> {
         if attempts.is_some() && !draft.is_global {
             let never = ReschedulePolicy { attempts: Some(0), unlimited: Some(false), ..ReschedulePolicy::default() };
             draft.group.reschedule_policy = Some(never);
-            if !self.is_depended_on(draft.name) && self.options.one_off.is_none() {
+            let is_rolled_out = draft.keys.at("deploy.update_config").is_some_and(|update| !update.is_zero());
+            if !is_rolled_out && !self.is_depended_on(draft.name) && self.options.one_off.is_none() {
                 // Outside the deployment, whose failure would keep all services that still wait from starting.
                 draft.group.update.get_or_insert_default().max_parallel = Some(0);
             }

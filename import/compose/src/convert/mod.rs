@@ -21,11 +21,13 @@ mod volumes;
 use std::collections::{BTreeMap, BTreeSet};
 
 use orch_hcl::Severity;
-use orch_import::{Engine, JobFile, Message, Secrets, Volume, quoted};
+use orch_import::{Engine, JobFile, MAX_JOB_BYTES, Message, Secrets, Volume, group_bytes, quoted};
 use orch_model::job::{Job, Task, TaskGroup, UpdateStrategy};
 use orch_model::{JobId, Nanos};
 use serde_json::Value as Json;
 
+pub use self::health::CheckTiming;
+pub use self::recall::mark_recreated;
 use self::report::Report;
 use crate::item::Item;
 use crate::{Files, Project, schema};
@@ -62,9 +64,10 @@ pub struct ConvertOptions {
 pub struct ImageFacts {
     /// Another ID replaces the service. Empty if it is unknown.
     pub id: String,
-    /// `REPOSITORY@DIGEST`, if a registry has it.
-    pub published: Option<String>,
-    pub has_check: bool,
+    /// For an image that is built here, a name that does not move with the next build: its digest, or a tag with its ID.
+    pub fixed_name: Option<String>,
+    /// That of its `HEALTHCHECK`.
+    pub check: Option<CheckTiming>,
     /// The paths of its `VOLUME` lines.
     pub volumes: Vec<String>,
 }
@@ -87,6 +90,8 @@ pub struct Conversion {
     pub jobs: Vec<JobFile>,
     pub volumes: Vec<Volume>,
     pub secrets: Vec<Secrets>,
+    /// The volumes without a name that are left to the engine, because their service may run twice.
+    pub transient_volumes: Vec<String>,
     pub warnings: Vec<Message>,
 }
 
@@ -101,6 +106,7 @@ struct Translator<'a> {
     secrets: Vec<Secrets>,
     /// The names of the volumes that the files give no name.
     unnamed_volumes: BTreeSet<String>,
+    transient_volumes: Vec<String>,
 }
 
 /// A service on its way into a task of `group`.
@@ -164,6 +170,7 @@ impl Project {
             embedded_bytes: 0,
             secrets: Vec::new(),
             unnamed_volumes: BTreeSet::new(),
+            transient_volumes: Vec::new(),
         };
         if !translator.check_sizes() {
             return Err(translator.report.finish(&self.sources).0);
@@ -177,7 +184,12 @@ impl Project {
         if is_refused {
             return Err(messages);
         }
-        let mut conversion = Conversion { volumes, secrets: translator.secrets, ..Conversion::default() };
+        let mut conversion = Conversion {
+            volumes,
+            secrets: translator.secrets,
+            transient_volumes: translator.transient_volumes,
+            ..Conversion::default()
+        };
         for job in jobs {
             match orch_jobspec::write(&job) {
                 Ok(text) => conversion.jobs.push(JobFile { name: job.name, text }),
@@ -205,9 +217,20 @@ impl Translator<'_> {
         // In the order of the files, and each guest after its host.
         let mut services: Vec<_> = project.root.entries_at("services").collect();
         services.sort_by_key(|(name, service)| (project.location(name).1 != *name, service.place));
-        for (name, _) in services {
+        let mut bytes = 0;
+        for (name, service) in services {
             let (job, group) = project.location(name);
-            self.add_service(&mut jobs[usize::from(job == global)], group, name);
+            let job = &mut jobs[usize::from(job == global)];
+            let size = |job: &Job| job.task_groups.iter().find(|own| own.name == group).map_or(0, group_bytes);
+            bytes -= size(job);
+            self.add_service(job, group, name);
+            bytes += size(job);
+            // Anchors let a small file give each service much.
+            if bytes > MAX_JOB_BYTES {
+                let reason = format!("with this one, the job would have more than {} MiB", MAX_JOB_BYTES >> 20);
+                self.report.fail("services", service.place, reason);
+                return Vec::new();
+            }
         }
         jobs.into_iter().filter(|job| !job.task_groups.is_empty()).collect()
     }
@@ -249,7 +272,7 @@ impl Translator<'_> {
         draft.group.tasks.push(draft.task);
     }
 
-    /// Refuses two services whose names differ only in what DNS does not tell apart.
+    /// Refuses two services with one name in DNS, which ignores case.
     fn check_names(&mut self) {
         let mut seen = BTreeMap::new();
         for (name, service) in self.project.root.entries_at("services") {
@@ -258,6 +281,17 @@ impl Translator<'_> {
                     "services",
                     service.place,
                     format!("this name and {} are the same in DNS", quoted(other)),
+                );
+            }
+        }
+        // In Compose, only the service with the link sees its name.
+        for link in self.project.all_services().flat_map(|service| service.list_at("links")) {
+            let Some((callee, alias)) = link.text().split_once(':') else { continue };
+            if *seen.entry(network::dns_name(alias)).or_insert(callee) != callee {
+                self.report.refuse(
+                    "links",
+                    link.place,
+                    "this name also leads to another service, and both would get its calls",
                 );
             }
         }

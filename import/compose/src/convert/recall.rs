@@ -7,7 +7,7 @@ use orch_import::{HOME_ATTRIBUTE, literal};
 use orch_model::Job;
 use orch_model::job::{Task, TaskGroup};
 
-use super::{ConvertOptions, ImageFacts};
+use super::{CheckTiming, ConvertOptions, ImageFacts};
 use crate::Project;
 
 /// Keys in the `meta` of a task.
@@ -21,11 +21,16 @@ pub(super) fn note(task: &mut Task, project: &Project, options: &ConvertOptions,
     let id = options.images.get(&task.name).map(|facts| facts.id.clone());
     let entries = [
         (IMAGE_ID, id.filter(|id| !id.is_empty())),
-        // A digest does not tell whether the file has another tag by now.
+        // A fixed name does not tell whether the file has another tag by now.
         (IMAGE_NAME, (written != image).then(|| literal(&written))),
         (RECREATED, options.recreated.get(&task.name).cloned()),
     ];
     task.meta.extend(entries.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))));
+}
+
+/// Makes a stored task differ from its instances, so that they are replaced, or run again.
+pub fn mark_recreated(task: &mut Task, time: String) {
+    task.meta.insert(RECREATED.to_owned(), time);
 }
 
 impl ConvertOptions {
@@ -55,13 +60,17 @@ impl ConvertOptions {
         {
             let mut checks = group.services.iter().flat_map(|service| &service.checks);
             facts.id.clone_from(id);
-            facts.published = (name != stored).then(|| stored.to_owned());
-            facts.has_check =
+            facts.fixed_name = (name != stored).then(|| stored.to_owned());
+            let is_of_image =
                 checks.any(|check| check.command.is_empty() && ["", &task.name].contains(&&*check.task_name));
+            facts.check = CheckTiming::of_task(group, task).filter(|_| is_of_image);
             // A bind mount keeps the group at home too. Then it makes no difference whether other nodes have the image.
             let mut pins = group.constraints.iter().filter(|rule| rule.l_target == HOME_ATTRIBUTE);
             let is_at_home = pins.any(|rule| self.home_node.as_ref() == Some(&rule.r_target));
-            if is_at_home && stored == project.image(&task.name) && !task.config.contains_key("force_pull") {
+            if is_at_home
+                && (stored == project.image(&task.name) || stored.ends_with(id))
+                && !task.config.contains_key("force_pull")
+            {
                 self.local_images.push(task.name.clone());
             }
         }

@@ -7,6 +7,7 @@ const MAX_NAME_BYTES: usize = 128;
 const MAX_NETWORKS: usize = 32;
 /// The services of a group.
 const MAX_ALIASES: usize = 100;
+const MAX_LINKS: usize = 1000;
 pub(super) const MAX_VOLUMES: usize = 1000;
 const MAX_CONSTRAINTS: usize = 32;
 const MAX_CONSTRAINT_BYTES: usize = 512;
@@ -31,7 +32,16 @@ impl Translator<'_> {
         if let Some((_, volume)) = root.entries_at("volumes").nth(MAX_VOLUMES) {
             problems.push(("volumes", volume.place, format!("a project can have {MAX_VOLUMES}")));
         }
+        for (_, service) in root.entries_at("services").filter(|(name, _)| name.len() > MAX_NAME_BYTES) {
+            problems.push(("services", service.place, format!("a name can have {MAX_NAME_BYTES} bytes")));
+        }
+        if let Some(link) = self.project.all_services().flat_map(|service| service.list_at("links")).nth(MAX_LINKS) {
+            problems.push(("links", link.place, format!("a project can have {MAX_LINKS}")));
+        }
         for service in self.project.all_services() {
+            if let Some(image) = service.get("image").filter(|image| image.text().contains(char::is_control)) {
+                problems.push(("image", image.place, "a name can have no control characters".to_owned()));
+            }
             let constraints = service.list_at("deploy.placement.constraints");
             if let Some(long) = constraints.iter().find(|rule| rule.text().len() > MAX_CONSTRAINT_BYTES) {
                 let reason = format!("one can have {MAX_CONSTRAINT_BYTES} bytes");
@@ -42,7 +52,6 @@ impl Translator<'_> {
                 ("networks", service.entries_at("networks").count(), MAX_NETWORKS),
                 ("networks.aliases", aliases, MAX_ALIASES),
                 ("deploy.placement.constraints", constraints.len(), MAX_CONSTRAINTS),
-                ("links", service.list_at("links").len(), MAX_ALIASES),
             ] {
                 problems.extend((count > limit).then(|| (key, service.place, format!("a service can have {limit}"))));
             }

@@ -114,6 +114,7 @@ impl Translator<'_> {
             || draft.keys.text_at("deploy.update_config.order") == "start-first";
         let is_possible = is_valid_name(&source) && self.unnamed_volumes.len() < MAX_VOLUMES;
         if may_run_twice || !is_possible || !self.unnamed_volumes.insert(source.clone()) {
+            self.transient_volumes.push(source);
             self.report.warn("volumes", place, format!("each restart loses the data in {}", quoted(path)));
             return false;
         }

@@ -25,12 +25,24 @@ pub(super) fn is_valid_name(name: &str) -> bool {
 impl Project {
     /// The name in the cluster of a volume that has none in the files. The name of a project has no dot.
     pub(super) fn unnamed_volume(&self, label: &str) -> String {
-        format!("{}.unnamed.{label}", self.name())
+        // A node has each name once, whatever the namespace.
+        let namespace = if self.namespace.is_empty() { String::new() } else { format!("-in-{}", self.namespace) };
+        format!("{}.unnamed{namespace}.{label}", self.name())
     }
 
     /// Whether `up` has made the volume `name` for a mount without a name, or for a `VOLUME` of an image.
     pub fn is_unnamed_volume(&self, name: &str) -> bool {
         name.starts_with(&self.unnamed_volume(""))
+    }
+
+    /// The selected service that has the unnamed volume `name`.
+    pub fn service_of_volume(&self, name: &str) -> Option<&str> {
+        let label = name.strip_prefix(&self.unnamed_volume(""))?;
+        let names = self.root.entries_at("services").map(|(service, _)| service);
+        let all = names.chain(self.unselected.keys().map(String::as_str));
+        // `web` is not the owner of a volume of `web.test`.
+        let owners = all.filter(|service| label.strip_prefix(service).is_some_and(|path| path.starts_with('.')));
+        owners.max_by_key(|service| service.len()).filter(|service| self.service(service).is_some())
     }
 }
 

@@ -1,11 +1,11 @@
 use orch_import::{Engine, VolumeKind};
 use orch_jobspec::{ParseOptions, Source};
-use orch_model::Job;
 use orch_model::admission::AdmissionContext;
+use orch_model::{Job, Nanos};
 use serde_json::json;
 
 use super::*;
-use crate::ImageFacts;
+use crate::{CheckTiming, ImageFacts};
 
 const CONTEXT: AdmissionContext<'static> = AdmissionContext::new(&["docker", "podman"]);
 
@@ -183,8 +183,15 @@ fn with_image(image: ImageFacts) -> ConvertOptions {
 
 #[test]
 fn the_check_of_an_image_counts() {
-    let options = with_image(ImageFacts { has_check: true, ..ImageFacts::default() });
-    assert_eq!(jobs(&Folder::of_service(""), &options)[0].task_groups[0].services[0].checks.len(), 1);
+    let timing = CheckTiming {
+        interval: Nanos::from_secs(3),
+        timeout: Nanos::from_secs(2),
+        retries: 1,
+        start_period: Nanos::from_secs(90),
+    };
+    let options = with_image(ImageFacts { check: Some(timing), ..ImageFacts::default() });
+    let web = jobs(&Folder::of_service("healthcheck: {retries: 5}"), &options).remove(0).task_groups.remove(0);
+    assert_eq!(CheckTiming::of_task(&web, &web.tasks[0]), Some(CheckTiming { retries: 5, ..timing }));
 }
 
 #[test]
@@ -217,11 +224,12 @@ volumes: {data: , log: }
 #[test]
 fn a_command_that_cannot_ask_the_engine_gives_the_same_job() {
     let known = ImageFacts { id: "1a".into(), volumes: vec!["/data".into()], ..ImageFacts::default() };
-    let published = ImageFacts { published: Some("nginx@sha256:1".into()), ..known.clone() };
+    let tagged = ImageFacts { fixed_name: Some("nginx:orch-1a".into()), ..known.clone() };
+    let published = ImageFacts { fixed_name: Some("nginx@sha256:1".into()), ..known.clone() };
     for engine in [Engine::Docker, Engine::Podman] {
         let remote = ConvertOptions { engine, home_node: Some("one".into()), ..ConvertOptions::default() };
         for (keys, image, is_local) in
-            [("build: .", &known, true), ("build: .", &published, false), ("", &published, false)]
+            [("", &known, true), ("build: .", &tagged, true), ("build: .", &published, false)]
         {
             let local = ConvertOptions {
                 images: [("web".into(), image.clone())].into(),
@@ -289,12 +297,23 @@ configs: {page: {content: text}}
 }
 
 #[test]
-fn an_image_that_was_built_and_pushed_is_named_by_its_digest() {
-    let image = ImageFacts { published: Some("nginx@sha256:1".into()), ..ImageFacts::default() };
-    let options = with_image(image);
-    for (keys, expected) in [("build: .", "nginx@sha256:1"), ("", "nginx")] {
-        assert_eq!(jobs(&Folder::of_service(keys), &options)[0].task_groups[0].tasks[0].config["image"], expected);
-    }
+fn nodes_pull_a_built_image_whose_digest_is_unknown() {
+    let folder = Folder::new("services: {web: {image: app, build: .}, worker: {image: app}, db: {image: db}}");
+    let job = jobs(&folder, &ConvertOptions { is_home_remote: true, ..ConvertOptions::default() }).remove(0);
+    let pulls: Vec<_> = job.task_groups.iter().map(|group| group.tasks[0].config.contains_key("force_pull")).collect();
+    assert_eq!(pulls, [true, true, false]);
+}
+
+#[test]
+fn a_link_cannot_give_two_services_one_name() {
+    let compose = "services: {a: {image: a, links: ['live:db']}, b: {image: a, links: ['test:db']}, live: {image: a}, test: {image: a}}";
+    assert_fails(Folder::new(compose).convert(&ConvertOptions::default()), &["`links`", "another service"]);
+}
+
+#[test]
+fn a_service_with_a_rollback_is_in_the_deployment() {
+    let web = group("deploy: {restart_policy: {max_attempts: 2}, update_config: {failure_action: rollback}}");
+    assert_eq!(web.update.unwrap().max_parallel, None);
 }
 
 #[test]

@@ -68,3 +68,12 @@ fn what_each_volume_would_copy_is_limited() {
     let folder = Folder::new(format!("services:\n  web:\n    image: a\n    volumes:\n{mounts}volumes:\n{declared}"));
     assert_fails(folder.convert(&options), &["`volumes`", "1000"]);
 }
+
+#[test]
+fn what_all_services_have_together_is_limited() {
+    let mounts = lines(150, |at| format!("v{at}:/{at},")).replace('\n', " ");
+    let services = lines(500, |at| format!("  s{at}: *all"));
+    let declared = lines(150, |at| format!("  v{at}:"));
+    let compose = format!("x-all: &all {{image: a, volumes: [{mounts}]}}\nservices:\n{services}volumes:\n{declared}");
+    assert_fails(Folder::new(compose).convert(&ConvertOptions::default()), &["`services`", "4 MiB"]);
+}
