@@ -34,6 +34,7 @@ pub(crate) const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-import", &["orch-documents", "orch-hcl", "orch-model"]),
     // A pure function from files to job files. Only the command line calls it.
     ("orch-compose", &["orch-documents", "orch-go-syntax", "orch-hcl", "orch-import", "orch-jobspec", "orch-model"]),
+    ("orch-kube", &["orch-documents", "orch-hcl", "orch-import", "orch-jobspec", "orch-model"]),
     ("orch-proto", &[]),
     // Jobs are indexed by the routes in their tags.
     ("orch-state", &["orch-ingress-tags", "orch-model"]),
@@ -273,6 +274,7 @@ pub(crate) const BANNED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-explain", &["tokio", "axum", "rand"]),
     ("orch-client-rules", &["tokio", "rand"]),
     ("orch-compose", &["tokio", "rand"]),
+    ("orch-kube", &["tokio", "rand"]),
     ("orch-api", &["axum"]),
 ];
 
@@ -320,6 +322,7 @@ pub(crate) const WITHOUT_CYCLES: &[&str] = &[
     "jobspec",
     "import/common",
     "import/compose",
+    "import/kube",
     "proto",
     "server",
     "server/acl",

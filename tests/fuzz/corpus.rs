@@ -16,6 +16,17 @@ pub(crate) const DOCUMENTS: &[&str] = &[
     r#"{"a": [1, 2.5e3, {"b": null}], "c": "\u00e9\n", "d": true}"#,
 ];
 
+pub(crate) const KUBE: &[&str] = &[
+    include_str!("../../examples/kube/visits.yaml"),
+    "{apiVersion: batch/v1, kind: Job, metadata: {name: a}, spec: {backoffLimit: 010, template: {metadata: {labels: {a: b}}, spec: {\
+     restartPolicy: Never, containers: [{name: a, image: a, args: [$(A)$$], resources: {limits: {cpu: 1e3, memory: 1.5Gi}}, \
+     livenessProbe: {grpc: {port: 1}, periodSeconds: 4294967295, failureThreshold: 3}}]}}}}\n---\n\
+     {apiVersion: v1, kind: Service, metadata: {name: a}, spec: {selector: {a: b}, ports: [{port: 80}]}}\n---\n\
+     {apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: a}, spec: {parentRefs: [{name: a}], rules: [{\
+     matches: [{path: {value: /a}}], backendRefs: [{name: a, port: 80}], \
+     filters: [{type: RequestRedirect, requestRedirect: {path: {replacePrefixMatch: /b}}}]}]}}",
+];
+
 pub(crate) const COMPOSE: &[&str] = &[
     include_str!("../../examples/compose/compose.yaml"),
     "x-a: &a\n  image: ${A:-a}\n  environment: [B=$$B, C]\nservices:\n  a:\n    <<: *a\n    ports: ['[::1]:80-81:8-9/udp']\n    \

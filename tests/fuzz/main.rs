@@ -125,6 +125,13 @@ fn compose_files() {
 }
 
 #[test]
+fn kubernetes_manifests() {
+    let words =
+        ["$(", ")", "$$", "${", "%{", "{{", "`", "&a ", "*a", "---\n", "\"", ": ", "\n  ", "4294967295", "9E", "0"];
+    fuzz(targets::kube, &corpus::of(corpus::KUBE), &words);
+}
+
+#[test]
 fn patterns_and_durations() {
     let words =
         ["(", "(?i)", "[", "[^", "{1000}", "{0,999}", "|", "\\pL", "\\Q", "\\E", "[[:alpha:]]", "(?P<n>", "h", "µs"];

@@ -69,6 +69,21 @@ pub(crate) fn compose(text: &str) {
     }
 }
 
+pub(crate) fn kube(text: &str) {
+    let options = orch_kube::Options { is_strict: false, may_wait: true };
+    let mut reader =
+        orch_kube::Reader::new(orch_kube::Settings { ignored: vec!["*".into()], ..Default::default() }, &options);
+    reader.read("app.yaml", text.as_bytes());
+    let Ok((objects, _)) = reader.finish() else { return };
+    let stored =
+        |object: &orch_kube::Object| orch_kube::Object::from_json(&object.to_json(), object.settings.clone()).unwrap();
+    let [given, later] = [objects.clone(), objects.iter().map(stored).collect()].map(|objects| {
+        let translation = orch_kube::translate(&objects, "default", &options).ok()?;
+        Some(translation.jobs.into_iter().map(|job| job.file.text).collect::<Vec<_>>())
+    });
+    assert_eq!(given, later, "a stored object gives another job");
+}
+
 pub(crate) fn go_syntax(text: &str) {
     drop(orch_go_syntax::regexp::check(text));
     if let Ok(nanos) = orch_go_syntax::duration::parse(text) {
