@@ -19,5 +19,5 @@ pub(crate) const JOB_FAILED: u8 = 2;
 pub(crate) const CALL_FAILS: u8 = 2;
 /// `migrate` has left something behind.
 pub(crate) const NOT_ALL_MIGRATED: u8 = 2;
-/// Ctrl-C has ended `compose up` or `compose run`; shells use the same code.
+/// Ctrl-C has ended `compose up`, `compose run` or `kube apply`; shells use the same code.
 pub(crate) const INTERRUPTED: u8 = 130;

@@ -61,6 +61,7 @@ fn every_example_file_is_tested() {
             .into()
     );
     assert_eq!(files(&directory().join("compose")), ["compose.yaml", "visits.nomad.hcl"].map(str::to_owned).into());
+    assert_eq!(files(&directory().join("kube")), ["visits.yaml".to_owned()].into());
     let pool = ["job.hcl", "local-nodes.sh", "server.hcl", "workers.hcl"];
     assert_eq!(files(&directory().join("pool")), pool.map(str::to_owned).into());
     assert_eq!(files(&directory().join("volumes")), ["dumps.hcl", "pgdata.hcl"].map(str::to_owned).into());

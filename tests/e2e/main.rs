@@ -35,6 +35,7 @@ mod ingress;
 mod job_life;
 mod job_logs;
 mod keys;
+mod kube;
 mod leader_loss;
 mod manual;
 mod metrics;

@@ -71,6 +71,14 @@ fn the_page_on_compose_counts_its_visits() {
 }
 
 #[test]
+fn the_page_on_kubernetes_counts_its_visits() {
+    let engine = Engine::start();
+    engine.enter_network();
+    engine.docker(&["tag", IMAGE, "busybox:1.36"]);
+    follow("docs/kube.md", Some(&engine));
+}
+
+#[test]
 fn shown_output_may_differ_only_in_ids_times_and_omissions() {
     let printed = "ID        Count  Status   Created\n0f3a9c21  2      running  1m12s ago\nat 2031-01-02T03:04:05Z\n";
     for shown in ["abcdefab 2 running 3s ago", "at 2026-12-26T05:17:27Z\n…\nID … Created"] {

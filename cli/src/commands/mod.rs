@@ -17,6 +17,7 @@ mod fmt;
 mod imported;
 mod intention;
 mod job;
+mod kube;
 mod kv;
 mod login;
 mod mesh;
@@ -99,6 +100,8 @@ enum Command {
     },
     /// Run the files of Docker Compose
     Compose(Box<compose::ComposeArgs>),
+    /// Run the manifests of Kubernetes, and the charts of Helm
+    Kube(Box<kube::KubeArgs>),
     /// Check the configuration of agents
     Config {
         #[command(subcommand)]
@@ -282,6 +285,7 @@ pub(crate) fn run(cli: Cli, failure: u8) -> u8 {
         Command::Version => version::run(),
         Command::Completion(args) => completion::run(&args),
         Command::Compose(args) => compose::run(&general, *args),
+        Command::Kube(args) => kube::run(&general, *args),
         Command::Config { command } => config::run(command),
         Command::Fmt(args) => fmt::run(&args),
         Command::Tls { command } => tls::run(*command, &general),
@@ -376,6 +380,7 @@ async fn dispatch(context: &Context, command: Command) -> CommandResult {
         Command::Agent(_)
         | Command::Version
         | Command::Completion(_)
+        | Command::Kube(_)
         | Command::Compose(_)
         | Command::Config { .. }
         | Command::Fmt(_)

@@ -7,7 +7,7 @@ use crate::env::is_called_nomad;
 use crate::output::{Style, printable};
 
 /// Renders `diff`. If `verbose`, and for scripts that call `nomad`, it keeps unchanged fields and the names of the API.
-pub(super) fn render(diff: &JobDiff, verbose: bool, style: Style) -> String {
+pub(crate) fn render(diff: &JobDiff, verbose: bool, style: Style) -> String {
     let mut renderer = DiffRenderer { style, verbose, lines: String::new() };
     if verbose || is_called_nomad() {
         renderer.job(diff);

@@ -82,20 +82,22 @@ impl JobFileArgs {
         } else {
             let base = std::env::current_dir().context("cannot find the working directory")?;
             let options = ParseOptions { variables: self.variables()?, file_access: FileAccess::Base(base) };
-            read_hcl(source, options, self.path.clone()).map_err(|error| self.or_compose_hint(error))?
+            read_hcl(source, options, self.path.clone()).map_err(|error| self.or_yaml_hint(error))?
         };
         read.job.consul_namespace = self.consul_namespace.clone().unwrap_or(read.job.consul_namespace);
         read.job.vault_namespace = self.vault_namespace.clone().unwrap_or(read.job.vault_namespace);
         Ok(read)
     }
 
-    /// For a file of Docker Compose, the errors of HCL would only mislead.
-    fn or_compose_hint(&self, error: anyhow::Error) -> anyhow::Error {
+    /// For a file of Docker Compose or Kubernetes, the errors of HCL would only mislead.
+    fn or_yaml_hint(&self, error: anyhow::Error) -> anyhow::Error {
         if !self.path.extension().is_some_and(|extension| extension == "yaml" || extension == "yml") {
             return error;
         }
         let path = shell_word(&self.path.display().to_string());
-        anyhow::anyhow!("a job file is HCL, not YAML. For a file of Docker Compose: orch compose -f {path} up")
+        anyhow::anyhow!(
+            "a job file is HCL, not YAML. For a file of Docker Compose: orch compose -f {path} up. For Kubernetes: orch kube apply -f {path}"
+        )
     }
 
     fn read_json(&self, source: &Source) -> anyhow::Result<ReadJob> {

@@ -4,7 +4,7 @@ pub(crate) mod action;
 pub(crate) mod allocs;
 mod children;
 mod deployments;
-mod diff;
+pub(super) mod diff;
 mod diff_names;
 mod dispatch;
 mod eval;

@@ -148,6 +148,9 @@ fn overview(job: &Job) -> Pairs {
         .add("Status", status)
         .add("Periodic", job.is_periodic())
         .add("Parameterized", job.is_parameterized());
+    if let Some(object) = job.meta.get(orch_kube::OBJECT_META) {
+        pairs.add("Kubernetes Object", object);
+    }
     if let Some(next) = job.next_launch(now()).filter(|_| !job.stop) {
         pairs.add("Next Periodic Launch", format!("{} ({})", time_nanos(next.0), from_now(next.0)));
     }

@@ -1,0 +1,147 @@
+//! Compares the volumes of a translation with those of the cluster, and deletes those of claims.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use anyhow::{Context as _, bail, ensure};
+use orch_api::client::QueryOptions;
+use orch_api::{HostVolume, HostVolumeStub};
+use orch_hcl::Source;
+use orch_import::VolumeKind;
+use orch_kube::{ClaimedVolume, Translation};
+use orch_model::node::NodeStatus;
+
+use crate::commands::imported::volumes::{self, Missing};
+use crate::commands::volume::spec::{self, VolumeSpec};
+use crate::context::Context;
+use crate::terminal;
+
+/// The volumes of the namespace.
+#[derive(Default)]
+pub(super) struct Existing {
+    pub(super) on_hosts: Vec<HostVolumeStub>,
+    pub(super) of_plugins: BTreeSet<String>,
+}
+
+impl Existing {
+    pub(super) async fn read(context: &Context) -> anyhow::Result<Self> {
+        let (of_plugins, _) =
+            context.client.csi_volumes(&QueryOptions::default(), &[]).await.context("cannot list the CSI volumes")?;
+        Ok(Self {
+            on_hosts: volumes::list(context).await?,
+            of_plugins: of_plugins.into_iter().map(|volume| volume.id).collect(),
+        })
+    }
+
+    /// The names of the volumes of a claim.
+    pub(super) fn of_claim(&self, claim: &ClaimedVolume) -> Vec<&str> {
+        let is_meant = |name: &&str| match name.strip_prefix(&claim.name) {
+            Some(index) if claim.is_per_instance => index.starts_with('['),
+            rest => rest == Some(""),
+        };
+        self.on_hosts
+            .iter()
+            .map(|volume| &*volume.name)
+            .chain(self.of_plugins.iter().map(String::as_str))
+            .filter(is_meant)
+            .collect()
+    }
+}
+
+/// Fails if a claim would move to other storage, where its data is not.
+pub(super) async fn find_missing(
+    context: &Context,
+    translation: &Translation,
+    existing: &Existing,
+) -> anyhow::Result<Vec<Missing>> {
+    let mut on_hosts: BTreeMap<&str, Vec<&HostVolumeStub>> = BTreeMap::new();
+    existing.on_hosts.iter().for_each(|volume| on_hosts.entry(&volume.name).or_default().push(volume));
+    let mut missing = Vec::new();
+    for volume in &translation.volumes {
+        let name = &volume.name;
+        let on_host = on_hosts.get(name.as_str()).map_or(&[][..], Vec::as_slice);
+        let is_csi = existing.of_plugins.contains(name);
+        // The workload would start on either, with different data.
+        ensure!(on_host.len() <= 1, "several nodes have a volume {name:?}: `orch volume status` lists them");
+        if volume.kind == VolumeKind::Created && !on_host.is_empty() {
+            continue;
+        }
+        let is_same = match (spec::decode(Source::new(format!("{name}.volume.hcl"), &volume.text))?, on_host) {
+            (VolumeSpec::Host(spec), []) if !is_csi => {
+                missing.push(if volume.kind == VolumeKind::Created {
+                    Missing::Create(spec, volume.neighbours.clone())
+                } else {
+                    let node_id = node_of(context, name, translation.hosts.get(name)).await?;
+                    Missing::Register(Box::new(HostVolume { node_id, ..*spec }))
+                });
+                continue;
+            }
+            (VolumeSpec::Csi(spec), []) if !is_csi => {
+                missing.push(if volume.kind == VolumeKind::Share {
+                    Missing::Share(spec)
+                } else {
+                    Missing::Provision(spec)
+                });
+                continue;
+            }
+            (VolumeSpec::Host(spec), [stored]) => {
+                let (stored, _) = context.client.host_volume(&stored.id, &QueryOptions::default()).await?;
+                Path::new(&stored.host_path) == Path::new(&spec.host_path)
+            }
+            (VolumeSpec::Csi(spec), _) if is_csi => {
+                let (stored, _) = context.client.csi_volume(name, &QueryOptions::default()).await?;
+                stored.plugin_id == spec.plugin_id
+                    && ["", &stored.external_id].contains(&&*spec.external_id)
+                    && spec.context.iter().all(|(key, value)| stored.context.get(key) == Some(value))
+            }
+            _ => false,
+        };
+        ensure!(
+            is_same,
+            "the volume {name:?} exists, and its claim would now get other storage: give the claim another name, or delete it with -volumes"
+        );
+    }
+    Ok(missing)
+}
+
+/// The ID of the node that has the directory of a PersistentVolume.
+async fn node_of(context: &Context, volume: &str, host: Option<&String>) -> anyhow::Result<String> {
+    let (mut nodes, _) = context.client.nodes(&QueryOptions::default()).await.context("cannot list the nodes")?;
+    nodes.retain(|node| node.status != NodeStatus::Down && host.is_none_or(|host| node.name == *host));
+    match (&nodes[..], host) {
+        ([node], _) => Ok(node.id.clone()),
+        (_, Some(host)) => {
+            bail!("the PersistentVolume of {volume:?} is on {host:?}, which is not the name of one node")
+        }
+        (_, None) => bail!(
+            "the PersistentVolume of {volume:?} needs a `nodeAffinity` with the `kubernetes.io/hostname` of its node"
+        ),
+    }
+}
+
+/// The jobs that have mounted them must have ended.
+pub(super) async fn delete(context: &Context, claims: &[ClaimedVolume]) -> anyhow::Result<()> {
+    let existing = Existing::read(context).await?;
+    for claim in claims {
+        for name in existing.of_claim(claim) {
+            let failure = || format!("cannot delete the volume {name:?}");
+            let state = match existing.on_hosts.iter().find(|volume| volume.name == name) {
+                // Deleting a registered one leaves its directory.
+                Some(volume) if claim.is_retained && !volume.plugin_id.is_empty() => {
+                    "Kept, as its class says".to_owned()
+                }
+                Some(volume) => volumes::delete_host_volume(context, volume).await?,
+                None if claim.is_retained => {
+                    context.client.deregister_csi_volume(name, false).await.with_context(failure)?;
+                    "Deregistered; its data stays".to_owned()
+                }
+                None => {
+                    context.client.delete_csi_volume(name, &BTreeMap::new()).await.with_context(failure)?;
+                    "Removed".to_owned()
+                }
+            };
+            terminal::line(format!("Volume {name}: {state}"));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,96 @@
+//! `orch kube` against a server without nodes: what it stores and submits. The manual's page runs its example.
+
+use std::fs;
+use std::path::PathBuf;
+
+use orch_tests::Cluster;
+use orch_tests::cli::Output;
+
+const APP: &str = r#"
+{apiVersion: v1, kind: Secret, metadata: {name: db}, stringData: {PASSWORD: hunter-VERSION}}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: web}
+spec:
+  template:
+    spec:
+      containers: [{name: web, image: "web:VERSION", envFrom: [{secretRef: {name: db}}]}]
+---
+apiVersion: batch/v1
+kind: Job
+metadata: {name: migrate, annotations: {helm.sh/hook: pre-upgrade}}
+spec:
+  template:
+    spec: {restartPolicy: Never, containers: [{name: migrate, image: "web:1"}]}
+"#;
+
+const POLICY: &str =
+    "---\n{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: closed}, spec: {}}\n";
+
+struct App {
+    cluster: Cluster,
+    file: PathBuf,
+}
+
+impl App {
+    fn new(text: &str) -> Self {
+        let cluster = Cluster::builder().servers(1).clients(0).start();
+        let app = Self { file: cluster.dir().join("app.yaml"), cluster };
+        app.write(text);
+        app
+    }
+
+    fn write(&self, text: &str) {
+        fs::write(&self.file, text).unwrap();
+    }
+
+    fn run(&self, verb: &[&str]) -> Output {
+        self.cluster
+            .cli()
+            .run([&["kube"], verb, &["-app", "shop", "-prune", "-f", self.file.to_str().unwrap()]].concat())
+    }
+
+    /// The names of the jobs that it has submitted.
+    #[track_caller]
+    fn apply(&self) -> Vec<String> {
+        let output = self.run(&["apply", "-d"]);
+        assert_eq!(output.status, Some(0), "{output:?}");
+        let names = output.stdout.lines().filter_map(|line| line.strip_prefix("Job ")?.strip_suffix(" submitted"));
+        names.map(str::to_owned).collect()
+    }
+
+    fn show(&self, command: &[&str]) -> String {
+        self.cluster.cli().ok(command)
+    }
+}
+
+#[test]
+fn an_app_is_installed_upgraded_pruned_and_deleted() {
+    let app = App::new(&(APP.replace("VERSION", "1") + POLICY));
+    assert_eq!(app.apply(), ["web"]);
+    assert_eq!((app.apply().len(), app.run(&["diff"]).status), (0, Some(0)));
+    assert!(app.show(&["job", "status", "web"]).contains("Deployment/web"));
+    assert!(app.show(&["intention", "list"]).contains("job:web"));
+
+    app.write(&APP.replace("VERSION", "2"));
+    let diff = app.run(&["diff"]);
+    assert!(diff.status == Some(1) && diff.stdout.contains("web:2") && !diff.stdout.contains("hunter"), "{diff:?}");
+    assert_eq!(app.apply(), ["migrate", "web"]);
+    assert!(!app.show(&["intention", "list"]).contains("job:web"));
+    assert!(app.show(&["var", "get", "nomad/jobs/web"]).contains("hunter-2"));
+    assert!(!app.show(&["job", "inspect", "web"]).contains("hunter"));
+
+    app.show(&["kube", "delete", "-app", "shop"]);
+    assert!(["/v1/jobs", "/v1/vars"].iter().all(|list| app.cluster.api().get(list).unwrap()[0].is_null()));
+}
+
+#[test]
+fn commands_at_once_submit_each_job_once_and_the_next_restores_a_missing_job() {
+    let app = App::new(&APP.replace("VERSION", "1").replace("pre-upgrade", "post-install"));
+    let submitted =
+        std::thread::scope(|scope| [(); 3].map(|()| scope.spawn(|| app.apply())).map(|apply| apply.join().unwrap()));
+    assert_eq!(submitted.concat(), ["web", "migrate"]);
+    app.show(&["job", "stop", "-purge", "-detach", "web"]);
+    assert_eq!(app.apply(), ["web"]);
+}
