@@ -46,6 +46,7 @@ job "endless" {
         Ok(allocs[0].clone())
     });
     assert_eq!(alloc["ClientDescription"], "allocation exceeded max_run_duration");
+    assert_eq!(api.get("/v1/orch/job/endless/why").unwrap()["Health"], "failing");
     assert_eq!((&alloc["DesiredStatus"], &alloc["TaskStates"]["main"]["Restarts"]), (&"run".into(), &0.into()));
 }
 

@@ -96,6 +96,7 @@ impl Group<'_> {
         let has_failed = !kinds().all(is_wait)
             || self.standing.health == Some(JobHealth::Failing)
             || self.has_collected_failures()
+            || self.tally.overdue > 0
             || rollout.is_some_and(|deployment| deployment.status == DeploymentStatus::Failed);
         let is_away = |alloc: &&Arc<Allocation>| alloc.client_status == ClientStatus::Lost && alloc.next.is_none();
         let are_all_away = self.runs_on_every_node() && self.desired() == 0 && self.allocs.iter().any(is_away);

@@ -22,7 +22,7 @@ pub(super) struct Tally {
     /// With a service that was ready and now fails its check.
     pub(super) critical: usize,
     pub(super) complete: usize,
-    /// Ended by `max_run_duration`.
+    /// Of the current version, and ended by `max_run_duration`.
     pub(super) overdue: usize,
     pub(super) unknown: usize,
     /// Excludes replaced allocations.
@@ -34,7 +34,8 @@ impl Tally {
         let mut tally = Self::default();
         let counts_canaries = runs_on_every_node(job);
         for alloc in allocs.iter().filter(|alloc| !alloc.desired.is_stop()) {
-            tally.overdue += usize::from(alloc.client_status == ClientStatus::Complete && alloc.exceeded_max_run());
+            let is_overdue = alloc.client_status == ClientStatus::Complete && alloc.exceeded_max_run();
+            tally.overdue += usize::from(is_overdue && alloc.job.version == job.version);
             if alloc.next.is_none() {
                 *tally.by_version.entry((Reverse(alloc.job.version), alloc.client_status)).or_default() += 1;
             }
