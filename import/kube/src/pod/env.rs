@@ -82,6 +82,10 @@ impl<'a> Pod<'a, '_> {
             };
             environment.variables.extend(value.map(|value| (name.to_owned(), value)));
         }
+        if self.workload.is_indexed {
+            let index = environment.variables.entry("JOB_COMPLETION_INDEX".to_owned());
+            index.or_insert_with(|| Value::variable("NOMAD_ALLOC_INDEX"));
+        }
 
         let mut rendered = BTreeMap::new();
         for (name, value) in &environment.variables {

@@ -17,7 +17,6 @@ use orch_model::Nanos;
 use orch_model::job::{Dependency, Task, TaskLifecycleConfig};
 use serde_json::Value as Json;
 
-pub(crate) use self::value::INDEX;
 use self::value::Value;
 use crate::config::Data;
 use crate::field::{Field, Site};
@@ -91,7 +90,7 @@ pub(crate) fn read<'a>(
     let restart_policy = spec.get("restartPolicy").choice(&["Always", "OnFailure", "Never"]);
     let mut pod = Pod {
         runs_for_ever: restart_policy == "Always",
-        name: pod_name(&spec.object.id),
+        name: pod_name(&spec.object.id, workload.is_indexed),
         annotations: metadata.get("annotations").text_map(),
         service_account,
         security: security::PodSecurity::read(&spec),
@@ -120,13 +119,16 @@ pub(crate) fn read<'a>(
 }
 
 /// The name that Kubernetes would give a pod, which is also its host name.
-fn pod_name(id: &ObjectId) -> Value {
+fn pod_name(id: &ObjectId, is_indexed: bool) -> Value {
     // A host name has 63 characters.
     let stem: String = id.name.chars().take(54).collect();
     match id.kind {
         Kind::Pod => Value::text(&id.name),
         Kind::StatefulSet => Value::text(&format!("{}-", id.name)).followed_by("NOMAD_ALLOC_INDEX"),
-        _ => Value::text(&format!("{}-", stem.trim_end_matches('.'))).followed_by("NOMAD_SHORT_ALLOC_ID"),
+        _ => {
+            let suffix = if is_indexed { "NOMAD_ALLOC_INDEX" } else { "NOMAD_SHORT_ALLOC_ID" };
+            Value::text(&format!("{}-", stem.trim_end_matches('.'))).followed_by(suffix)
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use orch_import::literal;
 use orch_model::Nanos;
-use orch_model::job::{CheckRestart, Service, ServiceCheck};
+use orch_model::job::{CheckRestart, ServiceCheck};
 
 use super::Pod;
 use super::env::Environment;
@@ -62,11 +62,8 @@ impl<'a> Pod<'a, '_> {
         }
         restarting.extend(liveness.map(|probe| restarting_after(start.saturating_add(probe.patience()), probe.check)));
         if !restarting.is_empty() {
-            self.workload.liveness.push(Service {
-                task_name: task.to_owned(),
-                checks: restarting,
-                ..Service::default()
-            });
+            let own = restarting.into_iter().map(|check| ServiceCheck { task_name: String::new(), ..check });
+            self.workload.liveness.insert(task.to_owned(), own.collect());
         }
     }
 

@@ -11,8 +11,6 @@ use crate::config::Datum;
 use crate::object::{Kind, ObjectId};
 use crate::translate::variable_path;
 
-pub(crate) const INDEX: &str = "${NOMAD_ALLOC_INDEX}";
-
 #[derive(Clone, PartialEq, Eq)]
 enum Piece {
     Text(String),

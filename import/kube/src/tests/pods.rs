@@ -100,12 +100,11 @@ fn readiness_gates_each_service_and_liveness_waits_for_the_start() {
             + &service("b", "")
             + &service("c", "publishNotReadyAddresses: true")),
     );
-    let checks: Vec<_> =
-        group.services.iter().map(|service| (&*service.name, &*service.task_name, service.checks.len())).collect();
-    assert_eq!(checks, [("a", "", 2), ("b", "", 2), ("c", "", 0), ("web-main-probes", "main", 2)]);
+    let checks: Vec<_> = group.services.iter().map(|service| (&*service.name, service.checks.len())).collect();
+    assert_eq!(checks, [("a", 2), ("b", 2), ("c", 0)]);
     let ready = &group.services[0].checks[0];
     assert_eq!((&*ready.port_label, &*ready.path, ready.failures_before_critical), ("8080", "/ready", 3));
-    let [startup, live] = &group.services[3].checks[..] else { panic!() };
+    let [startup, live] = &group.tasks[0].services[0].checks[..] else { panic!() };
     assert!(startup.failures_before_critical > 1_000_000 && live.failures_before_critical == 2);
     assert_eq!(
         [startup, live].map(|check| check.check_restart.as_ref().unwrap().grace),

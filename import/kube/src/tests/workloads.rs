@@ -35,10 +35,16 @@ fn a_job_is_tried_again_in_its_pod_or_in_a_new_one() {
     for (policy, expected) in [("OnFailure", (Some(4), Some(0))), ("Never", (Some(0), Some(4)))] {
         let spec =
             "backoffLimit: 4, completions: 3, parallelism: 3, completionMode: Indexed, activeDeadlineSeconds: 60";
-        let group = group(&workload("Job", "a", [spec, &format!("restartPolicy: {policy}"), ""]));
+        let group = group(&workload(
+            "Job",
+            "a",
+            [spec, &format!("restartPolicy: {policy}"), "args: [$(JOB_COMPLETION_INDEX)]"],
+        ));
         assert_eq!((group.restart_policy.unwrap().attempts, group.reschedule_policy.unwrap().attempts), expected);
         assert_eq!((group.count, group.max_run_duration), (3, Some(Nanos::from_secs(60))));
         assert_eq!(group.tasks[0].env["JOB_COMPLETION_INDEX"], "${NOMAD_ALLOC_INDEX}");
+        assert_eq!(group.tasks[0].config["args"][0], "${NOMAD_ALLOC_INDEX}");
+        assert_eq!(group.networks[0].hostname, "a-${NOMAD_ALLOC_INDEX}");
     }
     let pod = |policy: &str| {
         object("Pod", "a", &format!("spec: {{restartPolicy: {policy}, containers: [{{name: a, image: a}}]}}"))

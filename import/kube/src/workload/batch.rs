@@ -47,15 +47,13 @@ fn set_attempts(restart_policy: &str, attempts: i64, workload: &mut Workload<'_>
 pub(super) fn job<'a>(spec: Field<'a>, workload: &mut Workload<'a>, surroundings: &Surroundings<'a>) {
     let spec = spec.named("Job");
     let template = spec.get("template").named("Template");
+    workload.is_indexed = spec.get("completionMode").choice(&["NonIndexed", "Indexed"]) == "Indexed";
     let restart_policy = pod::read(&template, workload, surroundings);
     if restart_policy == "Always" {
         template.fail("the pods of a Job need the `restartPolicy` Never or OnFailure");
     }
-    set_attempts(
-        restart_policy,
-        spec.get("backoffLimit").count().unwrap_or(DEFAULT_BACKOFF_LIMIT).min(MAX_ATTEMPTS),
-        workload,
-    );
+    let attempts = spec.get("backoffLimit").count().unwrap_or(DEFAULT_BACKOFF_LIMIT).min(MAX_ATTEMPTS);
+    set_attempts(restart_policy, attempts, workload);
 
     let written = spec.get("parallelism");
     let parallelism = written.count().unwrap_or(1);
@@ -65,14 +63,16 @@ pub(super) fn job<'a>(spec: Field<'a>, workload: &mut Workload<'a>, surroundings
     } else if parallelism < count {
         written.warn("all completions run at once");
     }
-    let is_indexed = spec.get("completionMode").choice(&["NonIndexed", "Indexed"]) == "Indexed";
-    let deadline = spec.get("activeDeadlineSeconds").seconds();
+    let written = spec.get("activeDeadlineSeconds");
+    let deadline = written.seconds();
+    if deadline.is_some() && restart_policy == "Never" && attempts > 0 {
+        written.warn(
+            "each pod has this time, not the Job as a whole; with `restartPolicy: OnFailure`, all attempts share it",
+        );
+    }
     let group = workload.group_mut();
     group.count = count;
     group.max_run_duration = deadline.into_iter().chain(group.max_run_duration).min();
-    for task in group.tasks.iter_mut().filter(|_| is_indexed) {
-        task.env.entry("JOB_COMPLETION_INDEX".to_owned()).or_insert_with(|| pod::INDEX.to_owned());
-    }
 }
 
 pub(super) fn cron_job<'a>(spec: &Field<'a>, workload: &mut Workload<'a>, surroundings: &Surroundings<'a>) {

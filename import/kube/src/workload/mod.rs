@@ -28,8 +28,10 @@ pub(crate) struct Workload<'a> {
     pub(crate) labels: Labels<'a>,
     pub(crate) named_ports: BTreeMap<&'a str, u16>,
     pub(crate) readiness: Vec<ServiceCheck>,
-    /// For each container with a liveness or startup probe, a service without a name. Its checks restart only that task.
-    pub(crate) liveness: Vec<Service>,
+    /// The checks that restart a task, by its name.
+    pub(crate) liveness: BTreeMap<String, Vec<ServiceCheck>>,
+    /// Whether it is a Job whose pods have an index.
+    pub(crate) is_indexed: bool,
     /// The Services that also lead to pods that are not ready.
     pub(crate) unchecked_services: Vec<&'a str>,
     /// How long its probes allow a pod to start.
@@ -140,10 +142,12 @@ impl<'a> Workload<'a> {
                 service.checks.clone_from(&self.readiness);
             }
         }
-        for service in self.liveness.drain(..) {
-            group
-                .services
-                .push(Service { name: free_name(format!("{}-{}", group.name, service.task_name)), ..service });
+        // The service of a group would restart all its tasks.
+        for task in &mut group.tasks {
+            if let Some(checks) = self.liveness.remove(&task.name) {
+                let name = free_name(format!("{}-{}", group.name, task.name));
+                task.services.push(Service { name, checks, ..Service::default() });
+            }
         }
     }
 }
@@ -196,7 +200,8 @@ fn empty<'a>(site: Site<'a>, namespace: &str) -> Workload<'a> {
         labels: Labels::new(),
         named_ports: BTreeMap::new(),
         readiness: Vec::new(),
-        liveness: Vec::new(),
+        liveness: BTreeMap::new(),
+        is_indexed: false,
         unchecked_services: Vec::new(),
         start_time: Nanos::ZERO,
         requests: BTreeMap::new(),
