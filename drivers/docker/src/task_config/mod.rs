@@ -475,6 +475,7 @@ mod tests {
             "network_aliases",
             "ports",
             "security_opt",
+            "tmpfs",
             "volumes",
         ];
         for key in OPTIONS {
