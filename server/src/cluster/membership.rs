@@ -182,8 +182,9 @@ impl ClusterMembership {
             return JoinStep::RetryAfter(Duration::ZERO);
         }
         match self.record_join(cluster_id).await {
-            JoinStep::Joined => self.announce().await,
-            retry => retry,
+            // A server that the membership does not list was removed meanwhile, and must not ask to join again.
+            JoinStep::Joined if self.has_moved() => self.announce().await,
+            step => step,
         }
     }
 
