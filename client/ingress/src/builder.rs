@@ -11,8 +11,9 @@ use orch_proxy::meter::MeteredServices;
 use tokio::time::Instant;
 
 use crate::Config;
+use crate::hosts::HostOwners;
 use crate::service::{KnownService, ServiceKey, canonical};
-use crate::table::{Route, Table, remove_foreign_hosts, remove_foreign_streams};
+use crate::table::{Route, Table, remove_foreign_streams};
 
 /// Tags that make canaries a service of their own.
 const SEPARATE_CANARY: [&str; 2] = ["traefik.nomad.canary=true", "traefik.consulcatalog.canary=true"];
@@ -24,8 +25,7 @@ pub(crate) struct TableBuilder {
     /// The settings for each namespace, with the middlewares that its services share.
     operators: BTreeMap<String, Operator>,
     services: BTreeMap<ServiceKey, KnownService>,
-    /// The namespace of each host name.
-    host_owners: BTreeMap<String, String>,
+    host_owners: HostOwners,
     metered: MeteredServices,
     /// Services whose entry in `metered` has changed since the last update.
     remetered: BTreeSet<ServiceName>,
@@ -39,7 +39,7 @@ impl TableBuilder {
             operators: BTreeMap::new(),
             config,
             services: BTreeMap::new(),
-            host_owners: BTreeMap::new(),
+            host_owners: HostOwners::default(),
             metered,
             remetered,
         }
@@ -154,7 +154,7 @@ impl TableBuilder {
             self.update_routes(&expired, now);
         }
         let mut routes: Vec<_> = self.services.values().flat_map(|service| &service.routes).cloned().collect();
-        let mut warnings: BTreeSet<_> = remove_foreign_hosts(&mut routes, &mut self.host_owners).into_iter().collect();
+        let mut warnings: BTreeSet<_> = self.host_owners.remove_foreign(&mut routes).into_iter().collect();
         let plain = self.config.entry_points_where(|entry_point| !entry_point.is_tls && !entry_point.is_udp);
         let web = self.config.entry_points_where(|entry_point| {
             canonical(&entry_point.name) == "web" || entry_point.address.port() == 80

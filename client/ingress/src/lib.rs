@@ -18,6 +18,7 @@ mod agent_link;
 mod auth_services;
 mod builder;
 mod datagram;
+mod hosts;
 mod http;
 mod keeper;
 mod mesh;

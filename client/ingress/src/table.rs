@@ -1,7 +1,6 @@
 //! The routing table, which finds the service for a request.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use orch_ingress_tags::{Router, RouterKind, Subject, Target};
@@ -103,7 +102,7 @@ impl<'a> TableWatch<'a> {
 }
 
 impl Table {
-    /// No two namespaces may spell out the same host: see [`remove_foreign_hosts`].
+    /// No two namespaces may spell out the same host: see [`crate::hosts::HostOwners`].
     pub(crate) fn new(mut routes: Vec<Route>) -> Self {
         // Routes with TLS first: one without must not get encrypted requests past their middlewares. Of equal rules, the
         // older service keeps its own.
@@ -199,32 +198,6 @@ impl Table {
                 && route.router.rule.matches(subject)
         })
     }
-}
-
-/// A host name belongs to the namespace that has used it for longest: others could take its requests away.
-///
-/// `owners` has the namespace of each host. A namespace keeps a host while it uses it; a free host goes to the oldest job's.
-pub(crate) fn remove_foreign_hosts(routes: &mut Vec<Route>, owners: &mut BTreeMap<String, String>) -> Vec<String> {
-    let mut claims = Vec::new();
-    for Route { router, service, name, .. } in &*routes {
-        for host in router.rule.hosts().into_iter().filter(|host| *host != "*") {
-            claims.push((host, owners.get(host) != Some(&name.namespace), service.create_index, &name.namespace));
-        }
-    }
-    claims.sort_unstable();
-    claims.dedup_by_key(|(host, ..)| *host);
-    *owners = claims.into_iter().map(|(host, .., namespace)| (host.to_owned(), namespace.clone())).collect();
-    let mut warnings = Vec::new();
-    routes.retain(|Route { router, name, .. }| {
-        let is_foreign = |host: &&str| owners.get(*host).is_some_and(|owner| *owner != name.namespace);
-        let foreign = router.rule.hosts().into_iter().find(is_foreign);
-        warnings.extend(foreign.map(|host| {
-            let service = &name.service;
-            format!("service {service:?}: a route is not served, because another namespace uses the host {host:?}")
-        }));
-        foreign.is_none()
-    });
-    warnings
 }
 
 /// Without TLS, a connection names no host, so a TCP route takes all of them. It must not take an entry point on which an

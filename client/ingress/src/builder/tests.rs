@@ -119,6 +119,18 @@ async fn an_older_job_of_another_namespace_gets_a_host_only_when_it_is_free() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_namespace_that_was_without_instances_gets_its_host_back() {
+    let first = instance("first", "a", 9, ServiceStatus::Passing, "Host(`x`)");
+    let other = instance("other", "b", 1, ServiceStatus::Passing, "Host(`x`)");
+    let mut builder = builder(&["web"]);
+    build(&mut builder, std::slice::from_ref(&first));
+    build(&mut builder, std::slice::from_ref(&other));
+    tokio::time::advance(HOLD_TIMEOUT).await;
+    assert_eq!(found(&builder.build().0, "x", "/").unwrap(), ["other"]);
+    assert_eq!(found(&build(&mut builder, &[first, other]).0, "x", "/").unwrap(), ["first"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn requests_wait_for_a_service_that_is_being_replaced() {
     use ServiceStatus::{Passing, Starting};
     let mut builder = builder(&["web"]);
