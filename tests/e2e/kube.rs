@@ -94,3 +94,41 @@ fn commands_at_once_submit_each_job_once_and_the_next_restores_a_missing_job() {
     app.show(&["job", "stop", "-purge", "-detach", "web"]);
     assert_eq!(app.apply(), ["web"]);
 }
+
+#[test]
+fn pods_whose_labels_change_keep_their_access_while_they_are_replaced() {
+    let text = |label: &str, admitted: &str| {
+        let workload = |name: &str, label: &str| {
+            let template = format!(
+                "{{metadata: {{labels: {{app: {label}}}}}, spec: {{containers: [{{name: a, image: {label}}}]}}}}"
+            );
+            format!(
+                "---\n{{apiVersion: apps/v1, kind: Deployment, metadata: {{name: {name}}}, spec: {{template: {template}}}}}\n"
+            )
+        };
+        let rule = format!("{{from: [{{podSelector: {{matchLabels: {{app: {admitted}}}}}}}]}}");
+        let spec = format!("spec: {{podSelector: {{matchLabels: {{app: db}}}}, ingress: [{rule}]}}");
+        workload("db", "db") + &workload("web", label) + &POLICY.replace("spec: {}", &spec)
+    };
+    let app = App::new(&text("old", "old"));
+    app.apply();
+    for (admitted, has_access) in [("old", true), ("other", false)] {
+        app.write(&text("new", admitted));
+        app.apply();
+        assert_eq!(app.show(&["intention", "list"]).contains("job:web"), has_access, "{admitted}");
+    }
+}
+
+#[test]
+fn a_persistent_volume_goes_to_a_claim_of_one_namespace() {
+    let claim = |namespace: &str| {
+        format!(
+            "---\n{{apiVersion: v1, kind: Namespace, metadata: {{name: {namespace}}}}}\n---\n\
+             {{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {{name: data, namespace: {namespace}}}, spec: {{}}}}\n"
+        )
+    };
+    let volume =
+        "---\n{apiVersion: v1, kind: PersistentVolume, metadata: {name: disk}, spec: {hostPath: {path: /disk}}}\n";
+    let output = App::new(&(claim("a") + &claim("b") + volume)).run(&["apply", "-d"]);
+    assert!(output.stderr.contains("would both get PersistentVolume/disk"), "{output:?}");
+}

@@ -103,6 +103,8 @@ struct PersistentVolume<'a> {
     modes: Vec<&'static str>,
     /// The claim that it is kept for.
     claim: &'a str,
+    /// Whether that claim is in another namespace.
+    is_foreign: bool,
 }
 
 /// The storage that claims can get.
@@ -113,6 +115,13 @@ pub(crate) struct Storage<'a> {
     volumes: BTreeMap<&'a str, PersistentVolume<'a>>,
     /// The persistent volumes that claims have got, or name.
     bound: BTreeSet<&'a str>,
+}
+
+impl Storage<'_> {
+    /// The persistent volumes that the claims of this namespace have.
+    pub(crate) fn bound_volumes(&self) -> impl Iterator<Item = &str> {
+        self.bound.iter().copied().filter(|name| self.volumes.get(name).is_some_and(|volume| !volume.is_foreign))
+    }
 }
 
 fn access_modes(modes: &Field<'_>) -> Vec<&'static str> {
@@ -167,7 +176,7 @@ impl<'a> Storage<'a> {
         }
     }
 
-    pub(crate) fn add_volume(&mut self, object: &'a Object, report: &'a Report) {
+    pub(crate) fn add_volume(&mut self, object: &'a Object, namespace: &str, report: &'a Report) {
         let root = Field::of(object, report);
         let metadata = root.part("metadata", "Metadata");
         ["name", "annotations"].into_iter().for_each(|name| metadata.get(name).skip());
@@ -183,6 +192,7 @@ impl<'a> Storage<'a> {
             bytes: spec.get("capacity").get("storage").bytes().unwrap_or(i64::MAX),
             modes: access_modes(&spec.get("accessModes")),
             claim: reference.get("name").text(),
+            is_foreign: !["", namespace].contains(&reference.get("namespace").text()),
         };
         self.volumes.insert(&object.id.name, volume);
     }
@@ -269,12 +279,13 @@ impl<'a> Storage<'a> {
         fits: impl Fn(&PersistentVolume<'a>) -> bool,
     ) -> Option<Backing> {
         if !named.is_empty() {
-            return Some(self.volumes.get(named)?.backing.clone());
+            let is_free = |volume: &&PersistentVolume<'a>| !volume.is_foreign && ["", claim].contains(&volume.claim);
+            return Some(self.volumes.get(named).filter(is_free)?.backing.clone());
         }
         if !site.report.spend(8 * self.volumes.len()) {
             return None;
         }
-        let free = self.volumes.iter().filter(|(name, _)| !self.bound.contains(*name));
+        let free = self.volumes.iter().filter(|(name, volume)| !volume.is_foreign && !self.bound.contains(*name));
         let fitting = free.filter(|(_, volume)| volume.claim == claim || volume.claim.is_empty() && fits(volume));
         let (name, volume) = fitting.min_by_key(|(_, volume)| (volume.claim.is_empty(), volume.bytes))?;
         self.bound.insert(name);

@@ -57,7 +57,7 @@ pub(crate) const ROWS: &[(&str, Fate, &str)] = &[
 
     ("Deployment.revisionHistoryLimit StatefulSet.revisionHistoryLimit DaemonSet.revisionHistoryLimit CronJob.successfulJobsHistoryLimit .failedJobsHistoryLimit Job.ttlSecondsAfterFinished", NoEffect, "Garbage collection removes old versions and ended jobs"),
     ("StatefulSet.serviceName", NoEffect, "`NAME-0.SERVICE` resolves for each Service"),
-    ("Job.selector .manualSelector .podReplacementPolicy Metadata.generateName", NoEffect, "orch has no objects for pods"),
+    ("Job.selector .manualSelector .podReplacementPolicy Metadata.generateName", NoEffect, "orch has no objects for pods. An object needs a `name`"),
     ("Pod.enableServiceLinks .os .setHostnameAsFQDN Container.terminationMessagePath .terminationMessagePolicy .stdinOnce .resizePolicy SecurityContext.fsGroupChangePolicy .supplementalGroupsPolicy .windowsOptions .seLinuxChangePolicy", NoEffect, "It concerns only the kubelet"),
     ("ConfigMap.immutable Secret.immutable .type", NoEffect, "Only the keys count"),
     ("PersistentVolume.persistentVolumeReclaimPolicy StorageClass.volumeBindingMode .allowVolumeExpansion", NoEffect, "A volume is made for its first workload, keeps its size, and stays until `delete -volumes`"),

@@ -184,8 +184,13 @@ fn check_ways_in(admitted: &Admitted, workload: &Workload<'_>, site: &Site<'_>) 
     }
     if workload.is_routed && open_to_all.is_none() {
         let job = &workload.job.name;
+        let flag = if workload.job.namespace.is_empty() {
+            String::new()
+        } else {
+            format!(" -namespace {}", workload.job.namespace)
+        };
         site.warn(format!(
-            "it closes {id} to the ingress; to open it: orch intention create -allow @ingress job:{job}"
+            "it closes {id} to the ingress; to open it: orch intention create{flag} -allow @ingress job:{job}"
         ));
     }
 }

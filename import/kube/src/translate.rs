@@ -46,6 +46,8 @@ pub struct TranslatedJob {
     pub waits_for: Vec<String>,
     /// Whether each submission of another text runs it once more.
     pub runs_once: bool,
+    /// Such a job has no `depends_on`, so whoever submits it waits for the hooks.
+    pub is_periodic: bool,
     pub phase: hooks::Phase,
 }
 
@@ -59,6 +61,8 @@ pub struct Translation {
     pub hosts: BTreeMap<String, String>,
     /// Also of the claims that no job mounts.
     pub claimed: Vec<ClaimedVolume>,
+    /// The names of the PersistentVolumes that those claims have.
+    pub bound_volumes: BTreeSet<String>,
     /// Variables of the namespace `default`.
     pub certificates: Vec<Secrets>,
     /// The jobs that each of the other objects concerns.
@@ -145,6 +149,7 @@ fn translate_sorted(
     let claims =
         surroundings.claims.values().flatten().chain(workloads.iter().flat_map(|workload| &workload.own_claims));
     translation.claimed = claims.map(|claim| claim.volume.clone()).collect();
+    translation.bound_volumes = surroundings.storage.bound_volumes().map(str::to_owned).collect();
     hooks::order(&mut workloads);
     for workload in &workloads {
         for object in &workload.related {
@@ -177,7 +182,7 @@ fn surroundings<'a>(objects: &[&'a Object], namespace: &'a str, report: &'a Repo
         match object.id.kind {
             Kind::ConfigMap | Kind::Secret => drop(configs.insert(object.id.clone(), config::read(object, report))),
             Kind::StorageClass => storage.add_class(object, report),
-            Kind::PersistentVolume => storage.add_volume(object, report),
+            Kind::PersistentVolume => storage.add_volume(object, namespace, report),
             Kind::PersistentVolumeClaim => {
                 let name = claims::volume_name(&object.id.name, namespace);
                 let volume =
@@ -246,6 +251,7 @@ fn write(workload: Workload<'_>) -> Option<TranslatedJob> {
     Some(TranslatedJob {
         object: site.object.id.clone(),
         runs_once: job.is_batch() && job.periodic.is_none(),
+        is_periodic: job.periodic.is_some(),
         variable: Some(variable).filter(|variable| !variable.items.is_empty()),
         file: JobFile { name: job.name, text },
         phase,

@@ -1,11 +1,11 @@
 //! Compares the intentions and certificates of a translation with those of the cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Context as _;
 use orch_api::Variable;
 use orch_api::client::QueryOptions;
-use orch_api::mesh::{DestinationIntentions, Intention, MeshName};
+use orch_api::mesh::{DestinationIntentions, Intention, IntentionAction, MeshName};
 use orch_kube::{POLICY_NOTE, Translation, certificate_prefix};
 use orch_model::Namespace;
 
@@ -14,11 +14,20 @@ use crate::commands::imported::secrets;
 use crate::context::Context;
 use crate::terminal;
 
-/// The new lists of the destinations whose intentions change. Those that users have written stay.
+#[derive(Default)]
+pub(super) struct IntentionChanges {
+    /// The new lists of the destinations whose intentions change. Those that users have written stay.
+    pub(super) lists: Vec<DestinationIntentions>,
+    /// Whether a job keeps an access that only its earlier pods have.
+    pub(super) is_withdrawal_postponed: bool,
+}
+
+/// The jobs in `rolling_out` keep the access that they have: their earlier pods still have the labels that the policies admit.
 pub(super) async fn changed_intentions(
     context: &Context,
     translation: &Translation,
-) -> anyhow::Result<Vec<DestinationIntentions>> {
+    rolling_out: &BTreeSet<&str>,
+) -> anyhow::Result<IntentionChanges> {
     let (stored, _) =
         context.client.intentions(&QueryOptions::default()).await.context("cannot list the intentions")?;
     // By destination: those of users, ours, and those that are wanted.
@@ -39,13 +48,23 @@ pub(super) async fn changed_intentions(
             None => wanted.push(intention.clone()),
         }
     }
-    let mut changes = Vec::new();
+    let mut changes = IntentionChanges::default();
     for (destination, [of_users, mut own, mut wanted]) in lists {
+        let is_guarded = !wanted.is_empty();
+        let is_postponed = |intention: &&Intention| {
+            is_guarded
+                && intention.action == IntentionAction::Allow
+                && intention.source.job().is_some_and(|job| rolling_out.contains(job))
+                && !wanted.contains(intention)
+        };
+        let postponed: Vec<Intention> = own.iter().filter(is_postponed).cloned().collect();
+        changes.is_withdrawal_postponed |= !postponed.is_empty();
+        wanted.extend(postponed);
         for list in [&mut own, &mut wanted] {
             list.sort_by(|one, other| (&one.source, &one.ports).cmp(&(&other.source, &other.ports)));
         }
         if own != wanted {
-            changes.push(DestinationIntentions { destination, intentions: [of_users, wanted].concat() });
+            changes.lists.push(DestinationIntentions { destination, intentions: [of_users, wanted].concat() });
         }
     }
     Ok(changes)

@@ -96,22 +96,56 @@ impl DiffArgs {
     }
 }
 
+/// What remains of a command whose plans are carried out.
+#[derive(Default)]
+struct Remainder {
+    followed: Vec<Followed>,
+    /// For the namespaces with intentions that are to be withdrawn once those jobs have rolled out.
+    withdrawals: Requests,
+}
+
+/// Each namespace binds its claims by itself, and two claims on one PersistentVolume would be two writers.
+fn ensure_volumes_are_bound_once(plans: &[Plan]) -> anyhow::Result<()> {
+    let mut namespaces = BTreeMap::new();
+    for plan in plans {
+        for volume in &plan.bound_volumes {
+            let namespace = plan.context.namespace();
+            if let Some(other) = namespaces.insert(volume, namespace) {
+                bail!(
+                    "claims of the namespaces {other:?} and {namespace:?} would both get PersistentVolume/{volume}: \
+                     give it a `claimRef` with a name and a namespace"
+                );
+            }
+        }
+    }
+    Ok(())
+}
+
 /// All namespaces are planned before the first is changed.
-async fn carry_out(context: &Context, requests: Requests) -> anyhow::Result<Vec<Followed>> {
+async fn carry_out(context: &Context, requests: Requests) -> anyhow::Result<Remainder> {
     let contexts: Vec<Context> = requests.keys().map(|name| context.in_namespace(name)).collect();
+    let has_objects = requests.values().any(|request| !request.given.is_empty());
     let work = async {
         let mut plans = Vec::new();
         for (context, request) in contexts.iter().zip(requests.into_values()) {
             plans.push(Plan::new(context, request).await?);
         }
-        let mut followed = Vec::new();
-        for plan in plans {
-            if contexts.len() > 1 {
-                terminal::line(context.style.bold(&format!("Namespace {}", plan.context.namespace())));
-            }
-            followed.extend(plan.carry_out().await?);
+        if has_objects {
+            ensure_volumes_are_bound_once(&plans)?;
         }
-        Ok(followed)
+        let mut remainder = Remainder::default();
+        for plan in plans {
+            let namespace = plan.context.namespace();
+            if contexts.len() > 1 {
+                terminal::line(context.style.bold(&format!("Namespace {namespace}")));
+            }
+            if plan.intentions.is_withdrawal_postponed {
+                terminal::line("Earlier pods keep their access until an `apply` has seen their rollout succeed");
+                remainder.withdrawals.insert(namespace.to_owned(), Request::default());
+            }
+            remainder.followed.extend(plan.carry_out().await?);
+        }
+        Ok(remainder)
     };
     lock::hold(&contexts, work).await
 }
@@ -128,15 +162,19 @@ pub(super) async fn apply(scope: &Scope, args: ApplyArgs) -> CommandResult {
             .with_context(|| format!("cannot create the namespace {name:?}"))?;
         terminal::line(format!("Namespace/{name} created"));
     }
-    let followed = carry_out(&scope.context, requests).await?;
+    let Remainder { followed, withdrawals } = carry_out(&scope.context, requests).await?;
     if args.detach {
         return Ok(SUCCESS);
     }
     // The lock has taken these signals over.
-    tokio::select! {
-        result = follow::all(&followed, args.verbose) => result,
-        () = lock::interruption() => Ok(INTERRUPTED),
+    let code = tokio::select! {
+        result = follow::all(&followed, args.verbose) => result?,
+        () = lock::interruption() => INTERRUPTED,
+    };
+    if code == SUCCESS && !withdrawals.is_empty() {
+        carry_out(&scope.context, withdrawals).await?;
     }
+    Ok(code)
 }
 
 pub(super) async fn diff(scope: &Scope, args: DiffArgs) -> CommandResult {

@@ -44,7 +44,9 @@ impl Plan {
         let variables = self.jobs.iter().filter_map(|step| step.variable.as_ref()).chain(&self.certificates.written);
         lines.extend(variables.map(|variable| format!("Variable {} would be written", variable.path)));
         lines.extend(self.certificates.deleted.iter().map(|path| format!("Variable {path} would be deleted")));
-        lines.extend(self.intentions.iter().map(|list| format!("Intentions of {} would change", list.destination)));
+        lines.extend(
+            self.intentions.lists.iter().map(|list| format!("Intentions of {} would change", list.destination)),
+        );
         lines.extend(self.removed_jobs.iter().map(|job| format!("Job {job} would be removed")));
         let mut diffs = Vec::new();
         for step in &self.jobs {
@@ -71,7 +73,7 @@ impl Plan {
         // A job is never open to more callers than its policy says.
         let is_guarding =
             |list: &&DestinationIntentions| list.intentions.iter().any(|own| own.description == POLICY_NOTE);
-        for list in self.intentions.iter().filter(is_guarding) {
+        for list in self.intentions.lists.iter().filter(is_guarding) {
             replace_intentions(context, list).await?;
         }
 
@@ -95,16 +97,21 @@ impl Plan {
         delete_objects(context, superseded).await?;
 
         let mut followed = Vec::new();
-        for step in self.jobs {
+        let (periodic, others): (Vec<_>, Vec<_>) = self.jobs.into_iter().partition(|step| step.is_periodic);
+        for step in others {
             followed.extend(take_step(context, step, &mut self.entries).await?);
         }
-        // Until then, their successors do not start.
-        for hook in followed.iter().filter(|job| job.phase == Phase::Before && !self.removed_jobs.is_empty()) {
-            terminal::line(format!("Waiting for the hook {}, before jobs are removed", hook.job));
-            ensure!(hook.wait_for_hook().await?, "nothing is removed");
+        // `depends_on` holds neither a CronJob nor a removal back.
+        let needs_hooks = !self.removed_jobs.is_empty() || periodic.iter().any(JobStep::has_work);
+        for hook in followed.iter().filter(|job| job.phase == Phase::Before && needs_hooks) {
+            terminal::line(format!("Waiting for the hook {}, before CronJobs change and jobs are removed", hook.job));
+            ensure!(hook.wait_for_hook().await?, "no CronJob is changed, and nothing is removed");
+        }
+        for step in periodic {
+            followed.extend(take_step(context, step, &mut self.entries).await?);
         }
         remove_jobs(context, &self.removed_jobs).await?;
-        for list in self.intentions.iter().filter(|list| !is_guarding(list)) {
+        for list in self.intentions.lists.iter().filter(|list| !is_guarding(list)) {
             replace_intentions(context, list).await?;
         }
         for path in &self.certificates.deleted {
@@ -132,7 +139,7 @@ async fn replace_intentions(context: &Context, list: &DestinationIntentions) -> 
 }
 
 async fn take_step(context: &Context, step: JobStep, entries: &mut Entries) -> anyhow::Result<Option<Followed>> {
-    let JobStep { object, phase, action, variable, rolls_out_after } = step;
+    let JobStep { object, phase, action, variable, rolls_out_after, .. } = step;
     let job = object.name.clone();
     // Only now, so that a rollout of the secrets alone cannot pass a hook.
     if let Some(variable) = variable {

@@ -1,6 +1,6 @@
 //! Decides which jobs are to be submitted, and which of their secrets are to be written.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
@@ -28,11 +28,18 @@ pub(super) type Stubs = BTreeMap<String, JobListStub>;
 pub(super) struct JobStep {
     pub(super) object: ObjectId,
     pub(super) phase: Phase,
+    pub(super) is_periodic: bool,
     pub(super) action: Action,
     /// Its secrets, if they change.
     pub(super) variable: Option<Variable>,
     /// Its modify index, if the servers roll a change of its secrets out.
     pub(super) rolls_out_after: Option<u64>,
+}
+
+impl JobStep {
+    pub(super) fn has_work(&self) -> bool {
+        !matches!(self.action, Action::None) || self.variable.is_some()
+    }
 }
 
 pub(super) enum Action {
@@ -65,6 +72,17 @@ impl Present {
             stubs,
             deployments: deployments.into_iter().map(|deployment| (deployment.job_id, deployment.status)).collect(),
         })
+    }
+
+    /// The jobs that may have pods of an earlier version, now or after `steps`.
+    pub(super) fn rolling_out<'a>(&self, steps: &'a [JobStep]) -> BTreeSet<&'a str> {
+        let is_rolling_out = |step: &&JobStep| {
+            let name = &step.object.name;
+            let is_unfinished =
+                self.deployments.get(name).is_some_and(|status| *status != DeploymentStatus::Successful);
+            is_unfinished || self.stubs.contains_key(name) && matches!(step.action, Action::Submit(_))
+        };
+        steps.iter().filter(is_rolling_out).map(|step| step.object.name.as_str()).collect()
     }
 }
 
@@ -142,7 +160,14 @@ pub(super) async fn step(
     };
     let rolls_out_after =
         stub.filter(|stub| variable.is_some() && stub.r#type != "batch").map(|stub| stub.job_modify_index);
-    Ok(JobStep { object: job.object.clone(), phase: job.phase, action, variable, rolls_out_after })
+    Ok(JobStep {
+        object: job.object.clone(),
+        phase: job.phase,
+        is_periodic: job.is_periodic,
+        action,
+        variable,
+        rolls_out_after,
+    })
 }
 
 /// As a Job behind a hook that has failed.
@@ -241,6 +266,7 @@ mod tests {
             intentions: Vec::new(),
             waits_for: Vec::new(),
             runs_once,
+            is_periodic: false,
             phase: Phase::Main,
         };
         let last = Submission { object_hash: "same".into(), text_hash: "same".into(), index: 7 };

@@ -5,11 +5,10 @@ use std::collections::BTreeSet;
 use anyhow::ensure;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use orch_api::client::QueryOptions;
-use orch_api::mesh::DestinationIntentions;
 use orch_import::Engine;
 use orch_kube::{ClaimedVolume, Kind, Object, ObjectId, Options, Translation};
 
-use super::access::{self, CertificateChanges};
+use super::access::{self, CertificateChanges, IntentionChanges};
 use super::input::print_warnings;
 use super::jobs::{self, JobStep, Present, Stubs};
 use super::store::{self, Entries, Entry};
@@ -53,8 +52,10 @@ pub(super) struct Plan {
     pub(super) entries: Entries,
     pub(super) existing_volumes: Existing,
     pub(super) missing_volumes: Vec<Missing>,
+    /// The PersistentVolumes of the namespace's claims.
+    pub(super) bound_volumes: BTreeSet<String>,
     pub(super) certificates: CertificateChanges,
-    pub(super) intentions: Vec<DestinationIntentions>,
+    pub(super) intentions: IntentionChanges,
     pub(super) jobs: Vec<JobStep>,
     /// With the runs of CronJobs.
     pub(super) removed_jobs: Vec<String>,
@@ -98,8 +99,9 @@ impl Plan {
             context: context.clone(),
             missing_volumes: volumes::find_missing(context, &translation, &existing_volumes).await?,
             existing_volumes,
+            bound_volumes: translation.bound_volumes.clone(),
             certificates: CertificateChanges::default(),
-            intentions: Vec::new(),
+            intentions: IntentionChanges::default(),
             jobs,
             removed_jobs: removed_jobs(context, &deleted, &entries, &present.stubs).await?,
             removed_volumes: Vec::new(),
@@ -110,7 +112,11 @@ impl Plan {
             plan.certificates = access::changed_certificates(context, &translation).await?;
         }
         if has(&[Kind::NetworkPolicy]) {
-            plan.intentions = access::changed_intentions(context, &translation).await?;
+            // A policy that changes applies to all pods at once.
+            let changes_policy =
+                with_verdict(|verdict| verdict != Verdict::Unchanged).any(|id| id.kind == Kind::NetworkPolicy);
+            let rolling_out = if changes_policy { BTreeSet::new() } else { present.rolling_out(&plan.jobs) };
+            plan.intentions = access::changed_intentions(context, &translation, &rolling_out).await?;
         }
         if deletes_volumes {
             plan.removed_volumes = translate(context, &stored, Options::default()).await?.claimed;

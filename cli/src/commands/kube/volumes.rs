@@ -98,7 +98,8 @@ pub(super) async fn find_missing(
         };
         ensure!(
             is_same,
-            "the volume {name:?} exists, and its claim would now get other storage: give the claim another name, or delete it with -volumes"
+            "the volume {name:?} has the data of a claim that would now get other storage. If a new PersistentVolume is meant for \
+             another claim, give it a `claimRef`; if this claim is to start anew, give it another name"
         );
     }
     Ok(missing)

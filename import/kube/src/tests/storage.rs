@@ -62,6 +62,21 @@ fn a_claim_gets_the_smallest_volume_that_fits_or_waits() {
     assert_fails(translate(&claim("1Ti")), &["needs a PersistentVolume"]);
 }
 
+/// concepts/storage/persistent-volumes#reserving-a-persistentvolume
+#[test]
+fn a_volume_that_is_kept_for_one_claim_goes_to_no_other() {
+    let given = |reference: &str| {
+        object("PersistentVolume", "disk", &format!("spec: {{claimRef: {{{reference}}}, hostPath: {{path: /disk}}}}"))
+    };
+    for claim in ["volumeName: disk", "storageClassName: ''"].map(with_claim) {
+        let own = translate(&(claim.clone() + &given("name: data, namespace: default"))).unwrap();
+        assert!(own.bound_volumes.contains("disk"));
+        for other in ["name: data, namespace: shop", "name: logs"] {
+            assert_fails(translate(&(claim.clone() + &given(other))), &["needs a PersistentVolume"]);
+        }
+    }
+}
+
 /// concepts/storage/storage-classes
 #[test]
 fn a_class_gives_the_plugin_and_says_whether_data_stays() {
