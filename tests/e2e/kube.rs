@@ -120,6 +120,41 @@ fn pods_whose_labels_change_keep_their_access_while_they_are_replaced() {
 }
 
 #[test]
+fn pods_that_leave_a_policy_stay_guarded_while_they_are_replaced() {
+    let text = |label: &str| {
+        let pods =
+            format!("{{metadata: {{labels: {{app: {label}}}}}, spec: {{containers: [{{name: a, image: {label}}}]}}}}");
+        format!("{{apiVersion: apps/v1, kind: Deployment, metadata: {{name: db}}, spec: {{template: {pods}}}}}\n")
+            + &POLICY.replace("spec: {}", "spec: {podSelector: {matchLabels: {app: old}}}")
+    };
+    let app = App::new(&text("old"));
+    app.apply();
+    app.write(&text("new"));
+    app.apply();
+    assert!(app.show(&["intention", "list"]).contains("job:db"));
+}
+
+#[test]
+fn a_second_claim_does_not_get_the_directory_of_the_first() {
+    let cluster = Cluster::empty();
+    let agent = cluster.dev();
+    let directory = cluster.dir().display();
+    let apply = |claim: &str| {
+        let text = format!(
+            "{{apiVersion: v1, kind: PersistentVolume, metadata: {{name: disk}}, \
+               spec: {{hostPath: {{path: {directory}}}, claimRef: {{name: {claim}}}}}}}\n---\n\
+             {{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {{name: {claim}}}, spec: {{storageClassName: ''}}}}\n---\n\
+             {{apiVersion: v1, kind: Pod, metadata: {{name: {claim}}}, spec: {{nodeSelector: {{rack: none}}, \
+               volumes: [{{name: data, persistentVolumeClaim: {{claimName: {claim}}}}}], \
+               containers: [{{name: a, image: a, volumeMounts: [{{name: data, mountPath: /data}}]}}]}}}}"
+        );
+        agent.cli().run(["kube", "apply", "-d", "-f", cluster.write_job(&text).to_str().unwrap()])
+    };
+    let outputs = ["first", "second"].map(apply);
+    assert!(outputs[0].status == Some(0) && outputs[1].stderr.contains("the volume \"first\""), "{outputs:?}");
+}
+
+#[test]
 fn a_persistent_volume_goes_to_a_claim_of_one_namespace() {
     let claim = |namespace: &str| {
         format!(

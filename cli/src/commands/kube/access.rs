@@ -18,11 +18,11 @@ use crate::terminal;
 pub(super) struct IntentionChanges {
     /// The new lists of the destinations whose intentions change. Those that users have written stay.
     pub(super) lists: Vec<DestinationIntentions>,
-    /// Whether a job keeps an access that only its earlier pods have.
+    /// Whether a job keeps an access or a guard that only its earlier pods have.
     pub(super) is_withdrawal_postponed: bool,
 }
 
-/// The jobs in `rolling_out` keep the access that they have: their earlier pods still have the labels that the policies admit.
+/// The jobs in `rolling_out` keep their access and their guard: their earlier pods still have the labels of the policies.
 pub(super) async fn changed_intentions(
     context: &Context,
     translation: &Translation,
@@ -51,6 +51,11 @@ pub(super) async fn changed_intentions(
     let mut changes = IntentionChanges::default();
     for (destination, [of_users, mut own, mut wanted]) in lists {
         let is_guarded = !wanted.is_empty();
+        // Its new pods have left the policy, which still selects the earlier ones.
+        if !is_guarded && !own.is_empty() && destination.job().is_some_and(|job| rolling_out.contains(job)) {
+            changes.is_withdrawal_postponed = true;
+            continue;
+        }
         let is_postponed = |intention: &&Intention| {
             is_guarded
                 && intention.action == IntentionAction::Allow

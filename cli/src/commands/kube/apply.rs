@@ -140,7 +140,9 @@ async fn carry_out(context: &Context, requests: Requests) -> anyhow::Result<Rema
                 terminal::line(context.style.bold(&format!("Namespace {namespace}")));
             }
             if plan.intentions.is_withdrawal_postponed {
-                terminal::line("Earlier pods keep their access until an `apply` has seen their rollout succeed");
+                terminal::line(
+                    "Earlier pods keep their network policies until an `apply` has seen their rollout succeed",
+                );
                 remainder.withdrawals.insert(namespace.to_owned(), Request::default());
             }
             remainder.followed.extend(plan.carry_out().await?);

@@ -13,7 +13,7 @@ use orch_kube::{Kind, ObjectId, POLICY_NOTE, Phase, variable_path};
 use orch_model::Namespace;
 use orch_model::allocation::ClientStatus;
 
-use super::follow::{Followed, Start};
+use super::follow::{BatchState, Followed, Start, batch_state};
 use super::jobs::{Action, JobChange, JobStep, is_own_item};
 use super::plan::{Plan, Verdict};
 use super::store::{self, Entries, Entry};
@@ -98,6 +98,8 @@ impl Plan {
 
         let mut followed = Vec::new();
         let (periodic, others): (Vec<_>, Vec<_>) = self.jobs.into_iter().partition(|step| step.is_periodic);
+        let idle_hooks = others.iter().filter(|step| step.phase == Phase::Before && !step.has_work());
+        let idle_hooks: Vec<ObjectId> = idle_hooks.map(|step| step.object.clone()).collect();
         for step in others {
             followed.extend(take_step(context, step, &mut self.entries).await?);
         }
@@ -107,7 +109,11 @@ impl Plan {
             terminal::line(format!("Waiting for the hook {}, before CronJobs change and jobs are removed", hook.job));
             ensure!(hook.wait_for_hook().await?, "no CronJob is changed, and nothing is removed");
         }
-        for step in periodic {
+        for step in periodic.into_iter().filter(JobStep::has_work) {
+            if let Some(hook) = unfinished_hook(context, &step.object, &idle_hooks, &self.entries).await? {
+                terminal::line(format!("{} stays as it is until the hook {hook} has succeeded", step.object));
+                continue;
+            }
             followed.extend(take_step(context, step, &mut self.entries).await?);
         }
         remove_jobs(context, &self.removed_jobs).await?;
@@ -123,6 +129,22 @@ impl Plan {
         delete_objects(context, deleted).await?;
         Ok(followed)
     }
+}
+
+/// One of `hooks` that an earlier command for the app of `object` has left failed or running.
+async fn unfinished_hook<'a>(
+    context: &Context,
+    object: &ObjectId,
+    hooks: &'a [ObjectId],
+    entries: &Entries,
+) -> anyhow::Result<Option<&'a str>> {
+    let app_of = |id: &ObjectId| entries.get(id).map(|entry| &entry.object.settings.app);
+    for hook in hooks.iter().filter(|hook| app_of(hook) == app_of(object)) {
+        if matches!(batch_state(context, &hook.name).await?, BatchState::Failed(_) | BatchState::Running) {
+            return Ok(Some(&hook.name));
+        }
+    }
+    Ok(None)
 }
 
 async fn delete_objects(context: &Context, objects: Vec<&ObjectId>) -> anyhow::Result<()> {

@@ -102,7 +102,53 @@ pub(super) async fn find_missing(
              another claim, give it a `claimRef`; if this claim is to start anew, give it another name"
         );
     }
+    for volume in &missing {
+        if let Some((namespace, other)) = other_holder(context, translation, volume).await? {
+            bail!(
+                "the volume {:?} would get the storage of the volume {other:?} in the namespace {namespace:?}, which has the data \
+                 of another claim. Give each PersistentVolume a `claimRef`; or, if that claim is gone, delete its volume first",
+                volume.name()
+            );
+        }
+    }
     Ok(missing)
+}
+
+/// The namespace and name of a volume that has the directory or disk which `wanted` is to get.
+///
+/// Each command binds the claims anew, so only the volumes know what earlier commands have bound. Those of `translation`
+/// do not count: they have PersistentVolumes of their own, which may share a directory on purpose.
+async fn other_holder(
+    context: &Context,
+    translation: &Translation,
+    wanted: &Missing,
+) -> anyhow::Result<Option<(String, String)>> {
+    let options = QueryOptions::default();
+    let everywhere = context.in_namespace("*");
+    let is_other = |namespace: &str, name: &str| {
+        namespace != context.namespace() || translation.volumes.iter().all(|own| own.name != name)
+    };
+    match wanted {
+        Missing::Register(spec) => {
+            let mut stubs = volumes::list(&everywhere).await?;
+            stubs.retain(|stub| {
+                stub.node_id == spec.node_id && stub.plugin_id.is_empty() && is_other(&stub.namespace, &stub.name)
+            });
+            for stub in stubs {
+                let (stored, _) = context.in_namespace(&stub.namespace).client.host_volume(&stub.id, &options).await?;
+                if Path::new(&stored.host_path) == Path::new(&spec.host_path) {
+                    return Ok(Some((stub.namespace, stub.name)));
+                }
+            }
+            Ok(None)
+        }
+        Missing::Share(spec) if !spec.external_id.is_empty() => {
+            let (mut stubs, _) = everywhere.client.csi_volumes(&options, &[]).await?;
+            stubs.retain(|stub| (&stub.plugin_id, &stub.external_id) == (&spec.plugin_id, &spec.external_id));
+            Ok(stubs.into_iter().map(|stub| (stub.namespace, stub.id)).find(|(namespace, id)| is_other(namespace, id)))
+        }
+        _ => Ok(None),
+    }
 }
 
 /// The ID of the node that has the directory of a PersistentVolume.
