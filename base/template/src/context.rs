@@ -47,6 +47,16 @@ impl RenderContext {
         self.limits
     }
 
+    /// What is left of the limits, for a template that this one renders.
+    pub fn limits_left(&self) -> Limits {
+        Limits {
+            output: self.limits.output,
+            values: self.values_left(),
+            steps: self.limits.steps.saturating_sub(self.steps),
+            time: self.limits.time.saturating_sub(self.began.elapsed()),
+        }
+    }
+
     /// Counts a step. Fails once the template has used up its steps or its time.
     pub(crate) fn count_step(&mut self) -> Result<(), EvalError> {
         self.steps += 1;
@@ -60,7 +70,7 @@ impl RenderContext {
     }
 
     /// Fails once the template has used up its time. Functions that are slow by themselves call it.
-    pub(crate) fn check_time(&self) -> Result<(), EvalError> {
+    pub fn check_time(&self) -> Result<(), EvalError> {
         if self.began.elapsed() > self.limits.time {
             return Err(format!("the template exceeds its time limit of {:?}", self.limits.time).into());
         }

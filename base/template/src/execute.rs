@@ -1,11 +1,12 @@
 //! Executes templates by the rules of Go's `text/template`.
 
-use gotmpl::parse::{BranchNode, CommandNode, Expr, ListNode, Node, Number, PipeNode, Pos, SmolStr, TemplateNode};
+use gotmpl::parse::{BranchNode, Expr, ListNode, Node, Number, PipeNode, Pos, SmolStr, TemplateNode};
 
 use crate::context::{Limits, RenderContext};
 use crate::display;
 use crate::error::LineError;
 use crate::functions::{Callee, fields};
+use crate::inner_declaration;
 use crate::parse::{ParsedTemplate, position};
 use crate::stack::on_large_stack;
 use crate::value::{EvalError, Value};
@@ -19,6 +20,9 @@ pub struct Options {
     pub limits: Limits,
     /// Whether access to a missing map key is an error.
     pub error_on_missing_key: bool,
+    /// Whether two things are errors that would leave a gap in the output: a field of a missing key, as in `.missing.port`,
+    /// and a change by `set` that nothing can see, because maps are values here and references in Go.
+    pub refuses_silent_gaps: bool,
     /// The output of an action whose value is nil.
     pub nil_text: &'static str,
 }
@@ -26,7 +30,12 @@ pub struct Options {
 impl Default for Options {
     /// Go's behaviour, within the default limits.
     fn default() -> Self {
-        Self { limits: Limits::default(), error_on_missing_key: false, nil_text: "<no value>" }
+        Self {
+            limits: Limits::default(),
+            error_on_missing_key: false,
+            refuses_silent_gaps: false,
+            nil_text: "<no value>",
+        }
     }
 }
 
@@ -43,7 +52,8 @@ pub fn execute(
     on_large_stack(|| {
         let ctx = &mut RenderContext::new(options.limits);
         let variables = vec![(SmolStr::new_static("$"), dot.clone())];
-        let mut executor = Executor { parsed, ctx, options, external, variables, depth: 0, out: Vec::new() };
+        let out = Vec::new();
+        let mut executor = Executor { parsed, ctx, options, external, variables, depth: 0, out, has_named_file: false };
         executor.list(&parsed.body, dot)?;
         Ok(executor.out)
     })
@@ -57,6 +67,8 @@ struct Executor<'a, 'r, 'e> {
     variables: Vec<(SmolStr, Value)>,
     depth: usize,
     out: Vec<u8>,
+    /// Whether the error that is being returned names the other file in which it has occurred.
+    has_named_file: bool,
 }
 
 /// Control flow after a node.
@@ -202,8 +214,11 @@ impl<'a> Executor<'a, '_, '_> {
 
     fn template(&mut self, call: &'a TemplateNode, dot: &Value) -> Result<Flow, LineError> {
         let parsed = self.parsed;
-        let Some(body) = parsed.defined.get(call.name.as_str()) else {
-            return Err(LineError::at(call.pos.line, format!("template {:?} is not defined", call.name)));
+        let name = call.name.as_str();
+        let (file, body) = match (parsed.defined.get(name), parsed.shared.0.get(name)) {
+            (Some(own), _) => (None, own),
+            (None, Some(shared)) => (Some(&shared.0), &shared.1),
+            (None, None) => return Err(LineError::at(call.pos.line, format!("template {name:?} is not defined"))),
         };
         let data = match &call.pipe {
             Some(pipe) => self.pipe(pipe, dot)?,
@@ -212,7 +227,15 @@ impl<'a> Executor<'a, '_, '_> {
         let callers = std::mem::replace(&mut self.variables, vec![(SmolStr::new_static("$"), data.clone())]);
         let flow = self.list(body, &data);
         self.variables = callers;
-        flow.map(|_| Flow::Next)
+        match (flow, file) {
+            (Ok(_), _) => Ok(Flow::Next),
+            (Err(error), None) => Err(error),
+            (Err(error), Some(_)) if self.has_named_file => Err(LineError::at(call.pos.line, error.cause)),
+            (Err(LineError { line, cause }), Some(file)) => {
+                self.has_named_file = true;
+                Err(LineError::at(call.pos.line, format!("in {file}:{}: {cause}", line.unwrap_or(1))))
+            }
+        }
     }
 
     fn bind(&mut self, name: &SmolStr, value: Value, assign: bool) {
@@ -225,6 +248,10 @@ impl<'a> Executor<'a, '_, '_> {
 
     /// Evaluates a pipeline and assigns the variable that it declares.
     fn pipe(&mut self, pipe: &'a PipeNode, dot: &Value) -> Result<Value, LineError> {
+        if self.options.refuses_silent_gaps && self.loses_change(pipe) {
+            let cause = "the change would be lost: only a dictionary in a variable of its own can be changed in place";
+            return Err(LineError::at(pipe.pos.line, cause));
+        }
         let value = self.value(pipe, dot)?;
         if let Some(name) = pipe.decl.first() {
             self.bind(name, value.clone(), pipe.is_assign);
@@ -232,16 +259,31 @@ impl<'a> Executor<'a, '_, '_> {
         Ok(value)
     }
 
-    fn value(&mut self, pipe: &'a PipeNode, dot: &Value) -> Result<Value, LineError> {
-        let mut value = None;
-        for command in &pipe.commands {
-            value = Some(self.command(command, dot, value.take())?);
-        }
-        Ok(value.unwrap_or(Value::Nil))
+    /// Whether the pipeline is like `$_ := set .a "key" 1`, which drops its result.
+    fn loses_change(&self, pipe: &PipeNode) -> bool {
+        let Some([Expr::Identifier(_, function), target, ..]) = pipe.commands.last().map(|last| &last.args[..]) else {
+            return false;
+        };
+        pipe.decl.first().is_some_and(|name| name == "$_")
+            && matches!((self.parsed.functions)(function), Some(Callee::Mutating(_)))
+            && !matches!(target, Expr::Variable(_, name, chain) if name != "$" && chain.is_empty())
     }
 
-    fn command(&mut self, command: &'a CommandNode, dot: &Value, piped: Option<Value>) -> Result<Value, LineError> {
-        let Some((first, rest)) = command.args.split_first() else { return Ok(Value::Nil) };
+    fn value(&mut self, pipe: &'a PipeNode, dot: &Value) -> Result<Value, LineError> {
+        let (declared, commands) = inner_declaration::split(pipe);
+        let mut value = None;
+        for words in commands {
+            value = Some(self.command(words, dot, value.take())?);
+        }
+        let value = value.unwrap_or(Value::Nil);
+        if let Some(name) = declared {
+            self.bind(name, value.clone(), false);
+        }
+        Ok(value)
+    }
+
+    fn command(&mut self, words: &'a [Expr], dot: &Value, piped: Option<Value>) -> Result<Value, LineError> {
+        let Some((first, rest)) = words.split_first() else { return Ok(Value::Nil) };
         let at = first.pos();
         if let Expr::Identifier(_, name) = first {
             return self.call(at, name, rest, dot, piped);
@@ -357,7 +399,11 @@ impl<'a> Executor<'a, '_, '_> {
     }
 
     fn walk(&mut self, at: Pos, mut value: Value, chain: &[SmolStr]) -> Result<Value, LineError> {
-        for name in chain {
+        for (position, name) in chain.iter().enumerate() {
+            if self.options.refuses_silent_gaps && position > 0 && matches!(value, Value::Nil) {
+                let owner = &chain[position - 1];
+                return Err(LineError::at(at.line, format!("`{owner}` is not set, so it has no field `{name}`")));
+            }
             let is_computed = matches!(value, Value::Object(..) | Value::Item(_));
             value = fields::get(&value, name, self.options.error_on_missing_key).map_err(at_line(at))?;
             // Fields such as `.Tuples` are built on each access.

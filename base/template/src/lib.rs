@@ -22,6 +22,7 @@ mod document;
 mod error;
 mod execute;
 pub mod functions;
+mod inner_declaration;
 mod parse;
 mod stack;
 #[cfg(test)]
@@ -34,5 +35,5 @@ pub use display::to_text;
 pub use document::{check_document_template, format_document};
 pub use error::{Error, LineError};
 pub use execute::{ExternalCall, Options, execute};
-pub use parse::{ParsedTemplate, parse};
+pub use parse::{ParsedTemplate, SharedDefinitions, parse};
 pub use value::{Entries, EvalError, Item, List, Map, ObjectFields, Record, Value};

@@ -1,12 +1,14 @@
 //! Parses templates with the `gotmpl` crate and adds the checks of Go's parser that the crate lacks.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
 
 use gotmpl::TemplateError;
 use gotmpl::parse::{BranchNode, CommandNode, Expr, ListNode, Node, Parser, PipeNode, Pos};
 
 use crate::error::LineError;
 use crate::functions::{Callee, FunctionTable};
+use crate::inner_declaration;
 use crate::stack::on_large_stack;
 
 /// A parsed and checked template.
@@ -16,6 +18,37 @@ pub struct ParsedTemplate {
     /// Named templates, from `define` and `block`.
     pub(crate) defined: BTreeMap<String, ListNode>,
     pub(crate) functions: FunctionTable,
+    /// The external functions that its text names.
+    externals: BTreeSet<String>,
+    /// For the names that it does not define itself.
+    pub(crate) shared: Arc<SharedDefinitions>,
+}
+
+impl ParsedTemplate {
+    /// Whether the text calls a function that is [`Callee::External`].
+    pub fn calls_external(&self, name: &str) -> bool {
+        self.externals.contains(name)
+    }
+
+    /// Lets the template call the named templates of other files.
+    pub fn share(&mut self, definitions: &Arc<SharedDefinitions>) {
+        self.shared = Arc::clone(definitions);
+    }
+}
+
+/// The named templates of several files, each with the name of its file.
+#[derive(Debug, Clone, Default)]
+pub struct SharedDefinitions(pub(crate) BTreeMap<String, Arc<(String, ListNode)>>);
+
+impl SharedDefinitions {
+    /// Adds the named templates of a file. As in Go, they replace earlier ones unless they are empty.
+    pub fn add(&mut self, file: &str, parsed: &ParsedTemplate) {
+        for (name, body) in &parsed.defined {
+            if !body.is_empty_tree() || !self.0.contains_key(name) {
+                self.0.insert(name.clone(), Arc::new((file.to_owned(), body.clone())));
+            }
+        }
+    }
 }
 
 /// Text of a string action that is appended to each template.
@@ -24,6 +57,8 @@ pub struct ParsedTemplate {
 const END_MARKER: &str = "the end of the template";
 /// The parser recurses for each `else if`, which could overflow the stack.
 const MAX_ELSE: usize = 2000;
+/// The text is parsed once more for each declaration in parentheses.
+const MAX_REPARSED_BYTES: usize = 4 << 20;
 
 /// Parses a template that may call the `functions`. Empty delimiters mean `{{` and `}}`.
 pub fn parse(text: &str, left: &str, right: &str, functions: FunctionTable) -> Result<ParsedTemplate, LineError> {
@@ -36,10 +71,21 @@ fn parse_and_check(text: &str, left: &str, right: &str, functions: FunctionTable
     if text.match_indices("else").count() > MAX_ELSE {
         return Err(LineError::without_line(format!("the template has more than {MAX_ELSE} occurrences of \"else\"")));
     }
-    let marked = format!("{text}{left}\"{END_MARKER}\"{right}");
     // First without the marker, whose delimiters could close an action or comment that is open at the end.
-    let parsed = Parser::new(text, left, right).and_then(|_| Parser::new(&marked, left, right)).and_then(Parser::parse);
-    let (mut body, defines) = parsed.map_err(|error| from_parser(error, text))?;
+    Parser::new(text, left, right).map_err(|error| from_parser(error, text))?;
+    let mut marked = format!("{text}{left}\"{END_MARKER}\"{right}");
+    let mut reparsed_bytes = 0;
+    let (mut body, defines) = loop {
+        let error = match Parser::new(&marked, left, right).and_then(Parser::parse) {
+            Ok(parsed) => break parsed,
+            Err(error) => error,
+        };
+        marked = inner_declaration::rewrite(&marked, &error).ok_or_else(|| from_parser(error, text))?;
+        reparsed_bytes += marked.len();
+        if reparsed_bytes > MAX_REPARSED_BYTES {
+            return Err(LineError::without_line("the template has too many declarations in parentheses for its size"));
+        }
+    };
     if !ends_with_marker(&body) {
         let bodies = defines.iter().map(|define| (&define.body, define.pos, "define"));
         return Err(unbalanced(&body, bodies));
@@ -56,9 +102,11 @@ fn parse_and_check(text: &str, left: &str, right: &str, functions: FunctionTable
         }
         defined.insert(define.name.to_string(), define.body);
     }
-    check(&body, functions)?;
-    defined.values().try_for_each(|list| check(list, functions))?;
-    Ok(ParsedTemplate { body, defined, functions })
+    let mut externals = check(&body, functions)?;
+    for list in defined.values() {
+        externals.append(&mut check(list, functions)?);
+    }
+    Ok(ParsedTemplate { body, defined, functions, externals, shared: Arc::default() })
 }
 
 fn from_parser(error: TemplateError, text: &str) -> LineError {
@@ -123,9 +171,13 @@ pub(crate) fn position(node: &Node) -> Pos {
 }
 
 /// Checks that functions and variables are defined and that `break` and `continue` are in a loop.
-fn check(list: &ListNode, functions: FunctionTable) -> Result<(), LineError> {
-    let mut checker = Checker { variables: Vec::new(), known: HashMap::from([("$", 1)]), loops: 0, functions };
-    checker.list(list)
+///
+/// Returns the external functions that are called.
+fn check(list: &ListNode, functions: FunctionTable) -> Result<BTreeSet<String>, LineError> {
+    let known = HashMap::from([("$", 1)]);
+    let mut checker = Checker { variables: Vec::new(), known, loops: 0, functions, externals: BTreeSet::new() };
+    checker.list(list)?;
+    Ok(checker.externals)
 }
 
 struct Checker<'a> {
@@ -136,6 +188,7 @@ struct Checker<'a> {
     /// Nesting depth of loops.
     loops: usize,
     functions: FunctionTable,
+    externals: BTreeSet<String>,
 }
 
 impl<'a> Checker<'a> {
@@ -183,12 +236,11 @@ impl<'a> Checker<'a> {
     }
 
     fn pipe(&mut self, pipe: &'a PipeNode) -> Result<(), LineError> {
-        for command in &pipe.commands {
-            for expr in &command.args {
-                self.expr(expr)?;
-            }
+        let (declared, commands) = inner_declaration::split(pipe);
+        for expr in commands.flatten() {
+            self.expr(expr)?;
         }
-        for name in &pipe.decl {
+        for name in pipe.decl.iter().chain(declared) {
             if pipe.is_assign {
                 self.variable(pipe.pos, name)?;
             } else {
@@ -206,7 +258,11 @@ impl<'a> Checker<'a> {
             }
             Expr::Variable(pos, name, _) => self.variable(*pos, name),
             Expr::Identifier(pos, name) => match (self.functions)(name) {
-                Some(Callee::Plain(_) | Callee::Mutating(_) | Callee::ShortCircuit | Callee::External) => Ok(()),
+                Some(Callee::Plain(_) | Callee::Mutating(_) | Callee::ShortCircuit) => Ok(()),
+                Some(Callee::External) => {
+                    self.externals.insert(name.to_string());
+                    Ok(())
+                }
                 Some(Callee::Unsupported(reason)) => {
                     Err(LineError::at(pos.line, format!("function {name:?} {reason}")))
                 }

@@ -318,7 +318,7 @@ impl Value {
     }
 
     /// The entries, for maps and objects.
-    pub(crate) fn as_map(&self) -> Option<&Entries> {
+    pub fn as_map(&self) -> Option<&Entries> {
         match self {
             Self::Map(map) | Self::Object(map, _) => Some(&map.entries),
             Self::Nil
@@ -355,7 +355,7 @@ impl Value {
     }
 
     /// The items, for lists.
-    pub(crate) fn as_list(&self) -> Option<&[Value]> {
+    pub fn as_list(&self) -> Option<&[Value]> {
         if let Self::List(list) = self { Some(&list.items) } else { None }
     }
 }

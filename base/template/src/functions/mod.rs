@@ -162,6 +162,16 @@ pub fn consul_template(name: &str) -> Option<Callee> {
         .or_else(|| unsupported::reason(unsupported::CONSUL_TEMPLATE, name).map(Callee::Unsupported))
 }
 
+/// The functions of Go, and those of Sprig by their own names, as packs have them.
+pub fn go_and_sprig(name: &str) -> Option<Callee> {
+    go(name).or_else(|| sprig(name))
+}
+
+/// Go's `fmt.Sprintf`.
+pub fn sprintf(ctx: &mut RenderContext, format: &str, value: &Value) -> Result<Value, EvalError> {
+    printf::printf(ctx, &[Value::text(format), value.clone()])
+}
+
 /// The table for [`format_document`](crate::format_document): the functions of Go, and those of Sprig with or without
 /// their prefix.
 pub(crate) fn document(name: &str) -> Option<Callee> {

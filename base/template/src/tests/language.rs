@@ -35,6 +35,7 @@ fn conditions() {
         ("{{ with \"x\" }}{{ . }}{{ else }}no{{ end }}{{ with \"\" }}a{{ else }}{{ . }}{{ end }}", "x<no value>"),
         ("{{ with \"\" }}a{{ else with 3 }}{{ . }}{{ end }}", "3"),
         ("{{ with $x := 5 }}{{ $x }}{{ end }}", "5"),
+        ("é ($x := 1)\n{{ if and ($x := \"é\") ( $y:=\"ab\" | len) }}{{ $x }}{{ $y }}{{ end }}", "é ($x := 1)\né2"),
         (
             "{{ eq 1 1 }} {{ eq 1 2 3 1 }} {{ ne \"a\" \"b\" }} {{ lt 1 2 }} {{ le 2.0 2.0 }} {{ gt \"b\" \"a\" }} {{ ge 1 2 }}",
             "true true true true true true false",
