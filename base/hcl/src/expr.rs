@@ -71,7 +71,15 @@ impl<'d> Expr<'d> {
     }
 
     /// Reads the expression as a type. In JSON, types are strings such as `"list(string)"`.
-    pub(crate) fn as_type(&self) -> EvalResult<Type> {
+    ///
+    /// # Errors
+    ///
+    /// The part that is not a type.
+    pub fn as_type(&self) -> Result<Type, Box<Diagnostic>> {
+        self.read_type().map_err(|fault| diagnostic(self.source, *fault))
+    }
+
+    fn read_type(&self) -> EvalResult<Type> {
         match self.kind {
             ExprKind::Native(expression) => Evaluator::for_source(self.source.text()).type_expr(expression),
             ExprKind::Json(Node { kind: NodeKind::String(text), span }) => {

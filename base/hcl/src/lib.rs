@@ -45,6 +45,7 @@ mod charset;
 mod number;
 mod value;
 
+mod confinement;
 mod scope;
 mod types;
 
@@ -72,6 +73,7 @@ mod variables;
 mod format;
 mod write;
 
+pub use confinement::Confinement;
 pub use decode::{Attribute, Block, BodyReader, Labels};
 pub use diagnostics::{Diagnostic, Diagnostics, Severity};
 pub use expr::Expr;

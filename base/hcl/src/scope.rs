@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use crate::confinement::Confinement;
 use crate::value::Value;
 
 /// Budget shared by all evaluations in a scope and those derived from it, in evaluation steps and bytes of values.
@@ -29,6 +30,8 @@ pub enum FileAccess {
     Disabled,
     /// All files; relative paths are resolved against this directory.
     Base(PathBuf),
+    /// Only some files.
+    Confined(Confinement),
 }
 
 /// The names visible to an expression. Cheap to clone and to extend.

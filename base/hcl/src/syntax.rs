@@ -8,7 +8,7 @@ use hcl_edit::structure::Body;
 
 use crate::decode::{BodyReader, BodyRef};
 use crate::diagnostics::{Diagnostic, Diagnostics};
-use crate::expr::{self, Expr};
+use crate::expr::Expr;
 use crate::hcl1;
 use crate::json;
 use crate::repeated_keys;
@@ -129,6 +129,6 @@ impl ParsedExpression {
     ///
     /// The part that is not a type.
     pub fn as_type(&self) -> Result<Type, Box<Diagnostic>> {
-        Expr::native(&self.source, &self.expression).as_type().map_err(|fault| expr::diagnostic(&self.source, *fault))
+        Expr::native(&self.source, &self.expression).as_type()
     }
 }

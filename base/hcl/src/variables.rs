@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::decode::{Attribute, Block, BodyReader, Labels};
 use crate::diagnostics::{Diagnostic, Diagnostics};
-use crate::expr::{self, Expr};
+use crate::expr::Expr;
 use crate::scope::{OVER_BUDGET, Scope};
 use crate::source::{Source, Span};
 use crate::suggest::did_you_mean;
@@ -211,8 +211,8 @@ fn read_declaration<'d>(block: &Block<'d>, diagnostics: &Diagnostics) -> Declara
     let mut reader = block.reader_in(scope.clone());
     let kind = match reader.attribute("type").map(|attribute| attribute.expr.as_type()) {
         Some(Ok(kind)) => kind,
-        Some(Err(fault)) => {
-            diagnostics.push(*expr::diagnostic(block.source(), *fault));
+        Some(Err(diagnostic)) => {
+            diagnostics.push(*diagnostic);
             Type::Any
         }
         None => Type::Any,

@@ -18,7 +18,10 @@ pub(super) const FUNCTIONS: &[Function] = &[
     function("sha1", 1, 1, digest::<Sha1>),
     function("sha256", 1, 1, digest::<Sha256>),
     function("sha512", 1, 1, digest::<Sha512>),
-    function("uuidv4", 0, 0, |_| Ok(Uuid::new_v4().to_string().into())),
+    function("uuidv4", 0, 0, |call| {
+        super::files::allow_varying_result(call)?;
+        Ok(Uuid::new_v4().to_string().into())
+    }),
     function("uuidv5", 2, 2, uuidv5),
 ];
 

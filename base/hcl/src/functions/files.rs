@@ -22,6 +22,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
     function("pathexpand", 1, 1, pathexpand),
 ];
 
+const DISABLED: &str = "filesystem function disabled: this document may not read files here";
+
 /// Largest file that can be read, in bytes.
 const MAX_FILE: u64 = 16 << 20;
 
@@ -31,17 +33,26 @@ const MAX_ENTRIES: usize = 20_000;
 /// Maximum depth of directories visited by `fileset`.
 const MAX_LEVELS: usize = 32;
 
-fn base(call: &Call<'_>) -> Result<PathBuf, CallFault> {
-    match call.scope().files() {
-        FileAccess::Base(directory) => Ok(directory.clone()),
-        FileAccess::Disabled => Err("filesystem function disabled: this document may not read files here".into()),
+fn path(call: &mut Call<'_>, index: usize) -> Result<PathBuf, CallFault> {
+    let access = call.scope().files().clone();
+    let path = expand_home(&call.string(index)?);
+    match access {
+        FileAccess::Base(directory) => Ok(directory.join(path)),
+        FileAccess::Confined(confinement) => {
+            confinement.locate(&path).map_err(|error| format!("cannot read {}: {error}", path.display()).into())
+        }
+        FileAccess::Disabled => Err(DISABLED.into()),
     }
 }
 
-fn path(call: &mut Call<'_>, index: usize) -> Result<PathBuf, CallFault> {
-    let base = base(call)?;
-    let text = call.string(index)?;
-    Ok(base.join(expand_home(&text)))
+/// Fails where the same files must always give the same document.
+pub(super) fn allow_varying_result(call: &Call<'_>) -> Result<(), CallFault> {
+    match call.scope().files() {
+        FileAccess::Confined(confinement) if confinement.is_repeatable => {
+            Err("its result would differ each time, but a commit must always give the same job".into())
+        }
+        FileAccess::Confined(_) | FileAccess::Base(_) | FileAccess::Disabled => Ok(()),
+    }
 }
 
 fn expand_home(text: &str) -> PathBuf {
@@ -84,13 +95,17 @@ fn fileexists(call: &mut Call<'_>) -> Outcome {
 }
 
 fn abspath(call: &mut Call<'_>) -> Outcome {
+    allow_varying_result(call)?;
     let path = path(call, 0)?;
     let absolute = std::path::absolute(&path).map_err(|error| format!("{}: {error}", path.display()))?;
     Ok(clean(&absolute.to_string_lossy()).into())
 }
 
 fn pathexpand(call: &mut Call<'_>) -> Outcome {
-    base(call)?;
+    allow_varying_result(call)?;
+    if *call.scope().files() == FileAccess::Disabled {
+        return Err(DISABLED.into());
+    }
     Ok(expand_home(&call.string(0)?).to_string_lossy().into_owned().into())
 }
 
