@@ -36,6 +36,7 @@ pub mod keyring;
 
 pub mod acl;
 pub mod acl_login;
+pub mod gitops;
 pub mod kv;
 pub mod load;
 pub mod mesh;

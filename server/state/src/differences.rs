@@ -7,6 +7,7 @@ use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use orch_model::acl::{AclPolicy, AclRole, AclToken};
 use orch_model::csi::CsiVolume;
+use orch_model::gitops::GitSource;
 use orch_model::mesh::Intention;
 use orch_model::namespace::NamespaceSpec;
 use orch_model::node_pool::NodePool;
@@ -106,6 +107,11 @@ impl State {
     /// Intentions that differ from those in `old`.
     pub fn changed_intentions<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = Difference<'a, Intention>> {
         between(&old.intentions, &self.intentions)
+    }
+
+    /// Sources that differ from those in `old`.
+    pub fn changed_sources<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = Difference<'a, GitSource>> {
+        between(&old.sources, &self.sources)
     }
 
     /// Variables that differ from those in `old`.

@@ -173,3 +173,6 @@ pub const RULES_WITH_MESH: u16 = 10;
 
 /// Ports at a chosen address, containers without a limit on memory, and volumes that begin with the files of an image.
 pub const RULES_WITH_COMPOSE: u16 = 10;
+
+/// Sources, and the jobs that they manage.
+pub const RULES_WITH_GITOPS: u16 = 10;

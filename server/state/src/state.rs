@@ -7,6 +7,7 @@ use orch_model::acl::{AclPolicy, AclRole, AclToken, SecretHash};
 use orch_model::acl_login::{AuthMethod, BindingRule, OneTimeToken};
 use orch_model::csi::{Attachment, CsiVolume, ExternalKey, Ownership, VolumeKey};
 use orch_model::enrolment::{AgentId, CertificateAuthority, CertificatesRequired, EnrolledAgent, JoinToken};
+use orch_model::gitops::{GitSource, ManagedJob, Rendering, SourceKey};
 use orch_model::identity::SigningKey;
 use orch_model::ids::{AclBindingRuleId, AclRoleId, AclTokenId, ClusterId, SigningKeyId};
 use orch_model::keyring::{RecoverableKey, RootKey};
@@ -122,6 +123,12 @@ pub struct State {
     pub(crate) region_rollouts: OrdMap<JobKey, Arc<RegionRollout>>,
     pub(crate) mesh: MeshAddresses,
     pub(crate) intentions: OrdMap<IntentionKey, Arc<Intention>>,
+    pub(crate) sources: OrdMap<SourceKey, Arc<GitSource>>,
+    pub(crate) managed_jobs: OrdMap<(SourceKey, JobKey), Arc<ManagedJob>>,
+    /// The source that has written each job; derived.
+    pub(crate) job_owners: OrdMap<JobKey, SourceKey>,
+    /// The received renderings of a commit that is not accepted yet.
+    pub(crate) staged_renderings: OrdMap<SourceKey, Vec<Arc<Rendering>>>,
     pub(crate) proposals: RecentProposals,
     pub(crate) usage: UsageView,
     /// The received parts of a backup that is being restored.

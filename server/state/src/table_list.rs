@@ -308,4 +308,16 @@ tables! {
         restore: merge(mesh),
         gc: nothing,
     }
+    sources {
+        tables: [
+            /// The sources of GitOps, with the jobs that they manage.
+            Sources = 110,
+        ],
+        digest: [Source = 110, ManagedJob = 111],
+        records: [Source = 110 => load, ManagedJob = 111 => load_managed_job, StagedRendering = 112 => load_staged],
+        save: 27,
+        check: [check],
+        restore: merge(sources),
+        gc: keep(for_sources),
+    }
 }

@@ -95,7 +95,7 @@ fn check(state: &State, format: u16) {
             check_volumes(state);
         }
         _ => {
-            check_deployments(state, StateIndex([57, 58, 65, 82, 133, 168, 190][usize::from(format) - 4]));
+            check_deployments(state, StateIndex([57, 58, 65, 82, 133, 168, 208][usize::from(format) - 4]));
             check_volumes(state);
             check_disconnect(state);
         }
@@ -130,7 +130,7 @@ fn check(state: &State, format: u16) {
         let plugin = &state.csi_volumes().next().unwrap().plugin_id;
         let has_owner = |id| state.csi_owner(&ExternalKey::snapshot(plugin, id)).is_some();
         assert_eq!(["kept", "deleted"].map(has_owner), [true, false]);
-        assert_eq!(state.last_local_change(&key("far")), Some(Timestamp(189_000_000_000)));
+        assert_eq!(state.last_local_change(&key("far")), Some(Timestamp(207_000_000_000)));
         check_mesh(state);
     }
     check_keyring(state, format);

@@ -242,6 +242,8 @@ pub(super) fn revert(tx: &mut Tx<'_>, deployment: &Deployment, rollback: Rollbac
     if let (Rollback::To(_), Some(stable)) = (rollback, newest_other_stable(tx.state, deployment)) {
         let submission = super::resubmission(tx, &stable, None);
         let reverted = reverted_spec(tx.state, &stable);
+        let failed = tx.state.job(deployment.job_key()).map(|job| job.job_modify_index).unwrap_or_default();
+        tx.note_revert(deployment.job_key(), failed);
         let written = write_version(tx, reverted, submission);
         if tx.state.job_row(deployment.job_key()).is_some_and(|row| !row.progress.is_empty()) {
             tx.update_progress(deployment.job_key(), |progress| progress.resume(stable.version, written.version));

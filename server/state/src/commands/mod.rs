@@ -15,6 +15,7 @@ use crate::tx::Tx;
 
 mod acl;
 mod advance_job;
+mod advance_source;
 mod alloc_health;
 mod apply_plans;
 mod attachments;
@@ -22,6 +23,7 @@ mod autopilot;
 mod autoscale;
 mod change_deployment;
 mod change_login;
+mod change_source;
 mod check_digest;
 mod cluster;
 mod csi_volumes;
@@ -65,6 +67,7 @@ mod tests;
 
 pub use acl::ChangeAcl;
 pub use advance_job::{AdvanceJob, RetryJob};
+pub use advance_source::{Acceptance, AdvanceSource, JobWrite, SourceStep, WriteCause};
 pub use alloc_health::{RescheduleAllocs, SetAllocHealth};
 pub use apply_plans::ApplyPlans;
 pub use attachments::{AdvanceAttachment, ConfirmMounts, ForceDetach, StepOutcome};
@@ -72,6 +75,7 @@ pub use autopilot::SetAutopilot;
 pub use autoscale::Autoscale;
 pub use change_deployment::{ChangeDeployment, DeploymentChange, DeploymentFailure};
 pub use change_login::ChangeLogin;
+pub use change_source::{ChangeSource, SourceChange};
 pub use check_digest::CheckDigest;
 pub use cluster::{FormCluster, RaiseVersion};
 pub use csi_volumes::ChangeCsiVolume;
@@ -247,6 +251,10 @@ commands! {
     MaintainMesh(MaintainMesh) = "maintain_mesh", rules 10, |_| Cluster;
     /// Create, replace or delete intentions.
     ChangeIntentions(Box<ChangeIntentions>) = "change_intentions", rules 10, |command| Namespace(&command.namespace);
+    /// Apply, pause, resume, sync or delete a source.
+    ChangeSource(Box<ChangeSource>) = "change_source", rules 10, |command| Namespace(&command.key.namespace);
+    /// Store what the leader has fetched for a source, or write one of its jobs.
+    AdvanceSource(Box<AdvanceSource>) = "advance_source", rules 10, |command| Namespace(command.namespace());
 }
 
 /// What a command changes. The HTTP API refuses a command about another subject than its request was authorised for.

@@ -27,7 +27,7 @@ impl PutNamespace {
     }
 }
 
-/// Delete a namespace. Rejected while it has volumes, variables or jobs that are not dead.
+/// Delete a namespace. Rejected while it has volumes, variables, sources or jobs that are not dead.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteNamespace {
     pub name: Namespace,
@@ -61,6 +61,9 @@ impl DeleteNamespace {
         }
         if let Some(volume) = state.csi_volumes().find(|volume| volume.key.namespace == *name) {
             return Some(has("volumes", &volume.key.id));
+        }
+        if let Some(source) = state.sources().find(|source| source.covers(name)) {
+            return Some(has("sources", &source.key.name));
         }
         state.variables_below(name, "").next().map(|variable| has("variables", &variable.path))
     }

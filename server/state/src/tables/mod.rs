@@ -47,6 +47,7 @@ mod retention;
 pub(crate) mod root_keys;
 pub(crate) mod services;
 pub(crate) mod signing_keys;
+pub(crate) mod sources;
 pub(crate) mod variables;
 
 pub(crate) use merges::Present;

@@ -52,7 +52,13 @@ impl Tx<'_> {
                 Recommendation { modify_index: self.index, ..carried_over(&row.recommendation, job?)? };
             Some(RecommendationRow { recommendation, is_dismissed: row.is_dismissed })
         });
+        let is_applied = |old: &&Recommendation| {
+            old.value != old.current
+                && job.and_then(|job| old.resource.reserved_by(old.task_in(job)?)) == Some(old.value)
+        };
+        let applied: Vec<_> = rows.iter().map(|row| &row.recommendation).filter(is_applied).cloned().collect();
         self.put_recommendations(key, kept.collect());
+        applied.iter().for_each(|recommendation| self.note_resize(recommendation));
     }
 }
 

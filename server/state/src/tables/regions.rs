@@ -14,6 +14,12 @@ use crate::state::State;
 use crate::tx::Tx;
 
 impl State {
+    /// The time for a new rollout of a job: `now`, unless the clock that has stamped the job's last change was ahead.
+    pub fn next_rollout_stamp(&self, job: &JobKey, now: orch_model::Timestamp) -> orch_model::Timestamp {
+        let last_change = self.region_rollout(job).map(|last| last.order.id.stamp).max(self.last_local_change(job));
+        now.max(last_change.map(|stamp| stamp.plus(orch_model::Nanos(1))).unwrap_or_default())
+    }
+
     /// A joined region. The local region has no record.
     pub fn region(&self, name: &str) -> Option<&Arc<Region>> {
         self.regions.get(name)

@@ -85,6 +85,15 @@ pub(super) fn for_deployments(state: &State, garbage: Garbage<'_>) -> bool {
     }
 }
 
+/// A source would take a collected job for a purged one, and run it again. It remembers only that a batch job has completed.
+pub(super) fn for_sources(state: &State, garbage: Garbage<'_>) -> bool {
+    let Garbage::Job(key) = garbage else { return false };
+    let applied =
+        state.ownership(key).filter(|managed| managed.is_wanted()).and_then(|managed| managed.applied.as_ref());
+    applied
+        .is_some_and(|applied| !applied.is_completed && state.job(key).is_some_and(|job| job.stop == applied.job.stop))
+}
+
 impl State {
     /// Whether no table needs a record any more.
     pub fn may_collect(&self, garbage: Garbage<'_>) -> bool {

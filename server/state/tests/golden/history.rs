@@ -50,6 +50,8 @@ mod regions;
 mod security;
 #[path = "services.rs"]
 mod services;
+#[path = "sources.rs"]
+mod sources;
 #[path = "steering.rs"]
 mod steering;
 #[path = "volume_moves.rs"]
@@ -163,6 +165,7 @@ pub(crate) fn history() -> Vec<Entry> {
         volume_moves::commands(158),
         recovery::commands(),
         mesh::commands(181),
+        sources::commands(189),
     ];
     let commands = [first_commands()].into_iter().chain(later);
     let entry = |second: i64, command| Entry::new(RULES, Timestamp(second * 1_000_000_000), command);

@@ -24,7 +24,7 @@ pub(super) use addresses::mesh;
 pub(super) use cluster::{meta, regions};
 pub(super) use keys::{root_keys, signing_keys};
 pub(super) use volumes::{abandoned_volumes, attachments, csi_owners, csi_volumes, host_volumes, namespaces, nodes};
-pub(super) use work::{allocs, jobs, purges, variables};
+pub(super) use work::{allocs, jobs, purges, sources, variables};
 
 /// The state that a restore replaces, and how it relates to the backup.
 pub(crate) struct Present {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use orch_model::allocation::{ClientStatus, DesiredStatus, StopReason};
+use orch_model::gitops::{GitSource, ManagedJob};
 use orch_model::job::{JobStatus, JobType, TaskGroup};
 use orch_model::node::NodeStatus;
 use orch_model::variable::Variable;
@@ -144,6 +145,21 @@ pub(crate) fn purges(tx: &mut Tx<'_>, present: &Present) {
     for (job, index) in &later.purges {
         if tx.state.job(job).is_none() {
             tx.state.insert_purge(job.clone(), *index);
+        }
+    }
+}
+
+/// Sources are paused, or they would undo the restore at once. Their batch jobs that have completed since do not run again.
+pub(crate) fn sources(tx: &mut Tx<'_>, present: &Present) {
+    tx.state.staged_renderings.clear();
+    for saved in tx.state.sources().cloned().collect::<Vec<_>>() {
+        // The stored renderings may be a mix of two commits now.
+        tx.put_source(GitSource { is_paused: true, sync: None, configured: tx.index, ..GitSource::clone(&saved) });
+        for managed in present.later().into_iter().flat_map(|later| later.managed_jobs(&saved.key)) {
+            let is_free = tx.state.ownership(&managed.key()).is_none_or(|owned| owned.source == saved.key);
+            if is_free && managed.current().is_some_and(|applied| applied.is_completed) {
+                tx.put_managed_job(ManagedJob::clone(managed));
+            }
         }
     }
 }
