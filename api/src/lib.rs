@@ -42,6 +42,7 @@ pub mod event;
 pub mod exec;
 pub mod fleet;
 pub mod fs;
+pub mod gitops;
 pub mod identity;
 pub mod ingress;
 pub mod job;

@@ -26,6 +26,7 @@ mod csi;
 mod deployments;
 mod evaluations;
 mod events;
+mod gitops;
 mod interactive;
 mod job_logs;
 mod jobs;

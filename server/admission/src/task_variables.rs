@@ -1,9 +1,13 @@
 //! The identities of a job's tasks, and the variables that they name.
 
+use std::sync::Arc;
+
 use orch_acl::Workload;
 use orch_model::Job;
+use orch_model::acl::AclPolicy;
 use orch_model::admission::{TaskRead, reads_of_task};
 use orch_model::job::Task;
+use orch_state::State;
 
 /// Each task of a job, with its identity.
 pub fn workloads(job: &Job) -> impl Iterator<Item = (Workload, &Task)> {
@@ -21,5 +25,14 @@ pub fn named_variables(task: &Task, workload: &Workload) -> impl Iterator<Item =
     reads_of_task(task, &workload.namespace.as_str().into()).into_iter().filter_map(|read| match read {
         TaskRead::Variable { namespace, path } => Some((namespace, path)),
         TaskRead::VariableList { .. } | TaskRead::Keys(_) | TaskRead::Nodes | TaskRead::Unknown => None,
+    })
+}
+
+/// The policies that are attached to a task, by name.
+pub fn policies_of<'a>(state: &'a State, workload: &'a Workload) -> impl Iterator<Item = &'a Arc<AclPolicy>> {
+    state.acl_policies().filter(|policy| {
+        policy.workloads.as_ref().is_some_and(|scope| {
+            workload.is_covered_by(scope.namespace.as_str(), scope.job_id.as_str(), &scope.group, &scope.task)
+        })
     })
 }

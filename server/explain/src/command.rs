@@ -3,7 +3,7 @@
 use orch_model::{Namespace, Node};
 
 /// `orch VERB ARGUMENTS`, for an object in `namespace`.
-pub(crate) fn command(verb: &str, namespace: &Namespace, arguments: &[&str]) -> String {
+pub fn command(verb: &str, namespace: &Namespace, arguments: &[&str]) -> String {
     let flag = format!("-namespace={namespace}");
     let flag = (namespace.as_str() != "default").then_some(flag.as_str());
     let words: Vec<_> = flag.into_iter().chain(arguments.iter().copied()).map(quoted).collect();

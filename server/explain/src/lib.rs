@@ -26,6 +26,7 @@ mod volumes;
 mod wording;
 
 pub use alloc_why::explain_alloc;
+pub use command::command;
 pub use drain_preview::explain_drain;
 pub use excluded_nodes::excluded_nodes;
 pub use job_why::drain::{Drains, drains};

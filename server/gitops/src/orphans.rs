@@ -1,0 +1,147 @@
+//! Decides about the jobs whose files are gone.
+//!
+//! A stop is the one write that a later commit cannot make good, so each doubt holds it back.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use orch_api::gitops::SourceJobStatus::{self, Healthy, Orphaned, Progressing, Waiting};
+use orch_model::gitops::{GitSource, MAX_JOBS, ManagedJob};
+use orch_model::job::JobStatus;
+use orch_model::{Job, JobKey, Nanos, StateIndex, Timestamp};
+use orch_state::State;
+
+use crate::health;
+use crate::order::targets;
+
+/// With more, a prune needs `sync -confirm`.
+const MAX_UNCONFIRMED: usize = 5;
+/// How long the completion of a batch job is remembered after its file is gone, in case that was a mistake.
+const REMEMBERED_FOR: Nanos = Nanos::from_secs(7 * 24 * 3600);
+
+pub(crate) enum Fate {
+    Prune,
+    /// It has ended, so the source forgets it.
+    Release,
+    /// It has completed. Its record stays for a while, and is not shown.
+    Remember,
+    Keep(health::Standing),
+}
+
+#[derive(Default)]
+pub(crate) struct Orphans<'a> {
+    pub(crate) fates: Vec<(&'a Arc<ManagedJob>, Fate)>,
+    /// Set if a prune needs a confirmation.
+    pub(crate) question: Option<String>,
+}
+
+pub(crate) fn judge<'a>(state: &'a State, source: &GitSource, now: Timestamp) -> Orphans<'a> {
+    let (wanted, gone): (Vec<_>, Vec<_>) = state.managed_jobs(&source.key).partition(|managed| managed.is_wanted());
+    let is_crowded = gone.len() > MAX_JOBS;
+    let mut orphans = Orphans::default();
+    let mut live = Vec::new();
+    for managed in gone {
+        let is_completed = managed.current().is_some_and(|applied| applied.is_completed);
+        let is_recent = managed.departure.is_some_and(|departure| now.since(departure.time) < REMEMBERED_FOR);
+        let fate = match state
+            .job_row(&managed.key())
+            .filter(|row| row.status != JobStatus::Dead || health::is_in_service(row))
+        {
+            None if is_completed && is_recent && !is_crowded => Fate::Remember,
+            None => Fate::Release,
+            Some(row) if row.job.stop => Fate::Keep((Progressing, "Its file is gone, and it is stopping".to_owned())),
+            Some(_) if !source.settings.prune => {
+                Fate::Keep((Orphaned, "Its file is gone. Stop the job, or apply the source with -prune".to_owned()))
+            }
+            Some(_) if let Some(heir) = state.source_that_wants(&managed.key()) => {
+                Fate::Keep((Waiting, format!("It passes to the source {}", heir.key.name)))
+            }
+            Some(_) => {
+                live.push(managed);
+                continue;
+            }
+        };
+        orphans.fates.push((managed, fate));
+    }
+    if live.is_empty() {
+        return orphans;
+    }
+
+    let is_confirmed = |managed: &ManagedJob| managed.departure.is_some_and(|departure| departure.is_confirmed);
+    let unconfirmed = live.iter().filter(|managed| !is_confirmed(managed)).count();
+    if unconfirmed > MAX_UNCONFIRMED || unconfirmed > 0 && wanted.is_empty() {
+        let number = if wanted.is_empty() { "all".to_owned() } else { unconfirmed.to_string() };
+        let confirm = source.key.command("sync -confirm");
+        orphans.question = Some(format!("the commit would stop {number} jobs. If that is meant: {confirm}"));
+    }
+    let unfinished = unfinished(state, &wanted, now);
+    let siblings: Vec<_> =
+        state.sources_in(&source.key.namespace).filter(|other| other.is_sibling_of(source)).collect();
+    let dependents = dependents(state, source);
+    for managed in live {
+        let since = managed.departure.map_or(StateIndex(0), |departure| departure.index);
+        let doubt = siblings.iter().find_map(|sibling| behind(sibling, since)).or_else(|| {
+            let dependent = dependents.get(&managed.key())?.job_id.as_str();
+            Some((
+                Orphaned,
+                format!("The job {dependent:?} depends on it, so it is stopped only after `sync -confirm`"),
+            ))
+        });
+        let fate = match (unfinished.iter().find(|(job, _)| job.changed >= since), doubt) {
+            _ if !source.error.is_empty() || !source.has_rendered(&source.commit) => {
+                Fate::Keep((Orphaned, "It is stopped once the newest commit is valid".to_owned()))
+            }
+            _ if orphans.question.is_some() && !is_confirmed(managed) => {
+                Fate::Keep((Orphaned, "It is stopped after `sync -confirm`".to_owned()))
+            }
+            (Some((job, status)), _) => Fate::Keep((
+                *status,
+                format!("It is stopped once the job {:?} is healthy", job.rendering.job.id.as_str()),
+            )),
+            (None, Some(standing)) if !is_confirmed(managed) => Fate::Keep(standing),
+            (None, _) => Fate::Prune,
+        };
+        orphans.fates.push((managed, fate));
+    }
+    orphans
+}
+
+/// The jobs that are not healthy, each with the status of an orphan that waits for it. Those that need a person come first.
+fn unfinished<'a>(
+    state: &State,
+    wanted: &[&'a Arc<ManagedJob>],
+    now: Timestamp,
+) -> Vec<(&'a ManagedJob, SourceJobStatus)> {
+    let status_of = |managed: &ManagedJob| match managed.current() {
+        Some(applied) => health::of_applied(state, managed, applied, now).0,
+        None => Waiting,
+    };
+    let statuses =
+        wanted.iter().map(|&managed| (&**managed, status_of(managed))).filter(|(_, status)| *status != Healthy);
+    let mut unfinished: Vec<_> = statuses
+        .map(|(managed, status)| (managed, if [Progressing, Waiting].contains(&status) { Waiting } else { Orphaned }))
+        .collect();
+    unfinished.sort_by_key(|(_, status)| *status == Waiting);
+    unfinished
+}
+
+/// For each target of a `depends_on`, one job that needs it and is not about to go as well.
+fn dependents(state: &State, source: &GitSource) -> BTreeMap<JobKey, JobKey> {
+    let is_leaving = |job: &Job| state.ownership(&job.key()).is_some_and(|owned| !owned.is_wanted());
+    let rows = state.jobs().filter(|row| source.covers(&row.job.namespace) && health::is_in_service(row));
+    let staying = rows.map(|row| &*row.job).filter(|job| !is_leaving(job));
+    staying.flat_map(|job| targets(job).map(|target| (target, job.key()))).collect()
+}
+
+/// The standing of an orphan whose file has gone at `since`, perhaps to the folder of `other`, which has yet to look.
+fn behind(other: &GitSource, since: StateIndex) -> Option<health::Standing> {
+    if other.has_looked_since(since) {
+        return None;
+    }
+    let status = if other.is_paused || !other.error.is_empty() { Orphaned } else { Waiting };
+    let reason = format!(
+        "Its file may have moved to the source {}. It is stopped once that has this commit, or after `sync -confirm`",
+        other.key.name
+    );
+    Some((status, reason))
+}

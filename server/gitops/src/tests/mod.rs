@@ -1,0 +1,239 @@
+//! Tests of whole rounds, on a state that real commands have made. No scheduler runs, so a service stays `progressing`.
+
+mod commits;
+mod drift;
+mod pruning;
+mod rights;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use orch_admission::Settings;
+use orch_api::gitops::{GitSource as Report, SourceJobStatus, SourceStatus};
+use orch_model::acl::SecretHash;
+use orch_model::evaluation::{EvalStatus, Evaluation};
+use orch_model::gitops::{GitSource, Grant, Rendering, SourceKey, SourceSettings, SyncRequest};
+use orch_model::job::{Dependency, ParameterizedJobConfig};
+use orch_model::seed::Seed;
+use orch_model::{ClusterId, EvalId, Job, JobKey, Namespace, Nanos, Timestamp, testing};
+use orch_state::commands::{
+    AdvanceSource, ChangeSource, DeregisterJob, FormCluster, PutEvals, RegisterJob, SourceChange, SourceStep,
+};
+use orch_state::{Command, Entry, RULES, Reply, State, apply};
+
+use crate::{Cluster, RenderedCommit, SecretStore, accept, plan, report};
+
+const SHOP: &str = "shop";
+
+struct Leader {
+    state: State,
+    settings: Settings,
+    requires_tokens: bool,
+    now: Timestamp,
+    /// Those of every variable.
+    item_names: BTreeSet<String>,
+    commits: u64,
+}
+
+impl SecretStore for Leader {
+    fn item_names(&self, _: &Namespace, _: &str) -> BTreeSet<String> {
+        self.item_names.clone()
+    }
+
+    fn token(&self) -> Option<SecretHash> {
+        None
+    }
+}
+
+fn key(name: &str) -> SourceKey {
+    SourceKey { namespace: "default".into(), name: name.to_owned() }
+}
+
+fn job_key(id: &str) -> JobKey {
+    testing::job(id, 1).key()
+}
+
+/// A job that is healthy as soon as it is registered. `version` stands for any change.
+fn template(id: &str, version: u32) -> Job {
+    let meta = [("version".to_owned(), version.to_string())].into();
+    Job {
+        r#type: "batch".into(),
+        parameterized_job: Some(ParameterizedJobConfig::default()),
+        meta,
+        ..testing::job(id, 1)
+    }
+}
+
+fn after(target: &str, job: Job) -> Job {
+    let dependency = Dependency { job: target.into(), condition: "healthy".into(), ..Dependency::default() };
+    Job { depends_on: vec![dependency], ..job }
+}
+
+fn file(job: Job) -> Rendering {
+    Rendering { file: format!("{}.nomad.hcl", job.id), job, ..Rendering::default() }
+}
+
+impl Leader {
+    /// With the source `shop`.
+    fn new(settings: SourceSettings) -> Self {
+        let mut leader = Self {
+            state: State::default(),
+            settings: Settings { drivers: vec!["mock_driver"], ..Settings::default() },
+            requires_tokens: false,
+            now: Timestamp(1_790_000_000_000_000_000),
+            item_names: BTreeSet::new(),
+            commits: 0,
+        };
+        leader.write(Command::FormCluster(FormCluster { cluster_id: ClusterId::default(), version: RULES }));
+        leader.apply_source(SHOP, settings, None);
+        leader
+    }
+
+    fn try_write(&mut self, command: Command) -> Reply {
+        let index = self.state.last_index().0 + 1;
+        let reply = apply(&mut self.state, index, &Entry::new(RULES, self.now, command)).reply;
+        assert_eq!(orch_state::invariants::check(&self.state), Vec::<String>::new());
+        reply
+    }
+
+    #[track_caller]
+    fn write(&mut self, command: Command) {
+        let reply = self.try_write(command);
+        assert!(!matches!(reply, Reply::Rejected(_)), "{reply:?}");
+    }
+
+    fn change(&mut self, name: &str, change: SourceChange) {
+        self.write(Command::ChangeSource(ChangeSource { key: key(name), change }.into()));
+    }
+
+    fn apply_source(&mut self, name: &str, settings: SourceSettings, grant: Option<Grant>) {
+        let settings = SourceSettings { url: "https://git.example.com/deploy".into(), ..settings }.canonical().unwrap();
+        self.change(name, SourceChange::Put { settings: settings.into(), grant });
+    }
+
+    fn cluster(&self) -> Cluster<'_> {
+        Cluster {
+            settings: &self.settings,
+            region: "global",
+            requires_tokens: self.requires_tokens,
+            allowed_urls: &[],
+            now: self.now,
+        }
+    }
+
+    fn source(&self, name: &str) -> Arc<GitSource> {
+        Arc::clone(self.state.source(&key(name)).unwrap())
+    }
+
+    fn eval_id(&self) -> EvalId {
+        EvalId::from_uuid(Seed::new(self.state.last_index().0).uuid())
+    }
+
+    fn take(&mut self, name: &str, steps: Vec<SourceStep>) {
+        let source = self.source(name);
+        steps.into_iter().for_each(|step| self.write(Command::AdvanceSource(AdvanceSource::new(&source, step).into())));
+    }
+
+    /// Lets a source fetch the newest commit, in which its folder has these files.
+    fn fetch(&mut self, name: &str, files: Vec<Rendering>) {
+        let renderings = files.into_iter().map(Arc::new).collect();
+        let commit = RenderedCommit { id: self.commits.to_string(), renderings, ..RenderedCommit::default() };
+        let steps = accept(&self.state, self.cluster(), &self.source(name), &commit);
+        self.take(name, steps.unwrap_or_else(|error| vec![SourceStep::Report { commit: commit.id, error }]));
+    }
+
+    fn steps(&self, name: &str) -> Vec<AdvanceSource> {
+        plan(&self.state, self.cluster(), &self.source(name), self, Seed::new(!self.state.last_index().0)).steps
+    }
+
+    /// Carries plans out until one is empty. Returns the writes, such as `Commit web`.
+    fn settle(&mut self, name: &str) -> Vec<String> {
+        let mut writes = Vec::new();
+        for _ in 0..5 {
+            let steps = self.steps(name);
+            if steps.is_empty() {
+                return writes;
+            }
+            for step in steps {
+                if let SourceStep::Write { job, cause, .. } = &step.step {
+                    writes.push(format!("{cause:?} {}", job.job_id));
+                }
+                self.write(Command::AdvanceSource(step.into()));
+            }
+        }
+        panic!("the plans do not end: {writes:?}");
+    }
+
+    fn push_files(&mut self, files: Vec<Rendering>) -> Vec<String> {
+        self.commits += 1;
+        self.fetch(SHOP, files);
+        self.settle(SHOP)
+    }
+
+    fn push(&mut self, jobs: impl IntoIterator<Item = Job>) -> Vec<String> {
+        self.push_files(jobs.into_iter().map(file).collect())
+    }
+
+    fn sync(&mut self, is_confirmed: bool) -> Vec<String> {
+        self.change(SHOP, SourceChange::Sync(SyncRequest { is_confirmed }));
+        self.look_again();
+        self.settle(SHOP)
+    }
+
+    /// A look that finds the commit as it was.
+    fn look_again(&mut self) {
+        let GitSource { commit, error, .. } = GitSource::clone(&self.source(SHOP));
+        self.take(SHOP, vec![SourceStep::Report { commit, error }]);
+    }
+
+    fn stored(&self, id: &str) -> Job {
+        Job::clone(self.state.job(&job_key(id)).unwrap())
+    }
+
+    /// Registers a job as a user does.
+    fn run(&mut self, mut job: Job) {
+        orch_model::admission::canonicalize(&mut job, &self.settings.context("global"));
+        self.write(Command::RegisterJob(RegisterJob::new(job, self.eval_id()).into()));
+    }
+
+    fn stop(&mut self, id: &str, purge: bool) {
+        let eval_id = self.eval_id();
+        let stop = DeregisterJob {
+            job: job_key(id),
+            purge,
+            eval_id,
+            eval_priority: None,
+            no_shutdown_delay: false,
+            submitter: None,
+        };
+        self.write(Command::DeregisterJob(stop));
+    }
+
+    /// Ends the evaluations of a job that has nothing to place.
+    fn schedule(&mut self, id: &str) {
+        let key = job_key(id);
+        let pending = self.state.live_evals_of_job(&key).map(|eval| Evaluation::clone(eval));
+        let evals = pending.map(|eval| Evaluation { status: EvalStatus::Complete, ..eval }).collect();
+        self.write(Command::PutEvals(PutEvals { evals }));
+    }
+
+    fn report(&self) -> Report {
+        report(&self.state, &self.source(SHOP), self.now)
+    }
+
+    /// The status of a job of `shop`, with its reason.
+    fn standing(&self, id: &str) -> (SourceJobStatus, String) {
+        let job = self.report().jobs.into_iter().find(|job| job.id == id).unwrap();
+        (job.status, job.reason)
+    }
+
+    fn status(&self, id: &str) -> SourceJobStatus {
+        self.standing(id).0
+    }
+
+    fn wait(&mut self, seconds: i64) {
+        self.now = self.now.plus(Nanos::from_secs(seconds));
+    }
+}
+
+const NOTHING: [&str; 0] = [];
