@@ -27,14 +27,15 @@ pub(crate) const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     // A client of somebody else's service, which knows nothing of tasks.
     ("orch-vault", &["orch-http-client", "orch-model"]),
     ("orch-consul", &["orch-failure", "orch-http-client", "orch-model"]),
-    // Downloads from other people's servers in a confined child. It knows nothing of jobs, so servers may use it too.
-    ("orch-fetch", &["orch-failure", "orch-host"]),
+    // Downloads from other people's servers in a confined child. Servers use it too, and it checks a repository's URL as they do.
+    ("orch-fetch", &["orch-failure", "orch-host", "orch-model"]),
     ("base2histogram", &[]),
     ("orch-jobspec", &["orch-model", "orch-hcl"]),
     ("orch-import", &["orch-documents", "orch-hcl", "orch-model"]),
     // A pure function from files to job files. Only the command line calls it.
     ("orch-compose", &["orch-documents", "orch-go-syntax", "orch-hcl", "orch-import", "orch-jobspec", "orch-model"]),
     ("orch-kube", &["orch-documents", "orch-hcl", "orch-import", "orch-jobspec", "orch-model"]),
+    ("orch-pack", &["orch-go-template", "orch-hcl"]),
     ("orch-proto", &[]),
     // Jobs are indexed by the routes in their tags.
     ("orch-state", &["orch-ingress-tags", "orch-model"]),
@@ -51,6 +52,11 @@ pub(crate) const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-acl", &["orch-hcl"]),
     // Judges a job by the state and by policies. The scheduler knows which dependencies can never be met.
     ("orch-admission", &["orch-acl", "orch-ingress-tags", "orch-model", "orch-scheduler", "orch-state"]),
+    // Admits jobs with the policies of a source, tries its writes on a copy of the state, and reports in the types of the API.
+    (
+        "orch-gitops",
+        &["orch-acl", "orch-admission", "orch-api", "orch-explain", "orch-model", "orch-scheduler", "orch-state"],
+    ),
     // Tokens depend on keys and the clock only; the servers store the keys.
     ("orch-identity", &["orch-model"]),
     // Speaks with identity providers, and knows nothing of tokens and the state.
@@ -76,6 +82,7 @@ pub(crate) const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             // When a failed allocation is replaced.
             "orch-scheduler",
             "orch-explain",
+            "orch-gitops",
             "orch-node-api",
             "orch-tls",
             "orch-http-server",
@@ -107,6 +114,10 @@ pub(crate) const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-kms",
             "orch-acme",
             "orch-telemetry",
+            // The leader follows sources. A child renders their files, so there is no edge to `import/`.
+            "orch-admission",
+            "orch-fetch",
+            "orch-gitops",
             // Which host names services ask for.
             "orch-ingress-tags",
             "orch-model",
@@ -275,6 +286,8 @@ pub(crate) const BANNED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-client-rules", &["tokio", "rand"]),
     ("orch-compose", &["tokio", "rand"]),
     ("orch-kube", &["tokio", "rand"]),
+    ("orch-pack", &["tokio", "rand"]),
+    ("orch-gitops", &["tokio", "axum", "openraft", "rand"]),
     ("orch-api", &["axum"]),
 ];
 
@@ -323,6 +336,8 @@ pub(crate) const WITHOUT_CYCLES: &[&str] = &[
     "import/common",
     "import/compose",
     "import/kube",
+    "import/pack",
+    "server/gitops",
     "proto",
     "server",
     "server/acl",

@@ -3,15 +3,13 @@
 use std::ffi::OsString;
 use std::os::unix::fs::chown;
 use std::path::PathBuf;
-use std::process::Stdio;
 use std::sync::Arc;
 use std::{fs, io};
 
 use nix::unistd::{Pid, Uid};
 use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
-use tokio::process::{Child, Command};
+use tokio::process::Command;
 use tracing::warn;
 
 use crate::aws::AwsKeys;
@@ -20,16 +18,13 @@ use crate::error::Error;
 use crate::failure::{Failure, FailureKind};
 use crate::netrc;
 use crate::placement::{Placement, PlacementError};
+use crate::process::{self, CHILD_PATH, NOBODY, exchange};
 use crate::protocol::{Confinement, ConfinementGap, FetchOutput, FetchReport, FetchSpec, OUT};
 use crate::redact::redacted;
 use crate::request::{Mode, Request};
 use crate::source::{Location, Source};
 use crate::workspace::Workspace;
 
-/// UID and GID of the child if the agent runs as root: `nobody` and `nogroup` on all common distributions.
-const NOBODY: (u32, u32) = (65534, 65534);
-/// `PATH` of the child, which runs `git` and `ssh`.
-const CHILD_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// Maximum output of the child that is kept, per stream; the rest is read and dropped.
 const MAX_OUTPUT_BYTES: usize = 1024 * 1024;
 
@@ -204,7 +199,7 @@ impl Fetcher {
         let mut child = self.command(work).spawn().map_err(|error| failed(format!("cannot start {exe:?}: {error}")))?;
         work.group = child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw);
         let limit = self.0.config.deadline();
-        let Ok(exchanged) = tokio::time::timeout(limit, exchange(&mut child, &line)).await else {
+        let Ok(exchanged) = tokio::time::timeout(limit, exchange(&mut child, &line, MAX_OUTPUT_BYTES)).await else {
             work.kill_group();
             // Wait until the child is gone: it must not write while the scratch directory is removed.
             drop(child.wait().await);
@@ -224,21 +219,8 @@ impl Fetcher {
         let config = &self.0.config;
         let passed = config.set_environment_variables.iter();
         let passed = passed.filter_map(|name| Some((OsString::from(name), std::env::var_os(name)?)));
-        let mut command = Command::new(&config.exe);
-        command
-            .arg(crate::CHILD)
-            .env_clear()
-            .env("PATH", CHILD_PATH)
-            .envs(passed)
-            .env("LC_ALL", "C")
-            .env("HOME", work.path.join("home"))
-            .env("TMPDIR", work.path.join("tmp"))
-            .current_dir(&work.path)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .process_group(0)
-            .kill_on_drop(true);
+        let mut command = process::command(&config.exe, crate::CHILD, &work.path);
+        command.env("PATH", CHILD_PATH).envs(passed).envs(process::scratch_variables(&work.path));
         command
     }
 
@@ -266,41 +248,6 @@ impl Fetcher {
 fn resume_key(spec: &FetchSpec) -> String {
     let named = serde_json::to_vec(&(&spec.source, &spec.headers, spec.insecure)).unwrap_or_default();
     hex::encode(&Sha256::digest(named)[..16])
-}
-
-/// Sends the request and reads the output until the child exits.
-///
-/// Stdin stays open until then: the child takes its end as the death of the agent, and exits.
-async fn exchange(child: &mut Child, spec: &[u8]) -> io::Result<(Vec<u8>, Vec<u8>, std::process::ExitStatus)> {
-    let missing = || io::Error::other("the child has no pipes");
-    let mut stdin = child.stdin.take().ok_or_else(missing)?;
-    let mut stdout = child.stdout.take().ok_or_else(missing)?;
-    let mut stderr = child.stderr.take().ok_or_else(missing)?;
-    let send = async {
-        // A child that crashed at once explains it on stderr, which tells more than the broken pipe.
-        match stdin.write_all(spec).await {
-            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error),
-            Ok(()) | Err(_) => stdin.flush().await.or(Ok(())),
-        }
-    };
-    let ((), stdout_bytes, stderr_bytes) = tokio::try_join!(send, read_capped(&mut stdout), read_capped(&mut stderr))?;
-    let status = child.wait().await?;
-    drop(stdin);
-    Ok((stdout_bytes, stderr_bytes, status))
-}
-
-/// Reads a stream to its end and returns the first [`MAX_OUTPUT_BYTES`].
-async fn read_capped(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
-    let mut kept = Vec::new();
-    let mut buffer = vec![0; 16 * 1024];
-    loop {
-        let count = from.read(&mut buffer).await?;
-        if count == 0 {
-            return Ok(kept);
-        }
-        let room = MAX_OUTPUT_BYTES.saturating_sub(kept.len());
-        kept.extend_from_slice(&buffer[..count.min(room)]);
-    }
 }
 
 fn to_error(failure: Failure, shown_source: &str) -> Error {

@@ -7,8 +7,12 @@
 //! Begin with `fetcher`, the whole path of one artifact. `protocol` holds the messages between the two processes,
 //! `child` the downloads, `unpack` the archive formats and `placement` the checks before anything reaches the
 //! allocation.
+//!
+//! [`repository`] follows a branch for the servers, with children that are confined in the same way.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
+
+pub mod repository;
 
 mod aws;
 mod child;
@@ -19,6 +23,7 @@ mod failure;
 mod fetcher;
 mod netrc;
 mod placement;
+mod process;
 mod protocol;
 mod redact;
 mod request;

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use landlock::{
-    ABI, Access, AccessFs, BitFlags, CompatLevel, Compatible, PathBeneath, PathFd, Ruleset, RulesetAttr,
+    ABI, Access, AccessFs, AccessNet, BitFlags, CompatLevel, Compatible, PathBeneath, PathFd, Ruleset, RulesetAttr,
     RulesetCreated, RulesetCreatedAttr, RulesetStatus, Scope, path_beneath_rules,
 };
 use nix::sys::prctl::set_no_new_privs;
@@ -15,7 +15,7 @@ use orch_host::users::UserIds;
 
 use crate::config::ExtraPath;
 use crate::failure::{Failure, FailureKind};
-use crate::protocol::{ConfinementGap, FetchSpec, OUT};
+use crate::protocol::{Confinement, ConfinementGap, FetchSpec, OUT};
 use crate::source::Location;
 
 /// Landlock features to use. Older kernels enforce those that they support.
@@ -72,20 +72,46 @@ const READABLE_PATHS: [&str; 44] = [
 /// Memory limit, so that a crafted archive or repository cannot exhaust the node.
 const MAX_MEMORY_BYTES: u64 = 4 << 30;
 
-/// Confines this process as far as the kernel and its user permit. `gaps` gets the parts that failed.
-pub(super) fn confine(spec: &FetchSpec, gaps: &mut Vec<ConfinementGap>) -> Result<(), Failure> {
-    umask(Mode::from_bits_truncate(0o022));
-    set_limit(Resource::RLIMIT_CORE, 0, gaps);
-    set_limit(Resource::RLIMIT_DATA, MAX_MEMORY_BYTES, gaps);
+/// What a child keeps.
+pub(crate) struct Cage<'a> {
+    pub(crate) confinement: &'a Confinement,
+    pub(crate) writable: Option<&'a Path>,
+    /// Besides the system's libraries and certificates.
+    pub(crate) readable: Vec<&'a Path>,
+    pub(crate) has_network: bool,
+    pub(crate) memory_bytes: u64,
+    /// Of each file that it writes.
+    pub(crate) file_bytes: Option<u64>,
+}
+
+/// Confines the download of an artifact, and prepares its scratch directory.
+pub(super) fn confine_download(spec: &FetchSpec, gaps: &mut Vec<ConfinementGap>) -> Result<(), Failure> {
     let downloaded = spec.limits.download_bytes;
     let unpacked = spec.limits.unpacked_bytes;
-    if downloaded > 0 && unpacked > 0 {
+    let cage = Cage {
+        confinement: &spec.confinement,
+        writable: Some(&spec.scratch),
+        readable: local_source(spec).into_iter().collect(),
+        has_network: true,
+        memory_bytes: MAX_MEMORY_BYTES,
         // For git. This process counts its own bytes.
-        set_limit(Resource::RLIMIT_FSIZE, downloaded.max(unpacked).saturating_add(1 << 20), gaps);
+        file_bytes: (downloaded > 0 && unpacked > 0).then(|| downloaded.max(unpacked).saturating_add(1 << 20)),
+    };
+    confine(&cage, gaps)?;
+    make_directories(&spec.scratch)
+}
+
+/// Confines this process as far as the kernel and its user permit. `gaps` gets the parts that failed.
+pub(crate) fn confine(cage: &Cage<'_>, gaps: &mut Vec<ConfinementGap>) -> Result<(), Failure> {
+    umask(Mode::from_bits_truncate(0o022));
+    set_limit(Resource::RLIMIT_CORE, 0, gaps);
+    set_limit(Resource::RLIMIT_DATA, cage.memory_bytes, gaps);
+    if let Some(bytes) = cage.file_bytes {
+        set_limit(Resource::RLIMIT_FSIZE, bytes, gaps);
     }
     // Before the user changes: afterwards some of the paths cannot be opened.
-    let ruleset = if spec.confinement.isolate { Some(ruleset_for(spec)?) } else { None };
-    if let Some((uid, gid)) = spec.confinement.user
+    let ruleset = if cage.confinement.isolate { Some(ruleset_for(cage)?) } else { None };
+    if let Some((uid, gid)) = cage.confinement.user
         && let Err(error) = become_user(&UserIds { uid, gid, groups: Vec::new() })
     {
         gaps.push(ConfinementGap::User(error.to_string()));
@@ -102,7 +128,7 @@ pub(super) fn confine(spec: &FetchSpec, gaps: &mut Vec<ConfinementGap>) -> Resul
             Err(error) => return Err(local_failure(format!("cannot enable Landlock: {error}"))),
         },
     }
-    make_directories(&spec.scratch)
+    Ok(())
 }
 
 fn local_failure(reason: String) -> Failure {
@@ -116,26 +142,23 @@ fn set_limit(resource: Resource, to: u64, gaps: &mut Vec<ConfinementGap>) {
     }
 }
 
-fn ruleset_for(spec: &FetchSpec) -> Result<RulesetCreated, Failure> {
+fn ruleset_for(cage: &Cage<'_>) -> Result<RulesetCreated, Failure> {
     let read = AccessFs::from_read(ABI_WANTED);
     let all = AccessFs::from_all(ABI_WANTED);
     let device = AccessFs::ReadFile | AccessFs::WriteFile;
     let build = || -> Result<RulesetCreated, landlock::RulesetError> {
-        let mut rules = Ruleset::default()
-            .set_compatibility(CompatLevel::BestEffort)
-            .handle_access(all)?
+        let mut ruleset = Ruleset::default().set_compatibility(CompatLevel::BestEffort).handle_access(all)?;
+        if !cage.has_network {
+            ruleset = ruleset.handle_access(AccessNet::from_all(ABI_WANTED))?;
+        }
+        let mut rules = ruleset
             .scope(Scope::from_all(ABI_WANTED))?
             .create()?
             .add_rules(path_beneath_rules(READABLE_PATHS, read))?
+            .add_rules(path_beneath_rules(&cage.readable, read))?
             .add_rules(path_beneath_rules(["/dev/null"], device))?
-            .add_rules(path_beneath_rules([&spec.scratch], all))?;
-        if let Location::File { path } = &spec.source.place {
-            rules = rules.add_rules(path_beneath_rules([path], read))?;
-        }
-        if let Some(path) = repository(spec) {
-            rules = rules.add_rules(path_beneath_rules([path], read))?;
-        }
-        for extra in &spec.confinement.extra {
+            .add_rules(path_beneath_rules(cage.writable, all))?;
+        for extra in &cage.confinement.extra {
             rules = add_extra_path(rules, extra)?;
         }
         Ok(rules)
@@ -143,11 +166,12 @@ fn ruleset_for(spec: &FetchSpec) -> Result<RulesetCreated, Failure> {
     build().map_err(|error| local_failure(format!("cannot prepare Landlock: {error}")))
 }
 
-/// Path of the git repository to clone, if it is on this node.
-fn repository(spec: &FetchSpec) -> Option<&str> {
+/// Path of the file or the git repository to fetch, if it is on this node.
+fn local_source(spec: &FetchSpec) -> Option<&Path> {
     match &spec.source.place {
-        Location::Git(git) if spec.allow_file => git.url.strip_prefix("file://"),
-        Location::Git(_) | Location::Http { .. } | Location::S3(_) | Location::File { .. } => None,
+        Location::File { path } => Some(Path::new(path)),
+        Location::Git(git) if spec.allow_file => git.url.strip_prefix("file://").map(Path::new),
+        Location::Git(_) | Location::Http { .. } | Location::S3(_) => None,
     }
 }
 
@@ -173,7 +197,7 @@ fn add_extra_path(rules: RulesetCreated, extra: &ExtraPath) -> Result<RulesetCre
     if access.is_empty() { Ok(rules) } else { rules.add_rule(PathBeneath::new(open, access)) }
 }
 
-fn make_directories(scratch: &Path) -> Result<(), Failure> {
+pub(crate) fn make_directories(scratch: &Path) -> Result<(), Failure> {
     let user = Uid::effective();
     for name in ["home", "tmp", OUT] {
         let path = scratch.join(name);

@@ -73,17 +73,9 @@ fn is_hex(text: &str) -> bool {
 
 /// Writes git's configuration, the login and the SSH key to files: other users can read command lines.
 fn write_config(spec: &FetchSpec, git: &GitLocation) -> Result<(), Failure> {
-    let mut config = String::from(
-        "[core]\n\thooksPath = /dev/null\n\tfsmonitor = false\n\tpager = cat\n[gc]\n\tauto = 0\n\
-         [maintenance]\n\tauto = false\n[advice]\n\tdetachedHead = false\n[credential]\n\thelper =\n[protocol]\n\tallow = never\n",
-    );
-    let mut allowed = vec!["https", "http", "ssh", "git"];
+    let mut config = isolated_config();
     if spec.allow_file {
-        allowed.push("file");
-        config.push_str("[safe]\n\tdirectory = *\n");
-    }
-    for protocol in allowed {
-        config.push_str(&format!("[protocol \"{protocol}\"]\n\tallow = always\n"));
+        config.push_str("[safe]\n\tdirectory = *\n[protocol \"file\"]\n\tallow = always\n");
     }
     if spec.insecure {
         config.push_str("[http]\n\tsslVerify = false\n");
@@ -112,27 +104,22 @@ fn write_config(spec: &FetchSpec, git: &GitLocation) -> Result<(), Failure> {
     git.sshkey.as_ref().map_or(Ok(()), |key| write_private("home/key", key))
 }
 
-fn write_line(text: &mut String, line: &str) {
-    text.push_str(line);
-    text.push('\n');
+/// A configuration under which git runs no program of a repository's choice, and speaks only to other machines.
+pub(crate) fn isolated_config() -> String {
+    let mut config = String::from(
+        "[core]\n\thooksPath = /dev/null\n\tfsmonitor = false\n\tpager = cat\n[gc]\n\tauto = 0\n\
+         [maintenance]\n\tauto = false\n[advice]\n\tdetachedHead = false\n[credential]\n\thelper =\n[protocol]\n\tallow = never\n",
+    );
+    for protocol in ["https", "http", "ssh", "git"] {
+        config.push_str(&format!("[protocol \"{protocol}\"]\n\tallow = always\n"));
+    }
+    config
 }
 
-/// Quotes a value for git's configuration file.
-fn quoted(text: &str) -> String {
-    format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
-}
-
-/// Writes a file with mode 0600.
-fn write_private(path: &str, text: &str) -> Result<(), Failure> {
-    let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path);
-    file.and_then(|mut file| file.write_all(text.as_bytes()))
-        .map_err(Failure::local("cannot write the git configuration"))
-}
-
-async fn run(spec: &FetchSpec, arguments: &[&str]) -> Result<(), Failure> {
-    let home = spec.scratch.join("home");
-    let output = Command::new("git")
-        .args(arguments)
+/// git with only the configuration in `home`, and without prompts.
+pub(crate) fn isolated_command(home: &Path, ssh_command: &str) -> std::process::Command {
+    let mut command = std::process::Command::new("git");
+    command
         .env("GIT_CONFIG_NOSYSTEM", "1")
         .env("GIT_CONFIG_GLOBAL", home.join(".gitconfig"))
         .env("GIT_ATTR_NOSYSTEM", "1")
@@ -140,9 +127,33 @@ async fn run(spec: &FetchSpec, arguments: &[&str]) -> Result<(), Failure> {
         .env("GIT_ASKPASS", "")
         .env("SSH_ASKPASS_REQUIRE", "never")
         .env("GIT_LFS_SKIP_SMUDGE", "1")
-        .env("GIT_SSH_COMMAND", ssh_command(&home, spec))
+        .env("GIT_SSH_COMMAND", ssh_command)
         .env("GIT_SSH_VARIANT", "ssh")
-        .stdin(Stdio::null())
+        .stdin(Stdio::null());
+    command
+}
+
+fn write_line(text: &mut String, line: &str) {
+    text.push_str(line);
+    text.push('\n');
+}
+
+/// Quotes a value for git's configuration file.
+pub(crate) fn quoted(text: &str) -> String {
+    format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
+}
+
+/// Writes a file with mode 0600.
+pub(crate) fn write_private(path: &str, text: &str) -> Result<(), Failure> {
+    let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path);
+    file.and_then(|mut file| file.write_all(text.as_bytes()))
+        .map_err(Failure::local("cannot write the git configuration"))
+}
+
+async fn run(spec: &FetchSpec, arguments: &[&str]) -> Result<(), Failure> {
+    let home = spec.scratch.join("home");
+    let output = Command::from(isolated_command(&home, &ssh_command(&home, spec)))
+        .args(arguments)
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
         .kill_on_drop(true)
@@ -165,7 +176,7 @@ async fn run(spec: &FetchSpec, arguments: &[&str]) -> Result<(), Failure> {
 }
 
 /// The last three lines of git's output in one line, or the exit status if there is no output.
-fn last_lines(stderr: &str, status: &str) -> String {
+pub(crate) fn last_lines(stderr: &str, status: &str) -> String {
     let lines: Vec<&str> = stderr.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
     let last = &lines[lines.len().saturating_sub(3)..];
     let text: String = last.join("; ").chars().filter(|c| !c.is_control()).take(500).collect();

@@ -1,11 +1,11 @@
 //! The child process: gives up its privileges, fetches one artifact, reports the result.
 
 mod checksum;
-mod confine;
+pub(crate) mod confine;
 mod content_encoding;
 mod download_file;
 mod fetch;
-mod git;
+pub(crate) mod git;
 mod http;
 mod local;
 mod retry;
@@ -16,6 +16,8 @@ use std::process::ExitCode;
 
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::getpgrp;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::failure::{Failure, FailureKind};
 use crate::protocol::{FetchReport, FetchSpec};
@@ -42,7 +44,11 @@ pub fn child_main() -> ExitCode {
         Ok(spec) => run(&spec),
         Err(failure) => FetchReport { notes: Vec::new(), result: Err(failure) },
     };
-    let written = serde_json::to_vec(&report).map_err(io::Error::from).and_then(|mut line| {
+    write_report(&report)
+}
+
+pub(crate) fn write_report(report: &impl Serialize) -> ExitCode {
+    let written = serde_json::to_vec(report).map_err(io::Error::from).and_then(|mut line| {
         line.push(b'\n');
         io::stdout().write_all(&line)
     });
@@ -53,7 +59,7 @@ fn download_too_large(limit: u64) -> Failure {
     Failure::new(FailureKind::TooLarge, format!("it has more than {limit} bytes (http_max_size)"))
 }
 
-fn read_spec() -> Result<FetchSpec, Failure> {
+pub(crate) fn read_spec<T: DeserializeOwned>() -> Result<T, Failure> {
     let mut line = String::new();
     io::stdin().lock().take(MAX_SPEC_BYTES).read_line(&mut line).map_err(Failure::local("cannot read the request"))?;
     serde_json::from_str(&line)
@@ -62,7 +68,7 @@ fn read_spec() -> Result<FetchSpec, Failure> {
 
 fn run(spec: &FetchSpec) -> FetchReport {
     let mut notes = Vec::new();
-    let result = confine::confine(spec, &mut notes).and_then(|()| {
+    let result = confine::confine_download(spec, &mut notes).and_then(|()| {
         watch_agent()?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         runtime.map_err(Failure::local("cannot start the async runtime"))?.block_on(fetch::fetch(spec))
@@ -71,7 +77,7 @@ fn run(spec: &FetchSpec) -> FetchReport {
 }
 
 /// Kills this process group once stdin ends. A thread of its own, because unpacking blocks the async runtime.
-fn watch_agent() -> Result<(), Failure> {
+pub(crate) fn watch_agent() -> Result<(), Failure> {
     let watch = || {
         let mut rest = [0; 64];
         while io::stdin().lock().read(&mut rest).is_ok_and(|count| count > 0) {}
