@@ -6,6 +6,7 @@
 //! - `__enter`: the parent of a command that runs inside a task.
 //! - `__wasm`: a Wasm task, or its compiler.
 //! - `__artifact`: the downloader of artifacts.
+//! - `__git`: the process that fetches a source. `__render`, which reads its files, belongs to the commands.
 //! - `__ingress`, `__relay`: the proxy and the relay.
 //! - `__socket-maker`: the relay's child that enters the networks of allocations.
 //! - `__share`: the process that mounts a network share.
@@ -40,6 +41,7 @@ pub fn run_helper(args: &mut Vec<OsString>, edition: Edition) -> anyhow::Result<
         Some(orch_supervisor::enter::MODE) => orch_supervisor::enter::main(),
         Some(orch_driver_wasm::CHILD) => (edition.wasm.context("this binary was built without Wasm")?.task_main)(),
         Some(orch_fetch::CHILD) => orch_fetch::child_main(),
+        Some(orch_fetch::repository::GIT_CHILD) => orch_fetch::repository::git_main(),
         Some(orch_client::watchdog::CHILD) => orch_client::watchdog::child_main(),
         Some(orch_csi::CHILD) => orch_csi::child_main(),
         Some(orch_ingress::CHILD) => orch_ingress::child_main(),

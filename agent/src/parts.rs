@@ -82,13 +82,15 @@ impl AgentParts {
         let http_addrs = http::addresses(&listeners).context("cannot read the address of an HTTP listener")?;
         let advertised = advertised(&config.http.advertise, &http_addrs);
         let mut telemetry = Telemetry::install(config)?;
+        let audit = open_audit_log(config, &advertised)?;
         let (server, drivers) = tokio::try_join!(
             start_server(
                 config,
                 process.edition.server,
                 &advertised,
                 operator_certificate.clone(),
-                api_certificate.clone()
+                api_certificate.clone(),
+                audit.clone()
             ),
             Box::pin(Drivers::start(config, process))
         )?;
@@ -119,7 +121,7 @@ impl AgentParts {
             diagnostics: Some(Arc::new(AgentDiagnostics {
                 log_file: config.logging.file.as_ref().map(|file| file.path.clone()),
             })),
-            audit: open_audit_log(config, &advertised)?,
+            audit,
             parse_job: Arc::new(parse_job),
         };
         let mut upkeep = JoinSet::new();
@@ -294,12 +296,21 @@ async fn start_server(
     http_advertise: &str,
     operator_certificate: Option<Arc<OperatorCertificate>>,
     api_certificate: Option<Arc<ApiCertificate>>,
+    audit: Option<Arc<AuditTrail>>,
 ) -> anyhow::Result<Option<Server>> {
     let Some(server) = &config.server else { return Ok(None) };
+    let gitops = orch_server::config::GitOpsConfig {
+        // It stays this version when an upgrade replaces the file.
+        exe: "/proc/self/exe".into(),
+        admission: admission_settings(config),
+        audit,
+        ..server.gitops.clone()
+    };
     let server = orch_server::Config {
         http_advertise: http_advertise.to_owned(),
         operator_certificate,
         api_certificate,
+        gitops,
         ..server.clone()
     };
     let rpc = server.rpc_bind;
@@ -361,6 +372,22 @@ async fn stop_client(client: RunningClient, with_tasks: bool) {
     }
 }
 
+fn admission_settings(config: &orch_config::Agent) -> orch_admission::Settings {
+    orch_admission::Settings {
+        default_priority: config.http.job_default_priority,
+        max_priority: config.http.job_max_priority,
+        max_count: config.http.job_max_count,
+        metric_sources: config
+            .server
+            .as_ref()
+            .filter(|server| !server.autoscaler.is_off)
+            .map(|server| server.autoscaler.sources.keys().cloned().collect()),
+        drivers: NAMES.to_vec(),
+        driver_options: OPTIONS,
+        vaults: config.vault.admitted.clone(),
+    }
+}
+
 /// What the API reports about this agent, and its limits for jobs.
 fn agent_info(config: &orch_config::Agent) -> AgentInfo {
     let headers = config.http.response_headers.iter().filter_map(|(name, value)| {
@@ -386,19 +413,7 @@ fn agent_info(config: &orch_config::Agent) -> AgentInfo {
         acl: config.http.acl.clone(),
         oidc_issuer: config.http.oidc_issuer.clone(),
         search: config.http.search.clone(),
-        admission: orch_admission::Settings {
-            default_priority: config.http.job_default_priority,
-            max_priority: config.http.job_max_priority,
-            max_count: config.http.job_max_count,
-            metric_sources: config
-                .server
-                .as_ref()
-                .filter(|server| !server.autoscaler.is_off)
-                .map(|server| server.autoscaler.sources.keys().cloned().collect()),
-            drivers: NAMES.to_vec(),
-            driver_options: OPTIONS,
-            vaults: config.vault.admitted.clone(),
-        },
+        admission: admission_settings(config),
         consul_identities: config.consul.as_ref().map(|consul| consul.identities.clone()).unwrap_or_default(),
         allowed_hosts: AllowedHosts {
             own_names: config.http.own_names.clone(),

@@ -67,10 +67,23 @@ pub struct Config {
     /// The schedule of backups; `None` saves none.
     pub backup: Option<BackupConfig>,
     pub autoscaler: AutoscalerConfig,
+    pub gitops: GitOpsConfig,
     /// Set if this region replicates the records of an authoritative one.
     pub replication: Option<ReplicationConfig>,
     /// The scheduler settings with which a new cluster begins.
     pub initial_scheduler: Option<SchedulerConfig>,
+}
+
+/// What the servers need to follow sources.
+#[derive(Debug, Clone, Default)]
+pub struct GitOpsConfig {
+    /// Under access control, a source of a tenant must have a URL below one of these.
+    pub allowed_urls: Vec<String>,
+    /// The program of the children that fetch and render.
+    pub exe: PathBuf,
+    /// The same as for the jobs in requests.
+    pub admission: orch_admission::Settings,
+    pub audit: Option<Arc<orch_http::AuditTrail>>,
 }
 
 /// Settings of the mesh. Where one is `None`, the cluster keeps what it has.

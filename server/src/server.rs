@@ -37,6 +37,7 @@ use crate::federation::{Federation, MAX_JOIN_MESSAGE, RegionChannels};
 use crate::keyring::{Keyring, KeyringError};
 use crate::leader::{self, LeaderContext};
 use crate::metrics;
+use crate::repositories::Repositories;
 use crate::rpc::clients_service::ClientsService;
 use crate::rpc::incoming::IncomingConnections;
 use crate::rpc::peers_service::PeersService;
@@ -161,6 +162,11 @@ impl Server {
             config: Arc::clone(&config),
             identity: Arc::clone(&identity),
             node: Arc::clone(&node),
+            repositories: Arc::new(Repositories::new(
+                Arc::clone(&config),
+                Arc::clone(node.store()),
+                Arc::clone(&keyring),
+            )),
             keyring,
             sessions: Arc::clone(&sessions),
             channels: Arc::clone(&channels),
@@ -260,6 +266,7 @@ impl Server {
         let nodes = Arc::clone(&self.control_plane) as _;
         let federation = Arc::clone(&self.control_plane.federation);
         self.tasks.spawn(leader::run(leader_context, nodes, federation, self.serving.clone()));
+        self.tasks.spawn(crate::gitops::run(Arc::clone(&self.control_plane), self.serving.clone()));
         self.tasks.spawn(purge_log(Arc::clone(&self.node), self.running.clone()));
         let divergence = DivergenceWatcher {
             departure: self.departure(),

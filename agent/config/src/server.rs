@@ -87,9 +87,20 @@ pub(crate) fn build(merged: &mut MergedSettings, common: &CommonSettings<'_>) ->
         ingress_pools: merged.list("server.ingress_pools"),
         backup: crate::backup::build(merged, host),
         autoscaler: crate::autoscaler::build(merged),
+        gitops: gitops(merged),
         replication: replication(merged, region),
         initial_scheduler: initial_scheduler(merged),
     }
+}
+
+/// The agent fills in the other fields.
+fn gitops(merged: &mut MergedSettings) -> orch_server::config::GitOpsConfig {
+    const URLS: &str = "server.gitops_urls";
+    let allowed_urls = merged.list(URLS);
+    for problem in allowed_urls.iter().filter_map(|url| orch_model::gitops::RepositoryUrl::parse(url).err()) {
+        merged.reject(URLS, problem);
+    }
+    orch_server::config::GitOpsConfig { allowed_urls, ..Default::default() }
 }
 
 fn mesh(merged: &mut MergedSettings) -> MeshConfig {

@@ -44,6 +44,7 @@ mod telemetry;
 mod ui;
 mod upgrade;
 
+pub use access::hash_of as hash_of_token;
 pub use agent::audit_trail::{AuditFilter, AuditStage, AuditTrail};
 pub use agent::diagnostics::{Diagnostics, PastLog, PastLogReader};
 pub use agent::monitor::{AgentLog, LogMonitor, MonitorOptions};

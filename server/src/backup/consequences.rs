@@ -13,7 +13,7 @@ use orch_state::State;
 /// One thing that a restore would touch.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Consequence {
-    /// `launch`, `disk`, `volume`, `node`, `region`, `intention` or a kind of record of access control.
+    /// `launch`, `disk`, `volume`, `node`, `region`, `intention`, `source` or a kind of record of access control.
     pub kind: &'static str,
     pub name: String,
     pub effect: String,
@@ -32,6 +32,7 @@ pub(super) fn find(current: &State, backup: &State, restored: &State) -> Vec<Con
     found.regions();
     found.access();
     found.intentions();
+    found.sources();
     found.all.into_iter().collect()
 }
 
@@ -73,6 +74,18 @@ impl Findings<'_> {
                 (Some(old), Some(new)) if old.action == new.action => {}
                 (_, Some(new)) => self.add("intention", new, "applies again"),
                 (Some(old), None) => self.add("intention", old, "is deleted"),
+                (None, None) => {}
+            }
+        }
+    }
+
+    fn sources(&mut self) {
+        for difference in self.restored.changed_sources(self.current) {
+            match (difference.old, difference.new) {
+                (_, Some(new)) => {
+                    self.add("source", &new.key, "is paused: `orch gitops resume` lets it follow git again")
+                }
+                (Some(old), None) => self.add("source", &old.key, "is deleted"),
                 (None, None) => {}
             }
         }

@@ -17,6 +17,7 @@ use crate::federation::Federation;
 use crate::keyring::Keyring;
 use crate::leader::failure_detection::brake::BrakeRequests;
 use crate::leader::{HealthHistory, RunningAutoscaler, TaskRuns};
+use crate::repositories::Repositories;
 use crate::sessions::Sessions;
 use crate::transport::channels::Channels;
 
@@ -30,6 +31,7 @@ mod membership;
 mod operations;
 mod readings;
 mod regions;
+mod sources;
 mod state_access;
 mod unplaced_cache;
 mod volumes;
@@ -50,6 +52,7 @@ pub struct ServerControlPlane {
     pub channels: Arc<Channels>,
     pub discovery: Arc<Discovery>,
     pub federation: Arc<Federation>,
+    pub(crate) repositories: Arc<Repositories>,
     /// Operator requests to the brake of the failure detector.
     pub brake: Arc<BrakeRequests>,
     /// Empty unless this server leads.

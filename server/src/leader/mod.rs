@@ -78,7 +78,7 @@ pub async fn run(
 /// Calls `lead` with the term, again and again for as long as this server leads.
 ///
 /// It waits for a state and not for a change: a server can win the next term without being seen as a follower in between.
-async fn while_leading<F: Future<Output = ()>>(
+pub(crate) async fn while_leading<F: Future<Output = ()>>(
     mut leadership: watch::Receiver<Leadership>,
     shutdown: &CancellationToken,
     lead: impl Fn(u64, watch::Receiver<Leadership>) -> F,

@@ -43,6 +43,7 @@ pub(super) fn context(server: &Arc<SoleServer>, dir: &Path, change: impl FnOnce(
         ingress_pools: Vec::new(),
         backup: None,
         autoscaler: AutoscalerConfig::default(),
+        gitops: crate::config::GitOpsConfig::default(),
         replication: None,
         initial_scheduler: None,
     };

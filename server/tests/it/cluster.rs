@@ -58,6 +58,7 @@ pub(crate) fn config(name: &str, addr: SocketAddr, dir: &Path, expect: u32, join
         keyring: KeyringConfig::default(),
         acme: None,
         ingress_pools: Vec::new(),
+        gitops: orch_server::config::GitOpsConfig::default(),
         replication: None,
         initial_scheduler: None,
         backup: None,

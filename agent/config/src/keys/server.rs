@@ -32,6 +32,11 @@ pub(super) const SECTIONS: &[Section] = &[
                 "Directory of the server, an absolute path; default `server` in the agent's `data_dir`",
             ),
             supported(
+                "gitops_urls",
+                Kind::List,
+                "Under access control, the URLs below which other tokens than management tokens may have [sources](gitops.md#access-control); default none",
+            ),
+            supported(
                 "ingress_pools",
                 Kind::List,
                 "Node pools whose nodes get the [certificates](ingress.md#certificates) for services; default all",

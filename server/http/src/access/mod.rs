@@ -32,8 +32,8 @@ pub(crate) use authorise::authorise;
 pub(crate) use caller::{Caller, KnownCaller};
 pub(crate) use lease::Lease;
 pub(crate) use object::Object;
-pub(crate) use resolve::{Door, Resolver, hash_of};
-pub(crate) use workload::policies_of;
+pub use resolve::hash_of;
+pub(crate) use resolve::{Door, Resolver};
 
 use crate::error::{Error, Kind};
 

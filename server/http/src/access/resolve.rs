@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use http::{HeaderMap, HeaderName};
 use orch_acl::{Acl, Policy, Workload};
+use orch_admission::task_variables::policies_of;
 use orch_identity::looks_like_token;
 use orch_model::NodeId;
 use orch_model::acl::{ANONYMOUS, AclPolicy, AclTokenKind, SecretHash};
@@ -19,7 +20,7 @@ use uuid::Uuid;
 
 use super::caller::{Caller, TokenIdentity};
 use super::remote::RemoteCallers;
-use super::workload::{TaskIdentity, policies_of};
+use super::workload::TaskIdentity;
 use super::{Access, denied};
 use crate::agent::Agent;
 use crate::clock::now;
@@ -52,7 +53,7 @@ pub(crate) enum Credentials {
 }
 
 /// The SHA-256 of a secret.
-pub(crate) fn hash_of(secret: &str) -> SecretHash {
+pub fn hash_of(secret: &str) -> SecretHash {
     SecretHash(Sha256::digest(secret.as_bytes()).into())
 }
 

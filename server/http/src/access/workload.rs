@@ -1,11 +1,8 @@
 //! Callers that are tasks of jobs, and identify themselves with a signed token.
 
-use std::sync::Arc;
-
 use orch_acl::Workload;
 use orch_identity::{Claims, verify};
 use orch_model::Timestamp;
-use orch_model::acl::AclPolicy;
 use orch_state::State;
 
 use crate::error::{Error, Kind};
@@ -36,13 +33,4 @@ impl TaskIdentity {
         };
         Ok(Self { workload, expires: exp.map(|seconds| Timestamp(seconds.saturating_mul(1_000_000_000))) })
     }
-}
-
-/// The policies that are attached to a task, by name.
-pub(crate) fn policies_of<'a>(state: &'a State, workload: &'a Workload) -> impl Iterator<Item = &'a Arc<AclPolicy>> {
-    state.acl_policies().filter(|policy| {
-        policy.workloads.as_ref().is_some_and(|scope| {
-            workload.is_covered_by(scope.namespace.as_str(), scope.job_id.as_str(), &scope.group, &scope.task)
-        })
-    })
 }

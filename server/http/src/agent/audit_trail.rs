@@ -1,7 +1,12 @@
 //! An agent's audit log, and the filters that keep requests out of it.
 
 use orch_acl::Glob;
-use orch_audit::AuditLog;
+use orch_api::Time;
+use orch_audit::{AuditError, AuditLog};
+use serde_json::{Map, Value, json};
+use uuid::Uuid;
+
+use crate::clock::now;
 
 /// When a record is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,6 +54,34 @@ pub struct AuditTrail {
     pub filters: Vec<AuditFilter>,
     /// Address of the agent's API.
     pub address: String,
+}
+
+impl AuditTrail {
+    /// Writes a record, unless a filter drops it. `request` has the `operation` and the `endpoint` that filters match.
+    pub async fn write(
+        &self,
+        stage: AuditStage,
+        request: &Value,
+        details: Map<String, Value>,
+    ) -> Result<(), AuditError> {
+        let [method, path] = ["operation", "endpoint"].map(|key| request[key].as_str().unwrap_or_default());
+        if self.filters.iter().any(|filter| filter.drops(stage, method, path)) {
+            return Ok(());
+        }
+        let time = Time(now()).text().unwrap_or_default();
+        let mut payload = details;
+        payload.insert("id".into(), json!(Uuid::new_v4()));
+        payload.insert("stage".into(), stage.name().into());
+        payload.insert("type".into(), "audit".into());
+        payload.insert("timestamp".into(), time.clone().into());
+        payload.insert("version".into(), 1.into());
+        payload.insert("request".into(), request.clone());
+        let mut record = Map::new();
+        record.insert("created_at".into(), time.into());
+        record.insert("event_type".into(), "audit".into());
+        record.insert("payload".into(), payload.into());
+        self.log.write(record).await
+    }
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ mod prerequisites;
 mod regions;
 mod requests;
 mod security;
+mod sources;
 mod state_access;
 mod volumes;
 
@@ -32,6 +33,7 @@ pub use prerequisites::Prerequisite;
 pub use regions::RegionAccess;
 pub use requests::{AclBootstrapFiles, Backup, DeleteHostVolume, DryRun, HostVolumeWritten, Joined, LeadershipTarget};
 pub use security::ClusterSecurity;
+pub use sources::SourceRepositories;
 pub use state_access::StateAccess;
 pub use volumes::VolumeManagement;
 
@@ -99,6 +101,7 @@ pub trait ControlPlane:
     + Forwarding
     + RegionAccess
     + Operations
+    + SourceRepositories
     + Send
     + Sync
     + 'static

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use orch_api::job::JobRegisterRequest;
 use orch_model::diff::same_spec;
 use orch_model::region::{OnFailure, OrderedRequest, RegionPhase, RolloutId, RolloutOrder};
-use orch_model::{Job, JobKey, StateIndex, Timestamp};
+use orch_model::{Job, JobKey, StateIndex};
 use orch_node_api::token_of;
 use orch_state::commands::{ChangeRollout, DeregisterJob, RegisterJob};
 use orch_state::region_rollout::{RegionRollout, RegionalChange};
@@ -121,10 +121,7 @@ fn new_order(
     request: OrderedRequest,
     state: &State,
 ) -> RolloutOrder {
-    // The clock that has stamped the last change may be ahead.
-    let last_change = state.region_rollout(&job).map(|last| last.order.id.stamp).max(state.last_local_change(&job));
-    let earliest = last_change.map(|stamp| Timestamp(stamp.0.saturating_add(1)));
-    let id = RolloutId { stamp: now().max(earliest.unwrap_or_default()), unique: Uuid::new_v4() };
+    let id = RolloutId { stamp: state.next_rollout_stamp(&job, now()), unique: Uuid::new_v4() };
     // From the header: this region may check no tokens, while another does.
     let token = Uuid::try_parse(token_of(call.request_mut().headers())).ok();
     let author = token.map(|secret| hash_of(&secret.to_string()));

@@ -17,7 +17,6 @@ use crate::Request;
 use crate::access::KnownCaller;
 use crate::agent::Agent;
 use crate::agent::audit_trail::{AuditStage, AuditTrail};
-use crate::clock::now;
 use crate::control::Consistency;
 use crate::error::{Error, Kind};
 use crate::protocol::params::Params;
@@ -29,8 +28,6 @@ pub(crate) struct RemoteAddress(pub(crate) std::net::SocketAddr);
 /// A request that is being recorded.
 pub(crate) struct AuditedRequest {
     trail: Arc<AuditTrail>,
-    method: String,
-    path: String,
     /// The description of the request, which both records contain.
     description: Value,
     caller: KnownCaller,
@@ -53,7 +50,7 @@ impl AuditedRequest {
             "request_meta": { "remote_address": remote.unwrap_or_default(), "user_agent": agent.unwrap_or_default() },
             "node_meta": { "ip": trail.address },
         });
-        Self { trail: Arc::clone(trail), method, path, description, caller }
+        Self { trail: Arc::clone(trail), description, caller }
     }
 
     /// Records that the request has arrived. If it fails, the request must not go on.
@@ -82,22 +79,7 @@ impl AuditedRequest {
     }
 
     async fn write(&self, stage: AuditStage, details: Map<String, Value>) -> Result<(), AuditError> {
-        if self.trail.filters.iter().any(|filter| filter.drops(stage, &self.method, &self.path)) {
-            return Ok(());
-        }
-        let time = Time(now()).text().unwrap_or_default();
-        let mut payload = details;
-        payload.insert("id".into(), json!(Uuid::new_v4()));
-        payload.insert("stage".into(), stage.name().into());
-        payload.insert("type".into(), "audit".into());
-        payload.insert("timestamp".into(), time.clone().into());
-        payload.insert("version".into(), 1.into());
-        payload.insert("request".into(), self.description.clone());
-        let mut record = Map::new();
-        record.insert("created_at".into(), time.into());
-        record.insert("event_type".into(), "audit".into());
-        record.insert("payload".into(), payload.into());
-        self.trail.log.write(record).await
+        self.trail.write(stage, &self.description, details).await
     }
 
     /// The caller's token, and what has decided about the request.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use orch_acl::Policy;
+use orch_admission::task_variables::policies_of;
 use orch_api::Blob;
 use orch_api::acl::{AclPolicy, AclPolicyListStub, CallerPermissions, CallerTask, PolicyText};
 use orch_model::acl::{ANONYMOUS, AclPolicy as StoredPolicy};
@@ -12,7 +13,7 @@ use serde::Serialize;
 use sha2::{Digest as _, Sha256};
 
 use crate::Response;
-use crate::access::{denied, policies_of};
+use crate::access::denied;
 use crate::call::{Call, query};
 use crate::control::{Scope, Table};
 use crate::error::Error;

@@ -15,7 +15,7 @@ use crate::error::{Error, Kind};
 /// Admits a job that the caller wants to register, against the current state.
 pub(super) async fn admit(call: &Call, job: Job) -> Result<AdmittedJob, Error> {
     let view = call.agent.control()?.view(Consistency::Linearizable).await?;
-    with_inputs(call, &view, |inputs| orch_admission::admit(inputs, job)).map_err(|refusal| match refusal {
+    admit_in(call, &view, job).map_err(|refusal| match refusal {
         Refusal::Denied(denial) => forbidden(denial),
         Refusal::Invalid { report, .. } => Error::job_refused(report.to_string()),
     })
@@ -29,7 +29,7 @@ pub(super) async fn admit(call: &Call, job: Job) -> Result<AdmittedJob, Error> {
 pub(super) async fn admit_optimistically(call: &Call, mut job: Job) -> Result<AdmittedJob, Error> {
     let view = call.agent.control()?.view(Consistency::Stale).await?;
     if view.rules() >= RULES_WITH_PARTITIONS {
-        job = match with_inputs(call, &view, |inputs| orch_admission::admit(inputs, job)) {
+        job = match admit_in(call, &view, job) {
             Ok(admitted) => return Ok(admitted),
             Err(Refusal::Denied(denial)) => return Err(forbidden(denial)),
             Err(Refusal::Invalid { job, .. }) => *job,
@@ -47,7 +47,30 @@ pub(super) async fn dry_run(call: &Call, job: &mut Job) -> Result<Report, Error>
 }
 
 pub(super) fn examine(call: &Call, state: &State, job: &mut Job) -> Report {
-    with_inputs(call, state, |inputs| orch_admission::examine(inputs, job))
+    let mut report = with_inputs(call, state, |inputs| orch_admission::examine(inputs, job));
+    report.warnings.extend(source_warning(state, job));
+    report
+}
+
+fn admit_in(call: &Call, state: &State, job: Job) -> Result<AdmittedJob, Refusal> {
+    let mut admitted = with_inputs(call, state, |inputs| orch_admission::admit(inputs, job))?;
+    admitted.report.warnings.extend(source_warning(state, admitted.job()));
+    Ok(admitted)
+}
+
+/// Not a check of admission, because the source itself passes those.
+fn source_warning(state: &State, job: &Job) -> Option<String> {
+    let managed = state.ownership(&job.key()).filter(|managed| managed.is_wanted())?;
+    let source = state.source(&managed.source)?;
+    let undone = if source.settings.heal && !source.is_paused {
+        "at once"
+    } else {
+        "at the next sync, or when that file changes"
+    };
+    Some(format!(
+        "git owns this job: it comes from {} of the source {:?}, which undoes a change {undone}",
+        managed.rendering.file, source.key.name
+    ))
 }
 
 pub(super) fn permit_use_of_nodes(call: &Call, job: &Job) -> Result<(), Error> {

@@ -224,9 +224,15 @@ async fn plan(mut call: Call, id: String) -> Result<Response, Error> {
         let view = call.agent.control()?.view(Consistency::Linearizable).await?;
         job.pin_variables(|namespace, path| view.items_index(namespace, path));
     }
+    let response = JobPlanResponse { warnings: report.warnings_text(), ..dry_run(&call, job, request.diff).await? };
+    call.written(&response, orch_model::StateIndex(response.index))
+}
+
+/// What the registration of an admitted job would do.
+pub(super) async fn dry_run(call: &Call, job: orch_model::Job, with_diff: bool) -> Result<JobPlanResponse, Error> {
     let job = Arc::new(job);
     let run = call.agent.control()?.plan_job(job.clone()).await?;
-    let diff = request.diff.then(|| {
+    let diff = with_diff.then(|| {
         let mut diff = diff::diff(run.stored.as_deref(), &job);
         diff::annotate(&mut diff, &run.updates);
         diff
@@ -244,18 +250,17 @@ async fn plan(mut call: Call, id: String) -> Result<Response, Error> {
         }
         Evaluation { create_time: now().0, modify_time: now().0, ..shape }
     };
-    let response = JobPlanResponse {
+    Ok(JobPlanResponse {
         created_evals: run.created_evals.iter().map(created).collect(),
         annotations: Some(PlanAnnotations::of(&run.updates, preempted)),
         failed_tg_allocs,
         job_modify_index: run.stored.map_or(0, |stored| stored.job_modify_index.0),
         diff,
         next_periodic_launch: job.next_launch(now()).map(orch_api::Time).unwrap_or_default(),
-        warnings: report.warnings_text(),
+        warnings: String::new(),
         index: run.index.0,
         waits_for: run.waits_for,
-    };
-    call.written(&response, run.index)
+    })
 }
 
 async fn evaluate(mut call: Call, id: String) -> Result<Response, Error> {

@@ -61,6 +61,7 @@ mod search;
 mod services;
 mod simulation;
 mod sizes;
+mod sources;
 mod status;
 mod usage;
 mod variable_use;
@@ -101,6 +102,7 @@ pub(crate) static USERS: LazyLock<Vec<Section>> = LazyLock::new(|| {
             ],
         ),
         section("Allocations", vec![allocations::routes(), client::routes(), files::routes(), interactive::routes()]),
+        section("GitOps", vec![sources::routes()]),
         section("Evaluations", vec![evaluations::routes()]),
         section("Deployments", vec![deployments::routes()]),
         section(

@@ -20,6 +20,7 @@ use orch_model::acl::AclToken;
 use orch_model::allocation::{AllocUpdate, ClientStatus, TaskRunState, TaskState};
 use orch_model::enrolment::CertificateAuthority;
 use orch_model::evaluation::{DesiredUpdates, Explanation, NearMiss, Unplaced};
+use orch_model::gitops::{GitSource, Rendering};
 use orch_model::ids::{PlanId, Secret};
 use orch_model::keyring::{RootKeyState, Sealed};
 use orch_model::node::NodeDescription;
@@ -242,6 +243,26 @@ pub fn placement(number: u32) -> Placement {
 }
 
 impl ControlPlane for Servers {}
+
+/// Each commit has the job `from-git`.
+#[async_trait]
+impl orch_http::control::SourceRepositories for Servers {
+    fn has_git(&self) -> bool {
+        true
+    }
+
+    fn allowed_urls(&self) -> &[String] {
+        static URLS: std::sync::LazyLock<[String; 1]> =
+            std::sync::LazyLock::new(|| ["https://git.example.com/shop".to_owned()]);
+        &*URLS
+    }
+
+    async fn render_commit(&self, source: &GitSource, reference: &str) -> Result<orch_gitops::RenderedCommit, Error> {
+        let job = Job { namespace: source.key.namespace.clone(), ..testing::job("from-git", 1) };
+        let renderings = vec![Arc::new(Rendering { job, ..Rendering::default() })];
+        Ok(orch_gitops::RenderedCommit { id: reference.to_owned(), renderings, ..Default::default() })
+    }
+}
 
 #[async_trait]
 impl orch_http::control::RegionAccess for Servers {

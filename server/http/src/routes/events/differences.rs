@@ -48,7 +48,7 @@ fn reads_volumes(acl: &Acl) -> bool {
     acl.allows_somewhere(READ_VOLUME)
 }
 
-/// The topics with payloads: Nomad's, and `Intention`.
+/// The topics with payloads: Nomad's, and `Intention` and `GitOps`.
 pub(super) const TOPICS: &[Topic] = &[
     topic("Job", Table::Jobs, reads_jobs, jobs),
     topic("Evaluation", Table::Evals, reads_jobs, evals),
@@ -65,6 +65,7 @@ pub(super) const TOPICS: &[Topic] = &[
     topic("ACLRole", Table::AclRoles, Acl::is_management, acl_roles),
     topic("ACLToken", Table::AclTokens, Acl::is_management, acl_tokens),
     topic("Intention", Table::Intentions, reads_jobs, intentions),
+    topic("GitOps", Table::Sources, reads_jobs, sources),
 ];
 
 /// Topics that Nomad's clients do not know. Only streams without payloads have them.
@@ -214,6 +215,32 @@ fn intentions(old: &State, new: &State, acl: &Acl, found: &mut Collector<'_>) ->
             };
             let event = event_in(&destination.namespace, happened, destination.name.clone(), &[&intention.source.name]);
             found.add(index, event, &|| payload("Intention", &**intention))?;
+        }
+    }
+    Continue(())
+}
+
+fn sources(old: &State, new: &State, acl: &Acl, found: &mut Collector<'_>) -> ControlFlow<()> {
+    for difference in new.changed_sources(old) {
+        let Some(source) = difference.new.or(difference.old) else { continue };
+        let namespace = source.key.namespace.as_str();
+        if acl.allows(namespace, READ_JOB) {
+            let (happened, index) = match difference.new {
+                Some(source) => ("SourceUpserted", source.modify_index),
+                None => ("SourceDeleted", new.table_index(Table::Sources)),
+            };
+            // Without its status, which takes a look at each of its jobs.
+            let summary = serde_json::json!({
+                "Name": source.key.name,
+                "Namespace": namespace,
+                "Commit": source.commit,
+                "AppliedCommit": source.applied_commit,
+                "Error": source.error,
+                "Paused": source.is_paused,
+            });
+            found.add(index, event_in(namespace, happened, source.key.name.clone(), &[]), &|| {
+                payload("Source", &summary)
+            })?;
         }
     }
     Continue(())

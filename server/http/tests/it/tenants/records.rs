@@ -5,11 +5,14 @@ use std::sync::Arc;
 use orch_model::allocation::{AllocServices, AllocUpdate, ClientStatus, ServiceKey, ServiceReport, TaskState};
 use orch_model::csi::{ControllerFeature, PluginReport, PluginRole};
 use orch_model::deployment::GroupRollout;
+use orch_model::gitops::{Rendering, SourceKey};
 use orch_model::node::NodeDescription;
 use orch_model::plan::{Placement, Plan};
 use orch_model::{AllocId, Deployment, JobKey, RaftId, StateIndex, testing};
 use orch_state::Command;
-use orch_state::commands::{RegisterNode, UpdateAllocs};
+use orch_state::commands::{
+    Acceptance, AdvanceSource, JobWrite, RegisterJob, RegisterNode, SourceStep, UpdateAllocs, WriteCause,
+};
 use serde_json::json;
 use uuid::Uuid;
 
@@ -52,6 +55,7 @@ pub async fn create(servers: &Arc<Servers>, tenant: &mut Tenant) {
         if line == "PLACE" {
             deploy(servers, tenant);
             fail(servers, tenant);
+            follow_git(servers, tenant);
             continue;
         }
         let line = tenant.fill(&line).replace("\"<rules>\"", &json!(tenant.rules()).to_string());
@@ -92,6 +96,20 @@ fn fail(servers: &Servers, tenant: &Tenant) {
     let placements = vec![Placement { alloc_id, ..placement(0) }];
     servers.commit(Plan { placements, ..servers.plan(&job_key(tenant, "failed_job"), 0) });
     report(servers, alloc_id, ClientStatus::Failed, None);
+}
+
+/// Lets the source own the periodic job.
+fn follow_git(servers: &Servers, tenant: &Tenant) {
+    let job = orch_model::Job::clone(servers.state().job(&job_key(tenant, "periodic_job")).unwrap());
+    let key = SourceKey { namespace: job.namespace.clone(), name: tenant.names["source"].clone() };
+    let renderings =
+        vec![Arc::new(Rendering { job: job.clone(), file: tenant.fill("<secret>"), ..Rendering::default() })];
+    let accept = Acceptance { commit: "1111".into(), staged: 0, renderings, removed: Vec::new(), warnings: Vec::new() };
+    let write = JobWrite::Register(RegisterJob::new(job.clone(), Default::default()).into());
+    let write = SourceStep::Write { job: job.key(), seen: job.job_modify_index, cause: WriteCause::Commit, write };
+    for step in [SourceStep::Accept(accept), write] {
+        servers.write(Command::AdvanceSource(AdvanceSource::new(servers.state().source(&key).unwrap(), step).into()));
+    }
 }
 
 fn report(servers: &Servers, id: AllocId, client_status: ClientStatus, services: Option<AllocServices>) {

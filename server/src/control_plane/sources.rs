@@ -1,0 +1,23 @@
+//! What the API needs of repositories.
+
+use async_trait::async_trait;
+use orch_gitops::RenderedCommit;
+use orch_http::control::SourceRepositories;
+use orch_model::gitops::GitSource;
+
+use super::{HttpResult, ServerControlPlane};
+
+#[async_trait]
+impl SourceRepositories for ServerControlPlane {
+    fn has_git(&self) -> bool {
+        orch_fetch::repository::has_git()
+    }
+
+    fn allowed_urls(&self) -> &[String] {
+        &self.config.gitops.allowed_urls
+    }
+
+    async fn render_commit(&self, source: &GitSource, reference: &str) -> HttpResult<RenderedCommit> {
+        self.repositories.render(source, reference).await.map_err(orch_http::Error::invalid)
+    }
+}

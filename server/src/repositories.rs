@@ -1,0 +1,110 @@
+//! Fetches and renders the commits of sources, within limits that keep one namespace from starving another.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+
+use orch_fetch::repository::{self, Checkout, Login, Remote};
+use orch_gitops::{Cluster, RenderRequest, RenderedCommit};
+use orch_model::Namespace;
+use orch_model::gitops::GitSource;
+use orch_model::variable::{Items, Variable};
+use orch_state::State;
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+use crate::clock::wall_clock;
+use crate::config::Config;
+use crate::consensus::Store;
+use crate::keyring::Keyring;
+
+/// Of a namespace, at a time. A lookup mostly waits for the network, and a rendering takes a core and much memory.
+const LOOKUPS: usize = 8;
+const CHECKOUTS: usize = 2;
+/// The part of the lookups that sources can take whose last one has failed, so that repositories that hang leave room.
+const FAILING_LOOKUPS: usize = 4;
+
+#[derive(Debug)]
+pub(crate) struct Repositories {
+    config: Arc<Config>,
+    store: Arc<Store>,
+    keyring: Arc<Keyring>,
+    turns: Mutex<BTreeMap<Namespace, Weak<Turns>>>,
+}
+
+#[derive(Debug)]
+struct Turns {
+    lookups: Semaphore,
+    failing_lookups: Semaphore,
+    checkouts: Semaphore,
+}
+
+impl Repositories {
+    pub(crate) fn new(config: Arc<Config>, store: Arc<Store>, keyring: Arc<Keyring>) -> Self {
+        Self { config, store, keyring, turns: Mutex::default() }
+    }
+
+    pub(crate) fn cluster(&self, state: &State) -> Cluster<'_> {
+        Cluster {
+            settings: &self.config.gitops.admission,
+            region: &self.config.region,
+            requires_tokens: self.config.requires_tokens || state.meta().is_closed,
+            allowed_urls: &self.config.gitops.allowed_urls,
+            now: wall_clock().max(state.now()),
+        }
+    }
+
+    /// The commit that the source's reference names now.
+    pub(crate) async fn look_up(&self, source: &GitSource, has_failed: bool) -> Result<String, String> {
+        let turns = self.turns_of(&source.key.namespace);
+        let _failing_turn = if has_failed { Some(turns.failing_lookups.acquire().await) } else { None };
+        let _turn = turns.lookups.acquire().await;
+        repository::look_up(&self.config.gitops.exe, &self.remote(source)?, &source.settings.reference).await
+    }
+
+    pub(crate) async fn render(&self, source: &GitSource, reference: &str) -> Result<RenderedCommit, String> {
+        let turns = self.turns_of(&source.key.namespace);
+        let _turn = turns.checkouts.acquire().await;
+        let checkout = Checkout::new(&self.config.gitops.exe, &self.remote(source)?, reference).await?;
+        let rendered = checkout.read(&RenderRequest::of(source)).await?;
+        Ok(RenderedCommit { id: checkout.commit.clone(), ..rendered })
+    }
+
+    /// The decrypted items of a variable; `None` if it does not exist.
+    pub(crate) fn items(&self, state: &State, namespace: &Namespace, path: &str) -> Result<Option<Items>, String> {
+        let Some(variable) = state.variable(namespace, path) else { return Ok(None) };
+        let plain = self.keyring.open_sealed(&Variable::seal_context(namespace, path), &variable.items);
+        let plain = plain.map_err(|error| format!("cannot decrypt the variable {path}: {error}"))?;
+        serde_json::from_slice(&plain).map_err(|_| format!("the items of the variable {path} are damaged"))
+    }
+
+    fn remote(&self, source: &GitSource) -> Result<Remote, String> {
+        let state = self.store.snapshot();
+        orch_gitops::permit_fetch(&state, self.cluster(&state), source)?;
+        let url = source.settings.url.clone();
+        let path = &source.settings.credentials;
+        if path.is_empty() {
+            return Ok(Remote { url, login: Login::default() });
+        }
+        let mut items = self
+            .items(&state, &source.key.namespace, path)?
+            .ok_or_else(|| format!("the variable {path}, for the credentials, does not exist"))?;
+        let names = ["username", "password", "ca_cert", "ssh_key", "known_hosts"];
+        if !names.iter().chain(&["token"]).any(|name| items.contains_key(*name)) {
+            return Err(format!("the variable {path} needs `username` and `password`, or `ssh_key` and `known_hosts`"));
+        }
+        let [username, password, ca_cert, ssh_key, known_hosts] =
+            names.map(|name| items.remove(name).unwrap_or_default());
+        Ok(Remote { url, login: Login { username, password, ca_cert, ssh_key, known_hosts } })
+    }
+
+    fn turns_of(&self, namespace: &Namespace) -> Arc<Turns> {
+        let mut all = self.turns.lock();
+        all.retain(|_, turns| turns.strong_count() > 0);
+        all.get(namespace).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let [lookups, failing_lookups, checkouts] = [LOOKUPS, FAILING_LOOKUPS, CHECKOUTS].map(Semaphore::new);
+            let turns = Arc::new(Turns { lookups, failing_lookups, checkouts });
+            all.insert(namespace.clone(), Arc::downgrade(&turns));
+            turns
+        })
+    }
+}
