@@ -36,4 +36,6 @@ pub use self::object::{Kind, Object, ObjectId, Settings};
 pub use self::policy::POLICY_NOTE;
 pub use self::read::{MAX_INPUT_BYTES, Reader};
 pub use self::routes::certificate_prefix;
-pub use self::translate::{OBJECT_META, Options, TranslatedJob, Translation, translate, variable_path};
+pub use self::translate::{
+    OBJECT_META, Options, TranslatedJob, Translation, translate, translate_without_secrets, variable_path,
+};

@@ -129,6 +129,13 @@ pub struct Object {
     pub(crate) file: Option<Arc<File>>,
 }
 
+impl Object {
+    /// `None` for an object that an earlier command has stored.
+    pub fn file_name(&self) -> Option<&str> {
+        self.file.as_ref().map(|file| file.source.name())
+    }
+}
+
 /// Without the content, which may be secret.
 impl fmt::Debug for Object {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -8,7 +8,7 @@ use orch_import::{JobFile, MAX_JOB_BYTES, Message, Secrets, Siting, Volume, cons
 use orch_model::mesh::Intention;
 
 use crate::claims::{self, Backing, Claim, ClaimedVolume, Storage};
-use crate::config::{self, Configs};
+use crate::config::{self, Configs, SecretValues};
 use crate::field::Field;
 use crate::object::{Kind, Object, ObjectId};
 use crate::report::Report;
@@ -79,6 +79,7 @@ pub fn variable_path(job: &str) -> String {
 pub(crate) struct Surroundings<'a> {
     pub(crate) namespace: &'a str,
     pub(crate) report: &'a Report,
+    pub(crate) secrets: SecretValues,
     pub(crate) configs: Configs<'a>,
     /// A claim that has no volume yet says what it waits for.
     pub(crate) claims: BTreeMap<&'a str, Result<Claim, String>>,
@@ -95,6 +96,24 @@ pub(crate) struct Workloads<'a> {
 /// # Errors
 /// All messages, if at least one of them is a refusal.
 pub fn translate(objects: &[Object], namespace: &str, options: &Options) -> Result<Translation, Vec<Message>> {
+    translate_with(objects, namespace, options, SecretValues::Given)
+}
+
+/// For objects in a repository, whose Secrets must have no values. The variable of each job lists the items `NAME.KEY` that
+/// a user has to write: those that a workload names, and those that a Secret declares.
+///
+/// # Errors
+/// As [`translate`].
+pub fn translate_without_secrets(objects: &[Object], namespace: &str) -> Result<Translation, Vec<Message>> {
+    translate_with(objects, namespace, &Options::default(), SecretValues::External)
+}
+
+fn translate_with(
+    objects: &[Object],
+    namespace: &str,
+    options: &Options,
+    secrets: SecretValues,
+) -> Result<Translation, Vec<Message>> {
     let report = Report::new(options.is_strict);
     let mut translation = Translation::default();
     if objects.len() > MAX_OBJECTS {
@@ -107,20 +126,19 @@ pub fn translate(objects: &[Object], namespace: &str, options: &Options) -> Resu
             root.skip();
             root.fail(format!("{} is given twice", twins[1].id));
         }
-        translate_sorted(&sorted, namespace, options, &report, &mut translation);
+        translate_sorted(&sorted, surroundings(&sorted, namespace, secrets, &report), options, &mut translation);
     }
     Ok(Translation { warnings: report.finish()?, ..translation })
 }
 
-fn translate_sorted(
-    objects: &[&Object],
-    namespace: &str,
+fn translate_sorted<'a>(
+    objects: &[&'a Object],
+    mut surroundings: Surroundings<'a>,
     options: &Options,
-    report: &Report,
     translation: &mut Translation,
 ) {
+    let Surroundings { namespace, report, .. } = surroundings;
     let of_kind = |kind: Kind| objects.iter().copied().filter(move |object| object.id.kind == kind);
-    let mut surroundings = surroundings(objects, namespace, report);
     let mut workloads = Workloads { all: Vec::new(), pods: PodIndex::default(), by_name: BTreeMap::new() };
     for object in objects.iter().filter(|object| object.id.kind.is_workload()) {
         let workload = workload::read(object, &mut surroundings);
@@ -160,7 +178,9 @@ fn translate_sorted(
             if options.may_wait {
                 workload.site.warn(format!("{message}, and waits until that is applied"));
             } else {
-                workload.site.fail(format!("{message}, which is missing"));
+                let is_external = surroundings.secrets == SecretValues::External && missing.starts_with("Secret/");
+                let advice = if is_external { ": declare its keys in a Secret with empty values" } else { "" };
+                workload.site.fail(format!("{message}, which is missing{advice}"));
             }
         }
     }
@@ -170,7 +190,12 @@ fn translate_sorted(
     }
 }
 
-fn surroundings<'a>(objects: &[&'a Object], namespace: &'a str, report: &'a Report) -> Surroundings<'a> {
+fn surroundings<'a>(
+    objects: &[&'a Object],
+    namespace: &'a str,
+    secrets: SecretValues,
+    report: &'a Report,
+) -> Surroundings<'a> {
     let mut storage = Storage::default();
     objects
         .iter()
@@ -192,7 +217,10 @@ fn surroundings<'a>(objects: &[&'a Object], namespace: &'a str, report: &'a Repo
             _ => {}
         }
     }
-    Surroundings { namespace, report, configs, claims, storage }
+    if secrets == SecretValues::External {
+        config::declare_external(objects, &mut configs, report);
+    }
+    Surroundings { namespace, report, secrets, configs, claims, storage }
 }
 
 /// A claim gets its volume once a workload needs it, because the workload says which nodes will do.

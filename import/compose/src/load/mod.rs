@@ -24,6 +24,7 @@ use orch_hcl::Severity;
 use orch_import::{Message, Problem};
 
 use self::combine::{Combiner, Scope};
+pub use self::discover::FILE_NAMES;
 use self::inputs::Inputs;
 pub use self::inputs::{Files, ListedFile};
 pub(crate) use self::units::whole;

@@ -113,7 +113,7 @@ impl Pod<'_, '_> {
         } else if owner.kind != Kind::Secret {
             return Value::text(&datum.text);
         }
-        let item = format!("{}/{key}", owner.name);
+        let item = self.surroundings.secrets.item(&owner.name, key);
         self.workload.items.insert(item.clone(), datum.text.clone());
         Value(vec![Piece::Item(item)])
     }

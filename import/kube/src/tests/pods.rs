@@ -5,6 +5,24 @@ use serde_json::json;
 
 use super::*;
 
+#[test]
+fn in_a_repository_a_secret_has_no_values_and_a_job_lists_the_items_that_it_needs() {
+    let translate = |text: &str| {
+        crate::translate_without_secrets(&read_with(text, Settings::default()).unwrap(), "default")
+            .map_err(|messages| text_of(&messages))
+    };
+    let pod = web(
+        "",
+        "",
+        "env: [{name: A, valueFrom: {secretKeyRef: {name: db, key: a}}}], envFrom: [{secretRef: {name: api}}]",
+    );
+    assert_fails(translate(&pod), &["Secret/api", "empty values"]);
+    let refused = translate(&(pod.clone() + &object("Secret", "api", "stringData: {B: hunter}"))).unwrap_err();
+    assert!(refused.contains("must not have the values") && !refused.contains("hunter"), "{refused}");
+    let job = translate(&(pod + &object("Secret", "api", "stringData: {B: ''}"))).unwrap().jobs.remove(0);
+    assert_eq!(Vec::from_iter(job.variable.unwrap().items.into_keys()), ["api.B", "db.a"]);
+}
+
 /// tasks/inject-data-application/define-interdependent-environment-variables
 #[test]
 fn env_follows_env_from_and_sees_the_variables_before_it() {
