@@ -43,6 +43,9 @@ pub fn run() -> ExitCode {
             return ExitCode::FAILURE;
         }
     }
+    if cfg!(feature = "server") && args.first().is_some_and(|first| first == orch_fetch::repository::READER_CHILD) {
+        return commands::render_main();
+    }
     let failure = command_line::failure_code(&args);
     match command_line::parse(args, failure) {
         Ok(cli) => commands::run(cli, failure).into(),

@@ -1,4 +1,4 @@
-//! Commands and flags of Nomad and Compose that have no meaning here. Scripts may still contain them.
+//! Commands and flags of Nomad, Nomad Pack and Compose that have no meaning here. Scripts may still contain them.
 
 const RAFT_FILES: &str =
     "the Raft log has another format here; `orch operator snapshot inspect` shows what a backup holds";
@@ -18,6 +18,9 @@ pub(super) const COMMANDS: &[(&str, &str)] = &[
     ("operator raft migrate-backend", RAFT_FILES),
     ("operator raft state", RAFT_FILES),
     ("operator utilization", "orch reports no usage for licences"),
+    ("pack fmt", "`orch pack render` lays out the jobs, but nothing lays out templates"),
+    ("pack generate pack", "copy `examples/pack` of orch's repository instead"),
+    ("pack generate registry", "a registry is any git repository with a folder `packs`"),
     ("sentinel", "orch has no Sentinel; namespaces, quotas and ACL policies limit jobs"),
     ("windows", "orch runs on Linux only"),
 ];
@@ -32,6 +35,7 @@ pub(super) const FLAGS: &[(&str, &str, &[&str])] = &[
         "the archive has nothing of Consul or Vault",
         &["operator debug"],
     ),
+    ("consul-token= vault-token=", "tasks log in with their own identities", &["pack run"]),
     ("detach", "the command does not wait", &["volume create"]),
     (
         "disable-upgrade-migration redundancy-zone-tag= upgrade-version-tag=",
@@ -41,12 +45,28 @@ pub(super) const FLAGS: &[(&str, &str, &[&str])] = &[
     ("event-index= event-topic=", "events have job specifications, which may hold secrets", &["operator debug"]),
     ("eventlog eventlog-level=", "they are for Windows", &["agent"]),
     ("i interactive", "the command always gets the input", &["compose exec"]),
+    (
+        "parser-v1",
+        "the syntax of a pack is recognised",
+        &["pack destroy", "pack generate var-file", "pack info", "pack plan", "pack render", "pack run", "pack stop"],
+    ),
     ("pprof-interval=", "the archive has one profile of each agent", &["operator debug"]),
     (
         "policy-override",
         "there are no Sentinel policies",
-        &["job plan", "job run", "plan", "recommendation apply", "run", "volume create", "volume register"],
+        &[
+            "job plan",
+            "job run",
+            "pack plan",
+            "pack run",
+            "plan",
+            "recommendation apply",
+            "run",
+            "volume create",
+            "volume register",
+        ],
     ),
+    ("rollback", "all jobs are checked before the first is registered", &["pack run"]),
     ("T no-tty no-TTY", "the command gets no terminal", &["compose run"]),
     ("rm", "the container is always removed", &["compose run"]),
     (
@@ -69,6 +89,7 @@ pub(super) const FLAGS: &[(&str, &str, &[&str])] = &[
         ],
     ),
     ("y", "the command asks no question", &["volume claim delete"]),
+    ("y auto-approve", "the command asks no question", &["pack destroy", "pack plan", "pack run", "pack stop"]),
 ];
 
 /// Why `command`, without the program's name, does not exist here.

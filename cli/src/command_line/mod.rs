@@ -67,11 +67,12 @@ fn command_tree(args: &[OsString]) -> Command {
     root
 }
 
-/// Exit code for errors of the command in `args`: `job plan` has one of its own.
+/// Exit code for errors of the command in `args`: `job plan` and its like have one of their own.
 pub(crate) fn failure_code(args: &[OsString]) -> u8 {
     let words: Vec<_> =
         args.iter().filter_map(|argument| argument.to_str()).filter(|word| !word.starts_with('-')).collect();
-    let is_plan = words.first() == Some(&"plan") || words.windows(2).any(|pair| pair == ["job", "plan"]);
+    let plans = [["job", "plan"], ["pack", "plan"], ["gitops", "diff"]];
+    let is_plan = words.first() == Some(&"plan") || words.windows(2).any(|pair| plans.iter().any(|plan| pair == plan));
     if is_plan { PLAN_FAILED } else { FAILURE }
 }
 
@@ -186,9 +187,9 @@ mod tests {
     }
 
     #[test]
-    fn only_job_plan_reports_errors_with_255() {
+    fn only_plans_report_errors_with_255() {
         let code = |line: &str| failure_code(&line.split(' ').map(OsString::from).collect::<Vec<_>>());
-        for line in ["plan web.hcl", "job plan web.hcl", "-address x job plan web.hcl"] {
+        for line in ["plan web.hcl", "job plan web.hcl", "-address x job plan web.hcl", "pack plan web"] {
             assert_eq!(code(line), PLAN_FAILED, "{line}");
         }
         for line in ["job status plan", "job run plan"] {

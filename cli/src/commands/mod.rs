@@ -14,6 +14,7 @@ mod deployment;
 mod dns;
 mod eval;
 mod fmt;
+mod gitops;
 mod imported;
 mod intention;
 mod job;
@@ -26,6 +27,7 @@ mod monitor;
 mod namespace;
 mod node;
 mod operator;
+mod pack;
 mod plugin;
 mod quota;
 mod recommendation;
@@ -45,6 +47,7 @@ mod var;
 mod version;
 mod volume;
 
+pub(crate) use self::gitops::render::child_main as render_main;
 use std::ffi::OsStr;
 
 use anyhow::Context as _;
@@ -102,6 +105,16 @@ enum Command {
     Compose(Box<compose::ComposeArgs>),
     /// Run the manifests of Kubernetes, and the charts of Helm
     Kube(Box<kube::KubeArgs>),
+    /// Render and run packs: templates of jobs, as those of Nomad Pack
+    Pack {
+        #[command(subcommand)]
+        command: Box<pack::PackCommand>,
+    },
+    /// Have the cluster follow a folder of a git repository
+    Gitops {
+        #[command(subcommand)]
+        command: Box<gitops::GitOpsCommand>,
+    },
     /// Check the configuration of agents
     Config {
         #[command(subcommand)]
@@ -286,6 +299,7 @@ pub(crate) fn run(cli: Cli, failure: u8) -> u8 {
         Command::Completion(args) => completion::run(&args),
         Command::Compose(args) => compose::run(&general, *args),
         Command::Kube(args) => kube::run(&general, *args),
+        Command::Pack { command } => pack::run(&general, *command),
         Command::Config { command } => config::run(command),
         Command::Fmt(args) => fmt::run(&args),
         Command::Tls { command } => tls::run(*command, &general),
@@ -335,6 +349,7 @@ async fn dispatch(context: &Context, command: Command) -> CommandResult {
         Command::Alloc { command } => alloc::run(context, command).await,
         Command::Deployment { command } => deployment::run(context, command).await,
         Command::Eval { command } => eval::run(context, command).await,
+        Command::Gitops { command } => gitops::run(context, *command).await,
         Command::Intention { command } => intention::run(context, command).await,
         Command::Job { command } => job::run(context, *command).await,
         Command::Kv { command } => kv::run(context, command).await,
@@ -381,6 +396,7 @@ async fn dispatch(context: &Context, command: Command) -> CommandResult {
         | Command::Version
         | Command::Completion(_)
         | Command::Kube(_)
+        | Command::Pack { .. }
         | Command::Compose(_)
         | Command::Config { .. }
         | Command::Fmt(_)

@@ -18,4 +18,4 @@ pub(crate) use table::Table;
 pub(crate) use text::{
     ago, duration, from_now, mebibytes, now, or_none, printable, shell_word, size, time, time_nanos,
 };
-pub(crate) use verbose::{Verbose, short_id};
+pub(crate) use verbose::{Verbose, short_commit, short_id};

@@ -31,3 +31,8 @@ impl Verbose {
 pub(crate) fn short_id(id: &str) -> String {
     id.chars().take(8).collect()
 }
+
+/// As git shortens the ID of a commit.
+pub(crate) fn short_commit(commit: &str) -> String {
+    if commit.is_empty() { "<none>".to_owned() } else { commit.chars().take(12).collect() }
+}

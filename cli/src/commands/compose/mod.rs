@@ -2,7 +2,6 @@
 
 mod config;
 mod convert;
-mod disk;
 mod engine;
 mod exec;
 mod exits;

@@ -7,7 +7,7 @@ use orch_compose::{Conversion, ConvertOptions, LoadOptions, Project};
 use orch_hcl::Source;
 use orch_import::Engine;
 
-use super::disk::Disk;
+use crate::commands::imported::disk::Disk;
 use crate::commands::imported::{Driver, refusal};
 use crate::commands::job::file::{ReadJob, read_text};
 use crate::terminal;

@@ -1,6 +1,9 @@
 //! What the commands for other programs' files share.
 
+pub(super) mod confined;
+pub(super) mod disk;
 pub(super) mod files;
+pub(super) mod pack_jobs;
 pub(super) mod secrets;
 pub(super) mod volumes;
 

@@ -11,7 +11,7 @@ use crate::commands::spec_file;
 const KIND: &str = "service-intentions";
 
 /// `namespace` applies if the entry names none.
-pub(super) fn decode(source: Source, namespace: &str) -> anyhow::Result<DestinationIntentions> {
+pub(crate) fn decode(source: Source, namespace: &str) -> anyhow::Result<DestinationIntentions> {
     spec_file::decode_hcl(source, |body| {
         ensure!(text(body, "Kind") == KIND, "{} must have `Kind = \"{KIND}\"`", body.source().name());
         body.allow(&["Meta", "meta", "CreateIndex", "ModifyIndex", "Hash"]);

@@ -1,6 +1,6 @@
 //! `orch intention …`.
 
-mod config_entry;
+pub(super) mod config_entry;
 
 use std::path::PathBuf;
 

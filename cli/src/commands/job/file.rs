@@ -52,6 +52,8 @@ pub(crate) struct ReadJob {
     /// Drivers and options that this version does not know, with their lines. A newer agent or a plugin may
     /// know them, so they are printed only if no agent has accepted the job.
     pub(crate) doubts: Vec<Diagnostic>,
+    /// Those of the parser, which are printed already.
+    pub(crate) warnings: Vec<Diagnostic>,
 }
 
 pub(crate) fn print_doubts(doubts: &[Diagnostic]) {
@@ -104,10 +106,7 @@ impl JobFileArgs {
         if !self.var.is_empty() || !self.var_file.is_empty() {
             bail!("-json cannot be combined with -var and -var-file");
         }
-        let job = orch_jobspec::parse_api_json(source)?;
-        let submission =
-            JobSubmission { source: source.text().to_owned(), format: "json".to_owned(), ..JobSubmission::default() };
-        Ok(ReadJob { job, submission, path: self.path.clone(), advice: Vec::new(), doubts: Vec::new() })
+        Ok(ReadJob { path: self.path.clone(), ..read_json(source)? })
     }
 
     fn variables(&self) -> anyhow::Result<Variables> {
@@ -128,10 +127,30 @@ impl JobFileArgs {
     }
 }
 
+/// Reads a job in the JSON of the API.
+pub(crate) fn read_json(source: &Source) -> anyhow::Result<ReadJob> {
+    let job = orch_jobspec::parse_api_json(source)?;
+    let submission =
+        JobSubmission { source: source.text().to_owned(), format: "json".to_owned(), ..JobSubmission::default() };
+    Ok(ReadJob {
+        job,
+        submission,
+        path: source.name().into(),
+        advice: Vec::new(),
+        doubts: Vec::new(),
+        warnings: Vec::new(),
+    })
+}
+
 /// Reads and checks a job file that a command has made.
 pub(crate) fn read_text(source: Source) -> anyhow::Result<ReadJob> {
+    read_with(source, ParseOptions::default())
+}
+
+/// Like [`read_text`], with values and access to files.
+pub(crate) fn read_with(source: Source, options: ParseOptions) -> anyhow::Result<ReadJob> {
     let path = source.name().into();
-    read_hcl(source, ParseOptions::default(), path)
+    read_hcl(source, options, path)
 }
 
 fn read_hcl(source: Source, options: ParseOptions, path: PathBuf) -> anyhow::Result<ReadJob> {
@@ -147,14 +166,14 @@ fn read_hcl(source: Source, options: ParseOptions, path: PathBuf) -> anyhow::Res
     };
     let checked = check(source, &options, &context);
     let mut advice = checked.diagnostics.to_vec();
-    let job = match checked.parsed {
+    let (job, warnings) = match checked.parsed {
         Some(parsed) if !checked.diagnostics.has_errors() => {
             let of_parser = parsed.warnings.to_vec();
             advice.retain(|warning| !of_parser.contains(warning));
-            for warning in of_parser {
+            for warning in &of_parser {
                 terminal::err(warning.to_string());
             }
-            parsed.job
+            (parsed.job, of_parser)
         }
         _ => return Err(checked.diagnostics.into()),
     };
@@ -166,7 +185,7 @@ fn read_hcl(source: Source, options: ParseOptions, path: PathBuf) -> anyhow::Res
         variables: files.iter().map(Source::text).collect::<Vec<_>>().join("\n"),
         ..JobSubmission::default()
     };
-    Ok(ReadJob { job, submission, path, advice, doubts: checked.doubts.into_vec() })
+    Ok(ReadJob { job, submission, path, advice, doubts: checked.doubts.into_vec(), warnings })
 }
 
 /// HCL variables from the environment: `ORCH_VAR_name`, else `NOMAD_VAR_name`.

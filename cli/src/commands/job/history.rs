@@ -59,7 +59,10 @@ pub(crate) async fn run(context: &Context, args: JobHistoryArgs) -> CommandResul
     }
     let texts: Vec<String> = shown
         .into_iter()
-        .map(|(job, changed)| version(job, changed, args.full, context.style))
+        .map(|(job, changed)| {
+            let submitter = response.submitters.get(&job.version.to_string());
+            version(job, submitter.map_or("", |submitter| &submitter.name), changed, args.full, context.style)
+        })
         .collect::<anyhow::Result<_>>()?;
     terminal::out(texts.join("\n"));
     Ok(SUCCESS)
@@ -71,9 +74,10 @@ fn versions(response: &JobVersionsResponse) -> Vec<(&Job, Option<&JobDiff>)> {
     jobs.enumerate().map(|(number, job)| (job, response.diffs.get(number))).collect()
 }
 
-fn version(job: &Job, changed: Option<&JobDiff>, full: bool, style: Style) -> anyhow::Result<String> {
+fn version(job: &Job, submitter: &str, changed: Option<&JobDiff>, full: bool, style: Style) -> anyhow::Result<String> {
     let mut pairs = Pairs::new();
     pairs.add("Version", job.version).add("Stable", job.stable).add("Submit Date", time_nanos(job.submit_time.0));
+    pairs.add_some("Submitter", submitter);
     if let Some(tag) = &job.version_tag {
         pairs.add("Tag Name", &tag.name).add_some("Tag Description", &tag.description);
     }
@@ -115,9 +119,9 @@ mod tests {
             JobDiff { r#type: DiffType::Edited, id: "web".into(), fields: vec![priority], ..JobDiff::default() };
         let expected = "Version     = 1\nStable      = false\nSubmit Date =\nDiff        =\n\
             +/- Job: \"web\"\n+/- priority: \"50\" => \"60\"\n";
-        assert_eq!(version(&job(1), Some(&changed), false, Style::Plain).unwrap(), expected);
-        let plain = version(&job(0), None, false, Style::Plain).unwrap();
-        assert_eq!(plain, "Version     = 0\nStable      = true\nSubmit Date =\n");
+        assert_eq!(version(&job(1), "", Some(&changed), false, Style::Plain).unwrap(), expected);
+        let plain = version(&job(0), "ci", None, false, Style::Plain).unwrap();
+        assert_eq!(plain, "Version     = 0\nStable      = true\nSubmit Date =\nSubmitter   = ci\n");
     }
 
     #[test]

@@ -46,16 +46,7 @@ pub(crate) async fn run(context: &Context, args: JobPlanArgs) -> CommandResult {
     if let (true, Some(difference)) = (args.diff, &plan.diff) {
         terminal::out(diff::render(difference, args.verbose.on, context.style));
     }
-    terminal::line(context.style.bold("Scheduler dry-run:"));
-    terminal::line(dry_run(&plan) + &waits(&plan));
-    terminal::out(preemptions(&plan, args.verbose, context.style));
-    if !plan.next_periodic_launch.0.is_none() {
-        let next = plan.next_periodic_launch.0.0;
-        let time = time_nanos(next);
-        let left = from_now(next);
-        terminal::line(format!("- If submitted now, next periodic launch would be at {time} ({left}).\n"));
-    }
-    print_warnings(context.style, &plan.warnings);
+    print_verdict(&plan, args.verbose, context.style);
     terminal::line(context.style.bold(&format!("Job Modify Index: {}", plan.job_modify_index)));
     terminal::line(format!(
         "To run the job only if it has not changed since this plan, use:\n\norch job run -check-index {} {}\n",
@@ -63,6 +54,20 @@ pub(crate) async fn run(context: &Context, args: JobPlanArgs) -> CommandResult {
         read.path.display()
     ));
     Ok(code)
+}
+
+/// Prints what the scheduler would do, and the warnings.
+pub(crate) fn print_verdict(plan: &JobPlanResponse, verbose: Verbose, style: Style) {
+    terminal::line(style.bold("Scheduler dry-run:"));
+    terminal::line(dry_run(plan) + &waits(plan));
+    terminal::out(preemptions(plan, verbose, style));
+    if !plan.next_periodic_launch.0.is_none() {
+        let next = plan.next_periodic_launch.0.0;
+        let time = time_nanos(next);
+        let left = from_now(next);
+        terminal::line(format!("- If submitted now, next periodic launch would be at {time} ({left}).\n"));
+    }
+    print_warnings(style, &plan.warnings);
 }
 
 /// Whether running the job would create or destroy allocations.

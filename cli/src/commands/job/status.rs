@@ -12,7 +12,7 @@ use super::children;
 use crate::browser::{Page, UiFlag};
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{DataFormat, Pairs, Table, Verbose, from_now, now, time_nanos};
+use crate::output::{DataFormat, Pairs, Table, Verbose, from_now, now, short_commit, time_nanos};
 use crate::views::job_health::HealthColumns;
 use crate::views::{allocations, deployments, jobs, placement, reasons, sizes};
 use crate::{resolve, terminal};
@@ -107,6 +107,10 @@ async fn detail(context: &Context, args: &JobStatusArgs, given: &str) -> Command
             .add_some("Health", &reasons.health.map(|health| health.to_string()).unwrap_or_default())
             .add_some("Reason", &reasons::sentence(&reasons.summary))
             .add_some("Next", &reasons.summary.command);
+    }
+    if let Ok(origin) = context.client.job_origin(&found.id).await {
+        let commit = short_commit(&origin.job.commit);
+        overview.add("Source", format!("{}, {} at {commit} ({})", origin.source, origin.job.file, origin.job.status));
     }
     terminal::out(overview.render());
     if !args.short {

@@ -11,7 +11,7 @@ use orch_compose::{Files, ListedFile};
 /// Bounds the search for files, also where links to directories form a cycle.
 const MAX_DIRECTORIES: usize = 1000;
 
-pub(super) struct Disk;
+pub(crate) struct Disk;
 
 impl Files for Disk {
     fn read(&self, path: &Path, max_bytes: usize) -> io::Result<Vec<u8>> {

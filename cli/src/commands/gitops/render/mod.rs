@@ -1,0 +1,103 @@
+//! The files of a commit → jobs. A server runs this in a confined child, so that it needs no parser of its own.
+//!
+//! Paths are relative to the checkout, which is the working directory. So neither a job nor an error depends on where that is.
+
+mod compose;
+mod folders;
+mod job_files;
+mod kube;
+mod output;
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::{Context as _, ensure};
+use orch_gitops::{RenderRequest, RenderedCommit};
+use orch_hcl::{Confinement, Source};
+use orch_import::Engine;
+use orch_pack::{Host as _, MAX_BYTES};
+
+use self::folders::Unit;
+use self::output::Output;
+use crate::commands::imported::confined::ConfinedHost;
+use crate::terminal;
+
+pub(crate) fn child_main() -> ExitCode {
+    orch_fetch::repository::reader_main(|checkout, request: RenderRequest| {
+        let entered = std::env::set_current_dir(checkout).context("cannot enter the checkout");
+        entered.and_then(|()| render(checkout, &request)).map_err(|error| terminal::describe(&error))
+    })
+}
+
+struct Repository<'a> {
+    /// Canonical.
+    root: &'a Path,
+    request: &'a RenderRequest,
+}
+
+fn render(root: &Path, request: &RenderRequest) -> anyhow::Result<RenderedCommit> {
+    let repository = Repository { root, request };
+    let mut output = Output::new(&request.namespace);
+    for unit in folders::find(&repository)? {
+        match unit {
+            Unit::Job { file, stem } => job_files::job(&repository, &file, &stem, &mut output)?,
+            Unit::Volume(file) => output.declare_volume(repository.read(&file)?)?,
+            Unit::Pack(folder) => job_files::pack(&repository, &folder, &mut output)?,
+            Unit::Compose(folder) => compose::project(&repository, &folder, &mut output)?,
+            Unit::Manifests { folder, files } => kube::manifests(&repository, &folder, &files, &mut output)?,
+        }
+    }
+    Ok(output.finish())
+}
+
+impl Repository<'_> {
+    /// Access to all files of the commit. Relative paths begin in `folder`.
+    fn confinement(&self, folder: &Path) -> Confinement {
+        Confinement {
+            base: folder.to_owned(),
+            roots: vec![self.root.to_owned()],
+            description: "the repository",
+            is_repeatable: true,
+        }
+    }
+
+    fn host(&self) -> ConfinedHost {
+        ConfinedHost(self.confinement(Path::new("")))
+    }
+
+    fn bytes(&self, path: &Path) -> anyhow::Result<Vec<u8>> {
+        let bytes = self.host().read(path).with_context(|| format!("cannot read {}", path.display()))?;
+        ensure!(bytes.len() <= MAX_BYTES, "{} is larger than {} MiB", path.display(), MAX_BYTES >> 20);
+        Ok(bytes)
+    }
+
+    fn read(&self, path: &Path) -> anyhow::Result<Source> {
+        Source::from_bytes(path.display().to_string(), &self.bytes(path)?)
+            .map_err(|diagnostic| anyhow::anyhow!("{diagnostic}"))
+    }
+
+    /// A link that leads nowhere is an error: to go without its values could do harm.
+    fn read_if_present(&self, path: &Path) -> anyhow::Result<Option<Source>> {
+        match path.symlink_metadata() {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            _ => self.read(path).map(Some),
+        }
+    }
+
+    fn engine(&self) -> Engine {
+        if self.request.driver == Engine::Podman.name() { Engine::Podman } else { Engine::Docker }
+    }
+
+    /// The repository itself has the name of its source.
+    fn name_of(&self, folder: &Path) -> String {
+        folder.file_name().map_or_else(|| self.request.name.clone(), |name| name.to_string_lossy().into_owned())
+    }
+}
+
+/// `prod/web` and `.vars.hcl` give `prod/web.vars.hcl`.
+fn with_ending(stem: &Path, ending: &str) -> PathBuf {
+    let mut path = stem.as_os_str().to_owned();
+    path.push(ending);
+    path.into()
+}

@@ -1,0 +1,167 @@
+//! The jobs that packs have deployed, which their meta keys identify: `orch pack status`, `stop` and `destroy`.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context as _, ensure};
+use orch_api::JobListStub;
+use orch_api::client::{DeregisterOptions, QueryOptions};
+
+use super::input::PackArgs;
+use crate::commands::imported::pack_jobs::{DEPLOYMENT_KEY, NAME_KEY, PackOrigin, REGISTRY_KEY};
+use crate::commands::job::file::ReadJob;
+use crate::context::Context;
+use crate::exit::{CommandResult, SUCCESS};
+use crate::output::{Table, Verbose};
+use crate::{monitor, terminal};
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct StatusArgs {
+    /// Name of a pack [default: all]
+    pack: Option<String>,
+    /// Only the jobs of this deployment
+    #[arg(long, value_name = "name")]
+    name: Option<String>,
+    /// Only packs of this registry
+    #[arg(long, value_name = "name")]
+    registry: Option<String>,
+    /// Only packs at this branch, tag or commit
+    #[arg(long = "ref", value_name = "ref")]
+    reference: Option<String>,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct DestroyArgs {
+    #[command(flatten)]
+    pack: PackArgs,
+    /// Stop multiregion jobs in all their regions, not only in this one
+    #[arg(long)]
+    global: bool,
+    /// Do not wait for the evaluations
+    #[arg(long)]
+    detach: bool,
+    #[command(flatten)]
+    verbose: Verbose,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct StopArgs {
+    #[command(flatten)]
+    common: DestroyArgs,
+    /// Remove the jobs completely, as destroy does
+    #[arg(long)]
+    purge: bool,
+}
+
+/// A job of a pack, with the context of its namespace and region.
+pub(super) struct DeployedJob {
+    pub(super) context: Context,
+    pub(super) stub: JobListStub,
+}
+
+/// The jobs of all packs. Launches have the meta keys of their periodic job, and are left out.
+async fn of_packs(context: &Context) -> anyhow::Result<Vec<JobListStub>> {
+    let options = QueryOptions { params: vec![("meta".to_owned(), "true".to_owned())], ..QueryOptions::default() };
+    let (mut stubs, _) = context.client.jobs(&options).await.context("cannot list the jobs")?;
+    stubs.retain(|stub| stub.parent_id.is_empty() && stub.meta.contains_key(NAME_KEY));
+    Ok(stubs)
+}
+
+/// The jobs of a deployment in the namespaces and regions of `rendered`; without any, in those of the command.
+///
+/// A deployment of the same name in another namespace is another one, such as that of production.
+pub(super) async fn find(
+    context: &Context,
+    origin: &PackOrigin,
+    rendered: &[ReadJob],
+) -> anyhow::Result<Vec<DeployedJob>> {
+    let mut contexts = Vec::from_iter(rendered.is_empty().then(|| context.clone()));
+    for read in rendered {
+        contexts.push(context.for_job(&read.job).await);
+    }
+    let mut searched = BTreeSet::new();
+    let mut found = Vec::new();
+    for context in contexts {
+        if searched.insert((context.namespace().to_owned(), context.client.config().region.clone())) {
+            let own = of_packs(&context).await?.into_iter().filter(|stub| origin.has_deployed(&stub.meta));
+            found.extend(own.map(|stub| DeployedJob { context: context.in_namespace(&stub.namespace), stub }));
+        }
+    }
+    Ok(found)
+}
+
+pub(super) async fn status(context: &Context, args: &StatusArgs) -> CommandResult {
+    // As the other verbs do, it takes the pack's folder for its name.
+    let name_of = |given: &String| Some(std::path::absolute(given).ok()?.file_name()?.to_str()?.to_owned());
+    let pack = args.pack.as_ref().and_then(name_of);
+    let wanted = [
+        (NAME_KEY, &pack),
+        (DEPLOYMENT_KEY, &args.name),
+        (REGISTRY_KEY, &args.registry),
+        ("pack.version", &args.reference),
+    ];
+    let mut rows = Vec::new();
+    for stub in of_packs(context).await? {
+        let meta = |key: &str| stub.meta.get(key).cloned().unwrap_or_default();
+        if wanted.iter().all(|(key, value)| value.as_ref().is_none_or(|value| *value == meta(key))) {
+            let status = if stub.stop { "stopped".to_owned() } else { stub.status.to_string() };
+            rows.push([
+                meta(NAME_KEY),
+                meta(REGISTRY_KEY),
+                meta(DEPLOYMENT_KEY),
+                stub.namespace.clone(),
+                stub.id.clone(),
+                status,
+            ]);
+        }
+    }
+    rows.sort();
+    let mut table = Table::new(["Pack", "Registry", "Deployment", "Namespace", "Job", "Status"]);
+    rows.into_iter().for_each(|row| table.row(row));
+    if table.is_empty() {
+        terminal::line("No jobs of packs found")
+    } else {
+        terminal::out(table.render(context.style))
+    }
+    Ok(SUCCESS)
+}
+
+pub(super) async fn destroy(context: &Context, common: DestroyArgs) -> CommandResult {
+    stop(context, &StopArgs { common, purge: true }).await
+}
+
+pub(super) async fn stop(context: &Context, StopArgs { common: args, purge }: &StopArgs) -> CommandResult {
+    let origin = args.pack.origin()?;
+    // Values may choose the namespace. Without any, the pack need not even exist.
+    let rendered = match args.pack.load_with_values().and_then(|loaded| loaded.jobs()) {
+        Err(_) if !args.pack.has_values() => Vec::new(),
+        rendered => rendered?,
+    };
+    let mut jobs = find(context, &origin, &rendered).await?;
+    if args.pack.has_values() {
+        // As in Nomad Pack, where one deployment can have the jobs of several runs.
+        jobs.retain(|job| rendered.iter().any(|read| read.job.id.as_str() == job.stub.id));
+    } else if jobs.is_empty() {
+        jobs = find(context, &origin, &[]).await?;
+    }
+    ensure!(
+        !jobs.is_empty(),
+        "the pack {:?} has no such jobs in a deployment {:?} here: `orch pack status -namespace '*'` lists all",
+        origin.name,
+        origin.deployment
+    );
+    let options = DeregisterOptions { purge: *purge, ..DeregisterOptions::default() };
+    let mut worst = SUCCESS;
+    for DeployedJob { context, stub } in &jobs {
+        let stopped = if args.global {
+            context.client.deregister_job_globally(&stub.id, options).await
+        } else {
+            context.client.deregister_job(&stub.id, options).await
+        };
+        let evaluation = stopped.with_context(|| format!("cannot stop the job {:?}", stub.id))?.eval_id;
+        terminal::line(format!("Job {:?} is {}", stub.id, if *purge { "purged" } else { "stopped" }));
+        if !args.detach && !evaluation.is_empty() {
+            worst = worst.max(monitor::evaluation(context, &evaluation, args.verbose).await?);
+        }
+    }
+    Ok(worst)
+}
