@@ -35,6 +35,7 @@ pub(crate) use controllers::Controllers;
 use csi::Storage;
 use events::{Damage, Event, Proposer, TaskChange};
 pub(crate) use regions::REGIONS;
+pub(crate) use sources::Repository;
 
 mod backups;
 mod controllers;
@@ -51,6 +52,7 @@ mod regions;
 mod runners;
 mod sessions;
 mod settling;
+mod sources;
 mod variables;
 mod volume_moves;
 
@@ -68,6 +70,7 @@ pub(crate) struct Cluster {
     pub(crate) leader: Leader,
     pub(crate) clients: Vec<Client>,
     pub(crate) storage: Storage,
+    pub(crate) repository: Repository,
     pub(crate) ledger: Ledger,
     pub(crate) trace: Trace,
     pub(crate) coverage: Coverage,
@@ -161,6 +164,7 @@ impl Cluster {
             leader,
             clients: Vec::new(),
             storage: Storage::default(),
+            repository: Repository::default(),
             ledger: Ledger::default(),
             trace: Trace::default(),
             coverage: Coverage::default(),
@@ -240,6 +244,7 @@ impl Cluster {
             Action::Variable(action) => self.act_on_variable(action),
             Action::MaintainMesh => Some(self.maintain_mesh()),
             Action::ChangeIntentions => self.change_intentions(),
+            Action::Source(action) => self.act_on_source(action),
             Action::SaveBackup => Some(self.save_backup()),
             Action::RestoreBackup => self.restore_backup(),
             Action::Rehearse(rehearsal) => self.rehearse(rehearsal),

@@ -9,7 +9,7 @@ use orch_model::deployment::DeploymentStatus;
 use orch_model::evaluation::EvalStatus;
 use orch_model::job::JobType;
 use orch_model::plan::PlanResult;
-use orch_state::commands::{MoveStep, MoveVolumes, VariableChange};
+use orch_state::commands::{MoveStep, MoveVolumes, SourceStep, VariableChange, WriteCause};
 use orch_state::{Command, Reply, State};
 
 /// Situations that every full simulation must reach: invariants that hold without them prove little.
@@ -65,6 +65,9 @@ const EXPECTED: &[&str] = &[
     "restore",
     "lock",
     "intention",
+    "job of a commit",
+    "healed job",
+    "pruned job",
     "reused mesh address",
     "mesh address that only its node knows",
 ];
@@ -148,6 +151,12 @@ impl Coverage {
             Command::ChangeVariable(it) if matches!(it.change, VariableChange::Lock { .. }) => "lock",
             Command::ChangeIntentions(_) => "intention",
             Command::RetryJob(_) => "retry",
+            Command::AdvanceSource(it) => match it.step {
+                SourceStep::Write { cause: WriteCause::Commit, .. } => "job of a commit",
+                SourceStep::Write { cause: WriteCause::Heal, .. } => "healed job",
+                SourceStep::Write { cause: WriteCause::Prune, .. } => "pruned job",
+                _ => return,
+            },
             _ => return,
         };
         self.add(situation, 1);

@@ -66,10 +66,12 @@ pub(crate) enum LeaderTask {
     RestoredMounts,
     Locks,
     Rollouts,
+    Fetches,
+    Sources,
 }
 
 impl LeaderTask {
-    pub(crate) const ALL: [Self; 10] = [
+    pub(crate) const ALL: [Self; 12] = [
         Self::FailureDetector,
         Self::Drains,
         Self::Launches,
@@ -80,11 +82,13 @@ impl LeaderTask {
         Self::RestoredMounts,
         Self::Locks,
         Self::Rollouts,
+        Self::Fetches,
+        Self::Sources,
     ];
 
     /// Whether servers reject its proposals once another leader is elected.
     pub(crate) const fn is_bound_to_term(self) -> bool {
-        matches!(self, Self::FailureDetector | Self::Moves | Self::Attachments)
+        matches!(self, Self::FailureDetector | Self::Moves | Self::Attachments | Self::Fetches | Self::Sources)
     }
 }
 

@@ -33,7 +33,7 @@ use coverage::Coverage;
 use scenario::Scenario;
 use shrinking::{Failure, attempt, shrink};
 
-const DEFAULT_SEEDS: Range<u64> = 0..90;
+const DEFAULT_SEEDS: Range<u64> = 0..100;
 
 fn variable(name: &str) -> Option<String> {
     std::env::var_os(name).map(|value| value.to_string_lossy().into_owned())

@@ -61,6 +61,8 @@ pub(crate) enum Feature {
     OldServers,
     /// Groups have addresses in the mesh, from a range so small that its counter wraps.
     Mesh,
+    /// Two sources of each tenant follow folders of one repository. Their jobs have the names of the users' own.
+    GitOps,
 }
 
 /// With the percentage of seeds that has each.
@@ -88,6 +90,7 @@ pub(crate) enum Action {
     Variable(VariableAction),
     MaintainMesh,
     ChangeIntentions,
+    Source(SourceAction),
     SaveBackup,
     RestoreBackup,
     /// Once the round has settled: a dry run, and then the real command.
@@ -187,6 +190,17 @@ pub(crate) enum VariableAction {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SourceAction {
+    /// A commit that adds, changes, moves or removes a job, or that has a mistake.
+    Push,
+    Apply,
+    Sync,
+    Pause,
+    Resume,
+    Delete,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rehearsal {
     Restore,
     Drain,
@@ -253,13 +267,24 @@ const VARIABLES: &Menu = &[
     (Action::Variable(VariableAction::Unlock), 1),
 ];
 
+const SOURCES: &Menu = &[
+    (Action::Source(SourceAction::Push), 24),
+    (Action::Source(SourceAction::Apply), 12),
+    (Action::Source(SourceAction::Sync), 5),
+    (Action::Source(SourceAction::Pause), 1),
+    (Action::Source(SourceAction::Resume), 6),
+    (Action::Source(SourceAction::Delete), 1),
+    (Action::User(UserAction::StopJob), 3),
+];
+
 impl Scenario {
     pub(crate) fn of(number: u64) -> Self {
         let seed = &mut Seed::of(uuid::Uuid::nil(), number);
         let chosen = FEATURES.into_iter().filter(|(_, percent)| seed.below(100) < *percent);
         // By number: one more draw would change the course of every seed, and the manual cites some.
         let mesh = (number % 100 >= 80).then_some(Feature::Mesh);
-        let features: BTreeSet<_> = chosen.map(|(feature, _)| feature).chain(mesh).collect();
+        let gitops = (number % 100 >= 90).then_some(Feature::GitOps);
+        let features: BTreeSet<_> = chosen.map(|(feature, _)| feature).chain(mesh).chain(gitops).collect();
         let menu = random_menu(&features, seed);
         let longest_pause = draw(&[(3000, 1), (6000, 1), (15_000, 1)], seed);
         let mut steps = Vec::new();
@@ -301,6 +326,9 @@ fn random_menu(features: &BTreeSet<Feature>, seed: &mut Seed) -> Vec<(Action, u6
     let has_mesh = features.contains(&Feature::Mesh);
     if has_mesh {
         menu.extend([(Action::MaintainMesh, 1), (Action::ChangeIntentions, 4)]);
+    }
+    if features.contains(&Feature::GitOps) {
+        menu.extend(SOURCES);
     }
     // A restore would also take back the records by which commands without an ID recognise a repetition.
     if (seed.below(5) < 2 || has_mesh) && !features.contains(&Feature::OldServers) {

@@ -99,6 +99,8 @@ impl Cluster {
                 LeaderTask::RestoredMounts => self.confirm_mounts(),
                 LeaderTask::Locks => self.expire_locks(),
                 LeaderTask::Rollouts => self.advance_rollouts(),
+                LeaderTask::Fetches => self.fetch_sources(),
+                LeaderTask::Sources => self.advance_sources(),
             }
         }
     }

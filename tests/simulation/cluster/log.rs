@@ -37,6 +37,8 @@ impl Cluster {
                 | Command::ChangeCsiVolume(_)
                 | Command::ChangeRollout(_)
                 | Command::LaunchJob(_)
+                | Command::ChangeSource(_)
+                | Command::AdvanceSource(_)
         );
         let has_id = needs_id || !self.has(Feature::OldServers) || self.proposals.is_multiple_of(2);
         has_id.then_some(ProposalId { after: self.state.last_index(), nonce: self.proposals })

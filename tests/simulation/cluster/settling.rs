@@ -68,6 +68,9 @@ impl Cluster {
         if self.has_due_gate() || state.periodic_jobs().next().is_some() {
             return Some("a gate or a launch is due".to_owned());
         }
+        if self.has_due_source() {
+            return Some("a source has work to do".to_owned());
+        }
         let mut evals = state.evals().filter(|eval| !eval.status.is_terminal());
         // The leader cancels superseded evaluations at its next tick, and retries those with conflicts later.
         if let Some(due) =

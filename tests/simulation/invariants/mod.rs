@@ -31,6 +31,7 @@ mod reasons;
 mod registrations;
 pub(crate) mod rolling_limits;
 mod scaling_bounds;
+mod sources;
 mod steps;
 mod sticky_disks;
 mod stopped_allocs_end;
@@ -87,7 +88,7 @@ impl Change<'_> {
 
 pub(crate) fn after_entry(cluster: &mut Cluster, before: &State, entry: &Entry, reply: &Reply) {
     let has_mesh = cluster.has(Feature::Mesh);
-    let Cluster { state: after, ledger, clients, coverage, .. } = cluster;
+    let Cluster { state: after, ledger, clients, coverage, repository, .. } = cluster;
     let mut change = Change { before, after, command: &entry.command, reply, restore: None };
     if let Command::RestoreState(restore) = &entry.command {
         let backup = snapshot::read(&mut &restore.data[..]).unwrap();
@@ -105,6 +106,7 @@ pub(crate) fn after_entry(cluster: &mut Cluster, before: &State, entry: &Entry, 
     scaling_bounds::check(after);
     launch_overlap::check(before, after, &entry.command);
     tenants::check_records(&change);
+    sources::check(&change, repository);
     ledger.terminal_allocs.check(after);
     ledger.registrations.check(&change);
     ledger.launches.check_entry(&change);

@@ -29,6 +29,8 @@ impl Stops {
         for (key, (stopped_at, was_forgotten)) in self.0.extract_if(.., |key, _| runs(key)) {
             let is_asked = match command {
                 Command::RegisterJob(_) | Command::RevertJob(_) | Command::DispatchJob(_) => true,
+                // For a commit, a sync, or because its user has asked for healing.
+                Command::AdvanceSource(_) => true,
                 // Nothing is left of a purged or collected job that has never been part of a rollout.
                 Command::ChangeRollout(_) if was_forgotten => true,
                 Command::ChangeRollout(_) => after.region_rollout(&key).unwrap().order.id.stamp >= stopped_at,
