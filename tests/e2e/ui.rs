@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use orch_tests::cli::binary;
+use orch_tests::repository::Repository;
 use orch_tests::{Agent, Cluster, Role, address};
 
 use super::SOON;
@@ -51,6 +52,20 @@ fn nodes_servers_services_variables_and_volumes() {
     agent.add_ingress();
     agent.start();
     browse("cluster", &cluster, &agent, &[]);
+}
+
+#[test]
+fn sources_with_their_drift_and_errors() {
+    let cluster = Cluster::empty();
+    let repository = Repository::serve(cluster.dir());
+    repository.commit(&[(
+        "web.nomad.hcl",
+        &orch_tests::jobs::shell("web", 1, "sleep 600", "update { min_healthy_time = \"0s\" }"),
+    )]);
+    repository.git(&["switch", "--quiet", "--create", "broken"]);
+    repository.commit(&[("broken.nomad.hcl", "job {")]);
+    repository.git(&["switch", "--quiet", "main"]);
+    browse("sources", &cluster, &cluster.dev(), &[("REPOSITORY", repository.url())]);
 }
 
 #[test]

@@ -11,6 +11,7 @@ export const DESTINATIONS = [
   { title: "Jobs", path: "jobs", key: "j", icon: "jobs", also: ["allocations", "logs", "exec"] },
   { title: "Services", path: "services", key: "i", icon: "services" },
   { title: "Mesh", path: "mesh", key: "m", icon: "mesh" },
+  { title: "Sources", path: "sources", key: "o", icon: "sources" },
   { title: "Variables", path: "variables", key: "v", icon: "variables" },
   { title: "Volumes", path: "storage", key: "r", icon: "storage", also: ["csi"] },
   { title: "Nodes", path: "clients", key: "c", icon: "nodes" },

@@ -22,6 +22,7 @@ const ICONS = {
   jobs: "M8 1.5 14 5v6l-6 3.5L2 11V5zM2 5l6 3.5L14 5M8 8.5v6",
   services: "M8 1.5a6.5 6.5 0 1 0 0 13 6.5 6.5 0 0 0 0-13M1.5 8h13M8 1.5c-3.5 3.5-3.5 9.5 0 13 3.5-3.5 3.5-9.5 0-13",
   mesh: "M1.5 6h4v4h-4zM10.5 1.5h4v4h-4zM10.5 10.5h4v4h-4zM5.5 7l5-3M5.5 9l5 3M12.5 5.5v5",
+  sources: "M3 1.5h3v3H3zM3 11.5h3v3H3zM10 3.5h3v3h-3zM4.5 4.5v7M11.5 6.5c0 3-7 2-7 5",
   nodes: "M4 4h8v8H4zM6.5 1.5V4M9.5 1.5V4M6.5 12v2.5M9.5 12v2.5M1.5 6.5H4M1.5 9.5H4M12 6.5h2.5M12 9.5h2.5",
   fleet: "M6 1.5h4v4H6zM1.5 10.5h4v4h-4zM10.5 10.5h4v4h-4zM8 5.5V8M3.5 10.5V8h9v2.5",
   servers: "M2 2.5h12V7H2zM2 9h12v4.5H2zM4.5 4.75h.1M4.5 11.25h.1",
@@ -44,10 +45,10 @@ export const Icon = ({ name }) =>
 
 /** @type {[Tone, string][]} */
 const STATES = [
-  ["good", "healthy running ready alive successful success passing leader valid"],
-  ["busy", "starting deploying pending initializing draining"],
-  ["warn", "waiting degraded blocked paused unknown disconnected full ineligible unplaced"],
-  ["bad", "failing failed failure lost down unhealthy critical expired no_leader"],
+  ["good", "healthy running ready alive successful success passing leader valid synced"],
+  ["busy", "starting deploying pending initializing draining syncing progressing"],
+  ["warn", "waiting degraded blocked paused unknown disconnected full ineligible unplaced drifted orphaned"],
+  ["bad", "failing failed failure lost down unhealthy critical expired no_leader conflict"],
 ];
 
 /** @type {(state: string) => Tone} */

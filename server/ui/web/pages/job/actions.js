@@ -5,6 +5,7 @@ import { ask } from "../../core/dialog.js";
 import { count, short } from "../../core/format.js";
 import { Bar, Command, Failure, Notice } from "../../core/parts.js";
 import { html, signal, useEffect, useState } from "../../lib/core.js";
+import { OwnedByGit } from "../sources/parts.js";
 import { byName, exactJob, getJob, putJob, route, sourceOf } from "./api.js";
 
 /** @import {JobKey} from "../../core/address.js" */
@@ -69,7 +70,8 @@ async function askAbout(title, jobs, statuses, question) {
 export const stop = (jobs) =>
   askAbout(`Stop ${named(jobs)}?`, jobs, "running|pending|unknown", (text) => ({
     body: html`<p>${text ? `This stops ${text}.` : "No allocation runs now. If the job has launched or dispatched runs, those go on."}</p>
-      <p>A stopped job keeps its versions, and can be started again.</p>${listed(jobs)}`,
+      <p>A stopped job keeps its versions, and can be started again.</p>${listed(jobs)}
+      ${jobs.slice(0, MAX_NAMED).map((job) => html`<${OwnedByGit} job=${job} />`)}`,
     action: "Stop",
     danger: true,
     run: async () => {
@@ -87,7 +89,7 @@ export const stop = (jobs) =>
 /** @param {JobKey} job */
 export const purge = (job) =>
   askAbout(`Purge ${named([job])}?`, [job], "running|pending|unknown", (text) => ({
-    body: html`<p>This ${text && `stops ${text}, and `}removes the job with all its versions. It cannot be undone.</p>`,
+    body: html`<p>This ${text && `stops ${text}, and `}removes the job with all its versions. It cannot be undone.</p><${OwnedByGit} job=${job} />`,
     action: "Purge",
     danger: true,
     typeName: job.ID,
@@ -221,7 +223,7 @@ function Count({ job, group: { Name, Count, Scaling } }) {
 export const scale = (job, group) =>
   ask({
     title: `Scale ${group.Name}`,
-    body: html`<${Count} job=${job} group=${group} />`,
+    body: html`<${Count} job=${job} group=${group} />${!group.Scaling?.Enabled && html`<${OwnedByGit} job=${job} />`}`,
     action: "Scale",
     run: async (form) => {
       await putJob(job, "/scale", {
@@ -358,7 +360,7 @@ export function fail(it) {
 export const revert = (job, to, effect) =>
   ask({
     title: `Revert ${job.ID} to version ${to.Version}?`,
-    body: html`<p>This makes a new version that equals version ${to.Version}.</p>${effect}`,
+    body: html`<p>This makes a new version that equals version ${to.Version}.</p>${effect}<${OwnedByGit} job=${job} />`,
     action: "Revert",
     run: () =>
       putJob(job, "/revert", { JobVersion: to.Version, EnforcePriorVersion: job.Version }).then(

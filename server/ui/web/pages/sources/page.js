@@ -1,0 +1,153 @@
+// A source: its commit, how each job stands to git, and the differences.
+import { jobLink, link, splitNamespace } from "../../core/address.js";
+import { path, put } from "../../core/api.js";
+import { ask } from "../../core/dialog.js";
+import { count, duration } from "../../core/format.js";
+import { FilterLine, Table } from "../../core/list.js";
+import { Action, Empty, Facts, loaded, Notice, Page, Section, State } from "../../core/parts.js";
+import { useRead } from "../../core/read.js";
+import { html } from "../../lib/core.js";
+import { isSearched, pageOf } from "../cluster/parts.js";
+import { PlanView } from "../job/diff.js";
+import { Commit, EVERY_MS, sourceLink, WATCHED } from "./parts.js";
+
+/** @import {GitSource, SourceJob} from "../../core/api_types.js" */
+
+const MAX_NAMED = 10;
+
+/** @type {(source: GitSource, verb: "sync" | "pause" | "resume", params?: {confirm: boolean}) => Promise<unknown>} */
+const send = ({ Name, Namespace }, verb, params) =>
+  put(path(`/gitops/source/{name}/${verb}`, Name), undefined, { ...params, namespace: Namespace });
+
+/** @type {(jobs: SourceJob[]) => string} */
+const named = (jobs) =>
+  jobs
+    .slice(0, MAX_NAMED)
+    .map((it) => it.ID)
+    .join(", ") + (jobs.length > MAX_NAMED ? ` and ${jobs.length - MAX_NAMED} more` : "");
+
+/** @param {GitSource} source */
+function sync(source) {
+  const [drifted = [], failed = [], orphaned = []] = ["drifted", "failed", "orphaned"].map((status) =>
+    source.Jobs.filter((it) => it.Status === status),
+  );
+  const mayPrune = source.Settings.Prune && orphaned.length > 0;
+  ask({
+    title: `Sync ${source.Name}?`,
+    body: html`<p>This fetches the newest commit, and applies it.</p>
+      ${drifted.length > 0 && html`<p>It undoes the changes by hand to ${named(drifted)}.</p>`}
+      ${failed.length > 0 && html`<p>It tries ${named(failed)} again.</p>`}
+      ${
+        mayPrune &&
+        html`<label class="choice"><input type="checkbox" name="confirm" />Stop all jobs whose files are gone: ${named(orphaned)}</label>`
+      }`,
+    action: "Sync",
+    run: (form) => send(source, "sync", { confirm: form.has("confirm") }).then(() => "Sync requested"),
+  });
+}
+
+/** @param {GitSource} source */
+const pause = (source) =>
+  ask({
+    title: `Pause ${source.Name}?`,
+    body: html`<p>Its jobs go on running. No commit is applied and no change is undone until you resume it.</p>`,
+    action: "Pause",
+    run: () => send(source, "pause").then(() => `${source.Name} is paused`),
+  });
+
+/** @param {GitSource} source */
+const resume = (source) =>
+  ask({
+    title: `Resume ${source.Name}?`,
+    body: html`<p>This applies the newest commit${source.Settings.Heal && ", and undoes all changes by hand"}.</p>`,
+    action: "Resume",
+    run: () => send(source, "resume").then(() => `${source.Name} follows git again`),
+  });
+
+/** @type {import("../../core/list.js").Column<SourceJob>[]} */
+const COLUMNS = [
+  { title: "Job", cell: (it) => html`<a href=${jobLink(it)}>${it.ID}</a>` },
+  { title: "Status", cell: (it) => html`<${State} of=${it.Status} />` },
+  { title: "File", kind: "minor", cell: (it) => it.File },
+  { title: "Commit", kind: "minor", cell: (it) => html`<${Commit} id=${it.Commit} />` },
+  { title: "Reason", kind: "wide wrap", cell: (it) => it.Reason },
+];
+
+/** @param {{source: GitSource}} props */
+function Jobs({ source: { Jobs, Settings, AppliedCommit, Warnings } }) {
+  const options = [Settings.Prune && "prune", Settings.Heal && "heal", Settings.Adopt && "adopt"];
+  const facts = [
+    ["Commit", html`<${Commit} id=${AppliedCommit} />`],
+    ["Ref", Settings.Ref],
+    ["Folder", `/${Settings.Path}`],
+    ["Interval", duration(Number(Settings.Interval) / 1e6)],
+    ["Options", options.filter(Boolean).join(", ")],
+    ["Policies", Settings.Policies.join(", ")],
+  ];
+  const found = Jobs.filter((it) => isSearched(`${it.ID} ${it.Status} ${it.File}`));
+  const [rows, pager] = pageOf(found, "jobs");
+  return html`<${Facts} facts=${facts} />
+    ${Jobs.length > 0 && html`<${FilterLine} label="Filter jobs" />`}
+    ${rows.length > 0 && html`<${Table} label="Jobs" columns=${COLUMNS} rows=${rows} rowKey=${keyOf} />`}${Jobs.length > 0 && pager}
+    ${
+      Warnings.length > 0 &&
+      html`<details><summary>${count(Warnings.length, "warning")}</summary>
+        ${Warnings.map((text) => html`<p class="job-text mono">${text}</p>`)}
+      </details>`
+    }`;
+}
+
+/** @param {{ID: string, Namespace: string}} job */
+const keyOf = (job) => `${job.ID}@${job.Namespace}`;
+
+/** @param {{source: GitSource}} props */
+function Differences({ source }) {
+  const read = useRead(path("/gitops/source/{name}/diff", source.Name), {
+    params: { namespace: source.Namespace },
+    watch: ["GitOps", "Job", "Intention"],
+  });
+  return loaded(read, "the differences", ({ Jobs }) => {
+    if (!Jobs.length) return html`<${Empty} title="The cluster is as in git" />`;
+    return Jobs.map(
+      (it) => html`<${Section} key=${keyOf(it)} title=${it.ID} aside=${html`<span class="muted">${it.File}</span>`}>
+        <div class="stack">
+          ${it.Notes.map((text) => html`<${Notice} tone="warn" title=${text} />`)}
+          ${it.Plan && html`<${PlanView} plan=${it.Plan} />`}
+        </div>
+      <//>`,
+    );
+  });
+}
+
+/** @param {{source: GitSource}} props */
+const Problem = ({ source: { Error, Commit: newest, AppliedCommit } }) => html`<${Notice} tone="bad"
+  title=${newest === AppliedCommit ? "The source cannot go on" : `The commit ${newest.slice(0, 12)} is not applied`}>
+  <p class="job-text mono">${Error}</p>
+<//>`;
+
+/** @param {{source: string, tab: string}} props */
+export default function SourcePage({ source: name, tab }) {
+  const key = splitNamespace(name);
+  const read = useRead(path("/gitops/source/{name}", key.ID), {
+    params: { namespace: key.Namespace },
+    watch: WATCHED,
+    every: EVERY_MS,
+  });
+  const source = read.data;
+  const crumbs = [["Sources", link(["sources"])]];
+  if (!source) return html`<${Page} title=${key.ID} crumbs=${crumbs}>${loaded(read, "the source", () => null)}<//>`;
+
+  const actions =
+    source.Status === "paused"
+      ? html`<${Action} kind="primary" onClick=${() => resume(source)}>Resume<//>`
+      : html`<${Action} onClick=${() => pause(source)}>Pause<//><${Action} kind="primary" onClick=${() => sync(source)}>Sync<//>`;
+  const tabs = [
+    ["Jobs", sourceLink(source)],
+    ["Differences", sourceLink(source, "diff")],
+  ];
+  return html`<${Page} title=${source.Name} state=${source.Status} crumbs=${crumbs} actions=${actions} tabs=${tabs}
+    note="source in ${source.Namespace} · ${source.Settings.URL}">
+    ${source.Error && html`<${Problem} source=${source} />`}
+    <${tab === "diff" ? Differences : Jobs} source=${source} />
+  <//>`;
+}

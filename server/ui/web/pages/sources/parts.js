@@ -1,0 +1,41 @@
+// What the pages of sources share with those of jobs.
+import { link } from "../../core/address.js";
+import { path } from "../../core/api.js";
+import { Notice } from "../../core/parts.js";
+import { useRead } from "../../core/read.js";
+import { html } from "../../lib/core.js";
+
+/** @import {JobKey} from "../../core/address.js" */
+
+/** The topics on which the status of a source depends. */
+export const WATCHED = ["GitOps", "Job", "Deployment", "Intention"];
+/** For what has no event of those topics, such as a task that starts. */
+export const EVERY_MS = 5000;
+
+/** @type {(source: {Name: string, Namespace: string}, ...rest: string[]) => string} */
+export const sourceLink = (source, ...rest) => link(["sources", `${source.Name}@${source.Namespace}`, ...rest]);
+
+/** @param {{id: string}} props */
+export const Commit = ({ id }) =>
+  id ? html`<span class="mono" title=${id}>${id.slice(0, 12)}</span>` : html`<span class="muted">–</span>`;
+
+/** @param {JobKey} job */
+const useOrigin = (job) =>
+  useRead(path("/orch/job/{job_id}/source", job.ID), { params: { namespace: job.Namespace }, watch: ["GitOps"] }).data;
+
+/** @param {{job: JobKey}} props Continues the note below the name of a job. */
+export function Origin({ job }) {
+  const origin = useOrigin(job);
+  if (!origin) return null;
+  const href = sourceLink({ Name: origin.Source, Namespace: origin.SourceNamespace });
+  return html` · from <a href=${href}>${origin.Source}</a>, ${origin.Job.File} at <${Commit} id=${origin.Job.Commit} />`;
+}
+
+/** @param {{job: JobKey}} props For a dialog that changes the job. */
+export function OwnedByGit({ job }) {
+  const origin = useOrigin(job);
+  if (!origin || origin.Job.Status === "orphaned") return null;
+  return html`<${Notice} tone="warn" title="Git owns this job">
+    <p>The source ${origin.Source} may undo this. For a lasting change, edit <code>${origin.Job.File}</code>.</p>
+  <//>`;
+}
