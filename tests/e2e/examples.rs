@@ -62,6 +62,8 @@ fn every_example_file_is_tested() {
     );
     assert_eq!(files(&directory().join("compose")), ["compose.yaml", "visits.nomad.hcl"].map(str::to_owned).into());
     assert_eq!(files(&directory().join("kube")), ["visits.yaml".to_owned()].into());
+    let pack = ["metadata.hcl", "outputs.tpl", "prod.hcl", "variables.hcl"];
+    assert_eq!(files(&directory().join("pack")), pack.map(str::to_owned).into());
     let pool = ["job.hcl", "local-nodes.sh", "server.hcl", "workers.hcl"];
     assert_eq!(files(&directory().join("pool")), pool.map(str::to_owned).into());
     assert_eq!(files(&directory().join("volumes")), ["dumps.hcl", "pgdata.hcl"].map(str::to_owned).into());

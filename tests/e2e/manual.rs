@@ -55,6 +55,18 @@ fn the_page_on_edge_fleets_rolls_out_and_holds() {
 }
 
 #[test]
+fn the_page_on_packs_runs_two_deployments() {
+    enter_empty_network();
+    follow("docs/packs.md", None);
+}
+
+#[test]
+fn the_page_on_gitops_follows_its_repository() {
+    enter_empty_network();
+    follow("docs/gitops.md", None);
+}
+
+#[test]
 fn the_examples_run_as_their_readme_says() {
     let engine = Engine::start();
     engine.enter_network();
@@ -206,6 +218,7 @@ impl Reader {
         command.args(["-ec", script]).current_dir(&self.home).env_clear();
         command.env("PATH", format!("{}:/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin", dir.join("bin").display()));
         command.env("HOME", &self.home).env("TMPDIR", dir.join("tmp")).env("TZ", "UTC");
+        command.envs(orch_tests::repository::IDENTITY);
         command
     }
 

@@ -1,0 +1,1 @@
+../jobs/web.nomad.hcl

@@ -1,0 +1,1 @@
+The job [[ var "job_name" . ]] says: [[ var "greeting" . ]]
