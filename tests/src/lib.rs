@@ -21,6 +21,7 @@ pub mod api;
 pub mod file_server;
 pub mod http;
 pub mod metric_sink;
+pub mod repository;
 
 pub mod cli;
 
