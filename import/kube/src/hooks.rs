@@ -47,10 +47,16 @@ impl Object {
     }
 }
 
-/// Whether it is a hook that neither an installation nor an upgrade runs.
-pub(crate) fn is_skipped(object: &Object) -> bool {
-    let events = ["pre-install", "post-install", "pre-upgrade", "post-upgrade"];
-    object.annotation(HOOK).is_some() && !events.into_iter().any(|event| has_event(object, event))
+/// The annotation of a hook that neither an installation nor an upgrade runs. Those of Argo CD count too, because
+/// they tear down what the other objects have built.
+pub(crate) fn skipping_annotation(object: &Object) -> Option<&'static str> {
+    let of_helm = ["pre-install", "post-install", "pre-upgrade", "post-upgrade"];
+    let of_argo = ["PreSync", "Sync", "PostSync"];
+    let is_never_due = |annotation: &str, due: &[&str]| {
+        object.annotation(annotation).is_some_and(|events| !events.split(',').any(|event| due.contains(&event.trim())))
+    };
+    let tools = [(HOOK, &of_helm[..]), ("argocd.argoproj.io/hook", &of_argo[..])];
+    tools.into_iter().find(|(annotation, due)| is_never_due(annotation, due)).map(|(annotation, _)| annotation)
 }
 
 pub(crate) fn phase(workload: &Workload<'_>) -> Phase {

@@ -128,9 +128,9 @@ impl Reader {
         strip(&mut node);
         let settings = self.settings.clone();
         let object = Object { id, namespace, settings, node: Arc::new(node), file: Some(Arc::clone(file)) };
-        if hooks::is_skipped(&object) {
-            let message = "`helm.sh/hook`: hooks for tests, deletion and rollbacks are skipped".to_owned();
-            self.report.add(file, position, self.report.warning(message, &self.settings, "helm.sh/hook"));
+        if let Some(annotation) = hooks::skipping_annotation(&object) {
+            let message = format!("`{annotation}`: hooks for tests, deletion and rollbacks are skipped");
+            self.report.add(file, position, self.report.warning(message, &self.settings, annotation));
             return Ok(None);
         }
         if object.to_json().len() > MAX_OBJECT_BYTES {

@@ -117,6 +117,7 @@ fn hooks_run_by_their_occasion_and_weight() {
         hook("migrate", "post-install,pre-upgrade", 1),
         hook("save", "pre-upgrade", -1),
         hook("test", "test", 0),
+        hook("wipe", "PostDelete", 0).replace("helm.sh/hook:", "argocd.argoproj.io/hook:"),
     ];
     let order = |revision: u64| {
         let translation =
