@@ -8,8 +8,7 @@ use serde_json::{Map, Value as Json, json};
 use crate::field::{Field, seconds};
 use crate::object::Object;
 use crate::report::Report;
-use crate::translate::Workloads;
-use crate::workload::Workload;
+use crate::workload::{Workload, Workloads};
 
 /// That of Kubernetes without `metrics`.
 const DEFAULT_UTILISATION: i64 = 80;

@@ -20,10 +20,12 @@ mod autoscaler;
 mod claims;
 mod config;
 mod hooks;
+mod kinds;
 mod pod;
 mod policy;
 mod routes;
 mod service;
+mod surroundings;
 mod translate;
 mod workload;
 
@@ -36,6 +38,5 @@ pub use self::object::{Kind, Object, ObjectId, Settings};
 pub use self::policy::POLICY_NOTE;
 pub use self::read::{MAX_INPUT_BYTES, Reader};
 pub use self::routes::certificate_prefix;
-pub use self::translate::{
-    OBJECT_META, Options, TranslatedJob, Translation, translate, translate_without_secrets, variable_path,
-};
+pub use self::translate::{Options, TranslatedJob, Translation, translate, translate_without_secrets};
+pub use self::workload::{OBJECT_META, variable_path};

@@ -9,8 +9,7 @@ use crate::object::{Object, is_label};
 use crate::report::Report;
 use crate::selector::{Requirement, Selector};
 use crate::service::PortName;
-use crate::translate::Workloads;
-use crate::workload::Workload;
+use crate::workload::{Workload, Workloads};
 
 /// The description of the intentions, by which `apply` knows its own.
 pub const POLICY_NOTE: &str = "From a NetworkPolicy";

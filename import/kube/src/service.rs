@@ -10,8 +10,7 @@ use crate::field::{Field, Site};
 use crate::object::Object;
 use crate::report::Report;
 use crate::selector::Selector;
-use crate::translate::Workloads;
-use crate::workload::Workload;
+use crate::workload::{Workload, Workloads};
 
 /// Of a Service, as the mesh maps them.
 const MAX_PORTS: usize = 100;

@@ -7,18 +7,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use orch_import::{JobFile, MAX_JOB_BYTES, Message, Secrets, Siting, Volume, constraint, group_bytes};
 use orch_model::mesh::Intention;
 
-use crate::claims::{self, Backing, Claim, ClaimedVolume, Storage};
-use crate::config::{self, Configs, SecretValues};
+use crate::claims::{Backing, Claim, ClaimedVolume};
+use crate::config::SecretValues;
 use crate::field::Field;
 use crate::object::{Kind, Object, ObjectId};
 use crate::report::Report;
 use crate::routes::Routes;
 use crate::selector::PodIndex;
-use crate::workload::{self, Workload};
-use crate::{autoscaler, hooks, policy, service};
-
-/// The key in the `meta` of a job whose value names the object that the job comes from.
-pub const OBJECT_META: &str = "orch.kube";
+use crate::surroundings::{self, Surroundings};
+use crate::workload::{self, Workload, Workloads, variable_path};
+use crate::{autoscaler, hooks, kinds, policy, service};
 
 /// Of a namespace.
 const MAX_OBJECTS: usize = 5000;
@@ -70,29 +68,6 @@ pub struct Translation {
     pub warnings: Vec<Message>,
 }
 
-/// The variable that the tasks of a job may read without a policy.
-pub fn variable_path(job: &str) -> String {
-    format!("nomad/jobs/{job}")
-}
-
-/// What workloads refer to.
-pub(crate) struct Surroundings<'a> {
-    pub(crate) namespace: &'a str,
-    pub(crate) report: &'a Report,
-    pub(crate) secrets: SecretValues,
-    pub(crate) configs: Configs<'a>,
-    /// A claim that has no volume yet says what it waits for.
-    pub(crate) claims: BTreeMap<&'a str, Result<Claim, String>>,
-    pub(crate) storage: Storage<'a>,
-}
-
-/// The workloads of the namespace, which further objects change.
-pub(crate) struct Workloads<'a> {
-    pub(crate) all: Vec<Workload<'a>>,
-    pub(crate) pods: PodIndex<'a>,
-    pub(crate) by_name: BTreeMap<&'a str, usize>,
-}
-
 /// # Errors
 /// All messages, if at least one of them is a refusal.
 pub fn translate(objects: &[Object], namespace: &str, options: &Options) -> Result<Translation, Vec<Message>> {
@@ -126,7 +101,7 @@ fn translate_with(
             root.skip();
             root.fail(format!("{} is given twice", twins[1].id));
         }
-        translate_sorted(&sorted, surroundings(&sorted, namespace, secrets, &report), options, &mut translation);
+        translate_sorted(&sorted, surroundings::read(&sorted, namespace, secrets, &report), options, &mut translation);
     }
     Ok(Translation { warnings: report.finish()?, ..translation })
 }
@@ -141,7 +116,7 @@ fn translate_sorted<'a>(
     let of_kind = |kind: Kind| objects.iter().copied().filter(move |object| object.id.kind == kind);
     let mut workloads = Workloads { all: Vec::new(), pods: PodIndex::default(), by_name: BTreeMap::new() };
     for object in objects.iter().filter(|object| object.id.kind.is_workload()) {
-        let workload = workload::read(object, &mut surroundings);
+        let workload = kinds::read(object, &mut surroundings);
         if let Some(other) = workloads.by_name.insert(&object.id.name, workloads.all.len()) {
             let other = &workloads.all[other].site.object.id;
             workload.site.fail(format!("{other} has the same name, and both would be the job {:?}", object.id.name));
@@ -163,7 +138,8 @@ fn translate_sorted<'a>(
     policy::apply(of_kind(Kind::NetworkPolicy), &mut workloads, namespace, report);
 
     let mut workloads = workloads.all;
-    workloads.iter_mut().for_each(|workload| workload.finish(&services));
+    let service_names = services.keys().copied().collect();
+    workloads.iter_mut().for_each(|workload| workload.finish(&service_names));
     let claims =
         surroundings.claims.values().flatten().chain(workloads.iter().flat_map(|workload| &workload.own_claims));
     translation.claimed = claims.map(|claim| claim.volume.clone()).collect();
@@ -188,39 +164,6 @@ fn translate_sorted<'a>(
     if !report.has_errors() {
         translation.jobs = workloads.into_iter().filter_map(write).collect();
     }
-}
-
-fn surroundings<'a>(
-    objects: &[&'a Object],
-    namespace: &'a str,
-    secrets: SecretValues,
-    report: &'a Report,
-) -> Surroundings<'a> {
-    let mut storage = Storage::default();
-    objects
-        .iter()
-        .filter(|object| object.id.kind == Kind::PersistentVolumeClaim)
-        .for_each(|claim| storage.reserve_for(claim));
-    let mut configs = Configs::new();
-    let mut claims = BTreeMap::new();
-    for object in objects {
-        match object.id.kind {
-            Kind::ConfigMap | Kind::Secret => drop(configs.insert(object.id.clone(), config::read(object, report))),
-            Kind::StorageClass => storage.add_class(object, report),
-            Kind::PersistentVolume => storage.add_volume(object, namespace, report),
-            Kind::PersistentVolumeClaim => {
-                let name = claims::volume_name(&object.id.name, namespace);
-                let volume =
-                    ClaimedVolume { owner: object.id.clone(), name, is_per_instance: false, is_retained: false };
-                claims.insert(&*object.id.name, storage.claim(Field::spec_of(object, report), volume));
-            }
-            _ => {}
-        }
-    }
-    if secrets == SecretValues::External {
-        config::declare_external(objects, &mut configs, report);
-    }
-    Surroundings { namespace, report, secrets, configs, claims, storage }
 }
 
 /// A claim gets its volume once a workload needs it, because the workload says which nodes will do.

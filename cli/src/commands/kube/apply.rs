@@ -149,7 +149,7 @@ async fn carry_out(context: &Context, requests: Requests) -> anyhow::Result<Rema
         }
         Ok(remainder)
     };
-    lock::hold(&contexts, work).await
+    lock::hold(&contexts, Box::pin(work)).await
 }
 
 pub(super) async fn apply(scope: &Scope, args: ApplyArgs) -> CommandResult {

@@ -3,10 +3,10 @@
 use orch_model::Nanos;
 use orch_model::job::{PeriodicConfig, ReschedulePolicy, RestartPolicy};
 
-use super::Workload;
 use crate::field::{Field, seconds};
 use crate::pod;
-use crate::translate::Surroundings;
+use crate::surroundings::Surroundings;
+use crate::workload::Workload;
 
 /// The back-off of Kubernetes.
 const FIRST_DELAY: Nanos = Nanos::from_secs(10);

@@ -22,7 +22,7 @@ use crate::config::Data;
 use crate::field::{Field, Site};
 use crate::object::{Kind, ObjectId, is_label};
 use crate::selector::Labels;
-use crate::translate::Surroundings;
+use crate::surroundings::Surroundings;
 use crate::workload::Workload;
 
 const DEFAULT_GRACE: Nanos = Nanos::from_secs(30);

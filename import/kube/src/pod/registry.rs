@@ -8,7 +8,7 @@ use serde_json::{Value as Json, json};
 
 use super::{DriverOptions as _, Pod};
 use crate::config::Data;
-use crate::translate::variable_path;
+use crate::workload::variable_path;
 
 impl Pod<'_, '_> {
     /// Gives the task the credentials for the registry of `image` from the first Secret that has some.

@@ -9,7 +9,7 @@ use serde_json::json;
 use super::Pod;
 use crate::config::Datum;
 use crate::object::{Kind, ObjectId};
-use crate::translate::variable_path;
+use crate::workload::variable_path;
 
 #[derive(Clone, PartialEq, Eq)]
 enum Piece {

@@ -10,7 +10,8 @@ use orch_import::{Secrets, literal};
 use crate::field::{Field, Site};
 use crate::object::{Kind, ObjectId, is_subdomain};
 use crate::service::{Backends, PortName};
-use crate::translate::{Surroundings, Workloads};
+use crate::surroundings::Surroundings;
+use crate::workload::Workloads;
 
 /// The variables of the namespace `default` that hold the certificates of `namespace` begin with this.
 pub fn certificate_prefix(namespace: &str) -> String {

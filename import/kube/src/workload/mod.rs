@@ -1,6 +1,5 @@
-//! The kinds that become jobs.
+//! The job of a workload, while objects are translated.
 
-mod batch;
 mod rollout;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,14 +9,27 @@ use orch_model::job::{Job, MigrateStrategy, NetworkResource, Port, Service, Serv
 use orch_model::mesh::Intention;
 use orch_model::{JobId, Namespace, Nanos};
 
-use self::rollout::Rollout;
-use crate::claims::{self, Claim, ClaimedVolume};
+pub(crate) use self::rollout::Rollout;
+use crate::claims::Claim;
 use crate::field::{Field, Site};
-use crate::object::{Kind, Object, ObjectId, is_label};
+use crate::object::{Kind, Object, ObjectId};
 use crate::report::Report;
-use crate::selector::{Labels, Selector};
-use crate::translate::{OBJECT_META, Surroundings, Workloads};
-use crate::{pod, service};
+use crate::selector::{Labels, PodIndex, Selector};
+
+/// The key in the `meta` of a job whose value names the object that the job comes from.
+pub const OBJECT_META: &str = "orch.kube";
+
+/// The variable that the tasks of a job may read without a policy.
+pub fn variable_path(job: &str) -> String {
+    format!("nomad/jobs/{job}")
+}
+
+/// The workloads of the namespace, which further objects change.
+pub(crate) struct Workloads<'a> {
+    pub(crate) all: Vec<Workload<'a>>,
+    pub(crate) pods: PodIndex<'a>,
+    pub(crate) by_name: BTreeMap<&'a str, usize>,
+}
 
 /// A job with one group, and what other objects ask about it.
 pub(crate) struct Workload<'a> {
@@ -50,7 +62,7 @@ pub(crate) struct Workload<'a> {
     /// The other objects that concern it.
     pub(crate) related: BTreeSet<ObjectId>,
     /// What an update may do; `None` for a batch job.
-    rollout: Option<Rollout<'a>>,
+    pub(crate) rollout: Option<Rollout<'a>>,
     budget: Option<rollout::Budget<'a>>,
 }
 
@@ -100,8 +112,8 @@ impl<'a> Workload<'a> {
     }
 
     /// Decides what depends on Services and autoscalers.
-    pub(crate) fn finish(&mut self, services: &BTreeMap<&str, service::Backends>) {
-        self.add_checks(services);
+    pub(crate) fn finish(&mut self, service_names: &BTreeSet<&str>) {
+        self.add_checks(service_names);
         if let Some(rollout) = self.rollout.take() {
             rollout.apply(self);
         }
@@ -120,7 +132,7 @@ impl<'a> Workload<'a> {
     }
 
     /// Each service has the readiness checks, because a service is ready by its own checks only.
-    fn add_checks(&mut self, services: &BTreeMap<&str, service::Backends>) {
+    fn add_checks(&mut self, service_names: &BTreeSet<&str>) {
         let is_checked = |service: &Service| !self.unchecked_services.contains(&service.name.as_str());
         let group = &mut self.job.task_groups[0];
         let mut taken = Vec::new();
@@ -129,7 +141,7 @@ impl<'a> Workload<'a> {
             let mut names = (1..)
                 .map(|number| if number == 1 { format!("{stem}-probes") } else { format!("{stem}-probes{number}") });
             let name =
-                names.find(|name| !services.contains_key(name.as_str()) && !taken.contains(name)).unwrap_or_default();
+                names.find(|name| !service_names.contains(name.as_str()) && !taken.contains(name)).unwrap_or_default();
             taken.push(name.clone());
             name
         };
@@ -152,30 +164,7 @@ impl<'a> Workload<'a> {
     }
 }
 
-pub(crate) fn read<'a>(object: &'a Object, surroundings: &mut Surroundings<'a>) -> Workload<'a> {
-    let root = Field::of(object, surroundings.report);
-    let mut workload = empty(root.site(), surroundings.namespace);
-    let kind = object.id.kind;
-    if kind == Kind::Pod {
-        let policy = pod::read(&root, &mut workload, surroundings);
-        if policy == "Always" {
-            workload.rollout = Some(Rollout::one_at_a_time(root.site()));
-        } else {
-            batch::of_pod(policy, &mut workload);
-        }
-        return workload;
-    }
-    root.skip_metadata();
-    let spec = root.part("spec", kind.name());
-    match kind {
-        Kind::Job => batch::job(spec, &mut workload, surroundings),
-        Kind::CronJob => batch::cron_job(&spec, &mut workload, surroundings),
-        _ => replicated(&spec, &mut workload, surroundings),
-    }
-    workload
-}
-
-fn empty<'a>(site: Site<'a>, namespace: &str) -> Workload<'a> {
+pub(crate) fn empty<'a>(site: Site<'a>, namespace: &str) -> Workload<'a> {
     let id = &site.object.id;
     let group = TaskGroup {
         name: id.name.clone(),
@@ -214,66 +203,6 @@ fn empty<'a>(site: Site<'a>, namespace: &str) -> Workload<'a> {
         related: BTreeSet::new(),
         rollout: None,
         budget: None,
-    }
-}
-
-/// The kinds that keep a number of pods running.
-fn replicated<'a>(spec: &Field<'a>, workload: &mut Workload<'a>, surroundings: &mut Surroundings<'a>) {
-    let kind = workload.kind();
-    if kind == Kind::DaemonSet {
-        workload.job.r#type = "system".to_owned();
-    } else {
-        workload.group_mut().count = spec.get("replicas").count().unwrap_or(1);
-    }
-    if kind == Kind::StatefulSet {
-        stateful_set(spec, workload, surroundings);
-    }
-    workload.rollout = Some(Rollout::read(spec, kind));
-    let template = spec.get("template").named("Template");
-    if pod::read(&template, workload, surroundings) != "Always" {
-        template.fail(format!("the pods of a {} need the `restartPolicy` Always", kind.name()));
-    }
-    let written = spec.get("selector");
-    let site = written.site();
-    let selector =
-        if kind == Kind::ReplicationController { Selector::of_map(&written) } else { Selector::read(written) };
-    if !selector.matches(&workload.labels) {
-        site.fail("it does not match the labels of the template");
-    }
-}
-
-fn stateful_set<'a>(spec: &Field<'a>, workload: &mut Workload<'a>, surroundings: &mut Surroundings<'a>) {
-    let id = &spec.object.id;
-    let policy = spec.get("podManagementPolicy");
-    if policy.choice(&["OrderedReady", "Parallel"]) == "OrderedReady" && workload.group().count > 1 {
-        policy.warn("the instances start together, not in their order; updates replace one at a time");
-    }
-    let first = spec.get("ordinals").get("start");
-    if first.count().is_some_and(|first| first > 0) {
-        first.refuse("instances count from 0");
-    }
-    let retention = spec.get("persistentVolumeClaimRetentionPolicy");
-    if ["whenDeleted", "whenScaled"].map(|when| retention.get(when).choice(&["Retain", "Delete"])).contains(&"Delete") {
-        retention.warn("the volumes stay until `delete -volumes`");
-    }
-    for template in spec.get("volumeClaimTemplates").list() {
-        ["apiVersion", "kind", "status"].into_iter().for_each(|name| template.get(name).skip());
-        let metadata = template.get("metadata");
-        metadata.skip();
-        let label = metadata.get("name").checked(is_label, "a name of lower-case letters, digits and `-`");
-        let stem = format!("{label}-{}", id.name);
-        let prefix = format!("{stem}-");
-        let mut similar = surroundings.claims.range(&*prefix..).map_while(|(name, _)| name.strip_prefix(&prefix));
-        if similar.any(|index| index.parse::<u32>().is_ok()) {
-            template.refuse("each instance gets a new volume, not the claim of its name that is applied");
-        }
-        let name = claims::volume_name(&stem, surroundings.namespace);
-        let volume = ClaimedVolume { owner: id.clone(), name, is_per_instance: true, is_retained: false };
-        if let Ok(claim) = surroundings.storage.claim(template.get("spec"), volume) {
-            workload.group_mut().volumes.insert(label.to_owned(), claim.request(label));
-            workload.claims.push(claim.clone());
-            workload.own_claims.push(claim);
-        }
     }
 }
 

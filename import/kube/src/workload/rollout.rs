@@ -12,7 +12,7 @@ const PROGRESS_DEADLINE: Nanos = Nanos::from_secs(600);
 /// Our `healthy_deadline`, less a minute to pull the image.
 const USUAL_START: Nanos = Nanos::from_secs(240);
 
-pub(super) struct Rollout<'a> {
+pub(crate) struct Rollout<'a> {
     site: Site<'a>,
     unavailable: Amount,
     surge: Amount,
@@ -21,11 +21,11 @@ pub(super) struct Rollout<'a> {
 }
 
 impl<'a> Rollout<'a> {
-    pub(super) fn one_at_a_time(site: Site<'a>) -> Self {
+    pub(crate) fn one_at_a_time(site: Site<'a>) -> Self {
         Self { site, unavailable: Amount::Count(1), surge: Amount::Count(0), min_ready: Nanos::ZERO, deadline: None }
     }
 
-    pub(super) fn read(spec: &Field<'a>, kind: Kind) -> Self {
+    pub(crate) fn read(spec: &Field<'a>, kind: Kind) -> Self {
         let mut rollout = Self::one_at_a_time(spec.site());
         rollout.min_ready = spec.get("minReadySeconds").seconds().unwrap_or_default();
         if kind == Kind::Deployment {
