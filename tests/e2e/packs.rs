@@ -39,7 +39,7 @@ fn a_pack_of_a_registry_is_planned_run_changed_and_destroyed() {
     assert_eq!(job("web").unwrap()["Meta"]["pack.deployment_name"], "shop@latest");
 
     assert!(pack("run shop -detach -name other").stderr.contains("-deploy-override"));
-    assert!(pack("run shop -detach -var suffix=-2").stderr.contains("To run both, add a -name"));
+    assert!(pack("run shop -detach -var suffix=-2").stderr.contains("To run both, add a new -name"));
     assert_eq!(["destroy shop -var suffix=-2", "destroy shop -registry other"].map(status), [1, 1]);
     assert_eq!(status("run shop -detach -var skip=worker"), 0);
     assert_eq!(["web", "worker"].map(|id| job(id).unwrap()["Stop"].clone()), [false, true]);

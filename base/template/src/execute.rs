@@ -399,8 +399,10 @@ impl<'a> Executor<'a, '_, '_> {
     }
 
     fn walk(&mut self, at: Pos, mut value: Value, chain: &[SmolStr]) -> Result<Value, LineError> {
+        // As in Go, a template that was called without data has all fields.
+        let refuses_gaps = self.options.refuses_silent_gaps && !matches!(value, Value::Nil);
         for (position, name) in chain.iter().enumerate() {
-            if self.options.refuses_silent_gaps && position > 0 && matches!(value, Value::Nil) {
+            if refuses_gaps && matches!(value, Value::Nil) {
                 let owner = &chain[position - 1];
                 return Err(LineError::at(at.line, format!("`{owner}` is not set, so it has no field `{name}`")));
             }

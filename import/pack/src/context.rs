@@ -31,6 +31,18 @@ pub(crate) fn former(root: &Pack, pack: &Pack) -> Result<Value, EvalError> {
     Value::map(context)
 }
 
+/// Both contexts in one. The name of a dependency has the entries of both.
+pub(crate) fn merged(current: &Value, former: &Value) -> Result<Value, EvalError> {
+    let entries = |value: &Value| value.as_map().cloned().unwrap_or_default();
+    let mut context = entries(current);
+    for (name, of_former) in entries(former) {
+        let mut both = context.get(&name).map(entries).unwrap_or_default();
+        both.extend(entries(&of_former));
+        context.insert(name, Value::map(both)?);
+    }
+    Value::map(context)
+}
+
 fn variables(pack: &Pack) -> Result<Value, EvalError> {
     let values = pack.variables.iter().map(|(name, variable)| (name, variable.value.as_ref().unwrap_or(&Hcl::Null)));
     map_of(values)

@@ -16,9 +16,9 @@ pub(crate) const LEFT: &str = "[[";
 pub(crate) const RIGHT: &str = "]]";
 
 /// The functions that read the context. A pack that calls none of them gets the former context.
-pub(crate) const OF_CONTEXT: [&str; 10] =
-    ["var", "vars", "must_var", "meta", "metas", "must_meta", "deps", "deps_tree", "packPath", "fileRelative"];
-const OF_HOST: [&str; 6] = ["fileContents", "env", "now", "ago", "uuidv4", "tpl"];
+pub(crate) const OF_CONTEXT: [&str; 9] =
+    ["var", "vars", "must_var", "meta", "metas", "must_meta", "deps", "deps_tree", "fileRelative"];
+const OF_HOST: [&str; 7] = ["fileContents", "packPath", "env", "now", "ago", "uuidv4", "tpl"];
 
 /// Of `tpl` within `tpl`.
 const MAX_NESTING: usize = 8;
@@ -56,6 +56,8 @@ fn to_string_list(ctx: &mut RenderContext, args: &[Value]) -> Result<Value, Eval
 /// Runs the functions that [`lookup`] marks as external.
 pub(crate) struct Externals<'a> {
     pub(crate) host: &'a dyn Host,
+    /// The folder of the pack that is rendered, also for its dependencies.
+    pub(crate) root: &'a Path,
     pub(crate) definitions: &'a Arc<SharedDefinitions>,
     /// The number of `tpl` calls around the template.
     pub(crate) nesting: usize,
@@ -68,9 +70,11 @@ impl Externals<'_> {
             ("metas", [context]) => own(context, META).cloned(),
             ("var" | "must_var", [key, context]) => find(own(context, VARIABLES)?, text(key)?, name == "must_var"),
             ("meta" | "must_meta", [key, context]) => find(own(context, META)?, text(key)?, name == "must_meta"),
-            ("deps", [context]) => Value::list(dependencies(context).map(|(_, below)| below.clone()).collect()),
+            ("deps", [context]) => {
+                Value::map(dependencies(context).map(|(alias, below)| (alias.into(), below.clone())).collect())
+            }
             ("deps_tree", [context]) => Value::texts(tree(context, "")),
-            ("packPath", [context]) => find(own(context, META)?, "pack.path", true),
+            ("packPath", []) => Ok(Value::text(&*self.root.to_string_lossy())),
             ("fileRelative", [file, context]) => {
                 let directory = find(own(context, META)?, "pack.path", true)?;
                 self.read(&Path::new(text(&directory)?).join(text(file)?))

@@ -51,7 +51,7 @@ impl Pack {
             let dot = self.context_of(pack, templates.values().map(|(_, template)| template))?;
             let folder: PathBuf = [self.metadata.name.as_str()].iter().chain(aliases).collect();
             for (name, (source, template)) in templates.into_iter().filter(|(name, _)| !is_helper(name)) {
-                let text = run(host, source, template, &definitions, &dot)?;
+                let text = self.run(host, source, template, &definitions, &dot)?;
                 bytes += text.len();
                 if bytes > MAX_BYTES {
                     return Err(Error(format!("{}: a pack can render {} MiB", source.name(), MAX_BYTES >> 20)));
@@ -75,7 +75,24 @@ impl Pack {
         let outputs = parse_template(source)?;
         let own = parsed.iter().take(1).flat_map(BTreeMap::values).map(|(_, template)| template);
         let dot = self.context_of(self, own.chain([&outputs]))?;
-        run(host, source, outputs, &definitions, &dot)
+        self.run(host, source, outputs, &definitions, &dot)
+    }
+
+    fn run(
+        &self,
+        host: &dyn Host,
+        source: &Source,
+        mut template: ParsedTemplate,
+        definitions: &Arc<SharedDefinitions>,
+        dot: &Value,
+    ) -> Result<String, Error> {
+        template.share(definitions);
+        let externals = Externals { host, root: &self.directory, definitions, nesting: 0 };
+        let bytes = execute(&template, dot, options(), Some(&mut |ctx, name, args| externals.call(ctx, name, args)));
+        let text = String::from_utf8(bytes.map_err(|error| located(source, error))?);
+        let text =
+            text.map_err(|_| Error(format!("{}: its result is not UTF-8; `b64enc` encodes any file", source.name())))?;
+        Ok(text.replace(NO_VALUE, ""))
     }
 
     fn parse_templates(&self) -> Result<Templates<'_>, Error> {
@@ -96,9 +113,7 @@ impl Pack {
             if is_current {
                 return Ok(current);
             }
-            let former = context::former(self, pack)?;
-            let both = [current, former].into_iter().flat_map(|part| part.as_map().cloned().unwrap_or_default());
-            Value::map(both.collect())
+            context::merged(&current, &context::former(self, pack)?)
         };
         build().map_err(|EvalError(cause)| Error(format!("the variables of {}: {cause}", pack.directory.display())))
     }
@@ -119,22 +134,6 @@ fn definitions<'a>(
 
 fn parse_template(source: &Source) -> Result<ParsedTemplate, Error> {
     parse(source.text(), LEFT, RIGHT, lookup).map_err(|error| located(source, error))
-}
-
-fn run(
-    host: &dyn Host,
-    source: &Source,
-    mut template: ParsedTemplate,
-    definitions: &Arc<SharedDefinitions>,
-    dot: &Value,
-) -> Result<String, Error> {
-    template.share(definitions);
-    let externals = Externals { host, definitions, nesting: 0 };
-    let bytes = execute(&template, dot, options(), Some(&mut |ctx, name, args| externals.call(ctx, name, args)));
-    let text = String::from_utf8(bytes.map_err(|error| located(source, error))?);
-    let text =
-        text.map_err(|_| Error(format!("{}: its result is not UTF-8; `b64enc` encodes any file", source.name())))?;
-    Ok(text.replace(NO_VALUE, ""))
 }
 
 fn located(source: &Source, LineError { line, cause }: LineError) -> Error {

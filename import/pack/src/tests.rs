@@ -71,6 +71,10 @@ fn values_are_printed_as_go_prints_them() {
           type    = set(string)
           default = ["b", "a", "b"]
         }
+        variable "optional" {
+          type    = object({ cpu = optional(number, 100) })
+          default = {}
+        }
         variable "empty" {
           type    = object({ cpu = number })
           default = {}
@@ -82,11 +86,12 @@ fn values_are_printed_as_go_prints_them() {
             r#"[[ var "m" . ]] [[ var "m" . | toJson ]] [[ var "m.a" . ]]"#,
             r#"map[a:x<y b:1] {"a":"x\u003cy","b":1} x<y"#,
         ),
+        (r#"[[ var "optional.cpu" . ]][[ define "a" ]][[ .a.b ]][[ end ]][[ template "a" ]]"#, "100"),
         (r#"[[ var "set" . | toJson ]] [[ len (var "empty" .) ]]"#, r#"["a","b"] 0"#),
         (r#"<[[ var "unset" . ]]|[[ var "unset" . | quote ]]|[[ var "other" . | quote ]]>"#, r#"<||"">"#),
         (r#"[[ "abc" | contains "b" ]] [[ "a,b" | split "," ]]"#, "true map[_0:a _1:b]"),
         (r#"{{ env "A" }} ${meta.a} [[ env "A" ]]"#, r#"{{ env "A" }} ${meta.a} value of A"#),
-        (r#"[[ meta "pack.name" . ]] [[ (metas .).pack.version ]] [[ packPath . ]]"#, "web 1.2 p"),
+        (r#"[[ meta "pack.name" . ]] [[ (metas .).pack.version ]] [[ packPath ]]"#, "web 1.2 p"),
         (r#"[[ fileRelative "motd" . ]] [[ fileContents "p/motd" ]]"#, "hello hello"),
         (r#"[[ tpl "[[ var \"half\" . ]]" . ]]"#, "0.5"),
         ("[[ .my.half ]] [[ .web.large ]] [[ .nomad_pack.pack.name ]]", "0.5 1000000 web"),
@@ -100,18 +105,37 @@ fn flags_win_over_files_and_those_over_the_environment() {
     let variables: String = ["a", "b", "c", "d"].map(|name| format!("variable {name:?} {{ default = 0 }}\n")).concat();
     let values = Values {
         environment: pairs(&[("b", "env"), ("c", "env"), ("d", "env"), ("undeclared", "env")]),
-        files: vec![Source::new("1.hcl", "c = \"first\"\nd = \"first\""), Source::new("2.json", r#"{"c": "second"}"#)],
+        files: vec![Source::new("1.hcl", "c = \"first\"\nd = \"first\""), Source::new("2.json", r#"{"c": "${2}"}"#)],
         flags: pairs(&[("d", "[flag]")]),
         ignores_undeclared: false,
     };
-    assert_eq!(with_values(&variables, "[[ vars . ]]", &values).unwrap(), "map[a:0 b:env c:second d:[flag]]");
+    assert_eq!(with_values(&variables, "[[ vars . ]]", &values).unwrap(), "map[a:0 b:env c:${2} d:[flag]]");
 }
 
 #[test]
 fn a_value_of_a_file_stays_as_it_is_written() {
-    let variables = "variable \"size\" { type = object({ cpu = string, memory = number }) }";
+    let variables =
+        "variable \"size\" { type = object({ cpu = string, memory = number, disk = optional(number, 2) }) }";
     let values = Values { files: vec![Source::new("prod.hcl", "size = { cpu = 1 }")], ..Values::default() };
-    assert_eq!(with_values(variables, "[[ var \"size\" . | toJson ]]", &values).unwrap(), r#"{"cpu":1}"#);
+    assert_eq!(with_values(variables, "[[ var \"size\" . | toJson ]]", &values).unwrap(), r#"{"cpu":1,"disk":2}"#);
+}
+
+#[test]
+fn a_flag_for_the_type_any_is_hcl() {
+    let values = Values { flags: pairs(&[("size", "{ cpu = 1 }")]), ..Values::default() };
+    assert_eq!(with_values("variable \"size\" { type = any }", "[[ var \"size.cpu\" . ]]", &values).unwrap(), "1");
+}
+
+#[test]
+fn a_pack_may_do_nothing_but_call_the_helper_of_a_dependency() {
+    let files = [
+        ("metadata.hcl", "pack { name = \"web\" }\ndependency \"redis\" {}"),
+        ("templates/a.nomad.tpl", r#"[[ template "port" .redis ]]"#),
+        ("deps/redis/metadata.hcl", "pack { name = \"redis\" }"),
+        ("deps/redis/variables.hcl", "variable \"port\" { default = 1 }"),
+        ("deps/redis/templates/_port.tpl", r#"[[ define "port" ]][[ var "port" . ]][[ end ]]"#),
+    ];
+    assert_eq!(render(&files, &Values::default()).unwrap()["web/a.nomad"], "1");
 }
 
 #[test]
@@ -145,7 +169,10 @@ fn dependencies_have_their_own_values_and_share_their_helpers() {
     let files = [
         ("metadata.hcl", WITH_CACHE),
         ("templates/_helpers.tpl", &name("outer")),
-        ("templates/a.nomad.tpl", r#"[[ template "name" ]] [[ template "port" .cache ]] [[ deps_tree . ]]"#),
+        (
+            "templates/a.nomad.tpl",
+            r#"[[ template "name" ]] [[ template "port" .cache ]] [[ deps_tree . ]] [[ keys (deps .) ]]"#,
+        ),
         ("templates/blank.nomad.tpl", "[[ if false ]]job[[ end ]]\n"),
         ("templates/notes.txt", "no template"),
         ("templates/._a.nomad.tpl", "[[ no template"),
@@ -156,7 +183,7 @@ fn dependencies_have_their_own_values_and_share_their_helpers() {
         ("deps/redis/templates/b.nomad.tpl", r#"[[ template "name" ]] [[ template "port" . ]]"#),
     ];
     let values = Values { files: vec![Source::new("prod.hcl", "# Redis\ncache.port = 2\n")], ..Values::default() };
-    let expected = pairs(&[("web/a.nomad", "outer 2 [.cache]"), ("web/cache/b.nomad", "inner 2")]);
+    let expected = pairs(&[("web/a.nomad", "outer 2 [.cache] [cache]"), ("web/cache/b.nomad", "inner 2")]);
     assert_eq!(render(&files, &values).unwrap(), expected.into_iter().collect());
 }
 

@@ -24,6 +24,14 @@ struct Assignment {
     span: Span,
 }
 
+impl Assignment {
+    /// For a parser that gives no positions.
+    fn in_file(file: &Source, name: String, value: Value) -> Self {
+        let span = file.text().find(&name).map_or(Span::new(0, 0), |start| Span::new(start, start + name.len()));
+        Self { name, value, span }
+    }
+}
+
 impl Pack {
     /// Returns the names of the variables that still have no value. Templates get nil for those.
     ///
@@ -39,7 +47,7 @@ impl Pack {
             for Assignment { name, value, span } in assignments(file)? {
                 match self.variable(&name) {
                     // Nomad Pack does not convert these, and people's files rely on that with objects that lack attributes.
-                    Some(variable) => variable.value = Some(value),
+                    Some(variable) => variable.assign_unconverted(value),
                     None if values.ignores_undeclared => {}
                     None => return Err(Box::new(Diagnostic::error(file, span, self.undeclared(&name))).into()),
                 }
@@ -90,7 +98,7 @@ impl Pack {
 /// Strings and numbers are taken as they are, and other types as HCL.
 fn assign_text(variable: &mut Variable, source: Source) -> Result<(), Error> {
     let origin = source.name().to_owned();
-    let value = if variable.kind.takes_raw_text() {
+    let value = if variable.takes_raw_text() {
         Value::from(source.text())
     } else {
         orch_hcl::parse_expression(source)?.evaluate(&variables::scope())?
@@ -99,6 +107,11 @@ fn assign_text(variable: &mut Variable, source: Source) -> Result<(), Error> {
 }
 
 fn assignments(file: &Source) -> Result<Vec<Assignment>, Error> {
+    // Its strings are no templates, as they would be in HCL's JSON.
+    if let Ok(Value::Map(entries)) = serde_json::from_str(file.text()).map(|json: serde_json::Value| Value::from(&json))
+    {
+        return Ok(entries.into_iter().map(|(name, value)| Assignment::in_file(file, name, value)).collect());
+    }
     let document = match orch_hcl::parse(file.clone()) {
         Ok(document) => document,
         Err(errors) => return assignments_of_object(file).ok_or_else(|| errors.into()),
@@ -122,8 +135,7 @@ fn assignments_of_object(file: &Source) -> Option<Vec<Assignment>> {
     let Value::Map(entries) = object.evaluate(&scope).ok()? else { return None };
     let assignment = |(key, value): (String, Value)| {
         let name = key.strip_prefix("${").and_then(|inside| inside.strip_suffix('}')).unwrap_or(&key).to_owned();
-        let start = file.text().find(&name).unwrap_or_default();
-        Assignment { span: Span::new(start, start + name.len()), name, value }
+        Assignment::in_file(file, name, value)
     };
     Some(entries.into_iter().map(assignment).collect())
 }

@@ -67,10 +67,30 @@ fn read_one(block: &Block<'_>) -> Result<Variable, Error> {
 impl Variable {
     pub(crate) fn assign(&mut self, value: Value) -> Result<(), String> {
         // Packs write `{}` for "none of this", whatever attributes the type has.
-        let is_empty_object = matches!(self.kind, Type::Object(_) | Type::List(_) | Type::Set(_))
+        let is_none = matches!(self.kind, Type::Object(_) | Type::List(_) | Type::Set(_))
             && value.as_map().is_some_and(BTreeMap::is_empty);
-        self.value = Some(if is_empty_object { value } else { self.kind.convert(value)? });
+        match self.kind.convert(value.clone()) {
+            Ok(converted) => self.value = Some(converted),
+            Err(_) if is_none => self.assign_unconverted(value),
+            Err(mismatch) => return Err(mismatch),
+        }
         Ok(())
+    }
+
+    /// Only adds the defaults of optional attributes.
+    pub(crate) fn assign_unconverted(&mut self, mut value: Value) {
+        if let (Type::Object(fields), Value::Map(entries)) = (&self.kind, &mut value) {
+            let defaults = fields.iter().filter_map(|(name, field)| Some((name, field.default.clone()?)));
+            for (name, default) in defaults.filter(|(_, default)| !default.is_null()) {
+                entries.entry(name.clone()).or_insert(default);
+            }
+        }
+        self.value = Some(value);
+    }
+
+    /// Whether the text of a flag is its value. Unlike no type at all, `any` takes HCL.
+    pub(crate) fn takes_raw_text(&self) -> bool {
+        self.kind.takes_raw_text() && self.type_text != "any"
     }
 }
 

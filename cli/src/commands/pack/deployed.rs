@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use orch_api::JobListStub;
 use orch_api::client::{DeregisterOptions, QueryOptions};
 
@@ -140,18 +140,32 @@ pub(super) async fn stop(context: &Context, StopArgs { common: args, purge }: &S
     if args.pack.has_values() {
         // As in Nomad Pack, where one deployment can have the jobs of several runs.
         jobs.retain(|job| rendered.iter().any(|read| read.job.id.as_str() == job.stub.id));
+        // Mistyped values would still give the jobs whose names do not depend on them.
+        if let Some(read) = rendered.iter().find(|read| jobs.iter().all(|job| read.job.id.as_str() != job.stub.id)) {
+            bail!(
+                "the values give the job {:?}, which the deployment {:?} does not have",
+                read.job.id.as_str(),
+                origin.deployment
+            );
+        }
     } else if jobs.is_empty() {
         jobs = find(context, &origin, &[]).await?;
     }
     ensure!(
         !jobs.is_empty(),
-        "the pack {:?} has no such jobs in a deployment {:?} here: `orch pack status -namespace '*'` lists all",
+        "the pack {:?} has no deployment {:?} here: `orch pack status -namespace '*'` lists all",
         origin.name,
         origin.deployment
     );
     let options = DeregisterOptions { purge: *purge, ..DeregisterOptions::default() };
     let mut worst = SUCCESS;
     for DeployedJob { context, stub } in &jobs {
+        if let Ok(origin) = context.client.job_origin(&stub.id).await {
+            terminal::err(format!(
+                "warning: the job {:?} belongs to the source {}, which may run it again",
+                stub.id, origin.source
+            ));
+        }
         let stopped = if args.global {
             context.client.deregister_job_globally(&stub.id, options).await
         } else {

@@ -69,6 +69,10 @@ impl PackArgs {
         !self.var.is_empty() || !self.var_file.is_empty()
     }
 
+    pub(super) const fn names_deployment(&self) -> bool {
+        self.name.is_some()
+    }
+
     /// The pack need not exist.
     pub(super) fn origin(&self) -> anyhow::Result<PackOrigin> {
         let mut origin = if self.is_folder() {

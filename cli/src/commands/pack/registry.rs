@@ -168,6 +168,17 @@ pub(super) fn vendor(DepsCommand::Vendor { path }: &DepsCommand) -> CommandResul
     let mut dependencies = metadata(path)?.dependencies;
     dependencies.retain(|dependency| !dependency.source.is_empty());
     ensure!(!dependencies.is_empty(), "the pack has no dependency with a `source`");
+    // Aliases of one name share its folder.
+    let mut origins = std::collections::BTreeMap::new();
+    for dependency in &dependencies {
+        let origin = (&dependency.source, &dependency.reference);
+        let is_ambiguous = origins.insert(&dependency.name, origin).is_some_and(|other| other != origin);
+        ensure!(
+            !is_ambiguous,
+            "two dependencies {:?} have different sources: give them different names",
+            dependency.name
+        );
+    }
     for dependency in dependencies {
         let source = &dependency.source;
         let download = if source.starts_with(['.', '/']) {

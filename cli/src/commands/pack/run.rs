@@ -109,10 +109,11 @@ async fn prepare(context: &Context, args: &ChangeArgs) -> anyhow::Result<Change>
         dropped.retain(|other| other.stub.id != id || other.stub.namespace != context.namespace());
         jobs.push(PlannedJob { context, read, plan });
     }
-    if let Some(other) = dropped.first().filter(|_| dropped.len() == deployed_before) {
+    // Whoever wants a second instance of a pack easily forgets its name, and would lose the first.
+    let adds_job = deployed_before - dropped.len() < jobs.len();
+    if let Some(other) = dropped.first().filter(|_| adds_job && !args.pack.names_deployment()) {
         bail!(
-            "the deployment {:?} has the job {:?}, and these values give only other jobs. To run both, add a -name; \
-             to replace it, use `orch pack stop` first",
+            "this run would replace the job {1:?} by another. To run both, add a new -name; to replace it, add -name={0}",
             loaded.origin.deployment,
             other.stub.id
         );
