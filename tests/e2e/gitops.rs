@@ -57,6 +57,7 @@ fn no_accident_in_the_repository_stops_a_job_that_git_wants() {
     let first = repository.commit(&[("prod/a.nomad.hcl", &template("a", "1")), ("prod/b.nomad", &template("b", "1"))]);
     apply(&cli, &repository, &["-prune", "-path", "prod"]);
     sync(&cli);
+    assert!(cli.run(["gitops", "diff", "-ref", "", "shop"]).stderr.contains("it is empty"));
     let versions = || ["a", "b"].map(|id| job(&cluster.servers[0], id)["Version"].as_u64().unwrap());
 
     repository.commit(&[("prod/a.nomad.hcl", &template("a", "2")), ("prod/b.nomad", "\njob {")]);
@@ -69,6 +70,10 @@ fn no_accident_in_the_repository_stops_a_job_that_git_wants() {
     repository.commit(&[("prod/b.vars.hcl", "")]);
     assert_sync_fails(&cli, "rename it with its job");
     repository.git(&["rm", "-r", "prod"]);
+    repository.git(&["update-index", "--add", "--cacheinfo", &format!("160000,{first},prod")]);
+    repository.git(&["commit", "--message=submodule"]);
+    assert_sync_fails(&cli, "has become a submodule");
+    repository.git(&["rm", "--cached", "prod"]);
     repository.commit(&[]);
     assert_sync_fails(&cli, "sync -confirm");
     repository.git(&["branch", "--move", "other"]);
@@ -172,6 +177,9 @@ fn a_reverted_version_and_a_finished_batch_job_are_not_run_again() {
     });
     sync(&cli);
 
+    repository.commit(&[("data.volume.hcl", &format!("{VOLUME}\nmigrate = true"))]);
+    assert!(cli.run(["gitops", "sync", "shop"]).stderr.contains("the change of its file has no effect"));
+
     let broken = jobs::shell("web", 1, "exit 1", &QUICK.replace("0s", "2s"))
         .replace("attempts = 10", "attempts = 0")
         .replace("\"delay\"", "\"fail\"");
@@ -250,6 +258,9 @@ fn a_tenant_gets_only_allowed_urls_and_its_own_rights() {
     assert!(audit.lines().any(|line| line.contains(&commit) && line.contains("a.nomad")), "{audit}");
 
     apply(&cli, &repository, &["-token", &management, "-policy", "deploy", "-namespaces", "bank"]);
+    repository.commit(&[("b.nomad", "job hunter {")]);
+    assert!(cli.run(["gitops", "sync", "-token", &management, "shop"]).stderr.contains("hunter"));
+    assert!(!cli.ok(["gitops", "status", "-token", &tenant, "shop"]).contains("hunter"));
     for verb in ["diff", "sync", "pause", "delete"] {
         assert!(cli.run(["gitops", verb, "-token", &tenant, "shop"]).stderr.contains("in all namespaces"), "{verb}");
     }

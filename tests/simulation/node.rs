@@ -197,6 +197,8 @@ impl Client {
         let mut description = testing::node(self.number).size(cpu, 4096).csi_plugin().description();
         description.node_class = class.into();
         description.attributes.insert("orch.version".into(), env!("CARGO_PKG_VERSION").into());
+        // Admission, which the jobs of sources pass, asks for it.
+        description.attributes.insert("orch.features".into(), "depends_on".into());
         description.attributes.insert("plugins.host_volume.mkdir.version".into(), "0.0.1".into());
         description.host_volumes.extend(self.volumes.values().map(|VolumeCopy { volume, .. }| {
             (volume.name.clone(), NodeVolume { path: volume.host_path.clone(), read_only: false, id: Some(volume.id) })

@@ -1,5 +1,7 @@
 //! A git repository that `git daemon` serves on loopback.
 
+#![allow(clippy::unwrap_used, reason = "a test without its repository fails")]
+
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::os::fd::OwnedFd;

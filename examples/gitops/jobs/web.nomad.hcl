@@ -1,10 +1,12 @@
 # One job file for all environments. Each links to it, and has its values beside the link. See docs/gitops.md.
 variable "count" {
-  type = number
+  type    = number
+  default = 1
 }
 
 variable "greeting" {
-  type = string
+  type    = string
+  default = "Hello"
 }
 
 job "web" {

@@ -1,11 +1,12 @@
 //! Accepts all jobs of a commit, or none.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::Arc;
 
 use orch_acl::NamespaceCapability;
 use orch_model::admission::check_change;
-use orch_model::gitops::{GitSource, MAX_JOBS, Rendering};
+use orch_model::gitops::{GitSource, MAX_JOBS, Rendering, WantedVolume};
 use orch_model::seed::Seed;
 use orch_model::{EvalId, Job, JobKey, document};
 use orch_scheduler::what_if;
@@ -18,6 +19,8 @@ use crate::rights::{Cluster, Rights};
 
 /// The renderings in one entry of the log, unless a single one is larger.
 const PART_BYTES: usize = 512 << 10;
+/// Leaves room in an entry of the log, which has 8 MiB.
+const MAX_RENDERING_BYTES: usize = 6 << 20;
 const MAX_WARNINGS: usize = 20;
 const MAX_WARNING_BYTES: usize = 1000;
 
@@ -49,6 +52,8 @@ pub struct RenderedCommit {
     pub renderings: Vec<Arc<Rendering>>,
     /// For a job with a driver or an option that the renderer does not know: the messages, which have its lines.
     pub doubts: Vec<(JobKey, String)>,
+    /// The paths of those below the source's folder. Their files are not fetched.
+    pub submodules: Vec<String>,
     pub warnings: Vec<String>,
 }
 
@@ -81,6 +86,9 @@ pub fn accept(
             continue;
         }
         let bytes = document::encode(&rendering).map_err(|error| error.to_string())?.len();
+        if bytes > MAX_RENDERING_BYTES {
+            return Err(format!("{}: a job can have {} MiB, with its text", rendering.file, MAX_RENDERING_BYTES >> 20));
+        }
         if part_bytes + bytes > PART_BYTES && !part.is_empty() {
             let offset = staged;
             staged += part.len();
@@ -108,6 +116,15 @@ pub(crate) fn check(state: &State, rights: &Rights<'_>, commit: &RenderedCommit)
         return Err(format!("the name of the file {:?} has a control character", odd.file));
     }
     let mut warnings = commit.warnings.clone();
+    for submodule in &commit.submodules {
+        let wanted = state.managed_jobs(&rights.source.key).filter(|managed| managed.is_wanted());
+        if wanted.map(|managed| Path::new(&managed.rendering.file)).any(|file| file.starts_with(submodule)) {
+            return Err(format!(
+                "{submodule:?} has become a submodule, which is not fetched, so its jobs would count as removed"
+            ));
+        }
+        warnings.push(format!("{submodule:?} is a submodule, which is not fetched"));
+    }
     let (renderings, skipped): (Vec<_>, Vec<_>) =
         commit.renderings.iter().cloned().partition(|rendering| is_for(rights.cluster.region, &rendering.job));
     skipped.iter().try_for_each(|rendering| check_handover(state, rights, rendering))?;
@@ -135,6 +152,9 @@ pub(crate) fn check(state: &State, rights: &Rights<'_>, commit: &RenderedCommit)
             format!("{}: job {:?}: {cause}{}", rendering.file, key.job_id.as_str(), doubts.collect::<String>())
         })?;
         warnings.extend(admitted.report.warnings.iter().map(|warning| format!("{}: {warning}", rendering.file)));
+        warnings.extend(edited_volumes(state, rights.source, rendering).map(|name| {
+            format!("warning: the volume {name:?} exists, so the change of its file has no effect: `orch volume create` updates it")
+        }));
         // Cycles, and dependencies that can never be met, show only beside the new versions of the others.
         if awaited.contains(&key) {
             let command = admitted.into_command(EvalId::from_uuid(seed.uuid()));
@@ -142,6 +162,17 @@ pub(crate) fn check(state: &State, rights: &Rights<'_>, commit: &RenderedCommit)
         }
     }
     Ok(CheckedCommit { renderings, warnings: limited(warnings) })
+}
+
+/// The volumes of a job that exist, and that the commit defines in another way than the one before.
+fn edited_volumes<'a>(state: &'a State, source: &GitSource, rendering: &'a Rendering) -> impl Iterator<Item = &'a str> {
+    let former =
+        state.managed_job(&source.key, &rendering.job.key()).map_or(&[][..], |managed| &managed.rendering.volumes);
+    let is_edited = move |volume: &&WantedVolume| {
+        former.iter().any(|former| former.name == volume.name && former.definition != volume.definition)
+            && has_volume(state, &rendering.job, &volume.name)
+    };
+    rendering.volumes.iter().filter(is_edited).map(|volume| volume.name.as_str())
 }
 
 /// A job for several regions is the source's in the first of them.

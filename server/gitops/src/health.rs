@@ -51,6 +51,9 @@ fn author(state: &State, job: &Job) -> String {
 pub(crate) fn of_applied(state: &State, managed: &ManagedJob, applied: &AppliedJob, now: Timestamp) -> Standing {
     match (drift(state, managed, applied), state.job_row(&managed.key())) {
         // Whatever has happened since: to heal the job would deploy the broken version.
+        (Some(drift), row) if applied.is_reverted && row.is_none_or(|row| row.job.stop) => {
+            (Failed, format!("{drift}, after its deployment had failed. `sync` tries that version again"))
+        }
         (Some(_), _) if applied.is_reverted => {
             let next = command("job deployments", &applied.job.namespace, &[applied.job.id.as_str()]);
             (Failed, format!("The deployment has failed, and the job has gone back to an earlier version: {next}"))
@@ -76,7 +79,12 @@ fn health(state: &State, row: &JobRow, now: Timestamp) -> Standing {
         _ if has_failed_dependency => Failed,
         _ if row.progress.is_waiting() => Waiting,
         _ if row.active_deployment.is_some() || job.is_batch() && row.status != JobStatus::Dead => Progressing,
-        (Some(DeploymentStatus::Successful), health) if health != Some(JobHealth::Failing) => Healthy,
+        // Its instances may have gone since, such as with a drain.
+        (Some(DeploymentStatus::Successful), health)
+            if !matches!(health, Some(JobHealth::Failing | JobHealth::Waiting)) =>
+        {
+            Healthy
+        }
         _ if has_eval(EvalStatus::Pending) => Progressing,
         (_, Some(JobHealth::Failing)) => Failed,
         (_, Some(JobHealth::Degraded)) if job.is_batch() => Failed,

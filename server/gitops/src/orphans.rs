@@ -43,10 +43,9 @@ pub(crate) fn judge<'a>(state: &'a State, source: &GitSource, now: Timestamp) ->
     for managed in gone {
         let is_completed = managed.current().is_some_and(|applied| applied.is_completed);
         let is_recent = managed.departure.is_some_and(|departure| now.since(departure.time) < REMEMBERED_FOR);
-        let fate = match state
-            .job_row(&managed.key())
-            .filter(|row| row.status != JobStatus::Dead || health::is_in_service(row))
-        {
+        let row = state.job_row(&managed.key());
+        let fate = match row.filter(|row| row.status != JobStatus::Dead || health::is_in_service(row)) {
+            _ if row.is_some_and(|row| is_of_somebody_else(managed, &row.job)) => Fate::Release,
             None if is_completed && is_recent && !is_crowded => Fate::Remember,
             None => Fate::Release,
             Some(row) if row.job.stop => Fate::Keep((Progressing, "Its file is gone, and it is stopping".to_owned())),
@@ -77,33 +76,47 @@ pub(crate) fn judge<'a>(state: &'a State, source: &GitSource, now: Timestamp) ->
     let unfinished = unfinished(state, &wanted, now);
     let siblings: Vec<_> =
         state.sources_in(&source.key.namespace).filter(|other| other.is_sibling_of(source)).collect();
+    let first_departure = live.iter().filter_map(|managed| Some(managed.departure?.index)).min();
+    let of_siblings = siblings.iter().flat_map(|sibling| state.managed_jobs(&sibling.key));
+    let of_siblings: Vec<_> =
+        of_siblings.filter(|managed| managed.is_wanted() && Some(managed.changed) >= first_departure).collect();
+    let unfinished_elsewhere = self::unfinished(state, &of_siblings, now);
     let dependents = dependents(state, source);
     for managed in live {
         let since = managed.departure.map_or(StateIndex(0), |departure| departure.index);
-        let doubt = siblings.iter().find_map(|sibling| behind(sibling, since)).or_else(|| {
-            let dependent = dependents.get(&managed.key())?.job_id.as_str();
-            Some((
-                Orphaned,
-                format!("The job {dependent:?} depends on it, so it is stopped only after `sync -confirm`"),
-            ))
+        let replacement = |jobs: &[(&ManagedJob, SourceJobStatus)]| {
+            let (job, status) = jobs.iter().find(|(job, _)| job.changed >= since)?;
+            Some((*status, format!("It is stopped once the job {:?} is healthy", job.rendering.job.id.as_str())))
+        };
+        let needed = dependents.get(&managed.key()).map(|dependent| {
+            let id = dependent.job_id.as_str();
+            (Orphaned, format!("The job {id:?} depends on it, so it is stopped only after `sync -confirm`"))
         });
-        let fate = match (unfinished.iter().find(|(job, _)| job.changed >= since), doubt) {
+        let lagging = siblings.iter().find_map(|sibling| behind(sibling, since));
+        let doubt = lagging.or_else(|| replacement(&unfinished_elsewhere)).or(needed);
+        let fate = match (replacement(&unfinished), doubt) {
             _ if !source.error.is_empty() || !source.has_rendered(&source.commit) => {
                 Fate::Keep((Orphaned, "It is stopped once the newest commit is valid".to_owned()))
             }
             _ if orphans.question.is_some() && !is_confirmed(managed) => {
                 Fate::Keep((Orphaned, "It is stopped after `sync -confirm`".to_owned()))
             }
-            (Some((job, status)), _) => Fate::Keep((
-                *status,
-                format!("It is stopped once the job {:?} is healthy", job.rendering.job.id.as_str()),
-            )),
+            (Some(standing), _) => Fate::Keep(standing),
             (None, Some(standing)) if !is_confirmed(managed) => Fate::Keep(standing),
             (None, _) => Fate::Prune,
         };
         orphans.fates.push((managed, fate));
     }
     orphans
+}
+
+/// Whether the name has been used anew, after a purge or after the end of a batch job.
+fn is_of_somebody_else(managed: &ManagedJob, stored: &Job) -> bool {
+    managed.applied.as_ref().is_some_and(|applied| {
+        let is_run_again =
+            applied.is_completed && !stored.stop && stored.job_modify_index > applied.job.job_modify_index;
+        stored.create_index > applied.job.create_index || is_run_again
+    })
 }
 
 /// The jobs that are not healthy, each with the status of an orphan that waits for it. Those that need a person come first.

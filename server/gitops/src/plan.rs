@@ -9,8 +9,8 @@ use orch_acl::NamespaceCapability;
 use orch_api::gitops::SourceJobStatus;
 use orch_model::acl::SecretHash;
 use orch_model::diff::same_spec;
-use orch_model::gitops::{GitSource, ManagedJob, NeededItems, Obstacle, WantedVolume};
-use orch_model::job::JobStatus;
+use orch_model::gitops::{AppliedJob, GitSource, ManagedJob, NeededItems, Obstacle, WantedVolume};
+use orch_model::job::{Condition, Dependency, JobStatus};
 use orch_model::seed::Seed;
 use orch_model::{Job, JobKey, Namespace};
 use orch_scheduler::what_if;
@@ -58,11 +58,15 @@ pub fn plan(state: &State, cluster: Cluster<'_>, source: &GitSource, secrets: &d
     }
     let mut planner = Planner { state, source, cluster, secrets, future: state.clone(), plan: Plan::default() };
     let mut due = Vec::new();
-    for managed in state.managed_jobs(&source.key).filter(|managed| managed.is_wanted()) {
-        if state.ownership(&managed.key()).is_some_and(|owned| !owned.is_wanted()) {
-            planner.push(SourceStep::Inherit { job: managed.key() });
-        } else if planner.has_completed(managed) {
+    let mut completed = BTreeSet::new();
+    for managed in state.managed_jobs(&source.key) {
+        if planner.has_completed(managed) {
             planner.push(SourceStep::Complete { job: managed.key() });
+            completed.insert(managed.key());
+        } else if !managed.is_wanted() {
+            continue;
+        } else if state.ownership(&managed.key()).is_some_and(|owned| !owned.is_wanted()) {
+            planner.push(SourceStep::Inherit { job: managed.key() });
         } else {
             due.extend(planner.cause(managed).map(|cause| (managed, cause)));
         }
@@ -71,8 +75,10 @@ pub fn plan(state: &State, cluster: Cluster<'_>, source: &GitSource, secrets: &d
     for (managed, fate) in orphans::judge(state, source, cluster.now).fates {
         match fate {
             Fate::Prune => due.push((managed, WriteCause::Prune)),
-            Fate::Release => planner.push(SourceStep::Release { job: managed.key() }),
-            Fate::Remember | Fate::Keep(_) => {}
+            Fate::Release if !completed.contains(&managed.key()) => {
+                planner.push(SourceStep::Release { job: managed.key() })
+            }
+            Fate::Release | Fate::Remember | Fate::Keep(_) => {}
         }
     }
     if !due.is_empty() {
@@ -134,7 +140,7 @@ impl Planner<'_> {
             let written = self.state.ownership(&target).and_then(|owned| owned.current());
             written.is_some_and(|written| written.index > applied.index)
         };
-        if targets(&applied.job).any(is_mended) && status() == SourceJobStatus::Failed {
+        if targets(&managed.rendering.job).any(is_mended) && status() == SourceJobStatus::Failed {
             return Some(WriteCause::Commit);
         }
         // `drift` first, because it is much cheaper than the status.
@@ -187,13 +193,19 @@ impl Planner<'_> {
         self.await_targets(managed)?;
         self.await_secrets(managed)?;
         self.await_volumes(managed)?;
+        let mut command = admitted.into_command(writer.eval_id());
+        self.drop_met_dependencies(&mut command.job);
+        let is_same = |applied: &&AppliedJob| managed.is_equivalent(&command.job, &applied.job);
+        if managed.applied.as_ref().filter(is_same).is_some_and(|applied| applied.is_completed) {
+            return self.try_write(managed, cause, JobWrite::Keep);
+        }
         // The registration of an unchanged job would leave a failed deployment or run as it is.
-        let is_unchanged =
-            managed.current().is_some_and(|applied| health::drift(self.state, managed, applied).is_none());
+        let is_unchanged = managed.current().is_some_and(|applied| {
+            targets(&applied.job).eq(targets(&command.job)) && health::drift(self.state, managed, applied).is_none()
+        });
         if is_unchanged && self.try_write(managed, cause, writer.retry(managed)).is_ok() {
             return Ok(());
         }
-        let mut command = admitted.into_command(writer.eval_id());
         managed.keep_own_decisions(&mut command.job, self.state.job(&managed.key()).map(Arc::as_ref));
         self.try_write(managed, cause, writer.register(managed, command).map_err(Obstacle::Refusal)?)
     }
@@ -229,15 +241,25 @@ impl Planner<'_> {
                     "It depends on the job {id:?}, which the source {owner} has yet to update"
                 )));
             }
-            // The scheduler would wait for ever, because a source does not repeat finished work.
-            if owned.current().is_some_and(|applied| applied.is_completed) && self.future.job(&target).is_none() {
-                return Err(Obstacle::Refusal(format!(
-                    "It depends on the job {id:?}, which has completed and is gone: change that job to run it again, \
-                     or drop the dependency"
-                )));
-            }
         }
         Ok(())
+    }
+
+    /// Drops the dependencies on batch jobs that have completed, and were removed or replaced since. Only their sources
+    /// know of that, and do not run them again, so the scheduler would wait for ever.
+    fn drop_met_dependencies(&self, job: &mut Job) {
+        let namespace = job.namespace.clone();
+        let is_met = |dependency: &Dependency| {
+            let target = JobKey::new(&namespace, &dependency.job.as_str().into());
+            let written = self.future.ownership(&target).and_then(|owned| owned.current());
+            let stored = self.future.job(&target).map(|stored| stored.job_modify_index);
+            written.is_some_and(|written| written.is_completed && stored != Some(written.job.job_modify_index))
+                && dependency.condition() != Condition::Failed
+        };
+        let of_groups = job.task_groups.iter_mut().map(|group| &mut group.depends_on);
+        for dependencies in of_groups.chain([&mut job.depends_on]) {
+            dependencies.retain(|dependency| !is_met(dependency));
+        }
     }
 
     fn await_secrets(&self, managed: &ManagedJob) -> Result<(), Obstacle> {

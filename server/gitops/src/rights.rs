@@ -55,7 +55,8 @@ impl<'a> Rights<'a> {
             return Ok(Self { cluster, source, acl: Acl::management() });
         }
         let grant = source.grant.as_ref().ok_or(
-            "the source was applied before access control began, so it has no rights: run `orch gitops apply` again",
+            "the source was applied before access control began, so it has no rights: run `orch gitops apply` again, \
+             with -policy if yours is a management token",
         )?;
         let of_roles = grant.roles.iter().filter_map(|id| state.acl_role(id)).flat_map(|role| &role.policies);
         let names: BTreeSet<&String> = grant.policies.iter().chain(of_roles).collect();

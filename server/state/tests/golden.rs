@@ -182,7 +182,8 @@ fn check_mesh(state: &State) {
     assert_eq!(state.alloc(&AllocId::from_uuid(uuid(990))).unwrap().mesh_ip.unwrap().to_string(), "10.9.0.4/16");
     assert!(state.has_expired_mesh_addresses(state.now().plus(Nanos::from_secs(24 * 3600))));
     let intentions: Vec<_> = state.intentions().map(ToString::to_string).collect();
-    assert_eq!(intentions, ["* => default/db:5432 (deny)", "apps/web => default/db:5432 (allow)"]);
+    let of_source = "default/web => default/orphan (allow)";
+    assert_eq!(intentions, ["* => default/db:5432 (deny)", "apps/web => default/db:5432 (allow)", of_source]);
 }
 
 fn check_enrolment(state: &State) {

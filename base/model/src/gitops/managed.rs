@@ -30,7 +30,9 @@ pub struct Rendering {
 impl Rendering {
     /// A renamed file or a changed comment is no reason to write a job.
     pub fn has_same_effect(&self, other: &Self) -> bool {
-        self.job == other.job && self.intentions == other.intentions && self.volumes == other.volumes
+        // A source creates volumes, but changes none.
+        let [own_volumes, other_volumes] = [self, other].map(|one| one.volumes.iter().map(|volume| &volume.name));
+        self.job == other.job && self.intentions == other.intentions && own_volumes.eq(other_volumes)
     }
 }
 
@@ -71,6 +73,7 @@ pub struct ManagedJob {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Departure {
+    /// At which the first source has accepted the commit without the file. Jobs changed since may be its replacement.
     pub index: StateIndex,
     pub time: Timestamp,
     /// Whether a `sync -confirm` has followed.

@@ -179,9 +179,10 @@ impl GitSource {
         self.applied_commit == commit && self.accepted > self.configured
     }
 
-    /// Whether both may follow one branch for one namespace, so that a commit can move a job from one to the other.
+    /// Whether both may follow one branch or tag for one namespace, so that a commit can move a job from one to the other.
     pub fn is_sibling_of(&self, other: &Self) -> bool {
-        let branches = [self, other].map(|source| source.settings.reference.trim_start_matches("refs/heads/"));
+        let branches = [self, other]
+            .map(|source| source.settings.reference.trim_start_matches("refs/heads/").trim_start_matches("refs/tags/"));
         self.key != other.key
             && self.key.namespace == other.key.namespace
             && (branches[0] == branches[1] || branches.contains(&"HEAD"))

@@ -37,7 +37,10 @@ pub fn is_allowed_url(url: &str, prefixes: &[String]) -> bool {
 pub(super) fn is_same_repository(one: &str, other: &str) -> bool {
     let [one, other] = [one, other].map(|text| {
         let url = RepositoryUrl::parse(text).ok()?;
-        Some(format!("{}/{}", url.host, url.path.join("/").trim_end_matches(".git")).to_ascii_lowercase())
+        Some(
+            format!("{}/{}", url.host, url.path.join("/").trim_end_matches(".git").trim_end_matches('/'))
+                .to_ascii_lowercase(),
+        )
     });
     one == other
 }

@@ -2,7 +2,7 @@
 
 use anyhow::Context as _;
 
-use super::SourceName;
+use super::{SourceName, not_empty};
 use crate::commands::job::{diff, plan};
 use crate::context::Context;
 use crate::exit::{CommandResult, PLAN_HAS_CHANGES, SUCCESS};
@@ -14,7 +14,7 @@ pub(crate) struct DiffArgs {
     #[command(flatten)]
     source: SourceName,
     /// Compare with this branch, tag or commit, such as that of a pull request [default: the applied commit]
-    #[arg(long = "ref", value_name = "ref")]
+    #[arg(long = "ref", value_name = "ref", value_parser = not_empty)]
     reference: Option<String>,
     #[command(flatten)]
     format: DataFormat,
@@ -32,7 +32,7 @@ pub(super) async fn run(context: &Context, args: &DiffArgs) -> CommandResult {
         terminal::out(args.format.render(&compared)?);
         return Ok(code);
     }
-    compared.warnings.iter().for_each(|warning| terminal::err(warning));
+    compared.warnings.iter().for_each(terminal::err);
     for job in &compared.jobs {
         terminal::line(context.style.bold(&format!("Job {:?}, from {}", job.id, job.file)));
         job.notes.iter().for_each(|note| terminal::line(format!("- {note}")));

@@ -50,10 +50,10 @@ pub(crate) struct ApplyArgs {
     /// The repository: https://…, ssh://…, USER@HOST:PATH, http://… or git://…
     url: String,
     /// Branch, tag or commit [default: the repository's default branch]
-    #[arg(long = "ref", value_name = "ref")]
+    #[arg(long = "ref", value_name = "ref", value_parser = not_empty)]
     reference: Option<String>,
     /// Folder in the repository [default: all of it]
-    #[arg(long, value_name = "folder")]
+    #[arg(long, value_name = "folder", value_parser = not_empty)]
     path: Option<String>,
     /// Time between two looks at the repository, from 1s to 24h
     #[arg(long, value_name = "duration", default_value = "1m", value_parser = positive_duration)]
@@ -79,6 +79,11 @@ pub(crate) struct ApplyArgs {
     /// Further namespaces that jobs may be in, for a management token
     #[arg(long, value_name = "names", value_delimiter = ',')]
     namespaces: Vec<String>,
+}
+
+/// In a script, an empty value is an unset variable, and must not choose the default.
+fn not_empty(text: &str) -> Result<String, &'static str> {
+    if text.is_empty() { Err("it is empty: leave the flag out for the default") } else { Ok(text.to_owned()) }
 }
 
 fn positive_duration(text: &str) -> Result<Nanos, &'static str> {

@@ -28,7 +28,7 @@ pub(super) async fn list(context: &Context, args: &ListArgs) -> CommandResult {
     if args.format.is_requested() {
         terminal::out(args.format.render(&sources)?);
     } else if sources.is_empty() {
-        terminal::line("No sources: `orch gitops apply NAME URL` adds one");
+        terminal::line("No sources here: `orch gitops apply NAME URL` adds one, and -namespace '*' lists all");
     } else {
         let mut table = Table::new(["Name", "Namespace", "Status", "Healthy", "Commit", "Ref", "Path", "URL"]);
         for GitSource { name, namespace, status, applied_commit, settings, jobs, .. } in sources {

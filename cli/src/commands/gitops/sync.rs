@@ -43,7 +43,7 @@ pub(super) async fn run(context: &Context, args: &SyncArgs) -> CommandResult {
     let followed = tokio::time::timeout(args.timeout.to_std(), follow(context, name)).await;
     let source =
         followed.ok().with_context(|| format!("the source {name:?} is still syncing after {}", args.timeout))??;
-    source.warnings.iter().for_each(|warning| terminal::err(warning));
+    source.warnings.iter().for_each(terminal::err);
     if !source.error.is_empty() {
         let subject = if source.commit == source.applied_commit {
             String::new()

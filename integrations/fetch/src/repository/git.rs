@@ -201,7 +201,7 @@ fn choose(listed: &str, name: &str) -> Option<(String, String)> {
 
 /// git's message, with the remedy where git cannot know it.
 fn explain(stderr: &str, status: &str, login: &Login) -> String {
-    const REMEDIES: [(&str, &str); 7] = [
+    const REMEDIES: [(&str, &str); 8] = [
         (
             "could not read Username",
             "the repository wants a login: -credentials names a variable with `username` and `password`",
@@ -214,6 +214,7 @@ fn explain(stderr: &str, status: &str, login: &Login) -> String {
         ("certificate", "for a CA of your own, put its certificate into the item `ca_cert` of the credentials"),
         ("returned error: 30", "redirects are not followed: use the final URL, which often ends with .git"),
         ("dumb http", "the server must speak git's own protocol"),
+        ("invalid index-pack output", "the commit may have more than 256 MiB"),
         ("unadvertised object", "this server gives only the commits of branches and tags: name a tag"),
     ];
     let secrets = secrets_of(login);

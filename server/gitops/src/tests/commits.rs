@@ -190,6 +190,28 @@ fn a_completed_job_does_not_run_again_for_a_move_or_a_new_dependent() {
     leader.look_again();
     assert_eq!((leader.settle(SHOP).len(), leader.status("once")), (0, SourceJobStatus::Healthy));
 
-    assert_eq!(leader.push([once(), after("once", testing::job("web", 1))]), NOTHING);
-    assert!(leader.standing("web").1.contains("has completed and is gone"));
+    assert_eq!(leader.push([once(), after("once", testing::job("web", 1))]), ["Commit web"]);
+    assert_eq!(leader.stored("web").dependencies().count(), 0, "nothing would ever meet it");
+}
+
+#[test]
+fn a_new_intention_does_not_repeat_a_completed_job_and_stays_while_any_source_wants_it() {
+    let mut leader = Leader::new(SourceSettings::default());
+    let once = || Job { r#type: "batch".into(), ..testing::job("once", 1) };
+    let guarded = |job| {
+        let deny =
+            Intention::new(IntentionAction::Deny, MeshName::new("default", "web"), MeshName::new("default", "db"));
+        vec![Rendering { intentions: vec![deny], ..file(job) }]
+    };
+    leader.push([once()]);
+    leader.take(SHOP, vec![SourceStep::Complete { job: job_key("once") }]);
+    leader.stop("once", true);
+    leader.push_files(guarded(once()));
+    assert!(leader.state.job(&job_key("once")).is_none() && leader.state.intentions().count() == 1);
+
+    leader.apply_source("other", SourceSettings::default(), None);
+    leader.fetch("other", guarded(template("a", 1)));
+    leader.look_again();
+    leader.push([once()]);
+    assert_eq!(leader.state.intentions().count(), 1);
 }

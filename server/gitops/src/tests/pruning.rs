@@ -112,3 +112,28 @@ fn a_job_that_another_depends_on_is_pruned_only_after_a_confirmation() {
     assert_eq!(leader.push([web()]), NOTHING);
     assert_eq!(leader.sync(true), ["Prune db"]);
 }
+
+#[test]
+fn a_new_job_with_the_name_of_an_orphan_is_not_pruned() {
+    let mut leader = pruning();
+    leader.push(numbered(2));
+    leader.commits += 1;
+    leader.fetch(SHOP, numbered(1).map(file).collect());
+    leader.stop("job-1", true);
+    leader.run(template("job-1", 2));
+    assert_eq!(leader.settle(SHOP), NOTHING);
+    assert!(leader.state.ownership(&job_key("job-1")).is_none());
+}
+
+#[test]
+fn a_prune_waits_for_a_replacement_in_a_source_that_has_read_the_commit_first() {
+    let mut leader = pruning();
+    leader.apply_source("other", SourceSettings { path: "other".into(), ..SourceSettings::default() }, None);
+    leader.push(numbered(2));
+    leader.commits += 1;
+    leader.fetch("other", vec![file(testing::job("new", 1))]);
+    leader.fetch(SHOP, numbered(1).map(file).collect());
+    leader.take("other", vec![SourceStep::Report { commit: "2".into(), error: String::new() }]);
+    assert_eq!([leader.settle("other"), leader.settle(SHOP)].concat(), ["Commit new"]);
+    assert!(leader.standing("job-1").1.contains("once the job \"new\" is healthy"));
+}

@@ -94,6 +94,8 @@ pub enum WriteCause {
 pub enum JobWrite {
     Register(Box<RegisterJob>),
     Retry(RetryJob),
+    /// Write only the intentions of a batch job that has completed as it is.
+    Keep,
     Stop(DeregisterJob),
     /// Register or stop a job in all its regions.
     RollOut(Box<RegionRollout>),
@@ -176,7 +178,7 @@ impl AdvanceSource {
             SourceStep::Release { job } => {
                 let managed = record(tx.state, job)?;
                 tx.remove_managed_job(&self.key, job);
-                withdraw_intentions(tx, &self.key, managed.applied.as_ref());
+                withdraw_intentions(tx, managed.applied.as_ref());
             }
             SourceStep::Settle if source.requested == self.requested => settle(tx, source),
             SourceStep::Settle => return Err(outdated()),
@@ -201,7 +203,10 @@ impl AdvanceSource {
             managed.follow(rendering, tx.index);
             tx.put_managed_job(managed);
         }
-        let departure = Some(Departure { index: tx.index, time: tx.now, is_confirmed: false });
+        let siblings = tx.state.sources_in(&source.key.namespace).filter(|other| other.is_sibling_of(source));
+        let earlier =
+            siblings.filter(|sibling| sibling.has_rendered(&acceptance.commit)).map(|sibling| sibling.accepted);
+        let departure = Some(Departure { index: earlier.min().unwrap_or(tx.index), time: tx.now, is_confirmed: false });
         for job in &acceptance.removed {
             match tx.state.managed_job(&self.key, job).filter(|managed| managed.applied.is_some()) {
                 Some(owned) => tx.put_managed_job(ManagedJob { departure, obstacle: None, ..ManagedJob::clone(owned) }),
@@ -278,10 +283,11 @@ fn write_job(
     }
     wanted.iter().for_each(|intention| tx.put_intention(intention.clone()));
     let commit = source.applied_commit.clone();
+    let is_completed = *write == JobWrite::Keep;
     managed.applied =
-        Some(AppliedJob { job, intentions: wanted, commit, index: tx.index, is_reverted: false, is_completed: false });
+        Some(AppliedJob { job, intentions: wanted, commit, index: tx.index, is_reverted: false, is_completed });
     tx.put_managed_job(managed);
-    withdraw_intentions(tx, &source.key, former.as_ref().and_then(|former| former.applied.as_ref()));
+    withdraw_intentions(tx, former.as_ref().and_then(|former| former.applied.as_ref()));
     Ok(())
 }
 
@@ -296,6 +302,7 @@ fn change_job(tx: &mut Tx<'_>, managed: &ManagedJob, write: &JobWrite) -> Result
             command.apply(tx)
         }
         JobWrite::Retry(command) => command.apply(tx),
+        JobWrite::Keep => return managed.applied.as_ref().map(|applied| Arc::clone(&applied.job)).ok_or_else(outdated),
         JobWrite::Stop(command) => command.apply(tx),
         JobWrite::RollOut(rollout) => ChangeRollout::Begin { rollout: rollout.clone(), enforce_index: None }.apply(tx),
     };
@@ -308,14 +315,14 @@ fn change_job(tx: &mut Tx<'_>, managed: &ManagedJob, write: &JobWrite) -> Result
     tx.state.job(&key).cloned().ok_or_else(|| Reply::conflict("the rollout over regions has not begun in this one"))
 }
 
-/// Deletes the intentions of a former write, unless a job of the source wants them now.
-fn withdraw_intentions(tx: &mut Tx<'_>, source: &SourceKey, former: Option<&AppliedJob>) {
+/// Deletes the intentions of a former write, unless a job of any source wants them now.
+fn withdraw_intentions(tx: &mut Tx<'_>, former: Option<&AppliedJob>) {
     let mut unwanted: BTreeSet<IntentionKey> =
         former.iter().flat_map(|former| &former.intentions).map(Intention::key).collect();
     if unwanted.is_empty() {
         return;
     }
-    for managed in tx.state.managed_jobs(source).filter(|managed| managed.is_wanted()) {
+    for managed in tx.state.managed_jobs.values().filter(|managed| managed.is_wanted()) {
         for intention in &managed.rendering.intentions {
             unwanted.remove(&intention.key());
         }

@@ -27,7 +27,12 @@ pub(super) fn for_jobs(state: &State, garbage: Garbage<'_>) -> bool {
         Garbage::Job(key) => {
             // A periodic or parameterized job has no evaluation to show that it was run again since it was selected.
             let is_alive = |row: &JobRow| state.rules() >= RULES_WITH_DEAD_JOB_CHECK && row.status != JobStatus::Dead;
-            state.job_row(key).is_some_and(|row| row.progress.is_waiting() || is_alive(row))
+            // A source that has yet to see how its job has ended would take it for purged, and run it again.
+            let is_unread = |row: &JobRow| {
+                let written = state.ownership(key).and_then(|owned| owned.current());
+                !row.job.stop && written.is_some_and(|written| !written.is_completed)
+            };
+            state.job_row(key).is_some_and(|row| row.progress.is_waiting() || is_alive(row) || is_unread(row))
                 || state.has_dependents(key)
         }
         // Without the job's failed deployment, the scheduler would deploy the current version again.

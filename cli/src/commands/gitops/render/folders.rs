@@ -26,6 +26,7 @@ pub(super) enum Unit {
         stem: PathBuf,
     },
     Volume(PathBuf),
+    Submodule(PathBuf),
     Pack(PathBuf),
     Compose(PathBuf),
     Manifests {
@@ -52,7 +53,7 @@ pub(super) fn find(repository: &Repository<'_>) -> anyhow::Result<Vec<Unit>> {
     }
     let stem_of = |unit: &Unit| match unit {
         Unit::Job { stem, .. } | Unit::Pack(stem) => Some(stem.clone()),
-        Unit::Volume(_) | Unit::Compose(_) | Unit::Manifests { .. } => None,
+        Unit::Volume(_) | Unit::Submodule(_) | Unit::Compose(_) | Unit::Manifests { .. } => None,
     };
     let stems: BTreeSet<PathBuf> = search.units.iter().filter_map(stem_of).collect();
     // After a rename, its job would run without its values, or lose its intentions.
@@ -93,6 +94,11 @@ impl Search<'_> {
     }
 
     fn visit(&mut self, folder: &Path) -> anyhow::Result<()> {
+        // git stores no other empty folders.
+        if folder.read_dir().is_ok_and(|mut entries| entries.next().is_none()) {
+            self.units.push(Unit::Submodule(folder.to_owned()));
+            return Ok(());
+        }
         if folder.ends_with(MANIFEST_FOLDER) {
             let files = self.manifests(folder)?;
             self.units.push(Unit::Manifests { folder: folder.to_owned(), files });

@@ -43,6 +43,7 @@ fn render(root: &Path, request: &RenderRequest) -> anyhow::Result<RenderedCommit
         match unit {
             Unit::Job { file, stem } => job_files::job(&repository, &file, &stem, &mut output)?,
             Unit::Volume(file) => output.declare_volume(repository.read(&file)?)?,
+            Unit::Submodule(folder) => output.add_submodule(&folder),
             Unit::Pack(folder) => job_files::pack(&repository, &folder, &mut output)?,
             Unit::Compose(folder) => compose::project(&repository, &folder, &mut output)?,
             Unit::Manifests { folder, files } => kube::manifests(&repository, &folder, &files, &mut output)?,

@@ -49,6 +49,10 @@ impl Output {
         self.commit.warnings.push(if text.starts_with("warning") { text } else { format!("warning: {text}") });
     }
 
+    pub(super) fn add_submodule(&mut self, folder: &std::path::Path) {
+        self.commit.submodules.push(folder.display().to_string());
+    }
+
     pub(super) fn add_job(&mut self, read: ReadJob, file: String) -> anyhow::Result<&mut Rendering> {
         ensure!(
             self.renderings.len() < MAX_JOBS,

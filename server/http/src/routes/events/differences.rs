@@ -235,7 +235,7 @@ fn sources(old: &State, new: &State, acl: &Acl, found: &mut Collector<'_>) -> Co
                 "Namespace": namespace,
                 "Commit": source.commit,
                 "AppliedCommit": source.applied_commit,
-                "Error": source.error,
+                "Error": crate::routes::sources::visible_error(acl, source, &source.error),
                 "Paused": source.is_paused,
             });
             found.add(index, event_in(namespace, happened, source.key.name.clone(), &[]), &|| {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use orch_api::gitops::{SourceDiff, SourceJobDiff};
+use orch_api::job::JobPlanResponse;
 use orch_gitops::{Cluster, JobPreview, Preview};
 use orch_model::gitops::check_reference;
 
@@ -64,7 +65,9 @@ pub(super) async fn read(call: Call, name: String) -> Result<Response, Error> {
             Some(job) => job::dry_run(&call, job, true)
                 .await
                 .map_err(|error| notes.push(format!("It would be refused: {error}")))
-                .ok(),
+                .ok()
+                // That of the whole log would make two equal diffs differ.
+                .map(|plan| JobPlanResponse { index: 0, ..plan }),
             None => None,
         };
         diff.jobs.push(SourceJobDiff {

@@ -3,6 +3,7 @@
 mod diff;
 mod grant;
 
+use orch_acl::Acl;
 use orch_api::gitops::{GitSource, JobOrigin, SourceDiff, SourceSettings, SourceWriteResponse};
 use orch_model::Namespace;
 use orch_model::gitops::{SourceKey, SyncRequest};
@@ -74,10 +75,27 @@ fn permit_further_namespaces(
     Err(Error::new(Kind::Forbidden, "Permission denied: the token needs this right in all namespaces of the source"))
 }
 
+fn reads_all(acl: &Acl, source: &orch_model::gitops::GitSource) -> bool {
+    source.settings.namespaces.iter().all(|namespace| acl.allows(namespace, &[Capability::ReadJob]))
+}
+
+/// An error may quote the files of each namespace of its source.
+pub(super) fn visible_error<'a>(acl: &Acl, source: &orch_model::gitops::GitSource, error: &'a str) -> &'a str {
+    if error.is_empty() || reads_all(acl, source) {
+        error
+    } else {
+        "the cause needs `read-job` in all namespaces of the source"
+    }
+}
+
 /// Without the jobs in namespaces that the caller may not read.
 fn report(call: &Call, view: &View, source: &orch_model::gitops::GitSource) -> GitSource {
     let mut report = orch_gitops::report(view, source, now());
     report.jobs.retain(|job| may_read(call, &job.namespace));
+    report.error = visible_error(&call.acl(), source, &report.error).to_owned();
+    if !reads_all(&call.acl(), source) {
+        report.warnings.clear();
+    }
     report
 }
 

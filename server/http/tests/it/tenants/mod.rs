@@ -87,7 +87,9 @@ async fn assert_isolated_from(intruder: Intruder) {
     let baselines = baselines(&mut cluster, &routes).await;
     let mut problems = Vec::new();
     for Baseline { route, template, outcome } in &baselines {
-        if intruder == Intruder::Tenant || intruder == Intruder::Task && is_namespaced(route) {
+        // A source keeps the policies of a token, and a task has none.
+        let suits_task = is_namespaced(route) && route.name != "PUT /v1/gitops/source/{name}";
+        if intruder == Intruder::Tenant || intruder == Intruder::Task && suits_task {
             let own = cluster.try_out(&template.of(&cluster.neighbour), &token).await;
             assert_eq!(own.status, outcome.status, "the intruder cannot use {} itself: {}", route.name, own.body);
         }

@@ -156,8 +156,10 @@ pub(crate) fn sources(tx: &mut Tx<'_>, present: &Present) {
         // The stored renderings may be a mix of two commits now.
         tx.put_source(GitSource { is_paused: true, sync: None, configured: tx.index, ..GitSource::clone(&saved) });
         for managed in present.later().into_iter().flat_map(|later| later.managed_jobs(&saved.key)) {
-            let is_free = tx.state.ownership(&managed.key()).is_none_or(|owned| owned.source == saved.key);
-            if is_free && managed.current().is_some_and(|applied| applied.is_completed) {
+            if managed.current().is_some_and(|applied| applied.is_completed) {
+                // The job may have moved here from another source.
+                let former = tx.state.ownership(&managed.key()).map(|owned| owned.source.clone());
+                former.into_iter().for_each(|former| tx.remove_managed_job(&former, &managed.key()));
                 tx.put_managed_job(ManagedJob::clone(managed));
             }
         }

@@ -17,7 +17,7 @@ const healthyJobs = (it) => `${it.Jobs.filter((job) => job.Status === "healthy")
 /** @type {import("../../core/list.js").Column<GitSource>[]} */
 const COLUMNS = [
   { title: "Name", cell: (it) => html`<a href=${sourceLink(it)}>${it.Name}</a>` },
-  { title: "Namespace", kind: "minor", cell: (it) => it.Namespace },
+  { title: "Namespace", cell: (it) => it.Namespace },
   { title: "Status", cell: (it) => html`<${State} of=${it.Status} />` },
   { title: "Healthy jobs", kind: "number", cell: healthyJobs },
   { title: "Commit", kind: "minor", cell: (it) => html`<${Commit} id=${it.AppliedCommit} />` },
