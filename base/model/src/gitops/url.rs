@@ -35,14 +35,12 @@ pub fn is_allowed_url(url: &str, prefixes: &[String]) -> bool {
 
 /// Whether two URLs are likely to be spellings of one repository, such as those for HTTPS and for SSH.
 pub(super) fn is_same_repository(one: &str, other: &str) -> bool {
-    let [one, other] = [one, other].map(|text| {
-        let url = RepositoryUrl::parse(text).ok()?;
-        Some(
-            format!("{}/{}", url.host, url.path.join("/").trim_end_matches(".git").trim_end_matches('/'))
-                .to_ascii_lowercase(),
-        )
-    });
-    one == other
+    let [Ok(one), Ok(other)] = [one, other].map(RepositoryUrl::parse) else { return one == other };
+    let place = |url: &RepositoryUrl<'_>| {
+        let path = url.path.join("/");
+        format!("{}/{}", url.host, path.trim_end_matches(".git").trim_end_matches('/')).to_ascii_lowercase()
+    };
+    place(&one) == place(&other) && (one.scheme != other.scheme || one.port == other.port)
 }
 
 impl<'a> RepositoryUrl<'a> {
@@ -148,6 +146,7 @@ mod tests {
         let is_same = |other| is_same_repository("https://git.example.com/shop/deploy.git", other);
         assert!(is_same("git@Git.example.com:shop/deploy") && is_same("https://git.example.com/shop/deploy.git/"));
         assert!(!is_same("https://git.example.com/shop/deploy-2") && !is_same("https://example.com/shop/deploy"));
+        assert!(!is_same("https://git.example.com:8443/shop/deploy.git"));
     }
 
     #[test]
