@@ -269,14 +269,18 @@ fn compare(shown: &str, printed: &str) -> Result<()> {
     let mut printed: Vec<String> = printed.lines().map(mask_line).collect();
     for line in shown.lines().filter(|line| !matches!(line.trim(), "" | "…")) {
         let masked = mask_line(line);
-        let matches = |other: &String| match masked.split_once('…') {
-            Some((start, end)) => other.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)),
-            None => *other == masked,
-        };
-        let position = printed.iter().position(matches).with_context(|| format!("no line is like {line:?}"))?;
+        let position = printed.iter().position(|other| is_like(&masked, other));
+        let position = position.with_context(|| format!("no line is like {line:?}"))?;
         printed.remove(position);
     }
     Ok(())
+}
+
+/// Each `…` in `pattern` stands for any text.
+fn is_like(pattern: &str, line: &str) -> bool {
+    let Some((start, later)) = pattern.split_once('…') else { return line == pattern };
+    let Some(rest) = line.strip_prefix(start) else { return false };
+    (0..=rest.len()).filter_map(|skipped| rest.get(skipped..)).any(|end| is_like(later, end))
 }
 
 /// Removes what differs from run to run: the width of columns, IDs, dates, ports and durations.
