@@ -12,7 +12,7 @@ use super::SOON;
 
 mod logins;
 
-const QUICK: &str = "update {\n min_healthy_time = \"0s\"\n healthy_deadline = \"5s\"\n auto_revert = true\n}";
+const QUICK: &str = "update {\n min_healthy_time = \"0s\"\n progress_deadline = \"0s\"\n auto_revert = true\n}";
 
 /// Healthy without a node.
 fn template(id: &str, note: &str) -> String {
@@ -180,7 +180,7 @@ fn a_reverted_version_and_a_finished_batch_job_are_not_run_again() {
     repository.commit(&[("data.volume.hcl", &format!("{VOLUME}\nmigrate = true"))]);
     assert!(cli.run(["gitops", "sync", "shop"]).stderr.contains("the change of its file has no effect"));
 
-    let broken = jobs::shell("web", 1, "exit 1", &QUICK.replace("0s", "2s"))
+    let broken = jobs::shell("web", 1, "exit 1", &QUICK.replacen("0s", "1m", 1))
         .replace("attempts = 10", "attempts = 0")
         .replace("\"delay\"", "\"fail\"");
     repository.commit(&[("web.nomad", &broken)]);
@@ -232,14 +232,16 @@ fn a_tenant_gets_only_allowed_urls_and_its_own_rights() {
     let commit = repository.commit(&[("a.nomad", &template("a", "1"))]);
     let mut agent = cluster.agent("dev", address::claim(), Role::Dev, "");
     let url = repository.url();
+    let audit = cluster.dir().join("audit.log");
     agent.configure(&format!(
-        "acl {{ enabled = true }}\naudit {{ enabled = true }}\nserver {{ gitops_urls = [{url:?}] }}"
+        "acl {{ enabled = true }}\naudit {{\n enabled = true\n sink \"file\" {{ path = {audit:?} }}\n}}\nserver {{ gitops_urls = [{url:?}] }}"
     ));
     agent.start();
     let cli = agent.cli();
     let secret = |json: String| serde_json::from_str::<Value>(&json).unwrap()["SecretID"].as_str().unwrap().to_owned();
     let management = secret(cli.ok(["acl", "bootstrap", "-json"]));
-    let policy = cluster.write_job("namespace \"default\" { capabilities = [\"submit-job\", \"read-job\"] }");
+    let policy =
+        cluster.write_job("namespace \"default\" { capabilities = [\"submit-job\", \"read-job\", \"list-jobs\"] }");
     cli.ok(["acl", "policy", "apply", "-token", &management, "deploy", policy.to_str().unwrap()]);
     let tenant = secret(cli.ok(["acl", "token", "create", "-token", &management, "-json", "-policy", "deploy"]));
 
@@ -254,7 +256,7 @@ fn a_tenant_gets_only_allowed_urls_and_its_own_rights() {
     apply(&cli, &repository, &["-token", &tenant]);
     cli.ok(["gitops", "sync", "-token", &tenant, "shop"]);
     assert!(cli.ok(["job", "history", "-token", &tenant, "a"]).contains(&format!("source shop, a.nomad at {commit}")));
-    let audit = fs::read_to_string(agent.data_dir().join("audit/audit.log")).unwrap();
+    let audit = fs::read_to_string(audit).unwrap();
     assert!(audit.lines().any(|line| line.contains(&commit) && line.contains("a.nomad")), "{audit}");
 
     apply(&cli, &repository, &["-token", &management, "-policy", "deploy", "-namespaces", "bank"]);

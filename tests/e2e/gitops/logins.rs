@@ -42,7 +42,7 @@ fn https_needs_a_known_ca_and_the_right_password() {
     let attempts = [
         ("username=deploy", "ca_cert"),
         ("ca_cert=@cert.pem", "login"),
-        ("password=wrong", "login"),
+        ("password=wrong", "refuses"),
         ("password=a b", ""),
     ];
     assert_needs(&cluster, &format!("https://127.0.0.1:{port}/deploy"), &attempts);

@@ -121,3 +121,14 @@ fn an_applied_recommendation_stays_until_a_commit_changes_that_value() {
     leader.push([with_memory(template("a", 2), 150)]);
     assert_eq!(memory(&leader), 150);
 }
+
+#[test]
+fn garbage_collection_leaves_a_job_until_its_source_has_seen_its_end() {
+    let mut leader = healing();
+    leader.push([Job { r#type: "batch".into(), ..testing::job("once", 1) }]);
+    leader.schedule("once");
+    let may_collect = |leader: &Leader| leader.state.may_collect(orch_state::Garbage::Job(&job_key("once")));
+    assert!(!may_collect(&leader));
+    leader.take(SHOP, vec![SourceStep::Complete { job: job_key("once") }]);
+    assert!(may_collect(&leader));
+}
