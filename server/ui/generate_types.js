@@ -39,7 +39,8 @@ server {
 `;
 
 /**
- * An empty value is sent as `null` or left out, so the document allows that for these fields. They are never empty.
+ * An empty value is sent as `null` or left out, so the document allows that for these fields. They are never empty,
+ * or are sent as `[]`.
  * @type {Record<string, string[]>}
  */
 const NEVER_EMPTY = {
@@ -48,12 +49,16 @@ const NEVER_EMPTY = {
   AutopilotHealth: ["Servers"],
   Deployment: ["TaskGroups"],
   Evaluation: ["ID", "Namespace", "JobID", "Priority", "TriggeredBy", "CreateIndex", "CreateTime"],
+  GitSource: ["Jobs", "Warnings"],
   HostVolumeWriteResponse: ["Volume"],
   Job: ["TaskGroups"],
   JobPlanResponse: ["Annotations"],
   JobScaleStatus: ["TaskGroups"],
   JobVersionsResponse: ["Versions"],
   OneTimeTokenExchangeResponse: ["Token"],
+  SourceDiff: ["Jobs"],
+  SourceJobDiff: ["Notes"],
+  SourceSettings: ["Policies"],
   Task: ["Resources"],
   TaskGroup: ["Tasks"],
   VariablePolicy: ["Capabilities"],
