@@ -9,10 +9,10 @@ use orch_acl::NamespaceCapability;
 use orch_api::gitops::SourceJobStatus;
 use orch_model::acl::SecretHash;
 use orch_model::diff::same_spec;
-use orch_model::gitops::{AppliedJob, GitSource, ManagedJob, NeededItems, Obstacle, WantedVolume};
+use orch_model::gitops::{GitSource, ManagedJob, NeededItems, Obstacle, WantedVolume};
 use orch_model::job::{Condition, Dependency, JobStatus};
 use orch_model::seed::Seed;
-use orch_model::{Job, JobKey, Namespace};
+use orch_model::{Job, JobKey, Namespace, StateIndex};
 use orch_scheduler::what_if;
 use orch_state::commands::{AdvanceSource, JobWrite, SourceStep, WriteCause};
 use orch_state::{Command, Reply, State};
@@ -195,8 +195,7 @@ impl Planner<'_> {
         self.await_volumes(managed)?;
         let mut command = admitted.into_command(writer.eval_id());
         self.drop_met_dependencies(&mut command.job);
-        let is_same = |applied: &&AppliedJob| managed.is_equivalent(&command.job, &applied.job);
-        if managed.applied.as_ref().filter(is_same).is_some_and(|applied| applied.is_completed) {
+        if self.has_done(managed, &command.job) {
             return self.try_write(managed, cause, JobWrite::Keep);
         }
         // The registration of an unchanged job would leave a failed deployment or run as it is.
@@ -208,6 +207,17 @@ impl Planner<'_> {
         }
         managed.keep_own_decisions(&mut command.job, self.state.job(&managed.key()).map(Arc::as_ref));
         self.try_write(managed, cause, writer.register(managed, command).map_err(Obstacle::Refusal)?)
+    }
+
+    /// Whether `job` is a batch job that has completed just as it is.
+    fn has_done(&self, managed: &ManagedJob, job: &Job) -> bool {
+        managed.applied.as_ref().filter(|applied| applied.is_completed).is_some_and(|applied| {
+            let mut done = Job::clone(&applied.job);
+            self.drop_met_dependencies(&mut done);
+            // A file from `job inspect` has a modify index, which must not stand for its content.
+            let wanted = Job { job_modify_index: StateIndex(0), ..job.clone() };
+            managed.is_equivalent(&wanted, &done)
+        })
     }
 
     fn try_write(&mut self, managed: &ManagedJob, cause: WriteCause, write: JobWrite) -> Result<(), Obstacle> {

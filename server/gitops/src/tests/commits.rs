@@ -3,6 +3,7 @@
 use orch_model::gitops::{NeededItems, WantedVolume};
 use orch_model::job::{Multiregion, MultiregionRegion};
 use orch_model::mesh::{Intention, IntentionAction, MeshName};
+use orch_state::commands::RestoreState;
 
 use super::*;
 
@@ -214,4 +215,41 @@ fn a_new_intention_does_not_repeat_a_completed_job_and_stays_while_any_source_wa
     leader.look_again();
     leader.push([once()]);
     assert_eq!(leader.state.intentions().count(), 1);
+}
+
+#[test]
+fn a_completed_job_runs_again_for_its_content_only() {
+    let mut leader = Leader::new(SourceSettings::default());
+    let batch = |id| Job { r#type: "batch".into(), ..testing::job(id, 1) };
+    let second = || after("first", batch("second"));
+    leader.push([batch("first"), second()]);
+    let job_modify_index = leader.stored("second").job_modify_index;
+    for id in ["first", "second"] {
+        leader.take(SHOP, vec![SourceStep::Complete { job: job_key(id) }]);
+        leader.stop(id, true);
+    }
+    let inspected = || Job { job_modify_index, ..second() };
+    leader.push([batch("first"), inspected()]);
+    assert!(leader.state.job(&job_key("second")).is_none());
+    leader.push([batch("first"), Job { priority: 60, ..inspected() }]);
+    assert_eq!(leader.stored("second").priority, 60);
+}
+
+#[test]
+fn a_restore_remembers_that_a_job_has_completed_in_another_source() {
+    let mut leader = Leader::new(SourceSettings::default());
+    let once = |priority| Job { r#type: "batch".into(), priority, ..testing::job("once", 1) };
+    leader.apply_source("first", SourceSettings { reference: "old".into(), ..SourceSettings::default() }, None);
+    leader.fetch("first", vec![file(once(50))]);
+    leader.settle("first");
+    let mut backup = Vec::new();
+    orch_state::snapshot::write(&leader.state, &mut backup).unwrap();
+    leader.fetch("first", Vec::new());
+    assert_eq!(leader.push([once(60)]), ["Commit once"]);
+    leader.take(SHOP, vec![SourceStep::Complete { job: job_key("once") }]);
+
+    let id = Seed::new(1).uuid();
+    leader.write(Command::RestoreState(RestoreState { id, part: 0, parts: 1, data: backup.as_slice().into() }));
+    leader.change(SHOP, SourceChange::Resume);
+    assert_eq!((leader.push([once(60)]).len(), leader.status("once")), (0, SourceJobStatus::Healthy));
 }
