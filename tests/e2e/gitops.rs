@@ -196,6 +196,35 @@ fn a_reverted_version_and_a_finished_batch_job_are_not_run_again() {
 }
 
 #[test]
+fn a_commit_that_mends_a_migration_lets_its_dependent_roll_out() {
+    let cluster = Cluster::empty();
+    let agent = cluster.dev();
+    let cli = agent.cli();
+    let repository = Repository::serve(cluster.dir());
+    let migration = |script: &str| {
+        jobs::shell("migrate", 1, script, "reschedule {\n attempts = 0\n unlimited = false\n}")
+            .replace("group \"main\"", "type = \"batch\"\n  group \"main\"")
+            .replace("attempts = 10", "attempts = 0")
+            .replace("\"delay\"", "\"fail\"")
+    };
+    let after = format!("{QUICK}\ndepends_on {{\n job = \"migrate\"\n condition = \"completed\"\n}}");
+    let web = jobs::shell("web", 1, "sleep 600", &after);
+    repository.commit(&[("migrate.nomad", &migration("exit 1")), ("web.nomad", &web)]);
+    apply(&cli, &repository, &["-interval", "1s"]);
+    let wait_for_web = |status: &str| {
+        wait_for(&format!("web is {status}"), SOON, || {
+            let source = agent.api().get("/v1/gitops/source/shop")?;
+            ensure!(source["Jobs"][1]["Status"] == status, "{source}");
+            Ok(())
+        });
+    };
+    wait_for_web("failed");
+    // Without `sync`, which tries each failed job again.
+    repository.commit(&[("migrate.nomad", &migration("true"))]);
+    wait_for_web("healthy");
+}
+
+#[test]
 fn a_new_leader_ends_the_round_and_a_restore_pauses_the_source() {
     let mut cluster = Cluster::builder().servers(3).clients(0).start();
     let repository = Repository::serve(cluster.dir());

@@ -1,8 +1,12 @@
 //! `orch kube` against a server without nodes: what it stores and submits. The manual's page runs its example.
 
 use std::fs;
+use std::io::{BufRead as _, BufReader};
 use std::path::PathBuf;
+use std::process::Stdio;
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use orch_tests::Cluster;
 use orch_tests::cli::Output;
 
@@ -93,6 +97,28 @@ fn commands_at_once_submit_each_job_once_and_the_next_restores_a_missing_job() {
     assert_eq!(submitted.concat(), ["web", "migrate"]);
     app.show(&["job", "stop", "-purge", "-detach", "web"]);
     assert_eq!(app.apply(), ["web"]);
+}
+
+#[test]
+fn no_later_command_changes_a_cron_job_behind_an_unfinished_hook() {
+    const CRON_JOB: &str = "---\n{apiVersion: batch/v1, kind: CronJob, metadata: {name: dump}, spec: {schedule: '0 0 1 1 *', \
+        jobTemplate: {spec: {template: {spec: {restartPolicy: Never, containers: [{name: a, image: 'dump:VERSION'}]}}}}}}";
+    let text = |version| (APP.to_owned() + CRON_JOB).replace("VERSION", version);
+    let app = App::new(&text("1"));
+    app.apply();
+    app.write(&text("2"));
+    // No node runs the hook, so this command waits until it is interrupted.
+    let cli = app.cluster.cli();
+    let mut command = cli.command(["kube", "apply", "-app", "shop", "-f", app.file.to_str().unwrap()]);
+    let mut upgrade = command.stdout(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(upgrade.stdout.take().unwrap()).lines().map_while(Result::ok);
+    assert!(lines.any(|line| line.starts_with("Waiting for the hook")));
+    kill(Pid::from_raw(upgrade.id().try_into().unwrap()), Signal::SIGINT).unwrap();
+    upgrade.wait().unwrap();
+
+    app.write("{apiVersion: v1, kind: ConfigMap, metadata: {name: unrelated}}");
+    app.show(&["kube", "apply", "-d", "-f", app.file.to_str().unwrap()]);
+    assert!(app.show(&["job", "inspect", "dump"]).contains("dump:1"));
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! `orch pack` against a server without nodes. The manual's page runs its example.
 
+use std::fs;
+
 use orch_tests::repository::Repository;
 use orch_tests::{Cluster, cli};
 
@@ -45,4 +47,53 @@ fn a_pack_of_a_registry_is_planned_run_changed_and_destroyed() {
     assert_eq!(["web", "worker"].map(|id| job(id).unwrap()["Stop"].clone()), [false, true]);
     assert_eq!(status("destroy shop"), 0);
     assert!(job("web").is_err() && job("worker").is_err());
+}
+
+#[test]
+fn the_flags_for_a_folder_take_effect() {
+    let cluster = Cluster::builder().servers(1).clients(0).start();
+    let home = cluster.dir().join("home");
+    let twins = "pack { name = \"twins\" }\ndependency \"shop\" {\n alias = \"a\"\n source = \"../shop\"\n}\n\
+                 dependency \"shop\" {\n alias = \"b\"\n source = \"../other\"\n}";
+    for (path, text) in [
+        ("home/shop/metadata.hcl", "pack { name = \"shop\" }"),
+        ("home/shop/variables.hcl", VARIABLES),
+        ("home/shop/templates/web.nomad.tpl", &TEMPLATE.replace("NAME", "web")),
+        (
+            "home/shop/templates/note.txt.tpl",
+            "[[ if eq (var \"skip\" .) \"read\" ]][[ fileContents \"../outside\" ]][[ end ]]",
+        ),
+        ("home/twins/metadata.hcl", twins),
+        ("outside", "from outside"),
+    ] {
+        let path = cluster.dir().join(path);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text).unwrap();
+    }
+    let pack = |line: &str| {
+        let mut command = cluster.cli().command(["pack"].into_iter().chain(line.split(' ')));
+        cli::output(command.current_dir(&home).env("NOMAD_PACK_PLAN_EXIT_CODE_MAKES_CHANGES", "7"))
+    };
+    for (line, status) in [
+        ("render shop -var skip=read", 1),
+        ("render shop -var skip=read -allow-read ../outside -to-dir out", 0),
+        ("render shop -to-dir out", 1),
+        ("render shop -to-dir out -y", 0),
+        ("render shop -var other=1 -ignore-missing-vars", 0),
+        ("generate var-file shop -o values.hcl", 0),
+        ("plan shop -f values.hcl", 7),
+        ("plan shop -var other=1 -exit-code-error 9", 9),
+        ("run shop -detach -check-index 1", 1),
+        ("run shop -detach -check-index 0 -var count=2", 0),
+        ("plan shop -var count=2 -exit-code-no-changes 8", 8),
+        ("run shop -detach -name other -deploy-override -preserve-counts", 0),
+        ("stop shop -detach -name other", 0),
+    ] {
+        let output = pack(line);
+        assert_eq!(output.status, Some(status), "{line}: {output:?}");
+    }
+    assert_eq!(fs::read_to_string(home.join("out/shop/note.txt")).unwrap(), "from outside");
+    let job = cluster.api().get("/v1/job/web").unwrap();
+    assert!(job["TaskGroups"][0]["Count"] == 2 && job["Stop"] == true, "{job}");
+    assert!(pack("deps vendor -path twins").stderr.contains("different sources"));
 }
