@@ -1,4 +1,4 @@
-//! The files that somebody else's document may read.
+//! The files that an untrusted document may read.
 
 use std::io;
 use std::path::{Path, PathBuf};

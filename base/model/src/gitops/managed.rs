@@ -46,7 +46,7 @@ pub struct WantedVolume {
     pub neighbours: Vec<String>,
 }
 
-/// Secrets that a job reads from a variable, and that somebody has to write there.
+/// The items that must be in a variable before the job is registered.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NeededItems {
     pub path: String,
@@ -98,7 +98,7 @@ pub struct AppliedJob {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Obstacle {
-    /// The job is somebody else's.
+    /// The job belongs to another source, or was registered by hand.
     Conflict(String),
     Refusal(String),
     /// For a secret, a volume, or the target of a `depends_on`.

@@ -127,7 +127,7 @@ pub fn check_reference(reference: &str) -> Result<(), String> {
     if is_valid { Ok(()) } else { Err("the ref must be a branch, a tag or the whole ID of a commit".to_owned()) }
 }
 
-/// The rights of whoever has applied a source. They are stored by name, so a change of a policy or role takes effect.
+/// The policies and roles of the token that applied a source. They are stored by name, so a change of a policy or role takes effect.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
     pub policies: Vec<String>,

@@ -1,4 +1,4 @@
-//! This machine as somebody else's files see it: a pack, or the commit of a repository.
+//! Confined access to files and the environment, for a pack or the commit of a repository.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};

@@ -109,7 +109,7 @@ async fn prepare(context: &Context, args: &ChangeArgs) -> anyhow::Result<Change>
         dropped.retain(|other| other.stub.id != id || other.stub.namespace != context.namespace());
         jobs.push(PlannedJob { context, read, plan });
     }
-    // Whoever wants a second instance of a pack easily forgets its name, and would lose the first.
+    // A second instance of a pack that lacks -name would stop the first.
     let adds_job = deployed_before - dropped.len() < jobs.len();
     if let Some(other) = dropped.first().filter(|_| adds_job && !args.pack.names_deployment()) {
         bail!(
