@@ -109,6 +109,9 @@ pub struct JoinToken {
     pub agent_name: String,
     /// How many more agents may join with it.
     pub uses: u32,
+    /// How many more clients may join with a token for servers, if it is for agents that are both.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_uses: Option<u32>,
     pub expires_at: Timestamp,
 }
 
@@ -117,18 +120,28 @@ impl JoinToken {
     pub fn refuses(&self, agent: &EnrolledAgent, now: Timestamp) -> Option<&'static str> {
         let is_server = matches!(agent.id, AgentId::Server(_));
         let differs = |wanted: &str, given: &str| !wanted.is_empty() && wanted != given;
+        let client_uses = self.client_uses.filter(|_| !is_server);
         if self.expires_at <= now {
             Some("has expired")
-        } else if self.uses == 0 {
+        } else if client_uses.unwrap_or(self.uses) == 0 {
             Some("has been used already")
-        } else if self.for_servers != is_server {
+        } else if self.for_servers != is_server && client_uses.is_none() {
             Some(if is_server { "is for clients, not for servers" } else { "is for servers, not for clients" })
-        } else if differs(&self.node_pool, &agent.node_pool) {
+        } else if !is_server && differs(&self.node_pool, &agent.node_pool) {
             Some("is for another node pool")
         } else if differs(&self.agent_name, &agent.name) {
             Some("is for an agent with another name")
         } else {
             None
+        }
+    }
+
+    /// The token after it has admitted `agent`.
+    #[must_use]
+    pub fn used_by(&self, agent: AgentId) -> Self {
+        match (agent, self.client_uses) {
+            (AgentId::Client(_), Some(uses)) => Self { client_uses: Some(uses.saturating_sub(1)), ..self.clone() },
+            (AgentId::Client(_) | AgentId::Server(_), _) => Self { uses: self.uses.saturating_sub(1), ..self.clone() },
         }
     }
 }

@@ -56,6 +56,11 @@ pub enum SealedRecord {
         namespace: Namespace,
         id: String,
     },
+    /// The URL of a notifier.
+    Notifier {
+        namespace: Namespace,
+        name: String,
+    },
 }
 
 impl SealedRecord {
@@ -71,6 +76,7 @@ impl SealedRecord {
             Self::SigningKey(id) => format!("signing key {id}").into_bytes(),
             Self::AuthMethod(name) => format!("auth method {name}").into_bytes(),
             Self::CsiVolume { namespace, id } => format!("csi volume\0{namespace}\0{id}").into_bytes(),
+            Self::Notifier { namespace, name } => format!("notifier\0{namespace}\0{name}").into_bytes(),
         }
     }
 
@@ -84,6 +90,7 @@ impl SealedRecord {
             Self::SigningKey(_) => "a key that signs identities",
             Self::AuthMethod(_) => "the client secret of an auth method",
             Self::CsiVolume { .. } => "the secrets of a volume",
+            Self::Notifier { .. } => "the URL of a notifier",
         }
     }
 }

@@ -43,6 +43,7 @@ pub mod mesh;
 pub mod namespace;
 mod naming;
 pub mod node_pool;
+pub mod notify;
 pub mod operator;
 pub mod plan;
 pub mod progress;
@@ -51,6 +52,7 @@ pub mod region;
 pub mod scaling;
 pub mod service;
 pub mod sizing;
+pub mod timeline;
 pub mod variable;
 pub mod volume;
 

@@ -11,6 +11,12 @@ use crate::job::mesh_options::MeshOptions;
 /// The attribute in which a node with ingress tells the servers its default rule.
 pub const DEFAULT_RULE_ATTRIBUTE: &str = "orch.ingress.default_rule";
 
+/// The attribute in which a node with ingress lists its entry points, such as `web=http://0.0.0.0:80,dns=udp://[::]:53`.
+pub const ENTRY_POINTS_ATTRIBUTE: &str = "orch.ingress.entry_points";
+
+/// The attribute with the names of the middlewares that a node's ingress defines, with commas in between.
+pub const MIDDLEWARES_ATTRIBUTE: &str = "orch.ingress.middlewares";
+
 /// An instance of a service.
 #[derive(Debug, Clone, PartialEq, Hash, GoJson)]
 pub struct ServiceRegistration {

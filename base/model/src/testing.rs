@@ -322,3 +322,27 @@ impl NodeBuilder {
         }
     }
 }
+
+/// A notifier of the namespace `default` with the default delay, whose URL cannot be decrypted.
+pub fn notifier(name: &str) -> crate::notify::Notifier {
+    use crate::notify::{DEFAULT_DELAY, Notifier, NotifierFormat, NotifierKey, NotifierScope, NotifierSettings};
+    let settings = NotifierSettings {
+        url: Sealed { key_id: RootKeyId::default(), bytes: [3].into() },
+        origin: "https://chat.test".to_owned(),
+        format: NotifierFormat::Json,
+        scope: NotifierScope::Namespace,
+        delay: DEFAULT_DELAY,
+        link: "https://orch.test".to_owned(),
+        is_of_operator: true,
+    };
+    Notifier {
+        key: NotifierKey { namespace: "default".into(), name: name.to_owned() },
+        settings,
+        muted_until: Timestamp::NONE,
+        alerts: std::collections::BTreeMap::new(),
+        failure: None,
+        delivered_at: Timestamp::NONE,
+        configured: StateIndex(1),
+        create_index: StateIndex(1),
+    }
+}

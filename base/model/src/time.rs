@@ -58,6 +58,14 @@ impl Nanos {
         Self(millis.saturating_mul(1_000_000))
     }
 
+    /// Parses Go's syntax, or whole days such as `7d`, for which Go has no unit.
+    pub fn parse_with_days(text: &str) -> Option<Self> {
+        match text.strip_suffix('d') {
+            Some(days) => days.parse::<u32>().ok().map(|days| Self::from_secs(i64::from(days) * 86_400)),
+            None => text.parse().ok(),
+        }
+    }
+
     /// Converts to a `Duration`, negative ones to zero.
     pub fn to_std(self) -> Duration {
         Duration::from_nanos(u64::try_from(self.0).unwrap_or(0))

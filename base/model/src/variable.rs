@@ -1,6 +1,6 @@
 //! Variables: encrypted keys and values under a path, which jobs and people read.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -14,6 +14,12 @@ pub const MAX_PATH: usize = 128;
 
 /// Maximum size of all keys and values of a variable, in bytes.
 pub const MAX_ITEMS_BYTES: usize = 65_536;
+
+/// Maximum number of jobs that a variable names as its readers.
+pub const MAX_READERS: usize = 100;
+
+/// Maximum length of a reader's ID, in bytes.
+const MAX_READER_BYTES: usize = 256;
 
 /// Limits of a lock's time to live.
 const LOCK_TTL: std::ops::RangeInclusive<Nanos> = Nanos::from_secs(10)..=Nanos::from_secs(24 * 3600);
@@ -40,6 +46,9 @@ pub struct Variable {
     /// Index of the last change of its items. Locks and new root keys do not change them.
     #[serde(default)]
     pub items_index: StateIndex,
+    /// IDs of the jobs in its namespace that may read it without a policy.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub readers: BTreeSet<String>,
 }
 
 /// Items of a variable that versions of jobs name.
@@ -136,6 +145,33 @@ pub fn check_items(items: &Items) -> Result<(), String> {
         return Err(format!("variables are limited to 64KiB in total size, but these items have {size} bytes"));
     }
     Ok(())
+}
+
+/// The command that lets a job read a variable of its namespace.
+pub fn reader_command(namespace: &str, path: &str, job: &str) -> String {
+    let word = |text: &str| {
+        let is_plain = text.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_./~".contains(letter));
+        if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+    };
+    let namespace = if namespace == "default" { String::new() } else { format!(" -namespace={}", word(namespace)) };
+    format!("orch var put{namespace} -merge -reader={} {}", word(job), word(path))
+}
+
+/// Validates the IDs of a variable's readers. The jobs need not exist yet.
+pub fn check_readers(readers: &BTreeSet<String>) -> Result<(), String> {
+    if readers.len() > MAX_READERS {
+        return Err(format!(
+            "a variable has at most {MAX_READERS} readers: for more jobs, attach a policy to the namespace"
+        ));
+    }
+    let is_odd = |letter: char| letter.is_whitespace() || letter.is_control() || letter == '*';
+    if readers.iter().any(|id| id.len() > MAX_READER_BYTES) {
+        return Err(format!("the ID of a reader has at most {MAX_READER_BYTES} bytes"));
+    }
+    match readers.iter().find(|id| id.is_empty() || id.contains(is_odd)) {
+        Some(id) => Err(format!("the reader {id:?} is not the ID of a job: patterns and spaces are not supported")),
+        None => Ok(()),
+    }
 }
 
 /// The paths that a task may read without a policy: the paths of its job, its group and itself. A child of a periodic
