@@ -52,7 +52,7 @@ pub fn claims(service: &str, tags: &[String]) -> Vec<Claim> {
 }
 
 impl Claim {
-    fn of(router: Router) -> Self {
+    pub fn of(router: Router) -> Self {
         let is_known = |host: &&str| *host != "*" && !host.contains("${");
         let mut hosts: Vec<_> = router.rule.hosts().into_iter().filter(is_known).map(str::to_owned).collect();
         hosts.sort_unstable();

@@ -12,6 +12,7 @@ mod pattern;
 mod rule;
 mod settings;
 mod traefik;
+mod urls;
 
 use std::collections::BTreeMap;
 
@@ -23,6 +24,7 @@ pub use self::middleware::{Action, Cors, ForwardAuth, IpStrategy, RateLimit};
 pub use self::pattern::{Pattern, TooLong};
 pub use self::rule::{Matcher, Rule, Subject};
 use self::settings::{Settings, boolean};
+pub use self::urls::{PublishedEntryPoint, canonical_entry_point};
 
 /// The routes of a service.
 #[derive(Debug, Clone, Default)]
