@@ -68,6 +68,10 @@ impl RouteIndex {
             .filter(|(_, indexed)| indexed.claim.collides_with(claim))
     }
 
+    pub fn has_claims(&self, job: &JobKey) -> bool {
+        self.by_job.contains_key(job)
+    }
+
     /// The host names that rules spell out, once for each job.
     pub fn hosts(&self) -> impl Iterator<Item = (&str, &Claimant)> {
         self.by_host.iter().map(|(host, _, claimant)| (host.as_str(), &**claimant))

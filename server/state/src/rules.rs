@@ -176,3 +176,12 @@ pub const RULES_WITH_COMPOSE: u16 = 10;
 
 /// Sources, and the jobs that they manage.
 pub const RULES_WITH_GITOPS: u16 = 10;
+
+/// Notifiers, and the faults of the leader's work that they report.
+pub const RULES_WITH_NOTIFIERS: u16 = 10;
+
+/// Variables name the jobs that may read them.
+pub const RULES_WITH_VARIABLE_READERS: u16 = 10;
+
+/// A join token admits both the server and the client of an agent.
+pub const RULES_WITH_TOKENS_FOR_BOTH: u16 = 10;

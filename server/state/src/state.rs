@@ -14,6 +14,7 @@ use orch_model::keyring::{RecoverableKey, RootKey};
 use orch_model::mesh::{Intention, IntentionKey};
 use orch_model::namespace::NamespaceSpec;
 use orch_model::node_pool::NodePool;
+use orch_model::notify::{Fault, FaultKind, Notifier, NotifierKey};
 use orch_model::operator::{SchedulerConfig, StoredAutopilot};
 use orch_model::quota::{Quota, QuotaUsage};
 use orch_model::region::{Region, RegionToken};
@@ -115,6 +116,8 @@ pub struct State {
     pub(crate) one_time_tokens: OrdMap<[u8; 32], Arc<OneTimeToken>>,
     /// By namespace and path.
     pub(crate) variables: OrdMap<(Namespace, String), Arc<Variable>>,
+    /// Namespace, job and path for each reader that a variable names; derived.
+    pub(crate) variable_readers: OrdSet<(Namespace, String, String)>,
     /// Items of variables that versions of jobs name.
     pub(crate) named_items: OrdMap<(Namespace, String, StateIndex), Arc<NamedItems>>,
     pub(crate) regions: OrdMap<String, Arc<Region>>,
@@ -129,6 +132,9 @@ pub struct State {
     pub(crate) job_owners: OrdMap<JobKey, SourceKey>,
     /// The received renderings of a commit that is not accepted yet.
     pub(crate) staged_renderings: OrdMap<SourceKey, Vec<Arc<Rendering>>>,
+    pub(crate) notifiers: OrdMap<NotifierKey, Arc<Notifier>>,
+    /// By kind and subject.
+    pub(crate) faults: OrdMap<(FaultKind, String), Fault>,
     pub(crate) proposals: RecentProposals,
     pub(crate) usage: UsageView,
     /// The received parts of a backup that is being restored.

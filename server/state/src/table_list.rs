@@ -320,4 +320,16 @@ tables! {
         restore: merge(sources),
         gc: keep(for_sources),
     }
+    notifiers {
+        tables: [
+            /// Notifiers with their alerts, and the faults of the leader's work.
+            Notifiers = 120,
+        ],
+        digest: [Notifier = 120, Fault = 121],
+        records: [Notifier = 120 => load, Fault = 121 => load_fault],
+        save: 28,
+        sealed: sealed,
+        restore: merge(notifiers),
+        gc: nothing,
+    }
 }

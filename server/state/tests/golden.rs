@@ -95,7 +95,7 @@ fn check(state: &State, format: u16) {
             check_volumes(state);
         }
         _ => {
-            check_deployments(state, StateIndex([57, 58, 65, 82, 133, 168, 208][usize::from(format) - 4]));
+            check_deployments(state, StateIndex([57, 58, 65, 82, 133, 168, 217][usize::from(format) - 4]));
             check_volumes(state);
             check_disconnect(state);
         }
@@ -130,8 +130,12 @@ fn check(state: &State, format: u16) {
         let plugin = &state.csi_volumes().next().unwrap().plugin_id;
         let has_owner = |id| state.csi_owner(&ExternalKey::snapshot(plugin, id)).is_some();
         assert_eq!(["kept", "deleted"].map(has_owner), [true, false]);
-        assert_eq!(state.last_local_change(&key("far")), Some(Timestamp(207_000_000_000)));
+        assert_eq!(state.last_local_change(&key("far")), Some(Timestamp(216_000_000_000)));
         check_mesh(state);
+        let notifier = state.notifiers().next().unwrap();
+        assert_eq!((notifier.alerts.len(), notifier.undelivered().count(), state.faults().count()), (2, 1, 1));
+        assert_eq!(state.variables_for_reader(&"default".into(), "dump").count(), 1);
+        assert_eq!(state.join_token(&[9; 32]).unwrap().client_uses, Some(2));
     }
     check_keyring(state, format);
     check_acl(state, format);
@@ -234,7 +238,8 @@ fn check_keyring(state: &State, format: u16) {
         .variables()
         .map(|variable| (variable.path.as_str(), variable.items.bytes[0], variable.modify_index.0))
         .collect();
-    assert_eq!(variables, if format >= 8 { &[("app/db", 3, 94)][..] } else { &[] });
+    let expected = [("app/db", 3, 94), ("shared", 9, 214)];
+    assert_eq!(variables, expected[..usize::from(format >= 8) + usize::from(format >= 10)]);
 }
 
 fn check_acl(state: &State, format: u16) {

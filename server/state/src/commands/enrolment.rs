@@ -146,10 +146,17 @@ impl EnrolAgent {
                 return Reply::forbidden(format!("the join token is unknown or has expired: {command} makes another"));
             };
             if let Some(reason) = token.refuses(&self.agent, tx.now) {
-                return Reply::forbidden(format!("the join token {reason}: {command} makes another"));
+                let is_other_role = token.for_servers != matches!(agent.id, AgentId::Server(_));
+                let both = if is_other_role || token.client_uses.is_some() {
+                    "; with `-server -client`, for an agent that is both"
+                } else {
+                    ""
+                };
+                return Reply::forbidden(format!("the join token {reason}: {command} makes another{both}"));
             }
-            let token = JoinToken { uses: token.uses - 1, ..(**token).clone() };
-            agent.node_pool.clone_from(&token.node_pool);
+            let token = token.used_by(agent.id);
+            agent.node_pool =
+                if matches!(agent.id, AgentId::Client(_)) { token.node_pool.clone() } else { String::new() };
             tx.put_join_token(token);
         }
         tx.put_enrolled_agent(agent);

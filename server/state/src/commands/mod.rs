@@ -40,6 +40,7 @@ mod move_volumes;
 mod namespaces;
 mod node_pools;
 mod nodes;
+mod notifiers;
 mod quotas;
 mod reap;
 mod reclaim;
@@ -91,6 +92,7 @@ pub use move_volumes::{MoveStep, MoveVolumes, volume_obstacle};
 pub use namespaces::{DeleteNamespace, PutNamespace, no_namespace};
 pub use node_pools::{DeleteNodePool, PutNodePool, no_node_pool};
 pub use nodes::{EvaluateNode, NodeTransition, NodeTransitions, PurgeNode, SetEligibility};
+pub use notifiers::{AdvanceNotifier, ChangeNotifier, NotifierChange, NotifierStep, ReportFaults};
 pub use quotas::ChangeQuota;
 pub use reap::Reap;
 pub use recommendations::ChangeRecommendations;
@@ -255,6 +257,12 @@ commands! {
     ChangeSource(Box<ChangeSource>) = "change_source", rules 10, |command| Namespace(&command.key.namespace);
     /// Store what the leader has fetched for a source, or write one of its jobs.
     AdvanceSource(Box<AdvanceSource>) = "advance_source", rules 10, |command| Namespace(command.namespace());
+    /// Add, mute or delete a notifier.
+    ChangeNotifier(Box<ChangeNotifier>) = "change_notifier", rules 10, |command| Namespace(&command.key.namespace);
+    /// Queue the alerts of a notifier, or record the outcome of their delivery.
+    AdvanceNotifier(Box<AdvanceNotifier>) = "advance_notifier", rules 10, |command| Namespace(&command.key.namespace);
+    /// Replace the faults of one kind of the leader's work.
+    ReportFaults(Box<ReportFaults>) = "report_faults", rules 10, |_| Cluster;
 }
 
 /// What a command changes. The HTTP API refuses a command about another subject than its request was authorised for.

@@ -27,7 +27,7 @@ impl PutNamespace {
     }
 }
 
-/// Delete a namespace. Rejected while it has volumes, variables, sources or jobs that are not dead.
+/// Delete a namespace. Rejected while it has volumes, variables, sources, notifiers or jobs that are not dead.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeleteNamespace {
     pub name: Namespace,
@@ -64,6 +64,9 @@ impl DeleteNamespace {
         }
         if let Some(source) = state.sources().find(|source| source.covers(name)) {
             return Some(has("sources", &source.key.name));
+        }
+        if let Some(notifier) = state.notifiers_in(name).next() {
+            return Some(has("notifiers", &notifier.key.name));
         }
         state.variables_below(name, "").next().map(|variable| has("variables", &variable.path))
     }

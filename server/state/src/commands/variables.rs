@@ -1,5 +1,7 @@
 //! Writing, deleting and locking variables.
 
+use std::collections::BTreeSet;
+
 use orch_model::keyring::Sealed;
 use orch_model::quota::QuotaUsage;
 use orch_model::variable::{Variable, VariableLock};
@@ -34,6 +36,9 @@ pub enum VariableChange {
         lock: Option<Uuid>,
         /// The index at which the variable got items, if `items` are the same.
         same_since: Option<StateIndex>,
+        /// Replaces the jobs that may read it. Most writers do not know of readers, and must not remove them.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        readers: Option<BTreeSet<String>>,
     },
     Delete {
         check_index: Option<StateIndex>,
@@ -81,8 +86,12 @@ impl ChangeVariable {
             return Reply::invalid("the root key of these items was removed in the meantime: try again");
         }
         match &self.change {
-            VariableChange::Put { items, check_index, lock, same_since } => {
-                self.put(tx, current, items, (*check_index, *lock), *same_since)
+            VariableChange::Put { items, check_index, lock, same_since, readers } => {
+                let reply = self.put(tx, current, items, (*check_index, *lock), *same_since);
+                if let Some(readers) = readers.as_ref().filter(|_| reply == Reply::Done) {
+                    tx.set_readers(&self.namespace, &self.path, readers);
+                }
+                reply
             }
             VariableChange::Delete { check_index, lock } => match current {
                 None => Reply::Done,
@@ -193,6 +202,7 @@ impl ChangeVariable {
             modify_time: tx.now,
             create_index,
             modify_index: tx.index,
+            readers: current.as_ref().map(|current| current.readers.clone()).unwrap_or_default(),
             items_index: current
                 .map(|current| current.items_index)
                 .filter(|index| same_since == Some(*index))

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use orch_model::csi::VolumeKey;
 use orch_model::keyring::{Sealed, SealedRecord};
+use orch_model::notify::NotifierKey;
 use orch_model::{Job, JobKey, JobVersionKey};
 
 use crate::records::{RecordReader, RecordTag, RecordWriter, SnapshotError};
@@ -37,6 +38,7 @@ pub(crate) mod named_items;
 pub(crate) mod namespaces;
 pub(crate) mod node_pools;
 pub(crate) mod nodes;
+pub(crate) mod notifiers;
 pub(crate) mod progress;
 pub(crate) mod proposals;
 pub(crate) mod purges;
@@ -117,7 +119,10 @@ impl State {
 impl State {
     /// Whether users have stored secrets, which a new server could read.
     pub fn has_user_secrets(&self) -> bool {
-        !self.variables.is_empty() || !self.acl_tokens.is_empty() || csi_volumes::sealed(self).next().is_some()
+        !self.variables.is_empty()
+            || !self.notifiers.is_empty()
+            || !self.acl_tokens.is_empty()
+            || csi_volumes::sealed(self).next().is_some()
     }
 
     /// All encrypted data with its records. Its root keys must not be deleted.
@@ -144,6 +149,9 @@ impl Tx<'_> {
             }
             SealedRecord::SigningKey(id) => self.reseal_signing_key(id, former, sealed),
             SealedRecord::AuthMethod(name) => self.reseal_auth_method(name, former, sealed),
+            SealedRecord::Notifier { namespace, name } => {
+                self.reseal_notifier(&NotifierKey { namespace: namespace.clone(), name: name.clone() }, former, sealed)
+            }
             SealedRecord::CsiVolume { namespace, id } => {
                 self.reseal_volume(&VolumeKey::new(namespace, id), former, sealed)
             }

@@ -1,5 +1,6 @@
 //! The table of variables.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -29,6 +30,23 @@ impl State {
         let from = (namespace.clone(), prefix.to_owned());
         let below = self.variables.range((Bound::Included(from), Bound::Unbounded)).map(|(_, variable)| variable);
         below.take_while(move |variable| variable.namespace == *namespace && variable.path.starts_with(prefix))
+    }
+
+    /// The paths of the variables that name a job as their reader.
+    pub fn variables_for_reader(&self, namespace: &Namespace, job: &str) -> impl Iterator<Item = &str> {
+        let from = self.variable_readers.range((namespace.clone(), job.to_owned(), String::new())..);
+        from.take_while(move |(found, reader, _)| found == namespace && reader == job).map(|(.., path)| path.as_str())
+    }
+
+    fn index_readers(&mut self, former: Option<&Variable>, new: Option<&Variable>) {
+        let entries = |variable: &Variable| {
+            let entry = |reader: &String| (variable.namespace.clone(), reader.clone(), variable.path.clone());
+            variable.readers.iter().map(entry).collect::<Vec<_>>()
+        };
+        for entry in former.into_iter().flat_map(entries) {
+            self.variable_readers.remove(&entry);
+        }
+        self.variable_readers.extend(new.into_iter().flat_map(entries));
     }
 }
 
@@ -62,7 +80,15 @@ impl Tx<'_> {
         let variable = Arc::new(variable);
         let key = (variable.namespace.clone(), variable.path.clone());
         let former = self.state.variables.insert(key, Arc::clone(&variable));
+        self.state.index_readers(former.as_deref(), Some(&variable));
         self.count_variable_in_quota(former.as_deref(), Some(&variable));
+    }
+
+    /// For a variable that this entry has written, so that those who wait for it are woken already.
+    pub(crate) fn set_readers(&mut self, namespace: &Namespace, path: &str, readers: &BTreeSet<String>) {
+        if let Some(current) = self.state.variable(namespace, path).map(|variable| Variable::clone(variable)) {
+            self.replace_variable(Variable { readers: readers.clone(), ..current });
+        }
     }
 
     pub(super) fn reseal_variable(&mut self, namespace: &Namespace, path: &str, former: u64, items: Sealed) {
@@ -76,6 +102,7 @@ impl Tx<'_> {
         self.keep_items(variable);
         self.digest.name(DigestTag::Gone, &variable.path, &[]);
         let former = self.state.variables.remove(&(variable.namespace.clone(), variable.path.clone()));
+        self.state.index_readers(former.as_deref(), None);
         self.count_variable_in_quota(former.as_deref(), None);
         self.touch(Table::Variables, Some(&variable.namespace));
         self.changes.scopes.insert(Scope::Variable(variable.namespace.clone(), variable.path.clone()));
@@ -96,5 +123,6 @@ pub(crate) fn save(state: &State, writer: &mut RecordWriter<'_>) -> Result<(), S
 }
 
 pub(crate) fn load(loader: &mut SnapshotLoader, variable: Variable) {
+    loader.state.index_readers(None, Some(&variable));
     loader.state.variables.insert((variable.namespace.clone(), variable.path.clone()), Arc::new(variable));
 }

@@ -42,6 +42,8 @@ use uuid::Uuid;
 mod csi;
 #[path = "mesh.rs"]
 mod mesh;
+#[path = "notifiers.rs"]
+mod notifiers;
 #[path = "recovery.rs"]
 mod recovery;
 #[path = "regions.rs"]
@@ -166,6 +168,7 @@ pub(crate) fn history() -> Vec<Entry> {
         recovery::commands(),
         mesh::commands(181),
         sources::commands(189),
+        notifiers::commands(207),
     ];
     let commands = [first_commands()].into_iter().chain(later);
     let entry = |second: i64, command| Entry::new(RULES, Timestamp(second * 1_000_000_000), command);

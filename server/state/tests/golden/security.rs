@@ -98,6 +98,7 @@ fn enrolment_commands() -> Vec<Command> {
     let token = JoinToken {
         secret: [1; 32],
         for_servers: false,
+        client_uses: None,
         node_pool: String::new(),
         agent_name: String::new(),
         uses: 2,
@@ -201,6 +202,7 @@ fn variable_commands() -> Vec<Command> {
         check_index: Some(StateIndex(0)),
         lock: None,
         same_since: None,
+        readers: None,
     };
     let changes = [
         ("app/db", put(1)),

@@ -336,7 +336,7 @@ fn of_variables() -> impl Strategy<Value = Command> {
     });
     let change = prop_oneof![
         4 => (items(), check(), holder())
-            .prop_map(|(items, check_index, lock)| VariableChange::Put { items, check_index, lock, same_since: None }),
+            .prop_map(|(items, check_index, lock)| VariableChange::Put { items, check_index, lock, same_since: None, readers: None }),
         1 => (check(), holder()).prop_map(|(check_index, lock)| VariableChange::Delete { check_index, lock }),
         2 => (lock, items(), any::<bool>())
             .prop_map(|(lock, items, replace)| VariableChange::Lock { lock, items, replace }),

@@ -31,6 +31,7 @@ fn token(secret: u8, uses: u32, expires: i64) -> Command {
     let token = JoinToken {
         secret: [secret; 32],
         for_servers: true,
+        client_uses: None,
         node_pool: String::new(),
         agent_name: String::new(),
         uses,
@@ -84,6 +85,18 @@ fn a_join_token_admits_as_many_agents_as_it_says_until_it_expires() {
     log.apply(token(10, 1, 100));
     let client = EnrolledAgent { id: AgentId::Client(node_id(1)), ..server(1) };
     assert_refused(&log.apply(enrol(client, false, Some(10))).reply, "is for servers, not for clients");
+}
+
+#[test]
+fn a_join_token_for_both_roles_admits_as_many_clients_as_servers() {
+    let mut log = Log::default();
+    let Command::CreateJoinToken(CreateJoinToken { token }) = token(7, 1, 100) else { unreachable!() };
+    log.apply(Command::CreateJoinToken(CreateJoinToken { token: JoinToken { client_uses: Some(1), ..token } }));
+    let mut join = |id| log.apply(enrol(EnrolledAgent { id, ..server(1) }, false, Some(7))).reply;
+    assert_eq!(join(AgentId::Client(node_id(1))), Reply::Done);
+    assert_refused(&join(AgentId::Client(node_id(2))), "has been used already");
+    assert_eq!(join(AgentId::Server(RaftId(1))), Reply::Done);
+    assert_refused(&join(AgentId::Server(RaftId(2))), "has been used already");
 }
 
 #[test]
@@ -214,6 +227,7 @@ fn a_node_stays_in_the_pool_of_its_join_token() {
         token: JoinToken {
             secret: [1; 32],
             for_servers: false,
+            client_uses: None,
             node_pool: "edge".into(),
             agent_name: String::new(),
             uses: 1,

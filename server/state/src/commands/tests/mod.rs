@@ -34,6 +34,7 @@ mod logins;
 mod mesh;
 mod namespaces_and_pools;
 mod nodes;
+mod notifiers;
 mod plans;
 mod proposals;
 mod quotas;

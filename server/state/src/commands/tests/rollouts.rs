@@ -11,7 +11,8 @@ fn sealed(byte: u8) -> Sealed {
 }
 
 fn put(log: &mut Log, byte: u8) {
-    let change = VariableChange::Put { items: sealed(byte), check_index: None, lock: None, same_since: None };
+    let change =
+        VariableChange::Put { items: sealed(byte), check_index: None, lock: None, same_since: None, readers: None };
     let command = ChangeVariable { namespace: "default".into(), path: "db".into(), change };
     assert_eq!(log.apply(Command::ChangeVariable(Box::new(command))).reply, Reply::Done);
 }

@@ -17,7 +17,7 @@ fn items(byte: u8) -> Sealed {
 fn put(byte: u8, check: Option<u64>, lock: Option<u128>) -> VariableChange {
     let check_index = check.map(StateIndex);
     let lock = lock.map(Uuid::from_u128);
-    VariableChange::Put { items: items(byte), check_index, lock, same_since: None }
+    VariableChange::Put { items: items(byte), check_index, lock, same_since: None, readers: None }
 }
 
 fn lock(id: u128) -> VariableChange {
@@ -140,11 +140,36 @@ fn a_write_of_the_same_items_changes_nothing_for_their_readers() {
     let mut log = log();
     change(&mut log, put(1, None, None));
     let first = stored(&log).items_index;
-    let again = |same_since| VariableChange::Put { items: items(2), check_index: None, lock: None, same_since };
+    let again =
+        |same_since| VariableChange::Put { items: items(2), check_index: None, lock: None, same_since, readers: None };
     change(&mut log, again(Some(first)));
     assert_eq!((stored(&log).items_index, stored(&log).modify_index), (first, StateIndex(log.index)));
-    let outdated =
-        VariableChange::Put { items: items(3), check_index: None, lock: None, same_since: Some(StateIndex(1)) };
+    let outdated = VariableChange::Put {
+        items: items(3),
+        check_index: None,
+        lock: None,
+        same_since: Some(StateIndex(1)),
+        readers: None,
+    };
     change(&mut log, outdated);
     assert_eq!(stored(&log).items_index, StateIndex(log.index), "the items were replaced in the meantime");
+}
+
+#[test]
+fn readers_outlast_a_write_that_does_not_name_them_and_go_with_their_variable() {
+    let mut log = log();
+    let share = |job: &str, check_index| {
+        let readers = Some([job.to_owned()].into());
+        VariableChange::Put { items: items(1), check_index, lock: None, same_since: None, readers }
+    };
+    let counts = |log: &Log| ["web", "dump"].map(|job| log.state.variables_for_reader(&"default".into(), job).count());
+    change(&mut log, share("web", None));
+    change(&mut log, put(2, None, None));
+    change(&mut log, share("dump", Some(StateIndex(1))));
+    assert_eq!(counts(&log), [1, 0], "a write with a conflict has changed the readers");
+    change(&mut log, share("dump", None));
+    assert_eq!(counts(&log), [0, 1]);
+    change(&mut log, VariableChange::Delete { check_index: None, lock: None });
+    change(&mut log, put(3, None, None));
+    assert_eq!(counts(&log), [0, 0]);
 }

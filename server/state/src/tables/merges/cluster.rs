@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use orch_model::notify::Notifier;
+
 use super::Present;
 use crate::region_rollout::RegionRollout;
 use crate::state::Meta;
@@ -70,5 +72,18 @@ pub(crate) fn regions(tx: &mut Tx<'_>, present: &Present) {
         // The restore also wins against an order that has not arrived yet.
         restored.overridden_at = Some(tx.now);
         tx.put_region_rollout(restored);
+    }
+}
+
+/// Messages that were sent since the backup stay sent, so their problems are not announced again, and get their end.
+///
+/// A notifier that was replaced since stays replaced: its former URL may have leaked.
+pub(crate) fn notifiers(tx: &mut Tx<'_>, present: &Present) {
+    let Some(later) = present.later() else { return };
+    tx.state.faults = later.faults.clone();
+    for notifier in later.notifiers() {
+        if tx.state.notifier(&notifier.key).is_some() {
+            tx.put_notifier(Notifier::clone(notifier));
+        }
     }
 }

@@ -21,7 +21,7 @@ mod work;
 
 pub(super) use access::{acl, enrolment, logins};
 pub(super) use addresses::mesh;
-pub(super) use cluster::{meta, regions};
+pub(super) use cluster::{meta, notifiers, regions};
 pub(super) use keys::{root_keys, signing_keys};
 pub(super) use volumes::{abandoned_volumes, attachments, csi_owners, csi_volumes, host_volumes, namespaces, nodes};
 pub(super) use work::{allocs, jobs, purges, sources, variables};
