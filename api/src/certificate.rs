@@ -63,6 +63,8 @@ pub struct ClosedCluster {
 pub struct JoinTokenRequest {
     /// Whether it admits servers instead of clients.
     pub server: bool,
+    /// Whether a token for servers also admits as many clients, for agents that are both.
+    pub client: bool,
     /// The time that it is valid, such as `1h`; default: `1h`.
     #[json(rename = "TTL")]
     pub ttl: String,

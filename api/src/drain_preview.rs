@@ -12,6 +12,8 @@ use serde::{Deserialize, Serialize};
 pub struct DrainPreview {
     /// The node's allocations that the caller may read, by job, group and outcome.
     pub moves: Vec<DrainMove>,
+    /// A sentence for each host volume that would be copied to another node, also if nothing uses it.
+    pub volumes: Vec<String>,
 }
 
 /// Allocations of one group on which a drain has the same effect.

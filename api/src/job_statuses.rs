@@ -73,6 +73,9 @@ pub struct JobStatusRow {
     /// The most important reason for that state; empty if the job is healthy.
     #[json(omit_empty)]
     pub cause: Option<String>,
+    /// The cause in a few words; empty unless the job is waiting, degraded or failing.
+    #[json(omit_empty)]
+    pub title: String,
     /// Number of allocations that should run.
     #[json(omit_empty)]
     pub wanted: Option<u64>,

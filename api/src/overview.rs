@@ -8,7 +8,7 @@ use orch_model::node::NodeStatus;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::why::JobHealth;
+use crate::why::{Cause, JobHealth};
 
 /// The state of a cluster. All numbers count only the jobs and allocations that the caller may read.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
@@ -22,6 +22,8 @@ pub struct Overview {
     pub jobs: BTreeMap<JobHealth, u64>,
     /// Number of running allocations.
     pub allocations: u64,
+    /// Those of `fleet`, `mesh` and `sources` that the cluster has a use for. The web UI tucks the others away.
+    pub features: Vec<String>,
     /// All nodes by name; `null` if the caller may not read them, or has not asked for them.
     pub nodes: Option<Vec<NodeOverview>>,
 }
@@ -36,10 +38,16 @@ pub struct ClusterProblem {
     /// ID of the job, also for a deployment, or of the node.
     #[json(rename = "ID")]
     pub id: String,
-    /// Name of the job or node.
+    /// Name of the job or node; for the cluster, what has the problem, such as `source shop`.
     pub name: String,
     /// The health of the job; `down`, `disconnected`, `draining` or `full` for a node; `no_leader` for the cluster.
     pub state: String,
+    /// The cause in a few words, such as `Out of memory`.
+    pub title: String,
+    /// The path of the page of the web UI that shows more, below `/ui/`.
+    pub page: String,
+    /// The problem of a task or service that `text` is about; `null` if it is about something else.
+    pub cause: Option<Cause>,
     /// The cause, as a sentence without a full stop.
     pub text: String,
     /// A command that shows more, or that ends the problem; may be empty.
@@ -57,11 +65,11 @@ pub enum ProblemSubject {
     /// A job is failing, degraded or waiting.
     #[default]
     Job,
-    /// The canaries of a job wait for their promotion.
+    /// The deployment of a job is paused, waits for its promotion, or has failed and reverted the job.
     Deployment,
     /// A node is down, disconnected, draining or full.
     Node,
-    /// The servers have no leader.
+    /// Anything else: the leader, the replication from a region, backups, a certificate, a source or a notifier.
     Cluster,
 }
 

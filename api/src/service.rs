@@ -60,3 +60,30 @@ pub struct NodeAddress {
     /// `None` if there is no node of this name.
     pub address: Option<IpAddr>,
 }
+
+/// A way by which visitors reach a job: a route of the ingress, or a port of its allocations.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+#[json(never_null)]
+pub struct ServiceRoute {
+    /// Namespace of the job.
+    pub namespace: String,
+    /// ID of the job.
+    #[json(rename = "JobID")]
+    pub job_id: String,
+    /// Name of the group.
+    pub group: String,
+    /// Name of the service; empty for a port.
+    pub service: String,
+    /// Name of the router in the service's tags, or the label of the port.
+    pub name: String,
+    /// The router's rule as it is written; empty for the default rule of the ingress, and for a port.
+    pub rule: String,
+    /// Where to send requests. Those of TCP and UDP begin with `tcp://` and `udp://`.
+    #[json(rename = "URLs")]
+    pub urls: Vec<String>,
+    /// `ready`; `asleep` if a request starts an instance; `down` without a ready instance; `unserved` if no proxy takes it;
+    /// `contested` if another namespace may get its requests.
+    pub status: String,
+    /// Why it is unserved or has no URL, or "".
+    pub note: String,
+}

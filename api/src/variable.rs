@@ -29,6 +29,9 @@ pub struct Variable {
     /// Keys and values, at most 64 KiB in all.
     #[json(omit_empty)]
     pub items: BTreeMap<String, String>,
+    /// IDs of the jobs in its namespace that may read it without a policy. A write without the field keeps them.
+    #[json(omit_empty)]
+    pub readers: Option<Vec<String>>,
 }
 
 /// The variables that a task has asked for.
@@ -88,6 +91,7 @@ impl Variable {
             create_index,
             modify_index,
             items_index: _,
+            readers,
         } = stored;
         Self {
             namespace: namespace.to_string(),
@@ -98,6 +102,7 @@ impl Variable {
             modify_time: modify_time.0,
             lock: lock.as_ref().map(VariableLock::of),
             items: BTreeMap::new(),
+            readers: (!readers.is_empty()).then(|| readers.iter().cloned().collect()),
         }
     }
 }

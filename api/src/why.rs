@@ -23,6 +23,15 @@ pub struct JobReasons {
     pub cause: Option<Cause>,
     /// When and how the running deployment fails, once one of its allocations is unhealthy; else `null`.
     pub failing_deployment: Option<Reason>,
+    /// The summary in a few words, such as `Out of memory`; empty unless the job is waiting, degraded or failing.
+    #[json(omit_empty)]
+    pub title: String,
+    /// Set for a day after a failed deployment has reverted the job, unless a new version follows.
+    #[json(omit_empty)]
+    pub revert: Option<Reason>,
+    /// When a periodic job is launched next.
+    #[json(omit_empty)]
+    pub next_launch: Option<Time>,
 }
 
 /// The state of a job or group in one word. A job has the greatest of those of its groups.
@@ -93,6 +102,15 @@ pub struct Cause {
     pub task: String,
     /// Whether the task has ended by itself, so that its log may say why.
     pub has_exited: bool,
+    /// The problem in a few words.
+    #[json(omit_empty)]
+    pub title: String,
+    /// Path of a variable in the job's namespace that the task waits for.
+    #[json(omit_empty)]
+    pub missing_variable: String,
+    /// The limit in MiB at which the task was killed for lack of memory.
+    #[json(rename = "MemoryLimitMB", omit_empty)]
+    pub memory_limit_mb: u32,
 }
 
 /// Why a group is in its present state.

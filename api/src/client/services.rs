@@ -6,7 +6,7 @@ use http::Method;
 use orch_model::service::{NamespaceServices, ServiceRegistration};
 
 use super::{Client, Error, NO_BODY, QueryMeta, QueryOptions, path};
-use crate::service::CheckResult;
+use crate::service::{CheckResult, ServiceRoute};
 
 impl Client {
     /// The services that have instances, by namespace.
@@ -21,6 +21,16 @@ impl Client {
         options: &QueryOptions,
     ) -> Result<(Vec<ServiceRegistration>, QueryMeta), Error> {
         self.get(&path(["service", name]), options).await
+    }
+
+    /// The routes of the ingress to the services of the namespace.
+    pub async fn service_routes(&self, options: &QueryOptions) -> Result<(Vec<ServiceRoute>, QueryMeta), Error> {
+        self.get("/v1/orch/routes", options).await
+    }
+
+    /// The routes of a job, and the web ports of those of its groups that no route reaches.
+    pub async fn job_routes(&self, id: &str) -> Result<Vec<ServiceRoute>, Error> {
+        self.get(&path(["orch", "job", id, "routes"]), &QueryOptions::default()).await.map(|(routes, _)| routes)
     }
 
     /// Removes an instance that has no allocation.

@@ -4,6 +4,7 @@ use async_trait::async_trait;
 use orch_api::usage::NodeUsageReport;
 use orch_api::{AllocResourceUsage, HostStats};
 use orch_model::sizing::JobHistory;
+use orch_model::timeline::{NodeTimeline, TimelineQuery};
 use orch_model::{AllocId, JobKey};
 
 use crate::error::Error;
@@ -22,4 +23,7 @@ pub trait UsageReports {
 
     /// The past usage of a job and its children on this node; `None` if nothing was measured.
     fn usage_history(&self, job: &JobKey) -> Option<JobHistory>;
+
+    /// The past of the machine, and of the groups that `query` names.
+    fn timeline(&self, query: &TimelineQuery) -> NodeTimeline;
 }
