@@ -42,7 +42,7 @@ pub(super) async fn keep_ingress(
     };
     let (sender, secrets) = watch::channel(IngressSecrets::default());
     let recorder = client.clone();
-    let on_traffic = Box::new(move |requests| recorder.record_traffic(requests));
+    let on_traffic = Box::new(move |by_route, by_group| recorder.record_traffic(by_route, by_group));
     let relay_client = client.clone();
     let open_relay = Box::new(move || relay_client.open_mesh_for_ingress());
     let keeper = Keeper {

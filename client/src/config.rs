@@ -97,6 +97,8 @@ pub struct Config {
     pub contact_timeout: Duration,
     /// Time between heartbeats; `None` for the pace of the servers.
     pub heartbeat_interval: Option<Duration>,
+    /// Whether the history for charts is written to disk, so that it outlives the agent.
+    pub saves_history: bool,
     /// How long to wait for a server after a reboot before starting services that another node may have taken over.
     pub offline_restart_delay: Duration,
     /// Variables of the agent's environment that tasks never inherit.
@@ -139,6 +141,8 @@ pub struct Config {
     pub has_ingress: bool,
     /// The rule that this node's proxy gives routes without one.
     pub ingress_default_rule: Option<String>,
+    /// Attributes about its proxy, from which servers make the URLs of jobs.
+    pub ingress_attributes: BTreeMap<String, String>,
     /// Where to answer questions by DNS.
     pub dns_addresses: Vec<SocketAddr>,
     /// Disables `alloc exec` on this node.
@@ -438,6 +442,7 @@ impl Config {
             max_kill_timeout: orch_model::node::DEFAULT_MAX_KILL_TIMEOUT.to_std(),
             contact_timeout: CONTACT_TIMEOUT.to_std(),
             heartbeat_interval: None,
+            saves_history: true,
             offline_restart_delay: Duration::from_secs(30),
             env_denylist: Self::ENV_DENYLIST.iter().map(|name| (*name).to_owned()).collect(),
             host_env: BTreeMap::new(),
@@ -460,6 +465,7 @@ impl Config {
             mesh: MeshConfig::default(),
             has_ingress: false,
             ingress_default_rule: None,
+            ingress_attributes: BTreeMap::new(),
             dns_addresses: Vec::new(),
             disable_remote_exec: false,
             disk_watch_interval: Duration::from_secs(60),

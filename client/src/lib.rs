@@ -39,6 +39,7 @@ mod sealed;
 mod services;
 mod session;
 mod state;
+mod timeline;
 mod usage_history;
 pub mod watchdog;
 

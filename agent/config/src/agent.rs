@@ -152,6 +152,7 @@ pub fn load(sources: &Sources, host: &Host) -> Result<Agent, Error> {
         if let Some(ingress) = &mut ingress {
             client.has_ingress = true;
             client.ingress_default_rule.clone_from(&ingress.default_rule);
+            client.ingress_attributes = ingress.node_attributes();
             ingress.addresses = client.upstream_addresses.clone();
         }
         let entry_points = ingress.iter().flat_map(|ingress| &ingress.entry_points);

@@ -10,6 +10,8 @@ use crate::merged::MergedSettings;
 
 pub(crate) fn build(merged: &mut MergedSettings, config: &mut Config) {
     config.heartbeat_interval = heartbeat_interval(merged);
+    // A node on a metered link usually has flash memory too.
+    config.saves_history = merged.bool("client.save_history").unwrap_or(config.heartbeat_interval.is_none());
     config.offline_secrets_key_file = absolute_path(merged, "client.offline_secrets_key_file");
     config.artifacts.rate = download_rate(merged);
     const WINDOW: &str = "client.downloads.window";

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use orch_ingress_tags::Operator;
+use orch_ingress_tags::{Operator, canonical_entry_point};
 use orch_model::load::ServiceName;
 use orch_model::service::ServiceRegistration;
 use orch_proxy::dispatch::HOLD_TIMEOUT;
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::Config;
 use crate::hosts::HostOwners;
-use crate::service::{KnownService, ServiceKey, canonical};
+use crate::service::{KnownService, ServiceKey};
 use crate::table::{Route, Table, remove_foreign_streams};
 
 /// Tags that make canaries a service of their own.
@@ -157,7 +157,7 @@ impl TableBuilder {
         let mut warnings: BTreeSet<_> = self.host_owners.remove_foreign(&mut routes).into_iter().collect();
         let plain = self.config.entry_points_where(|entry_point| !entry_point.is_tls && !entry_point.is_udp);
         let web = self.config.entry_points_where(|entry_point| {
-            canonical(&entry_point.name) == "web" || entry_point.address.port() == 80
+            canonical_entry_point(&entry_point.name) == "web" || entry_point.address.port() == 80
         });
         warnings.extend(remove_foreign_streams(&mut routes, plain, web));
         warnings.extend(duplicates(&routes));

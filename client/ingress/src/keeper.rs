@@ -11,6 +11,7 @@ use orch_catalog::{Catalog, Instances, Interest};
 use orch_ingress_tags::ask_for_ingress;
 use orch_model::load::{Load, MeteredService, ProxyKind};
 use orch_model::service::ServiceRegistration;
+use orch_model::timeline::GroupRequests;
 use orch_proxy::child::{ChildKeeper, Launcher};
 use orch_proxy::dispatch::HOLD_TIMEOUT;
 use orch_proxy::link::{Link, receive_if_linked};
@@ -41,6 +42,9 @@ struct FollowedService {
     listed: Instant,
 }
 
+/// Takes the same requests by route and by group.
+type TrafficRecorder = dyn Fn(Vec<RouteRequests>, Vec<GroupRequests>) + Send + Sync;
+
 /// Keeps the proxy of this node.
 pub struct Keeper {
     pub config: Config,
@@ -49,7 +53,7 @@ pub struct Keeper {
     pub secrets: watch::Receiver<IngressSecrets>,
     pub launcher: Box<dyn Launcher>,
     /// Gets the requests that the proxy has carried, every few seconds.
-    pub on_traffic: Box<dyn Fn(Vec<RouteRequests>) + Send + Sync>,
+    pub on_traffic: Box<TrafficRecorder>,
     /// Makes the ingress a caller in the mesh, and returns its socket to the relay.
     pub open_relay: Box<dyn Fn() -> std::io::Result<OwnedFd> + Send + Sync>,
     /// Takes reports for the leader.
@@ -219,7 +223,8 @@ impl Keeper {
     fn record(&self, report: Report, reported: &mut BTreeSet<String>) {
         report.traffic.iter().for_each(metrics::record);
         if !report.traffic.is_empty() {
-            (self.on_traffic)(report.traffic.into_iter().filter_map(Series::into_route_requests).collect());
+            let by_group = report.traffic.iter().filter_map(Series::to_group_requests).collect();
+            (self.on_traffic)(report.traffic.into_iter().filter_map(Series::into_route_requests).collect(), by_group);
         }
         if let Some(traffic) = report.metered {
             // Without a server, nothing could act on it.

@@ -43,7 +43,8 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-use orch_ingress_tags::{IpNet, Operator};
+use orch_ingress_tags::{IpNet, Operator, PublishedEntryPoint};
+use orch_model::service::{ENTRY_POINTS_ATTRIBUTE, MIDDLEWARES_ATTRIBUTE};
 use orch_proxy::AddressPolicy;
 use orch_proxy::transport::Transport;
 use serde::{Deserialize, Serialize};
@@ -87,6 +88,12 @@ pub struct EntryPoint {
     pub certificate: Option<CertificateFiles>,
 }
 
+impl EntryPoint {
+    fn published(&self) -> PublishedEntryPoint {
+        PublishedEntryPoint { name: self.name.clone(), address: self.address, is_tls: self.is_tls, is_udp: self.is_udp }
+    }
+}
+
 /// A certificate in PEM files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertificateFiles {
@@ -101,6 +108,15 @@ impl Config {
     /// The reason why one cannot be used.
     pub fn check(&self) -> Result<(), String> {
         self.operator().check()
+    }
+
+    /// What the node tells the servers about its proxy.
+    pub fn node_attributes(&self) -> BTreeMap<String, String> {
+        let entry_points: Vec<_> =
+            self.entry_points.iter().map(|entry_point| entry_point.published().to_string()).collect();
+        let middlewares: Vec<_> = self.operator().middlewares.into_keys().collect();
+        let lists = [(ENTRY_POINTS_ATTRIBUTE, entry_points), (MIDDLEWARES_ATTRIBUTE, middlewares)].into_iter();
+        lists.filter(|(_, list)| !list.is_empty()).map(|(name, list)| (name.to_owned(), list.join(","))).collect()
     }
 
     fn operator(&self) -> Operator {

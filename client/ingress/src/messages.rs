@@ -9,6 +9,7 @@ use orch_api::ingress::IngressSecrets;
 use orch_api::usage::RouteRequests;
 use orch_model::load::{MeteredService, ServiceTraffic};
 use orch_model::service::ServiceRegistration;
+use orch_model::timeline::{GroupId, GroupRequests, Latencies};
 use serde::{Deserialize, Serialize};
 
 /// Messages that each side reads before it handles them. An update can hold all services of the cluster.
@@ -59,6 +60,9 @@ pub(crate) struct Series {
     pub(crate) namespace: String,
     pub(crate) service: String,
     pub(crate) route: String,
+    /// Empty from the proxy of an older version, and for requests that matched no route.
+    #[serde(default)]
+    pub(crate) group: GroupId,
     /// Version of the job that has answered; `None` if no instance has.
     pub(crate) version: Option<u64>,
     pub(crate) status: u16,
@@ -67,9 +71,18 @@ pub(crate) struct Series {
 }
 
 impl Series {
+    /// Converts the series for the charts of its group.
+    pub(crate) fn to_group_requests(&self) -> Option<GroupRequests> {
+        let mut latencies = Latencies::default();
+        self.durations.iter().for_each(|(seconds, count)| latencies.record(*seconds, *count as u64));
+        let errors = if self.status >= 500 { latencies.requests().try_into().unwrap_or(u32::MAX) } else { 0 };
+        let requests = GroupRequests { group: self.group.clone(), version: self.version, errors, latencies };
+        (!self.group.job.is_empty()).then_some(requests)
+    }
+
     /// Converts the series for the traffic API; `None` if its requests matched no route.
     pub(crate) fn into_route_requests(self) -> Option<RouteRequests> {
-        let Self { namespace, service, route, version: _, status, durations } = self;
+        let Self { namespace, service, route, group: _, version: _, status, durations } = self;
         let micros = |seconds| u64::try_from(Duration::try_from_secs_f64(seconds).ok()?.as_micros()).ok();
         let durations: Vec<_> =
             durations.into_iter().filter_map(|(seconds, count)| Some((micros(seconds)?, count as u64))).collect();

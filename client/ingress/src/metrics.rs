@@ -19,7 +19,7 @@ pub(crate) fn describe() {
 
 /// Adds the requests that the proxy has reported.
 pub(crate) fn record(series: &Series) {
-    let Series { namespace, service, route, version, status, durations } = series;
+    let Series { namespace, service, route, group: _, version, status, durations } = series;
     let labels = [("namespace", namespace.clone()), ("service", service.clone()), ("route", route.clone())];
     let mut version_labels = labels.to_vec();
     version_labels.push(("version", version.map(|version| version.to_string()).unwrap_or_default()));

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use orch_ingress_tags::{Action, Declared, ForwardAuth, Middlewares, Operator, Router, RouterKind};
 use orch_model::load::ServiceOwner;
 use orch_model::service::ServiceRegistration;
+use orch_model::timeline::GroupId;
 use orch_proxy::backend::Backend;
 use orch_proxy::dispatch::Candidates;
 use orch_proxy::meter::Metered;
@@ -64,7 +65,7 @@ struct Declaration {
 #[derive(Debug, Clone)]
 struct DeclaredRoute {
     router: Arc<Router>,
-    name: Arc<RouteName>,
+    name: RouteName,
     entry_points: EntryPoints,
 }
 
@@ -154,6 +155,13 @@ impl KnownService {
             let backends = self.route_backends(&shared, &former_backends, config);
             let awaited = self.awaited_at(&shared).cloned();
             let DeclaredRoute { router, name, entry_points } = shared.route;
+            let group = shared.groups.first().map(|(owner, _)| GroupId {
+                namespace: key.namespace.clone(),
+                job: owner.job.clone(),
+                created: self.groups[owner].job_create_index,
+                name: owner.group.clone(),
+            });
+            let name = Arc::new(RouteName { group: group.unwrap_or_default(), ..name });
             let idle_since = backends.is_empty().then(|| {
                 let former = idle_routes.iter().find(|former| former.router.has_rule_of(&router));
                 former.and_then(|former| former.service.candidates.idle_since).unwrap_or(now)
@@ -293,8 +301,8 @@ fn declare(key: &ServiceKey, tags: &[String], config: &Config, operator: &Operat
         }
         let namespace = key.namespace.clone();
         let service = key.name.clone();
-        let name =
-            Arc::new(RouteName { namespace, service, route: router.name.clone(), rule: router.rule_text.clone() });
+        let route = router.name.clone();
+        let name = RouteName { namespace, service, route, rule: router.rule_text.clone(), group: GroupId::default() };
         routes.push(DeclaredRoute { router: Arc::new(router), name, entry_points });
     }
     Declaration { routes, warnings }
@@ -306,26 +314,11 @@ impl Config {
         if router.entry_points.is_empty() {
             return EntryPoints::ALL;
         }
-        let is_named = |entry_point: &crate::EntryPoint| {
-            router.entry_points.iter().any(|name| match name.strip_prefix(':') {
-                Some(port) => port.parse() == Ok(entry_point.address.port()),
-                None => canonical(name) == canonical(&entry_point.name),
-            })
-        };
-        self.entry_points_where(is_named)
+        self.entry_points_where(|entry_point| router.names_entry_point(&entry_point.name, entry_point.address.port()))
     }
 
     pub(crate) fn entry_points_where(&self, is_wanted: impl Fn(&crate::EntryPoint) -> bool) -> EntryPoints {
         let wanted = self.entry_points.iter().enumerate().filter(|(_, entry_point)| is_wanted(entry_point));
         EntryPoints(wanted.fold(0, |bits, (position, _)| bits | 1 << position))
-    }
-}
-
-/// The entry points `http` and `https` are aliases of `web` and `websecure`.
-pub(crate) fn canonical(entry_point: &str) -> &str {
-    match entry_point {
-        "http" => "web",
-        "https" => "websecure",
-        other => other,
     }
 }

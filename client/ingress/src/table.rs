@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use orch_ingress_tags::{Router, RouterKind, Subject, Target};
+use orch_model::timeline::GroupId;
 use orch_proxy::FastMap;
 use orch_proxy::dispatch::Candidates;
 use tokio::sync::watch;
@@ -52,13 +53,15 @@ impl EntryPoints {
 }
 
 /// Identifies a route in logs, metrics and limits.
-#[derive(Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(crate) struct RouteName {
     pub(crate) namespace: String,
     pub(crate) service: String,
     pub(crate) route: String,
     /// Keeps the rate limits of jobs apart whose services and routers have the same names.
     pub(crate) rule: String,
+    /// The group that defines the route. Its chart gets the requests that no instance has answered.
+    pub(crate) group: GroupId,
 }
 
 /// A service with the instances that should get requests.

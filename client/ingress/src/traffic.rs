@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use orch_model::timeline::GroupId;
 use orch_proxy::FastMap;
 use orch_proxy::dispatch::InFlight;
 use orch_proxy::meter::MeteredRequest;
@@ -31,6 +32,8 @@ pub(crate) struct Traffic {
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct SeriesKey {
     name: Arc<RouteName>,
+    /// The group that has answered, if it is not the route's. Threads would contend for the count of references otherwise.
+    other_group: Option<Arc<GroupId>>,
     version: Option<u64>,
     status: u16,
 }
@@ -69,14 +72,16 @@ impl Traffic {
     /// The requests since the last call.
     pub(crate) fn take(&self) -> Vec<Series> {
         let series = std::mem::take(&mut *self.series.lock());
-        let report = |(SeriesKey { name, version, status }, buckets): (SeriesKey, FastMap<i32, usize>)| Series {
-            namespace: name.namespace.clone(),
-            service: name.service.clone(),
-            route: name.route.clone(),
-            version,
-            status,
-            durations: buckets.into_iter().map(|(bucket, count)| (upper_bound(bucket), count)).collect(),
-        };
+        let report =
+            |(SeriesKey { name, other_group, version, status }, buckets): (SeriesKey, FastMap<i32, usize>)| Series {
+                namespace: name.namespace.clone(),
+                service: name.service.clone(),
+                route: name.route.clone(),
+                group: other_group.as_deref().unwrap_or(&name.group).clone(),
+                version,
+                status,
+                durations: buckets.into_iter().map(|(bucket, count)| (upper_bound(bucket), count)).collect(),
+            };
         series.into_iter().map(report).collect()
     }
 
@@ -87,7 +92,9 @@ impl Traffic {
             log.write(*request, exchange.status, exchange.bytes, took, name.as_deref(), backend);
         }
         let name = name.unwrap_or_default();
-        let key = SeriesKey { name, version: backend.map(|backend| backend.version), status: exchange.status };
+        let other_group = backend.map(|backend| &backend.group).filter(|group| ***group != name.group).cloned();
+        let key =
+            SeriesKey { name, other_group, version: backend.map(|backend| backend.version), status: exchange.status };
         *self.series.lock().entry(key).or_default().entry(bucket_of(took)).or_default() += 1;
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use orch_model::service::ServiceRegistration;
+use orch_model::timeline::GroupId;
 use parking_lot::Mutex;
 use rand::RngExt as _;
 use sha2::{Digest as _, Sha256};
@@ -40,6 +41,7 @@ pub struct Backend {
     mesh_endpoint: String,
     /// Version of the instance's job.
     pub version: u64,
+    pub group: Arc<GroupId>,
     is_canary: bool,
     /// Set if the traffic of its group is counted.
     pub metered: Option<MeteredInstance>,
@@ -76,6 +78,7 @@ impl Backend {
             address,
             mesh_endpoint: instance.mesh_endpoint.clone(),
             version: instance.job_version,
+            group: Arc::new(GroupId::of_instance(instance)),
             is_canary: instance.canary,
             metered,
             split: analysed_share.filter(|_| instance.canary).or_else(own_share),

@@ -13,6 +13,7 @@ use orch_dns::Sources;
 use orch_model::AllocId;
 use orch_model::load::{Load, MeteredService, ProxyKind};
 use orch_model::mesh::{MeshRecord, MeshTopic, RendezvousRequest};
+use orch_model::timeline::GroupRequests;
 use orch_proxy::child::{ChildKeeper, Launcher};
 use orch_proxy::link::Link;
 use orch_tls::MeshTrust;
@@ -60,6 +61,9 @@ pub trait RelayHost: std::fmt::Debug + Send + Sync {
     async fn request_rendezvous(&self, request: RendezvousRequest) -> Result<Option<SocketAddr>, String>;
 
     fn add_event(&self, alloc: AllocId, message: String);
+
+    /// Gets the HTTP requests that tasks of this node have sent through the mesh.
+    fn record_requests(&self, requests: Vec<GroupRequests>);
 
     /// Whether metrics, which need no token, may name services.
     fn publishes_names(&self) -> bool;
@@ -129,6 +133,11 @@ impl Keeper {
     }
 
     fn record(&self, reports: Vec<EdgeReport>, metrics: &mut MeshMetrics) {
+        let by_group = reports
+            .iter()
+            .filter(|report| !report.counts.requests.is_empty())
+            .filter_map(|report| report.group_requests(&self.sources.catalog.look_up_with_scoped(&report.key.1.name)?));
+        self.host.record_requests(by_group.collect());
         for report in reports {
             if self.host.publishes_names() {
                 metrics.record(&report);

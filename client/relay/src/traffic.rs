@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use orch_model::mesh::{MAX_EDGES, MeshEdge, MeshName, OTHER};
+use orch_model::service::ServiceRegistration;
+use orch_model::timeline::{GroupId, GroupRequests, Latencies};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -42,6 +44,18 @@ pub(crate) struct EdgeReport {
 }
 
 impl EdgeReport {
+    /// Its requests, for the group that offers the callee among `instances`. If several do, the oldest job gets them all.
+    pub(crate) fn group_requests(&self, instances: &[ServiceRegistration]) -> Option<GroupRequests> {
+        let of_callee = instances.iter().filter(|instance| instance.namespace == self.key.1.namespace);
+        let group = GroupId::of_instance(of_callee.min_by_key(|instance| instance.job_create_index)?);
+        let mut latencies = Latencies::default();
+        for (micros, count) in &self.counts.durations {
+            latencies.record(Duration::from_micros(*micros).as_secs_f64(), *count as u64);
+        }
+        let errors: u64 = self.counts.requests.range(500..).map(|(_, count)| count).sum();
+        Some(GroupRequests { group, version: None, errors: errors.try_into().unwrap_or(u32::MAX), latencies })
+    }
+
     pub(crate) fn into_edge(self) -> MeshEdge {
         let Self { key: (source, destination), counts, bytes } = self;
         let connections = |result| counts.connections.get(&result).copied().unwrap_or(0);
@@ -121,6 +135,17 @@ mod tests {
         assert_eq!(traffic.take().len(), 1);
         drop(open);
         assert!(traffic.take().is_empty());
+    }
+
+    #[test]
+    fn requests_count_for_the_group_in_the_namespace_of_the_callee() {
+        let traffic = Traffic::default();
+        let edge = traffic.edge((MeshName::new("shop", "web"), MeshName::new("shop", "api")));
+        [200, 200, 503].into_iter().for_each(|status| edge.count_request(status, Duration::from_millis(8)));
+        let instances = ["other", "shop"]
+            .map(|namespace| ServiceRegistration { namespace: namespace.into(), ..ServiceRegistration::default() });
+        let counted = traffic.take()[0].group_requests(&instances).unwrap();
+        assert_eq!((counted.group.namespace.as_str(), counted.latencies.requests(), counted.errors), ("shop", 3, 1));
     }
 
     #[test]

@@ -16,6 +16,7 @@ mod load;
 mod pacing;
 pub(crate) mod ports;
 pub(crate) mod registry;
+mod restarts;
 pub(crate) mod runner;
 mod sampler;
 mod telemetry;

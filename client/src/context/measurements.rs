@@ -8,6 +8,7 @@ use crate::loops::Loops;
 use crate::node::DescriptionSender;
 use crate::node::host_stats::HostMeter;
 use crate::node_metrics::NodeMetrics;
+use crate::timeline::Timeline;
 use crate::usage_history::{self, UsageHistory};
 
 /// The loops that measure tasks belong to [`crate::alloc::spawn_loops`].
@@ -15,11 +16,16 @@ use crate::usage_history::{self, UsageHistory};
 pub(crate) struct Measurements {
     pub(crate) metrics: Arc<NodeMetrics>,
     pub(crate) usage_history: Arc<UsageHistory>,
+    pub(crate) timeline: Arc<Timeline>,
 }
 
 impl Measurements {
     pub(crate) fn open(config: &Config) -> Self {
-        Self { metrics: Arc::default(), usage_history: UsageHistory::open(&config.state_dir).into() }
+        Self {
+            metrics: Arc::default(),
+            usage_history: UsageHistory::open(&config.state_dir).into(),
+            timeline: Timeline::open(&config.state_dir, config.saves_history).into(),
+        }
     }
 
     pub(super) fn spawn_loops(

@@ -11,6 +11,7 @@ use orch_api::usage::RouteRequests;
 use orch_catalog::Catalog;
 use orch_model::load::Load;
 use orch_model::node::NodeDescription;
+use orch_model::timeline::GroupRequests;
 use orch_model::{AllocId, NodeId};
 use orch_telemetry::Readings;
 use orch_thread_safe::ThreadSafe;
@@ -99,8 +100,9 @@ impl Handle {
     }
 
     /// Records requests that the ingress proxy of this node has carried.
-    pub fn record_traffic(&self, requests: Vec<RouteRequests>) {
-        self.usage.traffic.lock().record(tokio::time::Instant::now(), requests);
+    pub fn record_traffic(&self, by_route: Vec<RouteRequests>, by_group: Vec<GroupRequests>) {
+        self.usage.traffic.lock().record(tokio::time::Instant::now(), by_route);
+        self.context.measurements.timeline.record_requests(by_group);
     }
 
     /// Takes reports of load for the leader.

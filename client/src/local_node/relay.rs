@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 use async_trait::async_trait;
 use orch_model::AllocId;
 use orch_model::mesh::RendezvousRequest;
+use orch_model::timeline::GroupRequests;
 use orch_relay::{Keeper, RelayConfig, RelayHost};
 
 use super::Handle;
@@ -50,6 +51,10 @@ impl RelayHost for Handle {
         if let Some(runner) = self.registry.get(alloc).and_then(|view| view.runner) {
             runner.note_problem(message);
         }
+    }
+
+    fn record_requests(&self, requests: Vec<GroupRequests>) {
+        self.context.measurements.timeline.record_requests(requests);
     }
 
     fn publishes_names(&self) -> bool {

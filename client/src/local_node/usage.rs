@@ -9,6 +9,7 @@ use futures::{StreamExt as _, stream};
 use orch_api::usage::{MeasuredAlloc, NodeUsageReport, RouteRequests, TRAFFIC_SECONDS};
 use orch_api::{AllocResourceUsage, HostStats};
 use orch_model::sizing::JobHistory;
+use orch_model::timeline::{NodeTimeline, TimelineQuery};
 use orch_model::{AllocId, JobKey};
 use orch_node_api::Error;
 use orch_node_api::local::UsageReports;
@@ -43,6 +44,10 @@ impl UsageReports for Handle {
 
     fn usage_history(&self, job: &JobKey) -> Option<JobHistory> {
         self.context.measurements.usage_history.of_job(job, self.context.clock.now())
+    }
+
+    fn timeline(&self, query: &TimelineQuery) -> NodeTimeline {
+        self.context.measurements.timeline.answer(query)
     }
 }
 

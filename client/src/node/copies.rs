@@ -27,11 +27,12 @@ const SERIAL_NUMBERS: [&str; 2] = ["/sys/class/dmi/id/product_uuid", "/sys/firmw
 
 /// The entries of the state directory that belong to an identity. The ID goes last, so that a machine that loses power
 /// meanwhile is found to be a copy again.
-const OF_IDENTITY: [&str; 14] = [
+const OF_IDENTITY: [&str; 15] = [
     "state",
     "services.json",
     "ingress.sealed",
     "usage-history.json",
+    crate::timeline::FILE,
     "kept-logs",
     "tls",
     crate::networks::MESH_FILE,

@@ -54,13 +54,7 @@ impl HostMeter {
 
     /// Measures now. Blocks: a file system may be slow to answer.
     pub(crate) fn measure(&self) -> HostStats {
-        let cores = read_cpu_times(&fs::read_to_string("/proc/stat").unwrap_or_default());
-        let previous = std::mem::replace(&mut *self.cpu_times.lock(), cores.clone());
-        let mhz_per_core = core_capacity(&self.description.borrow());
-        let cpu: Vec<HostCpuStats> = cores
-            .iter()
-            .map(|(name, now)| core_stats(name, *now, previous.get(name).copied().unwrap_or_default(), mhz_per_core))
-            .collect();
+        let cpu = self.measure_cores();
         let memory = memory();
         HostStats {
             memory: HostMemoryStats {
@@ -77,6 +71,17 @@ impl HostMeter {
             uptime: sysinfo::System::uptime().unwrap_or(0),
             timestamp: self.clock.now().0,
         }
+    }
+
+    /// Reads no file system, so it does not block.
+    pub(crate) fn measure_cores(&self) -> Vec<HostCpuStats> {
+        let cores = read_cpu_times(&fs::read_to_string("/proc/stat").unwrap_or_default());
+        let previous = std::mem::replace(&mut *self.cpu_times.lock(), cores.clone());
+        let mhz_per_core = core_capacity(&self.description.borrow());
+        cores
+            .iter()
+            .map(|(name, now)| core_stats(name, *now, previous.get(name).copied().unwrap_or_default(), mhz_per_core))
+            .collect()
     }
 
     /// Publishes measurements as metrics every `period`.

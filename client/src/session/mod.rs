@@ -95,8 +95,8 @@ const UNKNOWN_EXTERNAL_CA: &str = "the server's certificate is not signed by an 
                                    `tls` block";
 
 /// The advice if the server is not of the cluster that has made the join token.
-const OTHER_TOKEN: &str = "the server belongs to another cluster than the join token: make one there with `orch node \
-                           join-token`, or correct the addresses of the servers";
+const OTHER_TOKEN: &str = "the server belongs to another cluster than the join token, or has not joined yet: make a token \
+                           there with `orch node join-token`, or correct the addresses of the servers";
 
 /// State of the agent that the session reports to the server.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

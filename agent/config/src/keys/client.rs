@@ -175,6 +175,12 @@ pub(super) const SECTIONS: &[Section] = &[
                  set it",
             ),
             supported(
+                "save_history",
+                Kind::Bool,
+                "Write the [history for charts](stats.md) to disk, so that it outlives the agent; default `true`, with \
+                 `heartbeat_interval` `false`",
+            ),
+            supported(
                 "offline_secrets_key_file",
                 Kind::Text,
                 "File with 32 or more random bytes. With it, [secrets are kept sealed on disk](edge.md#secrets) for starts \

@@ -42,6 +42,12 @@ fn the_retention_of_logs_is_configurable() {
 }
 
 #[test]
+fn a_quiet_node_saves_no_history_unless_it_is_told_to() {
+    let settings = ["", "heartbeat_interval = \"5m\"", "heartbeat_interval = \"5m\"\n save_history = true"];
+    assert_eq!(settings.map(|text| client(text).unwrap().saves_history), [true, false, true]);
+}
+
+#[test]
 fn the_retention_of_the_trash_is_configurable() {
     assert_eq!(client("").unwrap().trash_retention, Duration::from_secs(24 * 3600));
     assert_eq!(client("trash_retention = \"2h\"").unwrap().trash_retention, Duration::from_secs(7200));

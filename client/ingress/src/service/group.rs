@@ -17,6 +17,7 @@ pub(super) struct ServiceGroup {
     sleeping: Vec<Vec<String>>,
     /// Creation and version of the job of its newest defining instance, and the creation of that instance.
     newest: (u64, u64, u64),
+    pub(super) job_create_index: u64,
     /// When its routes end, while it has no instances.
     pub(super) expires: Option<Instant>,
 }
@@ -34,6 +35,7 @@ impl ServiceGroup {
         defining.dedup_by(|one, other| one.tags == other.tags);
         if let Some(newest) = defining.first() {
             self.newest = age(newest);
+            self.job_create_index = newest.job_create_index;
             self.defining = defining.iter().map(|instance| instance.tags.clone()).collect();
         }
         let is_gone = instances.is_empty() && !self.defining.is_empty();
@@ -46,6 +48,7 @@ impl ServiceGroup {
             // The tags of its last instance may be those of an earlier version.
             self.defining.clear();
         }
+        self.job_create_index = services.first().map_or(self.job_create_index, |service| service.job_create_index);
         // Only an instance has a port.
         let tags = |instance: &&OnDemand| {
             instance.tags.iter().filter(|tag| !tag.contains(".server.port=${")).cloned().collect()

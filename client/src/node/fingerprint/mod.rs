@@ -130,6 +130,7 @@ fn describe_agent(config: &Config, node: &mut NodeDescription) {
     );
     attributes.extend(config.mesh.is_hub.then(|| (orch_model::mesh::HUB_ATTRIBUTE.to_owned(), "true".to_owned())));
     attributes.extend(config.ingress_default_rule.clone().map(|rule| (DEFAULT_RULE_ATTRIBUTE.to_owned(), rule)));
+    attributes.extend(config.ingress_attributes.clone());
     let max_kill_timeout = orch_model::Nanos::from(config.max_kill_timeout);
     attributes.insert(orch_model::node::MAX_KILL_TIMEOUT_ATTRIBUTE.to_owned(), max_kill_timeout.to_string());
     let interval = config.heartbeat_interval.map(|interval| orch_model::Nanos::from(interval).to_string());

@@ -56,7 +56,8 @@ async fn read_variables(setup: &TaskSetup, variables: &Variables) -> Result<BTre
             Ok((known, newest)) => {
                 if let Some(denied) = wanted.paths.iter().find(|path| known.denied.contains(path)) {
                     return Err(PrepareError::Invalid(format!(
-                        "this task may not read the secret {denied}: attach a policy to its job with `orch acl policy apply -job`"
+                        "this task may not read the secret {denied}: {}",
+                        reader.advice(denied)
                     )));
                 }
                 let Some(missing) = wanted.paths.iter().find(|path| !known.found.contains_key(path)) else {

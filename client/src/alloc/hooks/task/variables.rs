@@ -20,6 +20,8 @@ const MAX_ANSWER_BYTES: usize = 64 * 2 * MAX_ITEMS_BYTES;
 pub(super) struct VariableReader {
     servers: Arc<ServerLink>,
     alloc: AllocId,
+    /// The job that a user has submitted.
+    job: String,
     task: String,
     pub(super) namespace: String,
 }
@@ -53,9 +55,19 @@ impl VariableReader {
         Ok(Self {
             servers: Arc::clone(&setup.context.servers),
             alloc: setup.alloc.id,
+            job: setup.alloc.job.submitted_id().to_owned(),
             task: setup.task()?.name.clone(),
             namespace: setup.alloc.job.namespace.to_string(),
         })
+    }
+
+    /// What to do about a full path that the task may not read.
+    pub(super) fn advice(&self, denied: &VariablePath) -> String {
+        if denied.namespace != self.namespace {
+            return "attach a policy to its job with `orch acl policy apply -job`".to_owned();
+        }
+        let command = orch_model::variable::reader_command(&self.namespace, &denied.path, &self.job);
+        format!("name its job as a reader: `{command}`")
     }
 
     /// `path` with the task's own namespace if it names none.

@@ -153,9 +153,7 @@ impl TaskValues {
         let path = self.reader.full_path(path);
         let known = self.known.lock();
         if known.denied.contains(&path) {
-            return Lookup::Unavailable(format!(
-                "this task may not read {path}: attach a policy to its job with `orch acl policy apply -job`"
-            ));
+            return Lookup::Unavailable(format!("this task may not read {path}: {}", self.reader.advice(&path)));
         }
         if known.asked.paths.contains(&path) {
             return find(&known, &path);
