@@ -1,5 +1,7 @@
 //! The merged permissions of an identity.
 
+use std::collections::BTreeSet;
+
 use crate::capability::{
     CapabilitySet, HostVolumeCapability, Level, NamespaceCapability, NodePoolCapability, OperatorCapability,
     VariableCapability,
@@ -26,6 +28,8 @@ pub struct Acl {
     plugin: Option<Level>,
     /// The task that this is the identity of, if it is one.
     workload: Option<Workload>,
+    /// The variables that name the job of that task as a reader, as keys like those of `variables`.
+    shared_variables: BTreeSet<String>,
 }
 
 impl Acl {
@@ -47,6 +51,15 @@ impl Acl {
     #[must_use]
     pub fn of_workload(self, workload: Workload) -> Self {
         Self { workload: Some(workload), ..self }
+    }
+
+    /// Lets the workload read the variables of its namespace at these paths, unless a policy says `deny`.
+    #[must_use]
+    pub fn with_shared_variables<'a>(mut self, paths: impl Iterator<Item = &'a str>) -> Self {
+        if let Some(workload) = &self.workload {
+            self.shared_variables.extend(paths.map(|path| variable_key(&workload.namespace, path)));
+        }
+        self
     }
 
     fn add(&mut self, policy: &Policy) {
@@ -107,6 +120,10 @@ impl Acl {
             return true;
         }
         let key = variable_key(namespace, path);
+        let is_shared = self.shared_variables.contains(&key) && Workload::OWN_VARIABLES.contains(&capability);
+        if is_shared && !self.denies_variable(namespace, path) {
+            return true;
+        }
         if let Some(exact) = self.variables.exact(&key) {
             return exact.grants(&[capability]);
         }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use orch_acl::Workload;
+use orch_acl::{Acl, Workload};
 use orch_model::Job;
 use orch_model::acl::AclPolicy;
 use orch_model::admission::{TaskRead, reads_of_task};
@@ -35,4 +35,12 @@ pub fn policies_of<'a>(state: &'a State, workload: &'a Workload) -> impl Iterato
             workload.is_covered_by(scope.namespace.as_str(), scope.job_id.as_str(), &scope.group, &scope.task)
         })
     })
+}
+
+/// All permissions of a task: `of_policies`, its own variables, and the variables that name its job as a reader.
+pub fn acl_of_task(state: &State, workload: &Workload, of_policies: Acl) -> Acl {
+    let namespace = workload.namespace.as_str().into();
+    of_policies
+        .of_workload(workload.clone())
+        .with_shared_variables(state.variables_for_reader(&namespace, &workload.job_id))
 }

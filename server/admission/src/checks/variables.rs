@@ -1,7 +1,8 @@
 //! Variables that a job names but its tasks may not read.
 
-use orch_acl::{Acl, VariableCapability};
+use orch_acl::{Acl, VariableCapability, Workload};
 use orch_model::Job;
+use orch_model::variable::reader_command;
 
 use crate::inputs::Inputs;
 use crate::task_variables::{named_variables, workloads};
@@ -14,12 +15,17 @@ pub(super) fn warnings(inputs: &Inputs<'_>, job: &Job) -> Vec<String> {
         named.peek()?;
         let acl = task_acl(&workload)?;
         let (namespace, path) = named.find(|(namespace, path)| !may_read(&acl, namespace, path))?;
-        let denied = if namespace == workload.namespace { path } else { format!("{path}@{namespace}") };
-        Some(format!(
-            "group {:?} > task {:?}: the task may not read the variable {denied:?}: attach a policy to its job with `orch acl \
-             policy apply -job`, and run the job again",
-            workload.group, workload.task
-        ))
+        let (denied, advice) = if namespace == workload.namespace && acl.denies_variable(&namespace, &path) {
+            (path, "a policy of its job says `deny`".to_owned())
+        } else if namespace == workload.namespace {
+            let advice = format!("name its job as a reader: `{}`", reader_command(&namespace, &path, &workload.job_id));
+            (path, advice)
+        } else {
+            let advice = "attach a policy to its job with `orch acl policy apply -job`, and run the job again";
+            (format!("{path}@{namespace}"), advice.to_owned())
+        };
+        let Workload { group, task, .. } = &workload;
+        Some(format!("group {group:?} > task {task:?}: the task may not read the variable {denied:?}: {advice}"))
     });
     warnings.collect()
 }
