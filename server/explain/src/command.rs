@@ -1,6 +1,7 @@
-//! Commands that reasons suggest, written so that they can be pasted into a shell.
+//! Where reasons send a user: commands that can be pasted into a shell, and pages of the web UI.
 
 use orch_model::{Namespace, Node};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 /// `orch VERB ARGUMENTS`, for an object in `namespace`.
 pub fn command(verb: &str, namespace: &Namespace, arguments: &[&str]) -> String {
@@ -8,6 +9,12 @@ pub fn command(verb: &str, namespace: &Namespace, arguments: &[&str]) -> String 
     let flag = (namespace.as_str() != "default").then_some(flag.as_str());
     let words: Vec<_> = flag.into_iter().chain(arguments.iter().copied()).map(quoted).collect();
     format!("orch {verb} {}", words.join(" "))
+}
+
+/// The path below `/ui/` of the page of a job or source.
+pub(crate) fn page(list: &str, namespace: &Namespace, name: &str) -> String {
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+    format!("{list}/{}@{}", utf8_percent_encode(name, ESCAPED), utf8_percent_encode(namespace.as_str(), ESCAPED))
 }
 
 pub(crate) fn status_command(node: &Node) -> String {
@@ -19,7 +26,8 @@ pub(crate) fn short_id(id: &dyn std::fmt::Display) -> String {
     id.to_string().chars().take(8).collect()
 }
 
-fn quoted(word: &str) -> String {
+/// `word` as one argument of a shell.
+pub fn quoted(word: &str) -> String {
     let is_plain = word.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_=./".contains(letter));
     if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
 }

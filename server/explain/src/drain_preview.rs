@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use orch_api::drain_preview::{DrainMove, DrainOutcome};
+use orch_api::drain_preview::{DrainMove, DrainOutcome, DrainPreview};
 use orch_model::job::JobType;
 use orch_model::node::DrainDeadline;
 use orch_model::{Allocation, JobKey, Namespace};
-use orch_scheduler::{DrainEffect, SimulatedDrain};
+use orch_scheduler::{DrainEffect, MovedVolume, SimulatedDrain};
 use orch_state::State;
 
 use crate::excluded_nodes::excluded_nodes;
@@ -19,18 +19,28 @@ struct SameEffect<'d> {
     effects: Vec<&'d DrainEffect>,
 }
 
-/// The allocations in the namespaces that `is_visible` accepts, by job, group and effect.
+/// The allocations and volumes in the namespaces that `is_visible` accepts, by job, group and effect.
 pub fn explain_drain(
     drain: &SimulatedDrain,
     deadline: DrainDeadline,
     is_visible: &dyn Fn(&Namespace) -> bool,
-) -> Vec<DrainMove> {
+) -> DrainPreview {
     let mut groups: BTreeMap<(JobKey, &str, u8), SameEffect<'_>> = BTreeMap::new();
     for (alloc, effect) in drain.allocs.iter().filter(|(alloc, _)| is_visible(&alloc.job.namespace)) {
         let key = (alloc.job_key(), alloc.group_name(), position(effect));
         groups.entry(key).or_insert_with(|| SameEffect { first: alloc, effects: Vec::new() }).effects.push(effect);
     }
-    groups.values().filter_map(|alike| alike.explain(&drain.state, deadline)).collect()
+    let volumes = drain.volumes.iter().filter(|moved| is_visible(&moved.volume.namespace));
+    DrainPreview {
+        moves: groups.values().filter_map(|alike| alike.explain(drain, deadline)).collect(),
+        volumes: volumes.map(|moved| explain_volume(&drain.state, moved)).collect(),
+    }
+}
+
+fn explain_volume(state: &State, MovedVolume { volume, target, users }: &MovedVolume) -> String {
+    let node = state.node(target).map_or("", |node| &node.described.name);
+    let unused = if users.is_empty() { ", which nothing uses now," } else { "" };
+    format!("Volume {:?}{unused} is copied to node {node:?}", volume.name)
 }
 
 /// The order of the effects within a group.
@@ -46,7 +56,8 @@ const fn position(effect: &DrainEffect) -> u8 {
 }
 
 impl SameEffect<'_> {
-    fn explain(&self, state: &State, deadline: DrainDeadline) -> Option<DrainMove> {
+    fn explain(&self, drain: &SimulatedDrain, deadline: DrainDeadline) -> Option<DrainMove> {
+        let state = &drain.state;
         let job = &self.first.job;
         let number = self.effects.len();
         let (nodes, preempts) = self.destinations(state);
@@ -63,7 +74,11 @@ impl SameEffect<'_> {
                     [node] => format!("node {node:?}"),
                     several => count(several.len(), "node"),
                 };
-                (DrainOutcome::Moves, format!("{} to {to}{evictions}", word("moves", "move")))
+                let has_volume = drain.volumes.iter().any(|moved| moved.users.contains(&self.first.id));
+                let pause =
+                    word(", and is down while its volume is copied", ", and are down while their volumes are copied");
+                let pause = if has_volume { pause } else { "" };
+                (DrainOutcome::Moves, format!("{} to {to}{evictions}{pause}", word("moves", "move")))
             }
             DrainEffect::NoRoom(explanation) => {
                 let cause = obstacle(state, self.first, &excluded_nodes(state, job, explanation));

@@ -8,14 +8,18 @@
 //! | `job_why` | `orch job why`, and the reason in `job status` |
 //! | `alloc_why` | `orch alloc why` |
 //! | `drain_preview` | the preview of a drain |
-//! | `overview` | the overview of the cluster |
+//! | `overview` | the overview of the cluster, and the messages of notifiers |
+//! | `addresses` | `orch service routes`, and the URLs of a job |
+//! | `changes` | the versions of a job, and the marks in its charts |
 //! | `volumes` | `orch volume status`, and all of the above when a volume is the cause |
 //!
 //! Begin with `Group::explain` in `job_why/group.rs`, which collects the lines of `job why`.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
+mod addresses;
 mod alloc_why;
+mod changes;
 mod command;
 mod drain_preview;
 mod excluded_nodes;
@@ -25,12 +29,14 @@ mod reasons;
 mod volumes;
 mod wording;
 
+pub use addresses::Addresses;
 pub use alloc_why::explain_alloc;
-pub use command::command;
+pub use changes::{is_recent_revert, job_changes};
+pub use command::{command, quoted};
 pub use drain_preview::explain_drain;
 pub use excluded_nodes::excluded_nodes;
 pub use job_why::drain::{Drains, drains};
 pub use job_why::explain_job;
-pub use overview::{NodeLoad, Severity, job_problem, leader_problem, node_problem, replication_problem};
+pub use overview::{Findings, NodeLoad, Severity, examined_jobs, leader_problem, node_loads, problems};
 pub use volumes::csi::{attachment_wait, mount_wait, volume_wait};
 pub use volumes::notices::volume_notices;

@@ -8,7 +8,7 @@ use orch_model::evaluation::Explanation;
 use orch_model::job::JobType;
 use orch_model::node::DrainDeadline;
 use orch_model::seed::Seed;
-use orch_model::{AllocId, Allocation, JobKey, NodeId};
+use orch_model::{AllocId, Allocation, HostVolume, JobKey, NodeId};
 use orch_state::commands::{ApplyPlans, DrainRequest, MigrateAllocs, SetDrain};
 use orch_state::{Command, State};
 
@@ -24,6 +24,16 @@ pub struct SimulatedDrain {
     pub state: State,
     /// The allocations that should run on the node before the drain.
     pub allocs: Vec<(Arc<Allocation>, DrainEffect)>,
+    /// The host volumes that move, whether or not they are in use.
+    pub volumes: Vec<MovedVolume>,
+}
+
+#[derive(Debug, Clone)]
+pub struct MovedVolume {
+    pub volume: Arc<HostVolume>,
+    pub target: NodeId,
+    /// The allocations that stop while it is copied.
+    pub users: Vec<AllocId>,
 }
 
 /// The effect of a drain on one allocation.
@@ -52,7 +62,11 @@ pub fn simulate_drain(state: &State, node: NodeId, drain: DrainRequest, mut seed
     let mut copy = state.clone();
     let set = SetDrain { node_id: node, drain: Some(drain), mark_eligible: false, meta: BTreeMap::new() };
     commit(&mut copy, Command::SetDrain(set));
-    let mut effects = move_volumes(&mut copy, node, Seed::new(seed.next_u64()));
+    let volumes = move_volumes(&mut copy, node, Seed::new(seed.next_u64()));
+    let mut effects = BTreeMap::new();
+    for MovedVolume { target, users, .. } in &volumes {
+        effects.extend(users.iter().map(|user| (*user, DrainEffect::Moves { node: *target, preempts: false })));
+    }
     let followers: Vec<_> = effects.keys().copied().collect();
     let leaving =
         || allocs.iter().filter(|alloc| effect_in_place(alloc, drain).is_none() && !followers.contains(&alloc.id));
@@ -76,19 +90,19 @@ pub fn simulate_drain(state: &State, node: NodeId, drain: DrainRequest, mut seed
         let effect = effect_in_place(&alloc, drain).or_else(|| effects.remove(&alloc.id)).unwrap_or(DrainEffect::Stops);
         (alloc, effect)
     };
-    SimulatedDrain { allocs: allocs.into_iter().map(with_effect).collect(), state: copy }
+    SimulatedDrain { allocs: allocs.into_iter().map(with_effect).collect(), volumes, state: copy }
 }
 
-/// Moves the volumes that a drain takes along, and returns the effects on their users.
-fn move_volumes(state: &mut State, node: NodeId, seed: Seed) -> BTreeMap<AllocId, DrainEffect> {
-    let mut effects = BTreeMap::new();
+/// Moves the volumes that a drain takes along.
+fn move_volumes(state: &mut State, node: NodeId, seed: Seed) -> Vec<MovedVolume> {
+    let mut moved_volumes = Vec::new();
     for volumes in drained_volumes(state, node) {
         let Ok(PlannedMove { target, state: moved }) = plan_drain(state, &volumes, seed) else { continue };
-        let effect = DrainEffect::Moves { node: target, preempts: false };
-        effects.extend(state.users_of_volumes(&volumes).iter().map(|user| (user.id, effect.clone())));
+        let users: Vec<_> = state.users_of_volumes(&volumes).iter().map(|user| user.id).collect();
+        moved_volumes.extend(volumes.into_iter().map(|volume| MovedVolume { volume, target, users: users.clone() }));
         *state = moved;
     }
-    effects
+    moved_volumes
 }
 
 /// The effect on an allocation that needs no other node; `None` if it does. The rules are the same as in

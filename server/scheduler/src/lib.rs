@@ -42,7 +42,7 @@ mod rollout_progress;
 mod unplaced;
 
 pub use drain::DrainStep;
-pub use drain_preview::{DrainEffect, SimulatedDrain, simulate_drain};
+pub use drain_preview::{DrainEffect, MovedVolume, SimulatedDrain, simulate_drain};
 pub use launches::LaunchCalendar;
 pub use memo::Memo;
 pub use overlay::{Lease, Overlay};

@@ -3,16 +3,19 @@
 use orch_api::why::Cause;
 use orch_model::allocation::{EventKind, TaskEvent, TaskRunState, TaskState, Termination};
 use orch_model::job::{LifecycleKind, Task};
+use orch_model::variable::check_path;
 use orch_model::{Allocation, Nanos, Timestamp};
 
 use crate::command::{command, short_id};
-use crate::wording::count;
+use crate::wording::{count, shortened};
 
 /// Characters of a message that fit a few lines of a terminal. The task's events have all of it.
 const MAX_CHARS: usize = 300;
 
 /// Time for which a prestart task runs before it is named as the cause of a wait.
 const PRESTART_GRACE: Nanos = Nanos::from_secs(5);
+
+const FAILED_CHECK: &str = "Health check fails";
 
 /// Why an allocation does not serve.
 #[derive(Debug, Clone, PartialEq)]
@@ -89,13 +92,42 @@ fn task_problem(alloc: &Allocation, task: &Task, state: &TaskState) -> Option<Pr
     } else {
         command("alloc status", namespace, &[&id])
     };
-    let text = format!("Task {:?}: {text}", task.name);
-    let cause = Cause { text, command, allocation: alloc.id.to_string(), task: task.name.clone(), has_exited };
+    let first_variable = text.strip_prefix("waits for variable ").and_then(|paths| paths.split(',').next());
+    let cause = Cause {
+        title: title(event, kind, &text).to_owned(),
+        missing_variable: first_variable.filter(|path| check_path(path).is_ok()).unwrap_or_default().to_owned(),
+        memory_limit_mb: if is_oom_kill { task.memory_limit(alloc.oversubscribed) } else { 0 },
+        text: format!("Task {:?}: {text}", task.name),
+        command,
+        allocation: alloc.id.to_string(),
+        task: task.name.clone(),
+        has_exited,
+    };
     let restart_at = state.events.last().filter(|_| is_waiting).and_then(|last| match last.kind {
         EventKind::Restarting { delay, .. } => Some(last.time.plus(delay)),
         _ => None,
     });
     Some(Problem { kind, cause, restart_at })
+}
+
+/// The problem of a task in a few words. `text` is its sentence.
+fn title(event: &EventKind, kind: ProblemKind, text: &str) -> &'static str {
+    match (kind, event) {
+        (ProblemKind::DownloadWindow, _) => "Waiting for the download window",
+        (ProblemKind::Data, _) if text.starts_with("waits for variable ") => "Variable missing",
+        (ProblemKind::Data, _) if text.starts_with("waits for service ") => "Waiting for a service",
+        (ProblemKind::Data, _) => "Waiting to start",
+        (_, EventKind::Terminated(end)) if end.oom_killed => "Out of memory",
+        (_, EventKind::Terminated(end)) if end.success() => "Task has exited",
+        (_, EventKind::Terminated(_)) => "Task has failed",
+        (_, EventKind::RestartSignaled(_)) => FAILED_CHECK,
+        (_, EventKind::DriverFailure(_)) if text.starts_with("image ") => "Image not found",
+        (_, EventKind::DriverFailure(_)) if text.contains("Failed to pull ") => "Image cannot be pulled",
+        (_, EventKind::FailedArtifactDownload(_)) => "Download has failed",
+        (_, EventKind::Template(_)) => "Template has failed",
+        (_, EventKind::DiskExceeded(_)) => "Disk limit exceeded",
+        (_, _) => "Task cannot start",
+    }
 }
 
 /// The newest event that is neither progress nor the consequence of another.
@@ -202,7 +234,8 @@ fn slow_prestart(alloc: &Allocation, now: Timestamp) -> Option<Problem> {
         command: command("alloc logs", &alloc.job.namespace, &[&format!("-task={}", task.name), &short_id(&alloc.id)]),
         allocation: alloc.id.to_string(),
         task: task.name.clone(),
-        has_exited: false,
+        title: "Waiting for a prestart task".to_owned(),
+        ..Cause::default()
     };
     Some(Problem { kind: ProblemKind::Data, cause, restart_at: None })
 }
@@ -251,17 +284,14 @@ fn unready(alloc: &Allocation, task: Option<&Task>, text: String, verb: &str) ->
         command: command(verb, &alloc.job.namespace, &[&short_id(&alloc.id)]),
         allocation: alloc.id.to_string(),
         task: task.map(|task| task.name.clone()).unwrap_or_default(),
-        has_exited: false,
+        title: FAILED_CHECK.to_owned(),
+        ..Cause::default()
     };
     Problem { kind: ProblemKind::Check, cause, restart_at: None }
 }
 
 fn one_line(text: &str) -> String {
-    let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
-    match line.char_indices().nth(MAX_CHARS) {
-        Some((end, _)) => format!("{}…", &line[..end]),
-        None => line,
-    }
+    shortened(&text.split_whitespace().collect::<Vec<_>>().join(" "), MAX_CHARS)
 }
 
 #[cfg(test)]

@@ -55,6 +55,8 @@ pub(super) struct ExplainedGroup {
     pub(super) weight: Weight,
     pub(super) health: JobHealth,
     pub(super) cause: Option<Cause>,
+    /// The problem in a few words, if its health is one.
+    pub(super) title: String,
     pub(super) failing_deployment: Option<Reason>,
 }
 
@@ -67,6 +69,7 @@ impl Group<'_> {
         let late = self.unhealthy_in_deployment().filter(|_| failing_deployment.is_some() && failures.is_empty());
         let health = if late.is_some() { JobHealth::Degraded } else { self.health(&failures) };
         let cause = failures.first().and_then(|failure| Some(failure.problem.as_ref()?.cause.clone()));
+        let title = cause.as_ref().map_or_else(|| self.title().to_owned(), |cause| cause.title.clone());
         let mut reasons = Reasons::default();
         self.add_volume_notice(&mut reasons);
         self.add_loopback_notice(&mut reasons);
@@ -86,7 +89,27 @@ impl Group<'_> {
         let reasons = reasons.sorted();
         let weight = reasons.first().map_or(Weight::Normal, |(weight, _)| *weight);
         let report = self.report(reasons.into_iter().map(|(_, reason)| reason).collect(), holds_drain);
-        ExplainedGroup { report, weight, health, cause, failing_deployment }
+        ExplainedGroup { report, weight, health, cause, title, failing_deployment }
+    }
+
+    /// The title of a problem that no task has reported.
+    fn title(&self) -> &'static str {
+        let is_lost = |alloc: &&Arc<Allocation>| alloc.client_status == ClientStatus::Lost && alloc.next.is_none();
+        if self.tally.unknown > 0 || self.allocs.iter().any(is_lost) {
+            "Its node is away"
+        } else if self.unplaced.is_some() {
+            "No node can run it"
+        } else if self.deployment.is_some_and(|deployment| deployment.status == DeploymentStatus::Failed) {
+            "Deployment has failed"
+        } else if self.tally.overdue > 0 {
+            "Ran out of time"
+        } else if self.standing.health == Some(JobHealth::Failing) {
+            "A dependency has failed"
+        } else if self.standing.health.is_some() {
+            "Waiting for a dependency"
+        } else {
+            "Not all allocations are ready"
+        }
     }
 
     fn health(&self, failures: &[Failure]) -> JobHealth {

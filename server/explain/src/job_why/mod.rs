@@ -27,9 +27,13 @@ use self::dependencies::Standing;
 use self::drain::Drains;
 use self::group::{ExplainedGroup, Group};
 use self::tally::Tally;
+use crate::changes::revert_notice;
 use crate::excluded_nodes::excluded;
 use crate::excluded_nodes::{examples, unavailable_nodes};
 use crate::reasons::Weight;
+
+/// Running launches of a periodic job that count for its health.
+const MAX_RUNNING_LAUNCHES: usize = 10;
 
 /// The health of a job, and its reasons; `unplaced` are its groups that lack nodes.
 pub fn explain_job<'s>(
@@ -40,14 +44,15 @@ pub fn explain_job<'s>(
     now: Timestamp,
 ) -> JobReasons {
     let job = &row.job;
+    let next_launch = job.next_launch(now).filter(|_| !job.stop).map(Into::into);
     if row.follows_launches()
         && let Some(reasons) = failed_launch(state, drains, job, now)
     {
-        return reasons;
+        return JobReasons { next_launch, ..reasons };
     }
     if let Some(summary) = without_allocs(job, now) {
         let health = if job.stop { JobHealth::Stopped } else { JobHealth::Healthy };
-        return JobReasons { summary, groups: Vec::new(), health: Some(health), cause: None, failing_deployment: None };
+        return JobReasons { summary, health: Some(health), next_launch, ..JobReasons::default() };
     }
     let deployment = state.latest_deployment(&job.key()).filter(|latest| latest.job == job.version_key());
     let has_recovered = unplaced.is_empty() && deployment.is_some_and(|latest| has_recovered(state, latest));
@@ -93,14 +98,20 @@ pub fn explain_job<'s>(
         None if is_evaluating => Reason { text: EVALUATING.to_owned(), ..Reason::default() },
         None => Reason::default(),
     };
+    let health = worst_health(job, &groups.iter().map(|group| group.health).collect::<Vec<_>>());
+    let is_unwell = |group: &&ExplainedGroup| group.health >= JobHealth::Waiting;
+    let unwell = first.filter(is_unwell).or_else(|| groups.iter().find(is_unwell));
     JobReasons {
         summary,
+        title: unwell.map(|group| group.title.clone()).unwrap_or_default(),
+        revert: revert_notice(state, job, now),
+        next_launch,
         cause: first.and_then(|group| group.cause.clone()),
         failing_deployment: groups
             .iter()
             .filter_map(|group| group.failing_deployment.clone())
             .min_by_key(|failing| failing.until.0),
-        health: worst_health(job, &groups.iter().map(|group| group.health).collect::<Vec<_>>()),
+        health,
         groups: groups.into_iter().map(|group| group.report).collect(),
     }
 }
@@ -133,16 +144,43 @@ fn summary(group: &ExplainedGroup, job: &Job) -> Reason {
     reason
 }
 
-/// The health and cause that a periodic job takes from its last ended launch, if that has failed.
+/// The health and cause that a periodic job takes from a running launch that is in trouble, or else from the launch that
+/// has ended last, if that has failed.
 fn failed_launch(state: &State, drains: &Drains, job: &Job, now: Timestamp) -> Option<JobReasons> {
     let key = job.key();
-    let ended = state.children_of(&key).filter(|child| child.status == JobStatus::Dead);
-    let last =
-        ended.max_by_key(|child| child.job.create_index).filter(|last| last.job.create_index > job.create_index)?;
-    let JobReasons { summary, health, cause, .. } = explain_job(state, drains, last, &[], now);
-    let summary = Reason { text: format!("The last launch has failed: {}", summary.text), ..summary };
-    let has_failed = matches!(health, Some(JobHealth::Failing | JobHealth::Degraded));
-    has_failed.then_some(JobReasons { summary, health, cause, groups: Vec::new(), failing_deployment: None })
+    let launches = state.children_of(&key).filter(|child| child.job.create_index > job.create_index && !child.job.stop);
+    let (ended, running): (Vec<_>, Vec<_>) = launches.partition(|child| child.status == JobStatus::Dead);
+    let inherit = |launch: &JobRow, title: &str, lead: &str| {
+        let JobReasons { summary, health, cause, .. } = explain_job(state, drains, launch, &[], now);
+        let summary = Reason { text: format!("{lead}: {}", summary.text), ..summary };
+        let is_unwell = matches!(health, Some(JobHealth::Failing | JobHealth::Degraded | JobHealth::Waiting));
+        is_unwell.then(|| JobReasons { summary, health, cause, title: title.to_owned(), ..JobReasons::default() })
+    };
+    let of_running = running.into_iter().rev().take(MAX_RUNNING_LAUNCHES).filter_map(|launch| {
+        let is_blocked = state.live_evals_of_job(&launch.job.key()).any(|eval| eval.status == EvalStatus::Blocked);
+        if is_blocked {
+            Some(launch_without_node(&launch.job))
+        } else {
+            inherit(launch, "Running launch is in trouble", "A running launch is in trouble")
+        }
+    });
+    of_running.max_by_key(|reasons| reasons.health).or_else(|| {
+        let last = ended.into_iter().max_by_key(|child| child.modify_index)?;
+        inherit(last, "Last launch has failed", "The last launch has failed")
+    })
+}
+
+/// Only the scheduler can say what the nodes lack, and it is asked about one job at a time.
+fn launch_without_node(launch: &Job) -> JobReasons {
+    let command = crate::command::command("job why", &launch.namespace, &[launch.id.as_str()]);
+    let summary =
+        Reason { text: "A launch waits, because no node can run it".to_owned(), command, ..Reason::default() };
+    JobReasons {
+        summary,
+        health: Some(JobHealth::Waiting),
+        title: "No node can run it".to_owned(),
+        ..JobReasons::default()
+    }
 }
 
 /// The only reason of a job that has no allocations of its own.

@@ -1,0 +1,145 @@
+//! The problems of everything but jobs and nodes.
+
+use orch_api::gitops::{GitSource, SourceJobStatus, SourceStatus};
+use orch_api::overview::{ClusterProblem, ProblemSubject};
+use orch_model::Namespace;
+use orch_model::notify::{FaultKind, NotifierScope};
+use orch_model::region::Region;
+use orch_state::State;
+
+use super::severity::Severity;
+use crate::command::{command, page};
+use crate::wording::{count, shortened, time};
+
+/// Characters of an error of another program.
+const MAX_ERROR_CHARS: usize = 400;
+
+/// A problem of `id`, which messages call a `noun`.
+fn failing(noun: &str, id: &str, title: &str, text: &str) -> ClusterProblem {
+    ClusterProblem {
+        kind: ProblemSubject::Cluster,
+        id: id.to_owned(),
+        name: format!("{noun} {id}").trim_end().to_owned(),
+        state: "failing".to_owned(),
+        title: title.to_owned(),
+        text: shortened(text, MAX_ERROR_CHARS),
+        page: "servers".to_owned(),
+        ..ClusterProblem::default()
+    }
+}
+
+pub fn leader_problem() -> (Severity, ClusterProblem) {
+    let text = "This server knows no leader: it accepts no changes, and its state may be out of date";
+    let command = "orch server members".to_owned();
+    (
+        Severity::NoLeader,
+        ClusterProblem { state: "no_leader".to_owned(), command, ..failing("", "", "No leader", text) },
+    )
+}
+
+/// The problem of a region whose records cannot be replicated here.
+pub(super) fn replication_problem(region: &Region) -> Option<(Severity, ClusterProblem)> {
+    let name = &region.description.name;
+    let text = format!("The replication from region {name:?} fails: {}", region.replication_error.as_ref()?);
+    let problem = failing("region", name, "Replication fails", &text);
+    Some((Severity::Replication, ClusterProblem { command: "orch region list".to_owned(), ..problem }))
+}
+
+/// A job that is among `of_jobs` is not reported again through its source.
+pub(super) fn source_problem(
+    source: &GitSource,
+    of_jobs: &[(Severity, ClusterProblem)],
+) -> Option<(Severity, ClusterProblem)> {
+    if source.status != SourceStatus::Failed {
+        return None;
+    }
+    let mut failed = source.jobs.iter().filter(|job| {
+        matches!(job.status, SourceJobStatus::Failed | SourceJobStatus::Conflict)
+            && !of_jobs.iter().any(|(_, problem)| (&problem.namespace, &problem.id) == (&job.namespace, &job.id))
+    });
+    let text = match failed.next() {
+        _ if !source.error.is_empty() => source.error.clone(),
+        Some(job) => format!("Job {:?}: {}", job.id, job.reason),
+        None => return None,
+    };
+    let namespace = Namespace::new(source.namespace.as_str());
+    let problem = ClusterProblem {
+        namespace: source.namespace.clone(),
+        page: page("sources", &namespace, &source.name),
+        command: command("gitops status", &namespace, &[&source.name]),
+        ..failing("source", &source.name, "Git is not applied", &text)
+    };
+    Some((Severity::FailedSource, problem))
+}
+
+/// A certificate that cannot be issued is also a problem of the namespace that uses its host name.
+pub(super) fn fault_problems(
+    state: &State,
+    is_wanted: &dyn Fn(&Namespace) -> bool,
+    is_operator: bool,
+) -> Vec<(Severity, ClusterProblem)> {
+    let mut problems = Vec::new();
+    for (kind, subject, fault) in state.faults() {
+        let error = &fault.error;
+        let since = time(fault.since);
+        let certificates = "services/certificates".to_owned();
+        let owner = state.routes().claimants_of_host(subject).min().map(|owner| &owner.job.namespace);
+        let owner = owner.filter(|_| kind == FaultKind::CertificateOrder);
+        if !is_operator && !owner.is_some_and(is_wanted) {
+            continue;
+        }
+        problems.push(match kind {
+            FaultKind::Backup => {
+                let problem = failing("backups", "", "Backups fail", &format!("Failing since {since}: {error}"));
+                (Severity::FailedBackup, ClusterProblem { command: "orch agent-info".to_owned(), ..problem })
+            }
+            FaultKind::CertificateOrder => {
+                let text = format!("Orders have failed since {since}: {error}");
+                let problem = ClusterProblem {
+                    namespace: owner.map(Namespace::to_string).unwrap_or_default(),
+                    page: certificates,
+                    command: if is_operator { "orch var list ingress/orders".to_owned() } else { String::new() },
+                    ..failing("host", subject, "No certificate was issued", &text)
+                };
+                (Severity::FailedCertificateOrder, problem)
+            }
+            FaultKind::CertificateExpiry => {
+                let command = format!("orch var put -force {subject} certificate=@cert.pem key=@key.pem");
+                let problem = failing("certificate", subject, "Certificate expires", error);
+                (Severity::ExpiringCertificate, ClusterProblem { page: certificates, command, ..problem })
+            }
+        });
+    }
+    problems
+}
+
+pub(super) fn notifier_problems(
+    state: &State,
+    is_wanted: &dyn Fn(&Namespace) -> bool,
+    is_operator: bool,
+) -> Vec<(Severity, ClusterProblem)> {
+    let mut problems = Vec::new();
+    for notifier in state.notifiers() {
+        let namespace = &notifier.key.namespace;
+        let is_of_cluster = notifier.settings.scope == NotifierScope::Cluster;
+        let is_visible = if is_of_cluster { is_operator } else { is_wanted(namespace) };
+        let Some(failure) = notifier.failure.as_ref().filter(|_| is_visible) else { continue };
+        let waiting = count(notifier.undelivered().count(), "alert");
+        let text = format!(
+            "{} {} (since {}, {waiting} waiting)",
+            notifier.settings.origin,
+            failure.error,
+            time(failure.since)
+        );
+        let problem = ClusterProblem {
+            // Notifiers of that namespace are not to tell of it.
+            namespace: if is_of_cluster { String::new() } else { namespace.to_string() },
+            id: format!("{namespace}/{}", notifier.key.name),
+            page: "notifiers".to_owned(),
+            command: command("notify test", namespace, &[&notifier.key.name]),
+            ..failing("notifier", &notifier.key.name, "Messages are not delivered", &text)
+        };
+        problems.push((Severity::FailedNotifier, problem));
+    }
+    problems
+}

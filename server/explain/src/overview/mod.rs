@@ -1,0 +1,54 @@
+//! "What needs you": the problems of jobs, nodes and the cluster that may need a person.
+//!
+//! The overview and the notifiers both call [`problems`], so they never disagree.
+
+mod cluster;
+mod jobs;
+mod nodes;
+mod severity;
+
+use orch_api::gitops::GitSource;
+use orch_api::overview::ClusterProblem;
+use orch_api::why::JobReasons;
+use orch_model::{Job, Namespace};
+use orch_state::State;
+
+pub use self::cluster::leader_problem;
+pub use self::jobs::examined_jobs;
+pub use self::nodes::{NodeLoad, node_loads};
+pub use self::severity::Severity;
+
+/// What a caller has found out about the part of the cluster that it may read.
+pub struct Findings<'a> {
+    /// The [`examined_jobs`].
+    pub jobs: &'a [(&'a Job, &'a JobReasons)],
+    pub sources: &'a [GitSource],
+    /// The namespaces whose problems are wanted.
+    pub is_wanted: &'a dyn Fn(&Namespace) -> bool,
+    /// The namespaces whose allocations count in the load of nodes; `None` if the caller may not read nodes.
+    pub node_readers: Option<&'a dyn Fn(&Namespace) -> bool>,
+    /// Whether the caller may read the settings of the servers.
+    pub is_operator: bool,
+}
+
+impl std::fmt::Debug for Findings<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Findings").finish_non_exhaustive()
+    }
+}
+
+/// The worst comes first.
+pub fn problems(state: &State, findings: &Findings<'_>) -> Vec<(Severity, ClusterProblem)> {
+    let mut problems = jobs::problems(state, findings.jobs);
+    let of_sources: Vec<_> =
+        findings.sources.iter().filter_map(|source| cluster::source_problem(source, &problems)).collect();
+    problems.extend(of_sources);
+    if let Some(is_visible) = findings.node_readers {
+        problems.extend(nodes::problems(state, is_visible));
+        problems.extend(state.regions().filter_map(|region| cluster::replication_problem(region)));
+    }
+    problems.extend(cluster::fault_problems(state, findings.is_wanted, findings.is_operator));
+    problems.extend(cluster::notifier_problems(state, findings.is_wanted, findings.is_operator));
+    problems.sort_by_key(|(severity, _)| *severity);
+    problems
+}

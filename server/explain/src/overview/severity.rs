@@ -1,0 +1,51 @@
+//! The kinds of problems.
+
+/// How bad a problem is. The worst comes first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    NoLeader,
+    /// Before the jobs, whose problems it often causes.
+    LostNode,
+    /// Tokens that were deleted in the authoritative region stay valid meanwhile.
+    Replication,
+    FailingJob,
+    DegradedJob,
+    WaitingJob,
+    ExpiringCertificate,
+    FailedCertificateOrder,
+    FailedBackup,
+    FailedSource,
+    /// A deployment has failed, and the former version runs again.
+    Revert,
+    FailedNotifier,
+    /// One that is paused, or whose canaries wait for their promotion.
+    HeldDeployment,
+    Drain,
+    /// A CSI plugin whose job does not say whether a detach is a fence.
+    UndeclaredFence,
+    /// A node without allocations, such as one that was drained and then shut down.
+    LostEmptyNode,
+    FullNode,
+}
+
+impl Severity {
+    /// The name of its alerts. Severities between which one problem moves share it. Receivers match on these names.
+    pub const fn alert_kind(self) -> &'static str {
+        match self {
+            Self::NoLeader => "NoLeader",
+            Self::LostNode | Self::LostEmptyNode => "NodeLost",
+            Self::Replication => "ReplicationFailed",
+            Self::FailingJob | Self::DegradedJob | Self::WaitingJob => "JobUnhealthy",
+            Self::ExpiringCertificate => "CertificateExpiring",
+            Self::FailedCertificateOrder => "CertificateOrderFailed",
+            Self::FailedBackup => "BackupFailed",
+            Self::FailedSource => "SourceFailed",
+            Self::Revert => "JobReverted",
+            Self::FailedNotifier => "NotifierFailed",
+            Self::HeldDeployment => "DeploymentHeld",
+            Self::Drain => "NodeDraining",
+            Self::UndeclaredFence => "FenceUndeclared",
+            Self::FullNode => "NodeFull",
+        }
+    }
+}
