@@ -43,7 +43,7 @@ pub(crate) const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     // Decides on counts from the state and from reports, as the scheduler decides on nodes.
     ("orch-autoscaler", &["orch-model", "orch-state"]),
     // Turns the state and the scheduler's findings into the sentences that the API returns.
-    ("orch-explain", &["orch-api", "orch-model", "orch-scheduler", "orch-state"]),
+    ("orch-explain", &["orch-api", "orch-ingress-tags", "orch-model", "orch-scheduler", "orch-state"]),
     // An HTTP client of Prometheus. It does not depend on scaling policies.
     ("orch-prometheus", &["orch-http-client", "orch-model"]),
     // The formats of metrics and traces. It names evaluations and jobs, and knows neither the state nor a node.
@@ -57,6 +57,8 @@ pub(crate) const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         "orch-gitops",
         &["orch-acl", "orch-admission", "orch-api", "orch-explain", "orch-model", "orch-scheduler", "orch-state"],
     ),
+    // Reports the problems of the overview, among which are those of sources. The server sends its messages.
+    ("orch-notify", &["orch-api", "orch-explain", "orch-gitops", "orch-model", "orch-scheduler", "orch-state"]),
     // Tokens depend on keys and the clock only; the servers store the keys.
     ("orch-identity", &["orch-model"]),
     // Speaks with identity providers, and knows nothing of tokens and the state.
@@ -118,6 +120,9 @@ pub(crate) const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-admission",
             "orch-fetch",
             "orch-gitops",
+            "orch-notify",
+            // Garbage collection leaves a deployment that the overview still tells of.
+            "orch-explain",
             // Which host names services ask for.
             "orch-ingress-tags",
             "orch-model",
@@ -288,6 +293,7 @@ pub(crate) const BANNED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-kube", &["tokio", "rand"]),
     ("orch-pack", &["tokio", "rand"]),
     ("orch-gitops", &["tokio", "axum", "openraft", "rand"]),
+    ("orch-notify", &["tokio", "axum", "openraft", "rand"]),
     ("orch-api", &["axum"]),
 ];
 
