@@ -38,6 +38,7 @@ pub mod federation;
 mod gitops;
 pub mod keyring;
 pub mod leader;
+mod receivers;
 mod repositories;
 pub mod rpc;
 pub mod server;

@@ -28,6 +28,21 @@ impl Coverage {
         Some(Self { names, not_before: validity.not_before.timestamp(), not_after: validity.not_after.timestamp() })
     }
 
+    /// The end of its validity, if that is too near for a renewal to be on its way: within a tenth of its lifetime, and two
+    /// weeks at most.
+    pub fn imminent_end(&self, now: i64) -> Option<i64> {
+        (!self.has_left(10, now) && self.not_after - now < 14 * 24 * 3600).then_some(self.not_after)
+    }
+
+    /// Whether this certificate is valid for longer than `other`, and for all its names.
+    pub fn supersedes(&self, other: &Self) -> bool {
+        self.not_after > other.not_after && covers(&self.names, &other.names)
+    }
+
+    pub fn names(&self) -> &[String] {
+        &self.names
+    }
+
     /// Whether more than one `parts`th of its lifetime is left.
     fn has_left(&self, parts: i64, now: i64) -> bool {
         now < self.not_after - (self.not_after - self.not_before) / parts

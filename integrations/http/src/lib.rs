@@ -4,14 +4,17 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
+mod guarded;
 mod standby;
 mod tls;
 
 use std::net::IpAddr;
 use std::time::Duration;
 
-use reqwest::{Client, ClientBuilder, Url, redirect};
+pub use reqwest::Url;
+use reqwest::{Client, ClientBuilder, redirect};
 
+pub use self::guarded::{AddressGuard, Proxy};
 pub use self::standby::StandbyRedirects;
 pub use self::tls::{Endpoint, TlsSettings, connect, connect_with};
 

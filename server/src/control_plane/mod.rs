@@ -28,6 +28,7 @@ mod dry_run;
 mod forwarding;
 mod keyring;
 mod membership;
+mod notifiers;
 mod operations;
 mod readings;
 mod regions;

@@ -354,6 +354,10 @@ impl<'a> GcStep<'a> {
         if deployment.is_active() || !self.is_old(deployment.modify_time, self.config.deployments) {
             return false;
         }
+        // The overview tells of the revert for as long as the deployment is known.
+        if !self.all && orch_explain::is_recent_revert(self.state, deployment, self.now) {
+            return false;
+        }
         let references = self.references_of(deployment.job_key());
         if deployment.modify_index > references.index || references.deployments.contains(&deployment.id) {
             return false;

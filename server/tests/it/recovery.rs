@@ -17,7 +17,8 @@ use crate::cluster::{Member, leader_of, register, servers, stale, wait_for, wait
 async fn put_variable(plane: &Arc<dyn ControlPlane>) -> Sealed {
     wait_for("there is a keyring", || async { plane.seal(b"", b"").is_ok() }).await;
     let items = plane.seal(&context(), b"secret").unwrap();
-    let change = VariableChange::Put { items: items.clone(), check_index: None, lock: None, same_since: None };
+    let change =
+        VariableChange::Put { items: items.clone(), check_index: None, lock: None, same_since: None, readers: None };
     let command = ChangeVariable { namespace: "default".into(), path: "a".into(), change };
     plane.propose(Command::ChangeVariable(Box::new(command))).await.unwrap();
     items

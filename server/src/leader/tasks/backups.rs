@@ -1,14 +1,16 @@
 //! Saves backups on the schedule of `server.backup`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use orch_failure::Backoff;
 use orch_model::Timestamp;
+use orch_model::notify::FaultKind;
 use orch_state::{State, Table};
 use tracing::warn;
 
-use super::{BUSY, IDLE, Task};
+use super::{BUSY, IDLE, Task, report_faults};
 use crate::backup::{Rotation, open_store};
 use crate::clock::wall_clock;
 use crate::config::BackupConfig;
@@ -104,6 +106,30 @@ impl Task for SaveBackups {
             metrics::backup_failed();
         }
         self.retry = result.is_err().then(|| self.backoff.next_delay());
+        let errors = result.clone().err().map(|error| (String::new(), error));
+        report_faults(context, FaultKind::Backup, errors.into_iter().collect()).await?;
         result.map_err(ConsensusError::Internal)
+    }
+}
+
+/// Without `server.backup`, the fault that an earlier leader has reported would never end.
+pub(super) struct ForgetFailedBackup;
+
+#[async_trait]
+impl Task for ForgetFailedBackup {
+    fn name(&self) -> &'static str {
+        "forget_failed_backup"
+    }
+
+    fn interval(&self, _: &LeaderContext) -> Duration {
+        Duration::from_secs(3600)
+    }
+
+    fn wakes_on(&self, _: &LeaderContext) -> &'static [Table] {
+        &[Table::Notifiers]
+    }
+
+    async fn run(&mut self, context: &LeaderContext) -> Result<(), ConsensusError> {
+        report_faults(context, FaultKind::Backup, BTreeMap::new()).await
     }
 }

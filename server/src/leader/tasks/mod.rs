@@ -6,6 +6,7 @@
 
 mod acl_tokens;
 mod backups;
+mod certificate_faults;
 mod certificates;
 mod dead_servers;
 mod dependencies;
@@ -17,6 +18,7 @@ mod inspection;
 mod launches;
 mod members;
 mod mesh;
+mod notifications;
 mod proposal_ids;
 mod region_rollouts;
 mod resealing;
@@ -34,9 +36,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
+use orch_model::notify::FaultKind;
 use orch_model::{StateIndex, Timestamp};
 use orch_node_api::calls::NodeTransport;
-use orch_state::{Scope, Table};
+use orch_state::commands::ReportFaults;
+use orch_state::{Command, RULES_WITH_NOTIFIERS, Scope, Table};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -76,14 +80,34 @@ pub(super) fn all(nodes: Arc<dyn NodeTransport>) -> Vec<Box<dyn Task>> {
         Box::new(variable_locks::ExpireVariableLocks::default()),
         Box::new(variable_rollouts::RollOutChangedVariables::default()),
         Box::new(service_certificates::IssueServiceCertificates::default()),
+        Box::new(certificate_faults::ReportCertificateFaults),
+        Box::new(notifications::SendNotifications::default()),
         Box::new(digest::CompareDigests::default()),
         Box::new(inspection::InspectState::default()),
     ]
 }
 
-/// Creates the tasks that exist only if they are configured.
+/// Creates the tasks that depend on the configuration.
 pub(super) fn configured(config: &Config) -> impl Iterator<Item = Box<dyn Task>> + use<> {
-    config.backup.clone().map(|backup| Box::new(backups::SaveBackups::new(backup)) as _).into_iter()
+    let backups: Box<dyn Task> = match config.backup.clone() {
+        Some(backup) => Box::new(backups::SaveBackups::new(backup)),
+        None => Box::new(backups::ForgetFailedBackup),
+    };
+    std::iter::once(backups)
+}
+
+/// Stores the errors of one kind of the leader's work by subject, so that the overview of each server shows them.
+async fn report_faults(
+    context: &LeaderContext,
+    kind: FaultKind,
+    errors: BTreeMap<String, String>,
+) -> Result<(), ConsensusError> {
+    let state = context.store.snapshot();
+    let report = ReportFaults { kind, errors };
+    if state.rules() < RULES_WITH_NOTIFIERS || report.is_known(&state) {
+        return Ok(());
+    }
+    context.consensus.propose(Command::ReportFaults(Box::new(report))).await.map(drop)
 }
 
 /// A task that runs after changes of the state, and at an interval. It is dropped when leadership is lost.

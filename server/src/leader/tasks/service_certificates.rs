@@ -11,6 +11,7 @@ use orch_api::ingress::{CERTIFICATES, Certificate, ORDERS};
 use orch_failure::ErrorChain;
 use orch_ingress_tags::RouterKind;
 use orch_model::load::fixed_services;
+use orch_model::notify::FaultKind;
 use orch_model::service::DEFAULT_RULE_ATTRIBUTE;
 use orch_model::variable::{Items, Variable};
 use orch_model::{Namespace, StateIndex};
@@ -18,7 +19,7 @@ use orch_state::commands::{ChangeVariable, VariableChange};
 use orch_state::{Command, JobRow, RULES_WITH_KEYRING, State, Table};
 use tracing::{info, warn};
 
-use super::Task;
+use super::{Task, report_faults};
 use crate::clock::wall_clock;
 use crate::consensus::ConsensusError;
 use crate::leader::LeaderContext;
@@ -55,7 +56,9 @@ impl Task for IssueServiceCertificates {
     }
 
     async fn run(&mut self, context: &LeaderContext) -> Result<(), ConsensusError> {
-        let Some(settings) = &context.config.acme else { return Ok(()) };
+        let Some(settings) = &context.config.acme else {
+            return report_faults(context, FaultKind::CertificateOrder, BTreeMap::new()).await;
+        };
         let state = context.store.snapshot();
         if state.rules() < RULES_WITH_KEYRING || !context.keyring.is_usable() {
             return Ok(());
@@ -112,7 +115,19 @@ impl Task for IssueServiceCertificates {
                 }
             }
         }
-        Ok(())
+        report_faults(context, FaultKind::CertificateOrder, self.failed_orders(&variables, &stored)).await
+    }
+}
+
+impl IssueServiceCertificates {
+    /// The error of each wanted certificate whose last order has failed, by its first name.
+    fn failed_orders(&self, variables: &Variables<'_>, stored: &[Coverage]) -> BTreeMap<String, String> {
+        let now = wall_clock().0 / 1_000_000_000;
+        let failed = self.wanted.iter().filter_map(|names| {
+            let error = variables.read(&format!("{ORDERS}{}", path_of(names)))?.remove("error")?;
+            orch_acme::needs_order(names, &self.wanted, stored, now).then_some((names.first()?.clone(), error))
+        });
+        failed.collect()
     }
 }
 
@@ -291,7 +306,8 @@ impl Variables<'_> {
         let plain = serde_json::to_vec(&items).map_err(|error| internal(error.to_string()))?;
         let sealed = self.context.keyring.seal(&Variable::seal_context(&home(), path), &plain);
         let items = sealed.map_err(|error| internal(error.to_string()))?;
-        self.change(path, VariableChange::Put { items, check_index: None, lock: None, same_since: None }).await
+        self.change(path, VariableChange::Put { items, check_index: None, lock: None, same_since: None, readers: None })
+            .await
     }
 
     async fn delete(&self, path: &str) -> Result<(), ConsensusError> {
