@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use http::{HeaderMap, HeaderName};
 use orch_acl::{Acl, Policy, Workload};
-use orch_admission::task_variables::policies_of;
+use orch_admission::task_variables::{acl_of_task, policies_of};
 use orch_identity::looks_like_token;
 use orch_model::NodeId;
 use orch_model::acl::{ANONYMOUS, AclPolicy, AclTokenKind, SecretHash};
@@ -197,7 +197,7 @@ impl Resolver {
     /// The permissions of a task's workload identity.
     pub(crate) fn acl_of_task(&self, state: &State, workload: &Workload) -> Result<Acl, Error> {
         let policies: Vec<_> = policies_of(state, workload).collect();
-        Ok(Acl::clone(&*self.merged(&policies)?).of_workload(workload.clone()))
+        Ok(acl_of_task(state, workload, Acl::clone(&*self.merged(&policies)?)))
     }
 
     /// The permissions of `policies` together.

@@ -54,6 +54,8 @@ pub(crate) struct Shared {
     pub(crate) agent: Arc<Agent>,
     /// Limits the number of blocking queries.
     pub(crate) waiting: Arc<Semaphore>,
+    /// Limits the reads that are computed on threads of their own.
+    pub(crate) costly_reads: Arc<Semaphore>,
     /// Limits the number of jobs that are parsed at a time.
     pub(crate) parsers: Arc<Semaphore>,
     /// Limits the number of monitors of the agent's log.

@@ -1,5 +1,6 @@
 //! Consistent and blocking reads of the state.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::response::IntoResponse as _;
@@ -24,6 +25,33 @@ pub(crate) async fn object<T: Serialize>(
     enveloped(call, scopes, |view, _| find(view)).await
 }
 
+/// Like [`object`], for an answer whose cost grows with what tenants have stored.
+pub(crate) async fn costly<T: Serialize + Send + 'static>(
+    call: &Call,
+    scopes: &[Scope],
+    find: impl FnOnce(&View, &Read) -> Result<T, Error> + Send + 'static,
+) -> Result<Response, Error> {
+    let (view, read) = fresh_view(call, call.read()?, scopes).await?;
+    let meta = ReadMeta::from_view(&view, view.newest(scopes));
+    let found = on_thread(call, move || find(&view, &read)).await?;
+    answer(call, found, &meta)
+}
+
+/// Computes on a thread of its own, so that other requests do not wait for it.
+pub(crate) async fn on_thread<T: Send + 'static>(
+    call: &Call,
+    compute: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Error> {
+    let permit = Arc::clone(&call.costly_reads).acquire_owned().await;
+    // The thread goes on if the client leaves.
+    let computed = tokio::task::spawn_blocking(move || {
+        let _permit = permit;
+        compute()
+    })
+    .await;
+    computed.map_err(|error| Error::internal(error.to_string()))
+}
+
 /// Like [`object`], for responses that repeat the metadata of the headers in their body.
 pub(crate) async fn enveloped<T: Serialize>(
     call: &Call,
@@ -31,7 +59,11 @@ pub(crate) async fn enveloped<T: Serialize>(
     find: impl FnOnce(&View, &ReadMeta) -> Result<T, Error>,
 ) -> Result<Response, Error> {
     let (view, meta) = view(call, scopes).await?;
-    let mut response = match find(&view, &meta) {
+    answer(call, find(&view, &meta), &meta)
+}
+
+fn answer<T: Serialize>(call: &Call, found: Result<T, Error>, meta: &ReadMeta) -> Result<Response, Error> {
+    let mut response = match found {
         Ok(found) => call.answer(&found)?,
         // A blocking query for a missing object needs the index, too.
         Err(error) if error.kind() == Kind::NotFound => error.into_response(),

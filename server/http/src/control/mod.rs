@@ -11,6 +11,7 @@ mod backups;
 mod forwarding;
 mod keys;
 mod membership;
+mod notifiers;
 mod operations;
 mod planning;
 mod prerequisites;
@@ -25,6 +26,7 @@ pub use backups::Backups;
 pub use forwarding::Forwarding;
 pub use keys::KeyManagement;
 pub use membership::ServerMembership;
+pub use notifiers::{CheckedReceiver, NotifierReceivers};
 pub use operations::{Operations, Schedulers};
 pub use orch_node_api::volume_definition::PutHostVolume;
 pub use orch_state::{Scope, Table};
@@ -102,6 +104,7 @@ pub trait ControlPlane:
     + RegionAccess
     + Operations
     + SourceRepositories
+    + NotifierReceivers
     + Send
     + Sync
     + 'static

@@ -34,13 +34,30 @@ pub(crate) const PARTS: [Param; 2] = [
     flag("task_states", "Include the states of tasks; default: true"),
 ];
 
+pub(super) const SORT: Param = text(
+    "sort",
+    "`modified`: the allocation that changed last comes first; `live`: unended ones first, then the newest",
+);
+
+/// A rank by which a list is sorted, the highest first.
+type Rank = fn(&Allocation) -> u64;
+
+pub(super) fn rank(call: &Call) -> Result<Option<Rank>, Error> {
+    match call.params.get("sort") {
+        "" => Ok(None),
+        "modified" => Ok(Some(|alloc| alloc.modify_index.0)),
+        "live" => Ok(Some(|alloc| u64::from(!alloc.is_client_terminal()) << 62 | alloc.create_index.0)),
+        other => Err(Error::invalid(format!("Invalid sort {other:?}: use modified or live"))),
+    }
+}
+
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::get("/v1/allocations", Access::READ_JOB, "List allocations", all)
             .lists::<AllocListStub>()
             .params(&PARTS)
             .params(&[
-                text("sort", "`modified`: the allocation that changed last comes first"),
+                SORT,
                 text("node_id", "Only those of the node with this full ID"),
                 text("job_id", "Only those of this job, in the namespace of the request"),
             ]),
@@ -56,11 +73,7 @@ pub(crate) fn routes() -> Vec<Route> {
 
 async fn all(call: Call) -> Result<Response, Error> {
     let parts = parts(&call)?;
-    let is_by_change = match call.params.get("sort") {
-        "" => false,
-        "modified" => true,
-        other => return Err(Error::invalid(format!("Invalid sort {other:?}: use modified"))),
-    };
+    let rank = rank(&call)?;
     let scope = match call.read()?.namespace {
         Some(namespace) => Scope::Namespace(Table::Allocs, namespace),
         None => Scope::Table(Table::Allocs),
@@ -72,19 +85,19 @@ async fn all(call: Call) -> Result<Response, Error> {
             let has_prefix =
                 |alloc: &&Arc<Allocation>| read.prefix.is_empty() || alloc.id.to_string().starts_with(&read.prefix);
             let allocs = owner.allocs(view).into_iter().filter(is_wanted).filter(has_prefix);
-            if is_by_change {
-                return latest_changes(view, read, allocs, parts);
+            if let Some(rank) = rank {
+                return ranked(view, read, rank, allocs, parts);
             }
             return stubs(view, read, Order::Created, sorted(allocs, |alloc| (alloc.create_index, alloc.id)), parts);
         }
-        if read.prefix.is_empty() && !is_by_change {
+        if read.prefix.is_empty() && rank.is_none() {
             let allocs = view.allocs_by_creation(created_range(read, AllocId::from_uuid));
             return stubs(view, read, Order::Created, allocs.filter(is_wanted).cloned(), parts);
         }
         let (first, last) = ids::range(&read.prefix)?;
         let allocs = view.allocs_between(AllocId::from_uuid(first), AllocId::from_uuid(last));
-        if is_by_change {
-            return latest_changes(view, read, allocs.filter(is_wanted), parts);
+        if let Some(rank) = rank {
+            return ranked(view, read, rank, allocs.filter(is_wanted), parts);
         }
         stubs(view, read, Order::Id, allocs.filter(is_wanted).cloned(), parts)
     })
@@ -116,16 +129,17 @@ impl Owner {
     }
 }
 
-/// A page of `allocs`, the one that changed last first.
-fn latest_changes<'a>(
+/// A page of `allocs`, the one with the highest rank first.
+pub(super) fn ranked<'a>(
     view: &View,
     read: &Read,
+    rank: Rank,
     allocs: impl Iterator<Item = &'a Arc<Allocation>>,
     parts: AllocListParts,
 ) -> Result<Page<AllocListStub>, Error> {
-    let allocs = sorted(allocs, |alloc| (alloc.modify_index, alloc.id));
+    let allocs = sorted(allocs, |alloc| (rank(alloc), alloc.id));
     let read = Read { reverse: !read.reverse, ..read.clone() };
-    stubs_by(view, &read, &|alloc| Key::Created(alloc.modify_index.0, alloc.id.to_string()), allocs, parts)
+    stubs_by(view, &read, &|alloc| Key::Created(rank(alloc), alloc.id.to_string()), allocs, parts)
 }
 
 /// The optional parts that a list of allocations includes.

@@ -7,7 +7,7 @@ use orch_api::certificate::{
 };
 use orch_model::enrolment::{AgentId, CertificateAuthority, CertificatesRequired, EnrolledAgent, JoinToken};
 use orch_model::{Nanos, NodeId, RaftId, StateIndex, Timestamp};
-use orch_state::{Command, RULES_WITH_CERTIFICATES, State, commands};
+use orch_state::{Command, RULES_WITH_CERTIFICATES, RULES_WITH_TOKENS_FOR_BOTH, State, commands};
 use orch_tls::{fingerprint, root_hash, secret_hash};
 
 use crate::Response;
@@ -155,11 +155,14 @@ async fn create_token(mut call: Call) -> Result<Response, Error> {
     )?;
     let request: JoinTokenRequest = call.json_if_any().await?.unwrap_or_default();
     let ttl = token_lifetime(&request.ttl)?;
-    if request.server && !request.node_pool.is_empty() {
+    if request.server && !request.client && !request.node_pool.is_empty() {
         return Err(Error::invalid("servers belong to no node pool: leave NodePool out"));
     }
     if request.uses > MAX_USES {
         return Err(Error::invalid(format!("Uses must be at most {MAX_USES}")));
+    }
+    if request.server && request.client {
+        call.need_rules(RULES_WITH_TOKENS_FOR_BOTH).await?;
     }
     let (token, expires_at, index) = issue(&call, request, ttl).await?;
     call.written(&JoinTokenCreated { token, expiration_time: Time(expires_at) }, index)
@@ -185,6 +188,7 @@ async fn approve(call: Call, code: String) -> Result<Response, Error> {
         node_pool: String::new(),
         agent_name: String::new(),
         uses: 1,
+        client_uses: None,
         // The machine may be switched off for long.
         expires_at: Timestamp(now().0.saturating_add(MAX_TTL)),
     };
@@ -227,6 +231,7 @@ async fn issue(call: &Call, request: JoinTokenRequest, ttl: Nanos) -> Result<(St
         node_pool: request.node_pool,
         agent_name: request.agent_name,
         uses: request.uses.max(1),
+        client_uses: (request.server && request.client).then_some(request.uses.max(1)),
         expires_at,
     };
     let index = call.propose(Command::CreateJoinToken(commands::CreateJoinToken { token: record })).await?.index;

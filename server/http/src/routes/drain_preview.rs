@@ -43,8 +43,8 @@ async fn preview(mut call: Call, path_id: String) -> Result<Response, Error> {
     }
     let simulated = control.simulate_drain(view.state, node_id, drain).await?;
     let acl = call.acl();
-    let moves = orch_explain::explain_drain(&simulated, drain.deadline, &|namespace| {
+    let preview = orch_explain::explain_drain(&simulated, drain.deadline, &|namespace| {
         acl.allows(namespace.as_str(), &[Capability::ReadJob])
     });
-    call.answer(&DrainPreview { moves })
+    call.answer(&preview)
 }

@@ -45,7 +45,7 @@ pub(crate) fn routes() -> Vec<Route> {
             .answers::<JobDeregisterResponse>(),
         Route::get("/v1/job/{job_id*}/allocations", Access::READ_JOB, "List the allocations of a job", allocations)
             .lists::<AllocListStub>()
-            .params(&[ALL])
+            .params(&[ALL, allocations::SORT])
             .params(&allocations::PARTS),
         Route::get("/v1/job/{job_id*}/evaluations", Access::READ_JOB, "List the evaluations of a job", evaluations)
             .lists::<Evaluation>(),
@@ -132,13 +132,17 @@ async fn allocations(call: Call, id: String) -> Result<Response, Error> {
     let key = jobs::key(&call, &id);
     let all = call.params.flag("all")?.unwrap_or(false);
     let parts = allocations::parts(&call)?;
+    let rank = allocations::rank(&call)?;
     let scopes = [Scope::Job(Table::Allocs, key.clone())];
     query::list::<AllocListStub>(&call, &scopes, |view, read| {
         let mut allocs: Vec<_> = view.allocs_of_job(&key).cloned().collect();
         if let Some(job) = view.job(&key).filter(|_| !all) {
             allocs.retain(|alloc| alloc.job.create_index == job.create_index);
         }
-        allocations::stubs(view, read, Order::Id, allocs, parts)
+        match rank {
+            Some(rank) => allocations::ranked(view, read, rank, allocs.iter(), parts),
+            None => allocations::stubs(view, read, Order::Id, allocs, parts),
+        }
     })
     .await
 }

@@ -102,7 +102,7 @@ impl Needs {
         for (workload, task) in workloads(job) {
             for read in reads_of_task(task, &job.namespace) {
                 match read {
-                    TaskRead::Variable { namespace, path } => self.add_variable(&workload, &namespace, path),
+                    TaskRead::Variable { namespace, path } => self.add_variable(state, &workload, &namespace, path),
                     TaskRead::VariableList { namespace, prefix } => self.add_list(&namespace, &prefix),
                     TaskRead::Keys(query) => self.add_keys(state, &job.namespace, &query),
                     TaskRead::Nodes => self.reads_nodes = true,
@@ -112,7 +112,12 @@ impl Needs {
         }
     }
 
-    fn add_variable(&mut self, workload: &Workload, namespace: &str, path: String) {
+    fn add_variable(&mut self, state: &State, workload: &Workload, namespace: &str, path: String) {
+        // A policy would outlast the job's removal from the readers.
+        let own = state.variable(&namespace.into(), &path).filter(|_| namespace == workload.namespace);
+        if own.is_some_and(|variable| variable.readers.contains(&workload.job_id)) {
+            return;
+        }
         // No variable has an invalid name, and a `*` in one would grant many.
         if is_plain(namespace) && check_path(&path).is_ok() && !workload.owns(namespace, &path) {
             self.paths_in(namespace).insert(path, "read");

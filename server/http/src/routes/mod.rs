@@ -45,6 +45,7 @@ mod metrics;
 mod monitor;
 mod namespaces;
 mod nodes;
+mod notifiers;
 mod operator;
 mod overview;
 mod parsed_job;
@@ -62,6 +63,7 @@ mod services;
 mod simulation;
 mod sizes;
 mod sources;
+mod stats;
 mod status;
 mod usage;
 mod variable_use;
@@ -97,6 +99,7 @@ pub(crate) static USERS: LazyLock<Vec<Section>> = LazyLock::new(|| {
                 scaling_policies::routes(),
                 recommendations::routes(),
                 sizes::routes(),
+                stats::routes_of_jobs(),
                 why::routes(),
                 job_logs::routes(),
             ],
@@ -107,7 +110,14 @@ pub(crate) static USERS: LazyLock<Vec<Section>> = LazyLock::new(|| {
         section("Deployments", vec![deployments::routes()]),
         section(
             "Nodes",
-            vec![nodes::routes(), fleet::routes(), drain_preview::routes(), simulation::routes(), pools::routes()],
+            vec![
+                nodes::routes(),
+                stats::routes_of_nodes(),
+                fleet::routes(),
+                drain_preview::routes(),
+                simulation::routes(),
+                pools::routes(),
+            ],
         ),
         section("Namespaces", vec![namespaces::routes(), quotas::routes()]),
         section(
@@ -125,6 +135,7 @@ pub(crate) static USERS: LazyLock<Vec<Section>> = LazyLock::new(|| {
         section("Workload identities", vec![identities::routes()]),
         section("Services", vec![services::routes()]),
         section("Mesh", vec![intentions::routes(), mesh::routes(), mesh::routes_of_every_agent()]),
+        section("Notifiers", vec![notifiers::routes()]),
         section("Events", vec![events::routes()]),
         section(
             "Volumes",
@@ -215,6 +226,7 @@ pub(crate) static SERVERS: LazyLock<Vec<Route>> = LazyLock::new(|| {
         job_logs::routes_between_agents(),
         usage::routes_between_agents(),
         sizes::routes_between_agents(),
+        stats::routes_between_agents(),
         mesh::routes_between_agents(),
         rendezvous::routes_between_agents(),
     ];

@@ -3,14 +3,13 @@
 use std::collections::{BTreeMap, HashMap};
 
 use orch_api::overview::{AllocTile, NodeOverview, Overview};
-use orch_explain::NodeLoad;
+use orch_explain::{Findings, NodeLoad};
 use orch_model::allocation::ClientStatus;
-use orch_model::job::JobStatus;
+use orch_model::job::TaskGroup;
 use orch_model::node::Eligibility;
-use orch_model::{Allocation, JobKey, Namespace, Node, NodeId};
-use orch_state::JobRow;
+use orch_model::{Allocation, Job, Namespace, Node, NodeId};
 
-use super::why;
+use super::{sources, why};
 use crate::Response;
 use crate::call::{Call, query};
 use crate::control::{Scope, Table, View};
@@ -24,8 +23,8 @@ const MAX_PROBLEMS: usize = 50;
 /// Number of allocations up to which nodes list them.
 const MAX_TILES: usize = 2000;
 
-/// Number of unfinished children of one job that are examined. A queue of dispatched jobs can be very long.
-const MAX_LIVE_CHILDREN: usize = 10;
+/// Number of nodes from which a cluster counts as a fleet.
+const FLEET_NODES: usize = 10;
 
 pub(crate) fn routes() -> Vec<Route> {
     const READ: Access = Access::Any(&[Access::READ_JOB, Access::Node(Level::Read)]);
@@ -50,20 +49,27 @@ async fn overview(call: Call) -> Result<Response, Error> {
     let may_read_nodes = call.acl().allows_node(Level::Read);
     let mut problems: Vec<_> =
         (lists_problems && !view.known_leader).then(orch_explain::leader_problem).into_iter().collect();
-    let rows = if lists_problems { examined_jobs(&view, &read) } else { Vec::new() };
+    let is_wanted = |namespace: &Namespace| read.is_in(namespace);
     let mut jobs = BTreeMap::new();
-    for (row, explained) in rows.iter().zip(why::explain_jobs(&call, &view, &rows).await?) {
-        problems.extend(orch_explain::job_problem(&view, &row.job, &explained));
-        if let Some(health) = explained.health.filter(|_| row.job.parent_id.is_empty()) {
-            *jobs.entry(health).or_default() += 1;
+    if lists_problems {
+        let rows = orch_explain::examined_jobs(&view, &is_wanted, crate::clock::now());
+        let reasons = why::explain_jobs(&call, &view, &rows).await?;
+        let explained: Vec<_> = rows.iter().map(|row| &*row.job).zip(&reasons).collect();
+        for (_, reasons) in explained.iter().filter(|(job, _)| job.parent_id.is_empty()) {
+            reasons.health.into_iter().for_each(|health| *jobs.entry(health).or_default() += 1);
         }
+        let sources = view.sources().filter(|source| is_wanted(&source.key.namespace));
+        let is_visible = |namespace: &Namespace| read.visible.includes(namespace);
+        let findings = Findings {
+            jobs: &explained,
+            sources: &sources.map(|source| sources::report(&call, &view, source)).collect::<Vec<_>>(),
+            is_wanted: &is_wanted,
+            node_readers: may_read_nodes.then_some(&is_visible),
+            is_operator: call.acl().allows_operator(Level::Read),
+        };
+        problems.extend(orch_explain::problems(&view, &findings));
     }
     let (mut nodes, allocations) = occupied_nodes(&view, &read);
-    if lists_problems && may_read_nodes {
-        problems.extend(nodes.iter().filter_map(|listed| orch_explain::node_problem(listed.node, listed.load)));
-        problems.extend(view.regions().filter_map(|region| orch_explain::replication_problem(region)));
-    }
-    problems.sort_by_key(|(severity, _)| *severity);
     let only_node = call.params.get("node");
     let job_part = call.params.get("job").to_lowercase();
     nodes.retain(|listed| {
@@ -75,10 +81,24 @@ async fn overview(call: Call) -> Result<Response, Error> {
         problems: problems.into_iter().take(MAX_PROBLEMS).map(|(_, problem)| problem).collect(),
         jobs,
         allocations,
+        features: features(&view, &read, may_read_nodes),
         nodes: (lists_nodes && may_read_nodes).then(|| nodes.iter().map(|node| node.row(has_tiles)).collect()),
     })?;
     meta.write_to(response.headers_mut());
     Ok(response)
+}
+
+fn features(view: &View, read: &Read, may_read_nodes: bool) -> Vec<String> {
+    let is_fleet = view.nodes().nth(FLEET_NODES - 1).is_some()
+        || view.nodes().any(|node| node.described.heartbeat_interval().is_some());
+    let uses_mesh =
+        |job: &Job| job.task_groups.iter().any(TaskGroup::is_in_mesh) && read.visible.includes(&job.namespace);
+    let used = [
+        ("fleet", may_read_nodes && is_fleet),
+        ("mesh", view.jobs().any(|row| uses_mesh(&row.job))),
+        ("sources", view.sources().any(|source| read.visible.includes(&source.key.namespace))),
+    ];
+    used.into_iter().filter(|(_, is_used)| *is_used).map(|(name, _)| name.to_owned()).collect()
 }
 
 fn scopes(read: &Read) -> Vec<Scope> {
@@ -87,29 +107,10 @@ fn scopes(read: &Read) -> Vec<Scope> {
         None => Scope::Table(table),
     });
     // The allocations of all namespaces fill the nodes.
-    of_jobs.into_iter().chain([Table::Allocs, Table::Nodes, Table::Regions].map(Scope::Table)).collect()
-}
-
-/// All jobs that users have submitted, and of the children of each the newest and the oldest unfinished ones.
-///
-/// So a dispatched job that has failed is a problem until the next one. An ended launch is reported by its parent.
-fn examined_jobs<'v>(view: &'v View, read: &Read) -> Vec<&'v JobRow> {
-    let mut rows = Vec::new();
-    let mut families: BTreeMap<(&Namespace, &str), Vec<&JobRow>> = BTreeMap::new();
-    for row in view.jobs().filter(|row| read.is_in(&row.job.namespace)) {
-        match row.job.parent_id.as_str() {
-            "" => rows.push(&**row),
-            parent => families.entry((&row.job.namespace, parent)).or_default().push(row),
-        }
-    }
-    for ((namespace, parent), mut children) in families {
-        children.sort_by_key(|row| row.job.create_index);
-        let parent = view.job_row(&JobKey::new(namespace, &parent.into()));
-        let newest = children.pop_if(|_| !parent.is_some_and(|parent| parent.follows_launches()));
-        let live = children.into_iter().filter(|row| row.status != JobStatus::Dead);
-        rows.extend(live.take(MAX_LIVE_CHILDREN).chain(newest));
-    }
-    rows
+    of_jobs
+        .into_iter()
+        .chain([Table::Allocs, Table::Nodes, Table::Regions, Table::Sources, Table::Notifiers].map(Scope::Table))
+        .collect()
 }
 
 /// A node with the allocations on it that the caller may read.
@@ -123,8 +124,12 @@ struct OccupiedNode<'v> {
 /// All nodes by name, and the number of running allocations in the namespace of the request.
 fn occupied_nodes<'v>(view: &'v View, read: &Read) -> (Vec<OccupiedNode<'v>>, u64) {
     let mut nodes: HashMap<NodeId, OccupiedNode<'v>> = HashMap::new();
+    let loads = orch_explain::node_loads(view, &|namespace| read.visible.includes(namespace));
     for node in view.nodes() {
-        nodes.insert(node.id, OccupiedNode { node, load: NodeLoad::default(), allocs: Vec::new() });
+        nodes.insert(
+            node.id,
+            OccupiedNode { node, load: loads.get(&node.id).copied().unwrap_or_default(), allocs: Vec::new() },
+        );
     }
     // Policies are matched once for each namespace.
     let mut visible: BTreeMap<&Namespace, bool> = BTreeMap::new();
@@ -136,13 +141,8 @@ fn occupied_nodes<'v>(view: &'v View, read: &Read) -> (Vec<OccupiedNode<'v>>, u6
         }
         let is_asked_for = read.namespace.as_ref().is_none_or(|asked| asked == namespace);
         running += u64::from(is_asked_for && alloc.client_status == ClientStatus::Running);
-        let Some(OccupiedNode { node, load, allocs }) = nodes.get_mut(&alloc.node_id) else { continue };
-        let is_lost = alloc.client_status == ClientStatus::Lost && alloc.modify_time >= node.status_updated_at;
-        load.lost += usize::from(is_lost);
-        load.live += usize::from(!alloc.is_client_terminal());
-        if alloc.holds_resources() {
-            load.reserved = load.reserved.saturating_add(alloc.usage);
-            allocs.extend(is_asked_for.then_some(&**alloc));
+        if let Some(node) = nodes.get_mut(&alloc.node_id).filter(|_| is_asked_for && alloc.holds_resources()) {
+            node.allocs.push(alloc);
         }
     }
     let mut nodes: Vec<_> = nodes.into_values().collect();

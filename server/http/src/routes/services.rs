@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use orch_api::service::{NodeAddress, ServiceSummary};
+use orch_api::service::{NodeAddress, ServiceRoute, ServiceSummary};
+use orch_explain::Addresses;
 use orch_model::allocation::{ServiceInstance, ServiceStatus};
 use orch_model::service::{NamespaceServices, ServiceRegistration, choose};
 use orch_model::{AllocId, Allocation, Namespace};
@@ -34,6 +35,15 @@ pub(crate) fn routes() -> Vec<Route> {
             summaries,
         )
         .lists::<ServiceSummary>(),
+        Route::get("/v1/orch/routes", Access::READ_JOB, "List the routes of the ingress, with their URLs", all_routes)
+            .reads::<Vec<ServiceRoute>>(),
+        Route::get(
+            "/v1/orch/job/{job_id*}/routes",
+            Access::READ_JOB,
+            "List the URLs of a job: routes, or else web ports",
+            job_routes,
+        )
+        .reads::<Vec<ServiceRoute>>(),
         Route::get("/v1/service/{service_name*}", READ, "List the instances of a service", instances)
             .lists::<ServiceRegistration>()
             .params(&[text("choose", CHOOSE)]),
@@ -125,6 +135,25 @@ fn summary(view: &View, namespace: &Namespace, name: &str) -> ServiceSummary {
         address: example.address,
         port: example.port,
     }
+}
+
+async fn all_routes(call: Call) -> Result<Response, Error> {
+    let scopes = [scope(&call)?, Scope::Table(Table::Jobs), Scope::Table(Table::Nodes)];
+    query::costly(&call, &scopes, |view, read| {
+        let mut addresses = Addresses::new(view);
+        let jobs = view.jobs().filter(|row| read.is_in(&row.job.namespace));
+        Ok(jobs.flat_map(|row| addresses.routes(&row.job)).collect::<Vec<_>>())
+    })
+    .await
+}
+
+async fn job_routes(call: Call, id: String) -> Result<Response, Error> {
+    let key = jobs::key(&call, &id);
+    let scopes = [Table::Jobs, Table::Allocs].map(|table| Scope::Job(table, key.clone()));
+    query::costly(&call, &scopes, move |view, _| {
+        Ok(Addresses::new(view).routes_and_ports(view.job(&key).ok_or_else(jobs::not_found)?))
+    })
+    .await
 }
 
 async fn instances(call: Call, name: String) -> Result<Response, Error> {

@@ -1,5 +1,6 @@
 //! Variables: encrypted keys and values under a path.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use http::StatusCode;
@@ -9,8 +10,8 @@ use orch_api::variable::VariableLock;
 use orch_model::keyring::Sealed;
 use orch_model::variable::{self, DEFAULT_LOCK_TIME, Items};
 use orch_model::{Namespace, Nanos, StateIndex, Timestamp};
-use orch_state::Command;
 use orch_state::commands::{ChangeVariable, VariableChange};
+use orch_state::{Command, RULES_WITH_VARIABLE_READERS};
 use uuid::Uuid;
 
 use crate::Response;
@@ -160,7 +161,8 @@ async fn put(call: Call, path: String) -> Result<Response, Error> {
             opened_items(&**control, &namespace, &path, &stored.items).is_ok_and(|items| items == given.items)
         });
         let same_since = same.map(|stored| stored.items_index);
-        VariableChange::Put { items: seal()?, check_index: check_index(&call)?, lock, same_since }
+        let readers = new_readers(&call, &given, stored.map(|stored| &**stored)).await?;
+        VariableChange::Put { items: seal()?, check_index: check_index(&call)?, lock, same_since, readers }
     };
     // Who may write a variable need not be permitted to read it.
     let may_read = call.caller().acl().allows_variable(namespace.as_str(), &path, VariableCapability::Read);
@@ -184,6 +186,28 @@ async fn put(call: Call, path: String) -> Result<Response, Error> {
         lock.id = own_lock.map(|id| id.to_string()).unwrap_or_default();
     }
     call.written(&written, index)
+}
+
+/// The readers that a write sets; `None` if it leaves them as they are.
+async fn new_readers(
+    call: &Call,
+    given: &Variable,
+    stored: Option<&variable::Variable>,
+) -> Result<Option<BTreeSet<String>>, Error> {
+    let Some(readers) = &given.readers else { return Ok(None) };
+    let readers = readers.iter().cloned().collect();
+    variable::check_readers(&readers).map_err(Error::invalid)?;
+    call.need_rules(RULES_WITH_VARIABLE_READERS).await?;
+    // Versions of a job can pin the former items, which a new reader would get although the writer may not see them.
+    if let Some(stored) = stored.filter(|stored| !readers.is_subset(&stored.readers))
+        && !call.acl().allows_variable(stored.namespace.as_str(), &stored.path, VariableCapability::Read)
+    {
+        return Err(Error::new(
+            Kind::Forbidden,
+            "Permission denied: adding a reader to an existing variable also needs `read`",
+        ));
+    }
+    Ok(Some(readers))
 }
 
 /// Indexes and times of the write at `index`, after which the variable was changed to `stored`.

@@ -226,6 +226,9 @@ impl UsageReports for FakeNode {
     fn usage_history(&self, job: &orch_model::JobKey) -> Option<orch_model::sizing::JobHistory> {
         Some(super::sizing::history_of(self, job))
     }
+    fn timeline(&self, query: &orch_model::timeline::TimelineQuery) -> orch_model::timeline::NodeTimeline {
+        super::stats::timeline_of(query)
+    }
 }
 
 #[async_trait]

@@ -43,6 +43,8 @@ async fn each_job_gets_a_policy_for_exactly_the_variables_that_it_reads() {
     servers.register(with_template("web", r#"{{ nomadVar "nomad/jobs/db" }}{{ nomadVarList "users@apps" }}"#), 1001);
     servers.register(with_template("own", r#"{{ nomadVar "nomad/jobs/own" }}{{ key "currency" }}"#), 1002);
     servers.register(with_template("greedy", r#"{{ nomadVar "*" }}{{ nomadVar "a@*" }}"#), 1003);
+    put(&open, "/v1/var/shared", r#"{"Items":{"a":"b"},"Readers":["reader"]}"#).await;
+    servers.register(with_template("reader", r#"{{ nomadVar "shared" }}"#), 1005);
     let shop = with_template("shop", r#"{{ key "currency" }}{{ key "of/consul" }}"#);
     servers.register(Job { namespace: "apps".into(), ..shop }, 1004);
 

@@ -44,7 +44,7 @@ async fn a_cluster_without_problems_shows_its_nodes() {
     });
     assert_eq!(
         overview(&servers, "").await,
-        json!({ "Problems": [], "MoreProblems": 0, "Jobs": { "healthy": 1 }, "Allocations": 2, "Nodes": [node] })
+        json!({ "Problems": [], "MoreProblems": 0, "Jobs": { "healthy": 1 }, "Allocations": 2, "Nodes": [node], "Features": [] })
     );
     assert_eq!(overview(&servers, "nodes=false").await["Nodes"], Value::Null);
 }
@@ -90,7 +90,7 @@ async fn a_lost_node_says_since_when_and_how_many_allocations_it_had() {
     let expected = json!({
         "Kind": "node", "Namespace": "", "ID": uuid(2), "Name": "node-1", "State": "down",
         "Text": "Down since 2030-01-01T00:00:04Z; it had 2 allocations", "Command": "orch node status 00000000",
-        "Allocation": "", "Task": "",
+        "Allocation": "", "Task": "", "Title": "Node is down", "Page": format!("clients/{}", uuid(2)), "Cause": null,
     });
     assert_eq!(woken["Problems"][0], expected);
     let lost =
@@ -171,15 +171,49 @@ async fn a_periodic_job_fails_until_a_later_launch_has_succeeded() {
         (3, ClientStatus::Complete, &[]),
     ] {
         let id = format!("backup/periodic-{number}");
-        let key = servers.register(Job { parent_id: "backup".into(), ..batch(&id) }, 1000 + number).key();
-        servers.place(&id, 1000 + number, &[number]);
-        servers.report(number, status, None);
-        let state = servers.state();
-        let evals =
-            state.evals_of_job(&key).map(|eval| Evaluation { status: EvalStatus::Complete, ..(**eval).clone() });
-        servers.write(Command::PutEvals(PutEvals { evals: evals.collect() }));
+        run_child(&servers, Job { parent_id: "backup".into(), ..batch(&id) }, number, status);
         assert_eq!(problems(&overview(&servers, "").await), expected, "launch {number}");
     }
+}
+
+#[tokio::test]
+async fn a_periodic_job_reports_a_launch_that_is_still_being_retried() {
+    let servers = Servers::new();
+    let batch = |id: &str| Job { r#type: "batch".into(), ..testing::job(id, 1) };
+    let periodic = Some(PeriodicConfig { spec: "@daily".into(), ..PeriodicConfig::default() });
+    servers.register(Job { periodic, ..batch("dump") }, 1000);
+    servers.register(Job { parent_id: "dump".into(), ..batch("dump/periodic-1") }, 1001);
+    servers.place("dump/periodic-1", 1001, &[1]);
+    servers.report(1, ClientStatus::Failed, None);
+    let found = overview(&servers, "").await;
+    assert_eq!(problems(&found), ["job dump/periodic-1 failing"]);
+    let title =
+        async || get(&router(Some(servers.clone()), None), "/v1/orch/job/dump/why").await.json()["Title"].clone();
+    assert_eq!(title().await, "Running launch is in trouble");
+
+    put_eval(&servers, "dump/periodic-1", 1002, EvalStatus::Blocked);
+    assert_eq!(title().await, "No node can run it");
+}
+
+#[tokio::test]
+async fn a_dispatched_job_that_has_failed_stays_a_problem_while_later_ones_succeed() {
+    let servers = Servers::new();
+    let batch = |id: &str| Job { r#type: "batch".into(), ..testing::job(id, 1) };
+    servers.register(Job { parameterized_job: Some(ParameterizedJobConfig::default()), ..batch("work") }, 1000);
+    for (number, status) in [(1, ClientStatus::Failed), (2, ClientStatus::Complete), (3, ClientStatus::Complete)] {
+        run_child(&servers, Job { parent_id: "work".into(), ..batch(&format!("work/{number}")) }, number, status);
+    }
+    assert_eq!(problems(&overview(&servers, "").await), ["job work/1 failing"]);
+}
+
+/// Gives it the allocation `number` with that status, and ends its evaluations.
+fn run_child(servers: &Servers, child: Job, number: u32, status: ClientStatus) {
+    let key = servers.register(child, 1000 + number).key();
+    servers.place(key.job_id.as_str(), 1000 + number, &[number]);
+    servers.report(number, status, None);
+    let state = servers.state();
+    let evals = state.evals_of_job(&key).map(|eval| Evaluation { status: EvalStatus::Complete, ..(**eval).clone() });
+    servers.write(Command::PutEvals(PutEvals { evals: evals.collect() }));
 }
 
 #[tokio::test]

@@ -11,9 +11,9 @@ use orch_api::operator::{AutopilotHealth, HeldNode};
 use orch_api::volume::HostVolumeDeleteResponse;
 use orch_api::{AgentMember, BrakeStatus, PartHealth, RaftConfiguration, RaftServer, TransferLeadership};
 use orch_http::control::{
-    AclBootstrapFiles, Backup, Backups, ClusterSecurity, DeleteHostVolume, DryRun, Forwarding, HostVolumeWritten,
-    JobPlanning, Joined, KeyManagement, LeadershipTarget, Operations, PutHostVolume, ServerMembership, StateAccess,
-    VolumeManagement, rejected,
+    AclBootstrapFiles, Backup, Backups, CheckedReceiver, ClusterSecurity, DeleteHostVolume, DryRun, Forwarding,
+    HostVolumeWritten, JobPlanning, Joined, KeyManagement, LeadershipTarget, NotifierReceivers, Operations,
+    PutHostVolume, ServerMembership, StateAccess, VolumeManagement, rejected,
 };
 use orch_http::{Body, Consistency, ControlPlane, Error, Request, Response, Scope, Table, View};
 use orch_model::acl::AclToken;
@@ -24,6 +24,7 @@ use orch_model::gitops::{GitSource, Rendering};
 use orch_model::ids::{PlanId, Secret};
 use orch_model::keyring::{RootKeyState, Sealed};
 use orch_model::node::NodeDescription;
+use orch_model::notify::{Notifier, NotifierFormat};
 use orch_model::plan::{Placement, Plan, PlanResult};
 use orch_model::region::RegionDescription;
 use orch_model::seed::Seed;
@@ -417,6 +418,20 @@ impl VolumeManagement for Servers {
         let removed = step(DeleteStep::Begin { force }).and_then(|_| step(DeleteStep::Finish));
         let index = removed.map_err(|rejection| rejected(&rejection))?.index.0;
         Ok(HostVolumeDeleteResponse { index, data: None })
+    }
+}
+
+#[async_trait]
+impl NotifierReceivers for Servers {
+    fn check_receiver(&self, url: &str, format: Option<NotifierFormat>, _: bool) -> Result<CheckedReceiver, Error> {
+        let origin = url.rsplit_once('/').ok_or_else(|| Error::invalid("this is no URL"))?.0.to_owned();
+        Ok(CheckedReceiver { url: url.to_owned(), origin, format: format.unwrap_or_default() })
+    }
+    fn advertised_http_address(&self) -> &'static str {
+        "192.0.2.1:4646"
+    }
+    async fn send_test(&self, notifier: &Notifier) -> Result<(), String> {
+        Err(format!("{} cannot be reached", notifier.settings.origin))
     }
 }
 

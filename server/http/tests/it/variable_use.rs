@@ -67,3 +67,28 @@ async fn a_token_sees_the_tasks_of_the_jobs_that_it_may_read() {
     assert_eq!(tasks(&ask(&router, "GET", USE, &token("list-jobs", "nomad/*"), "").await.json()), json!([]));
     assert_eq!(ask(&router, "GET", USE, &token("read-job", "other/*"), "").await.status, StatusCode::FORBIDDEN);
 }
+
+#[tokio::test]
+async fn a_reader_may_read_and_only_a_token_that_may_read_adds_one() {
+    let servers = cluster();
+    let router = access::router(&servers);
+    let operator = access::new_token(&servers, &[], None).1;
+    let writer = token_for(
+        &servers,
+        r#"namespace "default" {
+  variables {
+    path "*" { capabilities = ["write"] }
+  }
+}"#,
+    );
+    let share = async |token: &str, readers: Value| {
+        let body = json!({ "Items": { "password": "x" }, "Readers": readers }).to_string();
+        ask(&router, "PUT", "/v1/var/nomad/jobs/db", token, body).await.status
+    };
+    let web = async || tasks(&ask(&router, "GET", USE, &operator, "").await.json())[0].clone();
+    assert_eq!(share(&writer, json!(["web"])).await, StatusCode::OK);
+    assert_eq!(web().await, json!(["web", true, true]));
+    assert_eq!(share(&writer, json!(["web", "mail"])).await, StatusCode::FORBIDDEN);
+    assert_eq!(share(&writer, json!([])).await, StatusCode::OK);
+    assert_eq!(web().await, json!(["web", true, false]));
+}

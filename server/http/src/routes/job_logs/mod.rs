@@ -183,10 +183,7 @@ pub(super) fn parse(params: &Params) -> Result<NodeLogQuery, Error> {
 }
 
 fn since(text: &str) -> Result<Time, Error> {
-    // Durations have no days, but logs are kept for days.
-    let hours = text.strip_suffix('d').and_then(|days| days.parse::<u16>().ok()).map(|days| u32::from(days) * 24);
-    let duration = hours.map_or_else(|| text.to_owned(), |hours| format!("{hours}h"));
-    if let Some(ago) = duration.parse::<Nanos>().ok().filter(|ago| ago.0 >= 0 && !text.is_empty()) {
+    if let Some(ago) = Nanos::parse_with_days(text).filter(|ago| ago.0 >= 0 && !text.is_empty()) {
         return Ok(Time(now().plus(Nanos(-ago.0))));
     }
     serde_json::from_value(json!(text)).map_err(|_| {

@@ -63,6 +63,7 @@ impl<'s> ListedJob<'s> {
         JobStatusRow {
             health: self.health(),
             cause: Some(unwell.map(|reasons| reasons.summary.text.clone()).unwrap_or_default()),
+            title: unwell.map(|reasons| reasons.title.clone()).unwrap_or_default(),
             wanted: Some(groups().filter(|group| !is_done(&group.stage)).map(|group| group.desired).sum()),
             counts: Some(counts),
             images: Some(images(&self.row.job)),

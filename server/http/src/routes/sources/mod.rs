@@ -89,7 +89,7 @@ pub(super) fn visible_error<'a>(acl: &Acl, source: &orch_model::gitops::GitSourc
 }
 
 /// Without the jobs in namespaces that the caller may not read.
-fn report(call: &Call, view: &View, source: &orch_model::gitops::GitSource) -> GitSource {
+pub(super) fn report(call: &Call, view: &View, source: &orch_model::gitops::GitSource) -> GitSource {
     let mut report = orch_gitops::report(view, source, now());
     report.jobs.retain(|job| may_read(call, &job.namespace));
     report.error = visible_error(&call.acl(), source, &report.error).to_owned();

@@ -21,6 +21,7 @@ const WITHOUT_EFFECT: &[(&str, u16)] = &[
     // Their answers have no names.
     ("GET /v1/evaluations/count", 200),
     ("GET /v1/orch/job/{job_id}/autoscaling", 200),
+    ("GET /v1/orch/job/{job_id}/changes", 200),
     ("PUT /v1/validate/job", 200),
     // They need a second region.
     ("GET /v1/orch/job/{job_id}/regions", 404),

@@ -40,6 +40,7 @@ impl Nodes {
             }
             "/v1/client/job-logs" => self.select(&field("Namespace")),
             "/v1/client/usage-history" => self.select(&field("Jobs")),
+            "/v1/client/timeline" => self.select(&field("groups")),
             path => self.select(path),
         }
         Value::Null
