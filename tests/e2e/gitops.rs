@@ -150,6 +150,11 @@ fn packs_compose_projects_and_manifests_become_jobs_once_their_secrets_exist() {
 
     repository.commit(&[("store/compose.yaml", &COMPOSE.replace("external: true", "file: site/index.html"))]);
     assert_sync_fails(&cli, "is in the repository");
+    repository.commit(&[("store/compose.yaml", &COMPOSE.replace("secrets: [key]", "command: ${PASSWORD}"))]);
+    assert_sync_fails(&cli, "the variable PASSWORD has no value");
+    repository.commit(&[("store/compose.yaml", COMPOSE), ("store/prod.yaml", "services: {}")]);
+    cli.run(["gitops", "sync", "-timeout", "1s", "shop"]);
+    cli.wait_shown(&["gitops", "status", "shop"], &["store/prod.yaml is not read"]);
 }
 
 #[test]

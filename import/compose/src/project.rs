@@ -24,6 +24,7 @@ pub struct Project {
     /// The variables of the shell and of `.env`.
     pub(crate) environment: BTreeMap<String, String>,
     pub(crate) warnings: Vec<Problem>,
+    pub(crate) unset_variables: Vec<String>,
 }
 
 /// Without the variables, which may be secrets.
@@ -43,6 +44,16 @@ impl Project {
         let mut warnings = self.warnings.clone();
         warnings.sort_by_key(|warning| warning.place);
         warnings.into_iter().map(|warning| warning.describe(Severity::Warning, &self.sources)).collect()
+    }
+
+    /// Whether a file of this name, in whatever folder, is part of the project.
+    pub fn has_read(&self, name: &str) -> bool {
+        self.sources.iter().any(|source| source.name().rsplit('/').next() == Some(name))
+    }
+
+    /// The variables that were taken for empty, because they have neither a value nor a default.
+    pub fn unset_variables(&self) -> &[String] {
+        &self.unset_variables
     }
 
     pub fn services(&self) -> Vec<String> {

@@ -24,6 +24,9 @@ use crate::orphans::{self, Fate};
 use crate::rights::{Cluster, Rights};
 use crate::writes::Writer;
 
+/// Variables that the status of a waiting job names, and missing items of each.
+const MAX_NAMED_SECRETS: usize = 5;
+
 /// The encrypted data that a plan depends on.
 pub trait SecretStore {
     /// The names of the items of a variable; none if it does not exist.
@@ -105,7 +108,8 @@ pub(crate) fn conflict(state: &State, source: &GitSource, admitted: &Job) -> Opt
     let mut found = Job::clone(&stored.job);
     [&mut written, &mut found].into_iter().for_each(|job| job.pin_variables(|_, _| Default::default()));
     (!source.settings.adopt && !same_spec(&written, &found)).then(|| {
-        "A job of this name exists, differs, and has no source. To replace it, apply the source with -adopt".to_owned()
+        "A job of this name exists, differs, and has no source. Read `orch gitops diff` for what would change; to replace it, \
+         apply the source with -adopt".to_owned()
     })
 }
 
@@ -274,14 +278,18 @@ impl Planner<'_> {
 
     fn await_secrets(&self, managed: &ManagedJob) -> Result<(), Obstacle> {
         let namespace = &managed.rendering.job.namespace;
-        for NeededItems { path, keys } in &managed.rendering.needed_items {
+        let commands = managed.rendering.needed_items.iter().filter_map(|NeededItems { path, keys }| {
             let present = self.secrets.item_names(namespace, path);
-            if let Some(key) = keys.iter().find(|key| !present.contains(*key)) {
-                let put = orch_explain::command("var put -merge", namespace, &[path, &format!("{key}=VALUE")]);
-                return Err(Obstacle::Wait(format!("It needs a secret: {put}")));
-            }
+            let missing = keys.iter().filter(|key| !present.contains(*key)).map(|key| format!("{key}=VALUE"));
+            let arguments: Vec<_> = std::iter::once(path.clone()).chain(missing).take(1 + MAX_NAMED_SECRETS).collect();
+            let arguments: Vec<_> = arguments.iter().map(String::as_str).collect();
+            (arguments.len() > 1).then(|| orch_explain::command("var put -merge", namespace, &arguments))
+        });
+        match &commands.take(MAX_NAMED_SECRETS).collect::<Vec<_>>()[..] {
+            [] => Ok(()),
+            [only] => Err(Obstacle::Wait(format!("It needs a secret: {only}"))),
+            several => Err(Obstacle::Wait(format!("It needs secrets: {}", several.join("; ")))),
         }
-        Ok(())
     }
 
     fn await_volumes(&mut self, managed: &ManagedJob) -> Result<(), Obstacle> {

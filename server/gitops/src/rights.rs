@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use orch_acl::{Acl, NamespaceCapability, Policy, VariableCapability, Workload};
-use orch_admission::task_variables::policies_of;
+use orch_admission::task_variables::{acl_of_task, policies_of};
 use orch_admission::{AdmittedJob, Inputs, Permissions, Refusal, Settings, TaskAcl};
 use orch_model::acl::AclPolicy;
 use orch_model::gitops::{GitSource, is_allowed_url};
@@ -95,7 +95,7 @@ impl<'a> Rights<'a> {
         self.permit_regions(state, job)?;
         let Cluster { settings, region, requires_tokens, now, .. } = self.cluster;
         let task_acl: TaskAcl<'_> = &|workload: &Workload| {
-            Some(merged(policies_of(state, workload).map(|policy| &**policy))?.of_workload(workload.clone()))
+            Some(acl_of_task(state, workload, merged(policies_of(state, workload).map(|policy| &**policy))?))
         };
         let permissions = Permissions { submitter: &self.acl, task_acl: requires_tokens.then_some(task_acl) };
         let admitted = orch_admission::admit(&Inputs { state, permissions, settings, region, now }, job.clone());
@@ -105,7 +105,8 @@ impl<'a> Rights<'a> {
             Refusal::Denied(_) => {
                 let requests = job.task_groups.iter().flat_map(|group| group.volumes.values());
                 let names: Vec<&str> = requests.map(|request| request.source.as_str()).collect();
-                format!("Permission denied: the source's policies do not allow all of the volumes {names:?}")
+                format!("Permission denied: the source's policies do not allow all of the volumes {names:?}: each needs a rule such as \
+                     `host_volume \"NAME\" {{ policy = \"write\" }}`")
             }
         })
     }

@@ -97,7 +97,7 @@ pub(super) async fn show(context: &Context, args: &StatusArgs) -> CommandResult 
         section("Jobs", &table.render(context.style));
     }
     if !source.warnings.is_empty() {
-        section("Warnings", &source.warnings.join("\n"));
+        section("Warnings When the Commit Was Read", &source.warnings.join("\n"));
     }
     Ok(SUCCESS)
 }

@@ -45,7 +45,7 @@ pub(super) struct Inputs<'a> {
     peeked: BTreeMap<usize, Vec<Node>>,
     bytes_left: usize,
     budget: Budget,
-    unset_variables: BTreeSet<String>,
+    pub(super) unset_variables: BTreeSet<String>,
     pub(super) sources: Vec<Source>,
     pub(super) warnings: Vec<Problem>,
 }

@@ -63,7 +63,12 @@ pub struct LoadOptions {
 pub fn load(files: &dyn Files, options: &LoadOptions) -> Result<Project, Message> {
     let mut inputs = Inputs::new(files, &options.working_directory);
     match read(&mut inputs, options) {
-        Ok(project) => Ok(Project { sources: inputs.sources, warnings: inputs.warnings, ..project }),
+        Ok(project) => Ok(Project {
+            sources: inputs.sources,
+            warnings: inputs.warnings,
+            unset_variables: inputs.unset_variables.into_iter().collect(),
+            ..project
+        }),
         Err(problem) => Err(problem.describe(Severity::Error, &inputs.sources)),
     }
 }
@@ -101,5 +106,6 @@ fn read(inputs: &mut Inputs<'_>, options: &LoadOptions) -> Result<Project, Probl
         namespace: options.namespace.clone(),
         environment: found.environment,
         warnings: Vec::new(),
+        unset_variables: Vec::new(),
     })
 }
