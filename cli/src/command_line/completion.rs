@@ -72,7 +72,7 @@ mod tests {
 
     #[test]
     fn commands_flags_and_fixed_values_are_completed() {
-        assert_eq!(complete("job st"), "start status stop");
+        assert_eq!(complete("job st"), "start stats status stop");
         assert_eq!(complete("job stop web -pu"), "-purge");
         assert_eq!(complete("job stop --pu"), "--purge");
         assert_eq!(complete("node pool list -addr"), "-address");

@@ -30,6 +30,7 @@ const EXPECTED: &[&str] = &[
     "mesh check",
     "migrate",
     "monitor",
+    "notify add",
     "operator autopilot health",
     "namespace apply",
     "alloc status",

@@ -26,6 +26,7 @@ mod migrate;
 mod monitor;
 mod namespace;
 mod node;
+mod notify;
 mod operator;
 mod pack;
 mod plugin;
@@ -114,6 +115,11 @@ enum Command {
     Gitops {
         #[command(subcommand)]
         command: Box<gitops::GitOpsCommand>,
+    },
+    /// Get a message when something breaks: Slack, Discord, ntfy, Alertmanager or any webhook
+    Notify {
+        #[command(subcommand)]
+        command: Box<notify::NotifyCommand>,
     },
     /// Check the configuration of agents
     Config {
@@ -349,6 +355,7 @@ async fn dispatch(context: &Context, command: Command) -> CommandResult {
         Command::Alloc { command } => alloc::run(context, command).await,
         Command::Deployment { command } => deployment::run(context, command).await,
         Command::Eval { command } => eval::run(context, command).await,
+        Command::Notify { command } => notify::run(context, *command).await,
         Command::Gitops { command } => gitops::run(context, *command).await,
         Command::Intention { command } => intention::run(context, command).await,
         Command::Job { command } => job::run(context, *command).await,

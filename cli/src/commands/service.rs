@@ -8,6 +8,7 @@ use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::output::{DataFormat, Paging, Table, Verbose, announce_next_page};
 use crate::terminal;
+use crate::views::routes;
 
 #[derive(Debug, Subcommand)]
 #[command(defer = true, disable_help_subcommand = true)]
@@ -16,6 +17,8 @@ pub(crate) enum ServiceCommand {
     List(ServiceListArgs),
     /// Show the instances of a service, with status and address
     Info(ServiceInfoArgs),
+    /// List the URLs that the ingress routes to services
+    Routes(ServiceRoutesArgs),
     /// Refused: instances end with their allocations, so there is nothing to delete
     Delete(ServiceDeleteArgs),
 }
@@ -42,6 +45,12 @@ pub(crate) struct ServiceInfoArgs {
 }
 
 #[derive(Debug, clap::Args)]
+pub(crate) struct ServiceRoutesArgs {
+    #[command(flatten)]
+    format: DataFormat,
+}
+
+#[derive(Debug, clap::Args)]
 pub(crate) struct ServiceDeleteArgs {
     /// Name of the service
     service: String,
@@ -53,6 +62,7 @@ pub(crate) async fn run(context: &Context, command: ServiceCommand) -> CommandRe
     match command {
         ServiceCommand::List(args) => list(context, args).await,
         ServiceCommand::Info(args) => info(context, args).await,
+        ServiceCommand::Routes(args) => list_routes(context, args).await,
         ServiceCommand::Delete(args) => {
             context.client.delete_service(&args.service, &args.id).await?;
             terminal::line("Successfully deleted service registration");
@@ -88,6 +98,20 @@ async fn list(context: &Context, args: ServiceListArgs) -> CommandResult {
         }
     }
     terminal::out(table.render(context.style));
+    Ok(SUCCESS)
+}
+
+async fn list_routes(context: &Context, args: ServiceRoutesArgs) -> CommandResult {
+    let (found, _) = context.client.service_routes(&QueryOptions::default()).await?;
+    if args.format.is_requested() {
+        terminal::out(args.format.render(&found)?);
+    } else if found.is_empty() {
+        terminal::line(
+            "No routes. A service gets one with a tag such as traefik.http.routers.web.rule=Host(`web.localhost`)",
+        );
+    } else {
+        terminal::out(routes::table(&found, context.all_namespaces(), context.style));
+    }
     Ok(SUCCESS)
 }
 

@@ -16,6 +16,6 @@ pub(crate) use pairs::Pairs;
 pub(crate) use style::Style;
 pub(crate) use table::Table;
 pub(crate) use text::{
-    ago, duration, from_now, mebibytes, now, or_none, printable, shell_word, size, time, time_nanos,
+    ago, duration, duration_with_days, from_now, mebibytes, now, or_none, printable, shell_word, size, time, time_nanos,
 };
 pub(crate) use verbose::{Verbose, short_commit, short_id};

@@ -109,11 +109,14 @@ pub(crate) fn size(bytes: u64) -> String {
 
 /// Text of users with its control characters written as escapes, so that it adds no line and cannot command the terminal.
 pub(crate) fn printable(text: String) -> String {
-    if !text.contains(char::is_control) {
+    // These ranges reverse the text after them.
+    let is_control =
+        |letter: char| letter.is_control() || matches!(letter, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    if !text.contains(is_control) {
         return text;
     }
     text.chars()
-        .map(|letter| if letter.is_control() { letter.escape_default().to_string() } else { letter.into() })
+        .map(|letter| if is_control(letter) { letter.escape_default().to_string() } else { letter.into() })
         .collect()
 }
 
@@ -127,6 +130,12 @@ pub(crate) fn shell_word(text: &str) -> String {
     let is_plain = !text.is_empty()
         && text.chars().all(|character| character.is_ascii_alphanumeric() || "-_./:=@,".contains(character));
     if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
+/// Parses the value of a flag.
+pub(crate) fn duration_with_days(text: &str) -> Result<orch_model::Nanos, &'static str> {
+    let parsed = orch_model::Nanos::parse_with_days(text).filter(|duration| duration.0 >= 0);
+    parsed.ok_or("it takes a duration such as 30m, 6h or 7d")
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 pub(crate) mod allocations;
 pub(crate) mod autoscaling;
+pub(crate) mod charts;
 pub(crate) mod deployments;
 pub(crate) mod fleet;
 pub(crate) mod job_health;
@@ -9,4 +10,5 @@ pub(crate) mod jobs;
 pub(crate) mod nodes;
 pub(crate) mod placement;
 pub(crate) mod reasons;
+pub(crate) mod routes;
 pub(crate) mod sizes;

@@ -25,7 +25,11 @@ pub(crate) fn next_step(command: &str) -> String {
 /// The reasons of a job, by group.
 pub(crate) fn render_job(reasons: &JobReasons, verbose: Verbose, style: Style) -> String {
     let groups: String = reasons.groups.iter().map(|group| render_group(group, verbose, style)).collect();
-    format!("{}\n{}{groups}", sentence(&reasons.summary), next_step(&reasons.summary.command))
+    let revert = reasons.revert.iter().map(|revert| {
+        format!("\n{}\n{}\n{}", style.bold("Reverted"), printable(revert.text.clone()), next_step(&revert.command))
+    });
+    let revert: String = revert.collect();
+    format!("{}\n{}{revert}{groups}", sentence(&reasons.summary), next_step(&reasons.summary.command))
 }
 
 /// The groups of a job with `depends_on`, under a heading; empty for other jobs.

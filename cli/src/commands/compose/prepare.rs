@@ -62,9 +62,10 @@ pub(super) async fn prepare(
     translation.print_warnings();
     if home.has_other_nodes && engine.is_some() && !options.local_images.is_empty() {
         terminal::err(format!(
-            "note: only node {:?} has the images of {}. To let other nodes run them, push them to a registry under their `image`",
-            home.node.name,
-            options.local_images.join(", ")
+            "note: the images of {} come from no registry, so these services stay on node {:?}. To let other nodes run them, \
+             push them to a registry under their `image`",
+            options.local_images.join(", "),
+            home.node.name
         ));
     }
 

@@ -208,6 +208,15 @@ fn with_other_groups(mut job: Job, stored: &Job, kept: &[String]) -> Job {
 
 async fn print_addresses(context: &Context, deployed: &Deployed) -> anyhow::Result<()> {
     let selected = deployed.project.services();
+    for job in &deployed.jobs {
+        // Servers of older releases know no routes.
+        let routes = context.client.job_routes(job.id.as_str()).await.unwrap_or_default();
+        for route in routes.iter().filter(|route| !route.service.is_empty() && selected.contains(&route.group)) {
+            for url in &route.urls {
+                terminal::err(format!("   {} answers at {}", route.group, context.style.bold(url)));
+            }
+        }
+    }
     let groups = deployed.jobs.iter().flat_map(|job| &job.task_groups).filter(|group| selected.contains(&group.name));
     let publishing = groups.filter(|group| group.networks.iter().any(|network| network.ports().next().is_some()));
     let services: Vec<String> = publishing.map(|group| group.name.clone()).collect();

@@ -24,6 +24,7 @@ pub(crate) mod run;
 mod scale;
 mod scaling_events;
 pub(crate) mod start;
+mod stats;
 pub(crate) mod status;
 pub(crate) mod stop;
 mod tag;
@@ -52,6 +53,8 @@ pub(crate) enum JobCommand {
     Why(why::JobWhyArgs),
     /// Show or search stdout and stderr of all allocations of a job, merged by time
     Logs(logs::JobLogsArgs),
+    /// Draw the past CPU, memory, restarts and requests of a job
+    Stats(stats::JobStatsArgs),
     /// Stop jobs
     Stop(stop::JobStopArgs),
     /// Start stopped jobs again
@@ -105,6 +108,7 @@ pub(crate) async fn run(context: &Context, command: JobCommand) -> CommandResult
         JobCommand::Status(args) => status::run(context, args).await,
         JobCommand::Why(args) => why::run(context, args).await,
         JobCommand::Logs(args) => logs::run(context, args).await,
+        JobCommand::Stats(args) => stats::run(context, args).await,
         JobCommand::Stop(args) => stop::run(context, args).await,
         JobCommand::Start(args) => start::run(context, args).await,
         JobCommand::Restart(args) => restart::run(context, args).await,

@@ -11,7 +11,8 @@ use super::{follow, print_warnings};
 use crate::browser::{Page, UiFlag};
 use crate::context::Context;
 use crate::exit::{CommandResult, FAILURE, SUCCESS};
-use crate::output::{Verbose, from_now, now, time_nanos, to_json};
+use crate::output::{Pairs, Verbose, from_now, now, time_nanos, to_json};
+use crate::views::routes;
 use crate::{monitor, retry, terminal};
 
 #[derive(Debug, clap::Args)]
@@ -90,5 +91,11 @@ pub(crate) async fn run(context: &Context, args: JobRunArgs) -> CommandResult {
         }
         return follow(&context, &response.eval_id, true, args.verbose).await;
     }
-    follow(&context, &response.eval_id, false, args.verbose).await
+    let code = follow(&context, &response.eval_id, false, args.verbose).await?;
+    if code == SUCCESS && !job.is_batch() {
+        let mut urls = Pairs::new();
+        routes::add_urls(&context, job.id.as_str(), &mut urls).await;
+        terminal::out(urls.render());
+    }
+    Ok(code)
 }

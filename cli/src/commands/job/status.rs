@@ -14,7 +14,7 @@ use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::output::{DataFormat, Pairs, Table, Verbose, from_now, now, short_commit, time_nanos};
 use crate::views::job_health::HealthColumns;
-use crate::views::{allocations, deployments, jobs, placement, reasons, sizes};
+use crate::views::{allocations, deployments, jobs, placement, reasons, routes, sizes};
 use crate::{resolve, terminal};
 
 #[derive(Debug, clap::Args)]
@@ -106,8 +106,10 @@ async fn detail(context: &Context, args: &JobStatusArgs, given: &str) -> Command
         overview
             .add_some("Health", &reasons.health.map(|health| health.to_string()).unwrap_or_default())
             .add_some("Reason", &reasons::sentence(&reasons.summary))
-            .add_some("Next", &reasons.summary.command);
+            .add_some("Next", &reasons.summary.command)
+            .add_some("Reverted", reasons.revert.as_ref().map_or("", |revert| &revert.text));
     }
+    routes::add_urls(&context, &found.id, &mut overview).await;
     if let Ok(origin) = context.client.job_origin(&found.id).await {
         let commit = short_commit(&origin.job.commit);
         overview.add("Source", format!("{}, {} at {commit} ({})", origin.source, origin.job.file, origin.job.status));

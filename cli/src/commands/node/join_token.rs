@@ -11,6 +11,9 @@ pub(crate) struct NodeJoinTokenArgs {
     /// Admit a server instead of a client
     #[arg(long)]
     server: bool,
+    /// With -server: admit an agent that is both server and client
+    #[arg(long)]
+    client: bool,
     /// Time that the token is valid
     #[arg(long, value_name = "duration", default_value = "1h")]
     ttl: String,
@@ -26,8 +29,8 @@ pub(crate) struct NodeJoinTokenArgs {
 }
 
 pub(crate) async fn run(context: &Context, args: NodeJoinTokenArgs) -> CommandResult {
-    let NodeJoinTokenArgs { server, ttl, uses, pool, name } = args;
-    let request = JoinTokenRequest { server, ttl, uses, node_pool: pool, agent_name: name };
+    let NodeJoinTokenArgs { server, client, ttl, uses, pool, name } = args;
+    let request = JoinTokenRequest { server, client, ttl, uses, node_pool: pool, agent_name: name };
     let created = context.client.create_join_token(&request).await?;
     terminal::line(created.token);
     Ok(SUCCESS)

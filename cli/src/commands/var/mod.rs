@@ -109,6 +109,7 @@ fn render(variable: &Variable, format: Format, template: Option<&str>, style: St
                 pairs.add("Modify Time", time_nanos(variable.modify_time));
             }
             pairs.add("Check Index", variable.modify_index);
+            pairs.add_some("Readers", &variable.readers.as_deref().unwrap_or_default().join(", "));
             if let Some(lock) = &variable.lock {
                 pairs.add("Lock TTL", lock.ttl).add("Lock Delay", lock.lock_delay);
             }

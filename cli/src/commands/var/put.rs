@@ -41,6 +41,13 @@ pub(crate) struct VarPutArgs {
     /// Keep the items that are not given, and remove those given as key=
     #[arg(long, conflicts_with = "force")]
     merge: bool,
+    /// Jobs of its namespace that may read it under access control; repeatable. With -merge they are added, otherwise they
+    /// replace the present readers [default: the readers stay]
+    #[arg(long, value_name = "job", value_delimiter = ',', alias = "readers")]
+    reader: Vec<String>,
+    /// Remove these jobs from its readers; repeatable
+    #[arg(long, value_name = "job", value_delimiter = ',', requires = "merge", conflicts_with = "force")]
+    remove_reader: Vec<String>,
     #[command(flatten)]
     ui: UiFlag,
 }
@@ -66,13 +73,19 @@ pub(super) async fn run(context: &Context, args: VarPutArgs) -> CommandResult {
             return Ok(FAILURE);
         }
     };
+    if written.readers.is_none() && !args.reader.is_empty() {
+        bail!("the variable was written without its readers, because the servers are too old for them");
+    }
     args.ui.open(&context, Page::Variable(&written.path));
     let keys = replaced.iter().flat_map(|replaced| replaced.items.keys());
     let dropped: Vec<_> = keys.filter(|key| !variable.items.contains_key(*key)).collect();
     if !dropped.is_empty() {
         terminal::err(format!("Dropped the items {dropped:?}; -merge keeps items that are not given"));
     }
-    let default = if args.template.is_none() && std::io::stdout().is_terminal() { Format::None } else { Format::Json };
+    // A change of the readers alone must not put the stored secrets into a log.
+    let names_readers = !args.reader.is_empty() || !args.remove_reader.is_empty();
+    let is_quiet = std::io::stdout().is_terminal() || args.items.is_empty() && names_readers;
+    let default = if args.template.is_none() && is_quiet { Format::None } else { Format::Json };
     match args.out.unwrap_or(default) {
         Format::None => {
             let verb = if written.create_index == written.modify_index { "Created" } else { "Updated" };
@@ -101,19 +114,38 @@ async fn merge(
     let is_removed = |key: &String| args.items.iter().any(|item| item.strip_suffix('=') == Some(key));
     let mut attempts = 0;
     loop {
-        let Variable { mut items, modify_index, .. } = stored(context, &given.path).await?;
+        let Variable { mut items, readers, modify_index, .. } = stored(context, &given.path).await?;
+        if modify_index == 0 && given.items.is_empty() {
+            bail!("there is no variable {:?}: to create it, give at least one item", given.path);
+        }
         items.retain(|key, _| !is_removed(key));
         items.extend(given.items.clone());
         if items.is_empty() {
             bail!("no item would be left: `orch var purge` deletes a variable");
         }
         let check_index = Some(args.check_index.unwrap_or(modify_index));
-        let written = context.client.put_variable(&Variable { items, ..given.clone() }, check_index).await?;
+        let readers = merged_readers(readers.unwrap_or_default(), given, args)?;
+        let written = context.client.put_variable(&Variable { items, readers, ..given.clone() }, check_index).await?;
         attempts += 1;
         if matches!(written, VariableWritten::Done(_)) || args.check_index.is_some() || attempts == MERGE_ATTEMPTS {
             return Ok((written, check_index));
         }
     }
+}
+
+/// `None` if the arguments change no reader.
+fn merged_readers(
+    mut readers: Vec<String>,
+    given: &Variable,
+    args: &VarPutArgs,
+) -> anyhow::Result<Option<Vec<String>>> {
+    // A misspelt name must not pass for a revocation.
+    if let Some(unknown) = args.remove_reader.iter().find(|job| !readers.contains(job)) {
+        bail!("job {unknown:?} is no reader of the variable, whose readers are {readers:?}");
+    }
+    readers.retain(|job| !args.remove_reader.contains(job));
+    readers.extend(given.readers.iter().flatten().cloned());
+    Ok((given.readers.is_some() || !args.remove_reader.is_empty()).then_some(readers))
 }
 
 /// The variable that the arguments describe.
@@ -132,6 +164,9 @@ fn variable_of(args: &VarPutArgs) -> anyhow::Result<Variable> {
         }
     };
     set_items(&mut variable.items, items)?;
+    if !args.reader.is_empty() {
+        variable.readers = Some(args.reader.clone());
+    }
     if variable.path.is_empty() {
         bail!("the specification has no path: add it, or give it as the first argument");
     }
@@ -186,6 +221,8 @@ mod tests {
             check_index: None,
             force: false,
             merge: false,
+            reader: Vec::new(),
+            remove_reader: Vec::new(),
         })
     }
 

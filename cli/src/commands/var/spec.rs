@@ -37,6 +37,7 @@ fn decode(body: &mut BodyReader<'_>) -> anyhow::Result<Variable> {
         path: body.opt_string("path").unwrap_or_default(),
         modify_index: index(body.opt_i64("modify_index"))?.unwrap_or_default(),
         items: body.opt_string_map_or_block("items").unwrap_or_default(),
+        readers: body.opt_string_list("readers"),
         ..Variable::default()
     };
     // `var get -out hcl` writes these keys, but only the servers set them.
@@ -58,6 +59,9 @@ pub(super) fn to_hcl(variable: &Variable) -> String {
         ("modify_time", variable.modify_time.into()),
         ("items", Value::Map(items.collect())),
     ];
+    let readers =
+        variable.readers.as_ref().map(|jobs| Value::List(jobs.iter().map(|job| job.as_str().into()).collect()));
+    let attributes: Vec<_> = attributes.into_iter().chain(readers.map(|readers| ("readers", readers))).collect();
     orch_hcl::write(|top| attributes.iter().for_each(|(name, value)| top.attribute(name, value)))
 }
 
@@ -89,6 +93,7 @@ mod tests {
             namespace: "default".into(),
             path: "app/db".into(),
             modify_index: 7,
+            readers: Some(vec!["dump".into(), "web".into()]),
             items,
             ..Variable::default()
         };
