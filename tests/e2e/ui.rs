@@ -55,6 +55,15 @@ fn nodes_servers_services_variables_and_volumes() {
 }
 
 #[test]
+fn an_application_its_remedies_and_notifiers() {
+    let cluster = Cluster::empty();
+    let mut agent = cluster.agent("dev", address::claim(), Role::Dev, "");
+    agent.add_ingress();
+    agent.start();
+    browse("application", &cluster, &agent, &[]);
+}
+
+#[test]
 fn sources_with_their_drift_and_errors() {
     let cluster = Cluster::empty();
     let repository = Repository::serve(cluster.dir());

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { generateKeyPairSync, sign } from "node:crypto";
 import { once } from "node:events";
 import { createServer } from "node:http";
-import { agent, api, browse, eventually, inspect, orch, runJob } from "./harness.js";
+import { agent, api, browse, eventually, inspect, navigate, orch, runJob } from "./harness.js";
 import { meshEdge, reportCalls } from "./mesh_calls.js";
 
 /** @import {Page} from "playwright-core" */
@@ -122,7 +122,7 @@ browse(
     await confirm(page, "Cancel");
     assert.equal((await api("/nodes"))[0].Drain, false);
     await reportCalls(page, [meshEdge("web", "db")]);
-    await page.getByRole("link", { name: "Mesh" }).click();
+    await navigate(page, "Mesh");
     await press(page, "Deny web → db");
     await page.getByRole("dialog", { name: "Cannot deny web → db" }).getByText("Your token may not do this").waitFor();
     await confirm(page, "Close");
@@ -146,7 +146,7 @@ browse(
     await press(page, "Sign out");
     await heading(page, "Sign in");
     await page.goto("mesh/intentions?namespace=default");
-    await page.getByText("This needs a valid token").waitFor();
+    await heading(page, "Sign in");
   },
 );
 

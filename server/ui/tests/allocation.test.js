@@ -167,8 +167,8 @@ browse("an allocation shows its tasks, ports, checks and files", async (page) =>
   await page.goto(`allocations/${first.slice(0, 8)}`);
   await page.waitForURL(`**/allocations/${first}`);
   await page
-    .getByRole("figure", { name: "Memory" })
-    .getByText(/of 64 MiB reserved · \d+%/)
+    .getByRole("row", { name: /iB \/ 64 MiB/ })
+    .first()
     .waitFor();
   await page.getByRole("row", { name: /accepts shop failing .*refused/i }).waitFor();
   const [port] = (await api(`/allocation/${first}`)).AllocatedResources.Shared.Ports;

@@ -8,7 +8,7 @@ import { createServer } from "node:http";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, test } from "node:test";
-import { agent, api, browse, eventually, inspect, orch, pollOften, runJob } from "./harness.js";
+import { agent, api, browse, eventually, inspect, navigate, orch, pollOften, runJob } from "./harness.js";
 
 /** @import {Page} from "playwright-core" */
 
@@ -166,7 +166,7 @@ browse("the traffic of a service is shown in the list, in charts and by router",
   await row(page, /cart.*100 %/)
     .getByRole("link", { name: "shop" })
     .click();
-  await page.getByRole("figure", { name: "Errors" }).getByText(/\d\/s/).waitFor();
+  await page.getByRole("figure", { name: "Requests" }).getByText(/\d\/s/).first().waitFor();
   await page.getByRole("table", { name: "Traffic by router" }).getByText("cart").waitFor();
   await inspect(page, "service");
 });
@@ -179,7 +179,7 @@ browse("an evaluation says what it could not place, and leads to the one that wa
   await row(page, "waits for room").getByRole("link").click();
   await row(page, "led to this").waitFor();
   await row(page, "this one").locator(".branch").waitFor();
-  await follow(page, "Evaluations");
+  await navigate(page, "Evaluations");
   await page.getByRole("combobox", { name: "Status" }).selectOption("blocked");
   await row(page, "job-register").first().waitFor({ state: "detached" });
   await row(page, "huge").getByText("blocked", { exact: true }).waitFor();

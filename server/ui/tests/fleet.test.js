@@ -1,6 +1,6 @@
 // The page of the fleet, the stages of a deployment and holds, on a server with the nodes c1 and c2. NODE is the process ID of c2.
 import assert from "node:assert/strict";
-import { api, browse, env, eventually, inspect, orch, pollOften, runJob } from "./harness.js";
+import { api, browse, env, eventually, inspect, navigate, orch, pollOften, runJob } from "./harness.js";
 
 /** @import {Locator, Page} from "playwright-core" */
 
@@ -47,7 +47,7 @@ await eventually("the server knows the label", async () => (await api(`/node/${f
 
 browse("the fleet counts nodes by the label and in the pool that the address names", async (page) => {
   await page.goto("");
-  await page.getByRole("navigation", { name: "Main" }).getByRole("link", { name: "Fleet" }).click();
+  await navigate(page, "Fleet");
   await hasRow(table(page, "Nodes by pool"), "default", 2, 0);
   await page.getByText("not known yet").waitFor();
 

@@ -126,6 +126,16 @@ export function browse(name, body, options) {
 }
 
 /**
+ * Opens a page of the navigation, also if it is under "More".
+ * @type {(page: Page, name: string) => Promise<void>}
+ */
+export async function navigate(page, name) {
+  const navigation = page.getByRole("navigation", { name: "Main" });
+  if (!(await navigation.locator("details[open]").count())) await navigation.getByText("More").click();
+  await navigation.getByRole("link", { name }).click();
+}
+
+/**
  * Lets the page poll each second, for a test that waits for data without events. Call it before `goto`.
  * @param {Page} page
  */

@@ -452,8 +452,8 @@ browse("an autoscaled group shows its checks, and a canary analysis its steps", 
   await autoscaling.getByRole("row", { name: /cpu.*avg_cpu/ }).waitFor();
   await autoscaling.getByRole("figure", { name: "Check cpu" }).waitFor();
   // Without requests, the first step lasts until the progress deadline.
-  await sees(page, "Step 1: present");
-  await sees(page, "Step 2: ahead");
+  await sees(page, "Step 1: running");
+  await sees(page, "Step 2: waiting");
   await inspect(page, "job-analysis");
 });
 

@@ -1,6 +1,6 @@
 // The page of the mesh, on a cluster whose node can run groups in the mesh.
 import assert from "node:assert/strict";
-import { api, browse, eventually, inspect, pollOften, runJob } from "./harness.js";
+import { api, browse, eventually, inspect, navigate, pollOften, runJob } from "./harness.js";
 import { meshEdge, reportCalls } from "./mesh_calls.js";
 
 /** @import {Locator, Page} from "playwright-core" */
@@ -39,7 +39,7 @@ const lastCallIs = (outcome) =>
 browse("real calls appear, and one click denies or allows them", async (page) => {
   await pollOften(page);
   await page.goto("");
-  await page.getByRole("link", { name: "Mesh" }).click();
+  await navigate(page, "Mesh");
   await page.getByText("No calls in the last minute").waitFor();
   await inspect(page, "mesh-empty");
 

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer, request } from "node:http";
 import { after } from "node:test";
-import { agent, api, browse, eventually, runJob } from "./harness.js";
+import { agent, api, browse, navigate, eventually, runJob } from "./harness.js";
 import { meshEdge, reportCalls } from "./mesh_calls.js";
 
 let streams = 0;
@@ -73,7 +73,7 @@ browse("label, links, policy and path are those of the configuration, and nothin
   );
 
   await reportCalls(page, [meshEdge("web", "db")]);
-  await page.getByRole("link", { name: "Mesh" }).click();
+  await navigate(page, "Mesh");
   await page.getByRole("table", { name: "Calls" }).waitFor();
   assert.deepEqual(await page.getByRole("main").getByRole("button").allInnerTexts(), []);
 });

@@ -1,5 +1,5 @@
 // The pages of sources. The repository at REPOSITORY has the job `web`, and a broken file on the branch `broken`.
-import { api, browse, env, eventually, inspect, orch } from "./harness.js";
+import { api, browse, env, eventually, inspect, navigate, orch } from "./harness.js";
 
 /** @import {Locator, Page} from "playwright-core" */
 
@@ -14,7 +14,7 @@ const rowWith = (page, status) => page.getByRole("row").filter({ hasText: status
 
 browse("drift is shown, compared and undone", async (page) => {
   await page.goto("");
-  await page.getByRole("link", { name: "Sources" }).click();
+  await navigate(page, "Sources");
   await page.getByText("No sources").waitFor();
   await orch(["gitops", "apply", "shop", env("REPOSITORY")]);
   await rowWith(page, "synced").waitFor();

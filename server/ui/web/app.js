@@ -4,8 +4,10 @@ import { put } from "./core/api.js";
 import { note } from "./core/dialog.js";
 import { Frame } from "./core/frame.js";
 import { Empty, Notice, Page } from "./core/parts.js";
-import { setToken } from "./core/session.js";
-import { html, render, signal, useErrorBoundary } from "./lib/core.js";
+import { useRead } from "./core/read.js";
+import { isSignedOut, isTokenKnown, setToken, token } from "./core/session.js";
+import { html, render, signal, useEffect, useErrorBoundary } from "./lib/core.js";
+import { lazy } from "./pages/job/lazy.js";
 import { findRoute } from "./routes.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
@@ -60,7 +62,16 @@ async function exchangeOneTimeToken() {
   );
 }
 
-const App = () => html`<${Frame}>${page.value}<//>`;
+const SignIn = lazy(() => import("./pages/access/sign_in.js"));
+
+/** Without any rights, each page is the form to sign in, and becomes itself afterwards. */
+function App() {
+  const { data } = useRead(isTokenKnown.value && !token.value ? "/orch/acl/permissions" : null);
+  const hasNoRights = !!data && !data.Management && !data.Policies?.length;
+  useEffect(() => void (isSignedOut.value = hasNoRights), [hasNoRights]);
+  const needsNoToken = address.value.parts[0] === "settings";
+  return html`<${Frame}>${hasNoRights && !needsNoToken ? html`<${SignIn} />` : page.value}<//>`;
+}
 
 // No `await` at the top level: in the binary, pages import this module.
 void exchangeOneTimeToken().then(() => {

@@ -28,6 +28,7 @@ const ROUTES = [
   ["clients/:id/*tab", () => import("./pages/node/page.js")],
   ["fleet", () => import("./pages/fleet.js")],
   ["servers servers/:name/*tab", () => import("./pages/servers.js")],
+  ["notifiers", () => import("./pages/notifiers.js")],
   ["evaluations", () => import("./pages/evaluations.js")],
   ["services/*rest", () => import("./pages/services/page.js")],
   ["mesh/*tab", () => import("./pages/mesh/page.js")],

@@ -45,3 +45,13 @@ export const short = (id) => id.slice(0, 8);
 
 /** @param {string} text A reason that may name a deployment. */
 export const withShortIds = (text) => text.replace(/(?<=[dD]eployment \w{8})-[\w-]{27}/, "");
+
+/** @param {number} value Requests per second. */
+export const rate = (value) =>
+  `${value < 1 ? +value.toPrecision(2) : number(value < 100 ? value : Math.round(value))}/s`;
+
+/** @param {number} ms */
+export const latency = (ms) => (ms < 1000 ? `${number(ms < 10 ? ms : Math.round(ms))} ms` : `${number(ms / 1000)} s`);
+
+/** @type {(part: number, whole: number) => string} */
+export const percentage = (part, whole) => `${number((100 * part) / (whole || 1))} %`;

@@ -18,7 +18,11 @@ import { duration } from "./format.js";
 import { DESTINATIONS, isPaletteOpen, showKeys } from "./keys.js";
 import { Icon, Notice, State, now } from "./parts.js";
 import { hasLeader, isCutOff, useRead } from "./read.js";
-import { isTokenKnown, lostAt, token } from "./session.js";
+import { isSignedOut, isTokenKnown, lostAt, token } from "./session.js";
+
+/** @import {Destination} from "./keys.js" */
+
+const FEATURES_EVERY_MS = 60_000;
 
 /** Below this width, the top bar has no room for long words. */
 const NARROW_PIXELS = 500;
@@ -31,15 +35,24 @@ effect(() => void (document.documentElement.style.colorScheme = theme.value));
  * The frame's reads wait for the token of other tabs, which also lets the page's own reads go first.
  * @type {<R extends import("./api_types.js").Route>(route: R) => R | null}
  */
-const afterToken = (route) => (isTokenKnown.value ? route : null);
+const afterToken = (route) => (isTokenKnown.value && !isSignedOut.value ? route : null);
 
 function Navigation() {
   const here = address.value.parts[0] ?? "";
+  const { data } = useRead(afterToken("/orch/overview"), {
+    params: { nodes: "false", problems: "false" },
+    watch: ["GitOps"],
+    every: FEATURES_EVERY_MS,
+  });
+  /** @param {Destination} destination */
+  const entry = ({ title, path, icon, also }) => {
+    const isCurrent = here === path || also?.includes(here);
+    return html`<a key=${path} href=${link([path])} aria-current=${isCurrent ? "page" : undefined}><${Icon} name=${icon} />${title}</a>`;
+  };
+  const unused = DESTINATIONS.filter((it) => it.isOptional && !data?.Features?.includes(it.path));
   return html`<nav aria-label="Main">
-    ${DESTINATIONS.map(({ title, path, icon, also }) => {
-      const isCurrent = here === path || also?.includes(here);
-      return html`<a href=${link([path])} aria-current=${isCurrent ? "page" : undefined}><${Icon} name=${icon} />${title}</a>`;
-    })}
+    ${DESTINATIONS.filter((it) => !unused.includes(it)).map(entry)}
+    <details open=${unused.some((it) => it.path === here)}><summary>More</summary>${unused.map(entry)}</details>
     ${settings.links.map(([name, href]) => html`<a href=${externalLink(href)} target="_blank" rel="noopener noreferrer">${name} ↗</a>`)}
   </nav>`;
 }
@@ -135,7 +148,7 @@ export function Frame({ children }) {
       <div class="side-foot">
         <${State} of=${lostAt.value ? "offline" : "live"} tone=${lostAt.value ? "warn" : "good"} />
         <a href=${link(["settings", "user-settings"])}>Settings</a>
-        <button type="button" onClick=${showKeys}>Keys</button>
+        <button type="button" onClick=${showKeys}>Shortcuts</button>
       </div>
     </aside>
     <main id="main" tabindex="-1"><div class="outage" role="status"><${Outage} /></div>${children}</main>

@@ -3,21 +3,23 @@ import { html, signal } from "../lib/core.js";
 import { link, navigate } from "./address.js";
 import { ask } from "./dialog.js";
 
-/** @typedef {{title: string, path: string, key: string, icon: import("./parts.js").IconName, also?: string[]}} Destination */
+/** @typedef {{title: string, path: string, key: string, icon: import("./parts.js").IconName, also?: string[], isOptional?: boolean}} Destination
+ *   An optional one stands under "More" while the cluster has no use for it. */
 
 /** @type {Destination[]} The main pages; `g` and then `key` opens one. */
 export const DESTINATIONS = [
   { title: "Overview", path: "topology", key: "t", icon: "overview", also: [""] },
   { title: "Jobs", path: "jobs", key: "j", icon: "jobs", also: ["allocations", "logs", "exec"] },
   { title: "Services", path: "services", key: "i", icon: "services" },
-  { title: "Mesh", path: "mesh", key: "m", icon: "mesh" },
-  { title: "Sources", path: "sources", key: "o", icon: "sources" },
+  { title: "Mesh", path: "mesh", key: "m", icon: "mesh", isOptional: true },
+  { title: "Sources", path: "sources", key: "o", icon: "sources", isOptional: true },
   { title: "Variables", path: "variables", key: "v", icon: "variables" },
   { title: "Volumes", path: "storage", key: "r", icon: "storage", also: ["csi"] },
   { title: "Nodes", path: "clients", key: "c", icon: "nodes" },
-  { title: "Fleet", path: "fleet", key: "f", icon: "fleet" },
+  { title: "Fleet", path: "fleet", key: "f", icon: "fleet", isOptional: true },
   { title: "Servers", path: "servers", key: "s", icon: "servers" },
-  { title: "Evaluations", path: "evaluations", key: "e", icon: "evaluations" },
+  { title: "Evaluations", path: "evaluations", key: "e", icon: "evaluations", isOptional: true },
+  { title: "Notifiers", path: "notifiers", key: "n", icon: "notifiers" },
   { title: "Access", path: "administration", key: "a", icon: "access" },
 ];
 
@@ -38,7 +40,7 @@ const HELP = [
 
 export function showKeys() {
   ask({
-    title: "Keys",
+    title: "Shortcuts",
     body: html`<dl class="keys">${HELP.map(([keys, text]) => html`<div><dt><kbd>${keys}</kbd></dt><dd>${text}</dd></div>`)}</dl>`,
   });
 }

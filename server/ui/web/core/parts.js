@@ -2,7 +2,7 @@
 import { html, signal, useEffect, useId, useState } from "../lib/core.js";
 import { address, asset, link, settings } from "./address.js";
 import { needsServer } from "./api.js";
-import { duration, millis, short } from "./format.js";
+import { duration, millis, short, withShortIds } from "./format.js";
 import { isTokenKnown, token } from "./session.js";
 
 /** @import {ComponentChildren as Children} from "preact" */
@@ -30,6 +30,7 @@ const ICONS = {
   variables: "M3.5 7h9v7h-9zM5.5 7V4.5a2.5 2.5 0 0 1 5 0V7",
   storage: "M2.5 4c0 3 11 3 11 0s-11-3-11 0v8c0 3 11 3 11 0V4M2.5 8c0 3 11 3 11 0",
   access: "M8 2a3 3 0 1 0 0 6 3 3 0 0 0 0-6M2.5 14.5c0-5.5 11-5.5 11 0",
+  notifiers: "M3 12V7a5 5 0 0 1 10 0v5M1.5 12h13M6.5 14.5h3",
   search: "M7 2a5 5 0 1 0 0 10A5 5 0 0 0 7 2M10.7 10.7 14 14",
   copy: "M5.5 5.5h8v8h-8zM3 10.5h-.5v-8h8V3",
   menu: "M2 4h12M2 8h12M2 12h12",
@@ -47,7 +48,7 @@ export const Icon = ({ name }) =>
 const STATES = [
   ["good", "healthy running ready alive successful success passing leader valid synced"],
   ["busy", "starting deploying pending initializing draining syncing progressing"],
-  ["warn", "waiting degraded blocked paused unknown disconnected full ineligible unplaced drifted orphaned"],
+  ["warn", "waiting degraded blocked paused unknown disconnected full ineligible unplaced drifted orphaned reverted"],
   ["bad", "failing failed failure lost down unhealthy critical expired no_leader conflict"],
 ];
 
@@ -75,6 +76,20 @@ export function Time({ at }) {
   const describe = (/** @type {{target: HTMLElement}} */ event) => (event.target.title = new Date(ms).toLocaleString());
   return html`<time datetime=${new Date(ms).toISOString()} onPointerEnter=${describe}>${text}</time>`;
 }
+
+/** @param {{text: string}} props A sentence of the agent. Its times become relative, and its words in backticks code. */
+export const Sentence = ({ text }) =>
+  withShortIds(text)
+    .replace(/^./, (first) => first.toUpperCase())
+    .replace(/, until (?=\d{4}-)/, ", ends ")
+    .split(/(\d{4}-\d\d-\d\dT[\d:.]+Z|`[^`]+`)/)
+    .map((part, index) =>
+      index % 2 === 0
+        ? part
+        : part.startsWith("`")
+          ? html`<code>${part.slice(1, -1)}</code>`
+          : html`<${Time} at=${part} />`,
+    );
 
 /** @param {{text: string, what: string}} props */
 export function Copy({ text, what }) {

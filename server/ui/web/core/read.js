@@ -87,6 +87,8 @@ export function useRead(route, { params = {}, watch = [], every, keep = false } 
     };
     /** @param {Event[] | null} changes */
     const listener = (changes) => {
+      // The stream is refused too, and reports a gap at each attempt.
+      if (isRefused && !changes) return;
       if (!changes || changes.some((change) => watch.some((watched) => matches(watched, change)))) void reload();
     };
     listeners.add(listener);

@@ -21,6 +21,8 @@ export const tabStorage = (() => {
 export const token = signal(tabStorage?.getItem(REMEMBERED) ?? "");
 /** Whether the hub has said if another tab is signed in. */
 export const isTokenKnown = signal(false);
+/** Whether there is no token, and nothing is permitted without one. */
+export const isSignedOut = signal(false);
 /** When the agent stopped answering; 0 while it answers. */
 export const lostAt = signal(0);
 
@@ -91,7 +93,7 @@ addEventListener("pagehide", () => send({ leaves: true }));
  * @param {string} secret
  * @param {{remember?: boolean}} [options] `remember` keeps the token across reloads of this tab.
  */
-export function setToken(secret, { remember = false } = {}) {
+export function setToken(secret, { remember = true } = {}) {
   if (remember && secret) tabStorage?.setItem(REMEMBERED, secret);
   else tabStorage?.removeItem(REMEMBERED);
   token.value = secret;

@@ -20,12 +20,19 @@ function running({ Counts, Wanted, Health }) {
   return html`<${Bar} value=${Running} max=${Wanted} tone=${toneOf(Health ?? "")}>${number(Running)} / ${number(Wanted ?? 0)}<//>`;
 }
 
+/** @param {JobStatusRow} job The ID of a launch ends in its time, as seconds since 1970. */
+function nameOf({ ID, ParentID }) {
+  const seconds = ParentID && /\/periodic-(\d+)$/.exec(ID)?.[1];
+  if (!seconds) return ID;
+  return html`${ParentID}, <span class="nowrap">${new Date(Number(seconds) * 1000).toLocaleString("sv")}</span>`;
+}
+
 /** @param {JobStatusRow} job The cause of its trouble, or else its images. */
-function details({ Cause, Health, Images, Type }) {
+function details({ Title, Cause, Health, Images, Type }) {
   const isTroubled = ["warn", "bad", "busy"].includes(toneOf(Health ?? ""));
   const images = Images?.join(", ") || `${Type} job`;
   return Cause && isTroubled
-    ? html`<span class="cause">${withShortIds(Cause)}</span>`
+    ? html`<span class="cause one-line" title=${Cause}>${Title && html`<strong>${Title}</strong> `}<span class=${Title ? "muted" : ""}>${withShortIds(Cause)}</span></span>`
     : html`<span class="muted one-line" title=${images}>${images}</span>`;
 }
 
@@ -56,7 +63,7 @@ const COLUMNS = [
     title: "Job",
     sort: "name",
     cell: (job) => html`<div class="long-name">
-      <a href=${jobLink(job)}>${job.ID}</a> ${job.Namespace !== "default" && html`<span class="tag">${job.Namespace}</span>`}
+      <a href=${jobLink(job)} title=${job.ID}>${nameOf(job)}</a> ${job.Namespace !== "default" && html`<span class="tag">${job.Namespace}</span>`}
     </div>`,
   },
   { title: "Health", sort: "health", cell: (job) => html`<${State} of=${job.Health} />` },

@@ -126,6 +126,8 @@ function BrakeSection() {
   const { data, error, reload } = useRead("/operator/brake", POLLED);
   if (!data || error) return null;
   const held = data.Held ?? [];
+  // Until nodes fall silent, there is nothing to see or to do.
+  if (!held.length && data.Tokens >= data.Capacity) return null;
   const release = () =>
     ask({
       title: "Release the brake?",

@@ -84,7 +84,7 @@ function Forms() {
     () => request("/acl/auth-methods", { params: { stale: true }, secret: "" }).then(json),
     "",
   );
-  const [remember, setRemember] = useState(false);
+  const [remember, setRemember] = useState(true);
   const isFirst = (/** @type {AclAuthMethodListStub} */ it) =>
     Number(it.Name === param("jwtAuthMethod")) * 2 + Number(it.Default);
   const methods = (/** @type {string} */ type) =>
@@ -137,7 +137,7 @@ function Forms() {
     </form>`
     }
     <label class="choice"><input type="checkbox" checked=${remember} onChange=${() => setRemember(!remember)} />Remember in this tab</label>
-    <p class="muted">Otherwise a reload of the only tab signs you out. From a terminal that has a token:</p>
+    <p class="muted">The token is forgotten when the tab is closed; without this, at each reload. From a terminal that has a token:</p>
     <${Command} text="orch ui -authenticate" />
   </div>`;
 }

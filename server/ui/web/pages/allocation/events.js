@@ -3,7 +3,7 @@ import { duration, millis } from "../../core/format.js";
 import { Table } from "../../core/list.js";
 import { now, Section, State, Time } from "../../core/parts.js";
 import { html } from "../../lib/core.js";
-import { hasEnded, isFailure } from "./state.js";
+import { hasEnded, inPlainWords, isFailure } from "./state.js";
 
 /** @import {Allocation, TaskEvent} from "../../core/api_types.js" */
 /** @import {Column} from "../../core/list.js" */
@@ -73,7 +73,7 @@ export function Events({ alloc, tasks }) {
     { title: "Age", kind: "minor muted", cell: (row) => html`<${Time} at=${row.Time} />` },
     tasks.length > 1 && { title: "Task", cell: (row) => row.task },
     { title: "Event", cell: (row) => (row.failed ? html`<${State} of=${row.Type} tone="bad" />` : row.Type) },
-    { title: "Message", kind: "wide wrap", cell: (row) => row.DisplayMessage },
+    { title: "Message", kind: "wide wrap", cell: (row) => inPlainWords(row.DisplayMessage) },
   ];
   return (
     rows.length > 0 &&

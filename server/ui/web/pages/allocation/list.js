@@ -104,9 +104,9 @@ export function AllocationList({ showJob, showNode, ...list }) {
       title: "Node",
       cell: (alloc) => html`<a href=${nodeLink(alloc.NodeID)}>${alloc.NodeName || short(alloc.NodeID)}</a>`,
     },
+    { title: "Created", cell: (alloc) => html`<${Time} at=${alloc.CreateTime} />` },
     { title: "Version", kind: "number minor", cell: (alloc) => alloc.JobVersion },
     { title: "Restarts", kind: "number minor", cell: restarts },
-    { title: "Created", kind: "minor spare", cell: (alloc) => html`<${Time} at=${alloc.CreateTime} />` },
     { title: "Actions", kind: "actions", cell: links },
   ];
   return html`<${List}

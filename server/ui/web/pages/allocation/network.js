@@ -4,7 +4,7 @@ import { Table } from "../../core/list.js";
 import { Copy, Section, State, Time, toneOf } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { html } from "../../lib/core.js";
-import { groupOf, hasEnded } from "./state.js";
+import { groupOf, hasEnded, inPlainWords } from "./state.js";
 
 /** @import {AllocatedPortMapping, Allocation, CheckResult} from "../../core/api_types.js" */
 /** @import {Column} from "../../core/list.js" */
@@ -41,7 +41,7 @@ const CHECK_COLUMNS = [
     title: "Output",
     kind: "wide wrap",
     cell: ({ StatusCode, Output }) =>
-      html`${!!StatusCode && html`<span class="tag">${StatusCode}</span> `}<code class="check-output">${Output}</code>`,
+      html`${!!StatusCode && html`<span class="tag">${StatusCode}</span> `}<code class="check-output">${inPlainWords(Output ?? "")}</code>`,
   },
   { title: "Checked", kind: "minor", cell: (check) => html`<${Time} at=${check.Timestamp * 1e9} />` },
 ];

@@ -4,9 +4,9 @@ import { path } from "../../core/api.js";
 import { bytes, megahertz, millis, short } from "../../core/format.js";
 import { Table } from "../../core/list.js";
 import { Bar, Facts, Id, Notice, Section, State, Time, toneOf } from "../../core/parts.js";
-import { useRead } from "../../core/read.js";
+import { isCutOff, useRead } from "../../core/read.js";
 import { html } from "../../lib/core.js";
-import { LiveChart } from "../charts.js";
+import History from "../history.js";
 import { ShellLink } from "./actions.js";
 import { Events } from "./events.js";
 import { Checks, Ports } from "./network.js";
@@ -142,8 +142,8 @@ function Tasks({ alloc, tasks, stats }) {
       kind: "wide",
       cell: (task) => html`${task.Driver} <span class="muted" title=${programOf(task)}>${programOf(task)}</span>`,
     },
-    { title: "CPU", kind: "minor", cell: (task) => used(task, "cpu", megahertz) },
-    { title: "Memory", kind: "minor", cell: (task) => used(task, "memory", bytes) },
+    { title: "CPU", cell: (task) => used(task, "cpu", megahertz) },
+    { title: "Memory", cell: (task) => used(task, "memory", bytes) },
     { title: "Restarts", kind: "number", cell: (task) => alloc.TaskStates?.[task.Name]?.Restarts ?? 0 },
     { title: "Actions", kind: "actions", cell: links },
   ];
@@ -160,22 +160,17 @@ export function Overview({ alloc, task }) {
   const stats = useRead(running.length ? path("/client/allocation/{alloc_id}/stats", alloc.ID) : null, {
     every: STATS_EVERY_MS,
   });
-  const usage = stats.error ? undefined : task ? stats.data?.Tasks?.[task] : stats.data;
-  const reserved = reservedFor(alloc, running);
+  const params = { namespace: alloc.Namespace, group: alloc.TaskGroup, node: alloc.NodeID };
   return html`<${Cause} alloc=${alloc} />
     <${Holds} alloc=${alloc} tasks=${names} />
     <${Details} alloc=${alloc} task=${task && tasks[0]} />
     ${stats.error && html`<${Notice} tone="warn" title="CPU and memory are not known"><p>${stats.error.message}</p><//>`}
+    <${Tasks} alloc=${alloc} tasks=${tasks} stats=${stats.error ? undefined : stats.data} />
     ${
-      running.length > 0 &&
-      (stats.data || !stats.error) &&
-      html`<div class="columns usage">
-      <${LiveChart} title="CPU" value=${usage?.ResourceUsage.CpuStats.TotalTicks} limit=${reserved.cpu} limitName="reserved" format=${megahertz}
-        at=${usage} />
-      <${LiveChart} title="Memory" value=${usage && memoryOf(usage)} limit=${reserved.memory} limitName="reserved" format=${bytes} at=${usage} />
-    </div>`
+      !isCutOff.value &&
+      html`<${History} title="All allocations of ${alloc.TaskGroup} on this node" route=${path("/orch/job/{job_id}/stats", alloc.JobID)}
+        params=${params} requests=${false} isOptional=${!running.length} />`
     }
-    ${!task && html`<${Tasks} alloc=${alloc} tasks=${tasks} stats=${stats.error ? undefined : stats.data} />`}
     <${Checks} alloc=${alloc} task=${task} />
     <${Ports} alloc=${alloc} />
     <${Events} alloc=${alloc} tasks=${names} />`;

@@ -243,12 +243,12 @@ export function tryAgain(job) {
   confirm(`Try ${job.ID} again now?`, text, "Try again", send, "Evaluation requested");
 }
 
-/** @type {(job: Job, groups: string[]) => void} `groups` have failed or were skipped. */
+/** @type {(job: JobKey & {Type?: string}, groups: string[]) => void} `groups` have failed or were skipped, if they are known. */
 export function retry(job, groups) {
   const names =
     groups.slice(0, MAX_NAMED).join(", ") + (groups.length > MAX_NAMED ? ` and ${groups.length - MAX_NAMED} more` : "");
-  const how = job.Type.endsWith("batch") ? "" : " The job gets a new version with the same specification.";
-  const text = `This runs the failed and skipped groups again: ${names}. Completed allocations stay as they are.${how}`;
+  const how = !job.Type || job.Type.endsWith("batch") ? "" : " The job gets a new version with the same specification.";
+  const text = `This runs the failed and skipped groups again${names && `: ${names}`}. Completed allocations stay as they are.${how}`;
   confirm(
     `Retry ${job.ID}?`,
     text,

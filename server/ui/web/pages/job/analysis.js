@@ -1,17 +1,21 @@
-// The steps of a canary analysis.
+// Canaries: their traffic beside that of the old version, and the steps of their analysis.
+import { path } from "../../core/api.js";
+import { latency, number, percentage } from "../../core/format.js";
+import { Table } from "../../core/list.js";
 import { Icon, Notice, Section } from "../../core/parts.js";
+import { useRead } from "../../core/read.js";
 import { html } from "../../lib/core.js";
 import { useJob } from "./api.js";
 
-/** @import {Deployment, DeploymentState, Job} from "../../core/api_types.js" */
+/** @import {Deployment, DeploymentState, GroupCurves, Job, VersionTraffic} from "../../core/api_types.js" */
 /** @import {IconName, Tone} from "../../core/parts.js" */
 
 /** @type {Record<string, [Tone, IconName]>} */
 const LOOKS = {
   done: ["good", "good"],
-  present: ["busy", "started"],
+  running: ["busy", "started"],
   paused: ["warn", "warn"],
-  ahead: ["idle", "ahead"],
+  waiting: ["idle", "ahead"],
   failed: ["bad", "bad"],
   skipped: ["idle", "skipped"],
 };
@@ -24,8 +28,8 @@ function stateOf(status, { Analysis, Promoted }, index) {
   // A promotion by hand ends the analysis early.
   if (Promoted) return Step === Steps.length - 1 ? "done" : "skipped";
   if (status === "failed") return "skipped";
-  if (index > Step || !StepStarted) return "ahead";
-  return status === "paused" ? "paused" : "present";
+  if (index > Step || !StepStarted) return "waiting";
+  return status === "paused" ? "paused" : "running";
 }
 
 /** @param {{deployment: Deployment}} props Nothing for groups without an analysis. */
@@ -39,7 +43,7 @@ export const Analyses = ({ deployment: { TaskGroups, Status, JobVersion } }) =>
         ${rollout.Analysis.Steps.map((share, index) => {
           const state = stateOf(Status, rollout, index);
           const [tone, icon] = LOOKS[state];
-          return html`<li class=${tone} aria-current=${/present|paused/.test(state) ? "step" : undefined}>
+          return html`<li class=${tone} aria-current=${/running|paused/.test(state) ? "step" : undefined}>
             <span class="state"><${Icon} name=${icon} />Step ${index + 1}: ${state}</span>
             <span><strong>${share} %</strong> <span class="muted">of the requests</span></span>
           </li>`;
@@ -66,4 +70,67 @@ export function RevertedAnalyses({ job }) {
     Object.values(previous.TaskGroups).some((it) => it.Analysis?.Failure) &&
     html`<${Analyses} deployment=${previous} />`
   );
+}
+
+const TRAFFIC_EVERY_MS = 5000;
+
+/** @typedef {[figure: string, of: (traffic: VersionTraffic) => string, limit?: string | false, isExceeded?: boolean]} Row */
+
+/** @param {{job: Job, group: GroupCurves}} props */
+function Comparison({ job, group: { Name, Versions } }) {
+  const canary = Versions.find((it) => it.Version === job.Version);
+  const [old] = Versions.filter((it) => it !== canary).toSorted((a, b) => b.Requests - a.Requests);
+  const limits = job.TaskGroups.find((it) => it.Name === Name)?.Update?.Analysis;
+  const errorShare = (/** @type {VersionTraffic | undefined} */ it) => (it ? (100 * it.Errors) / it.Requests : 0);
+  const maxLatency = Number(limits?.MaxLatencyP95 ?? 0) / 1e6;
+  /** @type {Row[]} */
+  const rows = [
+    [
+      "Requests",
+      (it) => number(it.Requests),
+      !!limits?.MinRequests && `at least ${number(limits.MinRequests)} in each step`,
+    ],
+    [
+      "Errors",
+      (it) => percentage(it.Errors, it.Requests),
+      limits?.MaxErrorRate && `at most ${limits.MaxErrorRate} more than the old version`,
+      errorShare(canary) > errorShare(old) + Number.parseFloat(limits?.MaxErrorRate ?? "1"),
+    ],
+    ["Latency, median", (it) => latency(it.MedianMs)],
+    [
+      "Latency, 95th percentile",
+      (it) => latency(it.P95Ms),
+      maxLatency > 0 && `at most ${latency(maxLatency)}`,
+      maxLatency > 0 && (canary?.P95Ms ?? 0) > maxLatency,
+    ],
+  ];
+  /** @type {import("../../core/list.js").Column<Row>[]} */
+  const columns = [
+    { title: "Last five minutes", cell: ([figure]) => figure },
+    { title: old ? `Old, version ${old.Version}` : "Old", kind: "number", cell: ([, of]) => (old ? of(old) : "–") },
+    {
+      title: `Canary, version ${job.Version}`,
+      kind: "number",
+      cell: ([, of, , isExceeded]) =>
+        html`<strong class=${isExceeded ? "toned bad" : ""}>${canary ? of(canary) : "–"}</strong>`,
+    },
+    {
+      title: limits ? "Limit" : "Note",
+      kind: "wide muted",
+      cell: ([figure, , limit]) => limit || (figure === "Requests" && !canary && "None measured yet"),
+    },
+  ];
+  return html`<${Section} title="Canary of ${Name} beside the old version" aside=${html`<span class="muted">Measured every 30 seconds</span>`}>
+    <${Table} label="Traffic of ${Name} by version" columns=${columns} rows=${rows} rowKey=${(/** @type {Row} */ [figure]) => figure} />
+  <//>`;
+}
+
+/** @param {{job: Job, deployment: Deployment}} props Nothing for groups without requests through the ingress. */
+export function CanaryTraffic({ job, deployment }) {
+  const { data } = useRead(path("/orch/job/{job_id}/stats", job.ID), {
+    params: { namespace: job.Namespace, since: "5m" },
+    every: TRAFFIC_EVERY_MS,
+  });
+  const groups = data?.Groups.filter((it) => it.Versions.length && deployment.TaskGroups[it.Name]?.DesiredCanaries);
+  return groups?.map((it) => html`<${Comparison} key=${it.Name} job=${job} group=${it} />`);
 }

@@ -49,6 +49,13 @@ export const useJob = (job, rest, topics, params) =>
     watch: watching(job, topics),
   });
 
+/** @param {JobKey} job Its versions with what each has changed, oldest first. */
+export const useChanges = (job) =>
+  useRead(path("/orch/job/{job_id}/changes", job.ID), {
+    params: { namespace: job.Namespace },
+    watch: watching(job, "Job Deployment"),
+  }).data;
+
 /** @type {(job: Job) => boolean} Whether it runs only through its children. */
 export const isTemplate = (job) => !!job.Periodic || (!!job.ParameterizedJob && !job.Dispatched);
 

@@ -5,7 +5,7 @@ import { Table } from "../../core/list.js";
 import { Facts, Failure, Section } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { html } from "../../lib/core.js";
-import { LiveChart } from "../charts.js";
+import { Chart } from "../charts.js";
 import { watching } from "./api.js";
 
 /** @import {AutoscalingStatus, CheckStatus, Job} from "../../core/api_types.js" */
@@ -31,19 +31,18 @@ const CHECKS = [
 /** @param {{status: AutoscalingStatus}} props */
 function Autoscaler({ status }) {
   const { Group, Count, Ready, Min, Max, Recommendation, Summary, Checks, History } = status;
-  /** @type {(valueOf: (point: NonNullable<typeof History>[0]) => number | null) => [number, number | null][]} */
-  const series = (valueOf) => (History ?? []).map((it) => [millis(it.Time) / 1000, valueOf(it)]);
+  const points = History ?? [];
+  const times = points.map((it) => millis(it.Time) / 1000);
   const facts = { Count, Ready, Recommended: figure(Recommendation), Bounds: `${Min} to ${Max}`, Decision: Summary };
   return html`<${Section} title="Autoscaling of ${Group}">
     <${Facts} facts=${Object.entries(facts)} />
-    <div class="columns traffic">
-      <${LiveChart} title="Count" value=${Count} limit=${Max} limitName="at most" history=${series((it) => it.Count)} stepped at=${status} />
+    <div class="charts">
+      <${Chart} title="Count" times=${times} curves=${[{ values: points.map((it) => it.Count) }]} figures=${[Count]} limit=${Max} limitName="at most" shape="steps" />
       ${Checks?.map((check, index) => {
-        const history = series((it) => it.Readings?.[index] ?? null);
-        const value = check.Reading ?? history.at(-1)?.[1] ?? undefined;
+        const values = points.map((it) => it.Readings?.[index] ?? null);
         return (
           check.Query &&
-          html`<${LiveChart} key=${check.Name} title="Check ${check.Name}" value=${value} format=${figure} history=${history} at=${status} />`
+          html`<${Chart} key=${check.Name} title="Check ${check.Name}" times=${times} curves=${[{ values }]} figures=${[check.Reading ?? values.at(-1)]} format=${figure} />`
         );
       })}
     </div>

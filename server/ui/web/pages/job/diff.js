@@ -86,7 +86,7 @@ const card = (title, lines, none) => html`<div class="card job-diff" role="group
 </div>`;
 
 /** @param {{diff: Diff}} props */
-const JobChanges = ({ diff }) =>
+export const JobChanges = ({ diff }) =>
   card("Changes of the job", jobLines(diff, 0), diff.Type === "None" ? "None" : "Only in other fields");
 
 /** @param {{job: JobKey, from: number, to: number}} props */
@@ -114,7 +114,7 @@ function variablesDiff(old, now) {
 /** @type {[keyof DesiredUpdates, string][]} */
 const PHRASES = [
   ["Place", "starts #"],
-  ["Canary", "starts # for a canary test"],
+  ["Canary", "tests # as a canary"],
   ["DestructiveUpdate", "replaces #"],
   ["InPlaceUpdate", "updates # in place"],
   ["Migrate", "moves #"],
@@ -124,17 +124,18 @@ const PHRASES = [
 /** @param {DesiredUpdates[]} groups */
 function effectOn(groups) {
   const sum = (/** @type {keyof DesiredUpdates} */ kind) => groups.reduce((all, it) => all + it[kind], 0);
-  const phrases = PHRASES.flatMap(([kind, phrase]) =>
-    sum(kind) ? phrase.replace("#", count(sum(kind), "allocation")) : [],
+  // The noun stands once: "starts 2 allocations and stops 1".
+  const phrases = PHRASES.filter(([kind]) => sum(kind)).map(([kind, phrase], index) =>
+    phrase.replace("#", index ? String(sum(kind)) : count(sum(kind), "allocation")),
   );
   if (!phrases.length) return "No allocation starts or stops now.";
   // A plan has only the first step of a rolling update, and counts the allocations of later steps as ignored.
   const later = groups.reduce((all, it) => all + (it.DestructiveUpdate || it.Canary ? it.Ignore : 0), 0);
   const [now, kept] = [new Intl.ListFormat("en").format(phrases), sum("Ignore") - later];
   const rest = later
-    ? ` now, and replaces up to ${later} ${sum("Canary") ? "after the promotion" : "more as new ones become healthy"}`
+    ? ` ${sum("Canary") ? "After the promotion" : "As new ones become healthy"}, it replaces up to ${later} more.`
     : "";
-  return `This ${now}${rest}.${kept ? ` It leaves ${kept} alone.` : ""}`;
+  return `This ${now}.${rest}${kept ? ` It leaves ${kept} alone.` : ""}`;
 }
 
 /** @param {JobPlanResponse} plan */

@@ -171,6 +171,8 @@ function Graph({ job, groups }) {
   </div>`;
 }
 
+const NARROW_PIXELS = 600;
+
 /** @type {(job: Job) => Column<GroupReasons>[]} */
 const columnsOf = (job) => [
   { title: "Group", cell: (it) => html`<a href=${groupLink(job, it.Name)}>${it.Name}</a>` },
@@ -195,9 +197,10 @@ const columnsOf = (job) => [
 export function Dependencies({ job, why }) {
   const groups = why.Groups ?? [];
   if (!groups.some((it) => it.DependsOn)) return null;
-  const isTable = param("dependencies") === "table";
+  // On a phone, the graph would be cut after its first group.
+  const isTable = (param("dependencies") || (innerWidth < NARROW_PIXELS && "table")) === "table";
   const retried = groups.filter(needsRetry).map((it) => it.Name);
-  const aside = html`<button type="button" class="button small" onClick=${() => setParams({ dependencies: !isTable && "table" })}>
+  const aside = html`<button type="button" class="button small" onClick=${() => setParams({ dependencies: isTable ? "graph" : "table" })}>
       Show as ${isTable ? "graph" : "table"}
     </button>
     ${retried.length > 0 && html`<${Action} kind="primary" onClick=${() => retry(job, retried)}>Retry ${count(retried.length, "group")}<//>`}`;

@@ -52,7 +52,7 @@ export function Allocations({ job, only }) {
     <a href=${location.pathname + queryOf({ namespace: param("namespace"), status: !facets.length && "running" })}>
       ${facets.length ? "Show all" : "Only running"}
     </a>`;
-  return html`<${AllocationList} route=${route(job, "/allocations")} params=${{ namespace: job.Namespace, filter }}
+  return html`<${AllocationList} route=${route(job, "/allocations")} params=${{ namespace: job.Namespace, filter, sort: "live" }}
     watch=${watching(job, "Allocation")} showNode tools=${tools} empty=${none} />`;
 }
 

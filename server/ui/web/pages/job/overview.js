@@ -1,4 +1,4 @@
-// The state of a job and its cause, the deployment in progress, and groups with their allocations as cells.
+// The first tab of a job: what is wrong, the application with its charts, the deployment in progress, and the groups.
 import {
   allocationLink,
   externalLink,
@@ -7,22 +7,37 @@ import {
   logsLink,
   navigate,
   nodeLink,
+  queryOf,
   settings,
 } from "../../core/address.js";
 import { quote } from "../../core/api.js";
-import { count, mebibytes, megahertz, number, short, withShortIds } from "../../core/format.js";
+import { count, mebibytes, megahertz, number, short } from "../../core/format.js";
 import { Table } from "../../core/list.js";
-import { Action, Bar, Command, Empty, Facts, Notice, Section, State, Time, toneOf } from "../../core/parts.js";
+import {
+  Action,
+  Bar,
+  Command,
+  Empty,
+  Facts,
+  Notice,
+  Section,
+  Sentence,
+  State,
+  Time,
+  toneOf,
+} from "../../core/parts.js";
 import { html, useEffect } from "../../lib/core.js";
 import { JobList } from "../jobs.js";
 import { Stages } from "../stages.js";
 import { dispatch, fail, pause, promote, scale, tryAgain } from "./actions.js";
-import { Analyses, RevertedAnalyses } from "./analysis.js";
+import { Analyses, CanaryTraffic, RevertedAnalyses } from "./analysis.js";
 import { byName, groupLink, isTemplate, needsRetry, useJob } from "./api.js";
+import { Application, JobHistory, useRoutes } from "./application.js";
 import { Events } from "./events.js";
 import { Dependencies } from "./graph.js";
 import { lazy } from "./lazy.js";
 import { Allocations } from "./lists.js";
+import Remedy from "./remedy.js";
 import { Sizes } from "./sizes.js";
 import { TaskActions } from "./task_actions.js";
 
@@ -34,9 +49,8 @@ const Autoscaling = lazy(() => import("./autoscaling.js"));
 /** @param {Task} task */
 const cpuOf = ({ Resources }) => (Resources.Cores ? count(Resources.Cores, "core") : megahertz(Resources.CPU));
 
-/** @type {(job: Job, reason: string) => string} The label for the time `Until` of a reason. */
-function nextStep(job, reason) {
-  if (isTemplate(job)) return "Next launch";
+/** @type {(reason: string) => string} The label for the time `Until` of a reason. */
+function nextStep(reason) {
   return /waits? for a (restart|replacement)/.test(reason)
     ? "Next attempt"
     : /drain/i.test(reason)
@@ -44,14 +58,14 @@ function nextStep(job, reason) {
       : "Deadline";
 }
 
-/** @param {{job: Job, why: JobReasons}} props */
-function Summary({ job, why: { Summary, Cause, Health, Groups: groups } }) {
-  const running = (groups ?? []).reduce((sum, it) => sum + it.Running, 0);
-  const serving = (groups ?? []).filter((it) => it.Running).length;
-  const isAllWell = Health === "healthy" && /^Group .*: \d+ of \d+ allocations? runs?$/.test(Summary.Text);
-  const title = isAllWell
-    ? `${count(running, "allocation runs", "allocations run")} in ${count(serving, "group", "groups")}`
-    : withShortIds(Summary.Text);
+/** @param {{job: Job, why: JobReasons}} props Nothing if the facts below say it all. */
+function Summary({ job, why: { Title, Summary, Cause, Health, Groups: groups } }) {
+  const isAllWell = /(\d+ of \d+ allocations? runs?|waits for its next launch|scaled the group to 0)$/.test(
+    Summary.Text,
+  );
+  if (isAllWell && !Title) return null;
+  const sentence = html`<${Sentence} text=${Summary.Text} />`;
+  const title = Title || (Health === "deploying" ? `Deploying version ${job.Version}` : "");
   const tone = toneOf(Health ?? "");
   const command = Summary.Command || Cause?.Command;
   // After a failed deployment, only a new version replaces allocations.
@@ -63,16 +77,17 @@ function Summary({ job, why: { Summary, Cause, Health, Groups: groups } }) {
     isFailedDeployment || Summary.Text.includes("its deployment has failed")
       ? html`<${Action} onClick=${() => navigate(`${jobLink(job, "definition")}?isEditing=true`)}>Edit the job<//>`
       : canEvaluate && html`<${Action} onClick=${() => tryAgain(job)}>Try again now<//>`;
-  const actions = html`${
+  const actions = html`<${Remedy} job=${job} cause=${Cause} command=${groups?.some(needsRetry) ? "" : Summary.Command} />${
     Cause &&
     html`${Cause.Task && html`<a class="button" href=${logsLink(job, { alloc: Cause.Allocation, task: Cause.Task })}>Log of ${Cause.Task}</a>`}
       <a class="button" href=${allocationLink(Cause.Allocation)}>Allocation ${short(Cause.Allocation)}</a>`
   }
     ${retry}`;
-  return html`<${Notice} tone=${tone} title=${title} actions=${(Cause || tone === "warn" || tone === "bad") && actions}>
+  return html`<${Notice} tone=${tone} title=${title || sentence} actions=${(Cause || tone === "warn" || tone === "bad") && actions}>
+    ${title && html`<p>${sentence}</p>`}
     ${Cause && !Summary.Text.includes(Cause.Text) && html`<p>${Cause.Text}</p>`}
     ${isFailedDeployment && html`<p>A deployment stays failed, also if its tasks recover. The next version of the job begins a new one.</p>`}
-    ${Summary.Until && html`<p>${nextStep(job, Summary.Text)} <${Time} at=${Summary.Until} /></p>`}
+    ${Summary.Until && html`<p>${nextStep(Summary.Text)} <${Time} at=${Summary.Until} /></p>`}
     ${command && html`<${Command} text=${command} />`}
   <//>`;
 }
@@ -145,11 +160,13 @@ function Rollouts({ job, why }) {
   // Stages are counted from allocations, and change without an event of the deployment.
   const { data: it } = useJob(job, "/deployment", "Deployment Allocation");
   if (!it || it.JobVersion !== job.Version || !/running|paused|failed/.test(it.Status)) return null;
+  // An analysis promotes by itself, and a user who does it skips the remaining steps.
+  const isAnalysed = Object.values(it.TaskGroups).some((group) => group.Analysis);
   const aside = html`<${State} of=${it.Status} tone=${it.Status === "running" ? "busy" : undefined} />
     ${
       it.Status === "failed"
         ? job.Version > 0 && html`<a class="button" href=${jobLink(job, "versions")}>Earlier versions</a>`
-        : html`${Object.values(it.TaskGroups).some(canPromote) && html`<${Action} kind="primary" onClick=${() => promote(it)}>Promote<//>`}
+        : html`${Object.values(it.TaskGroups).some(canPromote) && html`<${Action} kind=${isAnalysed ? undefined : "primary"} onClick=${() => promote(it)}>Promote<//>`}
           <${Action} onClick=${() => pause(it)}>${it.Status === "paused" ? "Resume" : "Pause"}<//>
           <${Action} kind="danger" onClick=${() => fail(it)}>Fail<//>`
     }`;
@@ -161,22 +178,19 @@ function Rollouts({ job, why }) {
     )}
     ${why?.FailingDeployment && html`<p class="muted">${why.FailingDeployment.Text}.</p>`}
   <//>
-  <${Analyses} deployment=${it} />`;
+  <${Analyses} deployment=${it} />
+  ${it.Status !== "failed" && Object.values(it.TaskGroups).some(canPromote) && html`<${CanaryTraffic} job=${job} deployment=${it} />`}`;
 }
 
 /** @param {{job: Job}} props */
-function About({ job: { UI, Name, ID, Periodic, NodePool, Datacenters, Priority, Meta } }) {
+function About({ job: { UI, Name, ID, NodePool, Datacenters, Priority, Meta } }) {
   const links = UI?.Links?.map(({ Label, Url }) =>
     externalLink(Url)
       ? html`<a href=${Url} target="_blank" rel="noopener noreferrer">${Label} ↗</a>`
       : html`<span>${Label}: ${Url}</span>`,
   );
-  const schedule =
-    Periodic &&
-    `${(Periodic.Specs?.length ? Periodic.Specs : [Periodic.Spec]).join(", ")} (${Periodic.TimeZone || "UTC"})`;
   const facts = {
     Name: Name !== ID && Name,
-    Schedule: schedule,
     "Node pool": NodePool,
     Datacenters: Datacenters?.join(", "),
     Priority,
@@ -195,18 +209,32 @@ export function Overview({ job, why, tab }) {
   );
   const command = `orch job ${job.Periodic ? "periodic force" : "dispatch"} -namespace=${job.Namespace} ${job.ID}`;
   const noRuns = html`<${Empty} title="No runs"><p>Ended runs are removed after a while. To start one:</p><${Command} text=${command} /><//>`;
-  return html`${why?.Summary.Text && html`<${Summary} job=${job} why=${why} />`}
-    ${why?.Groups?.map((group) => !!group.Excluded?.length && html`<${NotPlaced} key=${group.Name} job=${job} group=${group} />`)}
+  const routes = useRoutes(job);
+  if (!why) return null;
+  const reverted =
+    why.Revert &&
+    html`<a class="button" href=${jobLink(job, "versions") + queryOf({ version: job.Version - 1 })}>Show the change</a>`;
+  // A graph whose groups all have what they wait for does not change any more.
+  const isSettled =
+    job.Type !== "batch" && !why.Groups?.some((it) => /^(waiting|pending|failed|skipped)$/.test(it.Stage ?? ""));
+  const dependencies = html`<${Dependencies} job=${job} why=${why} />`;
+  return html`${why.Summary.Text && html`<${Summary} job=${job} why=${why} />`}
+    ${why.Revert && html`<${Notice} tone="warn" title="A deployment failed and was reverted" actions=${reverted}><p><${Sentence} text=${why.Revert.Text} /></p><//>`}
+    <${Application} job=${job} why=${why} routes=${routes} />
+    ${why.Groups?.map((group) => !!group.Excluded?.length && html`<${NotPlaced} key=${group.Name} job=${job} group=${group} />`)}
     ${
       isTemplate(job)
         ? html`<${Section} title="Runs">
           <div class="stack job-runs"><${JobList} params=${{ namespace: job.Namespace, parent: job.ID }} sort="changed" empty=${noRuns} /></div>
         <//>`
-        : html`${why && html`<${Dependencies} job=${job} why=${why} />`}
-          <${Rollouts} job=${job} why=${why} />
-          <${RevertedAnalyses} job=${job} />
-          ${!job.Stop && job.TaskGroups.some((it) => it.Scaling?.Policy?.check) && html`<${Autoscaling} job=${job} />`}
-          ${why && html`<${Section} title="Groups"><${Groups} job=${job} why=${why} groups=${job.TaskGroups} /><//>`}`
+        : html`${!isSettled && dependencies}<${Rollouts} job=${job} why=${why} /><${RevertedAnalyses} job=${job} />`
+    }
+    <${JobHistory} job=${job} why=${why} routes=${routes} />
+    ${
+      !isTemplate(job) &&
+      html`${!job.Stop && job.TaskGroups.some((it) => it.Scaling?.Policy?.check) && html`<${Autoscaling} job=${job} />`}
+        <${Section} title="Groups"><${Groups} job=${job} why=${why} groups=${job.TaskGroups} /><//>
+        ${isSettled && dependencies}`
     }
     ${!job.Stop && html`<${Sizes} key=${job.Version} job=${job} />`}
     <${TaskActions} job=${job} />
@@ -289,7 +317,7 @@ function GroupCard({ job, why, group, allocations, isLarge }) {
       ${entries.map(([words, [classes, amount]]) => html`<span><i class="job-cell ${classes}" />${number(amount)} ${words}</span>`)}
     </p>`
     }
-    ${others.slice(0, MAX_REASONS).map((it) => html`<p>${withShortIds(it.Text)}</p>`)}
+    ${others.slice(0, MAX_REASONS).map((it) => html`<p><${Sentence} text=${it.Text} /></p>`)}
     ${others.length > MAX_REASONS && html`<p class="muted">And ${count(others.length - MAX_REASONS, "other reason")}.</p>`}
   </div>`;
 }
@@ -345,6 +373,7 @@ export function GroupPage({ job, why, group }) {
       ${why && html`<${Groups} job=${job} why=${why} groups=${[group]} />`}
       <${Table} label="Tasks" columns=${TASKS} rows=${group.Tasks} rowKey=${(/** @type {Task} */ it) => it.Name} />
     <//>
+    ${why && html`<${JobHistory} job=${job} why=${why} group=${group} />`}
     ${!isTemplate(job) && html`<${Section} title="Allocations"><${Allocations} job=${job} only="TaskGroup == ${quote(group.Name)}" /><//>`}
     ${volumes.length > 0 && html`<${Section} title="Volumes"><${Facts} facts=${volumes} /><//>`}
     ${

@@ -2,44 +2,37 @@
 import { jobLink, param, queryOf, setParams } from "../../core/address.js";
 import { short } from "../../core/format.js";
 import { Table } from "../../core/list.js";
-import { Action, Failure, Section, Time, loaded } from "../../core/parts.js";
+import { Action, Failure, Notice, Section, Sentence, State, Time, loaded } from "../../core/parts.js";
 import { html, useEffect, useState } from "../../lib/core.js";
-import { putJob, useJob } from "./api.js";
+import { putJob, useChanges, useJob } from "./api.js";
 import { revert, tag, untag } from "./actions.js";
-import { Comparison, effectOf } from "./diff.js";
+import { Comparison, effectOf, JobChanges } from "./diff.js";
 
-/** @import {Job} from "../../core/api_types.js" */
-/** @import {Diff} from "./diff.js" */
-
-/** @type {(diff?: Diff) => string[]} */
-const changed = (diff) => [
-  ...[...(diff?.Fields ?? []), ...(diff?.Objects ?? [])].filter((it) => it.Type !== "None").map((it) => it.Name ?? ""),
-  ...[...(diff?.TaskGroups ?? []), ...(diff?.Tasks ?? [])].flatMap((it) =>
-    /Added|Deleted/.test(it.Type) ? `${it.Type} ${it.Name}` : changed(it),
-  ),
-];
+/** @import {Job, JobChange} from "../../core/api_types.js" */
 
 /** @type {(word: string | false) => unknown} */
 const label = (word) => word && html` <span class="tag">${word}</span>`;
 
-/** @param {{version: Job}} props Shows the effect of a revert to this version. */
-function Effect({ version }) {
+/** @param {{version: Job, change?: JobChange}} props Shows the effect of a revert to this version. */
+function Effect({ version, change }) {
   const [effect, setEffect] = useState(/** @type {unknown} */ (null));
   const failed = (/** @type {unknown} */ error) => html`<${Failure} error=${error} />`;
   useEffect(
     () =>
-      void putJob(version, "/plan", { Job: version })
-        .then((plan) => html`<p>${effectOf(plan)}</p>`, failed)
+      void putJob(version, "/plan", { Job: version, Diff: true })
+        .then((plan) => html`<p>${effectOf(plan)}</p>${plan.Diff && html`<${JobChanges} diff=${plan.Diff} />`}`, failed)
         .then(setEffect),
     [],
   );
-  return effect;
+  return html`${change?.Failure && html`<${Notice} tone="bad" title="This version has failed before"><p><${Sentence} text=${change.Failure} /></p><//>`}${effect}`;
 }
 
 /** @param {{job: Job}} props */
 export default function VersionsTab({ job }) {
-  const read = useJob(job, "/versions", "Job", { diffs: true });
-  return loaded(read, "the versions", ({ Versions, Diffs, Submitters }) => {
+  const read = useJob(job, "/versions", "Job");
+  const changes = useChanges(job);
+  const changeOf = (/** @type {Job} */ version) => changes?.find((it) => it.Version === version.Version);
+  return loaded(read, "the versions", ({ Versions, Submitters }) => {
     /** @param {Job} version */
     const submitter = ({ Version }) => {
       const it = Submitters?.[Version];
@@ -68,11 +61,16 @@ export default function VersionsTab({ job }) {
         cell: ({ VersionTag: it }) => it && html`${it.Name} <span class="muted">${it.Description}</span>`,
       },
       {
-        title: "Changed",
-        kind: "wide muted",
-        cell: (it) =>
-          [...new Set(changed(Diffs?.[Versions.indexOf(it)]))].join(", ") || (it.Version ? "–" : "First version"),
+        title: "Deployment",
+        cell: (it) => {
+          const { Status, Failure: why } = changeOf(it) ?? {};
+          return (
+            Status &&
+            html`<span title=${why}><${State} of=${Status} tone=${Status === "running" ? "busy" : undefined} /></span>`
+          );
+        },
       },
+      { title: "Change", kind: "wide wrap", cell: (it) => changeOf(it)?.Summary },
       {
         title: "Actions",
         kind: "actions",
@@ -80,7 +78,7 @@ export default function VersionsTab({ job }) {
           it.Version !== job.Version &&
           !it.Stop &&
           html`<${Action} small label="Revert to version ${it.Version}"
-            onClick=${() => revert(job, it, html`<${Effect} version=${it} />`)}>Revert<//>`
+            onClick=${() => revert(job, it, html`<${Effect} version=${it} change=${changeOf(it)} />`)}>Revert<//>`
         }
           <${Action} small label="${it.VersionTag ? "Untag" : "Tag"} version ${it.Version}"
             onClick=${() => (it.VersionTag ? untag : tag)(it, read.reload)}>${it.VersionTag ? "Untag" : "Tag"}<//>`,

@@ -12,7 +12,8 @@ import { LogWindow } from "./window.js";
 
 /** @import {Line} from "./feed.js" */
 
-const wrapping = preference("wrap", "true");
+/** On a phone, wrapping would cut most words and numbers. */
+const wrapping = preference("wrap", String(innerWidth > 600));
 const MAX_CHOICES = 200;
 const MAX_NAMED_NODES = 3;
 /** @type {Record<string, import("../../core/parts.js").Tone>} */

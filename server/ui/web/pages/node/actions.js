@@ -75,14 +75,16 @@ const MOVES = [
 /** @param {{node: NamedNode, body: DrainBody, all: NamedNode[]}} props `all` are the nodes to drain. */
 function Preview({ node, body, all }) {
   const read = useAnswer(() => put(path("/orch/node/{node_id}/drain-preview", node.ID), body), JSON.stringify(body));
-  return html`${all.length > 1 && html`<h3>${node.Name}</h3>`}${loaded(read, "the preview", ({ Moves }) => {
-    if (!Moves?.length) return html`<p class="muted">No allocation that you may read runs on ${node.Name}.</p>`;
+  return html`${all.length > 1 && html`<h3>${node.Name}</h3>`}${loaded(read, "the preview", ({ Moves, Volumes }) => {
+    const volumes = Volumes?.map((text) => html`<p>${text}.</p>`);
+    if (!Moves?.length)
+      return html`<p class="muted">No allocation that you may read runs on ${node.Name}.</p>${volumes}`;
     const stuck = Moves.reduce((sum, it) => sum + (isStuck(it) ? it.Count : 0), 0);
     const closing = all.filter(({ Name }) => Name !== node.Name && Moves.some((it) => it.Nodes?.includes(Name)));
     return html`${closing.length > 0 && html`<${Notice} tone="bad" title="This counts on ${named(closing)}, which you also drain" />`}
       ${stuck > 0 && html`<${Notice} tone="bad" title="No other node can take ${count(stuck, "allocation")}" />`}
       <${Table} label="Allocations of ${node.Name}" columns=${MOVES} rowKey=${JSON.stringify}
-        rows=${Moves.toSorted((a, b) => Number(isStuck(b)) - Number(isStuck(a)))} />`;
+        rows=${Moves.toSorted((a, b) => Number(isStuck(b)) - Number(isStuck(a)))} />${volumes}`;
   })}`;
 }
 

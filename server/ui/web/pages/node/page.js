@@ -7,9 +7,9 @@ import { Action, Empty, Facts, Id, loaded, Notice, Page, Section, State, Time } 
 import { useRead } from "../../core/read.js";
 import { html } from "../../lib/core.js";
 import { AllocationList } from "../allocation/list.js";
-import { LiveChart } from "../charts.js";
 import { AgentLog } from "../cluster/agent_log.js";
 import { DiskBar, Pairs } from "../cluster/parts.js";
+import History from "../history.js";
 import { useUsage } from "../usage.js";
 import { cancelDrain, drain, setEligibility } from "./actions.js";
 import { Metadata } from "./metadata.js";
@@ -57,18 +57,14 @@ function Summary({ node }) {
       ["CPU reserved", room && reservedCpu(room, used)],
       ["Memory reserved", room && reservedMemory(room, used)],
       ["Used by allocations", used && `${megahertz(used.CPU)}, ${mebibytes(used.MemoryMB)}`],
+      ["Used by the machine", stats && `${megahertz(stats.CPUTicksConsumed)}, ${bytes(stats.Memory.Used)}`],
+      ["Disk", stats && html`<${DiskBar} size=${stats.AllocDirStats.Size} free=${stats.AllocDirStats.Available} />`],
     ]} />
     ${read.error && html`<${Notice} tone="warn" title="The node does not say what it uses"><p>${read.error.message}</p><//>`}
-    ${
-      stats &&
-      html`<${Section} title="Usage of the machine" aside=${html`Disk <${DiskBar} size=${stats.AllocDirStats.Size} free=${stats.AllocDirStats.Available} />`}><div class="columns">
-      <${LiveChart} title="CPU" value=${stats.CPUTicksConsumed} limit=${resources?.Cpu.CpuShares} limitName="total"
-        format=${megahertz} at=${stats.Timestamp} />
-      <${LiveChart} title="Memory" value=${stats.Memory.Used} limit=${stats.Memory.Total} limitName="total" format=${bytes} at=${stats.Timestamp} />
-    </div><//>`
-    }
+    <${History} title="Usage of the machine" route=${path("/orch/node/{node_id}/stats", node.ID)} requests=${false} isOptional=${node.Status !== "ready"}
+      limits=${{ cpu: resources?.Cpu.CpuShares, memory: resources?.Memory.MemoryMB, name: "in all" }} />
     <${Section} title="Allocations">
-      <${AllocationList} route="/allocations" params=${{ namespace: "*", node_id: node.ID }} watch=${["Allocation"]} showJob
+      <${AllocationList} route="/allocations" params=${{ namespace: "*", node_id: node.ID, sort: "live" }} watch=${["Allocation"]} showJob
         showNode=${false} empty=${html`<${Empty} title="No allocations"><p>The scheduler has placed nothing here that you may read.</p><//>`} />
     <//>`;
 }

@@ -1,46 +1,72 @@
 // The first page: problems that need an operator, totals, and the map of the nodes.
-import { jobLink, link, logsLink, namespace, nodeLink } from "../../core/address.js";
-import { count, mebibytes, megahertz, number, withShortIds } from "../../core/format.js";
-import { Action, Bar, Command, Notice, Page, Section, State, Time, loaded } from "../../core/parts.js";
+import { jobLink, link, logsLink, namespace } from "../../core/address.js";
+import { count, mebibytes, megahertz, number } from "../../core/format.js";
+import { Action, Bar, Command, Notice, Page, Section, Sentence, State, loaded } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { html } from "../../lib/core.js";
 import { useServerHealth } from "../cluster/server_health.js";
+import { lazy } from "../job/lazy.js";
 import { NoJobs } from "../jobs.js";
+import { RouteState, Url } from "../services/address.js";
 import { useUsage } from "../usage.js";
 import { LastChanges } from "./changes.js";
 import { ClusterMap } from "./map.js";
 
 /** @import {ClusterProblem, NodeOverview, Overview} from "../../core/api_types.js" */
 
-/** @param {string} text Its timestamps become times relative to the present. */
-const withTimes = (text) =>
-  text
-    .replace(/, until (?=\d{4}-)/, ", ends ")
-    .split(/(\d{4}-\d\d-\d\dT[\d:.]+Z)/)
-    .map((part, index) => (index % 2 ? html`<${Time} at=${part} />` : part));
+const Remedy = lazy(() => import("../job/remedy.js"));
 
 /** @param {{problem: ClusterProblem}} props */
 function ProblemRow({ problem }) {
-  const { Kind, ID, Name, Namespace, Text } = problem;
+  const { Kind, ID, Name, Namespace, Title, Text } = problem;
   const isJob = Kind === "job" || Kind === "deployment";
-  const href = isJob ? jobLink(problem) : Kind === "node" ? nodeLink(ID) : link(["servers"]);
+  const href = link(problem.Page.split("/").map(decodeURIComponent));
   const name = isJob ? ID : Name || "Servers";
   const promote = async () => (await import("../job/actions.js")).promoteLatest(problem);
   return html`<li data-row>
     <${State} of=${problem.State} />
     <div class="problem-text">
-      <div><a href=${href}>${name}</a> <span class="muted">${Kind}${isJob && Namespace !== "default" ? ` in ${Namespace}` : ""}</span></div>
-      <p>${withTimes(withShortIds(Text))}</p>
+      <div><a href=${href}>${name}</a> ${Namespace && Namespace !== "default" && html`<span class="tag">${Namespace}</span>`} <strong>${Title}</strong></div>
+      <p class="muted"><${Sentence} text=${Text} /></p>
+      ${problem.Command && !isJob && html`<${Command} text=${problem.Command} />`}
     </div>
     <div class="row">
-      ${problem.Command && html`<span class="minor"><${Command} text=${problem.Command} /></span>`}
+      ${isJob && html`<${Remedy} small job=${problem} cause=${problem.Cause} command=${problem.Command} />`}
       ${Kind === "deployment" && problem.Command.includes("promote") && html`<${Action} small label="Promote ${name}" onClick=${promote}>Promote<//>`}
       ${isJob && problem.Allocation && html`<a class="button small" data-key="l" href=${logsLink(problem)} aria-label="Log of ${name}">Log</a>`}
     </div>
   </li>`;
 }
 
+const MAX_ADDRESSES = 6;
+
+function Addresses() {
+  const { data = [] } = useRead("/orch/routes", { params: { namespace: namespace() }, watch: ["Service", "Job"] });
+  // Of several routes of a group, the first is the one for people.
+  /** @type {Map<string, (typeof data)[number]>} */
+  const byGroup = new Map();
+  for (const route of data.filter((it) => it.URLs.length)) {
+    const group = JSON.stringify([route.Namespace, route.JobID, route.Group]);
+    if (!byGroup.has(group)) byGroup.set(group, route);
+  }
+  const routes = [...byGroup.values()];
+  return (
+    routes.length > 0 &&
+    html`<${Section} title="Addresses" aside=${routes.length > MAX_ADDRESSES && html`<a href=${link(["services", "routes"])}>All ${number(routes.length)}</a>`}>
+      <ul class="addresses">
+        ${routes.slice(0, MAX_ADDRESSES).map(
+          (it) => html`<li class="card padded">
+            <div class="section-head"><a href=${jobLink({ ID: it.JobID, Namespace: it.Namespace })}>${it.JobID}</a><${RouteState} route=${it} /></div>
+            <${Url} url=${it.URLs[0]} />
+          </li>`,
+        )}
+      </ul>
+    <//>`
+  );
+}
+
 const SERVERS_EVERY_MS = 10_000;
+const FAULTS_EVERY_MS = 60_000;
 
 /** More full nodes share one row: the scheduler fills nodes one by one, so a busy cluster has many. */
 const MAX_FULL_NODES = 3;
@@ -65,7 +91,7 @@ function Problems({ overview: { Problems, MoreProblems } }) {
   const single = Problems.filter((it) => !isFolded || it.State !== "full");
   return html`<${Section} title="What needs you">
     <ul class="problems card">
-      ${single.map((it) => html`<${ProblemRow} key="${it.Kind} ${it.ID}@${it.Namespace}" problem=${it} />`)}
+      ${single.map((it) => html`<${ProblemRow} key="${it.Kind} ${it.Name} ${it.ID}@${it.Namespace} ${it.State === "reverted"}" problem=${it} />`)}
       ${isFolded && html`<${FullNodes} nodes=${full} isAll=${!MoreProblems} />`}
     </ul>
     ${MoreProblems > 0 && html`<p>${number(MoreProblems)} more: see the <a href=${link(["jobs"])}>jobs</a> and <a href=${link(["clients"])}>nodes</a>.</p>`}
@@ -79,7 +105,7 @@ const Figure = ({ title, figure, children }) =>
 /** @param {{title: string, reserved: number, used?: number, total: number, format: (amount: number) => string}} props */
 function Reserved({ title, reserved, used, total, format }) {
   const percent = (/** @type {number} */ amount) => `${Math.round((100 * amount) / (total || 1))} %`;
-  return html`<${Figure} title=${title} figure=${html`${percent(reserved)} ${used !== undefined && html`<small>${percent(used)} used</small>`}`}>
+  return html`<${Figure} title=${title} figure=${html`${percent(reserved)} ${used !== undefined && html`<small>${percent(used)} used by jobs</small>`}`}>
     <${Bar} value=${reserved} used=${used ?? 0} max=${total}>${format(reserved)} of ${format(total)}<//>
   <//>`;
 }
@@ -119,6 +145,8 @@ function useServerProblems() {
   const problem = {
     Kind: "server",
     State: "unhealthy",
+    Title: "Server is unhealthy",
+    Page: "servers",
     Text: `Does not answer the leader, or lags behind it${risk}`,
     Command: "orch server members",
   };
@@ -136,12 +164,14 @@ function Content({ overview: read }) {
   return html`${overview.Nodes?.length === 0 && html`<${NoNodes} />`}
     ${(hasJobs || !!overview.Problems.length) && html`<${Problems} overview=${overview} />`}
     ${hasJobs ? html`<${Figures} overview=${overview} usageOf=${usageOf} />` : html`<${NoJobs} />`}
+    ${hasJobs && html`<${Addresses} />`}
     ${!!overview.Nodes?.length && html`<${ClusterMap} nodes=${overview.Nodes} problems=${overview.Problems} usageOf=${usageOf} />`}
     ${hasJobs && html`<${LastChanges} />`}`;
 }
 
 export default function OverviewPage() {
-  const watch = ["Job", "Allocation", "Deployment", "Evaluation", "Service", "Node"];
-  const read = useRead("/orch/overview", { params: { namespace: namespace() }, watch });
+  const watch = ["Job", "Allocation", "Deployment", "Evaluation", "Service", "Node", "GitOps"];
+  // Failed backups, certificates and notifiers have no events.
+  const read = useRead("/orch/overview", { params: { namespace: namespace() }, watch, every: FAULTS_EVERY_MS });
   return html`<${Page} title="Overview">${loaded(read, "the overview", (overview) => html`<${Content} overview=${overview} />`)}<//>`;
 }

@@ -3,19 +3,21 @@ import { allocationLink, link, logsLink, namespace, nodeLink, splitNamespace } f
 import { path, quote } from "../../core/api.js";
 import { number } from "../../core/format.js";
 import { FilterLine, List, Table, wordsIn } from "../../core/list.js";
-import { Bar, Command, Copy, Empty, Id, loaded, Page, State } from "../../core/parts.js";
+import { Bar, Command, Copy, Empty, Id, loaded, Page, Section, Sentence, State } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { html } from "../../lib/core.js";
 import { byId, isSearched, jobAnchor, namespaceTag, none, pageOf, tags } from "../cluster/parts.js";
+import { RouteState, Url } from "./address.js";
 import { TICKED_INSTANCES } from "./bulk.js";
 import { Certificates } from "./certificates.js";
 import { ServiceTraffic, trafficColumns, useTraffic } from "./traffic.js";
 
-/** @import {ServiceRegistration, ServiceStub,  ServiceSummary} from "../../core/api_types.js" */
+/** @import {ServiceRegistration, ServiceRoute, ServiceSummary} from "../../core/api_types.js" */
 /** @import {Column} from "../../core/list.js" */
 
-/** @typedef {ServiceStub & Pick<ServiceSummary, "Namespace">} Service */
-/** @typedef {{service: Service, protocol: string, name: string, rule: string, entrypoints: string}} Route */
+/** @typedef {Pick<ServiceSummary, "ServiceName" | "Namespace">} Service */
+
+const MAX_SLEEPING = 20;
 
 /** @param {Service} it */
 const keyOf = (it) => `${it.ServiceName}@${it.Namespace}`;
@@ -73,71 +75,39 @@ function ServiceList() {
     <p>A job with a <code>service</code> block has an instance here for each allocation that runs.</p>
   <//>`;
   return html`<${List} label="Services" route="/orch/services" params=${{ namespace: namespace() }} watch=${["Service"]} search=${searchServices}
-    hint="Filter by name, or by a whole tag or job" columns=${columns} rowKey=${keyOf} empty=${empty} />`;
+    hint="Filter by name, or by a whole tag or job" columns=${columns} rowKey=${keyOf} empty=${empty} /><${SleepingServices} />`;
 }
 
-/** @type {(service: Service) => Route[]} The routes that its tags declare, in the dialects of Traefik and fabio. */
-function routesOf(service) {
-  const all = service.Tags ?? [];
-  const pairs = all.map((tag) => /^([^=]*)=?(.*)/s.exec(tag) ?? []);
-  const options = new Map(pairs.map(([, name = "", value = ""]) => [name.trim().toLowerCase(), value.trim()]));
-  if (options.get("traefik.enable") === "false") return [];
-  const routers = new Set(
-    [...options.keys()].flatMap((name) => /^traefik\.(?:http|tcp|udp)\.routers\.[^.]+/.exec(name) ?? []),
-  );
-  const hasFabio = all.some((tag) => tag.startsWith("urlprefix-"));
-  if (options.get("traefik.enable") !== "true" && !hasFabio && ![...routers].some((it) => options.has(`${it}.rule`)))
-    return [];
-  const routes = [...routers].map((router) => {
-    const [, kind, , name] = router.split(".");
-    const hasTls =
-      options.get(`${router}.tls`) !== "false" && [...options.keys()].some((it) => it.startsWith(`${router}.tls`));
-    const protocol = hasTls ? (kind === "http" ? "https" : "tls") : kind;
-    return {
-      service,
-      protocol,
-      name,
-      rule: options.get(`${router}.rule`) ?? "",
-      entrypoints: options.get(`${router}.entrypoints`) ?? "",
-    };
-  });
-  for (const tag of all.filter((it) => it.startsWith("urlprefix-"))) {
-    routes.push({
-      service,
-      protocol: tag.includes("proto=tcp") ? "tcp" : "http",
-      name: "",
-      rule: tag.slice("urlprefix-".length),
-      entrypoints: "",
-    });
-  }
-  return routes.length ? routes : [{ service, protocol: "http", name: "", rule: "", entrypoints: "" }];
-}
+/** @param {ServiceRoute} it */
+const routedService = (it) => serviceOf({ ServiceName: it.Service, Namespace: it.Namespace });
 
-/** @type {Column<Route>[]} */
+/** @type {Column<ServiceRoute>[]} */
 const ROUTES = [
-  { title: "Service", cell: (it) => serviceOf(it.service) },
-  { title: "Protocol", cell: (it) => it.protocol },
   {
-    title: "Rule",
+    title: "Address",
     kind: "wide wrap",
-    cell: (it) =>
-      it.rule ? html`<code>${it.rule}</code>` : it.protocol === "udp" ? none : "The default rule of the nodes",
+    cell: (it) => html`${it.URLs.map((url) => html`<div><${Url} url=${url} /></div>`)}
+      ${!it.URLs.length && html`<code>${it.Rule || it.Name}</code><p class="muted"><${Sentence} text=${it.Note} /></p>`}`,
   },
-  { title: "Router", kind: "minor", cell: (it) => it.name || none },
-  { title: "Entry points", kind: "minor", cell: (it) => it.entrypoints || none },
+  { title: "State", cell: (it) => html`<${RouteState} route=${it} />` },
+  { title: "Service", cell: routedService },
+  { title: "Job", cell: jobAnchor },
+  { title: "Router", kind: "minor", cell: (it) => it.Name },
 ];
 
-/** @param {{services: Service[]}} props */
-function RouteTable({ services }) {
-  const routes = services.flatMap(routesOf);
-  const [rows, pager] = pageOf(
-    routes.filter((it) => isSearched(`${keyOf(it.service)} ${it.protocol} ${it.name} ${it.rule}`)),
-    "routes",
+const useRoutes = () => useRead("/orch/routes", { params: { namespace: namespace() }, watch: ["Service", "Job"] });
+
+/** @param {{routes: ServiceRoute[]}} props */
+function RouteTable({ routes }) {
+  const found = routes.filter((it) =>
+    isSearched([it.Service, it.Namespace, it.JobID, it.Name, it.Rule, ...it.URLs].join(" ")),
   );
-  const rowKey = (/** @type {Route} */ it) => [keyOf(it.service), it.protocol, it.name, it.rule].join();
-  /** @param {Route} route */
-  const targetOf = ({ service, name }) =>
-    name ? { Namespace: service.Namespace, Service: service.ServiceName, Route: name } : undefined;
+  const [rows, pager] = pageOf(found, "routes");
+  const targetOf = (/** @type {ServiceRoute} */ it) => ({
+    Namespace: it.Namespace,
+    Service: it.Service,
+    Route: it.Name,
+  });
   const columns = [...ROUTES, ...trafficColumns(useTraffic(namespace()), targetOf)];
   if (!routes.length) {
     return html`<${Empty} title="No routes">
@@ -146,17 +116,20 @@ function RouteTable({ services }) {
     <//>`;
   }
   return html`<${FilterLine} label="Filter routes" hint="Filter by host, path or service" />
-    ${rows.length > 0 && html`<${Table} label="Routes" columns=${columns} rows=${rows} rowKey=${rowKey} />`}${pager}
-    <p class="muted">These are the routes that tags declare. Nodes serve them if their configuration has an <code>ingress</code> block.</p>`;
+    ${rows.length > 0 && html`<${Table} label="Routes" columns=${columns} rows=${rows} rowKey=${JSON.stringify} />`}${pager}`;
 }
 
-function Routes() {
-  const read = useRead("/services", { params: { namespace: namespace() }, watch: ["Service"] });
-  return loaded(
-    read,
-    "services",
-    (found) =>
-      html`<${RouteTable} services=${found.flatMap(({ Namespace, Services }) => (Services ?? []).map((it) => ({ ...it, Namespace })))} />`,
+const Routes = () => loaded(useRoutes(), "routes", (routes) => html`<${RouteTable} routes=${routes} />`);
+
+/** Services without an instance are not in the catalogue, though a request would start one. */
+function SleepingServices() {
+  const rows = useRoutes().data?.filter((it) => it.Status === "asleep");
+  return (
+    !!rows?.length &&
+    html`<${Section} title="Asleep until a request comes">
+      <${Table} label="Sleeping services" columns=${ROUTES} rows=${rows.slice(0, MAX_SLEEPING)} rowKey=${JSON.stringify} />
+      ${rows.length > MAX_SLEEPING && html`<p><a href=${link(["services", "routes"])}>All routes</a></p>`}
+    <//>`
   );
 }
 

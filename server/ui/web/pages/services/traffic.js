@@ -1,11 +1,12 @@
 // Requests that the ingress proxies have passed to services in the last minute.
-import { number } from "../../core/format.js";
+import { path } from "../../core/api.js";
+import { latency, percentage, rate } from "../../core/format.js";
 import { Table } from "../../core/list.js";
 import { Section } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { html, useMemo, useRef } from "../../lib/core.js";
-import { LiveChart } from "../charts.js";
 import { none } from "../cluster/parts.js";
+import History from "../history.js";
 import { USAGE_EVERY_MS } from "../usage.js";
 
 /** @import {TrafficRow} from "../../core/api_types.js" */
@@ -18,10 +19,6 @@ const POINTS = 24;
 
 /** @param {Target} it */
 export const targetKey = (it) => JSON.stringify([it.Namespace, it.Service, it.Route]);
-/** @param {number} value */
-const rate = (value) => `${value < 1 ? +value.toFixed(2) : number(value)}/s`;
-/** @param {number} ms */
-const latency = (ms) => (ms < 1000 ? `${number(ms)} ms` : `${number(ms / 1000)} s`);
 
 /**
  * Traffic by `targetKey`. The map is a new one after each answer.
@@ -53,7 +50,7 @@ function sparkline(rates) {
 
 /** @param {TrafficRow} it */
 const errorShare = ({ ErrorsPerSecond, RequestsPerSecond }) =>
-  html`<span class=${ErrorsPerSecond ? "toned bad" : "muted"}>${number((100 * ErrorsPerSecond) / (RequestsPerSecond || 1))} %</span>`;
+  html`<span class=${ErrorsPerSecond ? "toned bad" : "muted"}>${percentage(ErrorsPerSecond, RequestsPerSecond)}</span>`;
 
 /** @type {[title: string, cell: (it: Series) => import("preact").ComponentChildren][]} */
 const FIGURES = [
@@ -78,21 +75,32 @@ export const trafficColumns = (traffic, targetOf) =>
 /** @param {{Namespace: string, Service: string}} props Nothing until the service has had a request. */
 export function ServiceTraffic({ Namespace, Service }) {
   const traffic = useTraffic(Namespace, Service);
-  const whole = traffic.get(targetKey({ Namespace, Service, Route: "" }));
-  const hadRequests = useRef(false);
-  if (!(hadRequests.current ||= !!whole)) return null;
+  const options = { params: { namespace: Namespace }, watch: [`Service:${Service}`] };
+  const instances = useRead(path("/service/{service_name}", Service), {
+    ...options,
+    params: { namespace: Namespace, per_page: 1 },
+  });
+  // A service that sleeps has no instance that could name its job.
+  const asleep = useRead(instances.data?.length === 0 ? "/orch/routes" : null, options).data?.find(
+    (it) => it.Service === Service,
+  );
+  const job = instances.data?.[0]?.JobID ?? asleep?.JobID;
+  const group = instances.data?.[0]?.TaskGroup ?? asleep?.Group;
   const routes = [...traffic.values()].filter((it) => it.Route);
   /** @type {Column<Series>[]} */
   const columns = [
     { title: "Router", kind: "wide", cell: (it) => it.Route },
     ...trafficColumns(traffic, (/** @type {Series} */ it) => it),
   ];
-  return html`<${Section} title="Traffic" aside=${html`<span class="muted">Through the ingress, over the last minute</span>`}>
-    <div class="columns traffic">
-      <${LiveChart} title="Requests" value=${whole?.RequestsPerSecond} format=${rate} at=${traffic} />
-      <${LiveChart} title="Errors, status 5xx" value=${whole?.ErrorsPerSecond} format=${rate} at=${traffic} />
-      <${LiveChart} title="Latency, 99th percentile" value=${whole?.P99Ms} format=${latency} at=${traffic} />
-    </div>
-    ${routes.length > 0 && html`<${Table} label="Traffic by router" columns=${columns} rows=${routes} rowKey=${targetKey} />`}
-  <//>`;
+  return html`${
+    job &&
+    html`<${History} title="Requests to the group ${group} of ${job}" route=${path("/orch/job/{job_id}/stats", job)}
+      params=${{ namespace: Namespace, group }} requests usage=${false} isOptional />`
+  }
+    ${
+      routes.length > 0 &&
+      html`<${Section} title="Traffic" aside=${html`<span class="muted">Through the ingress, over the last minute</span>`}>
+      <${Table} label="Traffic by router" columns=${columns} rows=${routes} rowKey=${targetKey} />
+    <//>`
+    }`;
 }

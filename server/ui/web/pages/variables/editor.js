@@ -73,6 +73,10 @@ export function Editor({ stored }) {
   const [rows, setRows] = useState(() => rowsOf(stored?.Items));
   const [isShown, setShown] = useState(!stored);
   const [conflict, setConflict] = useState(/** @type {Variable | null} */ (null));
+  const [readers, setReaders] = useState(stored?.Readers?.join(", ") ?? "");
+  const Readers = readers.split(/[\s,]+/).filter(Boolean);
+  // Servers of older releases take no readers at all.
+  const hasNewReaders = Readers.join() !== (base?.Readers ?? []).join();
   const Items = Object.fromEntries(rows.map((it) => [it.name, it.value]));
   const repeated = rows.find((it, index) => it.name && rows.findIndex((other) => other.name === it.name) < index);
 
@@ -85,12 +89,17 @@ export function Editor({ stored }) {
           ({ name, one, other }) =>
             html`<li>${one === undefined ? "Adds" : other === undefined ? "Removes" : "Changes"} <code>${name}</code></li>`,
         )}
+        ${hasNewReaders && html`<li>Sets its readers to ${Readers.join(", ") || "none"}</li>`}
       </ul>
       <p>Tasks whose templates read it get the new values, and by default restart.</p>`,
       action: "Save",
       run: async () => {
         try {
-          await put(variableRoute(key.Path), { Items }, { namespace: key.Namespace, cas: over?.ModifyIndex ?? 0 });
+          await put(
+            variableRoute(key.Path),
+            { Items, Readers: hasNewReaders ? Readers : null },
+            { namespace: key.Namespace, cas: over?.ModifyIndex ?? 0 },
+          );
         } catch (error) {
           return setConflict(await conflictingVariable(key, error));
         }
@@ -110,7 +119,7 @@ export function Editor({ stored }) {
     ${
       conflict &&
       html`<${Conflict} theirs=${conflict} mine=${Items} isNew=${!stored} isShown=${isShown} onKeep=${() => save(conflict, conflict)}
-      onTake=${() => (setBase(conflict), setRows(rowsOf(conflict.Items)), setConflict(null))} />`
+      onTake=${() => (setBase(conflict), setRows(rowsOf(conflict.Items)), setReaders(conflict.Readers?.join(", ") ?? ""), setConflict(null))} />`
     }
     ${!stored && html`<${PathFields} />`}
     <p>Keys and values</p>
@@ -127,6 +136,8 @@ export function Editor({ stored }) {
     <div class="row">
       <button type="button" class="button" onClick=${() => setRows([...rows, ...rowsOf()])}>Add a key</button>${showButton(isShown, setShown)}
     </div>
+    <${Field} label="Readers" value=${readers} onInput=${(/** @type {{target: HTMLInputElement}} */ event) => setReaders(event.target.value)}
+      hint="Further jobs of the namespace that may read it under access control, such as: web, dump" />
     <div class="row end">
       <a class="button" href=${stored ? variableLink(stored) : folderLink("")}>Cancel</a>
       <button class="button primary" disabled=${!!repeated}>Save</button>

@@ -19,6 +19,8 @@ import { VariableUse } from "./use.js";
 /** @typedef {{name: string, href: string, changed: number, variable?: Variable, size: number}} Entry A variable, or a folder of `size` variables. */
 
 const LISTED_VARIABLES = 2000;
+/** Up to this many variables are easier to find without folders. */
+const FLAT_VARIABLES = 20;
 
 /** @type {(variables: Variable[], prefix: string, isFlat: boolean) => Entry[]} Folders come first. */
 function entriesOf(variables, prefix, isFlat) {
@@ -59,8 +61,8 @@ const ENTRIES = [
   },
   {
     title: "Holds",
-    cell: (it) =>
-      html`<span class="muted">${it.variable ? it.variable.Lock && "a lock" : count(it.size, "variable")}</span>`,
+    kind: "muted",
+    cell: (it) => (it.variable ? it.variable.Lock && "a lock" : count(it.size, "variable")),
   },
   { title: "Changed", cell: (it) => html`<${Time} at=${it.changed} />` },
 ];
@@ -72,19 +74,26 @@ function Folder({ folder }) {
   const read = useRead("/vars", { params, watch: ["Variable"], keep: true });
   const create = link(["variables", "new"], { path: prefix, namespace: param("namespace") });
   const actions = !settings.readOnly && html`<a class="button primary" href=${create}>Create a variable</a>`;
-  const [rows, pager] = pageOf(entriesOf(read.data ?? [], prefix, !!text), "variables");
+  const [rows, pager] = pageOf(
+    entriesOf(read.data ?? [], prefix, !!text || (read.data ?? []).length <= FLAT_VARIABLES),
+    "variables",
+  );
   const list = () => html`${
     rows.length > 0 &&
     html`<${Table} label="Variables" columns=${ENTRIES} rows=${rows} rowKey=${(/** @type {Entry} */ it) => it.href} />`
   }${pager}
     ${read.headers?.get("X-Nomad-NextToken") && html`<p class="muted">These are the first 2,000 variables. Type a path to find the others.</p>`}`;
   const title = folder ? `${folder.split("/").at(-1)}/` : "Variables";
-  return html`<${Page} title=${title} crumbs=${folder ? crumbsOf(folder) : undefined} actions=${actions}>
+  const tabs = [
+    ["All variables", folderLink("", param("namespace"))],
+    ["Shared settings (orch kv)", folderLink("kv", param("namespace"))],
+  ];
+  return html`<${Page} title=${title} crumbs=${folder ? crumbsOf(folder) : undefined} actions=${actions} tabs=${["", "kv"].includes(folder) && tabs}>
     ${
       read.data?.length === 0 && !text
         ? html`<${Empty} title="No variables here">
           <p>Variables hold secrets and settings, encrypted, for the templates of tasks. None exists here that your token may list.</p>
-          <${Command} text="orch var put ${prefix || "nomad/jobs/"}web password=secret" />
+          <${Command} text=${folder === "kv" ? "orch kv put shop/currency EUR" : `orch var put ${prefix || "nomad/jobs/"}web password=secret`} />
         <//>`
         : html`<${FilterLine} label="Find variables" hint="Find by any part of the path" />${loaded(read, "variables", list)}`
     }
@@ -110,7 +119,7 @@ const destroy = ({ Path, Namespace, ModifyIndex }) =>
   });
 
 /** @param {{variable: Variable}} props */
-function Items({ variable: { Path, Namespace, Items: items, Lock, CreateTime, ModifyTime } }) {
+function Items({ variable: { Path, Namespace, Items: items, Readers, Lock, CreateTime, ModifyTime } }) {
   const [isShown, setShown] = useState(false);
   const job = /^nomad\/jobs\/([^/]+)/.exec(Path)?.[1];
   const rows = Object.entries(items ?? {});
@@ -128,6 +137,7 @@ function Items({ variable: { Path, Namespace, Items: items, Lock, CreateTime, Mo
     ["Path", html`<span class="id">${Path}<${Copy} text=${Path} what="the path" /></span>`],
     ["Namespace", Namespace],
     ["For the job", job && html`<a href=${jobLink({ ID: job, Namespace })}>${job}</a>`],
+    ["Readers", Readers?.map((ID, index) => html`${index > 0 && ", "}<a href=${jobLink({ ID, Namespace })}>${ID}</a>`)],
     ["Lock", Lock && "held"],
     ["Created", html`<${Time} at=${CreateTime} />`],
     ["Changed", html`<${Time} at=${ModifyTime} />`],

@@ -1,0 +1,117 @@
+// The notifiers, which send a message when something needs a person.
+import { namespace, ROOT } from "../core/address.js";
+import { path, put, remove } from "../core/api.js";
+import { ask } from "../core/dialog.js";
+import { Table } from "../core/list.js";
+import { Action, Command, Empty, loaded, Page, State, Time } from "../core/parts.js";
+import { useRead } from "../core/read.js";
+import { html } from "../lib/core.js";
+import { entered, Field } from "./cluster/parts.js";
+
+/** @import {Notifier, NotifierFormat} from "../core/api_types.js" */
+
+/** Notifiers have no events. */
+const EVERY_MS = 5000;
+
+const FORMATS = [["", "By the URL"], ["slack"], ["discord"], ["ntfy"], ["alertmanager"], ["json"]];
+const MUTES = [
+  ["1h", "1 hour"],
+  ["8h", "8 hours"],
+  ["1d", "1 day"],
+  ["7d", "1 week"],
+];
+
+/** @param {() => void} reload */
+const add = (reload) =>
+  ask({
+    title: "Add a notifier",
+    body: html`<p>It sends a message when something has needed you for a minute, and another when that ends.</p>
+      <${Field} label="Name" name="name" required pattern="\\w[\\w\\-]*" hint="A notifier of the same name is replaced." />
+      <${Field} label="URL" name="url" type="password" required hint="A webhook of Slack or Discord, a topic of ntfy, or an Alertmanager. It is never shown again." />
+      <${Field} label="Format" name="format" options=${FORMATS} />`,
+    action: "Add",
+    run: async (form) => {
+      const Format = /** @type {NotifierFormat} */ (entered(form, "format")) || null;
+      const body = { URL: entered(form, "url"), Format, Link: location.origin + ROOT.replace(/\/ui\/$/, "") };
+      await put(path("/orch/notifier/{name}", entered(form, "name")), body, {
+        namespace: namespace() === "*" ? "default" : namespace(),
+      });
+      reload();
+    },
+  });
+
+/** @param {Notifier} notifier */
+const test = ({ Name, Namespace, Origin }) =>
+  ask({
+    title: `Test ${Name}?`,
+    body: html`<p>This sends a test message to ${Origin}.</p>`,
+    action: "Send",
+    run: async () => {
+      const outcome = await put(path("/orch/notifier/{name}/test", Name), undefined, { namespace: Namespace });
+      if (outcome.Error) throw new Error(outcome.Error);
+      return "The test message was delivered";
+    },
+  });
+
+/** @type {(notifier: Notifier, reload: () => void) => void} A muted one is unmuted. */
+const mute = ({ Name, Namespace, MutedUntil }, reload) =>
+  ask({
+    title: `${MutedUntil ? "Unmute" : "Mute"} ${Name}?`,
+    body: html`${!MutedUntil && html`<${Field} label="For" name="for" options=${MUTES} />`}<p>What still lasts at the end of the mute is reported then.</p>`,
+    action: MutedUntil ? "Unmute" : "Mute",
+    run: (form) =>
+      put(path("/orch/notifier/{name}/mute", Name), undefined, {
+        namespace: Namespace,
+        for: entered(form, "for") || "0s",
+      }).then(reload),
+  });
+
+/** @type {(notifier: Notifier, reload: () => void) => void} */
+const destroy = ({ Name, Namespace }, reload) =>
+  ask({
+    title: `Delete ${Name}?`,
+    body: html`<p>Its receiver gets no more messages, not even about the end of present problems.</p>`,
+    action: "Delete",
+    danger: true,
+    run: () => remove(path("/orch/notifier/{name}", Name), { namespace: Namespace }).then(reload),
+  });
+
+/** @param {Notifier} notifier */
+function state({ MutedUntil, Error: error }) {
+  if (MutedUntil) return html`<${State} of="muted" /> <span class="muted">ends <${Time} at=${MutedUntil} /></span>`;
+  return error ? html`<${State} of="failing" /> It ${error}` : html`<${State} of="ready" />`;
+}
+
+/** @type {(reload: () => void) => import("../core/list.js").Column<Notifier>[]} */
+const columnsWith = (reload) => [
+  { title: "Notifier", cell: (it) => it.Name },
+  { title: "Reports on", cell: (it) => (it.Scope === "cluster" ? "The whole cluster" : `Namespace ${it.Namespace}`) },
+  { title: "Receiver", cell: (it) => html`${it.Origin} <span class="tag">${it.Format}</span>` },
+  { title: "State", kind: "wide wrap", cell: state },
+  { title: "Firing", kind: "number minor", cell: (it) => it.Firing },
+  { title: "Last message", kind: "minor", cell: (it) => html`<${Time} at=${it.DeliveredAt} />` },
+  {
+    title: "Actions",
+    kind: "actions",
+    cell: (it) => html`<${Action} small label="Test ${it.Name}" onClick=${() => test(it)}>Test<//>
+      <${Action} small label="${it.MutedUntil ? "Unmute" : "Mute"} ${it.Name}" onClick=${() => mute(it, reload)}>${it.MutedUntil ? "Unmute" : "Mute"}<//>
+      <${Action} small label="Delete ${it.Name}" onClick=${() => destroy(it, reload)}>Delete<//>`,
+  },
+];
+
+const NoNotifiers = () => html`<${Empty} title="Nobody is told when something breaks">
+  <p>A notifier sends what the overview lists under "What needs you" to Slack, Discord, ntfy, Alertmanager or any webhook.</p>
+  <${Command} text="orch notify add -url https://ntfy.sh/my-secret-topic phone" />
+<//>`;
+
+export default function Notifiers() {
+  const read = useRead("/orch/notifiers", { params: { namespace: namespace() }, every: EVERY_MS });
+  const rowKey = (/** @type {Notifier} */ it) => `${it.Name}@${it.Namespace}`;
+  return html`<${Page} title="Notifiers" actions=${html`<${Action} kind="primary" onClick=${() => add(read.reload)}>Add a notifier<//>`}>
+    ${loaded(read, "notifiers", (rows) =>
+      rows.length
+        ? html`<${Table} label="Notifiers" columns=${columnsWith(read.reload)} rows=${rows} rowKey=${rowKey} />`
+        : html`<${NoNotifiers} />`,
+    )}
+  <//>`;
+}
