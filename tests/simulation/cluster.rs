@@ -47,6 +47,7 @@ mod host_volumes;
 mod leadership;
 mod log;
 mod mesh;
+mod notifiers;
 mod operator;
 mod regions;
 mod runners;
@@ -245,6 +246,7 @@ impl Cluster {
             Action::MaintainMesh => Some(self.maintain_mesh()),
             Action::ChangeIntentions => self.change_intentions(),
             Action::Source(action) => self.act_on_source(action),
+            Action::Notifier(action) => Some(self.act_on_notifier(action)),
             Action::SaveBackup => Some(self.save_backup()),
             Action::RestoreBackup => self.restore_backup(),
             Action::Rehearse(rehearsal) => self.rehearse(rehearsal),

@@ -9,7 +9,7 @@ use orch_model::deployment::DeploymentStatus;
 use orch_model::evaluation::EvalStatus;
 use orch_model::job::JobType;
 use orch_model::plan::PlanResult;
-use orch_state::commands::{MoveStep, MoveVolumes, SourceStep, VariableChange, WriteCause};
+use orch_state::commands::{MoveStep, MoveVolumes, NotifierStep, SourceStep, VariableChange, WriteCause};
 use orch_state::{Command, Reply, State};
 
 /// Situations that every full simulation must reach: invariants that hold without them prove little.
@@ -68,6 +68,8 @@ const EXPECTED: &[&str] = &[
     "job of a commit",
     "healed job",
     "pruned job",
+    "delivered message",
+    "failed delivery",
     "reused mesh address",
     "mesh address that only its node knows",
 ];
@@ -151,6 +153,8 @@ impl Coverage {
             Command::ChangeVariable(it) if matches!(it.change, VariableChange::Lock { .. }) => "lock",
             Command::ChangeIntentions(_) => "intention",
             Command::RetryJob(_) => "retry",
+            Command::AdvanceNotifier(it) if matches!(it.step, NotifierStep::Delivered(_)) => "delivered message",
+            Command::AdvanceNotifier(it) if matches!(it.step, NotifierStep::Failed(_)) => "failed delivery",
             Command::AdvanceSource(it) => match it.step {
                 SourceStep::Write { cause: WriteCause::Commit, .. } => "job of a commit",
                 SourceStep::Write { cause: WriteCause::Heal, .. } => "healed job",

@@ -35,6 +35,8 @@ pub(crate) struct Leader {
     pub(crate) watcher: DeploymentWatcher,
     pub(crate) launches: LaunchCalendar,
     pub(crate) controllers: Controllers,
+    /// By the create index of their notifier.
+    pub(crate) watches: BTreeMap<StateIndex, orch_notify::Watch>,
     pub(crate) workers: BTreeMap<u64, Worker>,
     /// Published state changes that the leader has not processed.
     pub(crate) changes: VecDeque<Changes>,
@@ -68,10 +70,11 @@ pub(crate) enum LeaderTask {
     Rollouts,
     Fetches,
     Sources,
+    Notifications,
 }
 
 impl LeaderTask {
-    pub(crate) const ALL: [Self; 12] = [
+    pub(crate) const ALL: [Self; 13] = [
         Self::FailureDetector,
         Self::Drains,
         Self::Launches,
@@ -84,6 +87,7 @@ impl LeaderTask {
         Self::Rollouts,
         Self::Fetches,
         Self::Sources,
+        Self::Notifications,
     ];
 
     /// Whether servers reject its proposals once another leader is elected.
@@ -138,6 +142,7 @@ impl Leader {
             watcher: DeploymentWatcher::default(),
             launches: LaunchCalendar::default(),
             controllers: Controllers::new(term),
+            watches: BTreeMap::new(),
             workers: BTreeMap::new(),
             changes: VecDeque::new(),
             waiting_tasks: Vec::new(),

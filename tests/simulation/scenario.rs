@@ -63,6 +63,8 @@ pub(crate) enum Feature {
     Mesh,
     /// Two sources of each tenant follow folders of one repository. Their jobs have the names of the users' own.
     GitOps,
+    /// Each tenant has a notifier, whose receiver sometimes fails.
+    Notifiers,
 }
 
 /// With the percentage of seeds that has each.
@@ -91,6 +93,7 @@ pub(crate) enum Action {
     MaintainMesh,
     ChangeIntentions,
     Source(SourceAction),
+    Notifier(NotifierAction),
     SaveBackup,
     RestoreBackup,
     /// Once the round has settled: a dry run, and then the real command.
@@ -201,6 +204,13 @@ pub(crate) enum SourceAction {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum NotifierAction {
+    Add,
+    Mute,
+    Delete,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rehearsal {
     Restore,
     Drain,
@@ -277,6 +287,12 @@ const SOURCES: &Menu = &[
     (Action::User(UserAction::StopJob), 3),
 ];
 
+const NOTIFIERS: &Menu = &[
+    (Action::Notifier(NotifierAction::Add), 4),
+    (Action::Notifier(NotifierAction::Mute), 1),
+    (Action::Notifier(NotifierAction::Delete), 1),
+];
+
 impl Scenario {
     pub(crate) fn of(number: u64) -> Self {
         let seed = &mut Seed::of(uuid::Uuid::nil(), number);
@@ -284,7 +300,9 @@ impl Scenario {
         // By number: one more draw would change the course of every seed, and the manual cites some.
         let mesh = (number % 100 >= 80).then_some(Feature::Mesh);
         let gitops = (number % 100 >= 90).then_some(Feature::GitOps);
-        let features: BTreeSet<_> = chosen.map(|(feature, _)| feature).chain(mesh).chain(gitops).collect();
+        let notifiers = (70..80).contains(&(number % 100)).then_some(Feature::Notifiers);
+        let features: BTreeSet<_> =
+            chosen.map(|(feature, _)| feature).chain(mesh).chain(gitops).chain(notifiers).collect();
         let menu = random_menu(&features, seed);
         let longest_pause = draw(&[(3000, 1), (6000, 1), (15_000, 1)], seed);
         let mut steps = Vec::new();
@@ -329,6 +347,9 @@ fn random_menu(features: &BTreeSet<Feature>, seed: &mut Seed) -> Vec<(Action, u6
     }
     if features.contains(&Feature::GitOps) {
         menu.extend(SOURCES);
+    }
+    if features.contains(&Feature::Notifiers) {
+        menu.extend(NOTIFIERS);
     }
     // A restore would also take back the records by which commands without an ID recognise a repetition.
     if (seed.below(5) < 2 || has_mesh) && !features.contains(&Feature::OldServers) {

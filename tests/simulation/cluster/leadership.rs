@@ -101,6 +101,7 @@ impl Cluster {
                 LeaderTask::Rollouts => self.advance_rollouts(),
                 LeaderTask::Fetches => self.fetch_sources(),
                 LeaderTask::Sources => self.advance_sources(),
+                LeaderTask::Notifications => self.send_notifications(),
             }
         }
     }

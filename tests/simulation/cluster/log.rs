@@ -39,6 +39,8 @@ impl Cluster {
                 | Command::LaunchJob(_)
                 | Command::ChangeSource(_)
                 | Command::AdvanceSource(_)
+                | Command::ChangeNotifier(_)
+                | Command::AdvanceNotifier(_)
         );
         let has_id = needs_id || !self.has(Feature::OldServers) || self.proposals.is_multiple_of(2);
         has_id.then_some(ProposalId { after: self.state.last_index(), nonce: self.proposals })

@@ -71,6 +71,9 @@ impl Cluster {
         if self.has_due_source() {
             return Some("a source has work to do".to_owned());
         }
+        if state.notifiers().any(|notifier| notifier.undelivered().next().is_some()) {
+            return Some("a message is not delivered".to_owned());
+        }
         let mut evals = state.evals().filter(|eval| !eval.status.is_terminal());
         // The leader cancels superseded evaluations at its next tick, and retries those with conflicts later.
         if let Some(due) =

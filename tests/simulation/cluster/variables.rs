@@ -23,7 +23,9 @@ impl Cluster {
         let index = self.state.variable(&namespace, &path).map(|variable| variable.modify_index).unwrap_or_default();
         let check_index = self.chance(50).then_some(index);
         let change = match action {
-            VariableAction::Put => VariableChange::Put { items, check_index, lock: shown, same_since: None },
+            VariableAction::Put => {
+                VariableChange::Put { items, check_index, lock: shown, same_since: None, readers: None }
+            }
             VariableAction::Delete => VariableChange::Delete { check_index, lock: shown },
             VariableAction::Lock => {
                 let ttl = Nanos::from_secs(i64::try_from(self.between(10, 60)).unwrap());

@@ -23,6 +23,7 @@ mod launches_once;
 mod linked_disks;
 mod locks;
 mod mesh_addresses;
+mod messages;
 mod nodes_run_desired_allocs;
 mod one_writer;
 pub(crate) mod priorities;
@@ -50,6 +51,7 @@ pub(crate) struct Ledger {
     pub(crate) contacts: reachable_nodes::ClientContacts,
     pub(crate) forecast: Forecast,
     pub(crate) locks: locks::Locks,
+    pub(crate) messages: messages::ReceivedMessages,
     addresses: mesh_addresses::MeshAddresses,
     deletions: deletions::Deletions,
     disks: sticky_disks::StickyDisks,
@@ -117,6 +119,7 @@ pub(crate) fn after_entry(cluster: &mut Cluster, before: &State, entry: &Entry, 
         ledger.addresses.check(&change, clients, coverage);
         ledger.intentions.check(&change);
     }
+    ledger.messages.follow(&change);
     ledger.deletions.follow(&change);
     ledger.disks.follow(&change);
     ledger.volumes.follow(&change);
@@ -165,6 +168,7 @@ pub(crate) fn settled(cluster: &mut Cluster) {
     stopped_allocs_end::check(state);
     nodes_run_desired_allocs::check(state, clients);
     reasons::check(state, now);
+    ledger.messages.check(state);
     ledger.deletions.check_listed(&ledger.volumes, clients, state);
     std::mem::take(&mut ledger.forecast).check(state);
 }
