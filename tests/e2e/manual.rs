@@ -24,70 +24,68 @@ use orch_tests::{Api, Cluster, cli, lan, processes, wait_for};
 
 use super::SOON;
 
-#[test]
-fn the_readme_runs_its_job() {
-    enter_empty_network();
-    follow("README.md", None);
+/// One test for each page. `follow_alone` needs only the agent, `follow_with_docker` also containers.
+macro_rules! pages {
+    ($follow:ident: $($name:ident = $page:literal,)*) => {
+        $(
+            #[test]
+            fn $name() {
+                $follow($page);
+            }
+        )*
+    };
+}
+
+pages! { follow_alone:
+    the_readme = "README.md",
+    the_page_on_acl = "docs/acl.md",
+    the_page_on_autoscaling = "docs/autoscaling.md",
+    the_page_on_backups = "docs/backups.md",
+    the_page_on_canaries = "docs/canaries.md",
+    the_page_on_consul = "docs/consul.md",
+    the_page_on_dependencies = "docs/dependencies.md",
+    the_page_on_devices = "docs/devices.md",
+    the_page_on_edge = "docs/edge.md",
+    the_page_on_events = "docs/events.md",
+    the_page_on_getting_started = "docs/getting-started.md",
+    the_page_on_gitops = "docs/gitops.md",
+    the_page_on_identities = "docs/identities.md",
+    the_page_on_ingress = "docs/ingress.md",
+    the_page_on_keyring = "docs/keyring.md",
+    the_page_on_kv = "docs/kv.md",
+    the_page_on_logs = "docs/logs.md",
+    the_page_on_mesh = "docs/mesh.md",
+    the_page_on_moving_volumes = "docs/moving-volumes.md",
+    the_page_on_networks = "docs/networks.md",
+    the_page_on_node_scaling = "docs/node-scaling.md",
+    the_page_on_notifications = "docs/notifications.md",
+    the_page_on_operations = "docs/operations.md",
+    the_page_on_packs = "docs/packs.md",
+    the_page_on_quotas = "docs/quotas.md",
+    the_page_on_recovery = "docs/recovery.md",
+    the_page_on_scripting = "docs/scripting.md",
+    the_page_on_security = "docs/security.md",
+    the_page_on_services = "docs/services.md",
+    the_page_on_simulate = "docs/simulate.md",
+    the_page_on_sizing = "docs/sizing.md",
+    the_page_on_stats = "docs/stats.md",
+    the_page_on_telemetry = "docs/telemetry.md",
+    the_page_on_templates = "docs/templates.md",
+    the_page_on_variables = "docs/variables.md",
+    the_page_on_volumes = "docs/volumes.md",
+}
+
+pages! { follow_with_docker:
+    the_examples = "examples/README.md",
+    the_guide_to_a_database = "docs/guide-database.md",
+    the_guide_to_ci = "docs/guide-ci.md",
+    the_page_on_compose = "docs/compose.md",
+    the_page_on_drivers = "docs/drivers.md",
 }
 
 #[test]
-fn getting_started_runs_from_the_first_job_to_the_second_node() {
-    enter_empty_network();
-    follow("docs/getting-started.md", None);
-}
-
-#[test]
-fn the_page_on_volumes_keeps_its_data() {
-    enter_empty_network();
-    follow("docs/volumes.md", None);
-}
-
-#[test]
-fn the_page_on_the_mesh_makes_its_calls() {
-    enter_empty_network();
-    follow("docs/mesh.md", None);
-}
-
-#[test]
-fn the_page_on_edge_fleets_rolls_out_and_holds() {
-    enter_empty_network();
-    follow("docs/edge.md", None);
-}
-
-#[test]
-fn the_page_on_packs_runs_two_deployments() {
-    enter_empty_network();
-    follow("docs/packs.md", None);
-}
-
-#[test]
-fn the_page_on_gitops_follows_its_repository() {
-    enter_empty_network();
-    follow("docs/gitops.md", None);
-}
-
-#[test]
-fn the_examples_run_as_their_readme_says() {
-    let engine = Engine::start();
-    engine.enter_network();
-    engine.docker(&["tag", IMAGE, "busybox:1.36"]);
-    follow("examples/README.md", Some(&engine));
-}
-
-#[test]
-fn the_page_on_compose_counts_its_visits() {
-    let engine = Engine::start();
-    engine.enter_network();
-    engine.docker(&["tag", IMAGE, "busybox:1.36"]);
-    follow("docs/compose.md", Some(&engine));
-}
-
-#[test]
-fn the_page_on_kubernetes_counts_its_visits() {
-    let engine = Engine::start();
-    engine.enter_network();
-    engine.docker(&["tag", IMAGE, "busybox:1.36"]);
-    follow("docs/kube.md", Some(&engine));
+fn the_page_on_kubernetes() {
+    follow_with_docker("docs/kube.md");
 }
 
 #[test]
@@ -102,10 +100,18 @@ fn shown_output_may_differ_only_in_ids_times_and_omissions() {
     }
 }
 
-/// The pages use the default ports, which must be free.
-fn enter_empty_network() {
+/// In an empty network: the pages use the default ports, which must be free.
+fn follow_alone(page: &str) {
     unshare(CloneFlags::CLONE_NEWNET).unwrap();
     lan::shell("ip link set lo up").unwrap();
+    follow(page, None);
+}
+
+fn follow_with_docker(page: &str) {
+    let engine = Engine::start();
+    engine.enter_network();
+    engine.docker(&["tag", IMAGE, "busybox:1.36"]);
+    follow(page, Some(&engine));
 }
 
 fn repository() -> &'static Path {

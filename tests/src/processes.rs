@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -246,7 +247,7 @@ pub fn unmount(directory: &Path) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::process::Command;
+    use Command;
 
     use super::*;
 
@@ -259,5 +260,23 @@ mod tests {
         task.kill().unwrap();
         task.wait().unwrap();
         assert_eq!(found, 100);
+    }
+}
+
+/// Another program, with no environment but `PATH`. It is killed when it is dropped.
+#[derive(Debug)]
+pub struct Running(Child);
+
+impl Running {
+    pub fn start(command: &mut Command) -> Result<Self> {
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        Ok(Self(command.env_clear().env("PATH", path).stdin(Stdio::null()).spawn()?))
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        // Fails if it has exited already.
+        drop(self.0.kill().and_then(|()| self.0.wait()));
     }
 }

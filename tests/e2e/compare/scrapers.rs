@@ -1,33 +1,18 @@
 //! Prometheus and Traefik, which read an agent with the settings that they have for Nomad.
 
+use std::fs;
 use std::net::SocketAddr;
-use std::process::{Child, Command, Stdio};
-use std::{env, fs};
+use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 use orch_tests::http::{self, Connection};
+use orch_tests::processes::Running;
 use orch_tests::{Cluster, Role, address, jobs, wait_for};
 use serde_json::{Value, json};
 
 use super::clients::installed;
 use super::instance;
 use crate::SOON;
-
-struct Running(Child);
-
-impl Running {
-    fn start(command: &mut Command) -> Self {
-        let path = env::var_os("PATH").unwrap();
-        Self(command.env_clear().env("PATH", path).stdin(Stdio::null()).spawn().unwrap())
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        // Fails if it has exited already.
-        drop(self.0.kill().and_then(|()| self.0.wait()));
-    }
-}
 
 #[test]
 fn prometheus_scrapes_the_metrics_of_server_node_and_task() {
@@ -42,7 +27,8 @@ fn prometheus_scrapes_the_metrics_of_server_node_and_task() {
     fs::write(cluster.dir().join("prometheus.yml"), json!({"scrape_configs": [scrape]}).to_string()).unwrap();
     let mut command = Command::new("prometheus");
     command.args(["--config.file=prometheus.yml", "--storage.tsdb.path=samples", "--log.level=warn"]);
-    let _prometheus = Running::start(command.arg(format!("--web.listen-address={address}")).current_dir(cluster.dir()));
+    let _prometheus =
+        Running::start(command.arg(format!("--web.listen-address={address}")).current_dir(cluster.dir())).unwrap();
     for (metric, label, expected) in [
         ("nomad_nomad_plan_apply_count", "job", "orch"),
         ("nomad_client_host_memory_total", "job", "orch"),
