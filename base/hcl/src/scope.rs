@@ -4,6 +4,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use parking_lot::Mutex;
+
+use crate::Span;
 use crate::confinement::Confinement;
 use crate::value::Value;
 
@@ -42,6 +45,8 @@ pub struct Scope {
     unknown: UnknownRoots,
     files: Arc<FileAccess>,
     budget: Arc<AtomicU64>,
+    /// A warning about the expression that is being evaluated.
+    warning: Arc<Mutex<Option<(Span, String)>>>,
     innermost: Option<Arc<Binding>>,
 }
 
@@ -55,7 +60,13 @@ struct Binding {
 impl Scope {
     /// Creates a scope without names.
     pub fn new(unknown: UnknownRoots, files: FileAccess) -> Self {
-        Self { unknown, files: Arc::new(files), budget: Arc::new(AtomicU64::new(BUDGET)), innermost: None }
+        Self {
+            unknown,
+            files: Arc::new(files),
+            budget: Arc::new(AtomicU64::new(BUDGET)),
+            warning: Arc::default(),
+            innermost: None,
+        }
     }
 
     /// Derives a scope without names, in which an undefined name is an error.
@@ -100,6 +111,16 @@ impl Scope {
 
     pub(crate) fn files(&self) -> &FileAccess {
         &self.files
+    }
+
+    pub(crate) fn warn(&self, span: Span, message: String) {
+        *self.warning.lock() = Some((span, message));
+    }
+
+    /// The result of an evaluation in this scope, with its last warning.
+    pub(crate) fn with_warning<T>(&self, evaluate: impl FnOnce() -> T) -> (T, Option<(Span, String)>) {
+        *self.warning.lock() = None;
+        (evaluate(), self.warning.lock().take())
     }
 
     /// The part of the budget that is used. It includes the size of all values that were created.

@@ -30,6 +30,10 @@ job "web" {
         cores = 1
         numa { affinity = "require" }
       }
+      env {
+        TRIMMED = trimspace(secret.db.password)
+        PASSED  = format("-p %s", secret.db.password)
+      }
     }
   }
 }

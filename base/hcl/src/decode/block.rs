@@ -153,13 +153,15 @@ fn free_form_body(context: &Context<'_>, body: &Body) -> EvalResult<BTreeMap<Str
     let mut entries: BTreeMap<String, Value> = BTreeMap::new();
     for structure in body.iter() {
         match structure {
-            Structure::Attribute(attribute) => match evaluator.evaluate(&attribute.value, &context.scope) {
-                Ok(Value::Null) => {}
-                Ok(value) => {
-                    entries.insert(attribute.key.as_str().to_owned(), wrap(value));
+            Structure::Attribute(attribute) => {
+                match context.warning_of(|| evaluator.evaluate(&attribute.value, &context.scope)) {
+                    Ok(Value::Null) => {}
+                    Ok(value) => {
+                        entries.insert(attribute.key.as_str().to_owned(), wrap(value));
+                    }
+                    Err(fault) => context.diagnostics.push(*expr::diagnostic(context.source, *fault)),
                 }
-                Err(fault) => context.diagnostics.push(*expr::diagnostic(context.source, *fault)),
-            },
+            }
             Structure::Block(block) => {
                 for expanded in dynamic::expand_block(context, block) {
                     let inner = Value::Map(expanded.to_free_form());

@@ -24,6 +24,17 @@ pub(crate) struct Context<'d> {
     pub(crate) dynamic: bool,
 }
 
+impl Context<'_> {
+    /// Evaluates an expression of its source, and reports the warning of that evaluation.
+    pub(crate) fn warning_of<T>(&self, evaluate: impl FnOnce() -> T) -> T {
+        let (result, warning) = self.scope.with_warning(evaluate);
+        if let Some((span, message)) = warning {
+            self.diagnostics.warning(self.source, span, message);
+        }
+        result
+    }
+}
+
 pub(crate) fn span_of<T: hcl_edit::Span>(spanned: &T) -> Span {
     spanned.span().map(Span::from).unwrap_or_default()
 }

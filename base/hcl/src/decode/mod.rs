@@ -238,7 +238,7 @@ impl<'d> BodyReader<'d> {
     }
 
     fn evaluate_in(&self, expr: &Expr<'d>, scope: &Scope) -> Option<Value> {
-        match expr.evaluate(scope) {
+        match self.context.warning_of(|| expr.evaluate(scope)) {
             Ok(Value::Null) => None,
             Ok(value) => Some(value),
             Err(diagnostic) => {

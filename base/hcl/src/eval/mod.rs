@@ -28,6 +28,35 @@ const MAX_VALUE_DEPTH: usize = 100;
 /// Cost of an error that `try` or `can` discards.
 const PROBE_COST: usize = 100;
 
+/// Functions whose result depends on the characters of their first argument.
+const TEXT_FUNCTIONS: &[&str] = &[
+    "base64decode",
+    "base64encode",
+    "chomp",
+    "lower",
+    "md5",
+    "replace",
+    "sha1",
+    "sha256",
+    "split",
+    "strlen",
+    "substr",
+    "trim",
+    "trimprefix",
+    "trimspace",
+    "trimsuffix",
+    "upper",
+    "urlencode",
+];
+
+/// Whether a text is what an undefined name, such as `secret.db.password`, evaluates to.
+fn is_placeholder(text: &str) -> bool {
+    let name = text.strip_prefix("${").and_then(|rest| rest.strip_suffix('}'));
+    name.is_some_and(|name| {
+        name.len() <= 200 && name.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter))
+    })
+}
+
 /// An error of the evaluation, located in the source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Fault {
@@ -175,6 +204,15 @@ impl<'a> Evaluator<'a> {
         function
             .accepts(values.len())
             .map_err(|expected| Fault::new(name_span, format!("`{name}` takes {expected}, not {}", values.len())))?;
+        if let Some(Value::String(text)) = values.first()
+            && TEXT_FUNCTIONS.contains(&name)
+            && is_placeholder(text)
+        {
+            let message = format!(
+                "`{name}` gets the text \"{text}\", because only a node knows its value: use a `template` block"
+            );
+            scope.warn(span, message);
+        }
         let mut invocation = Call::new(scope, values);
         let outcome = (function.body)(&mut invocation).map_err(|fault| {
             let location = fault.argument.and_then(|index| spans.get(index).copied()).unwrap_or(span);

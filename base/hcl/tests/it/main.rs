@@ -46,7 +46,7 @@ fn evaluate_in(scope: &Scope, text: &str) -> Result<Value, String> {
     let document = parse(Source::new("t.hcl", text)).map_err(|diagnostics| summaries(&diagnostics))?;
     let diagnostics = Diagnostics::new();
     let value = document.reader(scope, &diagnostics).opt_value("x");
-    if diagnostics.is_empty() { Ok(value.unwrap_or(Value::Null)) } else { Err(summaries(&diagnostics)) }
+    if diagnostics.has_errors() { Err(summaries(&diagnostics)) } else { Ok(value.unwrap_or(Value::Null)) }
 }
 
 fn evaluate(expression: &str) -> Result<Value, String> {
