@@ -144,12 +144,15 @@ fn summary(group: &ExplainedGroup, job: &Job) -> Reason {
     reason
 }
 
-/// The health and cause that a periodic job takes from a running launch that is in trouble, or else from the launch that
-/// has ended last, if that has failed.
+/// The health and cause that a periodic job takes from a running launch that is in trouble, or else from its newest ended
+/// launch, if that has failed.
 fn failed_launch(state: &State, drains: &Drains, job: &Job, now: Timestamp) -> Option<JobReasons> {
     let key = job.key();
     let launches = state.children_of(&key).filter(|child| child.job.create_index > job.create_index && !child.job.stop);
-    let (ended, running): (Vec<_>, Vec<_>) = launches.partition(|child| child.status == JobStatus::Dead);
+    let (ended, mut running): (Vec<_>, Vec<_>) = launches.partition(|child| child.status == JobStatus::Dead);
+    // An older launch may still be retried after a newer one has shown that the job is mended.
+    let last = ended.into_iter().max_by_key(|child| child.job.create_index);
+    running.retain(|child| last.is_none_or(|last| last.job.create_index < child.job.create_index));
     let inherit = |launch: &JobRow, title: &str, lead: &str| {
         let JobReasons { summary, health, cause, .. } = explain_job(state, drains, launch, &[], now);
         let summary = Reason { text: format!("{lead}: {}", summary.text), ..summary };
@@ -159,28 +162,24 @@ fn failed_launch(state: &State, drains: &Drains, job: &Job, now: Timestamp) -> O
     let of_running = running.into_iter().rev().take(MAX_RUNNING_LAUNCHES).filter_map(|launch| {
         let is_blocked = state.live_evals_of_job(&launch.job.key()).any(|eval| eval.status == EvalStatus::Blocked);
         if is_blocked {
-            Some(launch_without_node(&launch.job))
+            Some(without_node(&launch.job))
         } else {
             inherit(launch, "Running launch is in trouble", "A running launch is in trouble")
         }
     });
-    of_running.max_by_key(|reasons| reasons.health).or_else(|| {
-        let last = ended.into_iter().max_by_key(|child| child.modify_index)?;
-        inherit(last, "Last launch has failed", "The last launch has failed")
-    })
+    of_running
+        .max_by_key(|reasons| reasons.health)
+        .or_else(|| inherit(last?, "Last launch has failed", "The last launch has failed"))
 }
 
-/// Only the scheduler can say what the nodes lack, and it is asked about one job at a time.
-fn launch_without_node(launch: &Job) -> JobReasons {
-    let command = crate::command::command("job why", &launch.namespace, &[launch.id.as_str()]);
-    let summary =
-        Reason { text: "A launch waits, because no node can run it".to_owned(), command, ..Reason::default() };
-    JobReasons {
-        summary,
-        health: Some(JobHealth::Waiting),
-        title: "No node can run it".to_owned(),
-        ..JobReasons::default()
-    }
+/// The reasons for a job that lacks a node, without what the nodes lack. Only the scheduler can say that, at some cost.
+pub fn without_node(job: &Job) -> JobReasons {
+    let command = crate::command::command("job why", &job.namespace, &[job.id.as_str()]);
+    let text =
+        format!("No node can run {}", if job.parent_id.is_empty() { "a part of the job" } else { "one of its runs" });
+    let title = "No node can run it".to_owned();
+    let summary = Reason { text, command, ..Reason::default() };
+    JobReasons { summary, health: Some(JobHealth::Waiting), title, ..JobReasons::default() }
 }
 
 /// The only reason of a job that has no allocations of its own.

@@ -177,6 +177,19 @@ async fn a_periodic_job_fails_until_a_later_launch_has_succeeded() {
 }
 
 #[tokio::test]
+async fn an_older_launch_that_fails_after_a_newer_one_has_succeeded_is_no_problem() {
+    let servers = Servers::new();
+    let batch = |id: &str| Job { r#type: "batch".into(), ..testing::job(id, 1) };
+    let periodic = Some(PeriodicConfig { spec: "@daily".into(), ..PeriodicConfig::default() });
+    servers.register(Job { periodic, ..batch("dump") }, 1000);
+    let launch = |number| Job { parent_id: "dump".into(), ..batch(&format!("dump/periodic-{number}")) };
+    servers.register(launch(1), 1001);
+    run_child(&servers, launch(2), 2, ClientStatus::Complete);
+    run_child(&servers, launch(1), 1, ClientStatus::Failed);
+    assert_eq!(overview(&servers, "").await["Problems"], json!([]));
+}
+
+#[tokio::test]
 async fn a_periodic_job_reports_a_launch_that_is_still_being_retried() {
     let servers = Servers::new();
     let batch = |id: &str| Job { r#type: "batch".into(), ..testing::job(id, 1) };
