@@ -1,6 +1,10 @@
 //! The problems of the overview, as alerts.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
 use orch_api::overview::{ClusterProblem, ProblemSubject};
+use orch_api::why::JobReasons;
 use orch_explain::{Findings, Severity};
 use orch_model::evaluation::EvalStatus;
 use orch_model::notify::Alert;
@@ -12,19 +16,14 @@ use orch_state::{JobRow, State};
 /// Characters of each text of an alert, which is stored and replicated.
 const MAX_CHARS: usize = 600;
 
+/// Jobs of a namespace for which the scheduler is asked why they have no node. Thousands would delay all messages.
+const MAX_SCHEDULED: usize = 20;
+
 /// All problems of the cluster, the worst first.
 pub fn survey(state: &State, now: Timestamp) -> Vec<Alert> {
     let all = |_: &Namespace| true;
     let rows = orch_explain::examined_jobs(state, &all, now);
-    let drains = orch_explain::drains(state);
-    let mut memo = Memo::new();
-    let explain = |row: &&JobRow| {
-        let key = row.job.key();
-        let is_blocked = state.live_evals_of_job(&key).any(|eval| eval.status == EvalStatus::Blocked);
-        let unplaced = is_blocked.then(|| orch_scheduler::unplaced(state, &key, state.now(), Seed::new(0), &mut memo));
-        orch_explain::explain_job(state, &drains, row, &unplaced.unwrap_or_default(), now)
-    };
-    let reasons: Vec<_> = rows.iter().map(explain).collect();
+    let reasons = explain_jobs(state, &rows, now);
     let report = |source: &orch_model::gitops::GitSource| {
         let mut report = orch_gitops::report(state, source, now);
         if !source.settings.namespaces.is_empty() {
@@ -44,6 +43,31 @@ pub fn survey(state: &State, now: Timestamp) -> Vec<Alert> {
     };
     let problems = orch_explain::problems(state, &findings).into_iter();
     problems.map(|(severity, problem)| alert(state, severity, problem)).collect()
+}
+
+fn explain_jobs(state: &State, rows: &[&JobRow], now: Timestamp) -> Vec<JobReasons> {
+    let is_blocked =
+        |row: &&&JobRow| state.live_evals_of_job(&row.job.key()).any(|eval| eval.status == EvalStatus::Blocked);
+    let mut blocked: Vec<_> = rows.iter().filter(is_blocked).collect();
+    blocked.sort_by_key(|row| Reverse(row.job.job_modify_index));
+    let mut counts = BTreeMap::<&Namespace, usize>::new();
+    let mut memo = Memo::new();
+    let mut unplaced = BTreeMap::new();
+    for row in blocked {
+        let key = row.job.key();
+        let count = counts.entry(&row.job.namespace).or_default();
+        *count += 1;
+        let groups = (*count <= MAX_SCHEDULED)
+            .then(|| orch_scheduler::unplaced(state, &key, state.now(), Seed::new(0), &mut memo));
+        unplaced.insert(key, groups);
+    }
+    let drains = orch_explain::drains(state);
+    let explain = |row: &&JobRow| match unplaced.get(&row.job.key()) {
+        None => orch_explain::explain_job(state, &drains, row, &[], now),
+        Some(Some(groups)) => orch_explain::explain_job(state, &drains, row, groups, now),
+        Some(None) => orch_explain::without_node(&row.job),
+    };
+    rows.iter().map(explain).collect()
 }
 
 fn alert(state: &State, severity: Severity, problem: ClusterProblem) -> Alert {
@@ -81,7 +105,35 @@ fn one_line(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use orch_model::evaluation::{Evaluation, Trigger};
+    use orch_model::job::JobType;
+    use orch_model::{EvalId, testing};
+    use orch_state::commands::{PutEvals, RegisterJob};
+    use orch_state::{Command, Entry, RULES};
+
     use super::*;
+
+    #[test]
+    fn all_jobs_without_a_node_are_problems_and_the_newest_of_each_namespace_have_the_cause() {
+        let mut state = State::default();
+        let mut apply = |command| {
+            let index = state.last_index().0 + 1;
+            orch_state::apply(&mut state, index, &Entry::new(RULES, Timestamp(1), command));
+        };
+        for number in 0..=MAX_SCHEDULED {
+            let job = testing::job(&format!("job-{number:02}"), 1);
+            let id = EvalId::from_uuid(Seed::new(number as u64).uuid());
+            let eval = Evaluation {
+                status: EvalStatus::Blocked,
+                ..Evaluation::new(id, &job.key(), 50, JobType::Service, Trigger::JobRegister)
+            };
+            apply(Command::RegisterJob(Box::new(RegisterJob::new(job, id))));
+            apply(Command::PutEvals(PutEvals { evals: vec![eval] }));
+        }
+        let is_brief: Vec<_> =
+            survey(&state, Timestamp(1)).iter().map(|alert| alert.text.starts_with("No node can run")).collect();
+        assert_eq!(is_brief, [&[true][..], &[false; MAX_SCHEDULED]].concat());
+    }
 
     #[test]
     fn users_text_stays_in_its_line() {

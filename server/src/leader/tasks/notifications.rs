@@ -26,6 +26,9 @@ const SURVEY_PAUSE: (Duration, Duration) = (Duration::from_millis(250), Duration
 /// The pause is at least this many times as long as the survey, so a large cluster spends a bounded share of a core.
 const COST_FACTOR: u32 = 50;
 
+/// Unless it would be longer than this: a problem of a minute must be seen several times.
+const LONGEST_PAUSE: Duration = Duration::from_secs(15);
+
 const RETRIES: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(120));
 const LONGEST_RETRY_AFTER: Duration = Duration::from_secs(3600);
 
@@ -59,7 +62,7 @@ impl Task for SendNotifications {
     fn interval(&self, context: &LeaderContext) -> Duration {
         let shortest = context.store.snapshot().notifiers().map(|notifier| notifier.settings.delay.to_std()).min();
         shortest.map_or(IDLE, |delay| {
-            (delay / 12).clamp(SURVEY_PAUSE.0, SURVEY_PAUSE.1).max(self.survey_took * COST_FACTOR)
+            (delay / 12).clamp(SURVEY_PAUSE.0, SURVEY_PAUSE.1).max((self.survey_took * COST_FACTOR).min(LONGEST_PAUSE))
         })
     }
 
