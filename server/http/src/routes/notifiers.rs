@@ -148,6 +148,10 @@ fn link(call: &Call, given: &str) -> Result<String, Error> {
 
 async fn test(call: Call, name: String) -> Result<Response, Error> {
     let notifier = stored(&call, &key(&call, name)).await?;
+    // Its receiver may be private, and the answer is shown.
+    if notifier.settings.is_of_operator && !is_operator(&call) {
+        return Err(Error::new(Kind::Forbidden, "Permission denied: only a management token may test this notifier"));
+    }
     let error = call.agent.control()?.send_test(&notifier).await.err().unwrap_or_default();
     call.answer(&NotifierTest { error })
 }

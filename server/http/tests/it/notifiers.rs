@@ -32,6 +32,10 @@ async fn only_a_management_token_has_or_sees_a_notifier_of_the_cluster() {
         "a new URL widens nothing"
     );
 
+    for action in ["test", "mute?for=1h"] {
+        assert_eq!(ask(&router, "PUT", &format!("{own}/{action}"), &tenant, "").await.status, StatusCode::FORBIDDEN);
+    }
+
     let listed = ask(&router, "GET", "/v1/orch/notifiers", &operator, "").await;
     assert!(listed.body.contains("https://chat.test") && !listed.body.contains("s3cret"), "{}", listed.body);
 }

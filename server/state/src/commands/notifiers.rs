@@ -5,9 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use orch_model::notify::{
-    Alert, Fault, FaultKind, MAX_NOTIFIERS, Notifier, NotifierKey, NotifierScope, NotifierSettings,
-};
+use orch_model::notify::{Alert, Fault, FaultKind, MAX_NOTIFIERS, Notifier, NotifierKey, NotifierSettings};
 use orch_model::{Nanos, StateIndex, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +16,7 @@ use crate::tx::Tx;
 pub struct ChangeNotifier {
     pub key: NotifierKey,
     pub change: NotifierChange,
-    /// Whether the caller may change a notifier of the whole cluster.
+    /// Whether the caller may change a notifier that an operator has added.
     pub is_by_operator: bool,
 }
 
@@ -39,9 +37,8 @@ pub enum NotifierChange {
 impl ChangeNotifier {
     pub(crate) fn apply(&self, tx: &mut Tx<'_>) -> Reply {
         let stored = tx.state.notifier(&self.key).map(|stored| Notifier::clone(stored));
-        if stored.as_ref().is_some_and(|stored| stored.settings.scope == NotifierScope::Cluster) && !self.is_by_operator
-        {
-            return Reply::forbidden("Permission denied: a notifier of the whole cluster has this name");
+        if stored.as_ref().is_some_and(|stored| stored.settings.is_of_operator) && !self.is_by_operator {
+            return Reply::forbidden("Permission denied: only a management token may change this notifier");
         }
         match (&self.change, stored) {
             (NotifierChange::Put { settings, has_same_url }, stored) => {

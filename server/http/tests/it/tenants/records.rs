@@ -70,6 +70,10 @@ pub async fn create(servers: &Arc<Servers>, tenant: &mut Tenant) {
         }
     }
     tenant.token = tenant.names.remove("token").unwrap();
+    // A tenant cannot change a notifier that a management token has added.
+    let uri = tenant.fill("/v1/orch/notifier/<notifier>?namespace=<namespace>");
+    let added = ask(&router, "PUT", &uri, &tenant.token, tenant.fill(r#"{"URL": "https://<secret>.test/hook"}"#)).await;
+    assert_eq!(added.status, 200, "{}", added.body);
 }
 
 fn job_key(tenant: &Tenant, kind: &str) -> JobKey {

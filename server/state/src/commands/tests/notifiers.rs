@@ -76,7 +76,7 @@ fn a_new_receiver_hears_of_lasting_alerts_but_only_of_those_in_its_scope() {
 }
 
 #[test]
-fn a_tenant_changes_no_notifier_of_the_cluster_and_has_a_limited_number() {
+fn a_tenant_changes_no_notifier_of_the_operator_and_has_a_limited_number() {
     let mut log = log();
     let own = || put(NotifierScope::Namespace, false);
     for refused in [own(), NotifierChange::Delete, NotifierChange::Mute(orch_model::Nanos(1))] {
