@@ -12,8 +12,6 @@ pub(crate) const PARSED_BODY_BYTES: usize = 64 * 1024 * 1024;
 pub(crate) const HCL_TOKENS: usize = 250_000;
 /// Maximum number of jobs that are parsed at a time; further ones wait.
 pub(crate) const HCL_PARSERS: usize = 2;
-/// Maximum number of lists of routes and changes that are computed at a time; further ones wait.
-pub(crate) const COSTLY_READS: usize = 4;
 /// Bytes of the payload of a dispatch.
 pub(crate) const PAYLOAD_BYTES: usize = 16 * 1024;
 /// Bytes of a request's query.

@@ -23,6 +23,7 @@ use tokio::time::Instant;
 pub(crate) mod contract;
 pub(crate) mod hcl;
 pub(crate) mod query;
+pub(crate) mod threads;
 pub(crate) mod traces;
 pub(crate) mod write;
 
@@ -54,8 +55,7 @@ pub(crate) struct Shared {
     pub(crate) agent: Arc<Agent>,
     /// Limits the number of blocking queries.
     pub(crate) waiting: Arc<Semaphore>,
-    /// Limits the reads that are computed on threads of their own.
-    pub(crate) costly_reads: Arc<Semaphore>,
+    pub(crate) read_threads: threads::ReadThreads,
     /// Limits the number of jobs that are parsed at a time.
     pub(crate) parsers: Arc<Semaphore>,
     /// Limits the number of monitors of the agent's log.

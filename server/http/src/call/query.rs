@@ -1,6 +1,5 @@
 //! Consistent and blocking reads of the state.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::response::IntoResponse as _;
@@ -33,23 +32,8 @@ pub(crate) async fn costly<T: Serialize + Send + 'static>(
 ) -> Result<Response, Error> {
     let (view, read) = fresh_view(call, call.read()?, scopes).await?;
     let meta = ReadMeta::from_view(&view, view.newest(scopes));
-    let found = on_thread(call, move || find(&view, &read)).await?;
+    let found = call.read_threads.run(&call.caller(), move || find(&view, &read)).await?;
     answer(call, found, &meta)
-}
-
-/// Computes on a thread of its own, so that other requests do not wait for it.
-pub(crate) async fn on_thread<T: Send + 'static>(
-    call: &Call,
-    compute: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, Error> {
-    let permit = Arc::clone(&call.costly_reads).acquire_owned().await;
-    // The thread goes on if the client leaves.
-    let computed = tokio::task::spawn_blocking(move || {
-        let _permit = permit;
-        compute()
-    })
-    .await;
-    computed.map_err(|error| Error::internal(error.to_string()))
 }
 
 /// Like [`object`], for responses that repeat the metadata of the headers in their body.

@@ -73,7 +73,7 @@ fn routers_with(agent: Agent, users: &'static Table, clients: &'static Table) ->
         agent,
         waiting: Arc::new(Semaphore::new(limits::WAITING_READS)),
         parsers: Arc::new(Semaphore::new(limits::HCL_PARSERS)),
-        costly_reads: Arc::new(Semaphore::new(limits::COSTLY_READS)),
+        read_threads: crate::call::threads::ReadThreads::new(),
         monitors: Arc::new(Semaphore::new(limits::MONITORS)),
         upgrades: Arc::new(Upgrades::new()),
         usage: SurveyCache::new(),

@@ -116,7 +116,8 @@ async fn of_job(call: Call, id: String) -> Result<Response, Error> {
     }
     let missing = collect(&**control, &nodes, &window.query(Some(GroupId::new(job, group))), &mut sums).await;
     let (state, job) = (Arc::clone(&view.state), Arc::clone(job));
-    let mut changes = query::on_thread(&call, move || orch_explain::job_changes(&state, &job, now())).await?;
+    let mut changes =
+        call.read_threads.run(&call.caller(), move || orch_explain::job_changes(&state, &job, now())).await?;
     changes.retain(|change| change.time.0 >= window.start());
     call.answer(&Stats { changes, missing, ..sums.into_stats() })
 }
