@@ -108,7 +108,7 @@ browse(
     page.on("request", (request) => addresses.push(request.url()));
     page.on("framenavigated", (frame) => addresses.push(frame.url()));
     await page.goto("clients?sort=name");
-    await follow(page, "Sign in");
+    await page.getByLabel("Remember in this tab").uncheck();
     await signIn(page, "11111111-2222-3333-4444-555555555555");
     await page.getByRole("alert").getByText("You are not signed in").waitFor();
     await inspect(page, "sign-in");
@@ -194,7 +194,7 @@ browse(
     await press(page, "Sign in with sso");
     await page.getByRole("link", { name: "OIDC-sso" }).waitFor();
     await page.waitForURL(`${agent}/ui/evaluations`);
-    assert.equal((await storage(page)).session, "{}");
+    assert.deepEqual(Object.keys(JSON.parse((await storage(page)).session)), ["orch.token"]);
     await page.goBack();
     await page.waitForURL(`${agent}/ui/settings/tokens`);
   },

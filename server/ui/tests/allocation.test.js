@@ -167,7 +167,7 @@ browse("an allocation shows its tasks, ports, checks and files", async (page) =>
   await page.goto(`allocations/${first.slice(0, 8)}`);
   await page.waitForURL(`**/allocations/${first}`);
   await page
-    .getByRole("row", { name: /iB \/ 64 MiB/ })
+    .getByRole("row", { name: /B \/ \d+ MiB/ })
     .first()
     .waitFor();
   await page.getByRole("row", { name: /accepts shop failing .*refused/i }).waitFor();

@@ -26,12 +26,11 @@ browse("a job's page has its address, what its last deployment has changed, and 
   await runJob(spec("notes", routed, ""));
   await runJob(spec("notes", routed, 'env { COLOUR = "green" }'));
   // A node measures every 30 seconds, and this is about the drawing.
-  await page.route("**/job/notes/stats?*", async (route) => {
-    const stats = await (await route.fetch()).json();
-    const curve = stats.Total.CPU.map(() => 42);
-    const Missing = [{ ID: "1", Name: "<b>far</b>", Reason: "is down" }];
-    await route.fulfill({ json: { ...stats, Total: { ...stats.Total, CPU: curve, Requests: curve }, Missing } });
-  });
+  const stats = await api("/orch/job/notes/stats");
+  const curve = stats.Total.CPU.map(() => 42);
+  const Missing = [{ ID: "1", Name: "<b>far</b>", Reason: "is down" }];
+  const json = { ...stats, Total: { ...stats.Total, CPU: curve, Requests: curve }, Missing };
+  await page.route("**/job/notes/stats?*", (route) => route.fulfill({ json }));
   await page.goto("jobs/notes");
   const link = page.getByRole("link", { name: "http://notes.localhost:8081" });
   assert.equal(await link.getAttribute("href"), "http://notes.localhost:8081/");
@@ -48,18 +47,16 @@ browse("a missing variable is created from the overview", async (page) => {
   await page.goto("");
   await page.getByText("Variable missing").waitFor();
   await page.getByRole("link", { name: "Create the variable" }).click();
-  assert.equal(await page.getByLabel("Path").inputValue(), "nomad/jobs/mailer");
+  assert.equal(await page.getByRole("textbox", { name: "Path" }).inputValue(), "nomad/jobs/mailer");
 });
 
 browse("memory is raised from the page of a job that was killed for it", async (page) => {
   await runJob(spec("hungry", "", "resources { memory = 32 }"));
   const { ID } = await eventually("it has an allocation", async () => (await api("/job/hungry/allocations"))[0]);
   // The mock driver has no limit on memory.
-  await page.route("**/job/hungry/why?*", async (route) => {
-    const why = await (await route.fetch()).json();
-    const Cause = { Allocation: ID, Task: "app", Text: "OOM killed", MemoryLimitMB: 32 };
-    await route.fulfill({ json: { ...why, Health: "failing", Title: "Out of memory", Cause } });
-  });
+  const Cause = { Allocation: ID, Task: "app", Text: "OOM killed", MemoryLimitMB: 32 };
+  const json = { ...(await api("/orch/job/hungry/why")), Health: "failing", Title: "Out of memory", Cause };
+  await page.route("**/job/hungry/why?*", (route) => route.fulfill({ json }));
   await page.goto("jobs/hungry");
   await page.getByRole("button", { name: "Raise memory to 48 MiB" }).click();
   await confirm(page, "Raise");

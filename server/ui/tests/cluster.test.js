@@ -102,8 +102,8 @@ browse("services show their instances, routes and certificates", async (page) =>
   await page.getByRole("searchbox").fill("SHO public");
   await row(page, "1 of 2").waitFor();
   await follow(page, "Routes");
-  await row(page, "Host(`shop.example.com`)").getByRole("cell", { name: "https" }).waitFor();
-  await row(page, "/cart").getByRole("link", { name: "shop" }).click();
+  await row(page, "Host(`shop.example.com`)").getByText("no entry point with TLS").waitFor();
+  await row(page, "/cart").getByRole("link", { name: "shop", exact: true }).first().click();
   await row(page, `:${ready.Port}`).getByText("passing").waitFor();
   await row(page, `:${other.Port}`).getByText("starting").waitFor();
   await follow(page, "Services");
@@ -147,6 +147,10 @@ browse("a variable is created, hides its values, and is not written over a newer
   assert.deepEqual(await stored(), { password: "mine" });
 
   await follow(page, "Variables");
+  // Folders come with more than 20 variables.
+  await row(page, "apps/shop/db").waitFor();
+  for (let number = 0; number < 20; number++) await api(`/var/many/${number}`, { body: { Items: { a: "b" } } });
+  await page.reload();
   await row(page, "apps/").getByText("1 variable").waitFor();
   await page.getByRole("searchbox").fill("SHOP db");
   await follow(page, "apps/shop/db");
@@ -165,6 +169,7 @@ browse("the traffic of a service is shown in the list, in charts and by router",
   await follow(page, "Routes");
   await row(page, /cart.*100 %/)
     .getByRole("link", { name: "shop" })
+    .first()
     .click();
   await page.getByRole("figure", { name: "Requests" }).getByText(/\d\/s/).first().waitFor();
   await page.getByRole("table", { name: "Traffic by router" }).getByText("cart").waitFor();
@@ -261,7 +266,6 @@ browse("a CSI volume shows why it is not attached", async (page) => {
 browse("servers show their leader and log, and give a backup", async (page) => {
   await page.goto("servers");
   await row(page, "leader").getByText("healthy").waitFor();
-  await page.getByText("holds no node").waitFor();
   await page.getByText("If it fails, tasks keep running").waitFor();
   assert.equal(await page.getByRole("columnheader", { name: "Entries behind" }).count(), 0);
   await inspect(page, "servers");

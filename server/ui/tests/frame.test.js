@@ -251,7 +251,12 @@ browse("the examples of the demo are a failure and a periodic job", async (page)
     await orch(["job", "run", "-detach", fileURLToPath(new URL(`../../../examples/${name}.hcl`, import.meta.url))]);
   await orch(["job", "periodic", "force", "-detach", "clock"]);
   await page.goto("jobs?search=clock&children=true");
-  await page.getByRole("row").filter({ hasText: "clock/periodic-" }).getByText("complete").first().waitFor();
+  await page
+    .getByRole("row")
+    .filter({ hasText: /clock, \d{4}-/ })
+    .getByText("complete")
+    .first()
+    .waitFor();
   await page.goto("");
   await page.getByRole("link", { name: "Log of broken" }).click();
   await page.getByText("fatal: SMTP_HOST is not set").first().waitFor();

@@ -266,7 +266,7 @@ browse("a job is edited with its variables, and a version that changed meanwhile
   await write(source.replace("memory = 16", "memory = 24"));
   await press(page, "Plan");
   await sees(page, "MemoryMB: 16 → 24");
-  await sees(page, "replaces 1 allocation now, and replaces up to 2 more");
+  await sees(page, "This replaces 1 allocation. As new ones become healthy, it replaces up to 2 more");
   await inspect(page, "job-plan");
   await submit(source.replace("cpu    = 10", "cpu    = 11"));
   await press(page, "Run");
@@ -336,7 +336,7 @@ browse(
     await press(page, "Run now");
     await confirm(page, "Run now");
     await page
-      .getByRole("link", { name: /^hello-periodic\/periodic-/ })
+      .getByRole("link", { name: /^hello-periodic, \d{4}-/ })
       .first()
       .waitFor();
     await inspect(page, "job-periodic");

@@ -26,7 +26,7 @@ browse("pages, their changes and their buttons are those of the chosen region", 
   await runJob(job("sunrise", "east"));
   await page.getByRole("link", { name: "sunrise", exact: true }).click();
   await page.waitForURL("**/ui/@east/jobs/sunrise@default");
-  await page.getByText("1 of 1 allocation runs").first().waitFor();
+  await page.getByText("1 / 1 running").first().waitFor();
   await inspect(page, "region");
   await page.goto("logs/sunrise@default?region=east");
   await page.getByText("hello from east").waitFor();

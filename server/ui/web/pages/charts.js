@@ -121,7 +121,11 @@ function createPlot(element, props, onPoint) {
         time: false,
         range: ({ data: [times] }) => {
           const last = times[times.length - 1] ?? Date.now() / 1000;
-          return [Math.min(times[0] ?? last, last - MIN_SPAN), last];
+          const first = times[0] ?? last;
+          // A job is deployed shortly before its first point.
+          const lead = 2 * ((times[1] ?? first) - first);
+          const marks = (props.current.marks ?? []).map((it) => it.time).filter((time) => time >= first - lead);
+          return [Math.min(first, last - MIN_SPAN, ...marks), last];
         },
       },
       y: {

@@ -24,7 +24,8 @@ function running({ Counts, Wanted, Health }) {
 function nameOf({ ID, ParentID }) {
   const seconds = ParentID && /\/periodic-(\d+)$/.exec(ID)?.[1];
   if (!seconds) return ID;
-  return html`${ParentID}, <span class="nowrap">${new Date(Number(seconds) * 1000).toLocaleString("sv")}</span>`;
+  const [day, time] = new Date(Number(seconds) * 1000).toLocaleString("sv").split(" ");
+  return html`${ParentID}, <span class="nowrap">${day}</span> ${time}`;
 }
 
 /** @param {JobStatusRow} job The cause of its trouble, or else its images. */

@@ -67,7 +67,7 @@ function Instances({ job, why }) {
 function LastDeployment({ job }) {
   const last = useChanges(job)?.at(-1);
   if (!last) return null;
-  return html`<${Fact} title=${last.Status || job.Type === "service" ? "Last deployment" : "Last change"}>
+  return html`<${Fact} title=${last.Status || job.Type === "service" ? "Last deployment" : "Last change"} kind="job-change">
     <div class="row">
       <a class="job-figure" href=${jobLink(job, "versions") + queryOf({ version: last.Version })}><${Time} at=${last.Time} /></a>
       ${last.Status && html`<${State} of=${last.Status} tone=${last.Status === "running" ? "busy" : undefined} />`}

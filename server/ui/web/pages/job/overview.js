@@ -26,6 +26,7 @@ import {
   Time,
   toneOf,
 } from "../../core/parts.js";
+import { isCutOff } from "../../core/read.js";
 import { html, useEffect } from "../../lib/core.js";
 import { JobList } from "../jobs.js";
 import { Stages } from "../stages.js";
@@ -210,7 +211,8 @@ export function Overview({ job, why, tab }) {
   const command = `orch job ${job.Periodic ? "periodic force" : "dispatch"} -namespace=${job.Namespace} ${job.ID}`;
   const noRuns = html`<${Empty} title="No runs"><p>Ended runs are removed after a while. To start one:</p><${Command} text=${command} /><//>`;
   const routes = useRoutes(job);
-  if (!why) return null;
+  // A node without a server knows the job, but not its state.
+  if (!why) return isCutOff.value && html`<${About} job=${job} />`;
   const reverted =
     why.Revert &&
     html`<a class="button" href=${jobLink(job, "versions") + queryOf({ version: job.Version - 1 })}>Show the change</a>`;
