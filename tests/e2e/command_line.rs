@@ -29,7 +29,7 @@ fn errors_name_the_wrong_argument_and_how_to_get_help() {
     let cli = cli_without_agent();
     for (args, status, expected) in [
         (vec!["jobb"], 127, vec!["jobb", "job", "-help"]),
-        (vec!["job", "stats"], 127, vec!["stats", "job status", "-help"]),
+        (vec!["job", "sttatus"], 127, vec!["sttatus", "job status", "-help"]),
         (vec!["job", "run", "-detahc", "x.hcl"], 1, vec!["-detahc", "-help"]),
         (vec!["agent", "-bootstrap-expect=three", "-server"], 1, vec!["-bootstrap-expect", "three"]),
         (vec!["sentinel", "list"], 1, vec!["There is no `orch sentinel`", "quotas"]),

@@ -142,7 +142,7 @@ fn certificate_advice(error: &CertificateError) -> String {
     match error {
         CertificateError::UnknownIssuer => {
             "its certificate was signed by an authority that this machine does not know: name the authority's file with \
-             -ca-cert or ORCH_CACERT"
+             -ca-cert or ORCH_CACERT. On a server, `orch tls ca show` prints the cluster's own"
                 .to_owned()
         }
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {

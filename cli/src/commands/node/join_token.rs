@@ -11,7 +11,7 @@ pub(crate) struct NodeJoinTokenArgs {
     /// Admit a server instead of a client
     #[arg(long)]
     server: bool,
-    /// With -server: admit an agent that is both server and client
+    /// With -server: each use admits a server and a client, as an agent that is both needs
     #[arg(long)]
     client: bool,
     /// Time that the token is valid
