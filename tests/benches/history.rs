@@ -1,6 +1,7 @@
 //! What the history for charts costs a node, and how soon a day's chart of a job on 100 nodes is there.
 //!
-//! Clients start with a file that has a full week of history, with requests in each slot.
+//! Clients start with a file that has a full week of history, with requests in each slot. Arguments choose among the parts
+//! `memory`, `cpu` and `chart`.
 
 use std::fs;
 use std::time::{Duration, Instant, SystemTime};
@@ -27,9 +28,10 @@ enum Record<'a> {
 }
 
 fn main() -> Result<()> {
-    memory_and_disk()?;
-    cpu()?;
-    chart()
+    let chosen: Vec<_> = std::env::args().skip(1).filter(|argument| !argument.starts_with('-')).collect();
+    let parts = [("memory", memory_and_disk as fn() -> Result<()>), ("cpu", cpu), ("chart", chart)];
+    let is_chosen = |name: &str| chosen.is_empty() || chosen.iter().any(|wanted| wanted == name);
+    parts.into_iter().filter(|(name, _)| is_chosen(name)).try_for_each(|(_, measure)| measure())
 }
 
 fn full_week() -> Result<Series> {

@@ -45,6 +45,14 @@ pub fn is_scratch(path: &Path) -> bool {
 /// The temporary file is `path` with [`TEMPORARY_EXTENSION`] as its extension, so files whose names differ only in the
 /// extension must not be replaced concurrently.
 pub fn replace(path: &Path, content: &[u8], mode: Mode, durability: Durability) -> io::Result<()> {
+    replace_with(path, &mut |file| file.write_all(content), mode, durability)
+}
+
+/// Writes the content of a file.
+pub type Content<'a> = &'a mut dyn FnMut(&mut File) -> io::Result<()>;
+
+/// Like [`replace`], for content that should not be in memory as a whole.
+pub fn replace_with(path: &Path, content: Content<'_>, mode: Mode, durability: Durability) -> io::Result<()> {
     let durability = if is_scratch(path) { Durability::Unsynced } else { durability };
     let temporary = path.with_extension(TEMPORARY_EXTENSION);
     // The mode applies only to a new file, and an interrupted write may have left one.
@@ -64,13 +72,13 @@ pub fn replace(path: &Path, content: &[u8], mode: Mode, durability: Durability) 
     }
 }
 
-fn create(path: &Path, content: &[u8], mode: Mode, durability: Durability) -> io::Result<()> {
+fn create(path: &Path, content: Content<'_>, mode: Mode, durability: Durability) -> io::Result<()> {
     let bits = match mode {
         Mode::OwnerOnly => 0o600,
         Mode::Ordinary => 0o666,
     };
     let mut file = OpenOptions::new().write(true).create_new(true).mode(bits).open(path)?;
-    file.write_all(content)?;
+    content(&mut file)?;
     match durability {
         Durability::Synced => file.sync_all(),
         Durability::Unsynced => Ok(()),

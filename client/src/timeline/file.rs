@@ -4,8 +4,8 @@
 //! power loss only the last minutes. Reading ends at the first damaged record.
 
 use std::borrow::Cow;
-use std::fs::OpenOptions;
-use std::io::{self, Write as _};
+use std::fs::{File, OpenOptions};
+use std::io::{self, BufRead as _, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 
 use orch_host::files::{self, Durability, Mode};
@@ -43,18 +43,19 @@ impl TimelineFile {
     }
 
     pub(super) fn load(&self) -> Store {
-        let bytes = std::fs::read(&self.path).unwrap_or_default();
         let mut store = Store::default();
-        let mut rest = &bytes[..];
-        while let Some(record) = read_record(&mut rest) {
-            match record {
-                Record::Machine(series) => store.machine = series.into_owned(),
-                Record::Group(id, series) => drop(store.groups.insert(id.into_owned(), series.into_owned())),
-                Record::Round(round) => store.apply(&round),
+        // Record by record: a buffer for the whole file would double the memory of the history.
+        let Ok(mut file) = File::open(&self.path).map(BufReader::new) else { return store };
+        while file.fill_buf().is_ok_and(|rest| !rest.is_empty()) {
+            match read_record(&mut file) {
+                Some(Record::Machine(series)) => store.machine = series.into_owned(),
+                Some(Record::Group(id, series)) => drop(store.groups.insert(id.into_owned(), series.into_owned())),
+                Some(Record::Round(round)) => store.apply(&round),
+                None => {
+                    warn!(path = %self.path.display(), "ignoring the damaged end of the history for charts");
+                    break;
+                }
             }
-        }
-        if !rest.is_empty() {
-            warn!(path = %self.path.display(), bytes = rest.len(), "ignoring the damaged end of the history for charts");
         }
         store
     }
@@ -70,31 +71,36 @@ impl TimelineFile {
     }
 
     fn rewrite(&mut self, store: &Mutex<Store>) -> io::Result<()> {
-        let mut bytes = Vec::new();
-        let store = store.lock();
-        write_record(&Record::Machine(Cow::Borrowed(&store.machine)), &mut bytes)?;
-        for (id, series) in &store.groups {
-            write_record(&Record::Group(Cow::Borrowed(id), Cow::Borrowed(series)), &mut bytes)?;
-        }
-        drop(store);
-        files::replace(&self.path, &bytes, Mode::OwnerOnly, Durability::Synced)?;
-        self.room = bytes.len().clamp(ROUNDS_BYTES.0, ROUNDS_BYTES.1);
+        let mut size = 0;
+        let mut write = |file: &mut File| {
+            let mut file = BufWriter::new(file);
+            let store = store.lock();
+            size = write_record(&Record::Machine(Cow::Borrowed(&store.machine)), &mut file)?;
+            for (id, series) in &store.groups {
+                size += write_record(&Record::Group(Cow::Borrowed(id), Cow::Borrowed(series)), &mut file)?;
+            }
+            file.flush()
+        };
+        files::replace_with(&self.path, &mut write, Mode::OwnerOnly, Durability::Synced)?;
+        self.room = size.clamp(ROUNDS_BYTES.0, ROUNDS_BYTES.1);
         Ok(())
     }
 }
 
-fn write_record(record: &Record<'_>, to: &mut Vec<u8>) -> io::Result<()> {
+/// Returns the size of the record.
+fn write_record(record: &Record<'_>, to: &mut dyn Write) -> io::Result<usize> {
     let encoded = document::encode(record).map_err(io::Error::other)?;
-    to.extend(u32::try_from(encoded.len()).map_err(io::Error::other)?.to_le_bytes());
-    to.extend(encoded);
-    Ok(())
+    to.write_all(&u32::try_from(encoded.len()).map_err(io::Error::other)?.to_le_bytes())?;
+    to.write_all(&encoded)?;
+    Ok(encoded.len())
 }
 
-/// Advances `from` unless it begins with a damaged record.
-fn read_record(from: &mut &[u8]) -> Option<Record<'static>> {
-    let (length, rest) = from.split_first_chunk()?;
-    let (encoded, rest) = rest.split_at_checked(usize::try_from(u32::from_le_bytes(*length)).ok()?)?;
-    let record = document::decode(encoded).ok()?;
-    *from = rest;
-    Some(record)
+/// `None` for a damaged record.
+fn read_record(from: &mut dyn Read) -> Option<Record<'static>> {
+    let mut length = [0; 4];
+    from.read_exact(&mut length).ok()?;
+    // The length may be damaged too, so it must not size a buffer.
+    let mut encoded = Vec::new();
+    from.take(u32::from_le_bytes(length).into()).read_to_end(&mut encoded).ok()?;
+    document::decode(&encoded).ok()
 }
