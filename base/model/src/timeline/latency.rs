@@ -14,7 +14,7 @@ const RANKS: [u64; 16] = [10, 20, 30, 40, 50, 60, 70, 80, 85, 90, 93, 95, 97, 98
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Latencies(Vec<(u8, u64)>);
 
-/// The buckets of the [`RANKS`] of a histogram. It has a fixed size, which a histogram has not.
+/// The buckets of some percentiles of a histogram. Unlike a histogram, it has a fixed size.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LatencyDigest(pub(super) [u8; 16]);
 
