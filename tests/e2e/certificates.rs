@@ -317,3 +317,14 @@ fn agents_listen_on_the_documented_ports_only_and_answer_in_spite_of_silent_stra
     assert!(api.with_timeout(Duration::from_secs(5)).leader().is_ok());
     drop(silent);
 }
+
+#[test]
+fn a_join_token_for_both_roles_admits_a_client_too() {
+    let cluster = Cluster::builder().servers(1).clients(0).start();
+    let token = cluster.cli().ok(["node", "join-token", "-server", "-client"]);
+    let mut client = cluster.next_client("");
+    client.configure(&format!("join_token = \"{}\"\n", token.trim()));
+    client.start();
+    cluster.api().wait_nodes(1, SOON);
+    assert!(cluster.servers[0].log().contains("trust=\"join token\""), "{}", cluster.servers[0].log());
+}

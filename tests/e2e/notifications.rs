@@ -127,3 +127,24 @@ fn alertmanager_accepts_an_alert_gets_it_again_after_a_restart_and_resolves_it()
     cli.ok(["job", "stop", "-detach", "web"]);
     wait_for_alerts(json!([]));
 }
+
+#[test]
+fn each_flag_of_add_reaches_the_notifier() {
+    let cluster = Cluster::builder().servers(1).clients(0).start();
+    let cli = cluster.cli();
+    let file = cluster.dir().join("webhook.txt");
+    fs::write(&file, "\u{feff}http://127.0.0.1:9/topic\r\n").unwrap();
+    let url = format!("@{}", file.display());
+    for format in ["slack", "discord", "ntfy", "alertmanager", "json"] {
+        let flags = ["-format", format, "-scope", "namespace", "-after", "1h", "-link", "https://orch.test/ui/"];
+        cli.ok([&["notify", "add", "team", "-url", &url], &flags[..]].concat());
+        let stored = &cluster.api().get("/v1/orch/notifiers").unwrap()[0];
+        let texts = ["Origin", "Format", "Scope", "Link"].map(|field| &stored[field]);
+        assert_eq!(texts, ["http://127.0.0.1:9", format, "namespace", "https://orch.test"]);
+        assert_eq!(stored["After"], 3_600_000_000_000_u64);
+    }
+    cli.ok(["notify", "mute", "team", "-for", "3d"]);
+    assert!(cli.ok(["notify", "list"]).contains("muted until"));
+    cli.ok(["notify", "mute", "team", "-for", "0"]);
+    assert!(!cli.ok(["notify", "list"]).contains("muted until"));
+}

@@ -37,6 +37,10 @@ fn requests_to_the_printed_url_are_in_a_history_that_outlives_its_agent() {
     // The proxy's report can just miss the end of a slot.
     wait_for("the request is in the history", 2 * SOON, measured);
 
+    cli.assert_refused(&["job", "stats", "shop", "-group", "other"], "no group");
+    cli.assert_refused(&["job", "stats", "shop", "-node", "absent"], "absent");
+    assert!(cli.ok(["job", "stats", "shop", "-since", "7d"]).contains("a column is 1h"));
+
     client.kill();
     cli.wait_shown(&["job", "stats", "shop"], &["Nothing was measured", "Missing: node"]);
     client.start();

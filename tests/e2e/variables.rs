@@ -157,3 +157,15 @@ fn a_lock_lets_one_command_run_at_a_time() {
         Ok(())
     });
 }
+
+#[test]
+fn readers_are_named_added_and_removed_without_printing_the_items() {
+    let cluster = Cluster::builder().servers(1).clients(0).start();
+    let cli = cluster.cli();
+    cli.ok(["var", "put", "-reader", "web,migrate", "db", "password=hunter2"]);
+    let printed = cli.ok(["var", "put", "-merge", "-reader", "dump", "-remove-reader", "migrate", "db"]);
+    assert!(!printed.contains("hunter2"), "{printed}");
+    cli.assert_refused(&["var", "put", "-merge", "-remove-reader", "wbe", "db"], "is no reader");
+    cli.assert_refused(&["var", "put", "-force", "-remove-reader", "web", "db", "password=new"], "-remove-reader");
+    assert_eq!(cluster.api().get("/v1/var/db").unwrap()["Readers"], serde_json::json!(["dump", "web"]));
+}

@@ -34,6 +34,9 @@ async fn the_curves_of_nodes_are_added_up_and_absent_nodes_are_named() {
     assert_eq!((&whole["Total"]["MemoryMB"], missing(&whole)), (&json!([30.0, 30.0]), json!([])));
     assert_eq!(servers.state().last_index(), index);
 
+    let of_one = get(&router, &format!("/v1/orch/job/web/stats?since=1m&node={}", testing::node(2).build().id)).await;
+    assert_eq!(of_one.json()["Total"]["MemoryMB"], json!([10.0, 10.0]));
+
     servers.agents.lock().remove(&testing::node(2).build().id);
     let node_id = testing::node(3).build().id;
     let down = NodeTransition { node_id, epoch: 1, status: NodeStatus::Down, description: String::new(), left: false };
