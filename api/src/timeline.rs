@@ -64,7 +64,7 @@ pub struct VersionTraffic {
     pub version: u64,
     /// Number of requests.
     pub requests: u64,
-    /// Number of those that ended with a status from 500.
+    /// Number of requests with a 5xx status.
     pub errors: u64,
     /// Median latency in milliseconds.
     pub median_ms: f64,
