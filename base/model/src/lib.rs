@@ -25,6 +25,7 @@ pub mod admission;
 pub mod diff;
 pub mod job;
 
+pub mod command;
 pub mod csi;
 pub mod node;
 

@@ -149,12 +149,7 @@ pub fn check_items(items: &Items) -> Result<(), String> {
 
 /// The command that lets a job read a variable of its namespace.
 pub fn reader_command(namespace: &str, path: &str, job: &str) -> String {
-    let word = |text: &str| {
-        let is_plain = text.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_./~".contains(letter));
-        if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
-    };
-    let namespace = if namespace == "default" { String::new() } else { format!(" -namespace={}", word(namespace)) };
-    format!("orch var put{namespace} -merge -reader={} {}", word(job), word(path))
+    crate::command::command("var put -merge", &namespace.into(), &[&format!("-reader={job}"), path])
 }
 
 /// Validates the IDs of a variable's readers. The jobs need not exist yet.

@@ -12,7 +12,7 @@ use orch_model::notify::MAX_URL_BYTES;
 
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
-use crate::output::{DataFormat, Table, ago, duration_with_days, shell_word, time};
+use crate::output::{DataFormat, Table, ago, duration_with_days, time};
 use crate::{retry, terminal};
 
 #[derive(Debug, Subcommand)]
@@ -160,8 +160,10 @@ async fn add(context: &Context, args: AddArgs) -> anyhow::Result<()> {
     if added.muted_until.0.0 > 0 {
         terminal::line(format!("It stays muted until {}", time(added.muted_until)));
     }
-    let flag = if namespace == "default" { String::new() } else { format!("-namespace={} ", shell_word(namespace)) };
-    terminal::line(format!("Next: orch notify test {flag}{name}"));
+    terminal::line(format!(
+        "Next: {}",
+        orch_model::command::command("notify test", &namespace.as_str().into(), &[&name])
+    ));
     Ok(())
 }
 

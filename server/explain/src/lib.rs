@@ -32,7 +32,7 @@ mod wording;
 pub use addresses::Addresses;
 pub use alloc_why::explain_alloc;
 pub use changes::{is_recent_revert, job_changes};
-pub use command::{command, quoted};
+pub use command::command;
 pub use drain_preview::explain_drain;
 pub use excluded_nodes::excluded_nodes;
 pub use job_why::drain::{Drains, drains};

@@ -27,7 +27,7 @@ impl<'a> Message<'a> {
         alerts.sort_by_key(|alert| (alert.has_ended(), alert.severity));
         // The reader may be talking to another region.
         for alert in alerts.iter_mut().filter(|alert| region != "global" && !alert.command.is_empty()) {
-            alert.command = format!("{} -region={}", alert.command, orch_explain::quoted(region));
+            alert.command = format!("{} -region={}", alert.command, orch_model::command::quoted(region));
         }
         Self { notifier, region, now, alerts }
     }

@@ -6,7 +6,6 @@ use super::follow;
 use crate::context::Context;
 use crate::exit::CommandResult;
 use crate::output::Verbose;
-use crate::output::shell_word;
 use crate::{resolve, terminal};
 
 #[derive(Debug, Subcommand)]
@@ -37,15 +36,8 @@ pub(super) async fn run(context: &Context, command: JobPeriodicCommand) -> Comma
     }
     let status = follow(&context, &response.eval_id, args.detach, args.verbose).await?;
     if !args.detach {
-        let flag = if found.namespace == "default" {
-            String::new()
-        } else {
-            format!("-namespace={} ", shell_word(&found.namespace))
-        };
-        terminal::err(format!(
-            "This does not wait for the launch's end. For its output: orch job logs -f {flag}{}",
-            shell_word(&found.id)
-        ));
+        let logs = orch_model::command::command("job logs -f", &found.namespace.as_str().into(), &[&found.id]);
+        terminal::err(format!("This does not wait for the launch's end. For its output: {logs}"));
     }
     Ok(status)
 }
