@@ -9,7 +9,6 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::Result;
-use nix::sched::{CloneFlags, unshare};
 use nix::sys::signal::Signal;
 
 use crate::api::{Api, HTTP_PORT};
@@ -134,9 +133,9 @@ impl Agent {
         let boot_id = self.dir.join("boot_id");
         fs::write(&boot_id, fs::read("/proc/sys/kernel/random/uuid")?)?;
         let boot = || -> Result<()> {
-            unshare(CloneFlags::CLONE_NEWNS)?;
+            processes::isolate_mounts()?;
             let file = boot_id.display();
-            lan::shell(&format!("mount --make-rslave /; mount --bind '{file}' /proc/sys/kernel/random/boot_id"))?;
+            lan::shell(&format!("mount --bind '{file}' /proc/sys/kernel/random/boot_id"))?;
             self.start();
             Ok(())
         };

@@ -6,6 +6,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use nix::sched::{CloneFlags, unshare};
 use nix::sys::signal::{Signal, kill};
 use nix::time::ClockId;
 use nix::unistd::Pid;
@@ -202,9 +203,15 @@ fn collect_directories(directory: &Path, all: &mut Vec<PathBuf>) {
     all.push(directory.to_owned());
 }
 
-/// The mount points in `directory`, children first.
+/// Gives this thread, and what it starts, a mount namespace of its own: no other test gets a copy of its mounts. Needs root.
+pub fn isolate_mounts() -> Result<()> {
+    unshare(CloneFlags::CLONE_NEWNS)?;
+    crate::lan::shell("mount --make-rslave /").map(drop)
+}
+
+/// The mount points that this thread sees in `directory`, children first.
 pub fn mounts(directory: &Path) -> Vec<PathBuf> {
-    let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
+    let mounts = fs::read_to_string("/proc/thread-self/mounts").unwrap_or_default();
     let points = mounts.lines().filter_map(|line| line.split(' ').nth(1)).map(PathBuf::from);
     let mut points: Vec<PathBuf> = points.filter(|point| point.starts_with(directory)).collect();
     points.sort();

@@ -3,7 +3,6 @@
 use std::net::Ipv4Addr;
 
 use anyhow::ensure;
-use nix::sched::{CloneFlags, unshare};
 use orch_tests::lan::{Lan, shell};
 use orch_tests::{Agent, Api, Cluster, processes, wait_for};
 
@@ -99,10 +98,10 @@ fn without_a_reboot_the_bridge_is_restored_from_its_record() {
     shell(&format!("unshare --net={namespace} true")).unwrap();
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            unshare(CloneFlags::CLONE_NEWNS).unwrap();
+            processes::isolate_mounts().unwrap();
             let boot_id = SECURED.file("../boot_id");
             shell(&format!(
-                "mount --make-rslave /; mount --bind '{}' /proc/sys/kernel/random/boot_id",
+                "mount --bind '{}' /proc/sys/kernel/random/boot_id",
                 boot_id.display()
             ))
             .unwrap();

@@ -5,7 +5,6 @@ use std::net::Ipv4Addr;
 use std::path::Path;
 
 use anyhow::ensure;
-use nix::sched::{CloneFlags, unshare};
 use orch_tests::api::{Alloc, text};
 use orch_tests::lan::{Lan, shell};
 use orch_tests::{Agent, Api, Cluster, Role, jobs, processes, storage, wait_for};
@@ -32,8 +31,8 @@ const EDGE_ALLOCS: &str = "/run/released/edge/alloc";
 /// Gives this thread a network of its own, and the volumes and the plugin at their paths.
 fn enter_machine() -> Lan {
     let lan = Lan::enter().unwrap();
-    unshare(CloneFlags::CLONE_NEWNS).unwrap();
-    shell("mount --make-rslave / && mount -t tmpfs -o mode=755 none /run").unwrap();
+    processes::isolate_mounts().unwrap();
+    shell("mount -t tmpfs -o mode=755 none /run").unwrap();
     FEDERATED.unpack("disks", Path::new(DISKS));
     let plugin = storage::repository().join("tests/csi/plugin.py");
     let script = format!("#!/bin/sh\nexec '{}' '{}' \"$@\"\n", storage::python(), plugin.display());

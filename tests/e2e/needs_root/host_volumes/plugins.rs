@@ -9,6 +9,8 @@ use super::{Site, WRITE, user, volume_file};
 
 #[test]
 fn a_loop_volume_holds_its_size_grows_and_is_mounted_again_after_a_reboot() {
+    // Where the kernel grows only unmounted file systems, a copy of the mount in another test's namespace would prevent it.
+    processes::isolate_mounts().unwrap();
     let mut site = Site::start(1);
     let sized = |size: &str| format!("plugin_id = \"loop\"\ncapacity_min = {size:?}");
     for (extra, reason) in
