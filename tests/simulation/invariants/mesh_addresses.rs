@@ -48,7 +48,9 @@ impl MeshAddresses {
             };
             assert!(may_lose_it || holders.get(ip) == Some(former), "{former:?} lost {ip} to {:?}", holders.get(ip));
         }
-        self.last_held.extend(holders.keys().map(|ip| (*ip, state.last_index())));
+        // A restore assigns addresses before it frees those of the allocations that it removes.
+        let held = self.holders.keys().chain(holders.keys());
+        self.last_held.extend(held.map(|ip| (*ip, state.last_index())));
         for (ip, holder) in &holders {
             if self.holders.get(ip) != Some(holder) && self.assignments.insert((*ip, holder.clone())) {
                 self.check_assignment(*ip, state, coverage);
