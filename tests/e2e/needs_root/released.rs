@@ -100,11 +100,7 @@ fn without_a_reboot_the_bridge_is_restored_from_its_record() {
         scope.spawn(|| {
             processes::isolate_mounts().unwrap();
             let boot_id = SECURED.file("../boot_id");
-            shell(&format!(
-                "mount --bind '{}' /proc/sys/kernel/random/boot_id",
-                boot_id.display()
-            ))
-            .unwrap();
+            shell(&format!("mount --bind '{}' /proc/sys/kernel/random/boot_id", boot_id.display())).unwrap();
             client.start();
         });
     });

@@ -1,10 +1,11 @@
-//! Programs that write a variable and compete for its lock.
+//! Programs that write a variable, name its readers, and compete for its lock.
 
 use orch_model::RootKeyId;
 use orch_model::keyring::{RootKeyState, Sealed};
 use orch_model::variable::VariableLock;
 
 use super::*;
+use crate::invariants::readers::{READERS, VARIABLE};
 use crate::scenario::VariableAction;
 
 impl Cluster {
@@ -15,7 +16,7 @@ impl Cluster {
 
     pub(super) fn act_on_variable(&mut self, action: VariableAction) -> Option<String> {
         let namespace = self.random_tenant();
-        let path = "leader".to_owned();
+        let path = VARIABLE.to_owned();
         let items = Sealed { key_id: RootKeyId::default(), bytes: self.seed.next_u64().to_le_bytes().into() };
         // Also programs whose lock has expired.
         let lock = self.random_item(&self.ledger.locks.latest_holders(&namespace));
@@ -24,7 +25,9 @@ impl Cluster {
         let check_index = self.chance(50).then_some(index);
         let change = match action {
             VariableAction::Put => {
-                VariableChange::Put { items, check_index, lock: shown, same_since: None, readers: None }
+                let named = READERS.into_iter().filter(|_| self.chance(60)).map(str::to_owned).collect();
+                let readers = self.chance(60).then_some(named);
+                VariableChange::Put { items, check_index, lock: shown, same_since: None, readers }
             }
             VariableAction::Delete => VariableChange::Delete { check_index, lock: shown },
             VariableAction::Lock => {

@@ -28,6 +28,7 @@ mod nodes_run_desired_allocs;
 mod one_writer;
 pub(crate) mod priorities;
 mod reachable_nodes;
+pub(crate) mod readers;
 mod reasons;
 mod registrations;
 pub(crate) mod rolling_limits;
@@ -100,7 +101,9 @@ pub(crate) fn after_entry(cluster: &mut Cluster, before: &State, entry: &Entry, 
         ledger.terminal_allocs = Default::default();
         ledger.steps = Default::default();
         ledger.intentions.restore(backup.last_index(), after.last_index());
+        readers::check(&change, Some(&backup));
     } else {
+        readers::check(&change, None);
         linked_disks::check(before, after);
         ledger.steps.check(before, after);
     }
