@@ -15,6 +15,7 @@ mod dns;
 mod eval;
 mod fmt;
 mod gitops;
+mod hints;
 mod imported;
 mod intention;
 mod job;
@@ -53,8 +54,6 @@ use std::ffi::OsStr;
 
 use anyhow::Context as _;
 use clap::{Args as _, CommandFactory as _, Parser, Subcommand};
-use http::StatusCode;
-use orch_api::client::Error;
 
 use crate::context::{Context, GeneralOptions};
 use crate::exit::CommandResult;
@@ -324,27 +323,11 @@ fn with_context(general: &GeneralOptions, command: impl AsyncFnOnce(&Context) ->
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("cannot start")?;
     let result = Context::new(general).and_then(|context| {
         let result = runtime.block_on(command(&context));
-        result.map_err(|error| if context.has_token { error } else { ask_for_token(error) })
+        result.map_err(|error| hints::add(error, context.has_token))
     });
     // Does not wait for a thread that still reads standard input.
     runtime.shutdown_background();
     result
-}
-
-/// Adds a hint to `Permission denied`, for requests without a token.
-fn ask_for_token(error: anyhow::Error) -> anyhow::Error {
-    let is_refusal = |cause: &(dyn std::error::Error + 'static)| {
-        // Other refusals, such as those of quotas, name their cause.
-        matches!(
-            cause.downcast_ref(),
-            Some(Error::Status { status: StatusCode::FORBIDDEN, message }) if message == "Permission denied"
-        )
-    };
-    if error.chain().any(is_refusal) {
-        anyhow::anyhow!("{}: set ORCH_TOKEN or -token to a token of this cluster", terminal::describe(&error))
-    } else {
-        error
-    }
 }
 
 async fn dispatch(context: &Context, command: Command) -> CommandResult {
@@ -440,15 +423,5 @@ mod tests {
             }
             commands.extend(command.get_subcommands());
         }
-    }
-
-    #[test]
-    fn only_a_missing_permission_asks_for_a_token() {
-        let text = |message: &str| {
-            let refused = Error::Status { status: StatusCode::FORBIDDEN, message: message.into() };
-            terminal::describe(&ask_for_token(refused.into()))
-        };
-        assert!(text("Permission denied").contains("set ORCH_TOKEN"));
-        assert_eq!(text("the quota has run out"), "the quota has run out (HTTP 403)");
     }
 }
