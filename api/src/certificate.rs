@@ -83,6 +83,9 @@ pub struct JoinTokenCreated {
     pub token: String,
     /// When it expires.
     pub expiration_time: Time,
+    /// Whether it admits both servers and clients. Older servers ignore that request, and leave this out.
+    #[json(omit_empty)]
+    pub admits_both: bool,
 }
 
 /// Request for a token with which clients join.

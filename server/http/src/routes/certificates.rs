@@ -161,11 +161,12 @@ async fn create_token(mut call: Call) -> Result<Response, Error> {
     if request.uses > MAX_USES {
         return Err(Error::invalid(format!("Uses must be at most {MAX_USES}")));
     }
-    if request.server && request.client {
+    let admits_both = request.server && request.client;
+    if admits_both {
         call.need_rules(RULES_WITH_TOKENS_FOR_BOTH).await?;
     }
     let (token, expires_at, index) = issue(&call, request, ttl).await?;
-    call.written(&JoinTokenCreated { token, expiration_time: Time(expires_at) }, index)
+    call.written(&JoinTokenCreated { token, expiration_time: Time(expires_at), admits_both }, index)
 }
 
 /// Parses the `TTL` of a request for a join token.

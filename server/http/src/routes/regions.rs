@@ -101,7 +101,10 @@ async fn create_token(mut call: Call) -> Result<Response, Error> {
     let token = call.agent.control()?.region_root().and_then(JoinToken::generate_for).ok_or_else(no_certificate)?;
     let record = RegionToken { secret: secret_hash(token.secret()), region: request.name, expires_at, used_by: None };
     let index = call.propose(Command::ChangeRegion(Box::new(ChangeRegion::CreateToken(record)))).await?.index;
-    call.written(&JoinTokenCreated { token: token.reveal(), expiration_time: Time(expires_at) }, index)
+    call.written(
+        &JoinTokenCreated { token: token.reveal(), expiration_time: Time(expires_at), admits_both: false },
+        index,
+    )
 }
 
 fn no_certificate() -> Error {
