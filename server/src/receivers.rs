@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tenant_reaches_only_public_addresses_and_nobody_a_link_local_one() {
+    fn a_tenant_reaches_only_public_addresses_and_no_notifier_a_link_local_one() {
         let hosts = [
             "127.0.0.1",
             "10.1.2.3",

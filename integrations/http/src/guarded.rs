@@ -55,7 +55,7 @@ impl Resolve for AddressGuard {
         let refusal = Arc::clone(&self.0);
         Box::pin(async move {
             let found: Vec<SocketAddr> = tokio::net::lookup_host((name.as_str(), 0)).await?.collect();
-            // The message does not name the address: that would show a private DNS zone to whoever has chosen the URL.
+            // The message does not name the address: that would leak a private DNS zone to a tenant.
             match found.iter().find_map(|address| refusal(address.ip().to_canonical())) {
                 Some(refusal) => Err(format!("its address {refusal}").into()),
                 None => Ok(Box::new(found.into_iter()) as Addrs),

@@ -1,6 +1,6 @@
 //! The past of groups and machines: CPU, memory, restarts and requests over time.
 //!
-//! Each node keeps its own [`Series`], and servers add them up when somebody looks. Nothing of it enters the log.
+//! Each node keeps its own [`Series`], and servers sum them for each request. No history enters the Raft log.
 
 mod latency;
 mod series;

@@ -1,4 +1,4 @@
-//! Notifiers. Those of a namespace belong to whoever submits its jobs; those of the cluster to management tokens.
+//! Notifiers. A notifier of a namespace needs `submit-job`; a notifier of the cluster needs a management token.
 
 use std::sync::Arc;
 

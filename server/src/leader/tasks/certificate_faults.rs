@@ -56,7 +56,7 @@ impl Task for ReportCertificateFaults {
             Some((variable.path.clone(), Coverage::of(items.get("certificate")?)?))
         });
         let certificates: Vec<_> = certificates.collect();
-        // The certificate of a job that is gone is not renewed, and nobody misses it.
+        // A certificate that no route uses is not renewed, so its expiry is expected.
         let is_used = |name: &String| match name.strip_prefix('*') {
             Some(domain) => state.routes().hosts().any(|(host, _)| host.ends_with(domain)),
             None => state.routes().claimants_of_host(name).next().is_some(),

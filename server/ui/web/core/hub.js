@@ -100,7 +100,7 @@ export class Hub {
       const response = await fetch(url, { headers, signal: attempt.signal });
       // Without the right to events, or without a leader, pages read again after each attempt instead.
       this.#broadcast(region, { connected: response.status <= 500, gap: true });
-      // Nobody is signed in. A token starts a new stream at once, and each further attempt is a line in the audit log.
+      // There is no token. A token starts a new stream at once, and each further attempt is a line in the audit log.
       if (response.status === 403 && !this.#token) await new Promise((done) => setTimeout(done, SILENCE_MS));
       if (!response.ok) return;
       onOpen();

@@ -99,7 +99,7 @@ const columnsWith = (reload) => [
   },
 ];
 
-const NoNotifiers = () => html`<${Empty} title="Nobody is told when something breaks">
+const NoNotifiers = () => html`<${Empty} title="No notifiers: failures send no message">
   <p>A notifier sends what the overview lists under "What needs you" to Slack, Discord, ntfy, Alertmanager or any webhook.</p>
   <${Command} text="orch notify add -url https://ntfy.sh/my-secret-topic phone" />
 <//>`;

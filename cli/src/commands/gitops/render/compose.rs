@@ -61,7 +61,7 @@ pub(super) fn project(repository: &Repository<'_>, folder: &Path, output: &mut O
         ..LoadOptions::default()
     };
     let project = orch_compose::load(&files, &load).with_context(|| format!("cannot load {origin}"))?;
-    // Mostly, `.env` is not in git. Nobody reads the warning of an unattended push, and a password would become empty.
+    // `.env` is usually not in git. A sync is unattended, so with only a warning it would deploy an empty password.
     if let Some(name) = project.unset_variables().first() {
         bail!(
             "{origin}: the variable {name} has no value. For a password, use a secret with `external: true`; commit other \

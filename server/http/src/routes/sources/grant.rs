@@ -20,7 +20,7 @@ pub(super) fn of_caller(call: &Call, state: &State, settings: &SourceSettings) -
         }
         if settings.policies.is_empty() {
             return Err(Error::invalid(
-                "whoever can push gets the rights of the source, so a management token must choose them with -policy: \
+                "push access to the repository grants the rights of the source, so a management token must choose them with -policy: \
                  write `namespace \"default\" { policy = \"write\" }` into deploy.hcl, run `orch acl policy apply deploy \
                  deploy.hcl`, and add `-policy deploy`",
             ));
