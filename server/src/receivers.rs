@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::header::{CONTENT_TYPE, RETRY_AFTER, USER_AGENT};
+use http::header::{CONTENT_TYPE, HeaderMap, RETRY_AFTER, USER_AGENT};
 use orch_http::control::CheckedReceiver;
 use orch_http_client::{AddressGuard, Proxy, Url, cause};
 use orch_model::Timestamp;
@@ -18,6 +18,7 @@ use crate::consensus::MemberStatus;
 use crate::keyring::Keyring;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
+const LONGEST_RETRY_AFTER: Duration = Duration::from_secs(3600);
 const ALERTMANAGER_PATH: &str = "/api/v2/alerts";
 
 /// Characters of a receiver's answer that `notify test` shows.
@@ -30,12 +31,13 @@ pub(crate) struct DeliveryError {
     pub(crate) reason: String,
     /// The beginning of the receiver's answer.
     pub(crate) answer: String,
-    pub(crate) retry_after: Option<Duration>,
+    /// The pause that the receiver asks for; zero if it names none.
+    pub(crate) retry_after: Duration,
 }
 
 impl From<String> for DeliveryError {
     fn from(reason: String) -> Self {
-        Self { reason, answer: String::new(), retry_after: None }
+        Self { reason, answer: String::new(), retry_after: Duration::ZERO }
     }
 }
 
@@ -159,10 +161,16 @@ pub(crate) async fn deliver(
     }
     let redirect = if response.status().is_redirection() { ", and redirects are not followed" } else { "" };
     let reason = format!("answers with status {}{redirect}", response.status().as_u16());
-    let retry_after = response.headers().get(RETRY_AFTER).and_then(|seconds| seconds.to_str().ok()?.parse().ok());
+    let retry_after = requested_pause(response.headers());
     let answer = response.chunk().await.ok().flatten().unwrap_or_default();
     let answer = without_secrets(&String::from_utf8_lossy(&answer), &url);
-    Err(DeliveryError { reason, answer, retry_after: retry_after.map(Duration::from_secs) })
+    Err(DeliveryError { reason, answer, retry_after })
+}
+
+/// The seconds in `Retry-After`. A date is ignored.
+fn requested_pause(headers: &HeaderMap) -> Duration {
+    let seconds = headers.get(RETRY_AFTER).and_then(|seconds| seconds.to_str().ok()?.parse().ok());
+    Duration::from_secs(seconds.unwrap_or(0)).min(LONGEST_RETRY_AFTER)
 }
 
 /// Pages of errors often repeat the path that was asked for.
@@ -228,6 +236,16 @@ mod tests {
         }
         let bare = Url::parse("http://am.test:9093/").unwrap();
         assert_eq!(endpoint(&bare, NotifierFormat::Alertmanager).as_str(), "http://am.test:9093/api/v2/alerts");
+    }
+
+    #[test]
+    fn a_receiver_can_ask_for_a_pause_of_up_to_an_hour() {
+        for (value, seconds) in
+            [("30", 30), ("18446744073709551615", 3600), ("-1", 0), ("Mon, 04 Jan 2027 12:00:00 GMT", 0)]
+        {
+            let headers = HeaderMap::from_iter([(RETRY_AFTER, value.parse().unwrap())]);
+            assert_eq!(requested_pause(&headers).as_secs(), seconds, "{value}");
+        }
     }
 
     #[test]

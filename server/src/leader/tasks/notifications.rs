@@ -30,7 +30,6 @@ const COST_FACTOR: u32 = 50;
 const LONGEST_PAUSE: Duration = Duration::from_secs(15);
 
 const RETRIES: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(120));
-const LONGEST_RETRY_AFTER: Duration = Duration::from_secs(3600);
 
 /// Alerts in one log entry.
 const BATCH: usize = 100;
@@ -146,8 +145,7 @@ async fn deliver_queue(context: LeaderContext, key: NotifierKey) {
             // The next attempt reports it again.
             drop(advance(&context, &notifier, NotifierStep::Failed(error.reason)).await);
         }
-        let asked_for = error.retry_after.unwrap_or_default().min(LONGEST_RETRY_AFTER);
-        tokio::time::sleep(retries.next_delay().max(asked_for)).await;
+        tokio::time::sleep(retries.next_delay().max(error.retry_after)).await;
     }
 }
 
