@@ -143,6 +143,9 @@ fn each_flag_of_add_reaches_the_notifier() {
         assert_eq!(texts, ["http://127.0.0.1:9", format, "namespace", "https://orch.test"]);
         assert_eq!(stored["After"], 3_600_000_000_000_u64);
     }
+    let mut from_stdin = cli.command(["notify", "add", "team", "-url", "-"]);
+    let added = from_stdin.stdin(fs::File::open(&file).unwrap()).output().unwrap();
+    assert!(String::from_utf8_lossy(&added.stdout).contains("to http://127.0.0.1:9,"), "{added:?}");
     cli.ok(["notify", "mute", "team", "-for", "3d"]);
     assert!(cli.ok(["notify", "list"]).contains("muted until"));
     cli.ok(["notify", "mute", "team", "-for", "0"]);
