@@ -331,7 +331,6 @@ impl Server {
             keyring: Arc::clone(&self.control_plane.keyring),
             tls: Arc::clone(&self.tls),
             authority: Mutex::default(),
-            certified: tokio::sync::Notify::new(),
             refusals: Refusals::default(),
         })
     }

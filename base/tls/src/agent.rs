@@ -18,6 +18,7 @@ use rustls::sign::CertifiedKey;
 use rustls::time_provider::TimeProvider;
 use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
 use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
 
 use crate::api_certificate::ApiCertificate;
 use crate::authority::{Authority, AuthorityError, BACKDATED, leaf_params};
@@ -31,6 +32,9 @@ use crate::protocol::{FORMATION, MEMBERS, SECRET_ENROLMENT};
 const KEY: &str = "key.pem";
 const CERTIFICATE: &str = "certificate.pem";
 const ROOTS: &str = "ca.pem";
+
+/// How long others wait for this agent's first certificate. The servers of a new cluster get theirs moments apart.
+const FIRST_CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
@@ -93,6 +97,8 @@ pub struct AgentTls {
     pub(crate) kept_roots: Vec<[u8; 32]>,
     /// Number of certificates that were installed.
     generation: AtomicU64,
+    /// Notified when a certificate was installed.
+    installed: Notify,
     /// For connections to holders of the shared secret.
     formation: Option<Credentials>,
     /// Takes the place of the certificate that the cluster issues.
@@ -142,6 +148,7 @@ impl AgentTls {
             members: ArcSwapOption::empty(),
             kept_roots: Vec::new(),
             generation: AtomicU64::new(0),
+            installed: Notify::new(),
             formation,
             operator: None,
             api: None,
@@ -283,7 +290,16 @@ impl AgentTls {
         self.membership.store(Some(Arc::new(membership)));
         self.members.store(Some(Arc::new(credentials)));
         self.generation.fetch_add(1, Ordering::Relaxed);
+        self.installed.notify_waiters();
         Ok(())
+    }
+
+    /// Waits a moment for a certificate, if this agent has none at all. Callers check whether it has come.
+    pub async fn wait_for_first_certificate(&self) {
+        let installed = self.installed.notified();
+        if !self.is_encrypted() {
+            drop(tokio::time::timeout(FIRST_CERTIFICATE_TIMEOUT, installed).await);
+        }
     }
 
     /// Whether new connections to others are encrypted with the certificate of a cluster.

@@ -207,6 +207,7 @@ impl AgentTls {
                 Arc::clone(&formation.server)
             }
             Some(_) | None => {
+                self.wait_for_first_certificate().await;
                 let early = || io::Error::new(io::ErrorKind::NotConnected, "this agent has no certificate yet");
                 let members = self.members().ok_or_else(early)?;
                 Arc::clone(&members.server)

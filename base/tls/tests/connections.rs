@@ -313,3 +313,22 @@ async fn agents_that_are_changing_accept_and_use_both_kinds_of_certificates() {
         meet(changing(Role::Server, "1", "server.global.nomad"), &member(&authority, Role::Client, "n2")).await;
     assert!(matches!(peer.unwrap(), Peer::Member(_)), "an agent that has not begun to change");
 }
+
+#[tokio::test]
+async fn a_server_that_is_about_to_get_its_first_certificate_lets_a_member_wait() {
+    let authority = Authority::generate("a").unwrap();
+    let server = agent(Role::Server, None);
+    let other = member(&authority, Role::Server, "2");
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let accept = async {
+        let (stream, _) = listener.accept().await.unwrap();
+        stream.readable().await.unwrap();
+        // In this order, the server reads the other's greeting before it has the certificate.
+        let install = async { server.install(membership(&authority, &server, Role::Server, "1")).unwrap() };
+        tokio::join!(biased; server.accept(stream), install).0
+    };
+    let (accepted, connected) = tokio::join!(accept, other.connect(&address, b""));
+    assert!(matches!(accepted.unwrap(), Accepted::Agent { peer: Peer::Member(_), .. }));
+    connected.unwrap();
+}

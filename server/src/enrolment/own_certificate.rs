@@ -278,7 +278,6 @@ impl OwnCertificate {
         let tls = Arc::clone(&self.tls);
         match tokio::task::spawn_blocking(move || tls.install(enrolled.membership)).await {
             Ok(Ok(())) => {
-                self.service.certified.notify_waiters();
                 self.open
                     .close_unless(|peer| !matches!(peer, Peer::Member(member) if self.tls.has_retired(&member.issuer)));
                 true

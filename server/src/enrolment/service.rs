@@ -2,7 +2,6 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
 
 use orch_model::enrolment::{AgentId, CertificateAuthority, EnrolledAgent};
 use orch_model::node::secret::hash_of_stored;
@@ -14,7 +13,6 @@ use orch_tls::{
     granted_hosts, key_hash, secret_hash,
 };
 use parking_lot::Mutex;
-use tokio::sync::Notify;
 use tracing::{debug, info, warn};
 
 use super::authorities;
@@ -23,9 +21,6 @@ use crate::consensus::{Consensus, ConsensusError, Store};
 use crate::data_dir::Identity;
 use crate::keyring::Keyring;
 use crate::transport::Refusals;
-
-/// How long a client waits for the leader of a new cluster to get its own certificate.
-const FIRST_CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Decides who gets a certificate, and signs it.
 #[derive(Debug)]
@@ -38,8 +33,6 @@ pub struct EnrolmentService {
     pub tls: Arc<AgentTls>,
     /// The built-in CA with its decrypted key, cached by its create index.
     pub authority: Mutex<Option<(StateIndex, Arc<Authority>)>>,
-    /// Notified when this server has got its own certificate.
-    pub certified: Notify,
     pub refusals: Refusals,
 }
 
@@ -95,11 +88,9 @@ impl EnrolmentService {
 
     /// Waits if this server is about to get its first certificate, which is sooner than the client would ask again.
     async fn wait_for_own_certificate(&self) {
-        let certified = self.certified.notified();
-        let lacks_certificate = self.tls.uses_built_in_ca() && !self.tls.is_encrypted();
-        if lacks_certificate && self.consensus.leadership().borrow().is_self && !self.has_legacy_member() {
+        if !self.tls.is_encrypted() && self.consensus.leadership().borrow().is_self && !self.has_legacy_member() {
             // After a timeout, the client is told to come back.
-            drop(tokio::time::timeout(FIRST_CERTIFICATE_TIMEOUT, certified).await);
+            self.tls.wait_for_first_certificate().await;
         }
     }
 
