@@ -1,7 +1,7 @@
 //! Forwards HTTP requests to other servers and to nodes.
 
 use async_trait::async_trait;
-use orch_http::control::Forwarding;
+use orch_http::control::{Forwarding, Prerequisite};
 use orch_http::{Kind, Request, Response};
 use orch_model::{NodeId, RaftId};
 use orch_node_api::calls::{NO_PATH_TO_NODE, NodeTransport};
@@ -57,6 +57,11 @@ impl NodeTransport for ServerControlPlane {
 impl ServerControlPlane {
     /// Sends a request to the HTTP API of another server.
     async fn forward(&self, addr: &str, request: Request) -> HttpResult<Response> {
+        // A new cluster closes its first connections as soon as all servers have certificates. Unlike a proposal, a
+        // request that is cut off cannot be repeated.
+        if !self.federation.tls.is_encrypted() {
+            Prerequisite::ServerCertificate.wait(self).await;
+        }
         let unavailable =
             |reason: String| orch_http::Error::new(Kind::Unavailable, format!("the server at {addr} {reason}"));
         let channel = self.channels.to(addr, Purpose::General).map_err(|error| unavailable(error.to_string()))?;
