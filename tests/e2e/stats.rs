@@ -41,6 +41,8 @@ fn requests_to_the_printed_url_are_in_a_history_that_outlives_its_agent() {
     cli.assert_refused(&["job", "stats", "shop", "-node", "absent"], "absent");
     assert!(cli.ok(["job", "stats", "shop", "-since", "7d"]).contains("a column is 1h"));
 
+    // The first round is shown while its file is still being synced.
+    wait_for("the history is saved", SOON, || Ok(client.data_dir().join("client/timeline").metadata()?));
     client.kill();
     cli.wait_shown(&["job", "stats", "shop"], &["Nothing was measured", "Missing: node"]);
     client.start();
