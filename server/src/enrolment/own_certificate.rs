@@ -174,14 +174,15 @@ impl OwnCertificate {
             self.establish_authority().await;
         }
         let request = self.request();
+        // The others cannot record a leader that has no certificate, because they cannot reach it. This comes first, so
+        // that a leader does not turn to them only because the cluster's ID or its CA is a moment away.
+        if is_leader && (self.identity.cluster_id().is_none() || !self.service.record_self(&request).await) {
+            return None;
+        }
         if let EnrolmentReply::Enrolled(enrolled) =
             self.service.answer(&request, &self.tls.public_key(), Proof::Own, None).await
         {
             return Some(*enrolled);
-        }
-        // The others cannot record a leader that has no certificate, because they cannot reach it.
-        if is_leader && !self.service.record_self(&request).await {
-            return None;
         }
         tokio::select! {
             enrolled = self.ask_others(&request, last_refusal) => enrolled,
