@@ -29,7 +29,7 @@ use history::{deployment_id, history, key, node_id, uuid};
 const FORMATS: std::ops::RangeInclusive<u16> = 1..=RULES;
 
 /// Rules of the commits in `tests/released`. Their golden files never change.
-const RELEASED: [u16; 3] = [4, 8, 9];
+const RELEASED: [u16; 4] = [4, 8, 9, 10];
 
 /// What to do if the golden files of the current format no longer match.
 const ADVICE: &str = "raise RULES if the current rules are released, then run with UPDATE_GOLDEN=1";
