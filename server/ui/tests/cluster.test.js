@@ -159,6 +159,30 @@ browse("a variable is created, hides its values, and is not written over a newer
   assert.deepEqual(await api("/vars?prefix=apps"), []);
 });
 
+browse("a hidden value is not drawn, and is cut and pasted as it is", async (page) => {
+  await api("/var/moved", { body: { Items: { a: "two\nlines", b: "old" } } });
+  await page.goto("variables/var/moved@default");
+  await follow(page, "Edit");
+  const [first, second] = [page.getByLabel("Value 1"), page.getByLabel("Value 2")];
+  /** @param {string} text */
+  const pictures = async (text) => {
+    await second.fill(text);
+    const plain = await second.screenshot();
+    await second.press("Control+a");
+    return Buffer.concat([plain, await second.screenshot()]);
+  };
+  assert((await pictures("1234")).equals(await pictures("4321")), "the value can be read");
+
+  await first.press("Control+a");
+  await first.press("Control+x");
+  await second.press("Control+a");
+  await second.press("Control+v");
+  await press(page, "Save");
+  await confirm(page, "Save");
+  assert.deepEqual((await api("/var/moved")).Items, { a: "", b: "two\nlines" });
+  await api("/var/moved", { method: "DELETE" });
+});
+
 browse("the traffic of a service is shown in the list, in charts and by router", async (page) => {
   await pollOften(page);
   // The first request may be older than the minute that counts.
