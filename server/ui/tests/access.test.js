@@ -179,6 +179,57 @@ browse(
   },
 );
 
+/**
+ * Signs a tab in, opens a second one, and takes the first to a page outside of the UI. Returns the second.
+ * @param {Page} page
+ */
+async function leaveSignedIn(page) {
+  await page.goto("settings/tokens");
+  await signIn(page, root);
+  await heading(page, "Your token");
+  const other = await page.context().newPage();
+  await other.goto("settings/tokens?back=/ui/settings/tokens");
+  await heading(other, "Your token");
+  await page.goto("about:blank");
+  return other;
+}
+
+for (const closesOther of [false, true]) {
+  browse(`a tab that was away follows the sign-out of ${closesOther ? "a closed" : "an open"} tab`, async (page) => {
+    const other = await leaveSignedIn(page);
+    await press(other, "Sign out");
+    await heading(other, "Sign in");
+    if (closesOther) await other.close();
+    await page.goBack();
+    await page.getByLabel("Secret ID of a token").waitFor();
+    assert(!(await storage(page)).session.includes(root));
+    if (!closesOther) await heading(other, "Sign in");
+  });
+}
+
+browse("a tab that was away takes the token with which another has signed in meanwhile", async (page) => {
+  const { SecretID } = await api("/acl/token", { body: { Name: "next", Type: "client", Policies: ["look"] } });
+  const other = await leaveSignedIn(page);
+  await signIn(other, SecretID);
+  await other.getByRole("link", { name: "next", exact: true }).waitFor();
+  await page.goBack();
+  await page.getByRole("link", { name: "next", exact: true }).waitFor();
+  assert(!(await storage(page)).session.includes(root));
+});
+
+browse("a sign-out reaches the other tabs of a browser without shared workers", async (page) => {
+  await page.context().addInitScript(() => Reflect.deleteProperty(window, "SharedWorker"));
+  const other = await page.context().newPage();
+  for (const tab of [page, other]) {
+    await tab.goto("settings/tokens");
+    await signIn(tab, root);
+    await heading(tab, "Your token");
+  }
+  await press(other, "Sign out");
+  await heading(page, "Sign in");
+  assert(!(await storage(page)).session.includes(root));
+});
+
 browse(
   "a JWT and a provider of OpenID Connect sign in, and a login that this tab has not begun does not",
   async (page) => {

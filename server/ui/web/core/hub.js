@@ -4,7 +4,8 @@ import { jsonLines } from "./lines.js";
 /** @import {Event, Events} from "./api_types.js" */
 
 /**
- * @typedef {{base?: string, token?: string, visible?: boolean, region?: string, leaves?: boolean}} ToHub
+ * @typedef {{base?: string, token?: string, remembered?: string, visible?: boolean, region?: string, leaves?: boolean}} ToHub
+ * `token` signs in or out. `remembered` is the token that a tab has kept while it was away.
  * @typedef {{token?: string, connected?: boolean, changes?: Event[], gap?: boolean}} FromHub After a gap, anything may have changed.
  */
 
@@ -17,6 +18,8 @@ export class Hub {
   #tabs = new Map();
   #base = "";
   #token = "";
+  /** Whether a tab has signed in or out. That is newer than any token that another tab remembers. */
+  #isTokenSet = false;
   /** @type {Set<string>} Regions whose stream cannot be opened. */
   #lost = new Set();
   /** @type {Map<string, AbortController>} The stream of each region that a visible tab shows. */
@@ -30,8 +33,10 @@ export class Hub {
       this.#base = data.base ?? this.#base;
       if (data.leaves) this.#tabs.delete(tab);
       else this.#tabs.set(tab, { isVisible: data.visible ?? last?.isVisible ?? false, region });
-      if (data.token !== undefined && data.token !== this.#token) {
-        this.#token = data.token;
+      const token = this.#isTokenSet ? data.token : (data.token ?? data.remembered);
+      if (token !== undefined) this.#isTokenSet = true;
+      if (token !== undefined && token !== this.#token) {
+        this.#token = token;
         for (const other of this.#tabs.keys()) other.postMessage({ token: this.#token });
         this.#followOnly([]);
       } else if (!last) {

@@ -5,20 +5,35 @@ import { asset, region, settings } from "./address.js";
 /** @import {Event} from "./api_types.js" */
 /** @import {FromHub, ToHub} from "./hub.js" */
 
+/** In the tab's storage: the token, and after a space the mark of the last sign-out before it. */
 const REMEMBERED = "orch.token";
+/** In the storage of all tabs: the mark of the last sign-out. It reaches tabs that were away, and outlasts the hub. */
+const SIGN_OUT = "orch.signOut";
 /** Long enough for a slow link, because a tab with its own hub does not share the token of the others. */
 const WORKER_TIMEOUT_MS = 10_000;
 
-/** The tab's own storage, which ends with it; `null` where the browser forbids it. */
-export const tabStorage = (() => {
+/** @type {(name: "sessionStorage" | "localStorage") => Storage | null} `null` where the browser forbids it. */
+function storage(name) {
   try {
-    return sessionStorage;
+    return window[name];
   } catch {
     return null;
   }
-})();
+}
 
-export const token = signal(tabStorage?.getItem(REMEMBERED) ?? "");
+/** The tab's own storage, which ends with it. */
+export const tabStorage = storage("sessionStorage");
+const sharedStorage = storage("localStorage");
+
+const lastSignOut = () => sharedStorage?.getItem(SIGN_OUT) ?? "";
+
+/** The token in the tab's storage, unless a tab has signed out since. */
+function rememberedToken() {
+  const [secret = "", signOut = ""] = (tabStorage?.getItem(REMEMBERED) ?? "").split(" ");
+  return signOut === lastSignOut() ? secret : "";
+}
+
+export const token = signal(rememberedToken());
 /** Whether the hub has said if another tab is signed in. */
 export const isTokenKnown = signal(false);
 /** Whether there is no token, and nothing is permitted without one. */
@@ -32,13 +47,15 @@ export const listeners = new Set();
 /** @param {FromHub} message */
 function receive(message) {
   if (message.token !== undefined) {
-    if (tabStorage?.getItem(REMEMBERED) !== message.token) tabStorage?.removeItem(REMEMBERED);
+    if (!message.token || message.token !== rememberedToken()) tabStorage?.removeItem(REMEMBERED);
     token.value = message.token;
     isTokenKnown.value = true;
   }
   if (message.connected !== undefined) lostAt.value = message.connected ? 0 : lostAt.value || Date.now();
   if (message.changes || message.gap) for (const listener of listeners) listener(message.changes ?? null);
 }
+
+let knownSignOut = lastSignOut();
 
 /** @type {MessagePort} */
 let hub;
@@ -49,13 +66,21 @@ const send = (message) => hub.postMessage(message);
 function join(port) {
   hub = port;
   hub.onmessage = (/** @type {MessageEvent<FromHub>} */ { data }) => receive(data);
-  send({ base: settings.base, visible: !document.hidden, region: region.value, token: token.value || undefined });
+  send({ base: settings.base, visible: !document.hidden, region: region.value, remembered: token.value || undefined });
 }
 
 function joinOwnHub() {
   const { port1, port2 } = new MessageChannel();
   void import("./hub.js").then(({ Hub }) => new Hub().add(port2));
   join(port1);
+  // This hub does not hear of other tabs.
+  const followSignOut = () => {
+    if (knownSignOut === lastSignOut()) return;
+    knownSignOut = lastSignOut();
+    send({ token: "" });
+  };
+  addEventListener("storage", followSignOut);
+  addEventListener("pageshow", followSignOut);
 }
 
 function joinSharedHub() {
@@ -94,7 +119,9 @@ addEventListener("pagehide", () => send({ leaves: true }));
  * @param {{remember?: boolean}} [options] `remember` keeps the token across reloads of this tab.
  */
 export function setToken(secret, { remember = true } = {}) {
-  if (remember && secret) tabStorage?.setItem(REMEMBERED, secret);
+  if (!secret) sharedStorage?.setItem(SIGN_OUT, crypto.getRandomValues(new Uint32Array(2)).join("-"));
+  knownSignOut = lastSignOut();
+  if (remember && secret) tabStorage?.setItem(REMEMBERED, `${secret} ${knownSignOut}`);
   else tabStorage?.removeItem(REMEMBERED);
   token.value = secret;
   send({ token: secret });
