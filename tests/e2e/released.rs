@@ -2,12 +2,14 @@
 
 pub(crate) mod federated;
 mod interface;
+pub(crate) mod meshed;
 pub(crate) mod secured;
 
 use std::fs;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::{Duration, SystemTime};
 
 use anyhow::ensure;
 use orch_tests::api::text;
@@ -22,6 +24,8 @@ const FIRST: Release = Release("4e09591");
 pub(crate) const SECURED: Release = Release("4437104d");
 /// Version 0.3.0, with regions, CSI volumes and edge nodes.
 pub(crate) const FEDERATED: Release = Release("a712e19a");
+/// Version 0.4.0, with the mesh, the trash, importers, sources, notifiers and history.
+pub(crate) const MESHED: Release = Release("9ba75275");
 
 /// Keeps the server from acting on the age of the data, and on the absence of its client.
 pub(crate) const SERVER: &str = r#"
@@ -69,6 +73,16 @@ impl Release {
     /// The API with the management token.
     pub(crate) fn manager(&self, server: &Agent) -> Api {
         server.api().with_token(self.known("management"))
+    }
+
+    /// Sets the clock of the agent's next start to `pause` after the end of the recording, whatever today's date is.
+    pub(crate) fn set_clock(&self, agent: &mut Agent, pause: Duration) {
+        let stopped_at = SystemTime::UNIX_EPOCH + Duration::from_secs(self.known("stopped_at").parse().unwrap());
+        let behind = (stopped_at + pause).elapsed().unwrap().as_secs();
+        agent.wrap(&format!(
+            "env FAKETIME=-{behind} FAKETIME_DONT_FAKE_MONOTONIC=1 FAKETIME_DISABLE_SHM=1 NO_FAKE_STAT=1 \
+             LD_PRELOAD=\"$(ls /usr/lib/*/faketime/libfaketimeMT.so.1)\""
+        ));
     }
 
     /// Starts an empty server and restores the backup into it. The server lacks the key-encryption key.

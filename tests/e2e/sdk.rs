@@ -10,6 +10,8 @@ mod first_release;
 #[expect(dead_code, reason = "its `main`")]
 #[path = "../../api/examples/follow_events.rs"]
 mod follow_events;
+#[path = "../released/9ba75275/program.rs"]
+mod meshed_release;
 #[expect(dead_code, reason = "its `main`")]
 #[path = "../../api/examples/run_job.rs"]
 mod run_job;
@@ -85,4 +87,5 @@ async fn programs_for_the_releases_still_compile_and_run() {
     soon(first_release::run(&address_of(&dev))).await.unwrap();
     soon(secured_release::run(&address_of(&dev))).await.unwrap();
     soon(federated_release::run(&address_of(&dev))).await.unwrap();
+    soon(meshed_release::run(&address_of(&dev))).await.unwrap();
 }

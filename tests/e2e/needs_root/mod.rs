@@ -11,5 +11,6 @@ mod networks;
 mod outages;
 mod released;
 mod released_fleet;
+mod released_mesh;
 mod rows;
 mod site;

@@ -5,10 +5,10 @@ use std::fs;
 
 use orch_tests::{Cli, Cluster, address};
 
-use super::{FEDERATED, Release, SECURED};
+use super::{FEDERATED, MESHED, Release, SECURED};
 
 /// The releases that have lists.
-const RELEASES: [Release; 2] = [SECURED, FEDERATED];
+const RELEASES: [Release; 3] = [SECURED, FEDERATED, MESHED];
 
 /// A name that no flag and no key has.
 const UNKNOWN: &str = "never_released";

@@ -1,0 +1,5 @@
+pack {
+  name        = "greeter"
+  description = "Prints a greeting"
+  version     = "1.0.0"
+}

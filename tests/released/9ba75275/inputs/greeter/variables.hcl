@@ -1,0 +1,5 @@
+variable "greeting" {
+  description = "The text to print"
+  type        = string
+  default     = "Hello"
+}
