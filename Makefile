@@ -1,8 +1,9 @@
-# What people and CI run. Set-up is part of each target: what is missing is installed first.
+# What people and CI run. Set-up is part of each target: .ci/setup fetches missing tools, and asks before it installs a package.
 
 SHELL := /bin/bash
 export CARGO_TARGET_DIR ?= $(HOME)/.cache/orch-target
-export PATH := $(HOME)/.cargo/bin:$(PATH)
+TOOLS := $(abspath $(CARGO_TARGET_DIR))/tools
+export PATH := $(TOOLS)/bin:$(HOME)/.cargo/bin:$(PATH)
 # A build that cannot make the web UI fails, instead of leaving it out.
 export ORCH_UI := required
 # Incremental state makes a first build slower by a third. Export CARGO_INCREMENTAL=1 if you edit and build in a loop.
@@ -85,18 +86,18 @@ test-wasm-toolchains: setup-system
 	cargo build --locked
 	ORCH_BIN=$(DEBUG_BIN) cargo nextest run --locked -p orch-tests --test toolchains --ignore-default-filter
 
-# In a directory of their own, because OpenBao takes 75 MB.
+# OpenBao takes 75 MB, so setup-system leaves it out.
 test-kms: setup-system
-	@.ci/setup kms $(CARGO_TARGET_DIR)/kms
-	PATH=$(CARGO_TARGET_DIR)/kms/bin:$$PATH cargo nextest run --locked -p orch-kms --test real --ignore-default-filter
+	@.ci/setup kms
+	PATH=$(TOOLS)/openbao/bin:$(TOOLS)/python/bin:$$PATH cargo nextest run --locked -p orch-kms --test real --ignore-default-filter
 	cargo build --locked
-	PATH=$(CARGO_TARGET_DIR)/kms/bin:$$PATH ORCH_BIN=$(DEBUG_BIN) \
+	PATH=$(TOOLS)/openbao/bin:$$PATH ORCH_BIN=$(DEBUG_BIN) \
 	    cargo nextest run --locked -p orch-tests --test e2e --ignore-default-filter needs_openbao
 
 compare: setup-system
-	@.ci/setup peers $(CARGO_TARGET_DIR)/peers
+	@.ci/setup peers
 	cargo build --locked
-	ORCH_PEERS=$(CARGO_TARGET_DIR)/peers/bin ORCH_BIN=$(DEBUG_BIN) cargo nextest run --locked -p orch-tests --test e2e compare::
+	ORCH_PEERS=$(TOOLS)/peers/bin ORCH_BIN=$(DEBUG_BIN) cargo nextest run --locked -p orch-tests --test e2e compare::
 
 FOR ?= 1m
 fuzz: setup
@@ -137,10 +138,10 @@ weight: setup
 
 # PARTS=server selects one of server, client and proxy.
 cost: setup
-	@.ci/setup cost $(CARGO_TARGET_DIR)/valgrind
+	@.ci/setup cost
 	cargo build --locked $(if $(filter release,$(PROFILE)),--release -p orch)
 	ORCH_BIN=$(if $(filter release,$(PROFILE)),$(RELEASE_BIN),$(DEBUG_BIN)) ORCH_BESIDE=$(abspath $(BESIDE)) \
-	    PATH=$(CARGO_TARGET_DIR)/valgrind/bin:$$PATH cargo bench --locked --profile dev -p orch-tests --bench cost -- $(PARTS)
+	    PATH=$(TOOLS)/valgrind/bin:$$PATH cargo bench --locked --profile dev -p orch-tests --bench cost -- $(PARTS)
 
 # The other benchmarks take minutes, this one half an hour and more.
 bench: setup-system
@@ -154,9 +155,9 @@ bench-mesh: setup-system
 	ORCH_BIN=$(RELEASE_BIN) cargo bench --locked -p orch-tests --bench mesh
 
 bench-nomad bench-ui: setup-system
-	@.ci/setup peers $(CARGO_TARGET_DIR)/peers
+	@.ci/setup peers
 	cargo build --release --locked -p orch
-	ORCH_PEERS=$(CARGO_TARGET_DIR)/peers/bin ORCH_BIN=$(RELEASE_BIN) cargo bench --locked -p orch-tests --bench $(@:bench-%=%)
+	ORCH_PEERS=$(TOOLS)/peers/bin ORCH_BIN=$(RELEASE_BIN) cargo bench --locked -p orch-tests --bench $(@:bench-%=%)
 
 ui-long:
 	UI_LOAD_SECONDS=600 $(MAKE) bench-ui

@@ -264,6 +264,8 @@ pub(crate) const ALLOWED_DEV_DEPENDENCIES: &[(&str, &str)] = &[
     // Starts a Docker engine, as for the end-to-end tests.
     ("orch-driver-docker", "orch-tests"),
     ("orch-driver-external", "orch-tests"),
+    // Finds moto where set-up has installed it.
+    ("orch-fetch", "orch-tests"),
     // Checks that `apply` accepts every plan that the scheduler makes from the same snapshot.
     ("orch-state", "orch-scheduler"),
     // Answers its questions as the servers do.

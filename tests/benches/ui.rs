@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::{Context as _, Result, ensure};
 use orch_tests::cli::binary;
 use orch_tests::fleet::{self, Fleet};
-use orch_tests::{Cluster, address};
+use orch_tests::{Cluster, address, tools};
 
 fn main() -> Result<()> {
     let cluster = Cluster::builder().servers(1).start();
@@ -19,6 +19,7 @@ fn main() -> Result<()> {
         .env("ORCH_ADDR", format!("http://{}", cluster.api().address()))
         .env("ORCH_PID", cluster.servers[0].pid().to_string())
         .env("ORCH_BIN", binary())
+        .env("PATH", tools::search_path())
         .env("PEER_IP", address::claim().to_string())
         .env("TMPDIR", cluster.dir())
         .status();

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 
 use anyhow::{Context as _, Result, ensure};
-use orch_tests::{Agent, Cluster, Role, address, jobs, wait_for};
+use orch_tests::{Agent, Cluster, Role, address, jobs, tools, wait_for};
 use serde_json::Value;
 
 use super::SOON;
@@ -141,7 +141,7 @@ struct Moto(Child, BufReader<ChildStdout>);
 impl Moto {
     fn line(&mut self) -> String {
         let mut line = String::new();
-        assert!(self.1.read_line(&mut line).unwrap() > 0, "moto has ended: pip install 'moto[server]'");
+        assert!(self.1.read_line(&mut line).unwrap() > 0, "moto has ended");
         line.trim().to_owned()
     }
 
@@ -165,7 +165,7 @@ fn backups_rotate_in_a_bucket_and_go_on_after_it_was_away() {
     let signed = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     fs::write(&certificate, signed.cert.pem()).unwrap();
     fs::write(&key, signed.signing_key.serialize_pem()).unwrap();
-    let mut python = Command::new("python3");
+    let mut python = Command::new(tools::python());
     python.args(["-c", SERVE]).args([&certificate, &key]).stderr(Stdio::null());
     let mut child = python.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let output = BufReader::new(child.stdout.take().unwrap());

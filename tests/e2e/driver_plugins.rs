@@ -2,13 +2,14 @@
 
 use anyhow::ensure;
 use orch_tests::storage::repository;
-use orch_tests::{Cluster, wait_for};
+use orch_tests::{Cluster, tools, wait_for};
 
 use crate::SOON;
 
 #[test]
 fn a_configured_program_is_a_driver_whose_tasks_outlive_the_agent() {
     let mut cluster = Cluster::builder().servers(1).clients(1).start();
+    cluster.clients[0].set_search_path(tools::search_path());
     let examples = repository().join("examples/driver");
     let api = cluster.api();
     let cli = cluster.cli();

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use orch_tests::cli::binary;
 use orch_tests::repository::Repository;
-use orch_tests::{Agent, Cluster, Role, address};
+use orch_tests::{Agent, Cluster, Role, address, tools};
 
 use super::SOON;
 
@@ -25,6 +25,7 @@ pub(crate) fn browse(name: &str, cluster: &Cluster, agent: &Agent, variables: &[
         .arg(format!("{UI}/tests/{name}.test.js"))
         .env("ORCH_ADDR", format!("http://{}", agent.api().address()))
         .env("ORCH_BIN", binary())
+        .env("PATH", tools::search_path())
         // The browser's profile goes with the cluster, also if the test is killed.
         .env("TMPDIR", cluster.dir())
         .envs(variables.iter().cloned())

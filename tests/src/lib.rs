@@ -32,6 +32,7 @@ pub mod processes;
 pub mod engine;
 pub mod nomad;
 pub mod storage;
+pub mod tools;
 
 pub mod chaos;
 pub mod fleet;

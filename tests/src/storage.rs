@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use crate::api::{Api, text};
 use crate::engine::{Engine, IMAGE};
+use crate::tools::python;
 use crate::{Cluster, lan, wait_for};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -37,11 +38,6 @@ pub struct Call {
 
 pub fn repository() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
-}
-
-/// The interpreter that has `grpcio`. The `PATH` of a task may lead to another.
-pub fn python() -> String {
-    lan::shell("python3 -c 'import sys; print(sys.executable)'").unwrap()
 }
 
 /// The `plugin` block that [`Storage::container_job`] needs, with `options` in it.
@@ -149,13 +145,12 @@ job "plugin" {{
     /// machine, whose directories they mount. They are not `privileged`, which a machine cannot grant if it
     /// lacks a capability itself.
     pub fn container_job(&self, driver: &str, flags: &[&str]) -> String {
-        let prefixes =
-            lan::shell("python3 -c 'import grpc, sys; print(sys.base_prefix, sys.prefix, *grpc.__path__)'").unwrap();
-        let prefixes = prefixes.split(' ').map(|path| path.trim_end_matches("/grpc"));
-        let own = [repository(), &self.dir].map(|path| path.to_str().unwrap());
-        let paths = prefixes.chain(own).chain(["/usr", "/lib", "/lib64"]).filter(|path| Path::new(path).exists());
-        let volumes: std::collections::BTreeSet<_> = paths.map(|path| format!("{path}:{path}")).collect();
         let python = python();
+        let prefixes = lan::shell(&format!("'{python}' -c 'import sys; print(sys.base_prefix, sys.prefix)'")).unwrap();
+        let own = [repository(), &self.dir].map(|path| path.to_str().unwrap());
+        let paths =
+            prefixes.split(' ').chain(own).chain(["/usr", "/lib", "/lib64"]).filter(|path| Path::new(path).exists());
+        let volumes: std::collections::BTreeSet<_> = paths.map(|path| format!("{path}:{path}")).collect();
         let arguments = self.arguments(flags);
         let volumes = Vec::from_iter(volumes);
         let group = |role: &str| {

@@ -1,15 +1,16 @@
 //! Clients that other people have written for Nomad, with the tests and fixtures in `tests/clients`.
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::net::IpAddr;
 use std::os::unix::fs::symlink;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
-use std::{env, fs};
 
 use anyhow::ensure;
 use nix::sched::{CloneFlags, unshare};
 use orch_tests::nomad::Nomad;
+use orch_tests::tools::installed;
 use orch_tests::{Agent, Api, Cluster, Role, address, cli, lan, wait_for};
 use serde_json::json;
 
@@ -28,13 +29,6 @@ const DIFFERENT: [&str; 1] = [
     // It cancels the drain of a node that is not draining. Nomad sends an earlier event, and orch only future ones.
     "test_event.py::test_get_event_stream_with_customized_topic",
 ];
-
-/// A directory that `.ci/setup system` has filled.
-pub(super) fn installed(name: &str) -> PathBuf {
-    let directory = Path::new(&env::var_os("HOME").unwrap()).join(".cache/orch-tools").join(name);
-    assert!(directory.is_dir(), "{} is missing: run `make setup-system`", directory.display());
-    directory
-}
 
 /// python-nomad's tests connect to public addresses and look up names, and each client has a default address.
 fn enter_empty_network() {

@@ -7,10 +7,10 @@ use std::process::Command;
 use anyhow::{Context as _, ensure};
 use orch_tests::http::{self, Connection};
 use orch_tests::processes::Running;
+use orch_tests::tools::installed;
 use orch_tests::{Cluster, Role, address, jobs, wait_for};
 use serde_json::{Value, json};
 
-use super::clients::installed;
 use super::instance;
 use crate::SOON;
 

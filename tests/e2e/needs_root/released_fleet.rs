@@ -35,7 +35,7 @@ fn enter_machine() -> Lan {
     shell("mount -t tmpfs -o mode=755 none /run").unwrap();
     FEDERATED.unpack("disks", Path::new(DISKS));
     let plugin = storage::repository().join("tests/csi/plugin.py");
-    let script = format!("#!/bin/sh\nexec '{}' '{}' \"$@\"\n", storage::python(), plugin.display());
+    let script = format!("#!/bin/sh\nexec '{}' '{}' \"$@\"\n", orch_tests::tools::python(), plugin.display());
     fs::write("/run/released/plugin", script).unwrap();
     // The archive does not keep owners.
     shell(&format!("chmod +x /run/released/plugin && cd {DISKS} && chown -R 65534 client/* edge/* storage/volumes/*"))

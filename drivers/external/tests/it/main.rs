@@ -15,7 +15,12 @@ use orch_driver::{Driver, TaskSpec};
 use orch_driver_external::{ExternalDriver, NodeFacts, PluginProgram};
 use orch_supervisor::testing::{self, EXITS_ON_USR1, TestNode};
 use orch_tests::storage::repository;
+use orch_tests::tools;
 use serde_json::{Value, json};
+
+fn example_source() -> PathBuf {
+    repository().join("examples/driver/plugins/process")
+}
 
 /// A node with one plugin.
 struct PluginNode {
@@ -37,7 +42,15 @@ impl PluginNode {
     }
 
     fn example() -> Self {
-        Self::new(repository().join("examples/driver/plugins/process"), json!({}), json!({}))
+        let mut node = Self::new(example_source(), json!({}), json!({}));
+        node.use_python_plugin("process", &example_source());
+        node
+    }
+
+    /// Makes `source` the plugin `name`, run by the Python that has gRPC.
+    fn use_python_plugin(&mut self, name: &str, source: &Path) {
+        let script = format!("exec '{}' '{}'", tools::python(), source.display());
+        self.program.path = testing::install_script(self.node.root.path(), name, &script);
     }
 
     async fn load(&self) -> Result<ExternalDriver, String> {
@@ -152,14 +165,14 @@ async fn a_task_of_the_example_outlives_its_agent_and_its_plugin() {
 #[tokio::test]
 async fn a_killed_task_has_not_succeeded_although_its_plugin_says_so() {
     let mut node = PluginNode::example();
-    let root = node.node.root.path();
-    let example = std::fs::read_to_string(&node.program.path).unwrap();
+    let source = node.node.root.path().join("plugin.py");
+    let example = std::fs::read_to_string(example_source()).unwrap();
     let changed = example
         .replace(r#"exit={"code": max(code, 0), "signal": max(-code, 0)}"#, "exit={}")
-        .replace("Path(__file__)", &format!("Path({:?})", node.program.path.to_str().unwrap()));
+        .replace("Path(__file__)", &format!("Path({:?})", example_source().to_str().unwrap()));
     assert!(changed.contains("m.Ended(exit={})"));
-    std::fs::write(root.join("plugin.py"), changed).unwrap();
-    node.program.path = testing::install_script(root, "always-succeeds", r#"exec python3 "${0%/*}/plugin.py""#);
+    std::fs::write(&source, changed).unwrap();
+    node.use_python_plugin("always-succeeds", &source);
     let driver = node.load().await.unwrap();
     for timeout in [Duration::ZERO, Duration::from_secs(1)] {
         let mut spec = node.node.spec(json!({}));
@@ -206,14 +219,14 @@ DRIVER["Fingerprint"] = handler(printing, is_stream=True)
 server = grpc.server(ThreadPoolExecutor(max_workers=1000), [
     grpc.method_handlers_generic_handler("plugin.GRPCStdio", {"StreamStdio": handler(stream, is_stream=True)}),"#;
     let mut node = PluginNode::example();
-    let root = node.node.root.path();
-    let changed = std::fs::read_to_string(&node.program.path)
+    let source = node.node.root.path().join("plugin.py");
+    let changed = std::fs::read_to_string(example_source())
         .unwrap()
         .replace("server = grpc.server(ThreadPoolExecutor(max_workers=1000), [", PRINTS)
-        .replace("Path(__file__)", &format!("Path({:?})", node.program.path.to_str().unwrap()));
+        .replace("Path(__file__)", &format!("Path({:?})", example_source().to_str().unwrap()));
     assert!(changed.contains(PRINTS));
-    std::fs::write(root.join("plugin.py"), changed).unwrap();
-    node.program.path = testing::install_script(root, "prints", r#"exec python3 "${0%/*}/plugin.py""#);
+    std::fs::write(&source, changed).unwrap();
+    node.use_python_plugin("prints", &source);
     testing::wait_healthy(&node.load().await.unwrap()).await;
     node.node.close().await;
 }

@@ -1,18 +1,15 @@
 //! conda-forge's `nomad-driver-podman`, unchanged.
 
-use std::path::Path;
-
 use orch_driver::conformance;
 use orch_tests::engine::{Engine, IMAGE};
+use orch_tests::tools;
 use serde_json::json;
 
 use crate::PluginNode;
 
 #[tokio::test]
 async fn nomads_plugin_for_podman_passes_the_conformance_suite() {
-    let program =
-        Path::new(&std::env::var_os("HOME").unwrap()).join(".cache/orch-tools/podman-plugin/bin/nomad-driver-podman");
-    assert!(program.exists(), "{} is missing: run `make setup-system`", program.display());
+    let program = tools::installed("podman-plugin/bin/nomad-driver-podman");
     let engine = Engine::podman();
     let image = format!("localhost/{IMAGE}");
     engine.docker(&["tag", IMAGE, &image]);

@@ -7,6 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use orch_fetch::{Error, Mode, Request};
+use orch_tests::tools;
 
 use crate::mock_server::{MockResponse, MockServer};
 use crate::test_alloc::{TestAlloc, as_file, files, options};
@@ -38,11 +39,15 @@ struct Moto {
 
 impl Moto {
     fn start() -> Self {
-        let mut child =
-            Command::new("python3").args(["-c", SERVE]).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+        let mut child = Command::new(tools::python())
+            .args(["-c", SERVE])
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null())
+            .spawn()
+            .unwrap();
         let mut line = String::new();
         BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
-        let (port, first) = line.trim().split_once(' ').expect("moto does not start: pip install 'moto[server]'");
+        let (port, first) = line.trim().split_once(' ').expect("moto does not start");
         Self { child, address: format!("127.0.0.1:{port}"), first_version: first.to_owned() }
     }
 

@@ -15,7 +15,7 @@ fn postgres_keeps_each_acknowledged_row_through_a_drain_kills_and_a_silent_node(
     let example = |name: &str| storage::repository().join("examples/csi").join(name).display().to_string();
     let variables = [
         format!("-var=repository={}", storage::repository().display()),
-        format!("-var=python={}", storage::python()),
+        format!("-var=python={}", orch_tests::tools::python()),
         format!("-var=store={}", site.storage.dir.display()),
     ];
     site.cli().ok(["job", "run", "-detach"]

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use anyhow::ensure;
 use orch_tests::api::text;
 use orch_tests::lan::shell;
-use orch_tests::{Cluster, Role, address, cli, wait_for};
+use orch_tests::{Cluster, Role, address, cli, tools, wait_for};
 use serde_json::json;
 
 use super::{Site, WRITE, user, volume_file};
@@ -153,7 +153,7 @@ sys.stdin.read()
 
 #[test]
 fn an_archive_goes_to_s3_in_parts_and_comes_back() {
-    let mut python = Command::new("python3");
+    let mut python = Command::new(tools::python());
     let mut moto =
         python.args(["-c", SERVE]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
     let site = Site::start(1);

@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use anyhow::{Context as _, ensure};
 use orch_tests::api::Alloc;
-use orch_tests::{Output, storage, wait_for};
+use orch_tests::{Output, tools, wait_for};
 use serde_json::Value;
 
 use super::member::Member;
@@ -12,7 +12,7 @@ use crate::SOON;
 use crate::needs_root::site::Site;
 
 pub(super) const HTTP: &str = "orch_protocol = \"http\"";
-pub(super) static PYTHON: LazyLock<String> = LazyLock::new(storage::python);
+pub(super) static PYTHON: LazyLock<String> = LazyLock::new(tools::python);
 
 #[derive(Clone, Default)]
 pub(super) struct Job {
