@@ -101,8 +101,8 @@ impl Drivers {
         let raw_exec = (is_allowed(config, "raw_exec") && (raw_exec.enabled || has_supervisor)).then_some(raw_exec);
         let exec = is_allowed(config, "exec").then_some(exec);
         let wasm = (is_allowed(config, "wasm") && (wasm.enabled || has_supervisor)).then_some(wasm);
-        let lifetime = match &config.scratch_dir {
-            Some(directory) => Lifetime::StopsWithAgent { grace: TASK_GRACE, remove_dir: Some(directory.clone()) },
+        let lifetime = match crate::scratch::of(config) {
+            Some(directory) => Lifetime::StopsWithAgent { grace: TASK_GRACE, remove_dir: Some(directory) },
             None => Lifetime::Outlives,
         };
         let options = Options {

@@ -36,6 +36,7 @@ mod refusal;
 mod rpc_certificate;
 mod run;
 mod runtime_metrics;
+mod scratch;
 mod signals;
 mod systemd;
 mod telemetry;

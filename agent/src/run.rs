@@ -1,6 +1,5 @@
 //! The life of an agent: its start, reloads of its configuration, and its stop.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context as _;
@@ -16,7 +15,7 @@ use crate::parts::{self, AgentParts};
 use crate::process::{Process, Restart};
 use crate::signals::{Signal, Signals};
 use crate::systemd::notify;
-use crate::{Edition, banner, drivers, host, memory, network_wait, watchdog};
+use crate::{Edition, banner, drivers, host, memory, network_wait, scratch, watchdog};
 use orch_host::limits::OriginalLimits;
 
 /// File descriptors that the agent asks for: it needs some for each connection and each task.
@@ -78,9 +77,9 @@ pub fn run(sources: &Sources, ui: UiFiles, edition: Edition) -> anyhow::Result<O
         .thread_name("orch")
         .build()
         .context("cannot start the async runtime")?;
-    let scratch_dir = config.scratch_dir.clone();
+    let scratch_dir = scratch::of(&config);
     if let Some(directory) = &scratch_dir {
-        orch_host::files::set_scratch_dir(directory);
+        orch_host::files::set_scratch_dir(&directory.path);
     }
     let result = runtime.block_on(async {
         let mut signals = Signals::install().context("cannot handle signals")?;
@@ -130,7 +129,7 @@ pub fn run(sources: &Sources, ui: UiFiles, edition: Edition) -> anyhow::Result<O
     // Does not wait for threads that are blocked in a system call.
     runtime.shutdown_background();
     if let Some(directory) = scratch_dir {
-        remove_scratch_dir(&directory);
+        scratch::clean_up(&directory);
     }
     let (Some(restart), Ok(Outcome::Stopped)) = (restart, &result) else { return result };
     if let (Restart::NewIdentity, Some(client)) = (restart, &config.client) {
@@ -256,14 +255,6 @@ fn changed_keys(path: &str, old: &serde_json::Value, new: &serde_json::Value) ->
             changed_keys(&path, before.get(key).unwrap_or(&null), after.get(key).unwrap_or(&null))
         })
         .collect()
-}
-
-fn remove_scratch_dir(directory: &Path) {
-    match orch_host::mounts::remove_tree(directory) {
-        Ok(()) => {}
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-        Err(error) => banner::alert(&format!("cannot remove {}: {error}", directory.display())),
-    }
 }
 
 #[cfg(test)]

@@ -79,7 +79,7 @@ job "counting" {{
     )
 }
 
-const VOLUME: &str = r#"
+pub(crate) const VOLUME: &str = r#"
 name      = "ledger"
 type      = "host"
 plugin_id = "mkdir"

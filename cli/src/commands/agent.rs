@@ -169,7 +169,7 @@ impl clap::Args for AgentArgs {
     fn augment_args(command: Command) -> Command {
         let command = command
             .arg(Arg::new("dev").long("dev").action(ArgAction::SetTrue).help(
-                "Run a server and a client on 127.0.0.1 for development: raw_exec is enabled, and nothing is kept",
+                "Run a server and a client on 127.0.0.1 for development: raw_exec is enabled, and its data is temporary",
             ))
             .args(DEV_FLAGS.map(|(name, _, help)| Arg::new(name).long(name).action(ArgAction::SetTrue).help(help)))
             .arg(

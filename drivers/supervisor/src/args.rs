@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use orch_host::limits::OriginalLimits;
 
+use crate::scratch::ScratchDir;
 use crate::spec::Lifetime;
 
 /// The command line of a supervisor, written by the agent that starts it.
@@ -37,8 +38,9 @@ const PARENT: &str = "--cgroup-parent";
 const LIMITS: &str = "--limits";
 const GRACE: &str = "--stop-with-agent-ms";
 const REMOVE: &str = "--remove-dir";
+const VOLUMES: &str = "--volumes-dir";
 pub(crate) const RESUME: &str = "--resume-fd";
-const FLAGS: [&str; 7] = [SOCKET, MARK, PARENT, LIMITS, GRACE, REMOVE, RESUME];
+const FLAGS: [&str; 8] = [SOCKET, MARK, PARENT, LIMITS, GRACE, REMOVE, VOLUMES, RESUME];
 
 impl SupervisorArgs {
     /// Parses the arguments after the one that selects this mode.
@@ -50,12 +52,12 @@ impl SupervisorArgs {
             let (name, value) = known.ok_or_else(|| ArgsError::Unknown(flag.to_string_lossy().into_owned()))?;
             *value = Some(args.next().ok_or(ArgsError::Value(name))?);
         }
-        let [socket, mark, parent, limits, grace, remove, resume] = values;
+        let [socket, mark, parent, limits, grace, remove, volumes, resume] = values;
         let lifetime = match grace {
             None => Lifetime::Outlives,
             Some(grace) => Lifetime::StopsWithAgent {
                 grace: Duration::from_millis(text(grace, GRACE)?.parse().map_err(|_| ArgsError::Value(GRACE))?),
-                remove_dir: remove.map(PathBuf::from),
+                remove_dir: remove.map(|path| ScratchDir { path: path.into(), volumes: volumes.map(PathBuf::from) }),
             },
         };
         Ok(Self {
@@ -85,8 +87,11 @@ impl SupervisorArgs {
         ];
         if let Lifetime::StopsWithAgent { grace, remove_dir } = &self.lifetime {
             args.extend([GRACE.into(), grace.as_millis().to_string().into()]);
-            if let Some(directory) = remove_dir {
-                args.extend([REMOVE.into(), directory.clone().into()]);
+            if let Some(ScratchDir { path, volumes }) = remove_dir {
+                args.extend([REMOVE.into(), path.clone().into()]);
+                if let Some(volumes) = volumes {
+                    args.extend([VOLUMES.into(), volumes.clone().into()]);
+                }
             }
         }
         if let Some(fd) = self.resume {
@@ -118,7 +123,8 @@ mod tests {
 
     #[test]
     fn a_command_line_is_parsed_from_its_own_format() {
-        let stops = Lifetime::StopsWithAgent { grace: Duration::from_secs(5), remove_dir: Some("/tmp/a b".into()) };
+        let scratch = ScratchDir { path: "/tmp/a b".into(), volumes: Some("/tmp/a b/volumes".into()) };
+        let stops = Lifetime::StopsWithAgent { grace: Duration::from_secs(5), remove_dir: Some(scratch) };
         for (lifetime, resume) in [(Lifetime::Outlives, None), (stops, Some(9))] {
             let args = SupervisorArgs {
                 socket: "/run/s.sock".into(),

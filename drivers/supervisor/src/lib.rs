@@ -28,6 +28,7 @@ mod privileges;
 mod process;
 mod protocol;
 mod sandbox;
+mod scratch;
 mod socket;
 mod spec;
 mod sys;
@@ -40,6 +41,7 @@ pub use error::{Error, StartError};
 pub use process::{AgentCommand, RunError, run_as_init, run_supervisor};
 pub use protocol::{Stage, VERSION as PROTOCOL_VERSION};
 pub use sandbox::{Layers, MountFlags, Namespaces, Privileges, Sandbox, Step};
+pub use scratch::{ScratchDir, ScratchFate};
 pub use spec::{
     CgroupSpec, Lifetime, LogSpec, NetworkSpec, ProcessExit, SpawnSpec, Started, TaskContext, TaskEntry, TaskKey,
     TaskUsage,

@@ -8,6 +8,7 @@ use orch_host::{ProcessId, Warning};
 use serde::{Deserialize, Serialize};
 
 use crate::sandbox::{Namespaces, Privileges, Sandbox};
+use crate::scratch::ScratchDir;
 
 /// Identifies one run of a task permanently: callers put allocation, task and run number into it.
 ///
@@ -208,9 +209,9 @@ pub struct TaskUsage {
 pub enum Lifetime {
     /// Tasks continue. The supervisor ends after a minute without agent and tasks.
     Outlives,
-    /// Everything ends `grace` after the agent has disconnected: tasks are killed, and their control groups and
-    /// `remove_dir` are removed.
-    StopsWithAgent { grace: Duration, remove_dir: Option<PathBuf> },
+    /// Everything ends `grace` after the agent has disconnected: tasks are killed, their control groups are removed, and
+    /// `remove_dir` is [cleaned up](ScratchDir::clean_up).
+    StopsWithAgent { grace: Duration, remove_dir: Option<ScratchDir> },
 }
 
 #[cfg(test)]

@@ -225,7 +225,6 @@ fn clean_up(supervisor: &Supervisor) {
         (&supervisor.args.lifetime, &supervisor.shutdown)
         && shutdown.kill
     {
-        // Secrets of tasks are mounted file systems, and no other process will unmount them.
-        let _kept_if_in_use = orch_host::mounts::remove_tree(directory);
+        let _kept_if_in_use = directory.clean_up();
     }
 }

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use orch_host::logs::Stream;
-use orch_supervisor::{Lifetime, ProcessExit, TaskKey};
+use orch_supervisor::{Lifetime, ProcessExit, ScratchDir, TaskKey};
 
 use crate::harness::{Fixture, until};
 
@@ -148,7 +148,7 @@ async fn tasks_and_directory_of_a_development_agent_are_removed_after_its_death(
     std::fs::write(remove.path().join("file"), "").unwrap();
     let mut fixture = Fixture::with(|options| {
         let grace = Duration::from_millis(300);
-        let remove_dir = Some(remove.path().to_owned());
+        let remove_dir = Some(ScratchDir { path: remove.path().to_owned(), volumes: None });
         options.lifetime = Lifetime::StopsWithAgent { grace, remove_dir };
     })
     .await;
