@@ -13,7 +13,7 @@ DEBUG_BIN := $(CARGO_TARGET_DIR)/debug/orch
 RELEASE_BIN := $(CARGO_TARGET_DIR)/release/orch
 PACKAGES ?= $(CARGO_TARGET_DIR)/packages
 
-.PHONY: help setup setup-tests setup-system check doc test test-system cost test-wasm-toolchains test-guest test-reboot test-kms test-upgrade test-limits compare fuzz dist test-dist weight bench bench-mesh bench-nomad bench-ui ui-long simulate test-mutants chaos churn density edge demo demo-stop clean
+.PHONY: help setup setup-tests setup-system check advisories doc test test-system cost test-wasm-toolchains test-guest test-reboot test-kms test-upgrade test-limits compare fuzz dist test-dist weight bench bench-mesh bench-nomad bench-ui ui-long simulate test-mutants chaos churn density edge demo demo-stop clean
 
 help:
 	@echo 'make demo       build, start a development agent with some examples, and print the address of its web UI'
@@ -28,6 +28,7 @@ help:
 	@echo 'make compare    puts the same cases to orch, Traefik, Nomad and Vault; `make test-system` uses their recorded answers'
 	@echo 'make fuzz       damaged input for each parser; FOR=10m for each, TARGET=templates for one'
 	@echo 'make check      format, dependencies, lints, types of the web UI, doctests, pages of the SDK: what CI runs before the tests'
+	@echo 'make advisories  known vulnerabilities of the crates in Cargo.lock; needs the internet'
 	@echo 'make doc        the documentation of all crates; fails at a broken link'
 	@echo 'make dist       a tarball and a Debian package, for glibc 2.28 and later; tarballs of the client alone'
 	@echo 'make test-dist  installs, upgrades and removes those packages in a container with systemd'
@@ -67,6 +68,11 @@ check:
 	    print(*("-p" + p["name"] for p in json.load(sys.stdin)["packages"] if any(t["doctest"] for t in p["targets"])))')
 # Only the SDK and its types are read as pages. All crates would take minutes. With orch-features, no dependency is compiled again.
 	RUSTDOCFLAGS='-D warnings' cargo doc -p orch-api -p orch-model -p orch-features --no-deps --locked
+
+# Apart from `check`: it fetches the database of RustSec, and its result changes without a commit.
+advisories:
+	@.ci/setup advisories
+	cargo deny --locked check --hide-inclusion-graph advisories
 
 doc: setup
 # For each crate, rustdoc rewrites the search index of all that earlier runs have left.
