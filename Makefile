@@ -15,37 +15,58 @@ PACKAGES ?= $(CARGO_TARGET_DIR)/packages
 
 .PHONY: help setup setup-tests setup-system check advisories doc test test-system cost test-wasm-toolchains test-guest test-reboot test-kms test-upgrade test-limits compare fuzz dist test-dist weight bench bench-mesh bench-nomad bench-ui ui-long simulate test-mutants chaos churn density edge demo demo-stop clean
 
+define HELP
+Try it
+  make demo                  builds, runs five examples on a development agent, and prints the address of its web UI
+  make demo-stop             ends that agent and its tasks
+
+Before each commit (`bash .ci/run` is CI: these three, and the limits in .ci/limits.toml)
+  make check                 format, dependencies (bans, licences, sources), lints, types of the web UI, doctests, pages of the SDK
+  make test                  the tests that need neither root nor other programs
+  make test-system           all other tests; needs root, container engines, a browser and more
+
+Further checks (CONTRIBUTING.md says which change needs which)
+  make advisories            known vulnerabilities of the crates in Cargo.lock; needs the internet
+  make doc                   the documentation of all crates; fails at a broken link
+  make test-wasm-toolchains  components built by the toolchains of Python and JavaScript
+  make test-guest            sandboxes and limits with only cgroups v2, and mounts of NFS and SMB, in an emulated machine
+  make test-reboot           cuts the power of a node in that machine, and boots it without a server in the year 1970
+  make test-kms              keys of OpenBao and of moto's AWS KMS, and tasks that read secrets of OpenBao
+  make test-upgrade          upgrades a cluster of each commit in tests/released agent by agent, under writes
+  make test-limits           each limit of docs/limits.md, on an agent with 1 GiB; LIMIT=HCL for the cases with that in their name
+  make compare               puts the cases in tests/compare to orch, Traefik, Nomad, Vault and Consul
+
+Search for faults
+  make fuzz                  damaged input for each parser; FOR=10m for each, TARGET=templates for one
+  make simulate              200 seeds of the simulation, and shrinks the first that fails; SEEDS=200..5000 for others
+  make test-mutants          puts the faults in tests/simulation/mutants back, and prints the seed that finds each
+  make chaos                 kills, pauses, cuts off and replaces real agents 200 times in a row; FAULTS=50 for fewer
+
+Measure
+  make weight                CPU time of a cold build and size of the code, by crate; PROFILE=release for that profile
+  make cost                  instructions of the hot operations; BESIDE=path/to/orch for ratios, PROFILE=release for that profile
+  make bench                 the benchmarks, with a release build; each of the following runs one
+  make bench-nomad           the README's table: start of an agent and of tasks, memory, registrations and lists, beside Nomad
+  make bench-mesh            CPU time of the mesh beside two HAProxy with mutual TLS, memory of the relay, start of an allocation
+  make bench-ui              sizes, times and memory of the web UI with 10,000 allocations, beside Nomad's
+  make ui-long               the same, with 10 minutes of changes before the heap is measured
+  make churn                 10,000 allocations that change and fail, on 100 simulated nodes
+  make density               100, 300 and 1,000 tasks on one node
+  make edge                  10,000 nodes, a slow link, reboots, idle traffic, in an hour; PARTS=fleet, slow-link, reboot or idle for one
+
+Package
+  make dist                  a tarball and a Debian package, for glibc 2.28 and later; tarballs of the client alone
+  make test-dist             installs, upgrades and removes those packages in a container with systemd
+
+Set up and clean (each target sets up what it needs; ORCH_INSTALL_PACKAGES=yes installs packages without asking)
+  make setup                 what a build needs
+  make setup-tests           also the test runner
+  make setup-system          also the programs that tests work with
+  make clean                 removes the target directory, with the tools in it
+endef
+
 help:
-	@echo 'make demo       build, start a development agent with some examples, and print the address of its web UI'
-	@echo 'make demo-stop  end that agent and its tasks'
-	@echo 'make test       the tests that need neither root nor other programs'
-	@echo 'make test-system  all other tests; needs root, and installs container engines, a browser and more'
-	@echo 'make test-wasm-toolchains  components built by the toolchains of Python and JavaScript'
-	@echo 'make test-guest  control groups of version 2 alone, and mounts of NFS and SMB, in an emulated machine'
-	@echo 'make test-kms   keys of real key management services, and secrets of OpenBao'
-	@echo 'make test-upgrade  upgrades a cluster of each release agent by agent, under writes'
-	@echo 'make test-limits  each limit of docs/limits.md, on an agent with 1 GiB; LIMIT=HCL for the cases with that in their name'
-	@echo 'make compare    puts the same cases to orch, Traefik, Nomad and Vault; `make test-system` uses their recorded answers'
-	@echo 'make fuzz       damaged input for each parser; FOR=10m for each, TARGET=templates for one'
-	@echo 'make check      format, dependencies, lints, types of the web UI, doctests, pages of the SDK: what CI runs before the tests'
-	@echo 'make advisories  known vulnerabilities of the crates in Cargo.lock; needs the internet'
-	@echo 'make doc        the documentation of all crates; fails at a broken link'
-	@echo 'make dist       a tarball and a Debian package, for glibc 2.28 and later; tarballs of the client alone'
-	@echo 'make test-dist  installs, upgrades and removes those packages in a container with systemd'
-	@echo 'make weight     CPU time of a cold build and size of the code, by crate; PROFILE=release for that profile'
-	@echo 'make cost       instructions of the hot operations; BESIDE=path/to/orch for ratios, PROFILE=release for that profile'
-	@echo 'make bench      the benchmarks, with a release build'
-	@echo 'make bench-nomad  one of them: the table of the README, beside Nomad'
-	@echo 'make bench-mesh  one of them: the relays of the mesh, beside a pair of HAProxy with mutual TLS'
-	@echo 'make bench-ui   one of them: the web UI with 10,000 allocations, beside that of Nomad'
-	@echo 'make ui-long    the same, with 10 minutes of changes before the heap is measured'
-	@echo 'make simulate   200 seeds of the simulation; SEEDS=200..5000 for others'
-	@echo 'make test-mutants  whether the simulation finds twelve former faults'
-	@echo 'make chaos      200 faults in a row on a cluster of real agents; FAULTS=50 for fewer'
-	@echo 'make churn      one of them: a fleet of simulated nodes whose jobs change and fail'
-	@echo 'make density    one of them: up to 1,000 tasks on one node'
-	@echo 'make edge       one of them: 10,000 nodes, a slow link, reboots, idle traffic; PARTS=fleet for one; takes an hour'
-	@echo 'make test-reboot  cuts the power of a node in an emulated machine, whose clock is then in 1970'
+	@:$(info $(HELP))
 
 # npm fetches the libraries of the web UI, and examples run Python as tasks.
 setup:
