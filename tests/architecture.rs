@@ -296,6 +296,35 @@ fn trees_of_users_are_removed_by_one_function() {
     assert!(wrong.is_empty(), "use orch_host::tree::remove in {wrong:?}");
 }
 
+/// Lists of names drift apart when a driver is added. Only the drivers, their descriptions and their wiring name them.
+#[test]
+fn no_code_decides_by_the_name_of_a_driver() {
+    let own = ["base/model/src/driver/", "base/model/src/testing.rs", "drivers/", "agent/src/drivers.rs"];
+    let is_checked = |path: &str| !path.contains("tests") && !own.iter().any(|place| path.starts_with(place));
+    let mut wrong = Vec::new();
+    for (path, text) in sources().into_iter().filter(|(path, _)| is_checked(path)) {
+        let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+        let lines = code.lines().filter(|line| names_driver(line));
+        wrong.extend(lines.map(|line| format!("{path}: {}", line.trim())));
+    }
+    assert!(wrong.is_empty(), "ask orch_model::driver for a property instead:\n{}", wrong.join("\n"));
+}
+
+/// Whether a line has a driver's name as a string, or compares the name with that of a description.
+fn names_driver(line: &str) -> bool {
+    // Comments, job files in raw strings, and the features of crates.
+    let is_text = ["//", "driver = ", "plugin \""].iter().any(|start| line.trim_start().starts_with(start));
+    if is_text || line.contains("feature = ") {
+        return false;
+    }
+    // `exec` is also a command, a kind of check and an option of mounts.
+    let is_name = |name: &str| line.contains(&format!("\"{name}\"")) && (name != "exec" || line.contains("driver"));
+    let described = ["AGENT_UPGRADE", "DOCKER", "EXEC", "JAVA", "MOCK", "PODMAN", "QEMU", "WASM"];
+    let compares = line.contains("== ") || line.contains("!= ");
+    orch_model::driver::names().into_iter().any(is_name)
+        || (compares && described.iter().any(|constant| line.contains(&format!("{constant}.name"))))
+}
+
 /// The fields of the command are public, so the compiler cannot ensure this. The exceptions write only to copies of the state.
 #[test]
 fn servers_register_only_admitted_jobs() {

@@ -22,21 +22,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::process::Process;
 
-/// The names of all drivers, as in job files.
-pub const NAMES: &[&str] =
-    &["agent_upgrade", "docker", "exec", "java", "mock_driver", "podman", "qemu", "raw_exec", "wasm"];
-/// The keys that each driver accepts in the `config` block of a task.
-pub const OPTIONS: &[(&str, &[&str])] = &[
-    ("agent_upgrade", orch_driver_upgrade::OPTIONS),
-    ("docker", orch_driver_docker::OPTIONS),
-    ("exec", orch_driver_exec::OPTIONS),
-    ("java", orch_driver_exec::JAVA_OPTIONS),
-    ("mock_driver", orch_driver_mock::OPTIONS),
-    ("podman", orch_driver_docker::PODMAN_OPTIONS),
-    ("qemu", orch_driver_qemu::OPTIONS),
-    ("raw_exec", orch_driver_raw_exec::OPTIONS),
-    ("wasm", orch_driver_wasm::OPTIONS),
-];
 /// Time until the supervisor stops the tasks of a development agent that was killed.
 const TASK_GRACE: Duration = Duration::from_secs(5);
 
@@ -266,7 +251,7 @@ mod tests {
 
     #[test]
     fn every_task_option_is_documented() {
-        for (driver, options) in OPTIONS {
+        for orch_model::driver::Description { name: driver, options, .. } in orch_model::driver::BUILT_IN {
             assert_eq!(documented(driver, "Task options"), options.iter().copied().collect(), "{driver}");
         }
     }

@@ -42,7 +42,6 @@ mod systemd;
 mod telemetry;
 mod watchdog;
 
-pub use drivers::{NAMES as DRIVERS, OPTIONS as DRIVER_OPTIONS};
 pub use edition::{Edition, ServerPart, WasmPart};
 pub use helpers::run_helper;
 pub use orch_http::UiFiles;

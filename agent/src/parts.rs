@@ -22,7 +22,7 @@ use tracing::{error, info, warn};
 
 use super::consul::{AgentPort, ConsulLink};
 use super::diagnostics::AgentDiagnostics;
-use super::drivers::{Drivers, NAMES, OPTIONS, RunningSupervisor};
+use super::drivers::{Drivers, RunningSupervisor};
 use super::http::{self, HttpServer};
 use super::https::Https;
 use super::openness::warn_if_open;
@@ -382,8 +382,8 @@ fn admission_settings(config: &orch_config::Agent) -> orch_admission::Settings {
             .as_ref()
             .filter(|server| !server.autoscaler.is_off)
             .map(|server| server.autoscaler.sources.keys().cloned().collect()),
-        drivers: NAMES.to_vec(),
-        driver_options: OPTIONS,
+        drivers: orch_model::driver::names(),
+        described_drivers: orch_model::driver::BUILT_IN,
         vaults: config.vault.admitted.clone(),
     }
 }

@@ -107,7 +107,7 @@ pub struct Config {
     pub host_env: BTreeMap<String, String>,
     /// Users, by name or ID, that tasks must not run as; defaults to [`Config::USER_DENYLIST`].
     pub user_denylist: BTreeSet<String>,
-    /// Drivers to which `user_denylist` applies; defaults to [`Config::USER_CHECKED_DRIVERS`].
+    /// Drivers to which `user_denylist` applies; by default those whose isolation root would undo.
     pub user_checked_drivers: BTreeSet<String>,
     /// Devices that tasks can request.
     pub devices: DevicesConfig,
@@ -379,8 +379,11 @@ impl Config {
     /// Default of [`Config::user_denylist`].
     pub const USER_DENYLIST: [&'static str; 2] = ["root", "Administrator"];
 
-    /// Default of [`Config::user_checked_drivers`]: drivers that isolate tasks from the host.
-    pub const USER_CHECKED_DRIVERS: [&'static str; 3] = ["exec", "java", "qemu"];
+    /// Default of [`Config::user_checked_drivers`].
+    fn default_user_checked_drivers() -> BTreeSet<String> {
+        let checked = orch_model::driver::BUILT_IN.iter().filter(|driver| driver.isolation.depends_on_user());
+        checked.map(|driver| driver.name.to_owned()).collect()
+    }
 
     /// The configured servers, followed by `announced` ones that are not among them.
     pub(crate) fn all_servers(&self, announced: &[String]) -> Vec<String> {
@@ -447,7 +450,7 @@ impl Config {
             env_denylist: Self::ENV_DENYLIST.iter().map(|name| (*name).to_owned()).collect(),
             host_env: BTreeMap::new(),
             user_denylist: Self::USER_DENYLIST.iter().map(|name| (*name).to_owned()).collect(),
-            user_checked_drivers: Self::USER_CHECKED_DRIVERS.iter().map(|name| (*name).to_owned()).collect(),
+            user_checked_drivers: Self::default_user_checked_drivers(),
             devices: DevicesConfig::default(),
             host_volumes: BTreeMap::new(),
             host_volume_plugin_dir: host_volumes_dir.with_file_name("host_volume_plugins"),

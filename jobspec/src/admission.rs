@@ -69,7 +69,7 @@ mod tests {
     fn a_misspelt_option_is_located_at_its_name() {
         let text = "job \"a\" {\n task \"t\" {\n  driver = \"exec\"\n  config {\n   comand = \"x\"\n  }\n }\n}\n";
         let context =
-            AdmissionContext { driver_options: &[("exec", &["command"])], ..AdmissionContext::new(&["exec"]) };
+            AdmissionContext { described_drivers: orch_model::driver::BUILT_IN, ..AdmissionContext::new(&["exec"]) };
         let errors = check(Source::new("a.hcl", text), &ParseOptions::default(), &context).diagnostics.into_vec();
         let [error] = errors.as_slice() else { panic!("{errors:?}") };
         assert_eq!((error.line, error.column, error.length), (5, 4, 6));

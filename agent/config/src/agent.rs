@@ -5,6 +5,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use orch_model::driver::{DOCKER, MOCK, RAW_EXEC};
 use orch_tls::RpcFiles;
 
 use crate::addresses::Addresses;
@@ -248,16 +249,16 @@ fn plugins(merged: &mut MergedSettings, dev: bool) -> BTreeMap<String, BTreeMap<
     let mut plugins = std::mem::take(&mut merged.plugins);
     let option = merged.map("client.options").get("driver.raw_exec.enable").cloned();
     let option = option.map(|text| matches!(text.as_str(), "1" | "true"));
-    for (driver, option) in [("raw_exec", option), ("mock_driver", None)] {
+    for (driver, option) in [(RAW_EXEC.name, option), (MOCK.name, None)] {
         if let Some(enabled) = option.or(dev.then_some(true)) {
             plugins.entry(driver.to_owned()).or_default().entry("enabled".to_owned()).or_insert(enabled.into());
         }
     }
     if dev {
-        let volumes = plugins.entry("docker".to_owned()).or_default().entry("volumes".to_owned());
+        let volumes = plugins.entry(DOCKER.name.to_owned()).or_default().entry("volumes".to_owned());
         volumes.or_insert_with(|| serde_json::json!({ "enabled": true }));
     }
-    for (key, value) in plugins.get("mock_driver").into_iter().flatten() {
+    for (key, value) in plugins.get(MOCK.name).into_iter().flatten() {
         if key != "enabled" || !value.is_boolean() {
             merged.problems.push(format!(
                 "plugin \"mock_driver\" only has the setting `enabled`, true or false, not `{key} = {value}`"

@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use crate::merged::{MergedSettings, PluginBlock};
+use orch_model::driver::{Description, PODMAN};
 
-const BUILT_IN: [&str; 10] =
-    ["agent_upgrade", "docker", "exec", "java", "mock_driver", "nvidia-gpu", "podman", "qemu", "raw_exec", "wasm"];
+use crate::merged::{MergedSettings, PluginBlock};
 
 /// A program that is to be loaded as a task driver.
 #[derive(Debug, Clone, PartialEq)]
@@ -28,13 +27,13 @@ pub(crate) fn sort_out(merged: &mut MergedSettings, dir: &Path) -> BTreeMap<Stri
         // Nomad names these drivers after their programs.
         let name = match label.as_str() {
             "nomad-device-nvidia" => "nvidia-gpu",
-            "nomad-driver-podman" => "podman",
+            "nomad-driver-podman" => PODMAN.name,
             name => name,
         };
         let path = dir.join(&label);
         if name != "nvidia-gpu" && !label.contains('/') && path.is_file() {
             programs.insert(label, DriverProgram { path, args, config });
-        } else if BUILT_IN.contains(&name) {
+        } else if name == "nvidia-gpu" || Description::of(name).is_some() {
             merged.warnings.extend(
                 (!args.is_empty()).then(|| format!("`args` of `plugin {label:?}` has no effect: it is built in")),
             );

@@ -23,6 +23,7 @@ pub mod units;
 
 pub mod admission;
 pub mod diff;
+pub mod driver;
 pub mod job;
 
 pub mod command;

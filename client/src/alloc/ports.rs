@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use orch_host::sockets;
 use orch_model::Allocation;
+use orch_model::driver::Isolation;
 use orch_model::job::DEFAULT_HOST_NETWORK;
 use orch_network::EVERYWHERE;
 
@@ -80,7 +81,7 @@ pub(crate) fn ports_of_task(alloc: &Allocation, name: &str) -> Vec<LabelledPort>
             return (declared.label == port.label).then_some(port);
         }
         // Nothing would forward the host's port to the port in `to`.
-        if !["docker", "podman", "qemu"].contains(&owner.driver.as_str()) && own_network(group).is_none() {
+        if !owner.isolation().is_some_and(Isolation::forwards_ports) && own_network(group).is_none() {
             port.task_port = port.host_port;
         }
         Some(LabelledPort { label: declared.label.clone(), ..port })

@@ -12,8 +12,8 @@ impl Dialect {
     /// The name of the driver and of its plugin.
     pub const fn name(self) -> &'static str {
         match self {
-            Self::Docker => "docker",
-            Self::Podman => "podman",
+            Self::Docker => orch_model::driver::DOCKER.name,
+            Self::Podman => orch_model::driver::PODMAN.name,
         }
     }
 

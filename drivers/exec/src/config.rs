@@ -118,19 +118,7 @@ impl Config {
 }
 
 /// The keys of a task's `config`.
-pub const OPTIONS: &[&str] = &[
-    "command",
-    "args",
-    "image",
-    "pid_mode",
-    "ipc_mode",
-    "cap_add",
-    "cap_drop",
-    "work_dir",
-    "pids_limit",
-    "cpu_hard_limit",
-    "oom_score_adj",
-];
+pub const OPTIONS: &[&str] = orch_model::driver::EXEC.options;
 
 /// A task's `config`.
 #[derive(Debug, Clone, PartialEq, Eq)]

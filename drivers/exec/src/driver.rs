@@ -11,7 +11,7 @@ use crate::{filter, host, plan};
 pub type Exec = SupervisedDriver<Config>;
 
 impl TaskPlanner for Config {
-    const NAME: &'static str = "exec";
+    const NAME: &'static str = orch_model::driver::EXEC.name;
 
     fn capabilities(&self) -> orch_driver::Capabilities {
         let fs_isolation = FsIsolation::Chroot;

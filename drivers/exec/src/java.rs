@@ -9,18 +9,7 @@ use serde_json::Value;
 use crate::config::Config;
 
 /// The keys of a task's `config`.
-pub const JAVA_OPTIONS: &[&str] = &[
-    "jar_path",
-    "class",
-    "class_path",
-    "jvm_options",
-    "args",
-    "pid_mode",
-    "ipc_mode",
-    "cap_add",
-    "cap_drop",
-    "work_dir",
-];
+pub const JAVA_OPTIONS: &[&str] = orch_model::driver::JAVA.options;
 /// The keys of `plugin "java"`. They mean the same as in `plugin "exec"`.
 const PLUGIN_OPTIONS: [&str; 3] = ["default_pid_mode", "default_ipc_mode", "allow_caps"];
 const PROGRAM: &str = "java";
@@ -58,7 +47,7 @@ impl JavaConfig {
 }
 
 impl TaskPlanner for JavaConfig {
-    const NAME: &'static str = "java";
+    const NAME: &'static str = orch_model::driver::JAVA.name;
 
     fn capabilities(&self) -> Capabilities {
         self.sandbox.capabilities()

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use orch_driver::{Capabilities, Fingerprint, FsIsolation, Health, Progress};
 use orch_failure::Backoff;
+use orch_model::driver::Isolation;
 use orch_supervisor::{Handle, TaskEntry};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -40,6 +41,14 @@ impl Description {
         let m::Capabilities { signals, exec, isolation, mounts, collects_no_logs, .. } = self.capabilities;
         let fs_isolation = if isolation == 2 { FsIsolation::Image } else { FsIsolation::None };
         Capabilities { signals, exec, mounts: mounts != 1, devices: true, fs_isolation, logs: !collects_no_logs }
+    }
+
+    fn isolation(&self) -> Isolation {
+        match self.driver_capabilities().fs_isolation {
+            FsIsolation::None => Isolation::None,
+            FsIsolation::Chroot => Isolation::Sandbox,
+            FsIsolation::Image => Isolation::Container,
+        }
     }
 }
 
@@ -113,7 +122,7 @@ impl Plugin {
         let fingerprints = async {
             let mut all = connection.watch(DRIVER, "Fingerprint", Empty {}).await?;
             while let Some(fingerprint) = next(&mut all).await? {
-                self.fingerprint.send_replace(Some(convert(&self.description.name, fingerprint)));
+                self.fingerprint.send_replace(Some(convert(&self.description, fingerprint)));
             }
             Ok::<_, Status>(())
         };
@@ -193,7 +202,8 @@ async fn configure(connection: &Connection, program: &PluginProgram, node: &Node
     Ok(Description { name: info.name, task_schema: tasks.spec.unwrap_or_default(), capabilities })
 }
 
-fn convert(driver: &str, given: m::Fingerprint) -> Fingerprint {
+fn convert(plugin: &Description, given: m::Fingerprint) -> Fingerprint {
+    let driver = &plugin.name;
     let health = match given.health {
         2 => Health::Healthy,
         1 => Health::Unhealthy,
@@ -209,7 +219,11 @@ fn convert(driver: &str, given: m::Fingerprint) -> Fingerprint {
         Some((key, text + &attribute.unit))
     });
     // By the second, servers know that they cannot check the options of its tasks.
-    let own = [(format!("driver.{driver}"), "1"), (format!("driver.{driver}.external"), "true")];
+    let own = [
+        (format!("driver.{driver}"), "1"),
+        (format!("driver.{driver}.external"), "true"),
+        (Isolation::attribute(driver), plugin.isolation().as_str()),
+    ];
     let attributes = attributes.chain(own.map(|(key, value)| (key, value.to_owned()))).collect();
     Fingerprint { attributes, health, description: excerpt(&given.description) }
 }

@@ -4,24 +4,7 @@ use std::time::Duration;
 use orch_driver::{ConfigReader, Error};
 
 /// The keys of a task's `config`.
-pub const OPTIONS: &[&str] = &[
-    "run_for",
-    "exit_code",
-    "exit_signal",
-    "exit_err_msg",
-    "start_error",
-    "start_error_recoverable",
-    "start_block_for",
-    "kill_after",
-    "signal_error",
-    "stdout_string",
-    "stdout_repeat",
-    "stdout_repeat_duration",
-    "stderr_string",
-    "stderr_repeat",
-    "stderr_repeat_duration",
-    "exec_command",
-];
+pub const OPTIONS: &[&str] = orch_model::driver::MOCK.options;
 
 const COMMAND_KEYS: &[&str] = &[
     "run_for",

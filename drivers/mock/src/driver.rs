@@ -15,7 +15,7 @@ use crate::output::LogWriter;
 use crate::signal;
 use crate::task::Task;
 
-const NAME: &str = "mock_driver";
+const NAME: &str = orch_model::driver::MOCK.name;
 
 /// The driver `mock_driver`.
 ///

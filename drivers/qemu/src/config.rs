@@ -8,17 +8,7 @@ use orch_supervisor::HostPrograms;
 use serde_json::Value;
 
 /// The keys of a task's `config`.
-pub const OPTIONS: &[&str] = &[
-    "image_path",
-    "emulator",
-    "machine_type",
-    "accelerator",
-    "drive_interface",
-    "graceful_shutdown",
-    "guest_agent",
-    "port_map",
-    "args",
-];
+pub const OPTIONS: &[&str] = orch_model::driver::QEMU.options;
 /// The name of each emulator's program begins with this.
 pub(crate) const PROGRAM_PREFIX: &str = "qemu-system-";
 pub(crate) const DEFAULT_EMULATOR: &str = "x86_64";

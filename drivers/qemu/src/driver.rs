@@ -22,7 +22,7 @@ const SOCKETS_OF_USER: &str = "secrets/";
 pub type Qemu = SupervisedDriver<Config>;
 
 impl TaskPlanner for Config {
-    const NAME: &'static str = "qemu";
+    const NAME: &'static str = orch_model::driver::QEMU.name;
 
     /// Presses the guest's power button. Only tasks with `graceful_shutdown` have the socket.
     const SHUTDOWN: Option<ShutdownRequest> =

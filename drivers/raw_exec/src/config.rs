@@ -37,8 +37,7 @@ impl Config {
 }
 
 /// The keys of a task's `config`.
-pub const OPTIONS: &[&str] =
-    &["command", "args", "work_dir", "cgroup_v2_override", "cgroup_v1_override", "oom_score_adj", "denied_envvars"];
+pub const OPTIONS: &[&str] = orch_model::driver::RAW_EXEC.options;
 
 /// A task's `config`.
 #[derive(Debug, Clone, PartialEq, Eq)]

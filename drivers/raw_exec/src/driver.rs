@@ -10,7 +10,7 @@ use crate::plan;
 pub type RawExec = SupervisedDriver<Config>;
 
 impl TaskPlanner for Config {
-    const NAME: &'static str = "raw_exec";
+    const NAME: &'static str = orch_model::driver::RAW_EXEC.name;
 
     fn capabilities(&self) -> Capabilities {
         Capabilities {

@@ -43,7 +43,7 @@ impl Config {
 }
 
 /// The keys of a task's `config`.
-pub const OPTIONS: &[&str] = &["version", "sha256", "signature", "allow_downgrade", "min_uptime"];
+pub const OPTIONS: &[&str] = orch_model::driver::AGENT_UPGRADE.options;
 
 const MAX_MIN_UPTIME: Duration = Duration::from_secs(24 * 3600);
 

@@ -20,7 +20,7 @@ use crate::release::Release;
 use crate::slots::{Setback, SlotRecord, Slots, TrialFailure};
 
 /// The driver's name in job files.
-pub const NAME: &str = "agent_upgrade";
+pub const NAME: &str = orch_model::driver::AGENT_UPGRADE.name;
 
 /// Time with a server before a trial, in which the node reports the last trial, and learns if its job was stopped.
 const SETTLE_TIME: Duration = Duration::from_secs(2);

@@ -72,8 +72,7 @@ impl Config {
 }
 
 /// Valid keys in the `config` block of a task.
-pub const OPTIONS: &[&str] =
-    &["module", "args", "dirs", "port", "max_concurrency", "timeout", "fuel", "allowed_hosts", "cpu_hard_limit"];
+pub const OPTIONS: &[&str] = orch_model::driver::WASM.options;
 
 /// The `config` block of a task.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -20,7 +20,7 @@ use crate::plan::{self, PreparedTask, RunPlan, refused};
 use crate::run_dir::{ChildStatus, ExitReason, RunDir, StatusReceiver};
 use crate::subcommands::{CHILD, RUN};
 
-const NAME: &str = "wasm";
+const NAME: &str = orch_model::driver::WASM.name;
 const DEFAULT_STOP_SIGNAL: &str = "SIGTERM";
 const OOM_KILLED: &str = "the kernel killed the process that runs the program: it used too much memory";
 /// Timeout for a process to map its module and open its port.

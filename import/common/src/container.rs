@@ -27,8 +27,8 @@ impl Engine {
     /// The name of the driver, and of the engine's command.
     pub const fn name(self) -> &'static str {
         match self {
-            Self::Docker => "docker",
-            Self::Podman => "podman",
+            Self::Docker => orch_model::driver::DOCKER.name,
+            Self::Podman => orch_model::driver::PODMAN.name,
         }
     }
 

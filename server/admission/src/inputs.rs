@@ -5,6 +5,7 @@ use std::fmt;
 use orch_acl::{Acl, Workload};
 use orch_model::Timestamp;
 use orch_model::admission::{AdmissionContext, VaultCluster};
+use orch_model::driver::Description;
 use orch_state::State;
 
 /// The cluster and the submitter at the time of a submission.
@@ -57,8 +58,8 @@ pub struct Settings {
     pub metric_sources: Option<Vec<String>>,
     /// The names of the drivers that exist.
     pub drivers: Vec<&'static str>,
-    /// The keys that the `config` of a driver's tasks may have, by the driver's name.
-    pub driver_options: &'static [(&'static str, &'static [&'static str])],
+    /// The drivers whose options are checked.
+    pub described_drivers: &'static [Description],
     /// The Vault clusters that tasks can use.
     pub vaults: Vec<VaultCluster>,
 }
@@ -72,7 +73,7 @@ impl Default for Settings {
             max_count: usual.max_count,
             metric_sources: None,
             drivers: Vec::new(),
-            driver_options: &[],
+            described_drivers: &[],
             vaults: Vec::new(),
         }
     }
@@ -87,7 +88,7 @@ impl Settings {
             default_priority: self.default_priority,
             max_priority: self.max_priority,
             max_count: self.max_count,
-            driver_options: self.driver_options,
+            described_drivers: self.described_drivers,
             vaults: &self.vaults,
             ..usual
         }

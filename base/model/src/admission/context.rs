@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::driver::Description;
 use crate::job::{Vault, WorkloadIdentity};
 
 /// A Vault cluster that tasks can use.
@@ -39,8 +40,8 @@ pub struct AdmissionContext<'a> {
     pub memory_oversubscription: bool,
     /// Names of all task drivers.
     pub drivers: &'a [&'a str],
-    /// Keys allowed in a task's `config`, by driver name. The `config` of a driver without an entry is not checked.
-    pub driver_options: &'a [(&'a str, &'a [&'a str])],
+    /// The drivers whose options are known. The `config` of other drivers' tasks is not checked.
+    pub described_drivers: &'a [Description],
     /// The Vault clusters that tasks can use.
     pub vaults: &'a [VaultCluster],
     /// Whether a server will check the job again, as it does after the command line. The server may be a newer
@@ -59,7 +60,7 @@ impl<'a> AdmissionContext<'a> {
             max_count: 50_000,
             memory_oversubscription: false,
             drivers,
-            driver_options: &[],
+            described_drivers: &[],
             vaults: &[],
             servers_decide: false,
         }

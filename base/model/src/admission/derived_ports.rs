@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
+use crate::driver::Trait;
 use crate::job::{DEFAULT_HOST_NETWORK, Job, NetworkResource, Port, Service, Task, TaskGroup, TaskPort};
 
 /// Adds the derived ports to a group whose ports have their defaults. Idempotent.
@@ -101,7 +102,7 @@ fn unmapped(task: &Task, ports: &[TaskPort]) -> Vec<Value> {
         Some(map) => map.get(label).is_some(),
         None => false,
     };
-    let wanted = ports.iter().filter(|port| task.driver == "docker" && !is_mapped(&port.label));
+    let wanted = ports.iter().filter(|port| task.driver_has(Trait::PublishesPortsOfTask) && !is_mapped(&port.label));
     wanted.map(|port| port.label.as_str().into()).collect()
 }
 

@@ -3,6 +3,7 @@
 use std::sync::{Arc, LazyLock};
 
 use super::{Allocation, RescheduleEvent};
+use crate::driver::Trait;
 use crate::job::{DelayFunction, Job, JobType, ReschedulePolicy, TaskGroup};
 use crate::time::{Nanos, Timestamp};
 
@@ -20,7 +21,7 @@ impl Job {
         });
         match self.kind() {
             // Each replacement would download a binary that has failed, and restart the agent with it.
-            Some(JobType::System) if group.tasks.iter().any(|task| task.driver == "agent_upgrade") => None,
+            Some(JobType::System) if group.tasks.iter().any(|task| task.driver_has(Trait::ReplacesAgent)) => None,
             Some(JobType::System) => Some(&OF_SYSTEM_JOBS),
             Some(JobType::Service | JobType::Batch | JobType::Sysbatch) | None => group.reschedule_policy.as_ref(),
         }

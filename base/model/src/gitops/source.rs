@@ -6,6 +6,7 @@ use orch_go_json::GoJson;
 use serde::{Deserialize, Serialize};
 
 use super::url::{RepositoryUrl, is_same_repository};
+use crate::driver::{Description, Isolation};
 use crate::ids::AclRoleId;
 use crate::namespace::NamespaceSpec;
 use crate::naming::check_name;
@@ -101,7 +102,9 @@ impl SourceSettings {
         if !self.credentials.is_empty() {
             variable::check_path(&self.credentials).map_err(|problem| format!("credentials: {problem}"))?;
         }
-        if !["", "docker", "podman"].contains(&self.driver.as_str()) {
+        let runs_containers =
+            Description::of(&self.driver).is_some_and(|driver| driver.isolation == Isolation::Container);
+        if !self.driver.is_empty() && !runs_containers {
             return Err("the driver must be docker or podman".to_owned());
         }
         for names in [&mut self.namespaces, &mut self.policies] {

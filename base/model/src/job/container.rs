@@ -1,12 +1,27 @@
-//! Options of the drivers `docker` and `podman` that servers must know.
+//! The driver of a task, and the options of containers that servers must know.
 
 use serde_json::Value;
 
 use super::Task;
+use crate::driver::{Description, Isolation, Trait};
 
 impl Task {
+    /// The description of its driver; `None` for a plugin.
+    pub fn built_in_driver(&self) -> Option<&'static Description> {
+        Description::of(&self.driver)
+    }
+
+    /// The isolation of its driver; `None` for a plugin, which only [its node](crate::node::NodeDescription::isolation_of) knows.
+    pub fn isolation(&self) -> Option<Isolation> {
+        self.built_in_driver().map(|driver| driver.isolation)
+    }
+
+    pub fn driver_has(&self, wanted: Trait) -> bool {
+        self.built_in_driver().is_some_and(|driver| driver.traits.contains(&wanted))
+    }
+
     pub fn is_container(&self) -> bool {
-        ["docker", "podman"].contains(&self.driver.as_str())
+        self.isolation() == Some(Isolation::Container)
     }
 
     /// Whether it has `memory_hard_limit = -1`.
@@ -25,11 +40,10 @@ impl Task {
 
     /// Whether it has options that clients of 0.3.0 would refuse or ignore.
     pub(crate) fn has_recent_container_options(&self) -> bool {
-        let recent: &[&str] = match self.driver.as_str() {
-            "docker" => &["cpus", "mount_task_dirs", "pull_latest", "tmpfs"],
-            "podman" => &["cpus", "group_add", "interactive", "memory_hard_limit", "mount", "mount_task_dirs"],
-            _ => return false,
-        };
+        if !self.is_container() {
+            return false;
+        }
+        let recent = self.built_in_driver().map_or(&[][..], |driver| driver.recent_options);
         let mounts = ["mount", "mounts"].iter().filter_map(|key| self.config.get(*key)).flat_map(blocks);
         let mut bind_options = mounts.filter_map(|mount| mount.get("bind_options")).flat_map(blocks);
         recent.iter().any(|key| self.config.contains_key(*key))

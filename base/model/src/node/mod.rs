@@ -9,6 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use self::csi_plugins::PluginReport;
+use crate::driver::Isolation;
 use crate::ids::{HostVolumeId, NodeId, RaftId, Secret, StateIndex};
 use crate::time::{Nanos, Timestamp};
 use crate::units::{MebiBytes, Mhz, Usage};
@@ -191,6 +192,20 @@ impl NodeDescription {
     /// Whether a program in the node's `plugin_dir` runs the tasks of a driver.
     pub fn has_driver_plugin(&self, driver: &str) -> bool {
         self.attributes.contains_key(&format!("driver.{driver}.external"))
+    }
+
+    /// The isolation of a driver on this node, where a plugin may have taken the place of a built-in one.
+    ///
+    /// A plugin whose isolation is not reported counts as having none.
+    pub fn isolation_of(&self, driver: &str) -> Isolation {
+        let reported = self.drivers.get(driver).and_then(|info| info.attributes.get(&Isolation::attribute(driver)));
+        if let Some(reported) = reported {
+            return Isolation::parse(reported).unwrap_or(Isolation::None);
+        }
+        match crate::driver::Description::of(driver) {
+            Some(built_in) if !self.has_driver_plugin(driver) => built_in.isolation,
+            Some(_) | None => Isolation::None,
+        }
     }
 
     /// The task that mounts the volumes of a plugin: the newest healthy one, or else the newest.
@@ -435,6 +450,17 @@ pub struct NodeEvent {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_plugin_has_the_isolation_that_its_node_reports_and_otherwise_none() {
+        let mut node = NodeDescription::default();
+        assert_eq!((node.isolation_of("exec"), node.isolation_of("lxc")), (Isolation::Sandbox, Isolation::None));
+        node.attributes.insert("driver.exec.external".into(), "true".into());
+        assert_eq!(node.isolation_of("exec"), Isolation::None);
+        let attributes = [(Isolation::attribute("lxc"), "container".to_owned())].into();
+        node.drivers.insert("lxc".into(), DriverInfo { attributes, ..DriverInfo::default() });
+        assert_eq!(node.isolation_of("lxc"), Isolation::Container);
+    }
 
     #[test]
     fn a_node_that_is_down_returns_only_by_registering() {

@@ -6,8 +6,8 @@ use std::io::{self, IsTerminal as _};
 use anyhow::{Context as _, anyhow, bail};
 use orch_api::client::LogOptions;
 use orch_compose::{ConvertOptions, OneOff, Project, split_command};
-use orch_import::Engine;
 use orch_model::Job;
+use orch_model::driver::Trait;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::engine::ImageFlags;
@@ -149,9 +149,9 @@ async fn attach(context: &Context, job: &Job) -> CommandResult {
     let (has_replacements, ()) = tokio::try_join!(copy_output(&logs), logs.copy("stderr", Destination::Stderr))?;
     let ended = wait_for(&context, job, |instance| has_ended(&instance.alloc)).await?;
     // The log of Docker has only UTF-8. A damaged archive must not pass for a backup.
-    let is_of_docker =
-        job.task_groups.iter().flat_map(|group| &group.tasks).any(|task| task.driver == Engine::Docker.name());
-    if has_replacements && is_of_docker && !io::stdout().is_terminal() {
+    let replaces_bytes =
+        job.task_groups.iter().flat_map(|group| &group.tasks).any(|task| task.driver_has(Trait::LogsOnlyUtf8));
+    if has_replacements && replaces_bytes && !io::stdout().is_terminal() {
         bail!(
             "the output has U+FFFD, with which Docker replaces what is not UTF-8: `orch compose exec -T` passes bytes as they are"
         );

@@ -12,7 +12,6 @@ use orch_model::admission::AdmissionContext;
 use crate::commands::{key_value, spec_file};
 use crate::output::shell_word;
 use crate::terminal;
-use orch_agent::{DRIVER_OPTIONS, DRIVERS};
 
 // Arguments of commands that read a job file.
 #[derive(Debug, clap::Args)]
@@ -155,14 +154,15 @@ pub(crate) fn read_with(source: Source, options: ParseOptions) -> anyhow::Result
 
 fn read_hcl(source: Source, options: ParseOptions, path: PathBuf) -> anyhow::Result<ReadJob> {
     let text = source.text().to_owned();
+    let drivers = orch_model::driver::names();
     // Servers check the limits of their cluster themselves, and may know keys that this version does not.
     let context = AdmissionContext {
         max_priority: i64::MAX,
         max_count: 0,
         memory_oversubscription: true,
-        driver_options: DRIVER_OPTIONS,
+        described_drivers: orch_model::driver::BUILT_IN,
         servers_decide: true,
-        ..AdmissionContext::new(DRIVERS)
+        ..AdmissionContext::new(&drivers)
     };
     let checked = check(source, &options, &context);
     let mut advice = checked.diagnostics.to_vec();

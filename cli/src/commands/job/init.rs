@@ -174,7 +174,8 @@ mod tests {
     #[test]
     fn the_examples_are_valid_and_cause_no_warnings() {
         for text in [EXAMPLE, SHORT, CONNECT] {
-            let context = AdmissionContext::new(orch_agent::DRIVERS);
+            let drivers = orch_model::driver::names();
+            let context = AdmissionContext::new(&drivers);
             let checked = check(Source::new("example.nomad.hcl", text), &ParseOptions::default(), &context);
             assert!(checked.diagnostics.is_empty(), "{}", checked.diagnostics);
         }

@@ -49,9 +49,9 @@ fn validate(state: &State, job: &Job, context: &AdmissionContext<'_>) -> Report 
         return report;
     }
     let drivers = [context.drivers, &external].concat();
-    let options: Vec<_> =
-        context.driver_options.iter().copied().filter(|(driver, _)| !external.contains(driver)).collect();
-    admission::validate(job, stored, &AdmissionContext { drivers: &drivers, driver_options: &options, ..*context })
+    let described: Vec<_> =
+        context.described_drivers.iter().copied().filter(|driver| !external.contains(&driver.name)).collect();
+    admission::validate(job, stored, &AdmissionContext { drivers: &drivers, described_drivers: &described, ..*context })
 }
 
 /// Whether some node has a plugin for this driver.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use orch_model::driver::Isolation;
 use orch_model::job::Task;
 use orch_model::scaling::{SizingPolicy, Statistic};
 use orch_model::seed::Seed;
@@ -220,9 +221,9 @@ impl Assessment<'_> {
         let period = rounded(self.observed);
         let value = plus(peak, HEADROOM_PERCENT);
         let seen = format!("the peak over {period}, with page cache, is {peak} MiB");
-        let reason_to_keep = match self.task.driver.as_str() {
-            "wasm" => "the limit of a Wasm task also counts memory that it has not touched".to_owned(),
-            "docker" | "podman" if self.task.may_end(self.job) => {
+        let reason_to_keep = match self.task.isolation() {
+            Some(Isolation::Wasm) => "the limit of a Wasm task also counts memory that it has not touched".to_owned(),
+            Some(Isolation::Container) if self.task.may_end(self.job) => {
                 "a peak at the end of a container cannot be measured".to_owned()
             }
             _ if value > self.reserved => seen,

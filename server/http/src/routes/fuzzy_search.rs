@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BinaryHeap};
 use orch_acl::VariableCapability;
 use orch_api::search::{FuzzyMatch, FuzzySearchRequest, FuzzySearchResponse};
 use orch_model::Job;
+use orch_model::driver::Program;
 use orch_model::job::Task;
 
 use super::search::{ANYTHING, Search, TABLES};
@@ -176,11 +177,9 @@ fn parts_of_job(job: &Job, finder: &mut Finder<'_>) {
 }
 
 fn program_of(task: &Task) -> Option<(&'static str, &str)> {
-    let (kind, option) = match task.driver.as_str() {
-        "docker" | "podman" => ("images", "image"),
-        "qemu" => ("images", "image_path"),
-        "exec" | "raw_exec" => ("commands", "command"),
-        _ => return None,
+    let (kind, option) = match task.built_in_driver()?.program? {
+        Program::Image(option) => ("images", option),
+        Program::Command(option) => ("commands", option),
     };
     Some((kind, task.config.get(option)?.as_str()?))
 }

@@ -7,6 +7,7 @@ use orch_api::JobAction;
 use orch_api::exec::PORT_FORWARD;
 use orch_model::allocation::ClientStatus;
 use orch_model::job::{Action, TaskGroup};
+use orch_model::node::NodeDescription;
 use orch_model::{AllocId, Allocation};
 use tokio::io::copy_bidirectional;
 use tokio::time::timeout;
@@ -28,9 +29,6 @@ use crate::{Response, limits};
 
 /// Initial terminal size, until the client sends its own.
 const DEFAULT_TERMINAL_SIZE: TerminalSize = TerminalSize { rows: 24, columns: 80 };
-
-/// Drivers whose tasks share the file system of their node.
-const ON_NODE: [&str; 2] = ["raw_exec", "mock_driver"];
 
 /// Parameter that enables interpolation of `${name}` in the command, as in actions.
 const INTERPOLATE: &str = "interpolate";
@@ -105,16 +103,25 @@ async fn permit_task(call: &Call, id: AllocId, task: &str) -> Result<(), Error> 
     if call.acl().is_management() {
         return Ok(());
     }
-    let alloc = match (&call.agent.control, &call.agent.local) {
-        (Some(control), _) => control.view(Consistency::Stale).await?.alloc(&id).cloned(),
-        (None, Some(local)) => local.alloc(id),
-        (None, None) => None,
+    let (alloc, node) = match (&call.agent.control, &call.agent.local) {
+        (Some(control), _) => {
+            let view = control.view(Consistency::Stale).await?;
+            let Some(alloc) = view.alloc(&id) else { return Ok(()) };
+            (Arc::clone(alloc), view.node(&alloc.node_id).map(|node| Arc::clone(&node.described)).unwrap_or_default())
+        }
+        (None, Some(local)) => {
+            let Some(alloc) = local.alloc(id) else { return Ok(()) };
+            (alloc, local.own_view().0)
+        }
+        (None, None) => return Ok(()),
     };
-    let Some(alloc) = alloc else { return Ok(()) };
-    let tasks = alloc.task_group().map_or(&[][..], |group| &group.tasks);
-    let is_on_node = tasks.iter().any(|known| known.name == task && ON_NODE.contains(&known.driver.as_str()));
     let is_permitted = call.acl().allows(alloc.job.namespace.as_str(), &[Capability::AllocNodeExec]);
-    if is_on_node && !is_permitted { Err(denied()) } else { Ok(()) }
+    if is_on_node(&alloc, task, &node) && !is_permitted { Err(denied()) } else { Ok(()) }
+}
+
+fn is_on_node(alloc: &Allocation, task: &str, node: &NodeDescription) -> bool {
+    let task = alloc.task_group().and_then(|group| group.task(task));
+    task.is_some_and(|task| node.isolation_of(&task.driver).reaches_node())
 }
 
 fn exec_request(params: &Params) -> Result<ExecRequest, Error> {

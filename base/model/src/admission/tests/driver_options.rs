@@ -1,9 +1,10 @@
 use super::*;
+use crate::driver::{BUILT_IN, DOCKER, Description};
 
 #[test]
 fn unknown_driver_options_are_refused() {
-    let options: &[(&str, &[&str])] = &[("docker", &["image", "command"])];
-    let ctx = AdmissionContext { driver_options: options, ..ctx() };
+    let described_drivers = &[Description { options: &["image", "command"], ..DOCKER }];
+    let ctx = AdmissionContext { described_drivers, ..ctx() };
     let found = |driver: &str, config: Value| -> Vec<String> {
         let job = canonical(with("service", &[("t/Driver", json!(driver)), ("t/Config", config)]));
         validate(&job, None, &ctx).errors.iter().map(ToString::to_string).collect()
@@ -18,11 +19,10 @@ fn unknown_driver_options_are_refused() {
 
 #[test]
 fn a_missing_required_driver_option_is_an_error() {
-    let options: &[(&str, &[&str])] =
-        &[("docker", &["image"]), ("raw_exec", &["command", "args"]), ("mock_driver", &["run_for"])];
-    let ctx = AdmissionContext { driver_options: options, ..ctx() };
+    let ctx = AdmissionContext { described_drivers: BUILT_IN, drivers: &crate::driver::names(), ..ctx() };
     for (driver, config, expected) in [
         ("docker", json!({}), "the driver docker needs the option `image`"),
+        ("podman", json!({}), "the driver podman needs the option `image`"),
         ("raw_exec", json!({"command": "", "args": ["x"]}), "the driver raw_exec needs the option `command`"),
         ("raw_exec", json!({"command": "x"}), ""),
         ("mock_driver", json!({}), ""),
@@ -42,4 +42,15 @@ fn a_variable_of_a_shell_in_the_arguments_causes_a_warning() {
     assert!(is_warned("gzip ${file}", json!({})));
     assert!(!is_warned("gzip ${file}", json!({"file": "a"})));
     assert!(!is_warned("gzip $${file} $file ${meta.file} ${FILE}", json!({})));
+}
+
+#[test]
+fn the_options_of_a_container_are_checked_for_every_engine() {
+    let ctx = AdmissionContext { drivers: &crate::driver::names(), ..ctx() };
+    for driver in ["docker", "podman"] {
+        let config = json!({"image": "i", "ports": ["8080:80"]});
+        let job = canonical(with("service", &[("t/Driver", json!(driver)), ("t/Config", config)]));
+        let report = validate(&job, None, &ctx).to_string();
+        assert!(report.contains("`ports` takes labels"), "{driver}: {report}");
+    }
 }

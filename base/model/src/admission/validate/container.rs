@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use super::Checks;
+use crate::driver::Trait;
 use crate::job::{NetworkMode, NetworkResource, Task, TaskGroup};
 
 /// Directories that every task has. A source below them is meant to be part of the allocation.
@@ -37,7 +38,7 @@ fn joins_group_network(group: &TaskGroup, task: &Task) -> bool {
 
 /// Warns of options that the engine does not take for a container that joins the network of its group.
 fn joined_network(checks: &mut Checks<'_>, group: &TaskGroup, task: &Task) {
-    if !joins_group_network(group, task) {
+    if !task.driver_has(Trait::JoinsNetworkOfContainer) || !joins_group_network(group, task) {
         return;
     }
     for (option, advice) in [("hostname", "set it in the `network` block"), ("mac_address", "remove it")] {

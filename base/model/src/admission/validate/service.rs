@@ -7,6 +7,7 @@ use orch_ingress_tags::{ANY_VALUE, Mistakes};
 
 use super::text::{is_dns_label, is_interpolated, without_interpolation};
 use super::{Checks, mesh};
+use crate::driver::Trait;
 use crate::interpolation::replace_variables;
 use crate::job::{MAX_JOB_NAME, NetworkMode, NetworkResource, Service, ServiceCheck, ServiceProvider, Task, TaskGroup};
 
@@ -265,7 +266,7 @@ fn check(
         }
         kind @ ("script" | "exec") => {
             let task = &check.task_name;
-            let has_image = owner.group.task(task).is_none_or(|task| task.driver == "docker");
+            let has_image = owner.group.task(task).is_none_or(|task| task.driver_has(Trait::RunsHealthCheckOfImage));
             if kind == "script" {
                 checks.refuse_if(check.command.is_empty(), "command", "a script check needs a command");
             } else if check.command.is_empty() {

@@ -5,14 +5,11 @@ use serde_json::Value;
 use super::text::{escapes, escapes_allocation, invalid_name, is_identifier, is_word};
 use super::{Checks, container, group, placement, policies, resources, service, task_files};
 use crate::admission::canonicalize::DEFAULT_IDENTITY;
+use crate::driver::Description;
 use crate::interpolation::replace_variables;
 use crate::job::{
     MAX_TASK_NAME, Secret, Task, TaskGroup, TaskScheduleCron, TaskWindows, Vault, WorkloadIdentity, check_task_name,
 };
-
-/// The option required in a task's `config`, by driver name.
-const REQUIRED: [(&str, &str); 4] =
-    [("docker", "image"), ("exec", "command"), ("raw_exec", "command"), ("wasm", "module")];
 
 /// Drivers that are plugins of Nomad. Any other unknown name is probably misspelt.
 const PLUGINS: [&str; 10] = [
@@ -32,7 +29,7 @@ pub(super) fn check(checks: &mut Checks<'_>, group: &TaskGroup, task: &Task) {
     name(checks, &task.name);
     driver(checks, task);
     shell_variables(checks, task);
-    if task.driver == "docker" {
+    if task.is_container() {
         container::check(checks, group, task);
     }
     checks.refuse_if(task.kill_timeout.0 < 0, "kill_timeout", "must not be negative");
@@ -118,17 +115,16 @@ fn driver(checks: &mut Checks<'_>, task: &Task) {
         let known = checks.ctx.drivers.join(", ");
         return checks.refuse_unknown("driver", format!("there is no driver {driver:?}: use one of {known}"));
     }
-    if let Some((_, known)) = checks.ctx.driver_options.iter().find(|(name, _)| *name == driver) {
-        options(checks, task, known);
+    if let Some(described) = checks.ctx.described_drivers.iter().find(|described| described.name == driver) {
+        options(checks, task, described);
     }
 }
 
 /// Refuses unknown options in a task's `config` and a missing required one.
-fn options(checks: &mut Checks<'_>, task: &Task, known: &[&str]) {
-    let driver = task.driver.as_str();
+fn options(checks: &mut Checks<'_>, task: &Task, described: &Description) {
+    let Description { name: driver, options: known, required_option, .. } = described;
     let is_empty = |option: &str| task.config.get(option).is_none_or(|value| value.is_null() || value == "");
-    let required = REQUIRED.iter().find(|(name, _)| *name == driver).map(|(_, option)| *option);
-    let mut missing = required.filter(|option| is_empty(option));
+    let mut missing = required_option.filter(|option| is_empty(option));
     for key in task.config.keys().filter(|key| !known.contains(&key.as_str())) {
         let nearest = known.iter().map(|candidate| (strsim::osa_distance(key, candidate), *candidate)).min();
         let advice = match nearest {

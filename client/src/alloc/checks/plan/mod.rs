@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use orch_model::allocation::{AllocServices, ServiceKey};
+use orch_model::driver::Trait;
 use orch_model::interpolation::{MAX_INSERTED, replace_variables};
 use orch_model::job::{CheckRestart, LifecycleKind, Service, ServiceCheck, ServiceProvider, Task, TaskGroup};
 use orch_model::scaling::Policy;
@@ -323,7 +324,9 @@ impl Planner<'_> {
                 namespace: Some(self.inputs.namespace.clone()),
             },
             // A held request has no other instance to try. Other groups may run servers that close unknown connections.
-            None if self.wakes_by_request() && self.group.tasks.iter().any(|task| task.driver == "docker") => {
+            None if self.wakes_by_request()
+                && self.group.tasks.iter().any(|task| task.driver_has(Trait::ProxiesPublishedPorts)) =>
+            {
                 Probe::PublishedPort { host: host.to_owned(), port }
             }
             None => Probe::Port { host: host.to_owned(), port, namespace: None },

@@ -21,7 +21,7 @@ impl TaskHook for UserHook {
         let is_checked = config.user_checked_drivers.contains(driver);
         let mut denylist: Vec<_> = config.user_denylist.iter().filter(|_| is_checked).cloned().collect();
         // Containers cannot see the relay's process.
-        let is_container = ["docker", "podman"].contains(&driver.as_str());
+        let is_container = setup.task()?.is_container();
         denylist.extend((!is_container).then(|| orch_host::confine::RELAY_ID.to_string()));
         if denylist.is_empty() {
             return Ok(());
