@@ -180,13 +180,23 @@ pub struct RaftOptions {
     pub multiplier: u64,
     /// Log entries between two snapshots.
     pub snapshot_threshold: u64,
+    /// Bytes of log after which a snapshot is written sooner.
+    pub snapshot_bytes: u64,
+    /// Age of the newest snapshot after which any further entry leads to another.
+    pub snapshot_age: Duration,
     /// Bytes of log kept behind a snapshot, so that slow followers need no snapshot.
     pub trailing_bytes: u64,
 }
 
 impl Default for RaftOptions {
     fn default() -> Self {
-        Self { multiplier: 1, snapshot_threshold: 8192, trailing_bytes: 64 << 20 }
+        Self {
+            multiplier: 1,
+            snapshot_threshold: 8192,
+            snapshot_bytes: 32 << 20,
+            snapshot_age: Duration::from_secs(24 * 60 * 60),
+            trailing_bytes: 64 << 20,
+        }
     }
 }
 

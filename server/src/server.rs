@@ -55,9 +55,6 @@ use crate::transport::channels::{Channels, MAX_MESSAGE};
 use crate::transport::listener::{RpcConnection, accept, listen};
 use crate::transport::{OpenConnections, Refusals};
 
-/// Interval at which the Raft log is purged.
-const PURGE_INTERVAL: Duration = Duration::from_secs(10);
-
 /// Time for sessions and leader services to end, before the Raft node stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(300);
 
@@ -208,7 +205,8 @@ impl Server {
         let heartbeats = self.start_heartbeat_thread(Arc::clone(&silence_reports))?;
         let consensus: Arc<dyn Consensus> = Arc::clone(&self.node) as Arc<dyn Consensus>;
         let (updates, update_batcher) = AllocUpdateQueue::new(Arc::clone(&consensus));
-        let security = Arc::new(SecurityAnnouncement::new(&self.node.store().snapshot(), self.config.requires_tokens));
+        let security =
+            Arc::new(SecurityAnnouncement::new(&self.node.store().with_unconfirmed(), self.config.requires_tokens));
         self.tasks.spawn(Arc::clone(&security).follow(Arc::clone(self.node.store()), self.running.clone()));
         let session_context = Arc::new(SessionContext {
             identity: Arc::clone(&self.identity),
@@ -229,7 +227,9 @@ impl Server {
         });
         let node = Arc::clone(&self.node);
         let running = self.running.clone();
-        self.tasks.spawn(async move { node.run(running).await });
+        self.tasks.spawn(async move {
+            tokio::join!(node.run(running.clone()), node.catch_up(running.clone()), node.compact_log(running));
+        });
         self.tasks.spawn(update_batcher.run(self.running.clone()));
         let sessions = Arc::clone(&self.sessions);
         let store = Arc::clone(self.node.store());
@@ -267,7 +267,6 @@ impl Server {
         let federation = Arc::clone(&self.control_plane.federation);
         self.tasks.spawn(leader::run(leader_context, nodes, federation, self.serving.clone()));
         self.tasks.spawn(crate::gitops::run(Arc::clone(&self.control_plane), self.serving.clone()));
-        self.tasks.spawn(purge_log(Arc::clone(&self.node), self.running.clone()));
         let divergence = DivergenceWatcher {
             departure: self.departure(),
             record: rejoin,
@@ -536,16 +535,4 @@ async fn open_keyring(config: &Config, store: &Arc<Store>) -> Result<Arc<Keyring
     let config = config.keyring.clone();
     let opened = tokio::task::spawn_blocking(move || Keyring::open(&dir, store, &config)).await;
     opened.map_err(|_| StartError::Interrupted)?.map(Arc::new).map_err(StartError::Keyring)
-}
-
-/// Purges the Raft log periodically, until `shutdown`.
-async fn purge_log(node: Arc<RaftNode>, shutdown: CancellationToken) {
-    let mut ticks = tokio::time::interval(PURGE_INTERVAL);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    loop {
-        tokio::select! {
-            () = shutdown.cancelled() => return,
-            _ = ticks.tick() => node.purge_log().await,
-        }
-    }
 }

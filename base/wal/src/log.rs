@@ -70,10 +70,7 @@ impl Log {
             Some(found) => found,
             None => begin(&*disk, &options)?,
         };
-        let synced = match synced {
-            Some(synced) => synced.open()?,
-            None => replace_slot_file(&*disk, SYNCED_FILE)?,
-        };
+        let synced = SlotFile::open_or_replace(&*disk, SYNCED_FILE)?;
         if number != Some(found.active.number) {
             newest.write(found.active.number.to_le_bytes().into())?;
         }
@@ -279,14 +276,6 @@ fn open_slot_file(
         None if must_exist => Err(Error::Missing { path: disk.path(name) }),
         None => SlotFile::create(disk, name),
     }
-}
-
-/// Creates a slot file, and removes an unreadable one of the same name.
-fn replace_slot_file(disk: &dyn LogDisk, name: &str) -> Result<SlotFile, Error> {
-    if disk::list(disk)?.iter().any(|found| found == name) {
-        disk::remove(disk, name)?;
-    }
-    SlotFile::create(disk, name)
 }
 
 fn begin(disk: &dyn LogDisk, options: &Options) -> Result<Recovered, Error> {

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use crate::disk::{LogDisk, NamedFile, sync_dir};
+use crate::disk::{self, LogDisk, NamedFile, sync_dir};
 use crate::error::Error;
 use crate::format::{self, FormatVersion, VERSION, u32_at, u64_at};
 
@@ -45,6 +45,19 @@ impl SlotFile {
         StoredSlots::read(disk, name)?.open()
     }
 
+    /// Opens a file that is written without syncs. If it is missing or a power failure has torn both slots, it is
+    /// created without a value.
+    pub fn open_or_replace(disk: &dyn LogDisk, name: &str) -> Result<SlotFile, Error> {
+        if !disk::list(disk)?.iter().any(|found| found == name) {
+            return SlotFile::create(disk, name);
+        }
+        if let Ok(stored) = StoredSlots::read(disk, name) {
+            return stored.open();
+        }
+        disk::remove(disk, name)?;
+        SlotFile::create(disk, name)
+    }
+
     /// The current value.
     pub fn value(&self) -> Option<&Arc<[u8]>> {
         self.value.as_ref()
@@ -62,7 +75,8 @@ impl SlotFile {
     }
 
     /// Replaces the value without a sync. After a power failure, the file may have an earlier value or none.
-    pub(crate) fn write_unsynced(&mut self, value: Arc<[u8]>) -> Result<(), Error> {
+    pub fn write_unsynced(&mut self, value: Arc<[u8]>) -> Result<(), Error> {
+        check_size(&value)?;
         self.value = Some(value);
         self.seq += 1;
         self.write_slot(self.spare)?;

@@ -16,7 +16,7 @@ use super::types::EntryResult;
 use crate::metrics;
 
 /// Log index and content of an entry; `None` if it contains no command.
-type IndexedEntry = (u64, Option<Arc<Entry>>);
+pub(super) type IndexedEntry = (u64, Option<Arc<Entry>>);
 
 struct Batch {
     /// In log order.
@@ -64,7 +64,8 @@ impl Applier {
     }
 }
 
-fn apply_batch(store: &Store, entries: Vec<IndexedEntry>) -> Vec<EntryResult> {
+/// Applies entries on the calling thread, and publishes the state.
+pub(super) fn apply_batch(store: &Store, entries: Vec<IndexedEntry>) -> Vec<EntryResult> {
     let published = store.snapshot();
     let mut state = (*published).clone();
     let mut changes = Changes::default();

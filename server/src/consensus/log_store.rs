@@ -2,17 +2,18 @@
 
 use std::fmt::Debug;
 use std::io;
-use std::ops::{Bound, RangeBounds};
+use std::ops::{Bound, Range, RangeBounds};
 use std::sync::mpsc;
 use std::time::Instant;
 
+use futures::{Stream, TryStreamExt as _, stream};
 use openraft::OptionalSend;
 use openraft::alias::{EntryOf, LogIdOf, VoteOf};
 use openraft::entry::{EntryPayload, RaftEntry};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use orch_model::document;
 use orch_wal::Log;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use super::recent_entries::{RecentEntries, size};
 use super::types::{RaftMembership, TypeConfig};
@@ -27,11 +28,33 @@ const REQUEST_BYTES: usize = 1 << 20;
 pub(super) struct LogStore {
     log: Log,
     recent: RecentEntries,
+    /// Index after the last durable entry.
+    durable_end: watch::Sender<u64>,
 }
 
 impl LogStore {
     pub(super) fn new(log: Log) -> Self {
-        Self { log, recent: RecentEntries::default() }
+        let durable_end = watch::Sender::new(log.last_index().map_or(0, |last| last + 1));
+        Self { log, recent: RecentEntries::default(), durable_end }
+    }
+
+    /// Follows the index after the last durable entry.
+    pub(super) fn durable_end(&self) -> watch::Receiver<u64> {
+        self.durable_end.subscribe()
+    }
+
+    /// Whether the log has the entry with this id.
+    pub(super) fn contains(&self, id: LogIdOf<TypeConfig>) -> Result<bool, io::Error> {
+        Ok(self.entries(id.index, id.index + 1, None)?.first().is_some_and(|entry| entry.log_id() == id))
+    }
+
+    /// The first of the entries `first..end`, about a MiB of them. Fails if entry `first` is missing.
+    pub(super) fn piece(&self, first: u64, end: u64) -> Result<Vec<EntryOf<TypeConfig>>, io::Error> {
+        let entries = self.entries(first, end, Some(REQUEST_BYTES))?;
+        if entries.first().map(RaftEntry::index) != Some(first) {
+            return Err(io::Error::other(format!("entry {first} is missing")));
+        }
+        Ok(entries)
     }
 
     fn last_purged(&self) -> Result<Option<LogIdOf<TypeConfig>>, io::Error> {
@@ -102,7 +125,9 @@ impl LogStore {
         let record = (entry.index(), document::encode(entry).map_err(io::Error::other)?);
         let mut accepted = Ok(());
         let written = wait(|done| accepted = self.log.append(vec![record], done).map_err(|error| error.to_io()));
-        accepted.and(written)
+        accepted.and(written)?;
+        self.durable_end.send_replace(entry.index() + 1);
+        Ok(())
     }
 
     /// Completes a purge that a crash interrupted. openraft would treat the remaining entries as damage. Blocks.
@@ -173,22 +198,42 @@ async fn durable(start: impl FnOnce(orch_wal::Done)) -> io::Result<()> {
     receiver.await.unwrap_or_else(|_| Err(io::Error::other("the log was closed")))
 }
 
+fn indexes(range: &impl RangeBounds<u64>) -> Range<u64> {
+    let first = match range.start_bound() {
+        Bound::Included(first) => *first,
+        Bound::Excluded(before) => before.saturating_add(1),
+        Bound::Unbounded => 0,
+    };
+    let end = match range.end_bound() {
+        Bound::Included(last) => last.saturating_add(1),
+        Bound::Excluded(end) => *end,
+        Bound::Unbounded => u64::MAX,
+    };
+    first..end
+}
+
 impl RaftLogReader<TypeConfig> for LogStore {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
     ) -> Result<Vec<EntryOf<TypeConfig>>, io::Error> {
-        let first = match range.start_bound() {
-            Bound::Included(first) => *first,
-            Bound::Excluded(before) => before.saturating_add(1),
-            Bound::Unbounded => 0,
-        };
-        let end = match range.end_bound() {
-            Bound::Included(last) => last.saturating_add(1),
-            Bound::Excluded(end) => *end,
-            Bound::Unbounded => u64::MAX,
-        };
-        self.entries(first, end, None)
+        let Range { start, end } = indexes(&range);
+        self.entries(start, end, None)
+    }
+
+    /// Reads in pieces. openraft's default would hold a whole backlog in memory while it is applied.
+    async fn entries_stream<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
+        &mut self,
+        range: RB,
+    ) -> impl Stream<Item = Result<EntryOf<TypeConfig>, io::Error>> + OptionalSend {
+        let Range { start, end } = indexes(&range);
+        let log = &*self;
+        let pieces = stream::try_unfold(start, move |next| async move {
+            let entries = log.entries(next, end, Some(REQUEST_BYTES))?;
+            let Some(last) = entries.last().map(RaftEntry::index) else { return Ok::<_, io::Error>(None) };
+            Ok(Some((stream::iter(entries.into_iter().map(Ok)), last + 1)))
+        });
+        Box::pin(pieces.try_flatten())
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<EntryOf<TypeConfig>>, io::Error> {
@@ -229,8 +274,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.recent.push(&entries);
         let count = entries.len();
         let began = Instant::now();
+        let end = entries.last().map(|last| last.index() + 1);
+        let durable_end = self.durable_end.clone();
         let done = move |result: io::Result<()>| {
-            if result.is_ok() {
+            if let (Ok(()), Some(end)) = (&result, end) {
+                durable_end.send_replace(end);
                 metrics::log_synced(count, began.elapsed());
             }
             callback.io_completed(result);
@@ -239,8 +287,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn truncate_after(&mut self, last: Option<LogIdOf<TypeConfig>>) -> Result<(), io::Error> {
-        self.recent.truncate_from(last.as_ref().map_or(0, |id| id.index.saturating_add(1)));
-        durable(|done| self.log.truncate_after(last.map(|id| id.index), done)).await
+        let end = last.as_ref().map_or(0, |id| id.index.saturating_add(1));
+        self.recent.truncate_from(end);
+        durable(|done| self.log.truncate_after(last.map(|id| id.index), done)).await?;
+        self.durable_end.send_replace(end);
+        Ok(())
     }
 
     async fn purge(&mut self, upto: LogIdOf<TypeConfig>) -> Result<(), io::Error> {

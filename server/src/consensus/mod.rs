@@ -9,6 +9,7 @@
 //! - Decisions that only a leader may make are proposed in its term, and are never forwarded.
 //! - A leader that hears no quorum for two election timeouts stops its tasks and closes its sessions, so that clients
 //!   move to other servers. Writes that it has accepted end after 10 seconds with "the outcome is unknown".
+//! - A restarted server returns to the state that it had, or says that it does not know it: see `restart`.
 //! - When openraft's core has ended, the process ends, so that the service manager restarts it.
 
 use std::time::Instant;
@@ -21,7 +22,9 @@ use orch_state::{Command, Rejection};
 use tokio::sync::watch;
 
 mod addresses;
+mod applied_file;
 mod applier;
+mod compaction;
 mod first_results;
 mod forward;
 mod leadership;
@@ -33,6 +36,7 @@ mod propose;
 mod raft_service;
 mod read_barrier;
 mod recent_entries;
+mod restart;
 mod snapshots;
 mod state_machine;
 mod storage;

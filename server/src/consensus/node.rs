@@ -24,10 +24,11 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, warn};
 
 use super::addresses::MemberAddresses;
+use super::applied_file::AppliedFile;
 use super::forward::ProposeError;
-use super::log_store::LogStore;
 use super::network::Network;
 use super::read_barrier::ReadBarriers;
+use super::restart::Freshness;
 use super::snapshots::Snapshots;
 use super::state_machine::StateMachine;
 use super::storage::Storage;
@@ -56,7 +57,9 @@ pub struct RaftNode {
     /// `None` after the node has stopped.
     log: Mutex<Option<Log>>,
     store: Arc<Store>,
-    snapshots: Snapshots,
+    pub(super) snapshots: Snapshots,
+    pub(super) applied_file: AppliedFile,
+    pub(super) freshness: watch::Sender<Freshness>,
     pub(super) identity: Arc<Identity>,
     pub(super) channels: Arc<Channels>,
     pub(super) addresses: Arc<MemberAddresses>,
@@ -65,7 +68,7 @@ pub struct RaftNode {
     /// A leader without a quorum for this long no longer counts as leader. It is twice the election timeout: the others
     /// may have elected a new leader by then, and load alone does not delay responses that long.
     pub(super) quorum_timeout: Duration,
-    trailing_bytes: u64,
+    pub(super) options: RaftOptions,
     /// Time of the last request from the leader.
     pub(super) leader_heard: Mutex<Option<Instant>>,
     /// Cancelled when the log or the Raft core has failed and the process must end.
@@ -118,7 +121,7 @@ impl RaftNode {
         });
         let dir = dir.to_owned();
         let owner = Arc::clone(&identity);
-        let Storage { log, machine, store, snapshots } =
+        let Storage { log, entries, machine, store, snapshots, applied_file, freshness } =
             tokio::task::spawn_blocking(move || Storage::open(disk, &dir, &owner, on_fatal))
                 .await
                 .map_err(|error| ConsensusError::Internal(error.to_string()))?
@@ -127,9 +130,7 @@ impl RaftNode {
         let network = Network::new(Arc::clone(&channels), Arc::clone(&identity), Arc::clone(&addresses));
         let own_id = identity.raft_id().0;
         let config = Arc::new(raft_config(options)?);
-        let raft = Raft::new(own_id, config, network, LogStore::new(log.clone()), machine)
-            .await
-            .map_err(|error| stopped(&error))?;
+        let raft = Raft::new(own_id, config, network, entries, machine).await.map_err(|error| stopped(&error))?;
         if raft.voter_ids().eq([own_id]) {
             // The only voter can lead at once, without waiting for the election timeout.
             raft.trigger().elect(false).await.map_err(|error| stopped(&error))?;
@@ -139,13 +140,15 @@ impl RaftNode {
             log: Mutex::new(Some(log)),
             store,
             snapshots,
+            applied_file,
+            freshness: watch::Sender::new(freshness),
             identity,
             channels,
             addresses,
             barriers: ReadBarriers::default(),
             leadership: watch::Sender::new(Leadership::default()),
             quorum_timeout: Duration::from_millis(2 * ELECTION_TIMEOUT_MAX * timing_factor(options)),
-            trailing_bytes: options.trailing_bytes,
+            options: options.clone(),
             leader_heard: Mutex::default(),
             failed,
             pending_proposals: AtomicUsize::new(0),
@@ -245,8 +248,15 @@ impl RaftNode {
         if !matches!(receiver.await, Ok(Ok(()))) {
             warn!("cannot sync the raft log before shutdown");
         }
-        // Tasks of openraft may outlive its core. Their handles would keep the directory locked.
-        drop(tokio::task::spawn_blocking(move || log.close()).await);
+        let applied_file = self.applied_file.clone();
+        let close = move || {
+            if let Err(error) = applied_file.close() {
+                warn!(%error, "cannot record how far the raft log is applied");
+            }
+            // Tasks of openraft may outlive its core. Their handles would keep the directory locked.
+            log.close();
+        };
+        drop(tokio::task::spawn_blocking(close).await);
     }
 
     pub(super) fn log(&self) -> Option<Log> {
@@ -272,18 +282,6 @@ impl RaftNode {
     pub fn apply_lag(&self) -> u64 {
         let last = self.raft.metrics().borrow_watched().last_log_index;
         last.unwrap_or_default().saturating_sub(self.store.applied())
-    }
-
-    /// Purges log entries that both kept snapshots cover, except the newest ones for slow followers.
-    pub async fn purge_log(&self) {
-        let Some(log) = self.log() else { return };
-        let keep_from = log.oldest_within(self.trailing_bytes);
-        let upto = self.snapshots.fallback_index().min(keep_from.saturating_sub(1));
-        if upto > log.purged_to().unwrap_or(0)
-            && let Err(error) = self.raft.trigger().purge_log(upto).await
-        {
-            warn!(%error, "cannot purge the raft log");
-        }
     }
 }
 

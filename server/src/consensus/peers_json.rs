@@ -52,13 +52,13 @@ struct PeerEntry {
     non_voter: bool,
 }
 
-/// Applies `peers.json` in `dir`, if it exists. Blocks.
-pub(super) fn recover(dir: &Path, own: RaftId, log: &LogStore, machine: &StateMachine) -> Result<(), PeersFileError> {
+/// Applies `peers.json` in `dir`, and returns whether it existed. Blocks.
+pub(super) fn recover(dir: &Path, own: RaftId, log: &LogStore, machine: &StateMachine) -> Result<bool, PeersFileError> {
     let path = dir.join(FILE);
     let failed = |action, source| PeersFileError::Io { action, path: path.clone(), source };
     let text = match fs::read_to_string(&path) {
         Ok(text) => text,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
         Err(source) => return Err(failed("read", source)),
     };
     let newest = log.newest_membership().map_err(|source| failed("read the log beside", source))?;
@@ -81,7 +81,7 @@ pub(super) fn recover(dir: &Path, own: RaftId, log: &LogStore, machine: &StateMa
     File::open(dir).and_then(|dir| dir.sync_all()).map_err(|source| failed("sync the directory of", source))?;
     let names: Vec<_> = members.nodes().map(|(_, member)| member.to_string()).collect();
     warn!(members = ?names, "applied peers.json as the new membership: unlisted servers must not start again with their data");
-    Ok(())
+    Ok(true)
 }
 
 fn append(log: &LogStore, last: LogIdOf<TypeConfig>, members: RaftMembership) -> io::Result<()> {

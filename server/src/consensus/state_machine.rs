@@ -4,21 +4,26 @@ use std::io;
 use std::sync::Arc;
 
 use futures::{FutureExt, Stream, StreamExt};
-use openraft::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
+use openraft::alias::{EntryOf, LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
 use openraft::entry::{EntryPayload, RaftEntry};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{OptionalSend, StoredMembership};
 use orch_state::State;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tracing::info;
 
-use super::applier::Applier;
+use super::applied_file::AppliedFile;
+use super::applier::{Applier, IndexedEntry, apply_batch};
+use super::recent_entries::size;
 use super::snapshots::{SnapshotError, Snapshots};
 use super::store::Store;
 use super::types::{RaftMembership, SnapshotFile, TypeConfig};
 
 /// The most entries that are applied before the state is published.
 const MAX_BATCH: usize = 512;
+/// Size of the entries after which a batch ends sooner.
+const MAX_BATCH_BYTES: usize = 1 << 20;
 
 /// Position of the state in the log, and the membership at that position.
 #[derive(Debug, Clone, Default)]
@@ -33,6 +38,8 @@ pub(crate) struct StateMachine {
     applier: Applier,
     snapshots: Snapshots,
     position: Arc<Mutex<Position>>,
+    /// The file that records the position, and the index after the last durable entry of the log.
+    recording: Option<(AppliedFile, watch::Receiver<u64>)>,
 }
 
 impl StateMachine {
@@ -48,8 +55,20 @@ impl StateMachine {
         let applied = position.last_applied.map_or(0, |id| id.index);
         let store = Arc::new(Store::new(state, applied));
         let applier = Applier::start(Arc::clone(&store)).map_err(SnapshotError::Applier)?;
-        let machine = Self { store: Arc::clone(&store), applier, snapshots, position: Arc::new(Mutex::new(position)) };
-        Ok((machine, store))
+        let position = Arc::new(Mutex::new(position));
+        Ok((Self { store: Arc::clone(&store), applier, snapshots, position, recording: None }, store))
+    }
+
+    /// From now on, entries are applied only when they are durable in this server's log, and recorded in `file`.
+    pub(super) fn recording_in(self, file: AppliedFile, durable_end: watch::Receiver<u64>) -> Self {
+        Self { recording: Some((file, durable_end)), ..self }
+    }
+
+    /// Applies committed entries before Raft starts. Blocks.
+    pub(super) fn replay(&self, entries: Vec<EntryOf<TypeConfig>>) -> io::Result<()> {
+        let work = entries.into_iter().map(|entry| self.advance(entry)).collect::<io::Result<_>>()?;
+        apply_batch(&self.store, work);
+        Ok(())
     }
 
     /// Id of the last applied entry.
@@ -61,22 +80,32 @@ impl StateMachine {
         self.position.lock().membership.membership().clone()
     }
 
-    async fn apply_batch(&self, batch: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
+    /// Moves the position behind `entry`, and returns its command.
+    fn advance(&self, entry: EntryOf<TypeConfig>) -> io::Result<IndexedEntry> {
+        let log_id = entry.log_id();
+        let command = match entry.payload {
+            EntryPayload::Blank => None,
+            EntryPayload::Normal(proposal) => Some(proposal.entry().map_err(io::Error::other)?),
+            EntryPayload::Membership(membership) => {
+                self.position.lock().membership = StoredMembership::new(Some(log_id), membership);
+                None
+            }
+        };
+        self.position.lock().last_applied = Some(log_id);
+        Ok((log_id.index, command))
+    }
+
+    async fn apply_batch(&mut self, batch: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
+        if let (Some((file, durable_end)), Some((last, _))) = (&mut self.recording, batch.last()) {
+            // Other servers can commit an entry before this one has synced it. A restart could not return to it.
+            durable_end.wait_for(|end| *end > last.index()).await.map_err(io::Error::other)?;
+            file.advance(last.log_id())?;
+        }
         let mut work = Vec::with_capacity(batch.len());
         let mut responders = Vec::with_capacity(batch.len());
         for (entry, responder) in batch {
-            let log_id = entry.log_id();
-            let command = match entry.payload {
-                EntryPayload::Blank => None,
-                EntryPayload::Normal(proposal) => Some(proposal.entry().map_err(io::Error::other)?),
-                EntryPayload::Membership(membership) => {
-                    self.position.lock().membership = StoredMembership::new(Some(log_id), membership);
-                    None
-                }
-            };
-            work.push((log_id.index, command));
+            work.push(self.advance(entry)?);
             responders.push(responder);
-            self.position.lock().last_applied = Some(log_id);
         }
         let results = self.applier.apply(work).await?;
         for (responder, result) in responders.into_iter().zip(results) {
@@ -104,12 +133,14 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         S: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
         while let Some(first) = entries.next().await {
-            let mut batch = vec![first?];
-            while batch.len() < MAX_BATCH {
-                match entries.next().now_or_never() {
-                    Some(Some(next)) => batch.push(next?),
-                    Some(None) | None => break,
-                }
+            let first = first?;
+            let mut bytes = size(&first.0);
+            let mut batch = vec![first];
+            while batch.len() < MAX_BATCH && bytes < MAX_BATCH_BYTES {
+                let Some(Some(next)) = entries.next().now_or_never() else { break };
+                let next = next?;
+                bytes += size(&next.0);
+                batch.push(next);
             }
             self.apply_batch(batch).await?;
         }

@@ -7,8 +7,10 @@ use orch_failure::ErrorChain;
 use orch_wal::{Log, LogDisk, OnFatal, Options};
 use tracing::warn;
 
+use super::applied_file::{AppliedFile, AppliedRecord};
 use super::log_store::LogStore;
 use super::peers_json;
+use super::restart::{self, Freshness};
 use super::snapshots::{SnapshotError, Snapshots};
 use super::state_machine::StateMachine;
 use super::store::Store;
@@ -17,13 +19,17 @@ use crate::data_dir::{Identity, RECOVERY};
 #[derive(Debug)]
 pub(super) struct Storage {
     pub(super) log: Log,
+    pub(super) entries: LogStore,
     pub(super) machine: StateMachine,
     pub(super) store: Arc<Store>,
     pub(super) snapshots: Snapshots,
+    pub(super) applied_file: AppliedFile,
+    pub(super) freshness: Freshness,
 }
 
 impl Storage {
-    /// Opens log and snapshots in `dir`. Errors are complete sentences with advice. Blocks.
+    /// Opens log and snapshots in `dir`, and applies what is known to be committed. Errors are complete sentences with
+    /// advice. Blocks.
     ///
     /// A server must never start with less than it has acknowledged, so a file that is missing or outdated is an error.
     pub(super) fn open(
@@ -34,7 +40,7 @@ impl Storage {
     ) -> Result<Self, String> {
         // `RecentEntries` caches the newest entries, so the log needs only a small cache of its own.
         let options = Options { on_fatal: Some(on_fatal), tail_bytes: 256 << 10, ..Options::default() };
-        let (log, recovery) = Log::open(disk, options).map_err(|error| match error {
+        let (log, recovery) = Log::open(Arc::clone(&disk), options).map_err(|error| match error {
             orch_wal::Error::Damaged { .. } | orch_wal::Error::Missing { .. } => {
                 damaged(&ErrorChain(&error).to_string())
             }
@@ -59,9 +65,25 @@ impl Storage {
                 ErrorChain(&error).to_string()
             }
         })?;
-        peers_json::recover(&dir.join("raft"), identity.raft_id(), &entries, &machine)
+        let cannot_apply = |error: std::io::Error| format!("the log in {} cannot be applied: {error}", dir.display());
+        let (applied_file, mut record) = AppliedFile::open(&*disk).map_err(cannot_apply)?;
+        let has_new_members = peers_json::recover(&dir.join("raft"), identity.raft_id(), &entries, &machine)
             .map_err(|error| ErrorChain(&error).to_string())?;
-        Ok(Self { log, machine, store, snapshots })
+        if has_new_members {
+            // A majority of the survivors may lack entries that the former members had committed.
+            record = AppliedRecord::default();
+        }
+        let is_exact = restart::replay_committed(&entries, &machine, &applied_file, &record).map_err(cannot_apply)?;
+        let freshness = if is_exact {
+            Freshness::Current
+        } else if identity.cluster_id().is_none() {
+            Freshness::New
+        } else {
+            restart::replay_unconfirmed(&entries, &machine, &store).map_err(cannot_apply)?;
+            Freshness::Behind
+        };
+        let machine = machine.recording_in(applied_file.clone(), entries.durable_end());
+        Ok(Self { log, entries, machine, store, snapshots, applied_file, freshness })
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use orch_model::StateIndex;
 use orch_state::{Changes, Scope, Scopes, State};
 use orch_thread_safe::ThreadSafe;
@@ -20,6 +20,8 @@ const MAX_LAG: usize = 1024;
 #[derive(Debug, ThreadSafe)]
 pub struct Store {
     current: ArcSwap<State>,
+    /// The state at the end of the log, with that index, while a restarted server does not know what is committed.
+    unconfirmed: ArcSwapOption<(Arc<State>, u64)>,
     applied: watch::Sender<u64>,
     changes: broadcast::Sender<Arc<Changes>>,
     /// Index base of the state. Only restoring a backup changes it.
@@ -43,6 +45,7 @@ impl Store {
         Self {
             index_base: watch::Sender::new(state.meta().index_base),
             current: ArcSwap::from_pointee(state),
+            unconfirmed: ArcSwapOption::empty(),
             applied: watch::Sender::new(applied),
             replaced: watch::Sender::new(()),
             changes: broadcast::Sender::new(MAX_LAG),
@@ -53,6 +56,26 @@ impl Store {
 
     pub fn snapshot(&self) -> Arc<State> {
         self.current.load_full()
+    }
+
+    /// Like [`Store::snapshot`], but while a restarted server waits for a leader, with all entries of its log.
+    ///
+    /// It is only for certificates and the keys that sign them: an election needs those, and must refuse revoked servers.
+    /// The last entries may never be committed. That does no harm, because a CA that they add is signed by its predecessor,
+    /// and the certificate is replaced as soon as the confirmed state differs.
+    pub fn with_unconfirmed(&self) -> Arc<State> {
+        match self.unconfirmed.load().as_deref() {
+            Some((state, index)) if *index > self.applied() => Arc::clone(state),
+            Some(_) | None => self.snapshot(),
+        }
+    }
+
+    pub(super) fn set_unconfirmed(&self, state: State, index: u64) {
+        self.unconfirmed.store(Some(Arc::new((Arc::new(state), index))));
+    }
+
+    pub(super) fn clear_unconfirmed(&self) {
+        self.unconfirmed.store(None);
     }
 
     /// Index of the last applied log entry.

@@ -47,9 +47,12 @@ async fn log_and_state_machine_pass_the_storage_suite() {
 
 /// The only server of a cluster, and the term in which it leads.
 async fn single_server(dir: &TempDir) -> (Arc<RaftNode>, u64) {
+    single_server_with(dir, RaftOptions::default()).await
+}
+
+async fn single_server_with(dir: &TempDir, options: RaftOptions) -> (Arc<RaftNode>, u64) {
     let identity = Arc::new(Identity::open(dir.path()).unwrap());
     let disk = Arc::new(RealDisk::open(dir.path().join("raft")).unwrap());
-    let options = RaftOptions::default();
     let id = identity.raft_id().0;
     let tls = Arc::new(orch_tls::AgentTls::open(None, orch_tls::Role::Server, "global", None).unwrap());
     let channels = Arc::new(Channels::new(tls));
@@ -134,6 +137,31 @@ async fn a_command_is_refused_until_all_servers_can_read_it() {
     let version = command.first_rules();
     node.propose_in_term(term, Command::RaiseVersion(RaiseVersion { version })).await.unwrap();
     node.propose_in_term(term, command).await.unwrap();
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_is_due_when_the_entries_since_the_last_are_large_or_old() {
+    let dir = TempDir::new().unwrap();
+    let options = RaftOptions { snapshot_bytes: 1 << 20, ..RaftOptions::default() };
+    let day = options.snapshot_age;
+    let (node, term) = single_server_with(&dir, options).await;
+    node.propose_in_term(term, Command::RaiseVersion(RaiseVersion { version: RULES })).await.unwrap();
+    assert!(!node.is_snapshot_due(Duration::ZERO));
+    assert!(node.is_snapshot_due(day));
+
+    let data = Arc::from(vec![0; 2 << 20]);
+    let large = Command::RestoreState(RestoreState { id: Uuid::nil(), part: 0, parts: 2, data });
+    node.propose_in_term(term, large).await.unwrap();
+    assert!(node.is_snapshot_due(Duration::ZERO));
+    let shutdown = CancellationToken::new();
+    let written = async {
+        let raft = node.raft.wait(Some(Duration::from_secs(20)));
+        raft.metrics(|metrics| metrics.snapshot.is_some(), "a snapshot is written").await.unwrap();
+        shutdown.cancel();
+    };
+    tokio::join!(node.compact_log(shutdown.clone()), written);
+    assert!(!node.is_snapshot_due(day), "nothing was written since");
     node.stop().await;
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use orch_http::control::StateAccess;
-use orch_http::{Consistency, View};
+use orch_http::{Consistency, Kind, View};
 use orch_model::StateIndex;
 use orch_state::{Command, Committed, Scope};
 
@@ -13,6 +13,15 @@ use crate::consensus::{Consensus as _, LeaderContact};
 
 #[async_trait]
 impl StateAccess for ServerControlPlane {
+    async fn ensure_caught_up(&self) -> HttpResult<()> {
+        if self.node.may_show_state().await {
+            return Ok(());
+        }
+        let message = "this server does not know yet how far its state is current, and waits for a leader: start the other \
+                       servers, or if they are lost for good, list the remaining ones in peers.json";
+        Err(orch_http::Error::new(Kind::Unavailable, message))
+    }
+
     async fn view(&self, consistency: Consistency) -> HttpResult<View> {
         let LeaderContact { known: known_leader, last: last_contact } = match consistency {
             Consistency::Linearizable => {

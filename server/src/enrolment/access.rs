@@ -51,7 +51,7 @@ pub struct AccessControl {
 impl AccessControl {
     /// Why `peer` may not use `service`, if it may not.
     pub fn refusal(&self, service: RpcService, peer: &Peer) -> Option<String> {
-        let state = self.store.snapshot();
+        let state = self.store.with_unconfirmed();
         let required = state.certificates_required();
         match peer {
             Peer::Foreign(server) if service == RpcService::Regions => region_of(server, &state)

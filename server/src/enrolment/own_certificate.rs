@@ -145,7 +145,7 @@ impl OwnCertificate {
         let began = Instant::now();
         loop {
             tokio::time::sleep(RETRY).await;
-            let knows_certificates = self.node.store().snapshot().rules() >= RULES_WITH_CERTIFICATES;
+            let knows_certificates = self.node.store().with_unconfirmed().rules() >= RULES_WITH_CERTIFICATES;
             if knows_certificates || began.elapsed() >= RETRY_EARLY {
                 return;
             }
@@ -159,7 +159,7 @@ impl OwnCertificate {
         // The spread of the servers' renewals follows from their ids.
         let spread = f64::from(u16::try_from(self.identity.raft_id().0 & 0xffff).unwrap_or_default()) / 65536.0;
         let is_old = membership.renewal(spread).is_none_or(|(due, _)| due <= SystemTime::now());
-        let is_outdated = || authorities::is_outdated(&membership, &self.node.store().snapshot());
+        let is_outdated = || authorities::is_outdated(&membership, &self.node.store().with_unconfirmed());
         is_old
             || is_outdated()
             || self.tls.needs_api_hosts()
@@ -194,7 +194,7 @@ impl OwnCertificate {
     /// Creates the CA if there is none. The leader cannot if the root key is from an earlier leader: the key that opens
     /// it only comes with a certificate.
     async fn establish_authority(&self) {
-        let is_missing = self.node.store().snapshot().certificate_authority().is_none();
+        let is_missing = self.node.store().with_unconfirmed().certificate_authority().is_none();
         if is_missing
             && self.node.has_leader_contact()
             && self.keyring.is_usable()

@@ -144,7 +144,7 @@ impl EnrolmentService {
         let name = AgentName { role: request.role, region: request.region.clone(), id: Some(request.id.clone()) };
         let chain = authority.issue_for_hosts(&name, &granted_hosts(request.role, &request.hosts, source), public_key);
         let chain = chain.map_err(|error| Refusal::ForGood(error.to_string()))? + &authorities::intermediates(&stored);
-        let roots = authorities::roots(&self.store.snapshot());
+        let roots = authorities::roots(&self.store.with_unconfirmed());
         let key_encryption_keys = match request.role {
             Role::Server => self.keyring.key_encryption_keys().iter().map(|key| key.to_text().to_string()).collect(),
             Role::Client => Vec::new(),
@@ -158,7 +158,7 @@ impl EnrolmentService {
 
     /// Records this server without signing a certificate. Returns whether it is recorded.
     pub async fn record_self(&self, request: &EnrolmentRequest) -> bool {
-        let authority = self.store.snapshot().certificate_authority().map(|stored| stored.create_index);
+        let authority = self.store.with_unconfirmed().certificate_authority().map(|stored| stored.create_index);
         let Some(authority) = authority else { return false };
         let id = AgentId::Server(self.identity.raft_id());
         self.ensure_recorded(request, id, self.tls.key_hash(), Proof::Own, authority).await.is_ok()
@@ -173,7 +173,7 @@ impl EnrolmentService {
         proof: Proof,
         authority: StateIndex,
     ) -> Result<(), Refusal> {
-        let state = self.store.snapshot();
+        let state = self.store.with_unconfirmed();
         match state.enrolled_agent(id).filter(|known| known.key == key && !known.is_revoked) {
             Some(known) if known.authority >= authority => Ok(()),
             Some(known) => {
@@ -186,7 +186,7 @@ impl EnrolmentService {
 
     /// The CA that signs certificates: its stored record, and the CA with its decrypted key.
     fn authority(&self) -> Result<(Arc<CertificateAuthority>, Arc<Authority>), Refusal> {
-        let state = self.store.snapshot();
+        let state = self.store.with_unconfirmed();
         let stored = state.certificate_authority();
         let stored = stored.ok_or_else(|| Refusal::NotReady("the cluster issues no certificates yet".into()))?;
         let mut opened = self.authority.lock();

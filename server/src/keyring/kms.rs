@@ -104,8 +104,8 @@ impl Keyring {
         let scopes = [Scope::Table(Table::RootKeys)];
         let mut backoff = Backoff::new(RETRIES.0, RETRIES.1);
         loop {
-            let state = self.store.snapshot();
-            let index = state.scope_index(&scopes[0]);
+            let index = self.store.snapshot().scope_index(&scopes[0]);
+            let state = self.store.with_unconfirmed();
             let failure = self.open_missing(&state).await.err().map(|error| error.to_string());
             drop(state);
             let former = std::mem::replace(&mut *self.failure.lock(), failure.clone());

@@ -162,7 +162,10 @@ impl Keyring {
 
     /// Decrypts what [`Keyring::seal`] returned for the same context.
     pub fn open_sealed(&self, context: &[u8], sealed: &Sealed) -> Result<Vec<u8>, KeyringError> {
-        let state = self.store.snapshot();
+        let mut state = self.store.snapshot();
+        if state.root_key(&sealed.key_id).is_none() {
+            state = self.store.with_unconfirmed();
+        }
         let key = state.root_key(&sealed.key_id).ok_or(KeyringError::RemovedKey(sealed.key_id))?;
         let opened = self.opened(key)?.cipher.open(&associated_data(key.id, context), &sealed.bytes);
         opened.ok_or(KeyringError::Damaged(key.id))
@@ -196,7 +199,7 @@ impl Keyring {
 
     /// The key-encryption keys that another server needs to use the root keys.
     pub fn key_encryption_keys(&self) -> Vec<KeyEncryptionKey> {
-        let state = self.store.snapshot();
+        let state = self.store.with_unconfirmed();
         self.files.all().into_iter().filter(|held| wraps_a_key(&state, held)).collect()
     }
 

@@ -20,4 +20,5 @@ mod nodes;
 mod quorum;
 mod recovery;
 mod replication;
+mod restart;
 mod snapshots;

@@ -134,9 +134,9 @@ pub(super) const SECTIONS: &[Section] = &[
             supported(
                 "raft_snapshot_threshold",
                 Kind::Int,
-                "Number of log entries after which a snapshot is written; default `8192`",
+                "Number of log entries after which a snapshot is written; default `8192`. 32 MiB of entries or a day also lead to one",
             ),
-            ignored("raft_snapshot_interval", Kind::Duration, "only raft_snapshot_threshold triggers snapshots"),
+            ignored("raft_snapshot_interval", Kind::Duration, "snapshots follow the number, size and age of entries"),
             ignored("raft_trailing_logs", Kind::Int, RAFT_LOG),
             supported("job_default_priority", Kind::Int, "Priority of jobs that set none; default `50`"),
             supported("job_max_priority", Kind::Int, "Highest priority of jobs, 100 to 32766; default `100`"),

@@ -11,6 +11,12 @@ use crate::error::Error;
 /// A part of [`ControlPlane`](super::ControlPlane).
 #[async_trait]
 pub trait StateAccess {
+    /// Fails while this server's state may be older than one that it has shown, as after a power failure. Such a state may
+    /// not say that requests need a token.
+    ///
+    /// Errors: `Unavailable`, after a few seconds of waiting for a leader.
+    async fn ensure_caught_up(&self) -> Result<(), Error>;
+
     /// Takes a snapshot of the state.
     ///
     /// Errors: `NotLeader` for a linearizable read without a leader.

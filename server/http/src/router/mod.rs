@@ -32,6 +32,7 @@ use crate::protocol::gzip;
 use crate::protocol::params::{Params, decode_path};
 use crate::protocol::unread_body::UnreadBody;
 use crate::route::{Home, Verb};
+use crate::routes::agent::HEALTH_PATH;
 use crate::upgrade::Upgrades;
 use crate::{Request, Response, limits, telemetry, ui};
 
@@ -209,6 +210,11 @@ async fn answer(state: &RouterState, mut request: Request) -> Result<Response, E
     }
     if !path.starts_with("/v1/") && !path.starts_with("/.well-known/") {
         return Err(Error::unknown_path());
+    }
+    if let Some(control) = &shared.agent.control
+        && path != HEALTH_PATH
+    {
+        control.ensure_caught_up().await?;
     }
     let region = params.get("region");
     if let Err(error) = shared.agent.info.check_region(region) {

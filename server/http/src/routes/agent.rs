@@ -14,6 +14,9 @@ use crate::error::{Error, Kind};
 use crate::forward::{Answerer, for_server};
 use crate::route::{Access, Level, Route, flag, text};
 
+/// The only route that a server answers before it knows its state.
+pub(crate) const HEALTH_PATH: &str = "/v1/agent/health";
+
 const RPC_PORT: u16 = 4647;
 const MAX_SERVERS: usize = 64;
 
@@ -25,7 +28,7 @@ pub(crate) fn routes() -> Vec<Route> {
             .of_every_agent()
             .params(&[text("server_id", "ID or name of a server, or `leader`; default: this agent")])
             .answers::<AgentSelf>(),
-        Route::get("/v1/agent/health", Access::Anyone, "Health of the agent; status 500 if it is unhealthy", health)
+        Route::get(HEALTH_PATH, Access::Anyone, "Health of the agent; status 500 if it is unhealthy", health)
             .of_every_agent()
             .params(&[text("type", "`client` or `server`; default: both")])
             .answers::<AgentHealth>(),

@@ -11,7 +11,7 @@ mod acl_login;
 mod acl_roles;
 mod acl_tokens;
 mod admission;
-mod agent;
+pub(crate) mod agent;
 mod allocations;
 mod audit_log;
 mod autopilot;

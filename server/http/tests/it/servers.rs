@@ -61,6 +61,8 @@ pub struct Servers {
     /// Where the leader is, if this is a follower. It lacks the keys, as one does that has just joined.
     leader: Option<SocketAddr>,
     pub knows_leader: Mutex<bool>,
+    /// Whether this server has restarted, and does not know how far its log is committed.
+    pub is_behind: Mutex<bool>,
     /// Whether the root key and the CA appear as soon as a request waits for them.
     creates_on_demand: bool,
     /// Number of waits that have ended.
@@ -131,6 +133,7 @@ impl Servers {
             state,
             leader,
             knows_leader: Mutex::new(true),
+            is_behind: Mutex::new(false),
             creates_on_demand: true,
             woken: Mutex::new(0),
             asked: Mutex::default(),
@@ -283,6 +286,9 @@ impl orch_http::control::RegionAccess for Servers {
 
 #[async_trait]
 impl StateAccess for Servers {
+    async fn ensure_caught_up(&self) -> Result<(), Error> {
+        if *self.is_behind.lock() { Err(Error::new(Kind::Unavailable, "behind")) } else { Ok(()) }
+    }
     async fn view(&self, consistency: Consistency) -> Result<View, Error> {
         if consistency == Consistency::Linearizable && !*self.knows_leader.lock() {
             return Err(Error::no_leader());

@@ -195,6 +195,13 @@ impl Snapshots {
         }
     }
 
+    /// Size in bytes and age of the newest snapshot; `None` if there is none that can be read.
+    pub(super) fn newest_size_and_age(&self) -> Option<(u64, Duration)> {
+        let file = self.files_with_suffix(".snap").ok()?.pop()?.metadata().ok()?;
+        // A time in the future is of a wrong clock, and must not postpone the next snapshot.
+        Some((file.len(), file.modified().ok()?.elapsed().unwrap_or(Duration::MAX)))
+    }
+
     /// Log index of the second newest snapshot; 0 if there is none.
     ///
     /// The log is kept from there on, so that a damaged newest snapshot can be replaced.

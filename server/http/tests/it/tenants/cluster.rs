@@ -30,7 +30,7 @@ const SNAPSHOT_HEADER: usize = 10;
 pub struct Cluster {
     pub victim: Tenant,
     pub neighbour: Tenant,
-    servers: Arc<Servers>,
+    pub servers: Arc<Servers>,
     nodes: Arc<Nodes>,
     router: Router,
     initial: Arc<State>,

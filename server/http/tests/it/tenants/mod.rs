@@ -181,3 +181,20 @@ async fn a_task_of_another_tenant_neither_sees_nor_changes_the_victims_data() {
 async fn a_caller_without_a_token_neither_sees_nor_changes_the_victims_data() {
     assert_isolated_from(Intruder::Anonymous).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_restarted_server_that_does_not_know_its_state_answers_only_about_its_health() {
+    let mut cluster = Cluster::new().await;
+    let routes = cluster.routes().await;
+    let examples = lines("examples.txt");
+    *cluster.servers.is_behind.lock() = true;
+    for route in &routes {
+        for template in route.templates(&examples) {
+            let request = template.with(&["path"], json!("<job>")).of(&cluster.victim);
+            for token in ["", &cluster.victim.token] {
+                let (status, _, _) = cluster.send(&request, token).await;
+                assert_eq!(status == 503, route.name != "GET /v1/agent/health", "{request}: {status}");
+            }
+        }
+    }
+}
