@@ -42,6 +42,9 @@ pub struct TaskSpec {
     pub env: BTreeMap<String, String>,
     /// The user to run as; `None` is the driver's default.
     pub user: Option<String>,
+    /// User IDs that the node denies to this task. The agent has checked `user` against them as the host resolves it; a
+    /// driver that resolves it otherwise must check again.
+    pub denied_uids: Vec<u32>,
     pub limits: TaskLimits,
     pub dirs: TaskDirs,
     pub logs: LogSpec,

@@ -4,14 +4,19 @@
 //! and could block on the network.
 
 use std::fmt;
-use std::io;
+use std::fs::File;
+use std::io::{self, Read as _};
 use std::ops::RangeInclusive;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, AsRawFd as _};
 use std::path::Path;
 use std::str::FromStr;
 
+use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use nix::unistd::{Gid, Uid};
 use serde::{Deserialize, Serialize};
+
+/// The most that is read of an image's `/etc/passwd` or `/etc/group`.
+const MAX_IMAGE_FILE: u64 = 1 << 20;
 
 /// The numeric user and groups of a task.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -120,7 +125,8 @@ fn own_ids() -> UserIds {
 }
 
 impl Denied<'_> {
-    fn check(self, ids: &UserIds) -> Result<(), UserError> {
+    /// Fails if the user or one of the groups is denied.
+    pub fn check(self, ids: &UserIds) -> Result<(), UserError> {
         if self.uids.contains(ids.uid) {
             return Err(UserError::Denied { kind: "user", id: ids.uid });
         }
@@ -133,7 +139,8 @@ impl Denied<'_> {
 }
 
 /// The contents of `/etc/passwd` and `/etc/group`.
-struct UserDatabase {
+#[derive(Default)]
+pub struct UserDatabase {
     passwd: String,
     group: String,
 }
@@ -165,7 +172,14 @@ impl UserDatabase {
         Ok(Self { passwd: read("/etc/passwd")?, group: read("/etc/group")? })
     }
 
-    fn find(&self, text: &str) -> Result<UserIds, UserError> {
+    /// The users of the root file system at `root`. A file that cannot be read names no user. Blocks.
+    pub fn of_image(root: &Path) -> Self {
+        let read = |path| read_in_root(root, path).unwrap_or_default();
+        Self { passwd: read("/etc/passwd"), group: read("/etc/group") }
+    }
+
+    /// Resolves `<user>` or `<user>:<group>`, each a name or a number.
+    pub fn find(&self, text: &str) -> Result<UserIds, UserError> {
         let (user, group) = match text.split_once(':') {
             Some((user, group)) => (user, Some(group)),
             None => (text, None),
@@ -192,7 +206,8 @@ impl UserDatabase {
         self.passwd.lines().filter_map(account).find(wanted)
     }
 
-    fn home(&self, uid: u32) -> Option<String> {
+    /// The home directory of the user with this ID.
+    pub fn home(&self, uid: u32) -> Option<String> {
         let line = self.passwd.lines().find(|line| account(line).is_some_and(|account| account.uid == uid))?;
         line.split(':').nth(5).filter(|home| home.starts_with('/')).map(str::to_owned)
     }
@@ -218,11 +233,25 @@ impl UserDatabase {
     }
 }
 
+/// Reads a regular file below `root`, which its links cannot leave.
+fn read_in_root(root: &Path, path: &str) -> io::Result<String> {
+    // As a location first: to open a device or a pipe of an image would have effects, or block.
+    let resolve = ResolveFlag::RESOLVE_IN_ROOT | ResolveFlag::RESOLVE_NO_MAGICLINKS;
+    let how = OpenHow::new().flags(OFlag::O_PATH | OFlag::O_CLOEXEC).resolve(resolve);
+    let location = File::from(openat2(File::open(root)?, path, how)?);
+    if !location.metadata()?.is_file() {
+        return Err(io::ErrorKind::InvalidInput.into());
+    }
+    let mut bytes = Vec::new();
+    File::open(format!("/proc/self/fd/{}", location.as_raw_fd()))?.take(MAX_IMAGE_FILE).read_to_end(&mut bytes)?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
 fn account(line: &str) -> Option<Account<'_>> {
     let mut fields = line.split(':');
     let name = fields.next()?;
-    let uid = fields.nth(1)?.parse().ok()?;
-    let gid = fields.next()?.parse().ok()?;
+    let uid = id_of(fields.nth(1)?)?;
+    let gid = id_of(fields.next()?)?;
     Some(Account { name, uid, gid })
 }
 

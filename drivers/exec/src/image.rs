@@ -8,6 +8,7 @@ use orch_driver::TaskDirs;
 use orch_supervisor::Layers;
 
 use crate::host_path::HostPath;
+use crate::sandbox::KERNELS;
 
 /// Parts of a task's directory that the task can write to, where it could create a link to any place.
 const WRITABLE: [&str; 4] = ["local", "secrets", "tmp", "private"];
@@ -26,6 +27,10 @@ pub(crate) enum ImageError {
     Missing(String),
     #[error("the path of an image must not contain a colon, comma or backslash: {}", .0.display())]
     Name(PathBuf),
+    #[error(
+        "{0} in the image is a symbolic link: it must be a directory or missing, because the kernel's files go there"
+    )]
+    KernelLink(&'static str),
     #[error("cannot create {}", path.display())]
     Make { path: PathBuf, source: io::Error },
 }
@@ -54,6 +59,9 @@ pub(crate) fn layers(named: &str, task_dir: &Path, image_dirs: &[PathBuf]) -> Re
         if !image.symlink_metadata().is_ok_and(|found| found.is_dir()) {
             return Err(ImageError::Missing(named.to_owned()));
         }
+    }
+    if let Some(link) = KERNELS.into_iter().find(|path| image.join(path.trim_start_matches('/')).is_symlink()) {
+        return Err(ImageError::KernelLink(link));
     }
     let own = task_dir.join("private/image");
     let changes = own.join("changes");

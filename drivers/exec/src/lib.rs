@@ -32,6 +32,7 @@ mod plan;
 mod resolver;
 mod sandbox;
 mod upper;
+mod user;
 
 pub use capabilities::{CapabilitySet, UnknownCapability};
 pub use config::{Config, NamespaceMode, OPTIONS, default_chroot_env};

@@ -8,7 +8,7 @@ use orch_driver::{Error, TaskDevice, TaskDirs, TaskMount, TaskSpec};
 use orch_failure::ErrorChain;
 use orch_host::cgroup::Limits;
 use orch_host::programs::DEFAULT_PATH;
-use orch_host::users::{self, Denied, UserIds};
+use orch_host::users::UserIds;
 use orch_supervisor::{
     CgroupSpec, DriverTasks, LogSpec, NetworkSpec, PlannedTask, SpawnSpec, TaskPlanner, limits_of, quota_of,
 };
@@ -17,17 +17,12 @@ use crate::config::{Config, NamespaceMode, TaskConfig};
 use crate::host_path::HostPath;
 use crate::merge::{self, Mounted, OverlayLink};
 use crate::sandbox::{self, DeviceNode, Mountpoint, SandboxInput, SandboxPlan};
+use crate::user::{self, TaskUser};
 use crate::{host, image, mountpoints, resolver, upper};
-
-/// The user of a task that names none.
-const DEFAULT_USER: &str = "nobody";
 
 /// Plans the process of `spec`. Blocks on the disk.
 pub(crate) fn make(mut spec: TaskSpec, node: &Config) -> Result<PlannedTask, Error> {
     let task = TaskConfig::read(&spec.config, node)?;
-    let denied = Denied { uids: &node.denied_host_uids, gids: &node.denied_host_gids };
-    let user = spec.user.as_deref().filter(|user| !user.is_empty()).unwrap_or(DEFAULT_USER);
-    let user = users::resolve(Some(user), denied).map_err(|error| Error::permanent(ErrorChain(&error)))?;
     let held = host::held();
     // Only capabilities that the job names are an error. Default ones that the host lacks are left out below.
     let missing = task.requested - held;
@@ -68,6 +63,7 @@ pub(crate) fn make(mut spec: TaskSpec, node: &Config) -> Result<PlannedTask, Err
         chroot.into_iter().partition(|path| merge::is_shared(path, &spec.dirs, &mounted));
     let uppers = upper::layers_for_task(&spec.dirs, layers.as_ref(), &merged);
     let image = layers.as_ref().map(|layers| layers.image.as_path());
+    let TaskUser { ids: user, home, warning } = user::resolve(&spec, image, node)?;
     let additions = merge::find(&uppers, &spec.dirs, image, &mounted)?;
     let input = SandboxInput {
         dirs: &spec.dirs,
@@ -94,8 +90,7 @@ pub(crate) fn make(mut spec: TaskSpec, node: &Config) -> Result<PlannedTask, Err
     if let Some(user) = &user {
         give_secrets(&spec.dirs, user)?;
     }
-    let home = users::home(user.as_ref());
-    let mut warnings = Vec::new();
+    let mut warnings = Vec::from_iter(warning);
     if task.pid_mode == NamespaceMode::Host && !host::has_scopes() {
         let text = "with pid_mode \"host\" the task can signal other processes of its user: only Linux 6.12 and later can prevent it";
         warnings.push(text.to_owned());

@@ -15,9 +15,11 @@ use crate::upper::{self, UpperLayer};
 /// Options of `/dev/shm`. The kernel limits it to half of the host's memory, and it counts towards the task's limit.
 const SHARED_MEMORY: &str = "mode=1777";
 /// Mount points of kernel file systems. Nothing else can be mounted there.
-const KERNELS: [&str; 3] = ["/dev", "/proc", "/sys"];
-/// Kernel settings that tasks may read but not change.
-const LOCKED: [&str; 5] = ["/proc/sys", "/proc/sysrq-trigger", "/proc/irq", "/proc/bus", "/proc/fs"];
+pub(crate) const KERNELS: [&str; 3] = ["/dev", "/proc", "/sys"];
+/// Kernel settings that tasks may read but not change. Every kernel has them, so a sandbox without them is broken.
+const SETTINGS: &str = "/proc/sys";
+/// Further settings, which depend on the kernel's configuration.
+const LOCKED: [&str; 4] = ["/proc/sysrq-trigger", "/proc/irq", "/proc/bus", "/proc/fs"];
 /// Files that reveal too much about the host.
 const HIDDEN: [&str; 8] = [
     "/proc/acpi",
@@ -322,7 +324,8 @@ fn kernel_file_systems(private_ipc: bool, assigned: &[DeviceNode]) -> Vec<Step> 
         filesystem("proc", "/proc", "", plain),
         filesystem("sysfs", "/sys", "", MountFlags { read_only: true, ..plain }),
     ];
-    steps.extend(LOCKED.map(|path| Step::Lock { path: path.into() }));
+    steps.push(Step::Lock { path: SETTINGS.into(), is_optional: false });
+    steps.extend(LOCKED.map(|path| Step::Lock { path: path.into(), is_optional: true }));
     steps.push(filesystem("tmpfs", "/dev", "mode=0755,size=64k", devices));
     steps.extend(DEVICES.map(|(name, major, minor)| Step::Node { path: Path::new("/dev").join(name), major, minor }));
     steps.extend(device_nodes(assigned));

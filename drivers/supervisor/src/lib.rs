@@ -24,6 +24,7 @@ mod error;
 mod frame;
 mod frame_stream;
 mod hash;
+mod own_program;
 mod privileges;
 mod process;
 mod protocol;

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::spec::{ProcessExit, SpawnSpec, TaskEntry, TaskKey, TaskUsage};
 
 /// Must be increased with every change of a message type.
-pub const VERSION: u16 = 5;
+pub const VERSION: u16 = 6;
 
 /// The reply of a process that has become the supervisor, to the process that requested it. Any other reply is an error
 /// text.

@@ -55,7 +55,7 @@ fn hex(message: &impl Serialize) -> String {
 
 /// Agent and supervisor may be of different releases. Whoever changes these bytes has to raise [`VERSION`].
 #[test]
-fn the_bytes_of_version_5_do_not_change() {
+fn the_bytes_of_version_6_do_not_change() {
     let bind = |propagation| Step::Bind { source: "/usr".into(), target: "/usr".into(), read_only: true, propagation };
     let sandbox = Sandbox {
         namespaces: NAMESPACES,

@@ -88,7 +88,7 @@ pub enum Step {
         read_only: bool,
         propagation: Propagation,
     },
-    /// Mounts a file system of the kernel.
+    /// Mounts a file system of the kernel. No part of `target` may be a symbolic link.
     Filesystem {
         kind: String,
         target: PathBuf,
@@ -113,9 +113,10 @@ pub enum Step {
     Seal {
         path: PathBuf,
     },
-    /// Makes a file or directory read-only if it exists.
+    /// Makes a file or directory read-only. Only an optional one may be missing.
     Lock {
         path: PathBuf,
+        is_optional: bool,
     },
     /// Makes a file or directory appear empty if it exists. For files, `/dev/null` must exist already.
     Hide {
@@ -132,7 +133,7 @@ impl Step {
             | Self::Directory { path }
             | Self::Symlink { path, .. }
             | Self::Seal { path }
-            | Self::Lock { path }
+            | Self::Lock { path, .. }
             | Self::Hide { path } => path,
         }
     }

@@ -7,6 +7,7 @@ use std::os::fd::RawFd;
 pub(crate) const ATTR_RDONLY: u64 = 0x1;
 pub(crate) const ATTR_NOSUID: u64 = 0x2;
 pub(crate) const ATTR_NODEV: u64 = 0x4;
+pub(crate) const ATTR_NOEXEC: u64 = 0x8;
 
 const OPEN_TREE_CLONE: libc::c_uint = 1;
 const OPEN_TREE_CLOEXEC: libc::c_uint = libc::O_CLOEXEC as libc::c_uint;
@@ -30,6 +31,22 @@ pub(crate) fn open_tree(path: &CStr) -> Result<RawFd, i32> {
     let flags = OPEN_TREE_CLONE | OPEN_TREE_CLOEXEC | RECURSIVE;
     // SAFETY: the path ends with a zero byte and outlives the call.
     checked(unsafe { libc::syscall(libc::SYS_open_tree, libc::AT_FDCWD, path.as_ptr(), flags) })
+}
+
+/// Opens the directory at `path` as a location. Fails with `ELOOP` if any part of the path is a symbolic link.
+pub(crate) fn open_directory_without_links(path: &CStr) -> Result<RawFd, i32> {
+    #[repr(C)]
+    struct OpenHow {
+        flags: u64,
+        mode: u64,
+        resolve: u64,
+    }
+    let flags = u64::from((libc::O_PATH | libc::O_DIRECTORY | libc::O_CLOEXEC).unsigned_abs());
+    let how = OpenHow { flags, mode: 0, resolve: libc::RESOLVE_NO_SYMLINKS };
+    // SAFETY: the structure has the kernel's layout and outlives the call, like the path.
+    checked(unsafe {
+        libc::syscall(libc::SYS_openat2, libc::AT_FDCWD, path.as_ptr(), &raw const how, size_of::<OpenHow>())
+    })
 }
 
 /// Attaches a detached mount at `target`. Follows symbolic links there.

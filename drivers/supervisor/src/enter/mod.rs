@@ -24,6 +24,8 @@ pub(crate) use session::{HelperProgram, open};
 
 /// The first argument of a process that has to run [`main`].
 pub const MODE: &str = "__enter";
+/// The further argument for a command in a sandbox.
+const SANDBOXED: &str = "--sandboxed";
 
 /// The command to run, and the task to run it in.
 ///

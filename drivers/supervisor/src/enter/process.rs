@@ -18,7 +18,7 @@ use orch_driver::TerminalSize;
 use orch_host::PidFd;
 use orch_host::programs::DEFAULT_PATH;
 
-use super::{ExecReply, ExecRequest};
+use super::{ExecReply, ExecRequest, SANDBOXED};
 use crate::frame::{self, Frame, FrameReader, FrameWriter};
 use crate::privileges;
 use crate::protocol::Stage;
@@ -52,6 +52,10 @@ fn failed<E: Into<io::Error>>(action: &str) -> impl FnOnce(E) -> ExecFailure {
 }
 
 fn run(control: &OwnedFd) -> Result<(), ExecFailure> {
+    // Before the request is read, because this starts the process again.
+    if std::env::args_os().any(|argument| argument == SANDBOXED) {
+        crate::own_program::seal().map_err(failed("mounting orch's binary read-only"))?;
+    }
     let (body, fds) = receive(control).map_err(failed("reading the request"))?;
     let request: ExecRequest = frame::decode(&body).map_err(failed("reading the request"))?;
     let strings = CommandStrings::new(&request)?;

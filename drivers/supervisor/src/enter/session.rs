@@ -15,7 +15,7 @@ use orch_host::limits::OriginalLimits;
 use tokio::net::unix::pipe::{Receiver, Sender};
 
 use super::terminal::{Terminal, TerminalInput, TerminalOutput};
-use super::{ExecReply, ExecRequest, MODE};
+use super::{ExecReply, ExecRequest, MODE, SANDBOXED};
 use crate::frame;
 use crate::frame_stream::FrameStream;
 use crate::spec::TaskEntry;
@@ -90,6 +90,9 @@ async fn start(program: &HelperProgram, request: &ExecRequest) -> Result<Started
     ours.set_nonblocking(true).map_err(failed("creating a socket failed"))?;
     let mut command = tokio::process::Command::new(&program.exe);
     command.arg(MODE).env_clear().current_dir("/");
+    if request.context.confinement.is_some() {
+        command.arg(SANDBOXED);
+    }
     command.stdin(Stdio::from(OwnedFd::from(theirs))).stdout(Stdio::null()).stderr(Stdio::null());
     // The process ends when the connection does. Tokio reaps it.
     let child = command.spawn().map_err(failed(&format!("{} cannot be run", program.exe.display())))?;

@@ -35,6 +35,8 @@ const LOCKED: &[u8] = b"locked";
 /// The child, detached from its parent, returns when the supervisor ends. Must be called before any thread exists.
 pub fn run_supervisor(args: SupervisorArgs) -> Result<ExitCode, RunError> {
     check_threads()?;
+    // If this fails, tasks without a sandbox still run.
+    drop(crate::own_program::seal());
     if let Some(fd) = args.resume {
         return serve(args, None, |args| upgrade::inherit(args, fd));
     }

@@ -155,8 +155,12 @@ fn start(agent: &AgentCommand, socket: Option<OwnedFd>) -> io::Result<i32> {
 ///
 /// Returns the agent's exit code when the agent has ended for good and none of its tasks is running. Must be called
 /// before any thread exists.
-pub fn run_as_init(command: AgentCommand) -> Result<ExitCode, RunError> {
+pub fn run_as_init(mut command: AgentCommand) -> Result<ExitCode, RunError> {
     daemon::check_threads()?;
+    // If this fails, tasks without a sandbox still run.
+    if let Ok(exe) = crate::own_program::seal() {
+        command.exe = exe;
+    }
     let doing = |action: &'static str| move |source: io::Error| RunError::System { action: action.to_owned(), source };
     let signals = daemon::block_signals()?;
     let (ours, theirs) = socketpair(AddressFamily::Unix, SockType::SeqPacket, None, SockFlag::SOCK_CLOEXEC)

@@ -1,7 +1,8 @@
 //! Building a task's namespaces and file system between fork and exec.
 //!
 //! Bind sources are opened as detached mounts first. Then the root changes, and only then the mounts are attached. So
-//! no symbolic link in the task's directory can lead a mount out to the host.
+//! no symbolic link in the task's directory can lead a mount out to the host. File systems of the kernel are mounted
+//! without following links at all: the later steps protect them by their paths.
 
 use std::ffi::{CStr, CString};
 use std::os::fd::RawFd;
@@ -14,7 +15,7 @@ use orch_driver::Propagation;
 use super::reaper::{CommandLine, SpareMemory};
 use crate::protocol::Stage;
 use crate::sandbox::{Layers, MountFlags, Namespaces, Privileges, Sandbox, Step};
-use crate::sys;
+use crate::{own_program, sys};
 
 /// The stage that failed, its errno, and the index of the sandbox step if it was one.
 pub(super) type ChildError = (Stage, i32, Option<u16>);
@@ -61,7 +62,10 @@ enum PreparedStep {
         content: CString,
     },
     Seal(CString),
-    Lock(CString),
+    Lock {
+        path: CString,
+        is_optional: bool,
+    },
     Hide(CString),
 }
 
@@ -94,6 +98,9 @@ impl PreparedSandbox {
 
     /// Carries out the sandbox in a process with new namespaces. Async-signal-safe.
     pub(super) fn build(&self) -> Result<(), ChildError> {
+        if !own_program::is_sealed() {
+            return Err((Stage::Root, libc::EPERM, None));
+        }
         let numbered = || (0u16..).zip(&self.steps);
         // Before the namespace becomes private: afterwards shared propagation is lost.
         for (index, step) in numbered() {
@@ -154,7 +161,7 @@ impl PreparedStep {
                 close(tree);
                 Ok(())
             }
-            Self::Filesystem { kind, target, data, flags } => mount(kind, target, data, *flags),
+            Self::Filesystem { kind, target, data, flags } => mount_without_links(kind, target, data, *flags),
             Self::Node { path, device } => {
                 // SAFETY: the path ends with a zero byte and outlives the calls.
                 unsafe {
@@ -170,7 +177,8 @@ impl PreparedStep {
                 check(unsafe { libc::symlink(content.as_ptr(), path.as_ptr()) }.into())
             }
             Self::Seal(path) => sys::set_attributes(libc::AT_FDCWD, path, false, sys::ATTR_RDONLY, 0),
-            Self::Lock(path) => ignore_missing(lock(path)),
+            Self::Lock { path, is_optional: true } => ignore_missing(lock(path)),
+            Self::Lock { path, is_optional: false } => lock(path),
             Self::Hide(path) => ignore_missing(hide(path)),
         }
     }
@@ -201,6 +209,17 @@ fn hide(path: &CStr) -> Result<(), i32> {
 
 fn ignore_missing(result: Result<(), i32>) -> Result<(), i32> {
     if result == Err(libc::ENOENT) { Ok(()) } else { result }
+}
+
+/// Mounts on the very directory that was opened, by making it the working directory for a moment.
+fn mount_without_links(kind: &CStr, target: &CStr, data: &CStr, flags: libc::c_ulong) -> Result<(), i32> {
+    let directory = sys::open_directory_without_links(target)?;
+    // SAFETY: a system call on an open descriptor.
+    check(unsafe { libc::fchdir(directory) }.into())?;
+    close(directory);
+    mount(kind, c".", data, flags)?;
+    // SAFETY: a system call on a constant.
+    check(unsafe { libc::chdir(c"/".as_ptr()) }.into())
 }
 
 fn mount(kind: &CStr, target: &CStr, data: &CStr, flags: libc::c_ulong) -> Result<(), i32> {
@@ -244,7 +263,7 @@ fn prepare(step: &Step) -> Result<PreparedStep, String> {
         Step::Directory { path: at } => PreparedStep::Directory(path(at)?),
         Step::Symlink { path: at, content } => PreparedStep::Symlink { path: path(at)?, content: path(content)? },
         Step::Seal { path: at } => PreparedStep::Seal(path(at)?),
-        Step::Lock { path: at } => PreparedStep::Lock(path(at)?),
+        Step::Lock { path: at, is_optional } => PreparedStep::Lock { path: path(at)?, is_optional: *is_optional },
         Step::Hide { path: at } => PreparedStep::Hide(path(at)?),
     })
 }

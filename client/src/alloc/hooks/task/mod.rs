@@ -47,6 +47,7 @@ struct PreparedTask {
     variables: Variables,
     config: BTreeMap<String, serde_json::Value>,
     user: Option<String>,
+    denied_uids: Vec<u32>,
     mounts: Vec<TaskMount>,
     devices: Vec<TaskDevice>,
 }

@@ -27,9 +27,16 @@ impl TaskHook for UserHook {
             return Ok(());
         }
         let denied = format!("running as {user:?} is not allowed for tasks of the driver {driver:?} on this node");
-        match start_step(move || is_denied(&user, denylist.iter().map(String::as_str))).await {
-            Ok(false) => Ok(()),
-            Ok(true) => Err(PrepareError::Invalid(denied)),
+        let check = move || {
+            let uids = denylist.iter().filter_map(|name| uid_of(name)).collect();
+            (is_denied(&user, denylist.iter().map(String::as_str)), uids)
+        };
+        match start_step(check).await {
+            Ok((false, uids)) => {
+                prepared.denied_uids = uids;
+                Ok(())
+            }
+            Ok((true, _)) => Err(PrepareError::Invalid(denied)),
             Err(error) => Err(PrepareError::Setup(error.to_string())),
         }
     }

@@ -3,7 +3,7 @@
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener};
 
-use orch_driver::TaskSpec;
+use orch_driver::{Driver as _, ExecSpec, TaskSpec};
 use orch_driver_exec::Config;
 use orch_supervisor::testing::{TestNode, shell};
 use serde_json::{Value, json};
@@ -150,5 +150,23 @@ async fn links_that_a_task_leaves_do_not_redirect_mounts_of_the_next_run() {
     let error = orch_driver::Driver::start(&driver, spec).await.unwrap_err();
     assert!(error.to_string().contains("symbolic link"), "{error}");
     assert_eq!(std::fs::read_dir(outside.path()).unwrap().count(), 0);
+    node.close().await;
+}
+
+/// CVE-2019-5736 began with the runtime's own binary running inside a container.
+#[tokio::test]
+async fn the_binary_of_the_supervisor_cannot_be_run_in_a_task() {
+    let node = new_node();
+    let driver = node.driver(Config::default()).await;
+    let own = as_root(node.spec(json!({"command": "/proc/self/exe"})));
+    let refused = driver.start(own).await.unwrap_err().to_string();
+    assert!(refused.to_lowercase().contains("permission denied"), "{refused}");
+
+    let running = driver.start(as_root(node.spec(shell("sleep 600")))).await.unwrap();
+    let command = ExecSpec { command: vec!["/proc/self/exe".into()], terminal: None, env: Vec::new() };
+    let Err(refused) = driver.exec(&running.id, command).await else { panic!("the command has started") };
+    let refused = orch_failure::ErrorChain(&refused).to_string();
+    assert!(refused.to_lowercase().contains("permission denied"), "{refused}");
+    driver.destroy(&running.id).await.unwrap();
     node.close().await;
 }

@@ -113,3 +113,31 @@ async fn files_of_the_task_are_merged_into_its_image() {
     assert!(node.output(&driver, again).await.ends_with("port = 2\n"));
     node.close().await;
 }
+
+/// With `/proc -> /sys/l -> /p`, proc would land on `/p`, and sysfs would hide it from the steps that protect it.
+#[tokio::test]
+async fn an_image_cannot_move_the_kernels_file_systems_by_links() {
+    let (node, driver) = node_with_driver().await;
+    let spec = node.spec(json!({"command": "cat", "args": ["/p/self/mounts"], "image": "rootfs"}));
+    let rootfs = spec.dirs.task.join("rootfs");
+    image(&rootfs);
+    for directory in ["sys", "p"] {
+        std::fs::create_dir(rootfs.join(directory)).unwrap();
+    }
+    symlink("/sys/l", rootfs.join("proc")).unwrap();
+    symlink("/p", rootfs.join("sys/l")).unwrap();
+    let refused = driver.start(spec).await.unwrap_err();
+    assert!(refused.to_string().contains("/proc in the image is a symbolic link"), "{refused}");
+    node.close().await;
+}
+
+#[tokio::test]
+async fn a_user_of_the_image_alone_runs_the_task() {
+    let (node, driver) = node_with_driver().await;
+    let mut spec = node.spec(json!({"command": "/bin/sh", "args": ["-c", "id -u; echo $HOME"], "image": "rootfs"}));
+    image(&spec.dirs.task.join("rootfs"));
+    std::fs::write(spec.dirs.task.join("rootfs/etc/passwd"), "only-here:x:70:70::/srv:/bin/sh\n").unwrap();
+    spec.user = Some("only-here".to_owned());
+    assert_eq!(node.output(&driver, spec).await, "70\n/srv\n");
+    node.close().await;
+}
