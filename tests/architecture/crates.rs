@@ -43,7 +43,11 @@ pub(crate) const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     // Decides on counts from the state and from reports, as the scheduler decides on nodes.
     ("orch-autoscaler", &["orch-model", "orch-state"]),
     // Turns the state and the scheduler's findings into the sentences that the API returns.
-    ("orch-explain", &["orch-api", "orch-ingress-tags", "orch-model", "orch-scheduler", "orch-state"]),
+    // The overview lists the stored jobs that admission would refuse.
+    (
+        "orch-explain",
+        &["orch-admission", "orch-api", "orch-ingress-tags", "orch-model", "orch-scheduler", "orch-state"],
+    ),
     // An HTTP client of Prometheus. It does not depend on scaling policies.
     ("orch-prometheus", &["orch-http-client", "orch-model"]),
     // The formats of metrics and traces. It names evaluations and jobs, and knows neither the state nor a node.

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::diff::{UpdateKind, update_kind};
+use crate::diff::{UpdateKind, UpdateRule};
 use crate::job::{Job, TaskGroup};
 use crate::time::Timestamp;
 
@@ -109,10 +109,10 @@ impl JobProgress {
     /// The progress with which `new` begins; `self` is the progress of the previous version. `history` has the earlier
     /// versions, oldest first.
     ///
-    /// Servers run this while they apply a command, so any change to its results, or to what [`update_kind`] finds
+    /// Servers run this while they apply a command, so any change to its results, or to what `update_kind` finds
     /// destructive, needs a new rules version.
     #[must_use]
-    pub fn for_version(&self, history: &[&Job], new: &Job) -> Self {
+    pub fn for_version(&self, history: &[&Job], new: &Job, update_kind: UpdateRule) -> Self {
         let is_gated = |group: &&TaskGroup| new.dependencies_of(group).next().is_some();
         let gated = new.task_groups.iter().filter(|_| !new.stop && !new.is_template()).filter(is_gated);
         let mut next = Self {

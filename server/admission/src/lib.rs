@@ -11,11 +11,14 @@
 //! - A rule that needs only the job is in [`orch_model::admission`], so that the command line applies it, too.
 //! - A rule that must hold at the commit is also in `orch_state`'s `apply`, because the snapshot here may be outdated.
 //!
-//! Reading order: `inputs`, `checks`, `admit`.
+//! [`risks`] are the rules that only new parts of a job must meet.
+//!
+//! Reading order: `inputs`, `checks`, `risks`, `admit`.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 #![warn(clippy::wildcard_enum_match_arm)]
 
+pub mod risks;
 pub mod task_variables;
 
 mod admit;

@@ -185,3 +185,6 @@ pub const RULES_WITH_VARIABLE_READERS: u16 = 10;
 
 /// A join token admits both the server and the client of an agent.
 pub const RULES_WITH_TOKENS_FOR_BOTH: u16 = 10;
+
+/// Stating the default `access_mode` of a volume replaces no allocation, and by itself makes no new version of the job.
+pub const RULES_WITH_STATED_ACCESS: u16 = 11;

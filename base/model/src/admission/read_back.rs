@@ -35,25 +35,9 @@ pub fn close_sidecar_ports(job: &mut Job) {
 
 /// Gives a canonical job the forms in which an earlier release has `stored` it, so that they replace no allocation.
 pub fn keep_stored_forms(job: &mut Job, stored: &Job) {
-    keep_volume_modes(job, stored);
     derived_ports::move_task_ports(job, |group| {
         stored
             .group(&group.name)
             .is_some_and(|before| before.networks == group.networks && before.task_ports().is_empty())
     });
-}
-
-/// Gives host volumes the modes of the `stored` job where both mean the same.
-///
-/// Releases up to 0.2.0 stored the default modes, and any change of a volume replaces the allocations.
-fn keep_volume_modes(job: &mut Job, stored: &Job) {
-    for group in job.task_groups.iter_mut().filter(|group| !group.volumes.is_empty()) {
-        let Some(before) = stored.group(&group.name) else { continue };
-        for (name, volume) in group.volumes.iter_mut().filter(|(_, volume)| volume.r#type == "host") {
-            if let Some(old) = before.volumes.get(name).filter(|old| old.host_modes() == volume.host_modes()) {
-                volume.access_mode.clone_from(&old.access_mode);
-                volume.attachment_mode.clone_from(&old.attachment_mode);
-            }
-        }
-    }
 }

@@ -13,7 +13,7 @@ mod update;
 pub use annotate::annotate;
 pub use compare::diff;
 pub use types::{DiffType, FieldDiff, JobDiff, ObjectDiff, TaskDiff, TaskGroupDiff};
-pub use update::{UpdateKind, same_spec, update_kind};
+pub use update::{UpdateKind, UpdateRule, literal_update_kind, same_spec, update_kind};
 
 #[cfg(test)]
 mod tests;

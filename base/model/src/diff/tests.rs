@@ -346,3 +346,16 @@ fn the_rollout_of_a_variable_names_it() {
     let added = serde_json::to_string(&diff(None, &plain)).unwrap();
     assert!(!added.contains("VariableIndexes"), "{added}");
 }
+
+#[test]
+fn stating_the_default_mode_of_a_volume_replaces_no_allocation() {
+    let with_mode = |mode: &str| {
+        let mut value = base();
+        value["TaskGroups"][0]["Volumes"] = json!({"v": {"Type": "host", "Source": "v", "AccessMode": mode}});
+        job(value)
+    };
+    let (unstated, stated) = (with_mode(""), with_mode("single-node-writer"));
+    assert_eq!(update_kind(&unstated, &stated, "web"), UpdateKind::InPlace);
+    assert_eq!(literal_update_kind(&unstated, &stated, "web"), UpdateKind::Destructive);
+    assert_eq!(update_kind(&unstated, &with_mode("single-node-single-writer"), "web"), UpdateKind::Destructive);
+}

@@ -27,6 +27,20 @@ pub enum UpdateKind {
 /// feasible: datacenter, pool, constraints and resources.
 pub fn update_kind(old: &Job, new: &Job, group: &str) -> UpdateKind {
     let (Some(before), Some(after)) = (old.group(group), new.group(group)) else { return UpdateKind::Destructive };
+    if before.volumes == after.volumes {
+        return literal_update_kind(old, new, group);
+    }
+    let mut reworded = after.clone();
+    reworded.word_volumes_like(before, |_, _| true);
+    if replaces(old, before, new, &reworded) { UpdateKind::Destructive } else { UpdateKind::InPlace }
+}
+
+/// [`update_kind`] or [`literal_update_kind`].
+pub type UpdateRule = fn(&Job, &Job, &str) -> UpdateKind;
+
+/// [`update_kind`] as entries up to rules 10 are applied: stating the default mode of a volume replaces the allocations.
+pub fn literal_update_kind(old: &Job, new: &Job, group: &str) -> UpdateKind {
+    let (Some(before), Some(after)) = (old.group(group), new.group(group)) else { return UpdateKind::Destructive };
     if replaces(old, before, new, after) {
         return UpdateKind::Destructive;
     }

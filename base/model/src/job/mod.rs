@@ -10,6 +10,7 @@ mod connect;
 mod container;
 mod dependency;
 mod disconnect;
+mod empty_mounts;
 mod group;
 mod network;
 mod placement;
@@ -46,6 +47,7 @@ pub use connect::{
 pub use dependency::Dependency;
 pub(crate) use dependency::find_cycle;
 pub use disconnect::CONTACT_TIMEOUT;
+pub use empty_mounts::EmptyMount;
 pub use group::{Consul, DisconnectStrategy, EphemeralDisk, ScalingPolicy, TaskGroup};
 pub use kinds::{
     ChangeMode, Condition, DelayFunction, HealthCheck, JobStatus, JobType, LifecycleKind, NetworkMode, Operator,

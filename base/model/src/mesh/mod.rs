@@ -29,6 +29,12 @@ use crate::job::{Service, TaskGroup};
 /// The network mode of a group that joins the mesh: `bridge`, plus an address in the mesh.
 pub const MESH_MODE: &str = "mesh";
 
+/// The port at which a node takes links, unless its configuration names another.
+pub const DEFAULT_PORT: u16 = 4650;
+
+/// The user ID of the relay. A task with it could read the relay's keys, unless it runs in a container.
+pub const RELAY_USER: u32 = 65_531;
+
 /// The attribute with the address and port at which a node takes links. A node on loopback has none.
 pub const ENDPOINT_ATTRIBUTE: &str = "unique.orch.mesh.endpoint";
 /// The attribute of a node that joins the links of nodes behind NAT.

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use orch_acl::Acl;
-use orch_model::job::{JobType, TaskGroup};
+use orch_model::job::{JobType, TaskGroup, VolumeRequest};
 use orch_model::volume::VolumeAsk;
 use orch_model::{Allocation, Job, Node};
-use orch_state::State;
+use orch_state::{RULES_WITH_STATED_ACCESS, State};
 
 use super::Denial;
 use crate::inputs::Inputs;
@@ -23,6 +23,17 @@ pub(super) fn permit(submitter: &Acl, job: &Job) -> Result<(), Denial> {
         }
     }
     Ok(())
+}
+
+/// Gives host volumes the default modes as the stored job words them, where another wording would count as a change.
+pub(super) fn keep_stored_modes(&Inputs { state, .. }: &Inputs<'_>, job: &mut Job) {
+    let Some(stored) = state.job(&job.key()) else { return };
+    if state.rules() < RULES_WITH_STATED_ACCESS {
+        // An older server would replace the allocations.
+        job.word_volumes_like(stored, |_, _| true);
+    } else {
+        job.word_volumes_like(stored, VolumeRequest::omits_modes_of);
+    }
 }
 
 /// The warnings do not name jobs of other namespaces.

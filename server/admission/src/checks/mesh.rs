@@ -1,13 +1,13 @@
 //! Rules about the mesh that depend on the cluster's settings and addresses.
 
 use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 
-use orch_model::Job;
 use orch_model::admission::{self, Report};
 use orch_model::job::{Port, Service, TaskGroup};
 use orch_model::load::ServiceName;
-use orch_model::mesh::{MAX_SERVICE_ADDRESSES, MeshOptions, offered_services};
+use orch_model::mesh::{DEFAULT_PORT, ENDPOINT_ATTRIBUTE, MAX_SERVICE_ADDRESSES, MeshOptions, offered_services};
+use orch_model::{Job, Node};
 
 use super::field_error;
 use crate::inputs::Inputs;
@@ -99,4 +99,34 @@ pub(super) fn warnings(&Inputs { state, .. }: &Inputs<'_>, job: &Job) -> Vec<Str
         warnings.push("the intentions in Consul do not apply: import them with `orch intention apply`".to_owned());
     }
     warnings
+}
+
+/// Warns of a static port at which nodes take the links of the mesh. It is no error, because each node chooses its own.
+pub(super) fn reserved_port_warnings(&Inputs { state, .. }: &Inputs<'_>, job: &Job) -> Vec<String> {
+    let is_of_mesh = |port: u16| match state.nodes().next() {
+        Some(_) => state.nodes().any(|node| takes_links_at(node, port)),
+        None => port == DEFAULT_PORT,
+    };
+    let mut warnings = Vec::new();
+    for group in &job.task_groups {
+        let of_tasks = group.tasks.iter().flat_map(|task| &task.resources).flat_map(|resources| &resources.networks);
+        let ports = group.networks.iter().chain(of_tasks).flat_map(|network| &network.reserved_ports);
+        for Port { label, value, .. } in ports.filter(|port| u16::try_from(port.value).is_ok_and(is_of_mesh)) {
+            warnings.push(format!(
+                "group {:?} > port {label:?}: nodes reserve port {value} for the mesh, so the group is not placed on them: \
+                 choose another, or give their agents `ports {{ mesh = PORT }}`",
+                group.name
+            ));
+        }
+    }
+    warnings
+}
+
+fn takes_links_at(node: &Node, port: u16) -> bool {
+    if !node.described.reserved.ports.contains(port) {
+        return false;
+    }
+    // A node on loopback names no endpoint, and an advertised one may have a router's port.
+    let endpoint = node.described.attributes.get(ENDPOINT_ATTRIBUTE).and_then(|text| text.parse::<SocketAddr>().ok());
+    port == DEFAULT_PORT || endpoint.is_some_and(|endpoint| endpoint.port() == port)
 }

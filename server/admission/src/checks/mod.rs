@@ -22,6 +22,7 @@ mod node_pool;
 mod parent;
 mod periodic;
 mod quota;
+mod risks;
 mod server_versions;
 mod specification;
 mod upstreams;
@@ -46,6 +47,10 @@ const CHECKS: &[Check] = &[
     IfValid(dependencies::check),
     IfValid(autoscaling::check),
     IfValid(mesh::check_addresses),
+    IfValid(risks::check),
+    // After the risks, which judge the modes that were sent.
+    Rewrite(host_volumes::keep_stored_modes),
+    Warn(mesh::reserved_port_warnings),
     Warn(canary_analysis::warnings),
     Warn(host_volumes::warnings),
     Warn(ingress_routes::warnings),

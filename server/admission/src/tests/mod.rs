@@ -12,6 +12,8 @@ use crate::{AdmittedJob, Inputs, Permissions, Refusal, Settings, admit};
 mod ingress_routes;
 mod mesh;
 mod quotas;
+mod risks;
+mod second_writer;
 mod server_versions;
 mod upstreams;
 
@@ -26,7 +28,8 @@ struct Cluster {
 impl Cluster {
     /// A cluster whose oldest server knows these rules.
     fn new(rules: u16) -> Self {
-        let settings = Settings { drivers: vec!["mock_driver", "agent_upgrade"], ..Settings::default() };
+        let settings =
+            Settings { drivers: vec!["mock_driver", "agent_upgrade", "docker", "podman"], ..Settings::default() };
         let mut cluster = Self { state: State::default(), settings };
         cluster.write(Command::FormCluster(FormCluster { cluster_id: ClusterId::default(), version: rules }));
         cluster

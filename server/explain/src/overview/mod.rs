@@ -5,6 +5,7 @@
 mod cluster;
 mod jobs;
 mod nodes;
+mod risks;
 mod severity;
 
 use orch_api::gitops::GitSource;
@@ -13,7 +14,7 @@ use orch_api::why::JobReasons;
 use orch_model::{Job, Namespace};
 use orch_state::State;
 
-pub use self::cluster::leader_problem;
+pub use self::cluster::{leader_problem, open_problem, open_until_upgraded_problem, recovery_key_problem};
 pub use self::jobs::examined_jobs;
 pub use self::nodes::{NodeLoad, node_loads};
 pub use self::severity::Severity;
@@ -43,6 +44,7 @@ pub fn problems(state: &State, findings: &Findings<'_>) -> Vec<(Severity, Cluste
     let of_sources: Vec<_> =
         findings.sources.iter().filter_map(|source| cluster::source_problem(source, &problems)).collect();
     problems.extend(of_sources);
+    problems.extend(risks::problems(state, findings.is_wanted));
     if let Some(is_visible) = findings.node_readers {
         problems.extend(nodes::problems(state, is_visible));
         problems.extend(state.regions().filter_map(|region| cluster::replication_problem(region)));

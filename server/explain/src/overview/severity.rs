@@ -8,6 +8,8 @@ pub enum Severity {
     LostNode,
     /// Tokens that were deleted in the authoritative region stay valid meanwhile.
     Replication,
+    /// Requests need no token.
+    Open,
     FailingJob,
     DegradedJob,
     WaitingJob,
@@ -21,11 +23,15 @@ pub enum Severity {
     /// One that is paused, or whose canaries wait for their promotion.
     HeldDeployment,
     Drain,
+    /// A stored job that admission would refuse if it were new.
+    RiskyJob,
     /// A CSI plugin whose job does not say whether a detach is a fence.
     UndeclaredFence,
     /// A node without allocations, such as one that was drained and then shut down.
     LostEmptyNode,
     FullNode,
+    /// Backups cannot restore the secrets.
+    NoRecoveryKey,
 }
 
 impl Severity {
@@ -44,8 +50,11 @@ impl Severity {
             Self::FailedNotifier => "NotifierFailed",
             Self::HeldDeployment => "DeploymentHeld",
             Self::Drain => "NodeDraining",
+            Self::RiskyJob => "JobAtRisk",
             Self::UndeclaredFence => "FenceUndeclared",
             Self::FullNode => "NodeFull",
+            Self::Open => "ClusterOpen",
+            Self::NoRecoveryKey => "RecoveryKeyMissing",
         }
     }
 }

@@ -101,7 +101,7 @@ async fn scale(mut call: Call, id: String) -> Result<Response, Error> {
     let group = target(&request, &key)?.to_owned();
     let count = count(&request)?;
     if let Some(count) = count {
-        within_limit(&call, &key, &group, count).await?;
+        admit_count(&call, &key, &group, count).await?;
     }
     let ScalingRequest { message, error, meta, enforce_index, job_modify_index, .. } = request;
     let enforce_index = enforce_index.then_some(StateIndex(job_modify_index));
@@ -144,11 +144,23 @@ fn count(request: &ScalingRequest) -> Result<Option<u32>, Error> {
     count.map(Some).map_err(|_| Error::invalid(format!("scaling action count can't be above {}", u32::MAX)))
 }
 
-/// Applies the configured limit on a job's allocations. It is not part of the state, so `apply` cannot.
-async fn within_limit(call: &Call, key: &JobKey, group: &str, count: u32) -> Result<(), Error> {
-    let limit = call.agent.info.admission.max_count;
+/// Applies the rules of admission that depend on a count.
+async fn admit_count(call: &Call, key: &JobKey, group: &str, count: u32) -> Result<(), Error> {
     let view = call.agent.control()?.view(Consistency::Linearizable).await?;
     let job = view.job(key).ok_or_else(jobs::not_found)?;
+    within_limit(call.agent.info.admission.max_count, job, group, count)?;
+    let mut scaled = Job::clone(job);
+    for scaled in scaled.task_groups.iter_mut().filter(|scaled| scaled.name == group) {
+        scaled.count = i64::from(count);
+    }
+    match orch_admission::risks::judge(&view, &scaled).added.first() {
+        Some(risk) => Err(Error::invalid(risk.error.to_string())),
+        None => Ok(()),
+    }
+}
+
+/// Applies the configured limit on a job's allocations. It is not part of the state, so `apply` cannot.
+fn within_limit(limit: i64, job: &Job, group: &str, count: u32) -> Result<(), Error> {
     let others = job.task_groups.iter().filter(|other| other.name != group);
     let total = others.fold(i64::from(count), |sum, other| sum.saturating_add(other.count));
     if limit > 0 && total > limit {

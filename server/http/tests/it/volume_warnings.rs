@@ -1,4 +1,4 @@
-//! Warnings of host volumes with a namesake or a second writer.
+//! Host volumes with a namesake or a second writer.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use orch_state::commands::RegisterNode;
 use serde_json::json;
 
 use super::servers::{Servers, placement};
-use super::{put, router};
+use super::{get, put, router};
 
 fn add_node(servers: &Servers, description: NodeDescription) -> NodeId {
     let node_id = testing::node(2).build().id;
@@ -27,6 +27,10 @@ fn writer(id: &str, count: i64, request: VolumeRequest) -> Job {
     let request = VolumeRequest { r#type: "host".into(), source: "data".into(), ..request };
     job.task_groups[0].volumes.insert("data".into(), request);
     job
+}
+
+fn shared() -> VolumeRequest {
+    VolumeRequest { access_mode: "single-node-writer".into(), ..VolumeRequest::default() }
 }
 
 async fn warnings(router: &Router, job: Job) -> String {
@@ -65,6 +69,41 @@ async fn a_second_writer_of_a_configured_volume_is_warned_of() {
 
     let key = writer("one", 1, single).key();
     servers.commit(Plan { placements: vec![Placement { node_id, ..placement(1) }], ..servers.plan(&key, 1000) });
-    let second = warnings(&router, writer("two", 1, VolumeRequest::default())).await;
+    let second = warnings(&router, writer("two", 1, shared())).await;
     assert!(second.contains("one") && second.contains("does not keep two jobs apart"), "{second}");
+}
+
+#[tokio::test]
+async fn a_scale_may_not_add_a_writer_without_an_access_mode() {
+    let servers = Servers::new();
+    servers.register(writer("db", 3, VolumeRequest::default()), 1001);
+    let router = router(Some(servers), None);
+    let scale = async |count: u32| {
+        put(&router, "/v1/job/db/scale", &json!({"Count": count, "Target": {"Group": "web"}}).to_string()).await
+    };
+    for count in [2, 0, 1] {
+        assert_eq!(scale(count).await.status, 200, "{count}");
+    }
+    let refused = scale(2).await;
+    assert!(refused.status == 400 && refused.body.contains("access_mode = "), "{}", refused.body);
+
+    warnings(&router, writer("db", 1, shared())).await;
+    assert_eq!(scale(2).await.status, 200);
+}
+
+#[tokio::test]
+async fn a_stored_job_with_two_writers_is_a_problem_until_it_states_its_mode() {
+    let servers = Servers::new();
+    servers.register(writer("db", 2, VolumeRequest::default()), 1001);
+    let router = router(Some(servers), None);
+    let risks = async || {
+        let overview = get(&router, "/v1/orch/overview").await.json();
+        let problems = overview["Problems"].as_array().unwrap().iter();
+        problems.filter(|problem| problem["State"] == "at_risk").map(|problem| problem["Text"].to_string()).collect()
+    };
+    let listed: Vec<_> = risks().await;
+    assert!(listed.len() == 1 && listed[0].contains("access_mode = "), "{listed:?}");
+
+    warnings(&router, writer("db", 2, shared())).await;
+    assert_eq!(risks().await, [""; 0]);
 }

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use orch_model::deployment::{DeploymentStatus, GroupRollout};
-use orch_model::diff::{UpdateKind, update_kind};
+use orch_model::diff::UpdateKind;
 use orch_model::evaluation::Trigger;
 use orch_model::scaling::ScalingEvent;
 use orch_model::{Deployment, EvalId, Job, JobVersionKey};
@@ -101,6 +101,7 @@ impl Autoscale {
         let gate = state.job_row(&self.job.job)?.progress.gate(&self.group);
         // Behind its gate, the group wakes in its old version.
         let old = state.last_served(job, &self.group).filter(|_| !gate.is_open());
+        let update_kind = state.update_rule();
         let is_replaced = old.is_some_and(|old| update_kind(&old.job, job, &self.group) == UpdateKind::Destructive);
         let canaries = if is_replaced { u32::try_from(update.canary()).unwrap_or(0).min(self.to) } else { 0 };
         // The sleep may have been too short to stop the group's instances.

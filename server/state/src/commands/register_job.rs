@@ -59,6 +59,7 @@ impl RegisterJob {
         let is_retry = !job.is_batch() && tx.state.job_row(&job.key()).is_some_and(|row| row.progress.has_skipped());
         let job = match current {
             Some(current) if same_spec(&current, &job) && !is_retry => current,
+            Some(current) if !is_retry && only_rewords_volumes(tx, &current, &job) => self.reword(tx, &current, job),
             Some(_) | None => write_version(tx, job, self.submission.clone().map(Arc::new)),
         };
         // Periodic and parameterized jobs have nothing to schedule: only their children run.
@@ -67,6 +68,20 @@ impl RegisterJob {
         }
         tx.put_eval(requested_eval(self.eval_id, &job, self.eval_priority, Trigger::JobRegister));
         Reply::Job { eval_id: Some(self.eval_id), job_modify_index: job.job_modify_index }
+    }
+
+    /// Gives the current version the volumes of `job`. A new version would run a batch job again.
+    fn reword(&self, tx: &mut Tx<'_>, current: &Job, job: Job) -> Arc<Job> {
+        let version = current.version_key();
+        tx.change_version(&version, tx.index.0, |stored| {
+            for (group, sent) in stored.task_groups.iter_mut().zip(job.task_groups) {
+                group.volumes = sent.volumes;
+            }
+        });
+        if let Some(submission) = &self.submission {
+            tx.state.submissions.insert(version, Arc::new(submission.clone()));
+        }
+        tx.state.job(&current.key()).cloned().expect("the job was changed above")
     }
 
     /// Copies the preserved counts and resources from the stored job.
@@ -98,4 +113,15 @@ impl RegisterJob {
         }
         (self.preserve_counts, self.preserve_resources) = (false, false);
     }
+}
+
+/// Whether `job` differs from the `current` one at most in stating or omitting the default modes of host volumes.
+fn only_rewords_volumes(tx: &Tx<'_>, current: &Job, job: &Job) -> bool {
+    let mut groups = current.task_groups.iter().zip(&job.task_groups);
+    if tx.rules < crate::RULES_WITH_STATED_ACCESS || groups.all(|(old, new)| old.volumes == new.volumes) {
+        return false;
+    }
+    let mut reworded = job.clone();
+    reworded.word_volumes_like(current, |_, _| true);
+    same_spec(current, &reworded)
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use orch_model::diff::{UpdateRule, literal_update_kind, update_kind};
 use orch_model::job::TaskGroup;
 use orch_model::progress::{Gate, JobProgress};
 use orch_model::{Job, JobKey};
@@ -75,8 +76,15 @@ pub(crate) fn for_version(state: &State, job: &Job) -> Arc<JobProgress> {
     let key = job.key();
     let previous = state.job_row(&key).map(|row| Arc::clone(&row.progress)).unwrap_or_default();
     let history: Vec<&Job> = state.job_versions(&key).map(Arc::as_ref).collect();
-    let next = previous.for_version(&history, job);
+    let next = previous.for_version(&history, job, state.update_rule());
     if next == *previous { previous } else { Arc::new(next) }
+}
+
+impl State {
+    /// How `apply` decides whether a new version replaces allocations.
+    pub(crate) fn update_rule(&self) -> UpdateRule {
+        if self.rules() >= crate::RULES_WITH_STATED_ACCESS { update_kind } else { literal_update_kind }
+    }
 }
 
 /// Updates the indexes for a job, which may have been removed.

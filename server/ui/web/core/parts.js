@@ -49,6 +49,7 @@ const STATES = [
   ["good", "healthy running ready alive successful success passing leader valid synced"],
   ["busy", "starting deploying pending initializing draining syncing progressing"],
   ["warn", "waiting degraded blocked paused unknown disconnected full ineligible unplaced drifted orphaned reverted"],
+  ["warn", "at_risk"],
   ["bad", "failing failed failure lost down unhealthy critical expired no_leader conflict"],
 ];
 

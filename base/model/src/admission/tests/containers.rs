@@ -30,8 +30,7 @@ fn ports_and_volumes_as_in_compose_get_the_block_to_write() {
         ("ignored by the driver", in_bridge("8080:80"), Warned("`static = 8080` and `to = 80`")),
         ("misspelt", ports("htp"), Warned("has no such `port`: the task will not start")),
         ("misspelt and ignored", in_bridge("http-2"), Warned("nothing is published")),
-        ("name", volumes("pgdata:/data:rw"), Warned("`destination = \"/data\"`")),
-        ("relative", volumes("./site:/www"), Warned("write the files to `local/site`")),
+        ("files", volumes("./site:/www:ro"), Warned("write the files to `local/site`")),
     ]);
 }
 
@@ -42,7 +41,7 @@ fn labels_and_directories_of_the_allocation_get_no_warning() {
         json!({"ports": ["http", "${NOMAD_META_port}"], "volumes": volumes}),
         json!({"volumes": ["pgdata:/data"], "volume_driver": "local"}),
     ] {
-        let report = rules(&canonical(container(config)), None, &ctx());
+        let report = rules(&canonical(container(config)), None, &AdmissionContext { servers_decide: true, ..ctx() });
         assert!(report.is_accepted() && report.warnings.is_empty(), "{report:?}");
     }
 }
@@ -59,4 +58,12 @@ fn options_that_the_network_of_the_group_overrides_are_warned_of() {
         assert_eq!(warnings("host", json!({option: "a"})), [""; 0]);
         assert_eq!(warnings("bridge", json!({option: "a", "network_mode": "shop"})), [""; 0]);
     }
+}
+
+#[test]
+fn a_loss_of_data_is_a_warning_only_before_the_servers_have_seen_the_job() {
+    let job = canonical(container(json!({"volumes": ["pgdata:/data:rw"]})));
+    let warnings = |servers_decide| rules(&job, None, &AdmissionContext { servers_decide, ..ctx() }).warnings_text();
+    assert!(warnings(true).contains("`destination = \"/data\"`"), "{}", warnings(true));
+    assert_eq!(warnings(false), "");
 }

@@ -69,7 +69,7 @@ fn the_modes_that_a_release_has_stored_are_no_change() {
     let stored = job(json!({"Source": "v", "AccessMode": "single-node-writer", "AttachmentMode": "file-system"}));
     for (volume, is_same) in [(json!({"Source": "v"}), true), (json!({"Source": "v", "ReadOnly": true}), false)] {
         let mut sent = job(volume);
-        keep_stored_forms(&mut sent, &stored);
+        sent.word_volumes_like(&stored, crate::job::VolumeRequest::omits_modes_of);
         assert_eq!(same_spec(&stored, &sent), is_same);
         assert_eq!(sent.task_groups[0].volumes["v"].access_mode.is_empty(), !is_same);
     }

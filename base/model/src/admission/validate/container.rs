@@ -6,9 +6,6 @@ use super::Checks;
 use crate::driver::Trait;
 use crate::job::{NetworkMode, NetworkResource, Task, TaskGroup};
 
-/// Directories that every task has. A source below them is meant to be part of the allocation.
-const TASK_DIRS: [&str; 6] = ["local", "secrets", "alloc", "tmp", "..", "."];
-
 pub(super) fn check(checks: &mut Checks<'_>, group: &TaskGroup, task: &Task) {
     let list = |option: &str| {
         let items = task.config.get(option).and_then(Value::as_array).into_iter().flatten();
@@ -21,9 +18,7 @@ pub(super) fn check(checks: &mut Checks<'_>, group: &TaskGroup, task: &Task) {
     for label in list("ports") {
         port(checks, group, task, &label);
     }
-    if task.config.get("volume_driver").is_none_or(|driver| driver == "") {
-        list("volumes").for_each(|mount| volume(checks, task, &mount));
-    }
+    volumes(checks, task);
     joined_network(checks, group, task);
 }
 
@@ -87,31 +82,11 @@ fn port_settings(published: &str) -> Option<String> {
     Some(format!("{host}`to = {to}`{address}{others}"))
 }
 
-fn volume(checks: &mut Checks<'_>, task: &Task, mount: &str) {
-    let Some((source, target)) = mount.split_once(':').filter(|(source, _)| !source.starts_with('/')) else { return };
-    let path = source.strip_prefix("./").filter(|path| !path.is_empty()).unwrap_or(source).trim_end_matches('/');
-    let first = path.split('/').next().unwrap_or_default();
-    let files = task
-        .templates
-        .iter()
-        .map(|template| &template.dest_path)
-        .chain(task.artifacts.iter().map(|artifact| &artifact.relative_dest));
-    let mut filled = files.map(|file| file.trim_start_matches("./").split('/').next().unwrap_or_default());
-    if TASK_DIRS.contains(&first) || filled.any(|filled| filled == first || filled == ".") {
-        return;
+fn volumes(checks: &mut Checks<'_>, task: &Task) {
+    for mount in task.empty_mounts() {
+        // Servers refuse a loss of data, unless the stored job has it.
+        if !mount.loses_data() || checks.ctx.servers_decide {
+            checks.warn_of("config", &mount.advice());
+        }
     }
-    let advice = if source.contains('/') {
-        format!(
-            "mounts an empty directory, because no file is sent with a job: write the files to `local/{path}` with a \
-             `template` or an `artifact`, and mount that"
-        )
-    } else {
-        let target = target.split(':').next().unwrap_or_default();
-        format!(
-            "is a directory that is deleted with the allocation: to keep the data, write `volume {source:?} {{ … }}` in the \
-             group, with `type = \"host\"` and `source = {source:?}`, and `volume_mount {{ … }}` in the task, with \
-             `volume = {source:?}` and `destination = {target:?}`"
-        )
-    };
-    checks.warn_of("config", &format!("{mount:?} in `volumes` {advice}"));
 }

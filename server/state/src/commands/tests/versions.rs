@@ -183,3 +183,23 @@ fn a_derived_version_keeps_the_source_and_has_its_own_submitter() {
         submissions.map(|submission| (submission.source.as_str(), submission.submitter.clone())).collect();
     assert_eq!(found, [("text", by("ana")), ("text", None), ("text", by("bo"))]);
 }
+
+#[test]
+fn stating_the_default_mode_of_a_volume_makes_no_version_from_rules_11_on() {
+    let with_mode = |mode: &str| {
+        let mut job = testing::job("web", 1);
+        let request =
+            orch_model::job::VolumeRequest { r#type: "host".into(), access_mode: mode.into(), ..Default::default() };
+        job.task_groups[0].volumes.insert("data".into(), request);
+        job
+    };
+    for (rules, mode, version) in
+        [(11, "single-node-writer", 0), (10, "single-node-writer", 1), (11, "single-node-single-writer", 1)]
+    {
+        let mut log = Log::default();
+        log.apply_under(rules, register(with_mode(""), 1));
+        log.apply_under(rules, register(with_mode(mode), 2));
+        let stored = &log.row("web").job;
+        assert_eq!((stored.version, stored.task_groups[0].volumes["data"].access_mode.as_str()), (version, mode));
+    }
+}

@@ -1,0 +1,121 @@
+//! Risks: what a job may do only on request, although earlier releases have admitted it.
+//!
+//! Admission refuses only the risks that a job adds to the stored one, so a job that runs stays editable. Starts, reverts,
+//! replacements and launches use stored versions, and are not judged. The overview lists the risks of stored jobs.
+//!
+//! A new kind of risk is a function in a file beside this one, and a line in [`FINDERS`].
+
+mod empty_mounts;
+mod relay_user;
+mod second_writer;
+mod writers;
+
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+
+use orch_model::Job;
+use orch_model::admission::{FieldError, FieldPath, Step};
+use orch_model::job::{Task, TaskGroup};
+use orch_state::State;
+
+use self::writers::Writers;
+
+/// Each adds the risks of one kind that a valid job has, whether or not it is stopped.
+///
+/// The overview calls them for every job. So they return at once if a job has nothing of their kind, and take what
+/// they need of other jobs from an index in the [`Survey`].
+const FINDERS: &[fn(&Survey<'_>, &Job, &mut Vec<Risk>)] = &[second_writer::find, empty_mounts::find, relay_user::find];
+
+/// Something in a job that admission refuses if it is new.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Risk {
+    /// The kind in a few words, as the title of a problem.
+    pub title: &'static str,
+    /// The field, and a message with the line to write.
+    pub error: FieldError,
+    /// With the title and the field's path, it identifies the risk in other versions of the job.
+    subject: String,
+    /// How large the risk is, such as a number of writers. A risk that has grown is new.
+    extent: i64,
+}
+
+impl Risk {
+    fn new(title: &'static str, path: FieldPath, subject: String, message: String) -> Self {
+        Self { title, error: FieldError { path, message }, subject, extent: 1 }
+    }
+
+    fn identity(&self) -> (&'static str, &FieldPath, &str) {
+        (self.title, &self.error.path, &self.subject)
+    }
+}
+
+/// The path of an attribute of a task.
+fn path_in_task(group: &TaskGroup, task: &Task, attribute: &'static str) -> FieldPath {
+    FieldPath(vec![Step::block("group", &group.name), Step::block("task", &task.name), Step::Attr(attribute)])
+}
+
+/// Finds the risks of jobs in one state. Its indexes are built at their first use, and serve all jobs.
+pub struct Survey<'s> {
+    state: &'s State,
+    /// The job of a submission. The indexes need only what concerns it.
+    submitted: Option<&'s Job>,
+    writers: OnceCell<Writers<'s>>,
+}
+
+impl std::fmt::Debug for Survey<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Survey").finish_non_exhaustive()
+    }
+}
+
+impl<'s> Survey<'s> {
+    pub const fn new(state: &'s State) -> Self {
+        Self { state, submitted: None, writers: OnceCell::new() }
+    }
+
+    /// All risks of a job, as if it were submitted for the first time.
+    pub fn risks(&self, job: &Job) -> Vec<Risk> {
+        let mut risks = Vec::new();
+        for find in FINDERS {
+            find(self, job, &mut risks);
+        }
+        risks
+    }
+
+    fn writers(&self) -> &Writers<'s> {
+        self.writers.get_or_init(|| Writers::of_cluster(self.state, self.submitted))
+    }
+}
+
+/// The risks of a submitted job.
+#[derive(Debug, Default)]
+pub struct Verdict {
+    /// The job is refused if there are any.
+    pub added: Vec<Risk>,
+    /// The risks that the job has had before.
+    pub kept: Vec<Risk>,
+}
+
+/// Compares the risks of a valid job with those of the stored job, and of the version that its source has last written.
+pub fn judge(state: &State, job: &Job) -> Verdict {
+    let survey = Survey { submitted: Some(job), ..Survey::new(state) };
+    let risks = survey.risks(job);
+    if risks.is_empty() {
+        return Verdict::default();
+    }
+    let key = job.key();
+    // A source writes its unchanged job again after the job was scaled, edited by hand or collected.
+    let of_source = state.ownership(&key).and_then(|managed| managed.applied.as_ref()).map(|applied| &applied.job);
+    let mut former = Vec::new();
+    for stored in state.job(&key).into_iter().chain(of_source) {
+        // A mode that an early release has filled in is no statement that this submission withdraws.
+        let mut stored = Job::clone(stored);
+        stored.word_volumes_like(job, |stored, sent| sent.omits_modes_of(stored));
+        former.extend(survey.risks(&stored));
+    }
+    former.sort_by_key(|risk| risk.extent);
+    let largest: BTreeMap<_, _> = former.iter().map(|risk| (risk.identity(), risk.extent)).collect();
+    let is_kept = |risk: &Risk| largest.get(&risk.identity()).is_some_and(|extent| risk.extent <= *extent);
+    let (kept, added) = risks.into_iter().partition(is_kept);
+    Verdict { added, kept }
+}
