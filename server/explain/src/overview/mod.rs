@@ -14,7 +14,7 @@ use orch_api::why::JobReasons;
 use orch_model::{Job, Namespace};
 use orch_state::State;
 
-pub use self::cluster::{leader_problem, open_problem, open_until_upgraded_problem, recovery_key_problem};
+pub use self::cluster::leader_problem;
 pub use self::jobs::examined_jobs;
 pub use self::nodes::{NodeLoad, node_loads};
 pub use self::severity::Severity;

@@ -8,8 +8,6 @@ pub enum Severity {
     LostNode,
     /// Tokens that were deleted in the authoritative region stay valid meanwhile.
     Replication,
-    /// Requests need no token.
-    Open,
     FailingJob,
     DegradedJob,
     WaitingJob,
@@ -30,8 +28,6 @@ pub enum Severity {
     /// A node without allocations, such as one that was drained and then shut down.
     LostEmptyNode,
     FullNode,
-    /// Backups cannot restore the secrets.
-    NoRecoveryKey,
 }
 
 impl Severity {
@@ -53,8 +49,6 @@ impl Severity {
             Self::RiskyJob => "JobAtRisk",
             Self::UndeclaredFence => "FenceUndeclared",
             Self::FullNode => "NodeFull",
-            Self::Open => "ClusterOpen",
-            Self::NoRecoveryKey => "RecoveryKeyMissing",
         }
     }
 }
