@@ -32,7 +32,7 @@ Further checks (CONTRIBUTING.md says which change needs which)
   make test-guest            sandboxes and limits with only cgroups v2, and mounts of NFS and SMB, in an emulated machine
   make test-reboot           cuts the power of a node in that machine, and boots it without a server in the year 1970
   make test-kms              keys of OpenBao and of moto's AWS KMS, and tasks that read secrets of OpenBao
-  make test-upgrade          upgrades a cluster of each commit in tests/released agent by agent, under writes
+  make test-upgrade          upgrades a cluster of the last release agent by agent, under writes; needs root
   make test-limits           each limit of docs/limits.md, on an agent with 1 GiB; LIMIT=HCL for the cases with that in their name
   make compare               puts the cases in tests/compare to orch, Traefik, Nomad, Vault and Consul
 
@@ -141,7 +141,7 @@ test-reboot: setup
 	cargo build --locked
 	tests/guest/reboot $(DEBUG_BIN)
 
-# ORCH_OLD=path names the binary of one release. Without it, all releases are built.
+# ORCH_OLD=path names the binary of the last release. Without it, that is built.
 test-upgrade: setup
 	cargo build --locked
 	tests/upgrade/run $(DEBUG_BIN)

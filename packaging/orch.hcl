@@ -3,7 +3,7 @@
 # The agent reads every *.hcl and *.json file in /etc/orch.d, in alphabetical order. To join a cluster of several
 # machines, change this file before the first start.
 #
-# Every user of this machine can submit jobs until you run `orch operator secure`.
+# The cluster is private: run orch with sudo, or as a member of the group `orch`.
 data_dir  = "/var/lib/orch"
 bind_addr = "127.0.0.1"
 

@@ -9,6 +9,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "orch.v1.Allocs.jobs",
         "orch.v1.ServiceChange.instances",
         "orch.v1.ServiceChange.mesh_record",
+        "orch.v1.ServiceChanges.held_hosts",
         "orch.v1.ServiceChanges.list",
     ];
     let builder = shared.into_iter().fold(tonic_prost_build::configure(), tonic_prost_build::Builder::bytes);

@@ -19,7 +19,7 @@ pub(super) fn loaded(config: &orch_config::Agent) {
 
 /// Prints the main settings of the running agent.
 pub(super) fn started(config: &orch_config::Agent, parts: &AgentParts) {
-    let scheme = if config.http.https.is_some() { "https" } else { "http" };
+    let scheme = if config.http.https.as_ref().is_some_and(|https| https.is_required) { "https" } else { "http" };
     let mut lines = vec![
         ("Version", VERSION.to_owned()),
         ("Region", format!("{} (DC: {})", config.region, config.datacenter)),

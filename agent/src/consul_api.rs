@@ -15,7 +15,9 @@ pub(super) async fn serve(addresses: Vec<SocketAddr>, client: orch_client::Handl
                 let description = client.description();
                 let node = NodeFacts { name: description.name.clone(), datacenter: description.datacenter.clone() };
                 info!(%address, "answering the read requests of Consul's API");
-                servers.spawn(orch_consul_api::serve(listener, client.catalog(), node));
+                let owners = client.clone();
+                let namespace_of = Box::new(move |address| owners.namespace_at(address));
+                servers.spawn(orch_consul_api::serve(listener, client.catalog(), node, namespace_of));
             }
             Err(error) => warn!(%error, %address, "cannot listen for Consul's API: does a Consul agent run here?"),
         }

@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
 use super::https::{Https, begins_with_tls};
+use super::local_callers::DevUsers;
 use super::{metrics, refusal};
 
 /// Connections served at a time, over all listeners. Further ones wait in the backlog.
@@ -44,9 +45,10 @@ impl HttpServer {
         https: Option<Arc<Https>>,
         limit: ConnectionLimit,
         names_senders: bool,
+        dev_users: DevUsers,
     ) -> Self {
         let shutdown = CancellationToken::new();
-        let service = Arc::new(HttpService::new(router, https, names_senders));
+        let service = Arc::new(HttpService::new(router, https, names_senders, dev_users));
         let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
         let limiter = ConnectionLimiter::new(limit.per_client, limit.for_loopback);
         let mut running = JoinSet::new();
@@ -83,32 +85,40 @@ struct HttpService {
     https: Option<Arc<Https>>,
     /// Whether requests carry the address of their sender, for the audit log.
     names_senders: bool,
+    dev_users: DevUsers,
 }
 
 impl HttpService {
-    fn new(router: &Router, https: Option<Arc<Https>>, names_senders: bool) -> Self {
-        Self { loopback: orch_http::over_loopback(router.clone()), network: router.clone(), https, names_senders }
+    fn new(router: &Router, https: Option<Arc<Https>>, names_senders: bool, dev_users: DevUsers) -> Self {
+        let loopback = orch_http::over_loopback(router.clone());
+        Self { loopback, network: router.clone(), https, names_senders, dev_users }
     }
 
     /// Serves a connection until it ends, or until its current request has after `shutdown`.
     async fn serve(&self, stream: TcpStream, shutdown: &CancellationToken) -> Result<(), BoxError> {
         orch_http_server::configure(&stream);
-        // Without an address the connection is closed already, and either router will do.
-        let is_loopback = stream.local_addr().is_ok_and(|addr| addr.ip().to_canonical().is_loopback());
-        let router = if is_loopback { &self.loopback } else { &self.network };
-        let named = stream.peer_addr().ok().filter(|_| self.names_senders);
-        let named = named.map(|sender| orch_http::from_address(router, sender));
-        let router = named.as_ref().unwrap_or(router);
-        let Some(https) = &self.https else { return OpenConnection::Plain(stream).serve(router, shutdown).await };
+        let (local, peer) = (stream.local_addr()?, stream.peer_addr()?);
+        let is_loopback = local.ip().to_canonical().is_loopback();
+        // The kernel gives a connection to one of the machine's addresses that address as its source.
+        let is_local = is_loopback || local.ip() == peer.ip();
+        let mut router = if is_loopback { self.loopback.clone() } else { self.network.clone() };
+        if self.names_senders {
+            router = orch_http::from_address(router, peer);
+        }
+        if is_local && self.dev_users.have_opened(local, peer) {
+            router = orch_http::from_dev_user(router);
+        }
+        let Some(https) = &self.https else { return OpenConnection::Plain(stream).serve(&router, shutdown).await };
         let opened = tokio::select! {
             // In a box, so that connections without TLS need no memory for its state.
-            opened = Box::pin(https.open(stream, is_loopback)) => opened?,
+            opened = Box::pin(https.open(stream, is_local)) => opened?,
             () = shutdown.cancelled() => None,
         };
-        match opened {
-            Some(connection) => connection.serve(router, shutdown).await,
-            None => Ok(()),
+        let Some(connection) = opened else { return Ok(()) };
+        if !is_local && matches!(connection, OpenConnection::Plain(_)) {
+            router = orch_http::unencrypted(router);
         }
+        connection.serve(&router, shutdown).await
     }
 
     /// Tells a client that it has too many connections. With HTTPS it would not understand the response.
@@ -218,7 +228,7 @@ mod tests {
         let addr = listener.local_addr().unwrap();
         let router = Router::new().route("/", get(|| async { "ok" }));
         let limit = ConnectionLimit { per_client: 2, for_loopback: true };
-        let server = HttpServer::start(vec![listener], &router, None, limit, false);
+        let server = HttpServer::start(vec![listener], &router, None, limit, false, DevUsers::default());
         let (first, status) = request(addr).await;
         assert_eq!(status, "HTTP/1.1 200");
         let (_second, status) = request(addr).await;

@@ -24,6 +24,8 @@ const TLS_HANDSHAKE: u8 = 0x16;
 #[derive(Debug)]
 pub(super) struct Https {
     certificate: ReloadableCertificate,
+    /// Whether other machines must use it even for requests that need no token.
+    is_required: bool,
     handshake_timeout: Option<Duration>,
     expiry: Expiry,
 }
@@ -32,7 +34,12 @@ impl Https {
     /// Reads the certificate. An expired certificate is served as well, because the agent also runs tasks.
     pub(super) fn load(config: &HttpsConfig) -> anyhow::Result<Self> {
         let certificate = ReloadableCertificate::load(&config.files)?;
-        Ok(Self { certificate, handshake_timeout: config.handshake_timeout, expiry: Expiry::new("HTTPS") })
+        Ok(Self {
+            certificate,
+            is_required: config.is_required,
+            handshake_timeout: config.handshake_timeout,
+            expiry: Expiry::new("HTTPS"),
+        })
     }
 
     /// The receiver of the built-in CA's certificates, if the configuration names no files.
@@ -73,11 +80,11 @@ impl Https {
 
     /// Finishes the TLS handshake of a new connection. `None` if it was refused.
     ///
-    /// Plain HTTP is accepted on loopback, unless clients need a certificate.
-    pub(super) async fn open(&self, stream: TcpStream, is_loopback: bool) -> io::Result<Option<OpenConnection>> {
+    /// Plain HTTP is accepted within this machine, unless clients need a certificate.
+    pub(super) async fn open(&self, stream: TcpStream, is_local: bool) -> io::Result<Option<OpenConnection>> {
         let opened = async {
             if !begins_with_tls(&stream).await? {
-                if is_loopback && !self.certificate.needs_client_certificate() {
+                if (is_local || !self.is_required) && !self.certificate.needs_client_certificate() {
                     return Ok(Ok(OpenConnection::Plain(stream)));
                 }
                 return Ok(Err((None, stream)));
@@ -136,7 +143,7 @@ mod tests {
         std::fs::write(&certificate, &created.certificate).unwrap();
         std::fs::write(&key, created.key.as_str()).unwrap();
         let files = HttpsFiles { source: CertificateSource::Files { certificate, key }, ..HttpsFiles::default() };
-        Https::load(&HttpsConfig { files, handshake_timeout }).unwrap()
+        Https::load(&HttpsConfig { files, is_required: true, handshake_timeout }).unwrap()
     }
 
     async fn pair() -> (TcpStream, TcpStream) {

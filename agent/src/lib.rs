@@ -20,6 +20,7 @@ mod host;
 mod http;
 mod https;
 mod launch;
+mod local_callers;
 mod log_file;
 mod log_line;
 mod log_monitors;

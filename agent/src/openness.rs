@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use orch_http::{Body, Consistency, ControlPlane, LocalNode};
+use orch_http::{AccessMode, Body, Consistency, ControlPlane, LocalNode};
 use tracing::warn;
 
 /// Pause between attempts to find out whether the cluster requires tokens.
@@ -18,17 +18,19 @@ pub(super) async fn warn_if_open(
     if open_ports.is_empty() {
         return;
     }
-    let is_closed = loop {
+    let mode = loop {
         match (&control, &local) {
-            (Some(control), _) if control.view(Consistency::Linearizable).await.is_ok() => break control.is_closed(),
+            (Some(control), _) if control.view(Consistency::Linearizable).await.is_ok() => {
+                break Some(control.access_mode());
+            }
             // Its servers have told it by the time that they answer.
-            (None, Some(local)) if reaches_server(&**local).await => break local.requires_tokens(),
+            (None, Some(local)) if reaches_server(&**local).await => break local.access_mode(),
             (Some(_) | None, _) => tokio::time::sleep(RETRY).await,
         }
     };
-    if !is_closed {
+    if mode == Some(AccessMode::Open) {
         warn!(
-            "anybody who reaches this agent can run programs on the cluster: `orch operator secure` on a server closes it"
+            "anybody who reaches this agent can run programs on the cluster: upgrade all servers and remove `acl {{ enabled = false }}` from them, or run `orch operator secure`"
         );
     }
 }

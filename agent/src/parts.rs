@@ -10,7 +10,7 @@ use orch_audit::AuditLog;
 use orch_client::Client;
 use orch_config::{AuditConfig, VaultConfig};
 use orch_failure::ErrorChain;
-
+use orch_host::local_secret::Announcement;
 use orch_http::{AgentInfo, AgentLog, AllowedHosts, AuditTrail, LocalNode};
 use orch_jobspec::{ParseOptions, Source, Variables};
 use orch_model::NodeId;
@@ -25,6 +25,7 @@ use super::diagnostics::AgentDiagnostics;
 use super::drivers::{Drivers, RunningSupervisor};
 use super::http::{self, HttpServer};
 use super::https::Https;
+use super::local_callers::{DevUsers, TokenFile};
 use super::openness::warn_if_open;
 use super::ports;
 use super::rpc_certificate::RpcCertificate;
@@ -47,6 +48,8 @@ pub(super) struct AgentParts {
     client: Option<RunningClient>,
     http: HttpServer,
     http_addrs: Vec<SocketAddr>,
+    /// Tell commands on this machine where their token is.
+    announcements: Vec<Announcement>,
     https: Option<Arc<Https>>,
     rpc_certificate: Option<Arc<RpcCertificate>>,
     consul: Option<ConsulLink>,
@@ -137,6 +140,11 @@ impl AgentParts {
             upkeep.spawn(consul_api::serve(config.consul_addresses.clone(), client.handle.clone()));
         }
         upkeep.spawn(warn_if_open(config.open_ports.clone(), agent.control.clone(), agent.local.clone()));
+        let token_file = match (control.clone().zip(config.server.as_ref()), &agent.local) {
+            (Some((control, server)), _) => Some(TokenFile::Owner(control, server.owner_token_file.clone())),
+            (None, local) => local.clone().map(TokenFile::Node),
+        };
+        let announcements = token_file.map(|file| file.announce(&listeners)).unwrap_or_default();
         let routers = match process.edition.server {
             Some(part) => (part.routers)(agent),
             None => orch_http::client_routers(agent),
@@ -146,7 +154,7 @@ impl AgentParts {
         }
         if let Some(client) = &client {
             client.handle.set_router(routers.servers.clone());
-            client.handle.set_task_router(routers.users.clone());
+            client.handle.set_task_router(orch_http::from_task_socket(routers.users.clone()));
         }
         let http = HttpServer::start(
             listeners,
@@ -154,6 +162,7 @@ impl AgentParts {
             https.clone(),
             config.http.connections,
             config.audit.is_some(),
+            if config.dev { DevUsers::of_this_process() } else { DevUsers::default() },
         );
         if let Some(https) = https.clone() {
             upkeep.spawn(async move { https.watch_dates().await });
@@ -175,7 +184,7 @@ impl AgentParts {
                 consul.add_client(client.handle.clone(), &http);
             }
         }
-        Ok(Self { server, client, http, http_addrs, https, rpc_certificate, consul, telemetry, upkeep })
+        Ok(Self { server, client, http, http_addrs, announcements, https, rpc_certificate, consul, telemetry, upkeep })
     }
 
     pub(super) fn rpc_addr(&self) -> Option<SocketAddr> {
@@ -241,8 +250,18 @@ impl AgentParts {
     /// Stops all parts. Tasks keep running, except on a copy of another node, and on a development agent without a data
     /// directory.
     pub(super) async fn stop(self, config: &orch_config::Agent, mode: StopMode, restart: Option<Restart>) {
-        let Self { server, client, http, http_addrs: _, https: _, rpc_certificate: _, consul, telemetry, upkeep } =
-            self;
+        let Self {
+            server,
+            client,
+            http,
+            http_addrs: _,
+            announcements,
+            https: _,
+            rpc_certificate: _,
+            consul,
+            telemetry,
+            upkeep,
+        } = self;
         match (&client, mode) {
             // This may take long, so the API is still available.
             (Some(client), StopMode::Leave) => client.handle.leave().await,
@@ -251,6 +270,8 @@ impl AgentParts {
         if let Some(consul) = consul {
             consul.stop().await;
         }
+        // Before the ports are free for other programs.
+        drop(announcements);
         http.begin_stop();
         // Before the supervisor stops, or its proxies would be started again.
         drop(upkeep);
@@ -410,6 +431,8 @@ fn agent_info(config: &orch_config::Agent) -> AgentInfo {
         config: crate::described::configuration(config),
         serves_prometheus: config.http.prometheus,
         serves_debug: config.http.debug,
+        is_dev: config.dev,
+        is_beyond_loopback: !config.open_ports.is_empty(),
         acl: config.http.acl.clone(),
         oidc_issuer: config.http.oidc_issuer.clone(),
         search: config.http.search.clone(),

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
+use orch_http::AccessMode;
 use orch_http::{ControlPlane, RenderMetrics};
 use orch_server::control_plane::JobSummaries;
 use orch_telemetry::Readings;
@@ -93,11 +94,13 @@ impl Telemetry {
         let host = settings.host.clone();
         let is_scraped = config.http.prometheus;
         let may_name_jobs = settings.names_jobs;
-        let has_acl = config.http.acl.enabled;
+        // A dev agent serves metrics by default, for its own user.
+        let names_jobs_up_to = if config.dev { AccessMode::Private } else { AccessMode::Open };
         Arc::new(move || {
-            // The route needs no token, so a closed cluster names its jobs only if the operator has said so.
-            let is_closed = has_acl || sources.server.as_ref().is_some_and(|(_, control)| control.is_closed());
-            let shows_jobs = is_scraped && (may_name_jobs || !is_closed);
+            // The route needs no token, so a cluster that asks for one names its jobs only if the operator has said so.
+            let is_public =
+                sources.server.as_ref().is_some_and(|(_, control)| control.access_mode() <= names_jobs_up_to);
+            let shows_jobs = is_scraped && (may_name_jobs || is_public);
             // First, because it also records samples.
             let readings = sources.read(if shows_jobs { summaries } else { JobSummaries::None });
             recorded.render() + &readings.to_prometheus(host.as_deref())

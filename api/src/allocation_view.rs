@@ -254,6 +254,7 @@ impl TaskState {
             finished_at,
             paused,
             staging: _,
+            guesses_namespaces: _,
             hold,
             events,
         } = state;

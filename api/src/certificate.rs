@@ -83,7 +83,7 @@ pub struct JoinTokenCreated {
     pub token: String,
     /// When it expires.
     pub expiration_time: Time,
-    /// Whether it admits both servers and clients. Older servers ignore that request, and leave this out.
+    /// Whether it admits both servers and clients.
     #[json(omit_empty)]
     pub admits_both: bool,
 }

@@ -43,10 +43,10 @@ pub struct TaskVariables {
     /// Variables that the task may not read: `path@namespace`.
     pub denied: Vec<String>,
     /// The variables below the requested prefixes that the task may list, without their items. Absent if no prefix was
-    /// requested, and from servers that predate `prefixes`.
+    /// requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub listed: Option<Vec<Variable>>,
-    /// The values of the requested keys. Absent if none was requested, and from servers that predate keys.
+    /// The values of the requested keys. Absent if none was requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keys: Option<std::collections::BTreeMap<String, String>>,
 }

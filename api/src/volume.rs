@@ -198,7 +198,7 @@ pub struct HostVolumeWriteResponse {
 pub struct HostVolumeDeleteResponse {
     /// Index of the write.
     pub index: u64,
-    /// What has become of its data. Absent if its node has not answered, or if an agent predates the trash.
+    /// What has become of its data. Absent if its node has not answered.
     #[json(omit_empty)]
     pub data: Option<DeletedVolumeData>,
 }

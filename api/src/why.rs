@@ -17,7 +17,7 @@ pub struct JobReasons {
     pub summary: Reason,
     /// The groups, in the order of the job.
     pub groups: Vec<GroupReasons>,
-    /// The state in one word; `null` from servers of 0.2.0.
+    /// The state in one word.
     pub health: Option<JobHealth>,
     /// The problem of a task or service that `summary` is about; `null` if it is about something else.
     pub cause: Option<Cause>,

@@ -8,6 +8,7 @@ use orch_api::client::{Address, Config};
 
 use crate::env::{EnvLookup, env, env_flag};
 use crate::https_options::HttpsOptions;
+use crate::local_token;
 use crate::output::Style;
 
 /// Options of every command that talks to an agent.
@@ -23,7 +24,7 @@ pub(crate) struct GeneralOptions {
     /// Namespace of jobs and allocations; * lists those of all namespaces [env: ORCH_NAMESPACE, NOMAD_NAMESPACE]
     #[arg(long, global = true, value_name = "namespace")]
     namespace: Option<String>,
-    /// Token to send with each request [env: ORCH_TOKEN, NOMAD_TOKEN]
+    /// Token to send with each request [env: ORCH_TOKEN, NOMAD_TOKEN]; default the owner's, if the agent is on this machine and its file is readable
     #[arg(long, global = true, value_name = "secret")]
     token: Option<String>,
     /// Print without colours [env: ORCH_CLI_NO_COLOR, NOMAD_CLI_NO_COLOR]
@@ -50,6 +51,8 @@ pub(crate) struct Context {
     pub(crate) style: Style,
     /// Whether requests have a token.
     pub(crate) has_token: bool,
+    /// Whether that is the owner's token, found in the file of a server on this machine.
+    pub(crate) is_local_owner: bool,
     pub(crate) https: Arc<HttpsOptions>,
 }
 
@@ -70,17 +73,21 @@ impl Context {
             options.https.reject()?;
             None
         };
-        let address = match (https, &text) {
+        let mut address = match (https, &text) {
             (Some(address), _) => address.context("invalid address of the agent")?,
             (None, Some(text)) => text.parse().context("invalid address of the agent")?,
             (None, None) => Address::default(),
         };
+        let given = or(&options.token, "TOKEN");
+        let found = if given.is_none() { local_token::find(&mut address) } else { None };
+        let is_local_owner = found.as_ref().is_some_and(|found| found.file.ends_with("owner-token"));
+        let token = given.or(found.map(|found| found.text)).unwrap_or_default();
         let config = Config {
             address,
             namespace: or(&options.namespace, "NAMESPACE").unwrap_or_default(),
             region: or(&options.region, "REGION").unwrap_or_default(),
             // A token from a file or a secret of a CI system often ends with a line break, which no header may have.
-            token: or(&options.token, "TOKEN").unwrap_or_default().trim().to_owned(),
+            token: token.trim().to_owned(),
         };
         let has_token = !config.token.is_empty();
         let no_color = options.no_color || env_flag("CLI_NO_COLOR") || std::env::var_os("NO_COLOR").is_some();
@@ -93,7 +100,7 @@ impl Context {
             let (user, password) = auth.split_once(':').unwrap_or((&auth, ""));
             client = client.with_basic_auth(user, password);
         }
-        Ok(Self { client, style, has_token, https: Arc::new(options.https.clone()) })
+        Ok(Self { client, style, has_token, is_local_owner, https: Arc::new(options.https.clone()) })
     }
 
     /// The selected namespace, or else the default one.

@@ -11,6 +11,7 @@ mod output;
 mod context;
 mod https_options;
 mod interactive;
+mod local_token;
 mod monitor;
 mod resolve;
 mod retry;

@@ -103,7 +103,10 @@ pub struct Config {
     pub offline_restart_delay: Duration,
     /// Variables of the agent's environment that tasks never inherit.
     pub env_denylist: BTreeSet<String>,
-    /// The agent's environment. Tasks inherit it, unless their driver runs them in an image.
+    /// Variables of the agent's environment that tasks in a sandbox inherit, besides harmless ones such as `PATH`. A `*` at
+    /// the end matches any text.
+    pub env_allowlist: BTreeSet<String>,
+    /// The agent's environment. Tasks without isolation inherit it, and tasks in an image nothing of it.
     pub host_env: BTreeMap<String, String>,
     /// Users, by name or ID, that tasks must not run as; defaults to [`Config::USER_DENYLIST`].
     pub user_denylist: BTreeSet<String>,
@@ -206,6 +209,8 @@ pub struct BridgeConfig {
     pub subnet: Subnet,
     /// Their IPv6 addresses; by default they have none.
     pub subnet_ipv6: Option<Ipv6Net>,
+    /// Whether machines with a route reach these addresses on all ports.
+    pub is_routed: bool,
     /// Where else ports without a `host_network` are open.
     pub further_addresses: FurtherAddresses,
 }
@@ -216,6 +221,7 @@ impl Default for BridgeConfig {
             name: "orch".to_owned(),
             subnet: Subnet::DEFAULT,
             subnet_ipv6: None,
+            is_routed: false,
             further_addresses: FurtherAddresses::Loopback,
         }
     }
@@ -448,6 +454,7 @@ impl Config {
             saves_history: true,
             offline_restart_delay: Duration::from_secs(30),
             env_denylist: Self::ENV_DENYLIST.iter().map(|name| (*name).to_owned()).collect(),
+            env_allowlist: BTreeSet::new(),
             host_env: BTreeMap::new(),
             user_denylist: Self::USER_DENYLIST.iter().map(|name| (*name).to_owned()).collect(),
             user_checked_drivers: Self::default_user_checked_drivers(),

@@ -58,6 +58,8 @@ pub(crate) struct StoredMeta {
     pub(crate) hardware: String,
     /// Whether requests need a token, as the servers last said.
     pub(crate) requires_tokens: bool,
+    /// Whether the only token is the owner's.
+    pub(crate) is_private: bool,
     /// RPC addresses of the servers, as last announced by one of them.
     pub(crate) servers: Vec<String>,
 }

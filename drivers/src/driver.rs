@@ -1,6 +1,6 @@
 //! The trait that every driver implements.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,6 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use orch_host::cgroup::TaskCgroup;
 use orch_model::AllocId;
+use orch_model::driver::Permission;
 
 use crate::capabilities::Capabilities;
 use crate::download::{DownloadGuard, FetchFrom};
@@ -31,6 +32,11 @@ pub trait Driver: Send + Sync + std::fmt::Debug {
 
     /// The features that the driver supports.
     fn capabilities(&self) -> Capabilities;
+
+    /// What the node's configuration permits to tasks beyond their isolation.
+    fn permissions(&self) -> BTreeSet<Permission> {
+        BTreeSet::new()
+    }
 
     /// Whether the driver works on this node, with attributes for the node. Returns within a second.
     async fn fingerprint(&self) -> Fingerprint;
@@ -129,6 +135,13 @@ pub trait Driver: Send + Sync + std::fmt::Debug {
 
     /// Removes what [`create_network`](Self::create_network) has created. May be repeated.
     async fn remove_network(&self, alloc: AllocId) -> Result<(), Error> {
+        let _unused = alloc;
+        Ok(())
+    }
+
+    /// Removes the data that the driver keeps for an allocation's tasks from one run to the next, once all have ended for good.
+    /// May be repeated.
+    async fn remove_storage(&self, alloc: AllocId) -> Result<(), Error> {
         let _unused = alloc;
         Ok(())
     }

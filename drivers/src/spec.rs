@@ -1,10 +1,11 @@
 //! The input of a task's start.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+use orch_model::driver::Permission;
 use orch_model::job::DnsConfig;
 use orch_model::{AllocId, MebiBytes, Mhz};
 use serde::{Deserialize, Serialize};
@@ -38,6 +39,8 @@ pub struct TaskSpec {
     pub group: String,
     /// The driver's own `config` block of the job.
     pub config: BTreeMap<String, serde_json::Value>,
+    /// The permissions with which servers have admitted the task. They hold unless the node's configuration denies them.
+    pub admitted: BTreeSet<Permission>,
     /// The whole environment.
     pub env: BTreeMap<String, String>,
     /// The user to run as; `None` is the driver's default.

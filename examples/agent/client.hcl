@@ -1,6 +1,6 @@
-# A node that runs tasks. Change the addresses, then:
+# A node that runs tasks. Change the addresses, run `orch node join-token` on a server, then:
 #
-#   orch agent -config=client.hcl
+#   ORCH_JOIN_TOKEN=… orch agent -config=client.hcl
 datacenter = "dc1"
 data_dir   = "/var/lib/orch"
 bind_addr  = "10.0.0.21"

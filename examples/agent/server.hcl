@@ -1,4 +1,4 @@
-# One of three servers. Change the addresses, then on each machine:
+# One of three servers. Change the addresses and set `encrypt`, then on each machine:
 #
 #   orch agent -config=server.hcl
 datacenter = "dc1"
@@ -13,6 +13,9 @@ ports {
 server {
   enabled          = true
   bootstrap_expect = 3
+
+  # The servers form no cluster without this secret. Give all three the same, from `openssl rand -base64 32`.
+  # encrypt = "…"
 
   server_join {
     retry_join     = ["10.0.0.11", "10.0.0.12", "10.0.0.13"]

@@ -1,9 +1,10 @@
 //! The protocol of the connection that carries a client's heartbeats. It uses the same port as the session.
 //!
-//! The client sends a [`Preamble`], which identifies its session, then one byte per heartbeat; the server answers each
-//! with a byte. Clients with a certificate send [`ENCRYPTED`] and speak TLS from then on. Without the cost of HTTP/2, one thread can serve thousands of these connections.
+//! The client sends [`ENCRYPTED`] and speaks TLS from then on. It sends a [`Preamble`], which identifies its session, then
+//! one byte per heartbeat; the server answers each with a byte. Without the cost of HTTP/2, one thread can serve thousands
+//! of these connections.
 
-/// The first byte of the connection. It distinguishes heartbeats from HTTP/2, whose first byte is `P`.
+/// The first byte of the connection. It distinguishes heartbeats from other connections, which begin with TLS.
 pub const FIRST_BYTE: u8 = MAGIC[0];
 
 /// The length of the preamble.

@@ -6,6 +6,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use orch_http::AccessMode;
+use orch_state::{RULES_WITH_OWNER, State};
+
 use orch_kms::KmsSettings;
 use orch_model::Nanos;
 use orch_model::ids::Secret;
@@ -53,8 +56,10 @@ pub struct Config {
     pub gc: GcConfig,
     pub detection: DetectionConfig,
     pub rpc_limits: RpcLimits,
-    /// Whether access control is on, which clients are told.
-    pub requires_tokens: bool,
+    /// What `acl.enabled` asks for; private if it is not set. See [`Config::access_mode`].
+    pub access: AccessMode,
+    /// The file in which this server keeps the owner's token of a private cluster.
+    pub owner_token_file: PathBuf,
     /// Whether new clients need a join token although the cluster is open.
     pub requires_introduction: bool,
     pub mesh: MeshConfig,
@@ -136,6 +141,17 @@ pub struct PoolLimits {
 }
 
 impl Config {
+    /// Whose requests the cluster serves. No configuration undoes `operator secure`.
+    pub fn access_mode(&self, state: &State) -> AccessMode {
+        // A server of 0.4.0 lets everyone in, and knows no owner.
+        let has_old_servers = state.meta().cluster_id.is_some() && state.rules() < RULES_WITH_OWNER;
+        match self.access {
+            _ if state.is_closed() => AccessMode::Secured,
+            AccessMode::Private if has_old_servers => AccessMode::Open,
+            configured => configured,
+        }
+    }
+
     /// Whether the servers share a secret.
     pub const fn has_secret(&self) -> bool {
         self.secret.is_some()

@@ -46,6 +46,7 @@ pub mod sessions;
 pub mod transport;
 
 mod metrics;
+mod owner;
 mod pool_target;
 
 pub use config::Config;

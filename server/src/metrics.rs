@@ -31,11 +31,10 @@ const COUNTERS: [(&str, &str); 19] = [
     ("nomad.nomad.state.diverged", "Times that this server's state differed from the leader's; each is a bug"),
 ];
 
-const GAUGES: [(&str, &str); 22] = [
+const GAUGES: [(&str, &str); 21] = [
     ("nomad.raft.leader.dispatchNumLogs", "Entries of the last write to this server's log"),
     ("nomad.backup.needs_recovery_key", "1 while the secrets in backups would be lost with the servers, otherwise 0"),
     ("nomad.nomad.autoscaler.policies", "Policies that the autoscaler follows"),
-    ("nomad.rpc.plain_text", "1 for each connected node without a certificate, 0 once it has one, by node"),
     ("nomad.raft.apply_lag", "Log entries of this server that are not applied yet"),
     ("nomad.nomad.blocking_queries", "Blocking queries waiting on this server"),
     ("nomad.nomad.broker.total_ready", "Evaluations waiting for a worker"),
@@ -97,12 +96,6 @@ pub(crate) fn describe() {
         "When that backup was restored in memory, as Unix time"
     );
     describe_gauge!("nomad.backup.size", Unit::Bytes, "Size of that backup");
-}
-
-// Connections
-
-pub(crate) fn plain_text(node: &str, is_used: bool) {
-    gauge!("nomad.rpc.plain_text", "node" => node.to_owned()).set(if is_used { 1.0 } else { 0.0 });
 }
 
 // Regions

@@ -47,7 +47,7 @@ impl Repositories {
         Cluster {
             settings: &self.config.gitops.admission,
             region: &self.config.region,
-            requires_tokens: self.config.requires_tokens || state.meta().is_closed,
+            requires_tokens: self.config.access_mode(state) == orch_http::AccessMode::Secured,
             allowed_urls: &self.config.gitops.allowed_urls,
             now: wall_clock().max(state.now()),
         }

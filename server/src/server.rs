@@ -2,14 +2,17 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::AsFd as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::Stream;
 use futures::future::BoxFuture;
+use orch_host::local_secret::Announcement;
 use orch_http::control::ClusterSecurity as _;
 use orch_http::{ControlPlane, Routers};
+use orch_model::ids::Secret;
 use orch_proto::v1::clients_server::ClientsServer;
 use orch_proto::v1::peers_server::PeersServer;
 use orch_proto::v1::raft_server::RaftServer;
@@ -29,7 +32,7 @@ use crate::cluster::divergence::DivergenceWatcher;
 use crate::cluster::{ClusterMembership, Departure, Discovery, removal};
 use crate::config::Config;
 use crate::consensus::{Consensus, ConsensusError, Member, RaftNode, RaftService, Store};
-use crate::control_plane::{ServerControlPlane, WriteLimit};
+use crate::control_plane::{ServerControlPlane, WriteLimit, acl};
 use crate::data_dir::rejoin::{self, RejoinRecord, RejoinStage};
 use crate::data_dir::{DataDirError, Identity};
 use crate::enrolment::{AccessControl, EnrolmentService, OwnCertificate, RpcService, SecurityAnnouncement};
@@ -37,6 +40,7 @@ use crate::federation::{Federation, MAX_JOIN_MESSAGE, RegionChannels};
 use crate::keyring::{Keyring, KeyringError};
 use crate::leader::{self, LeaderContext};
 use crate::metrics;
+use crate::owner::OwnerToken;
 use crate::repositories::Repositories;
 use crate::rpc::clients_service::ClientsService;
 use crate::rpc::incoming::IncomingConnections;
@@ -78,6 +82,8 @@ pub enum StartError {
     Keyring(KeyringError),
     #[error("cannot listen on {addr} for RPC: {source}; choose another with ports.rpc or addresses.rpc")]
     Bind { addr: SocketAddr, source: io::Error },
+    #[error("cannot write the owner's token to {}", path.display())]
+    OwnerToken { path: PathBuf, source: io::Error },
     #[error("cannot start the heartbeat thread: {0}")]
     Heartbeats(io::Error),
     #[error("the start was interrupted")]
@@ -105,6 +111,8 @@ pub struct Server {
     tls: Arc<AgentTls>,
     routers: Arc<OnceCell<Routers>>,
     rpc_addr: SocketAddr,
+    /// Tells agents on this machine where the secret is with which they join.
+    _announcement: Option<Announcement>,
     /// Cancelled first on shutdown. Ends sessions, leader services and cluster membership.
     serving: CancellationToken,
     /// Cancelled last on shutdown. Ends the Raft node and the RPC listener.
@@ -146,6 +154,10 @@ impl Server {
         let failed = CancellationToken::new();
         let node = open_node(&config, &identity, &channels, &failed).await?;
         let keyring = open_keyring(&config, node.store()).await?;
+        let owner = open_owner_token(&config, &node, &keyring).await?;
+        let secret_file = std::path::absolute(config.data_dir.join(acl::SECRET)).ok();
+        let announcement = Announcement::start(listener.as_fd(), rpc_addr, Box::new(move || secret_file.clone()))
+            .inspect_err(|error| warn!(%error, "agents on this machine will need a join token"));
         let sessions = Arc::new(Sessions::default());
         let federation = Arc::new(Federation {
             config: Arc::clone(&config),
@@ -165,6 +177,7 @@ impl Server {
                 Arc::clone(&keyring),
             )),
             keyring,
+            owner,
             sessions: Arc::clone(&sessions),
             channels: Arc::clone(&channels),
             discovery: Arc::new(Discovery::new(own_member(&config), identity.raft_id().0, config.bootstrap_expect)),
@@ -188,6 +201,7 @@ impl Server {
             tls,
             routers: Arc::new(OnceCell::new()),
             rpc_addr,
+            _announcement: announcement.ok(),
             serving: CancellationToken::new(),
             running: CancellationToken::new(),
             tasks: TaskTracker::new(),
@@ -195,18 +209,23 @@ impl Server {
         };
         let files = Arc::clone(&server.control_plane);
         // An operator may need the secret in them before the first request.
-        drop(tokio::task::spawn_blocking(move || files.acl_bootstrap_files()).await);
-        server.spawn_tasks(listener, rejoin)?;
+        let files = tokio::task::spawn_blocking(move || files.acl_bootstrap_files()).await;
+        server.spawn_tasks(listener, rejoin, files.map_err(|_| StartError::Interrupted)?.secret)?;
         Ok(server)
     }
 
-    fn spawn_tasks(&self, listener: TcpListener, rejoin: Option<RejoinRecord>) -> Result<(), StartError> {
+    fn spawn_tasks(
+        &self,
+        listener: TcpListener,
+        rejoin: Option<RejoinRecord>,
+        machine_secret: Option<Secret<String>>,
+    ) -> Result<(), StartError> {
         let silence_reports = Arc::new(SilenceReports::default());
         let heartbeats = self.start_heartbeat_thread(Arc::clone(&silence_reports))?;
         let consensus: Arc<dyn Consensus> = Arc::clone(&self.node) as Arc<dyn Consensus>;
         let (updates, update_batcher) = AllocUpdateQueue::new(Arc::clone(&consensus));
         let security =
-            Arc::new(SecurityAnnouncement::new(&self.node.store().with_unconfirmed(), self.config.requires_tokens));
+            Arc::new(SecurityAnnouncement::new(&self.node.store().with_unconfirmed(), Arc::clone(&self.config)));
         self.tasks.spawn(Arc::clone(&security).follow(Arc::clone(self.node.store()), self.running.clone()));
         let session_context = Arc::new(SessionContext {
             identity: Arc::clone(&self.identity),
@@ -263,6 +282,7 @@ impl Server {
             autoscaler: Arc::clone(&self.control_plane.autoscaler),
         };
         self.tasks.spawn(Arc::clone(&self.control_plane.keyring).use_services(self.serving.clone()));
+        self.tasks.spawn(Arc::clone(&self.control_plane.owner).run(self.serving.clone()));
         let nodes = Arc::clone(&self.control_plane) as _;
         let federation = Arc::clone(&self.control_plane.federation);
         self.tasks.spawn(leader::run(leader_context, nodes, federation, self.serving.clone()));
@@ -276,7 +296,7 @@ impl Server {
         self.tasks.spawn(divergence.run(self.running.clone()));
         let access = self.access_control();
         let open = Arc::new(OpenConnections::default());
-        let enrolment = self.enrolment_service(consensus);
+        let enrolment = self.enrolment_service(consensus, machine_secret);
         let certificate = OwnCertificate {
             config: Arc::clone(&self.config),
             identity: Arc::clone(&self.identity),
@@ -316,12 +336,16 @@ impl Server {
     fn access_control(&self) -> Arc<AccessControl> {
         Arc::new(AccessControl {
             store: Arc::clone(self.node.store()),
-            region: self.config.region.clone(),
-            refuses_plain_text: self.config.has_secret() || self.config.uses_external_ca(),
+            config: Arc::clone(&self.config),
+            had_members: self.node.members().len() > 1,
         })
     }
 
-    fn enrolment_service(&self, consensus: Arc<dyn Consensus>) -> Arc<EnrolmentService> {
+    fn enrolment_service(
+        &self,
+        consensus: Arc<dyn Consensus>,
+        machine_secret: Option<Secret<String>>,
+    ) -> Arc<EnrolmentService> {
         Arc::new(EnrolmentService {
             config: Arc::clone(&self.config),
             identity: Arc::clone(&self.identity),
@@ -331,6 +355,7 @@ impl Server {
             tls: Arc::clone(&self.tls),
             authority: Mutex::default(),
             refusals: Refusals::default(),
+            machine_secret,
         })
     }
 
@@ -527,6 +552,18 @@ async fn open_node(
     RaftNode::start(disk, &config.data_dir, &config.raft, Arc::clone(identity), Arc::clone(channels), failed.clone())
         .await
         .map_err(|source| StartError::State { path: config.data_dir.clone(), source })
+}
+
+async fn open_owner_token(
+    config: &Arc<Config>,
+    node: &Arc<RaftNode>,
+    keyring: &Arc<Keyring>,
+) -> Result<Arc<OwnerToken>, StartError> {
+    let path = config.owner_token_file.clone();
+    let (config, node, keyring) = (Arc::clone(config), Arc::clone(node), Arc::clone(keyring));
+    let store = Arc::clone(node.store());
+    let opened = tokio::task::spawn_blocking(move || OwnerToken::open(config, node, store, keyring)).await;
+    opened.map_err(|_| StartError::Interrupted)?.map(Arc::new).map_err(|source| StartError::OwnerToken { path, source })
 }
 
 async fn open_keyring(config: &Config, store: &Arc<Store>) -> Result<Arc<Keyring>, StartError> {

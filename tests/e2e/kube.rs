@@ -2,13 +2,14 @@
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::Stdio;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use orch_tests::Cluster;
-use orch_tests::cli::Output;
+use orch_tests::cli::{self, Output};
 
 const APP: &str = r#"
 {apiVersion: v1, kind: Secret, metadata: {name: db}, stringData: {PASSWORD: hunter-VERSION}}
@@ -87,6 +88,31 @@ fn an_app_is_installed_upgraded_pruned_and_deleted() {
 
     app.show(&["kube", "delete", "-app", "shop"]);
     assert!(["/v1/jobs", "/v1/vars"].iter().all(|list| app.cluster.api().get(list).unwrap()[0].is_null()));
+}
+
+#[test]
+fn a_password_that_a_chart_generates_is_kept_and_replaces_no_pod() {
+    let app = App::new(&APP.replace("hunter-VERSION", "hunter-RANDOM").replace("VERSION", "1").replace(
+        "  template:\n    spec:\n",
+        "  template:\n    metadata: {annotations: {checksum/secret: sum-RANDOM}}\n    spec:\n",
+    ));
+    // Stands for Helm, with its process ID as the random value.
+    let helm = app.cluster.dir().join("helm");
+    fs::write(&helm, format!("#!/bin/sh\nexec /bin/sed s/RANDOM/$$/ '{}'\n", app.file.display())).unwrap();
+    fs::set_permissions(&helm, fs::Permissions::from_mode(0o755)).unwrap();
+    let run = |verb: &[&str]| {
+        let mut command = app.cluster.cli().command([&["kube"], verb, &["-app", "shop", "-chart", "shop"]].concat());
+        let output = cli::output(command.env("PATH", app.cluster.dir()));
+        assert!(output.status == Some(0) && !format!("{output:?}").contains("hunter"), "{output:?}");
+        output
+    };
+    assert!(run(&["apply", "-d"]).stdout.contains("Job web submitted"));
+    let password = app.show(&["var", "get", "nomad/jobs/web"]);
+    run(&["diff"]);
+    let again = run(&["apply", "-d"]);
+    assert!(again.stderr.contains("Secret/db keeps its stored PASSWORD"), "{again:?}");
+    assert!(!again.stdout.contains("configured") && !again.stdout.contains("submitted"), "{again:?}");
+    assert_eq!(app.show(&["var", "get", "nomad/jobs/web"]), password);
 }
 
 #[test]

@@ -51,6 +51,7 @@ mod packs;
 mod periodic;
 mod placement;
 mod preemption;
+mod private;
 mod regions;
 mod released;
 mod rollouts;

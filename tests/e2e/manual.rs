@@ -254,16 +254,20 @@ impl Reader {
         compare(&run.shown, &output.stdout).with_context(context)
     }
 
-    /// Presses Ctrl-C in each agent's terminal, which the pages say removes everything.
+    /// Presses Ctrl-C in each agent's terminal, which the pages say removes everything but the volumes with data.
     fn stop_agents(&mut self) {
+        let mut logs = String::new();
         while let Some(mut agent) = self.agents.pop() {
             processes::signal(i32::try_from(agent.id()).unwrap(), Signal::SIGINT);
             let status = wait_for("the agent has exited", SOON, || agent.try_wait()?.context("it runs"));
-            assert!(status.success(), "{status}\n{}", fs::read_to_string(self.log_path(self.agents.len())).unwrap());
+            let log = fs::read_to_string(self.log_path(self.agents.len())).unwrap();
+            assert!(status.success(), "{status}\n{log}");
+            logs += &log;
         }
-        wait_for("the agents have left no processes and no data", SOON, || {
+        wait_for("the agents have left no processes, and no data that they have not named", SOON, || {
             let left = processes::of_directory(self.scratch.dir());
-            let files: Vec<_> = fs::read_dir(self.scratch.dir().join("tmp"))?.collect();
+            let mut files: Vec<_> = fs::read_dir(self.scratch.dir().join("tmp"))?.collect::<Result<_, _>>()?;
+            files.retain(|file| !logs.contains(&format!("{} is kept", file.path().display())));
             ensure!(left.is_empty() && files.is_empty(), "{left:?} {files:?}");
             Ok(())
         });

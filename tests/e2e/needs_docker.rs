@@ -3,6 +3,7 @@
 mod checks;
 mod compose;
 mod csi;
+mod isolation;
 mod networks;
 mod podman;
 mod programs;

@@ -183,3 +183,41 @@ fn data_of_the_first_release_is_complete_after_an_upgrade() {
         Ok(())
     });
 }
+
+#[test]
+fn the_work_of_a_node_that_is_not_upgraded_yet_waits_for_it() {
+    let cluster = Cluster::empty();
+    let mut server = FIRST.server(&cluster, address::claim());
+    server.configure("server {\n  heartbeat_grace = \"1s\"\n}\n");
+    server.start();
+    let role = Role::Client { servers: vec![server.ip] };
+    let mut spare = cluster.agent("spare", address::claim(), role, "node_pool = \"edge\"");
+    spare.start();
+    let api = server.api();
+    let status_of_old_node = || {
+        let nodes = api.get("/v1/nodes")?;
+        let old: Vec<_> = nodes.as_array().unwrap().iter().filter(|node| node["Name"] == "client1").collect();
+        ensure!(old.len() == 1, "{nodes}");
+        Ok(text(&old[0]["Status"]))
+    };
+    let wait_for_status = |expected: &str| {
+        wait_for(expected, SOON, || {
+            let status = status_of_old_node()?;
+            ensure!(status == expected, "{status}");
+            Ok(())
+        });
+    };
+    wait_for_status("disconnected");
+    let problems = api.get("/v1/orch/overview").unwrap()["Problems"].to_string();
+    assert!(problems.contains("Needs an upgrade"), "{problems}");
+    let ids = || sorted(&api.get("/v1/job/web/allocations").unwrap(), "ID");
+    let before = ids();
+    server.cli().ok(["job", "eval", "web"]);
+
+    let mut client = FIRST.client(&cluster, address::claim(), &server, "node_pool = \"edge\"");
+    client.start();
+    wait_for_status("ready");
+    api.wait_running("web", 2, SOON);
+    assert_eq!(ids(), before);
+    assert_eq!(sorted(&api.get("/v1/job/web/allocations").unwrap(), "NodeName").last().unwrap(), "client1");
+}

@@ -85,6 +85,17 @@ fn signing_in_and_access_control() {
 }
 
 #[test]
+fn a_private_cluster_signs_its_owner_in() {
+    let cluster = Cluster::empty();
+    let role = Role::Server { expect: 1, join: Vec::new() };
+    let server = crate::private::start_private(&cluster, "s1", address::claim(), role, "");
+    crate::private::owner_token(&server);
+    // A recovery key is only missed by a cluster with secrets.
+    server.cli().ok(["var", "put", "shop", "key=1"]);
+    browse("private", &cluster, &server, &[]);
+}
+
+#[test]
 fn pages_outlast_the_loss_of_a_node_of_the_leader_and_of_their_agent() {
     let cluster = Cluster::builder().servers(3).clients(1).server_hcl("heartbeat_grace = \"1s\"").start();
     let leader = cluster.wait_leader();

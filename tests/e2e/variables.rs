@@ -84,7 +84,7 @@ fn a_task_waits_for_its_variable_and_restarts_when_it_changes() {
     let replaced = replace.stdin(fs::File::open(input).unwrap()).output().unwrap();
     let said = String::from_utf8_lossy(&replaced.stderr);
     assert!(said.contains("ends with a line break") && said.contains("Dropped the items [\"old\"]"), "{said}");
-    assert!(String::from_utf8_lossy(&replaced.stdout).contains(r#""s3cret\n""#), "{replaced:?}");
+    assert_eq!(cluster.api().get("/v1/var/other").unwrap()["Items"]["new"], "s3cret\n");
 
     cli.ok(["operator", "snapshot", "save", cluster.dir().join("state.snap").to_str().unwrap()]);
     let server = &cluster.servers[0];
@@ -156,6 +156,27 @@ fn a_lock_lets_one_command_run_at_a_time() {
         ensure!(!Path::new(&format!("/proc/{child}")).exists());
         Ok(())
     });
+}
+
+#[test]
+fn writing_a_variable_prints_its_values_only_on_request() {
+    let cluster = Cluster::builder().servers(1).clients(0).start();
+    let cli = cluster.cli();
+    for (command, status) in [
+        ("var put kv/db value=hunter2", 0),
+        ("var put -merge kv/db user=app", 0),
+        ("var put kv/db value=hunter3", 1),
+        ("var put -check-index=1 kv/db value=hunter3", 1),
+        ("var purge -check-index=1 kv/db", 1),
+        ("var lock -verbose kv/db true", 0),
+        ("kv put db hunter3", 1),
+        ("kv put other hunter3", 0),
+        ("var put -force kv/db password=hunter4", 0),
+    ] {
+        let output = cli.run(command.split(' '));
+        assert!(output.status == Some(status) && !format!("{output:?}").contains("hunter"), "{command}: {output:?}");
+    }
+    assert!(cli.ok(["var", "put", "-merge", "-out=json", "kv/db", "user=app"]).contains("hunter4"));
 }
 
 #[test]

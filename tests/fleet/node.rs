@@ -163,6 +163,7 @@ impl Node {
             node_pool: self.description.node_pool.clone(),
             node_secret: self.description.secret_id.reveal().clone(),
             join_token: String::new(),
+            machine_secret: String::new(),
             hosts: Vec::new(),
         };
         match self.tls.enrol(server, Trust::SecretOrFirst, &request).await? {

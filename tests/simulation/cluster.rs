@@ -44,6 +44,7 @@ mod deployments;
 mod events;
 mod faults;
 mod host_volumes;
+mod hosts;
 mod leadership;
 mod log;
 mod mesh;

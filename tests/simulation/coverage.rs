@@ -71,6 +71,7 @@ const EXPECTED: &[&str] = &[
     "pruned job",
     "delivered message",
     "failed delivery",
+    "host name handed over",
     "reused mesh address",
     "mesh address that only its node knows",
 ];

@@ -65,6 +65,8 @@ pub(crate) enum Feature {
     GitOps,
     /// Each tenant has a notifier, whose receiver sometimes fails.
     Notifiers,
+    /// Jobs have routes for a few host names.
+    Routes,
 }
 
 /// With the percentage of seeds that has each.
@@ -301,8 +303,14 @@ impl Scenario {
         let mesh = (number % 100 >= 80).then_some(Feature::Mesh);
         let gitops = (number % 100 >= 90).then_some(Feature::GitOps);
         let notifiers = (70..80).contains(&(number % 100)).then_some(Feature::Notifiers);
-        let features: BTreeSet<_> =
-            chosen.map(|(feature, _)| feature).chain(mesh).chain(gitops).chain(notifiers).collect();
+        let routes = (60..70).contains(&(number % 100)).then_some([Feature::Routes, Feature::Tenants]);
+        let features: BTreeSet<_> = chosen
+            .map(|(feature, _)| feature)
+            .chain(mesh)
+            .chain(gitops)
+            .chain(notifiers)
+            .chain(routes.into_iter().flatten())
+            .collect();
         let menu = random_menu(&features, seed);
         let longest_pause = draw(&[(3000, 1), (6000, 1), (15_000, 1)], seed);
         let mut steps = Vec::new();

@@ -22,6 +22,10 @@ pub const RPC_PORT: u16 = 4647;
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Most tests are not about access, so their agents ask for no token. A test's own configuration overrides this.
+const OPEN: &str = "acl {\n  enabled = false\n}\ntls {\n  http = false\n}\n";
+const OPEN_FILE: &str = "open.hcl";
+
 #[derive(Debug, Clone)]
 pub enum Role {
     /// One of `expect` servers that form a cluster.
@@ -65,6 +69,7 @@ impl Agent {
         let written = fs::create_dir_all(dir.join("tmp")).and_then(|()| {
             // Tasks of other users must be able to enter their directories.
             fs::set_permissions(&dir, fs::Permissions::from_mode(0o755))?;
+            fs::write(dir.join(OPEN_FILE), OPEN)?;
             fs::write(dir.join("agent.hcl"), configuration(name, ip, &dir, &role, cgroup_parent, extra))
         });
         written.unwrap_or_else(|error| panic!("writing the configuration into {}: {error}", dir.display()));
@@ -112,6 +117,12 @@ impl Agent {
         let path = self.dir.join("agent.hcl");
         let written = OpenOptions::new().append(true).open(&path).and_then(|mut file| file.write_all(hcl.as_bytes()));
         written.unwrap_or_else(|error| panic!("writing {}: {error}", path.display()));
+    }
+
+    /// Leaves access control and HTTPS at their defaults. Takes effect at the next start.
+    pub fn use_default_access(&self) {
+        let path = self.dir.join(OPEN_FILE);
+        fs::write(&path, "").unwrap_or_else(|error| panic!("writing {}: {error}", path.display()));
     }
 
     /// Configures an ingress for the next start, and returns its address.
@@ -165,7 +176,7 @@ impl Agent {
         if matches!(self.role, Role::Dev) {
             command.arg("-dev");
         }
-        command.arg(format!("-config={}", self.dir.join("agent.hcl").display()));
+        command.args([OPEN_FILE, "agent.hcl"].map(|file| format!("-config={}", self.dir.join(file).display())));
         command.args(self.log_level.map(|level| format!("-log-level={level}")));
         // The data directory of a development agent is created here.
         command.env("TMPDIR", self.dir.join("tmp"));

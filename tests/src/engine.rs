@@ -68,6 +68,10 @@ dir=$1
 ip link set lo up
 for path in /run /dev/shm /var/lib "$dir"; do mount --make-private "$(findmnt -no TARGET -T "$path" | tail -n 1)"; done
 for path in /run /dev/shm /var/lib; do mount -t tmpfs none $path; done
+# Where `podman login` of root writes to.
+unset XDG_RUNTIME_DIR
+mkdir -p /run/containers/0
+ln -s "$dir/auth.json" /run/containers/0/auth.json
 export CONTAINERS_CONF=$dir/containers.conf
 # The default ulimits are higher than a host without CAP_SYS_RESOURCE can set.
 cat >"$CONTAINERS_CONF" <<END

@@ -26,6 +26,6 @@ pub fn python() -> String {
 
 /// A `PATH` on which `python3` is [`python`], and `node` is new enough for the tests of the web UI.
 pub fn search_path() -> String {
-    let inherited = env::var("PATH").unwrap();
+    let inherited = env::var_os("PATH").unwrap().into_string().unwrap();
     format!("{}:{}:{inherited}", installed("python/bin").display(), directory().join("bin").display())
 }

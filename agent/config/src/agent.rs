@@ -5,8 +5,9 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use orch_model::driver::{DOCKER, MOCK, RAW_EXEC};
+use orch_model::driver::{DOCKER, EXEC, MOCK, PODMAN, RAW_EXEC, USUAL_CAPABILITIES};
 use orch_tls::RpcFiles;
+use serde_json::json;
 
 use crate::addresses::Addresses;
 use crate::audit::AuditConfig;
@@ -76,7 +77,7 @@ pub struct Agent {
     pub chroot_env: BTreeMap<String, String>,
     /// Configuration files, in the order they were read.
     pub files: Vec<PathBuf>,
-    /// Addresses beyond loopback on which the agent accepts unauthenticated requests, unless the cluster was secured.
+    /// Addresses beyond loopback on which the agent accepts unauthenticated requests if the cluster is open.
     pub open_ports: Vec<String>,
     /// Warnings for the operator.
     pub warnings: Vec<String>,
@@ -144,7 +145,7 @@ pub fn load(sources: &Sources, host: &Host) -> Result<Agent, Error> {
         client
             .network_address
             .take_if(|address| address.is_loopback() && sources.dev_extras.contains(&crate::DevExtra::Connect));
-        client.http_tls = http.https.is_some();
+        client.http_tls = http.https.as_ref().is_some_and(|https| https.is_required);
         client.mesh = crate::client::mesh(merged);
         client.upstream_addresses = orch_proxy::AddressPolicy {
             serves_loopback: ingress::is_on_loopback(client, host),
@@ -223,19 +224,20 @@ pub fn load(sources: &Sources, host: &Host) -> Result<Agent, Error> {
 
 /// Addresses beyond loopback that need no token. Warns if tokens can be read on their way.
 fn open_ports(merged: &mut MergedSettings, addresses: &Addresses, is_server: bool) -> Vec<String> {
-    let is_https = merged.bool("tls.http").unwrap_or(false);
+    let is_https = merged.bool("tls.http").unwrap_or(true);
     // Only clients with a certificate can use the API then.
     let is_verified = merged.bool("tls.verify_https_client").unwrap_or(false);
     let beyond_loopback = |address: &&SocketAddr| !address.ip().is_loopback();
     let http: Vec<_> = addresses.http.iter().filter(beyond_loopback).map(ToString::to_string).collect();
-    if merged.bool("acl.enabled") == Some(true) {
-        if !http.is_empty() && !is_https {
-            merged.warnings.push(format!(
-                "the agent serves its API on {} without TLS, so tokens can be read on the way: set `http = true` in the `tls` \
-                 block",
-                http.join(" and ")
-            ));
-        }
+    let is_enabled = merged.bool("acl.enabled");
+    if is_enabled != Some(false) && !http.is_empty() && !is_https {
+        merged.warnings.push(format!(
+            "the agent serves its API on {} without TLS, so tokens can be read on the way: set `http = true` in the `tls` \
+             block",
+            http.join(" and ")
+        ));
+    }
+    if is_enabled == Some(true) {
         return Vec::new();
     }
     let rpc = [addresses.rpc];
@@ -243,8 +245,7 @@ fn open_ports(merged: &mut MergedSettings, addresses: &Addresses, is_server: boo
     http.into_iter().filter(|_| !is_verified).chain(rpc).collect()
 }
 
-/// Configuration of the drivers. By default, a development agent enables `raw_exec`, the mock driver and Docker
-/// volumes.
+/// Configuration of the drivers. By default, a development agent enables `raw_exec` and the mock driver.
 fn plugins(merged: &mut MergedSettings, dev: bool) -> BTreeMap<String, BTreeMap<String, serde_json::Value>> {
     let mut plugins = std::mem::take(&mut merged.plugins);
     let option = merged.map("client.options").get("driver.raw_exec.enable").cloned();
@@ -255,8 +256,7 @@ fn plugins(merged: &mut MergedSettings, dev: bool) -> BTreeMap<String, BTreeMap<
         }
     }
     if dev {
-        let volumes = plugins.entry(DOCKER.name.to_owned()).or_default().entry("volumes".to_owned());
-        volumes.or_insert_with(|| serde_json::json!({ "enabled": true }));
+        permit_to_developer(&mut plugins);
     }
     for (key, value) in plugins.get(MOCK.name).into_iter().flatten() {
         if key != "enabled" || !value.is_boolean() {
@@ -266,6 +266,25 @@ fn plugins(merged: &mut MergedSettings, dev: bool) -> BTreeMap<String, BTreeMap<
         }
     }
     plugins
+}
+
+/// Its user can do anything with `raw_exec`, so refusals would protect nobody. A key that is set stays as it is.
+fn permit_to_developer(plugins: &mut BTreeMap<String, BTreeMap<String, serde_json::Value>>) {
+    let volumes = ("volumes", json!({ "enabled": true }));
+    let mut defaults = vec![
+        (DOCKER.name, volumes.clone()),
+        (DOCKER.name, ("allow_unconfined", json!(true))),
+        (EXEC.name, ("allow_caps", json!(USUAL_CAPABILITIES))),
+        (EXEC.name, ("allowed_modes", json!({ "pid": ["host"], "ipc": ["host"] }))),
+        (EXEC.name, ("denied_host_gids", json!(""))),
+    ];
+    // A block would switch the driver on.
+    if plugins.contains_key(PODMAN.name) {
+        defaults.extend([(PODMAN.name, volumes), (PODMAN.name, ("allow_privileged", json!(true)))]);
+    }
+    for (driver, (key, value)) in defaults {
+        plugins.entry(driver.to_owned()).or_default().entry(key.to_owned()).or_insert(value);
+    }
 }
 
 fn driver_lists(merged: &MergedSettings) -> (Option<BTreeSet<String>>, BTreeSet<String>) {

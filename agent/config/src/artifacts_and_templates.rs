@@ -42,8 +42,7 @@ fn artifacts(merged: &mut MergedSettings, config: &mut Config) {
         }
     }
     own.allow_file = merged.bool("client.artifact.allow_file").unwrap_or(false);
-    let home = config.host_env.get("HOME").map(|home| PathBuf::from(home).join(".netrc"));
-    own.netrc = merged.text("client.artifact.netrc").map(PathBuf::from).or(home);
+    own.netrc = merged.text("client.artifact.netrc").map(PathBuf::from);
     if let Some(names) = merged.text("client.artifact.set_environment_variables") {
         let names = names.split(',').map(str::trim).filter(|name| !name.is_empty());
         own.set_environment_variables = names.map(str::to_owned).collect();

@@ -297,7 +297,8 @@ fn network(merged: &mut MergedSettings, addresses: &Addresses, host: &Host, conf
 }
 
 fn bridge(merged: &mut MergedSettings) -> BridgeConfig {
-    let mut bridge = BridgeConfig::default();
+    let is_routed = merged.bool("client.bridge_network_routed").unwrap_or(false);
+    let mut bridge = BridgeConfig { is_routed, ..BridgeConfig::default() };
     if let Some(name) = merged.text("client.bridge_network_name").map(str::to_owned) {
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
         if name.is_empty() || name.len() > 15 || !name.chars().all(is_allowed) || name.starts_with('.') {
@@ -350,10 +351,13 @@ fn further_addresses(merged: &mut MergedSettings, host_networks: &BTreeMap<Strin
 }
 
 fn options(merged: &mut MergedSettings, config: &mut Config) {
+    let mut env_allowlist = None;
+    let mut env_denylist = None;
     for (key, value) in merged.map("client.options") {
         let values = || value.split(',').map(str::trim).filter(|part| !part.is_empty()).map(str::to_owned);
         match key.as_str() {
-            "env.denylist" | "env.blacklist" => config.env_denylist = values().collect(),
+            "env.allowlist" => env_allowlist = Some(values().collect()),
+            "env.denylist" | "env.blacklist" => env_denylist = Some(values().collect()),
             // Options of drivers, which `agent` reads.
             "driver.allowlist"
             | "driver.whitelist"
@@ -367,12 +371,49 @@ fn options(merged: &mut MergedSettings, config: &mut Config) {
                 .push(format!("`client.options` has {key}, which is not a known option and has no effect")),
         }
     }
+    if let Some(denylist) = env_denylist {
+        // An operator who lists what tasks must not have permits the rest.
+        config.env_allowlist = env_allowlist.unwrap_or_else(|| ["*".to_owned()].into());
+        config.env_denylist = denylist;
+    } else if let Some(allowlist) = env_allowlist {
+        config.env_allowlist = allowlist;
+        config.env_denylist.retain(|name| !config.env_allowlist.contains(name));
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use crate::Sources;
     use crate::tests::{SERVER, host};
+
+    fn client_with(lines: &str) -> orch_client::Config {
+        let mut host = host();
+        host.env.insert("HOME".to_owned(), "/root".to_owned());
+        let file = tempfile::Builder::new().suffix(".hcl").tempfile().unwrap();
+        std::fs::write(&file, format!("{SERVER}client {{\nenabled = true\n{lines}\n}}")).unwrap();
+        crate::load(&Sources { files: vec![file.path().into()], ..Sources::default() }, &host).unwrap().client.unwrap()
+    }
+
+    #[test]
+    fn either_list_of_variables_is_a_permission() {
+        for (options, allowed, denies_token) in [
+            ("", "", true),
+            (r#""env.allowlist" = "A, B_*""#, "A B_*", true),
+            (r#""env.allowlist" = "VAULT_TOKEN""#, "VAULT_TOKEN", false),
+            (r#""env.denylist" = "VAULT_TOKEN""#, "*", true),
+            (r#""env.denylist" = "VAULT_TOKEN", "env.allowlist" = "VAULT_TOKEN""#, "VAULT_TOKEN", true),
+        ] {
+            let client = client_with(&format!("options = {{ {options} }}"));
+            assert_eq!(client.env_denylist.contains("VAULT_TOKEN"), denies_token, "{options}");
+            assert_eq!(Vec::from_iter(client.env_allowlist).join(" "), allowed, "{options}");
+        }
+    }
+
+    #[test]
+    fn downloads_use_only_a_file_of_logins_that_is_configured() {
+        assert_eq!(client_with("").artifacts.netrc, None);
+        assert_eq!(client_with("artifact { netrc = \"/etc/logins\" }").artifacts.netrc, Some("/etc/logins".into()));
+    }
 
     #[test]
     fn tasks_do_not_inherit_the_socket_of_the_service_manager() {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use orch_http::{AclSettings, SearchSettings, UiSettings};
+use orch_http::{AccessMode, AclSettings, SearchSettings, UiSettings};
 use orch_tls::MAX_HOSTS;
 
 use crate::autoscaler::JOB_MAX_COUNT;
@@ -69,13 +69,22 @@ fn connections(merged: &mut MergedSettings) -> ConnectionLimit {
     ConnectionLimit { per_client: given.unwrap_or(100), for_loopback: given.is_some() }
 }
 
+/// What `acl.enabled` asks for.
+pub(crate) fn access_mode(merged: &MergedSettings) -> AccessMode {
+    match merged.bool("acl.enabled") {
+        Some(true) => AccessMode::Secured,
+        Some(false) => AccessMode::Open,
+        None => AccessMode::Private,
+    }
+}
+
 fn acl(merged: &MergedSettings) -> AclSettings {
     let defaults = AclSettings::default();
     let token_ttl = merged.duration("acl.token_ttl").unwrap_or(defaults.cache_ttl);
     // One answer of a server holds token, policies and roles. A long `policy_ttl` must not keep a deleted token valid.
     let other_ttls = ["acl.policy_ttl", "acl.role_ttl"].into_iter().filter_map(|key| merged.duration(key));
     AclSettings {
-        enabled: merged.bool("acl.enabled").unwrap_or(defaults.enabled),
+        mode: access_mode(merged),
         cache_ttl: other_ttls.fold(token_ttl, Duration::min),
         min_expiration: merged.duration("acl.token_min_expiration_ttl").unwrap_or(defaults.min_expiration),
         max_expiration: merged.duration("acl.token_max_expiration_ttl").unwrap_or(defaults.max_expiration),
@@ -141,7 +150,7 @@ pub(crate) fn build(merged: &mut MergedSettings, common: &CommonSettings<'_>) ->
     HttpConfig {
         listen: addresses.http.clone(),
         advertise: addresses.http_advertise.clone(),
-        https: https::build(merged, hosts.into_iter().collect()),
+        https: https::build(merged, &addresses.http, hosts.into_iter().collect()),
         introduction_ttl: (
             merged.duration("server.client_introduction.default_identity_ttl").unwrap_or(Duration::from_secs(300)),
             merged.duration("server.client_introduction.max_identity_ttl").unwrap_or(Duration::from_secs(1800)),

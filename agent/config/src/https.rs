@@ -1,5 +1,6 @@
 //! Builds the HTTPS settings of the API from the `tls` block.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -15,27 +16,34 @@ const DEFAULT_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct HttpsConfig {
     /// Certificate, key and what clients must present.
     pub files: HttpsFiles,
+    /// Whether `tls.http` asks for it. If not, other machines may use plain HTTP where no token is needed.
+    pub is_required: bool,
     /// Time that a client has for the TLS handshake; `None` is no limit. Default 5 s.
     pub handshake_timeout: Option<Duration>,
 }
 
 /// `None` if the API is served as plain HTTP. Without files, the built-in CA issues a certificate for `hosts`.
-pub(crate) fn build(merged: &mut MergedSettings, hosts: Vec<String>) -> Option<HttpsConfig> {
+///
+/// Without `tls.http`, a port that other machines reach speaks HTTPS as well as HTTP.
+pub(crate) fn build(merged: &mut MergedSettings, listen: &[SocketAddr], hosts: Vec<String>) -> Option<HttpsConfig> {
     let verify = merged.bool("tls.verify_https_client").unwrap_or(false);
-    if !merged.bool("tls.http").unwrap_or(false) {
-        if verify {
-            merged.reject(
-                "tls.verify_https_client",
-                "needs `http = true` in the same block: plain HTTP has no client certificates",
-            );
-        }
+    let configured = merged.bool("tls.http");
+    let is_required = configured == Some(true);
+    if verify && !is_required {
+        merged.reject(
+            "tls.verify_https_client",
+            "needs `http = true` in the same block: plain HTTP has no client certificates",
+        );
+        return None;
+    }
+    if !configured.unwrap_or_else(|| listen.iter().any(|address| !address.ip().is_loopback())) {
         warn_of_unused_files(merged);
         return None;
     }
     let path = |merged: &MergedSettings, key| merged.text(key).map(PathBuf::from);
     let source = match (path(merged, "tls.cert_file"), path(merged, "tls.key_file")) {
         (Some(certificate), Some(key)) => Some(CertificateSource::Files { certificate, key }),
-        (None, None) if hosts.len() > MAX_HOSTS => {
+        (None, None) if hosts.len() > MAX_HOSTS && is_required => {
             let problem = format!("gives the API {} hosts, but a certificate has at most {MAX_HOSTS}", hosts.len());
             merged.reject("http_allowed_hosts", problem);
             None
@@ -64,6 +72,7 @@ pub(crate) fn build(merged: &mut MergedSettings, hosts: Vec<String>) -> Option<H
             min_version,
             cipher_suites,
         },
+        is_required,
         handshake_timeout: Some(handshake_timeout).filter(|timeout| !timeout.is_zero()),
     })
 }

@@ -11,7 +11,7 @@ const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuratio
 const INTRODUCTION: &str = r#"# Agent configuration
 
 `orch agent -config=PATH` reads a file in HCL or JSON, or all `*.hcl` and `*.json` files of a directory. This configures one of three
-servers, and a client:
+servers, and a client, which also needs a [join token](security.md#joining) at its first start:
 
 ```hcl
 data_dir  = "/var/lib/orch"
@@ -20,6 +20,8 @@ bind_addr = "10.0.0.1"
 server {
   enabled          = true
   bootstrap_expect = 3
+  # The same on all servers. Make your own with: openssl rand -base64 32
+  encrypt = "UmVwbGFjZSB0aGlzIHdpdGggeW91ciBvd24ga2V5Li4="
   server_join {
     retry_join = ["10.0.0.1", "10.0.0.2", "10.0.0.3"]
   }

@@ -11,9 +11,11 @@ pub mod job_logs;
 pub mod local;
 pub mod volume_definition;
 
+mod access_mode;
 mod body;
 mod token;
 
+pub use access_mode::AccessMode;
 pub use axum::body::Body;
 pub use body::read_body;
 pub use error::{Error, Kind};

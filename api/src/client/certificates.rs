@@ -24,9 +24,9 @@ impl Client {
         self.write(Method::PUT, "/v1/orch/close", &[], None::<&()>).await
     }
 
-    /// Refuses agents that predate certificates from now on.
-    pub async fn require_certificates(&self) -> Result<(), Error> {
-        self.write_bytes(Method::PUT, "/v1/orch/certificates/require", &[], None::<&()>).await.map(drop)
+    /// The owner's token of a private cluster.
+    pub async fn owner_token(&self) -> Result<crate::acl::AclToken, Error> {
+        self.write(Method::GET, "/v1/orch/owner-token", &[], None::<&()>).await
     }
 
     /// Creates a token with which agents join. Each call creates another token.

@@ -33,7 +33,7 @@ impl Client {
         self.write_bytes(Method::PUT, "/v1/intentions/destination", &params, Some(request)).await.map(drop)
     }
 
-    /// Deletes the intention with exactly these ports; without ports, all intentions of the pair.
+    /// Deletes the intention with exactly these ports; without ports, the one for all ports.
     pub async fn delete_intention(
         &self,
         source: &MeshName,
@@ -42,6 +42,14 @@ impl Client {
     ) -> Result<(), Error> {
         let params = pair_params(source, destination, ports);
         let params = params.each_ref().map(|(name, value)| (*name, value.as_str()));
+        self.write_bytes(Method::DELETE, INTENTIONS, &params, NO_BODY).await.map(drop)
+    }
+
+    /// Deletes every intention of a source and a destination, whatever its ports.
+    pub async fn delete_intentions(&self, source: &MeshName, destination: &MeshName) -> Result<(), Error> {
+        let params = pair_params(source, destination, &[]);
+        let mut params: Vec<_> = params.iter().map(|(name, value)| (*name, value.as_str())).collect();
+        params.push(("all", "true"));
         self.write_bytes(Method::DELETE, INTENTIONS, &params, NO_BODY).await.map(drop)
     }
 

@@ -179,6 +179,12 @@ impl Client {
         Self { config: Config { region: region.to_owned(), ..self.config.clone() }, ..self.clone() }
     }
 
+    /// The same client with another token.
+    #[must_use]
+    pub fn with_token(&self, token: &str) -> Self {
+        Self { config: Config { token: token.to_owned(), ..self.config.clone() }, ..self.clone() }
+    }
+
     /// Sends a request to `path` (with its query, such as `/v1/jobs?prefix=a`) and returns the response, whatever its
     /// status.
     ///

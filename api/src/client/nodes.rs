@@ -66,7 +66,7 @@ impl Client {
         self.write(Method::PUT, "/v1/orch/simulate", &[], Some(request)).await
     }
 
-    /// The effect that a drain would have now. Nothing is changed; servers that predate previews answer 404.
+    /// The effect that a drain would have now. Nothing is changed.
     pub async fn preview_drain(&self, id: &str, spec: DrainSpec) -> Result<DrainPreview, Error> {
         let request =
             NodeDrainRequest { node_id: id.to_owned(), drain_spec: Some(spec), ..NodeDrainRequest::default() };

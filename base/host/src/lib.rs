@@ -6,6 +6,7 @@
 //! - [`signals`] and [`capabilities`] list names, [`users`] resolves users and groups, and [`confine`] changes to them.
 //! - [`mounts`] lists and unmounts file systems, [`files`] replaces files atomically, and [`checksum`] hashes them.
 //! - [`tree`] removes and measures directory trees without leaving them.
+//! - [`local_secret`] finds the secret for a port of this machine, and [`peer_user`] the user of a connection.
 //! - [`udp`] replies from the address that was asked.
 //! - [`memory`] is the allocator of this process, and [`sampler`] finds where it spends CPU time.
 //! - [`logs`] names rotated log files, and [`programs`] makes downloaded programs executable.
@@ -22,10 +23,12 @@ pub mod checksum;
 pub mod confine;
 pub mod files;
 pub mod limits;
+pub mod local_secret;
 pub mod logs;
 pub mod memory;
 pub mod mounts;
 pub mod oom;
+pub mod peer_user;
 pub mod process;
 pub mod programs;
 pub mod sampler;

@@ -93,6 +93,11 @@ pub fn find(user: &str) -> Result<UserIds, UserError> {
     UserDatabase::read()?.find(user)
 }
 
+/// The ID of the group with this name, if there is one. Blocks while it reads two files.
+pub fn group_id(name: &str) -> Option<u32> {
+    UserDatabase::read().ok()?.gid(name).ok()
+}
+
 /// Resolves the user of a task; `None` means the agent's own user.
 ///
 /// Returns `None` if the task can keep the agent's user. Blocks while it reads two files.

@@ -118,6 +118,8 @@ pub struct Target {
     pub scheme: Scheme,
     /// The name of the operator's TLS settings for these instances, in lower case.
     pub transport: Option<String>,
+    /// Whether any certificate of an instance is accepted.
+    pub skips_verification: bool,
     /// A port that replaces the service's.
     pub port: Option<u16>,
     /// The cookie that keeps a client at its instance.

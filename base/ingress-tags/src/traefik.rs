@@ -85,6 +85,7 @@ fn read_routes(reader: &Reader<'_>, tags: &[String]) -> Declared {
             Err(problem) => declared.warnings.push(problem),
         }
     }
+    declared.warnings.extend(declared.routers.iter().filter_map(verification_warning));
     declared
 }
 
@@ -270,8 +271,25 @@ impl Reader<'_> {
         if protocol != "http" && target.transport.is_some() {
             router.unsupported = Some("loadbalancer.serverstransport is only supported for HTTP".to_owned());
         }
+        if target.transport.as_deref() == Some(UNVERIFIED_TRANSPORT) {
+            (target.transport, target.skips_verification) = (None, true);
+        }
         router.target = target;
     }
+}
+
+/// The transport that needs no definition, and accepts any certificate.
+const UNVERIFIED_TRANSPORT: &str = "unverified";
+
+/// A warning for instances whose certificate must be one of a public CA for their IP address, which few have.
+fn verification_warning(Router { name, target, .. }: &Router) -> Option<String> {
+    if target.scheme != Scheme::Https || target.transport.is_some() || target.skips_verification {
+        return None;
+    }
+    Some(format!(
+        "the route {name:?} answers 502 unless a CA of the system vouches for the address of its instance: name a \
+         `servers_transport` in its tag `loadbalancer.serverstransport`, or write `{UNVERIFIED_TRANSPORT}` there"
+    ))
 }
 
 /// Applies one setting of a load balancer.

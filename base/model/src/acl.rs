@@ -12,6 +12,9 @@ use crate::time::Timestamp;
 /// Name of the policy for requests without a token.
 pub const ANONYMOUS: &str = "anonymous";
 
+/// Accessor of the owner's token of a private cluster. Its digits spell `owner` in ASCII.
+pub const OWNER: AclTokenId = AclTokenId::from_uuid(uuid::Uuid::from_u128(0x6f_776e_6572));
+
 /// A policy: rules that grant capabilities.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]

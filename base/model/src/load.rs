@@ -237,7 +237,7 @@ pub(crate) fn fixed_service_blocks<'a>(
 }
 
 /// Replaces the variables that have the same value in all allocations.
-fn fixed_variables<'a>(job: &'a Job, group: &'a TaskGroup, task: Option<&'a Task>) -> impl Fn(&str) -> String {
+pub fn fixed_variables<'a>(job: &'a Job, group: &'a TaskGroup, task: Option<&'a Task>) -> impl Fn(&str) -> String {
     let value = move |name: &str| match name {
         "NOMAD_JOB_ID" => Some(job.id.as_str()),
         "NOMAD_JOB_NAME" => Some(job.name.as_str()),

@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use orch_go_json::GoJson;
+use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::allocation::{ServiceInstance, ServiceStatus};
 use crate::job::mesh_options::MeshOptions;
+use crate::{Namespace, StateIndex};
 
 /// The attribute in which a node with ingress tells the servers its default rule.
 pub const DEFAULT_RULE_ATTRIBUTE: &str = "orch.ingress.default_rule";
@@ -106,6 +108,27 @@ pub struct NamespaceServices {
     pub namespace: String,
     /// Its services that have instances.
     pub services: Vec<ServiceStub>,
+}
+
+/// A host name in the routes of a job.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RoutedHost {
+    /// A name or wildcard that a rule spells out.
+    Literal(String),
+    /// The names that each proxy's `default_rule` gives this service, in lower case.
+    OfService(String),
+}
+
+/// A host name with the only namespace whose routes get its requests.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HeldHost {
+    /// The host name.
+    pub host: RoutedHost,
+    /// Its holder.
+    pub namespace: Namespace,
+    /// Index of the first job version with which the holder named it.
+    pub since: StateIndex,
 }
 
 impl ServiceRegistration {

@@ -197,7 +197,7 @@ pub fn node(number: u32) -> NodeBuilder {
         name: format!("node-{number}"),
         datacenter: "dc1".into(),
         node_pool: "default".into(),
-        version: "0.1.0".into(),
+        version: "0.4.0".into(),
         ..NodeDescription::default()
     };
     described.attributes.insert("kernel.name".into(), "linux".into());

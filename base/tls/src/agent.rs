@@ -33,6 +33,9 @@ const KEY: &str = "key.pem";
 const CERTIFICATE: &str = "certificate.pem";
 const ROOTS: &str = "ca.pem";
 
+/// Takes the place of the secret on servers that have none. It proves nothing, but their connections are encrypted.
+const PUBLIC_SECRET: &[u8] = b"none";
+
 /// How long others wait for this agent's first certificate. The servers of a new cluster get theirs moments apart.
 const FIRST_CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -99,8 +102,9 @@ pub struct AgentTls {
     generation: AtomicU64,
     /// Notified when a certificate was installed.
     installed: Notify,
-    /// For connections to holders of the shared secret.
+    /// For connections between servers that have no certificates yet.
     formation: Option<Credentials>,
+    pub(crate) has_secret: bool,
     /// Takes the place of the certificate that the cluster issues.
     operator: Option<Arc<OperatorCertificate>>,
     /// Gets each certificate, if the HTTPS port uses them.
@@ -136,7 +140,10 @@ impl AgentTls {
             Some(dir) => open_key(dir)?,
             None => KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(AuthorityError::from)?,
         });
-        let formation = secret.map(|secret| formation_credentials(secret, &key, role, region)).transpose()?;
+        let formation = match role {
+            Role::Server => Some(formation_credentials(secret.unwrap_or(PUBLIC_SECRET), &key, role, region)?),
+            Role::Client => None,
+        };
         let mut agent = Self {
             role,
             region: region.to_owned(),
@@ -150,6 +157,7 @@ impl AgentTls {
             generation: AtomicU64::new(0),
             installed: Notify::new(),
             formation,
+            has_secret: secret.is_some(),
             operator: None,
             api: None,
         };
@@ -196,11 +204,6 @@ impl AgentTls {
             }
         }
         Ok(())
-    }
-
-    /// Whether the agent was a member of a cluster, and has no certificate any more.
-    pub fn has_lost_certificate(&self) -> bool {
-        !self.kept_roots.is_empty() && self.membership().is_none()
     }
 
     /// Uses a certificate that an operator has made, if there is one.
@@ -297,13 +300,13 @@ impl AgentTls {
     /// Waits a moment for a certificate, if this agent has none at all. Callers check whether it has come.
     pub async fn wait_for_first_certificate(&self) {
         let installed = self.installed.notified();
-        if !self.is_encrypted() {
+        if !self.has_certificate() {
             drop(tokio::time::timeout(FIRST_CERTIFICATE_TIMEOUT, installed).await);
         }
     }
 
-    /// Whether new connections to others are encrypted with the certificate of a cluster.
-    pub fn is_encrypted(&self) -> bool {
+    /// Whether the agent has a certificate of its cluster or its operator.
+    pub fn has_certificate(&self) -> bool {
         self.operator.is_some() || self.members.load().is_some()
     }
 

@@ -54,7 +54,7 @@ impl Service<Uri> for RegionConnector {
         Box::pin(async move {
             let address = uri.authority().map_or("", |authority| authority.as_str());
             let stream = tls.connect_to_region(address, expected).await?;
-            Ok(TokioIo::new(AgentStream::Encrypted(Box::new(stream.into()))))
+            Ok(TokioIo::new(Box::new(stream.into())))
         })
     }
 }

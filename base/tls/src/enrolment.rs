@@ -50,6 +50,9 @@ pub struct EnrolmentRequest {
     /// A token that permits to join.
     #[serde(default)]
     pub join_token: String,
+    /// The secret in the server's data directory, which an agent on the same machine can read.
+    #[serde(default)]
+    pub machine_secret: String,
     /// Addresses and DNS names of the agent's API, if the certificate also serves HTTPS. See [`crate::granted_hosts`].
     #[serde(default)]
     pub hosts: Vec<String>,
@@ -61,7 +64,7 @@ pub enum EnrolmentReply {
     Enrolled(Box<Enrolled>),
     /// The server cannot issue a certificate yet, for example because the cluster has no CA.
     NotReady {
-        /// Whether agents use plain text meanwhile, because some servers know nothing else.
+        /// Always `false`. Agents of 0.4.0 would try plain text after a reply without it.
         plain_text: bool,
         reason: String,
     },
@@ -126,15 +129,18 @@ impl AgentTls {
         }
     }
 
-    /// Asks the server at `address` for a certificate. An error means that the server does not know enrolment, or that
-    /// it is not the server that `trust` expects.
+    /// Asks the server at `address` for a certificate. An error means that the server does not answer, or that
+    /// it is not the server that `trust` expects. A server on this machine is also sent its `machine_secret`.
     pub async fn enrol(&self, address: &str, trust: Trust, request: &EnrolmentRequest) -> io::Result<EnrolmentReply> {
         let exchange = async {
             let config = self.enrolling_config(trust, request).map_err(io::Error::other)?;
             let stream = TcpStream::connect(address).await?;
             stream.set_nodelay(true)?;
             let mut stream = TlsConnector::from(Arc::new(config)).connect(self.server_name(), stream).await?;
-            send(&mut stream, request).await?;
+            let peer = stream.get_ref().0.peer_addr()?;
+            let found = tokio::task::spawn_blocking(move || orch_host::local_secret::find(peer)).await?;
+            let machine_secret = found.map(|secret| secret.text).unwrap_or_default();
+            send(&mut stream, &EnrolmentRequest { machine_secret, ..request.clone() }).await?;
             receive(&mut stream).await
         };
         tokio::time::timeout(TIMEOUT, exchange).await?
@@ -144,6 +150,7 @@ impl AgentTls {
         let known = self.known_roots();
         if known.is_empty()
             && trust == Trust::SecretOrFirst
+            && self.has_secret
             && let Some(formation) = self.formation()
         {
             let mut config = (*formation.client).clone();

@@ -24,6 +24,7 @@ mod operator;
 mod protocol;
 mod region;
 pub mod suites;
+pub mod testing;
 pub mod trust;
 mod trusted;
 mod verifier;
@@ -32,9 +33,7 @@ mod workload;
 pub use agent::{AgentTls, Membership, TlsError};
 pub use api_certificate::{ApiCertificate, MAX_HOSTS, granted_hosts};
 pub use authority::{Authority, AuthorityError, LEAF_LIFETIME};
-pub use connection::{
-    Accepted, AgentStream, BlockingStream, Member, Peer, TLS_FIRST_BYTE, is_unknown_issuer, is_unreachable,
-};
+pub use connection::{Accepted, AgentStream, BlockingStream, Member, Peer, TLS_FIRST_BYTE, is_unknown_issuer};
 pub use connector::{AgentConnector, RegionConnector};
 pub use der::{key_hash, public_key, validity};
 pub use enrolment::{Enrolled, Enrolment, EnrolmentReply, EnrolmentRequest, Trust};

@@ -4,7 +4,7 @@
 pub(crate) const MEMBERS: &[u8] = b"h2";
 /// Between agents whose certificates an operator has made.
 pub(crate) const OPERATOR: &[u8] = b"orch-operator";
-/// Between servers that have no cluster yet, but a shared secret.
+/// Between servers that have no certificates yet.
 pub(crate) const FORMATION: &[u8] = b"orch-formation";
 /// Asking for a certificate.
 pub(crate) const ENROLMENT: &[u8] = b"orch-enrolment";

@@ -84,6 +84,14 @@ async fn holders_of_a_secret_recognise_each_other_without_a_cluster() {
 }
 
 #[tokio::test]
+async fn servers_without_a_secret_encrypt_but_prove_nothing() {
+    let (peer, read) = meet(agent(Role::Server, None), &agent(Role::Server, None)).await;
+    assert_eq!((peer.unwrap(), read.unwrap()), (Peer::Anyone, 7));
+    let (peer, read) = meet(agent(Role::Server, Some(b"secret")), &agent(Role::Server, None)).await;
+    assert!(peer.is_err() && read.is_err(), "{peer:?}");
+}
+
+#[tokio::test]
 async fn an_agent_enrols_with_the_cluster_that_its_token_names() {
     let authority = Arc::new(Authority::generate("a").unwrap());
     let server = Arc::new(member(&authority, Role::Server, "1"));
@@ -110,6 +118,7 @@ async fn an_agent_enrols_with_the_cluster_that_its_token_names() {
         node_pool: "default".into(),
         node_secret: String::new(),
         join_token: String::new(),
+        machine_secret: String::new(),
         hosts: Vec::new(),
     };
     let client = agent(Role::Client, None);
@@ -183,7 +192,6 @@ fn the_roots_outlast_damage_to_the_other_files() {
         AgentTls::discard_damaged(dir.path()).unwrap();
         let second = open().unwrap();
         assert_eq!(second.membership(), None, "{file}");
-        assert_eq!(second.has_lost_certificate(), is_kept, "{file}");
         assert_eq!(second.trust_name(Trust::SecretOrFirst) == "known authority", is_kept, "{file}");
     }
 }

@@ -47,7 +47,7 @@ const EXPECTED: &[&str] = &[
     "operator snapshot save",
     "operator audit verify",
     "operator root keyring rotate",
-    "operator rpc require-tls",
+    "operator owner-token",
     "operator secure",
     "operator keyring recovery-key",
     "pack run",

@@ -54,7 +54,7 @@ const FLAGS: &[AgentFlag] = agent_flags! {
     "log-level" => "log_level", "Log level: trace, debug, info, warn, error or off";
     "log-json" => "log_json", "Log in JSON";
     "log-include-location" => "log_include_location", "Log the source file and line of each message";
-    "acl-enabled" => "acl.enabled", "Require a token for requests";
+    "acl-enabled" => "acl.enabled", "Secure the cluster with policies and tokens; =false opens it to everyone";
     "acl-replication-token" => "acl.replication_token", "Management token of the authoritative region; better in a file, which other users cannot see";
     "alloc-mounts-dir" => "client.alloc_mounts_dir", "No effect: no driver needs it";
     "host-volumes-dir" => "client.host_volumes_dir", "Directory for the volumes of `volume create`";

@@ -56,14 +56,14 @@ pub(crate) fn decode_hcl<T>(
     source: Source,
     decode: impl FnOnce(&mut BodyReader<'_>) -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
-    let document = parse_hcl1(source).map_err(|diagnostics| anyhow!("{diagnostics}"))?;
+    let document = parse_hcl1(source)?;
     let diagnostics = Diagnostics::new();
     let scope = Scope::new(UnknownRoots::KeepLiteral, FileAccess::Disabled);
     let mut body = document.reader(&scope, &diagnostics);
     let value = decode(&mut body)?;
     body.finish();
     if diagnostics.has_errors() {
-        bail!("{diagnostics}");
+        return Err(diagnostics.into());
     }
     Ok(value)
 }

@@ -12,7 +12,7 @@ use crate::{resolve, terminal};
 pub(crate) struct UiArgs {
     /// ID of a job, node, allocation or evaluation, a prefix of it, or the name of a node; the overview if omitted
     id: Option<String>,
-    /// Sign the browser in with your token, through a secret that works once
+    /// Sign the browser in with your token, through a secret that works once; default on a server of a private cluster
     #[arg(long)]
     authenticate: bool,
     /// Print the address and open no browser
@@ -32,7 +32,7 @@ pub(crate) async fn run(context: &Context, args: UiArgs) -> CommandResult {
         Some(("allocs", id)) => Page::Allocation(id),
         Some((_, id)) => Page::Evaluation(id),
     };
-    let secret = match args.authenticate {
+    let secret = match args.authenticate || context.is_local_owner {
         true => context.client.acl_one_time_token().await?.one_time_token.one_time_secret_id.reveal().clone(),
         false => String::new(),
     };

@@ -80,7 +80,7 @@ async fn explain(
     let staying = allocs.iter().filter(|alloc| !alloc.client_status.is_terminal() && !alloc.desired_status.is_stop());
     let jobs: BTreeSet<_> = staying.map(|alloc| (&alloc.namespace, &alloc.job_id)).collect();
     for (namespace, job) in jobs.into_iter().take(MAX_EXPLAINED_JOBS) {
-        // Servers of older releases do not explain, and the token may not read the job.
+        // The token may not read the job.
         let Ok(why) = context.in_namespace(namespace).client.job_reasons(job).await else { continue };
         for (group, reason) in why.groups.into_iter().filter_map(|group| Some((group.name, group.holds_drain?))) {
             let before = held.insert((namespace.clone(), job.clone(), group.clone()), reason.text.clone());

@@ -68,7 +68,7 @@ async fn follow(context: &Context, id: &str, until: Until, verbose: Verbose) -> 
     }
 }
 
-/// Prints the sentence of `job why`. Servers of older releases have none.
+/// Prints the sentence of `job why`.
 async fn explain_unplaced(context: &Context, eval: &Evaluation) {
     let Ok(why) = context.client.job_reasons(&eval.job_id).await else { return };
     if why.groups.iter().any(|group| group.unplaced > 0) {

@@ -32,7 +32,7 @@ pub(crate) struct Problem {
 impl Problem {
     /// The present problem of a job. `known` is the last problem, whose log is not read again.
     ///
-    /// Errors count as no problem: servers of older releases do not explain, and a token may lack `read-logs`.
+    /// Errors count as no problem: a token may lack `read-logs`.
     pub(crate) async fn of_job(context: &Context, job: &str, known: Option<&Self>) -> Option<Self> {
         let reasons = context.client.job_reasons(job).await.ok()?;
         let outlook = reasons.failing_deployment;

@@ -8,7 +8,7 @@ use crate::output::{Pairs, Style, Table};
 /// URLs that the status of a job shows.
 const MAX_URLS: usize = 10;
 
-/// Adds a line for each URL of a job, and for each route that no proxy serves. Servers of older releases know none.
+/// Adds a line for each URL of a job, and for each route that no proxy serves.
 pub(crate) async fn add_urls(context: &Context, job: &str, pairs: &mut Pairs) {
     let routes = context.client.job_routes(job).await.unwrap_or_default();
     let mut lines = Vec::new();

@@ -1,4 +1,4 @@
-//! The usage of tasks beside their reservations. The views are empty if the servers are too old, or the token may not read it.
+//! The usage of tasks beside their reservations. The views are empty if the token may not read it.
 
 use orch_api::sizing::TaskSize;
 

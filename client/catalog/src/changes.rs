@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use orch_model::mesh::MeshRecord;
-use orch_model::service::{NamespaceServices, ServiceRegistration};
+use orch_model::service::{HeldHost, NamespaceServices, ServiceRegistration};
 use serde::{Deserialize, Serialize};
 
 /// The services that a node follows.
@@ -24,6 +24,8 @@ pub struct ChangedServices {
     pub services: BTreeMap<String, ServiceChange>,
     /// The list of all services, if that has changed.
     pub list: Option<Vec<NamespaceServices>>,
+    /// The holders of all host names, if they have changed.
+    pub held_hosts: Option<Vec<HeldHost>>,
 }
 
 /// A change of the services with one name, in all namespaces.
@@ -38,6 +40,8 @@ pub struct ServiceChange {
     pub instances: Vec<ServiceRegistration>,
     /// Whether no job has the service any more, so that it will get no instances.
     pub is_withdrawn: bool,
+    /// The namespaces other than `default` in which a stored job declares the service; `None` if they have not changed.
+    pub declared_in: Option<Arc<BTreeSet<String>>>,
     /// In place of instances, if the name is a topic of the mesh.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mesh_record: Option<Arc<MeshRecord>>,
@@ -47,6 +51,6 @@ impl ChangedServices {
     /// Replaces all instances of one service.
     pub fn of(name: &str, version: u64, instances: Vec<ServiceRegistration>) -> Self {
         let change = ServiceChange { version, instances, ..ServiceChange::default() };
-        Self { services: [(name.to_owned(), change)].into(), list: None }
+        Self { services: [(name.to_owned(), change)].into(), ..Self::default() }
     }
 }

@@ -1,6 +1,6 @@
 //! One followed service.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use orch_model::allocation::ServiceStatus;
@@ -18,6 +18,7 @@ pub(crate) struct Entry {
     /// heard of its end, they send nothing.
     ended: Vec<ServiceRegistration>,
     pub(crate) is_withdrawn: bool,
+    pub(crate) declared_in: Arc<BTreeSet<String>>,
     pub(crate) mesh_record: Option<Arc<MeshRecord>>,
     pub(crate) version: u64,
     pub(crate) looked_up: Instant,
@@ -32,6 +33,7 @@ impl Entry {
             instances: None,
             ended: Vec::new(),
             is_withdrawn: false,
+            declared_in: Arc::default(),
             mesh_record: None,
             version: 0,
             looked_up: Instant::now(),
@@ -44,7 +46,10 @@ impl Entry {
     ///
     /// Returns whether an instance has ended or fails now.
     pub(crate) fn apply(&mut self, change: ServiceChange, own: &BTreeMap<String, ServiceStatus>) -> bool {
-        let ServiceChange { version, replaced_allocs, mut instances, is_withdrawn, mesh_record } = change;
+        let ServiceChange { version, replaced_allocs, mut instances, is_withdrawn, declared_in, mesh_record } = change;
+        if let Some(declared_in) = declared_in {
+            self.declared_in = declared_in;
+        }
         self.mesh_record = mesh_record;
         for instance in &mut instances {
             instance.status = own.get(&instance.id).copied().unwrap_or(instance.status);

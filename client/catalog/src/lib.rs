@@ -14,21 +14,21 @@ mod namespaces;
 mod unlisted;
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use orch_model::allocation::ServiceStatus;
 use orch_model::load::MeteredService;
 use orch_model::mesh::{MeshRecord, MeshTopic};
-use orch_model::service::{NamespaceServices, ServiceRegistration};
+use orch_model::service::{HeldHost, NamespaceServices, ServiceRegistration};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 pub use self::changes::{ChangedServices, FollowedServices, ServiceChange};
 use self::entry::Entry;
-pub use self::namespaces::{in_namespace, in_nearest_namespace};
+pub use self::namespaces::{Namespaces, in_namespace, meant_namespace};
 use self::unlisted::UnlistedInstances;
 
 /// How long a service is followed after it was looked up.
@@ -61,6 +61,7 @@ struct CatalogState {
     follows_list: bool,
     /// `None` until the servers have answered.
     list: Option<Arc<[NamespaceServices]>>,
+    held_hosts: Arc<[HeldHost]>,
     follows_metered: bool,
     /// `None` until the servers have answered.
     metered: Option<Arc<[MeteredService]>>,
@@ -137,6 +138,32 @@ impl Catalog {
         self.known.lock().names.get(&*lower_case(name)).is_some_and(|entry| entry.is_withdrawn)
     }
 
+    /// The namespaces other than `default` in which a stored job declares a followed service.
+    pub fn declared_in(&self, name: &str) -> Arc<BTreeSet<String>> {
+        self.known.lock().names.get(&*lower_case(name)).map(|entry| Arc::clone(&entry.declared_in)).unwrap_or_default()
+    }
+
+    /// Those `instances` of the service `name` that are in `namespaces`.
+    pub fn select<'a>(
+        &self,
+        name: &str,
+        instances: &'a [ServiceRegistration],
+        namespaces: Namespaces<'_>,
+    ) -> &'a [ServiceRegistration] {
+        match namespaces {
+            Namespaces::MeantIn(own) => {
+                in_namespace(instances, meant_namespace(instances, &self.declared_in(name), own))
+            }
+            Namespaces::Only(namespace) => in_namespace(instances, namespace),
+            Namespaces::All => instances,
+        }
+    }
+
+    /// The holders of host names. They are known once the [`Self::list`] is; older servers know none.
+    pub fn held_hosts(&self) -> Arc<[HeldHost]> {
+        Arc::clone(&self.known.lock().held_hosts)
+    }
+
     /// All services of the cluster; `None` until the servers have answered for the first time.
     pub fn list(&self) -> Option<Arc<[NamespaceServices]>> {
         let mut known = self.known.lock();
@@ -195,11 +222,15 @@ impl Catalog {
     }
 
     /// Applies changes that the servers have sent.
-    pub fn apply(&self, ChangedServices { services, list }: ChangedServices) {
+    pub fn apply(&self, ChangedServices { services, list, held_hosts }: ChangedServices) {
         let mut known = self.known.lock();
         // Each new session begins with the list.
         let list = list.filter(|list| known.list.as_deref() != Some(list));
-        let is_changed = list.is_some() || !services.is_empty();
+        let held_hosts = held_hosts.filter(|hosts| *known.held_hosts != **hosts);
+        let is_changed = list.is_some() || held_hosts.is_some() || !services.is_empty();
+        if let Some(hosts) = held_hosts {
+            known.held_hosts = hosts.into();
+        }
         let CatalogState { names, own, unlisted, .. } = &mut *known;
         let mut has_loss = false;
         for (name, change) in services {
@@ -259,21 +290,32 @@ impl Catalog {
         let known = self.known.lock();
         let answered = known.names.iter().filter_map(|(name, followed)| {
             let mesh_record = followed.mesh_record.clone();
-            let rest = ServiceChange { is_withdrawn: followed.is_withdrawn, mesh_record, ..ServiceChange::default() };
+            let declared_in = Some(Arc::clone(&followed.declared_in));
+            let rest = ServiceChange {
+                is_withdrawn: followed.is_withdrawn,
+                declared_in,
+                mesh_record,
+                ..ServiceChange::default()
+            };
             Some((name.clone(), followed.instances.clone()?, rest))
         });
         let answered: Vec<_> = answered.collect();
         let list = known.list.clone();
+        let held_hosts = Arc::clone(&known.held_hosts);
         // Lookups must not wait for the copies.
         drop(known);
         let service = |(name, instances, rest): (String, Instances, ServiceChange)| {
             (name, ServiceChange { instances: instances.to_vec(), ..rest })
         };
-        ChangedServices { services: answered.into_iter().map(service).collect(), list: list.map(|list| list.to_vec()) }
+        ChangedServices {
+            services: answered.into_iter().map(service).collect(),
+            list: list.map(|list| list.to_vec()),
+            held_hosts: Some(held_hosts.to_vec()),
+        }
     }
 
     /// Follows the services of a snapshot, and uses its instances until the servers answer.
-    pub fn restore(&self, ChangedServices { services, list }: ChangedServices) {
+    pub fn restore(&self, ChangedServices { services, list, held_hosts }: ChangedServices) {
         // Under one lock: the servers send only differences, so nothing of theirs may be replaced.
         let mut known = self.known.lock();
         let CatalogState { names, own, .. } = &mut *known;
@@ -284,6 +326,9 @@ impl Catalog {
             }
         }
         known.follows_list |= list.is_some();
+        if known.list.is_none() {
+            known.held_hosts = held_hosts.unwrap_or_default().into();
+        }
         known.list = known.list.take().or(list.map(Arc::from));
         drop(known);
         self.wants_more.notify_one();
@@ -425,6 +470,22 @@ mod tests {
         restarted.restore(catalog.snapshot());
         assert_eq!(restarted.look_up("db").unwrap().len(), 1);
         assert_eq!(restarted.followed().names, [("db".to_owned(), 0), ("web".to_owned(), 9)].into());
+    }
+
+    #[test]
+    fn declarations_and_holders_outlast_differences_and_a_restart() {
+        let catalog = Catalog::default();
+        catalog.look_up("db");
+        let host = orch_model::service::RoutedHost::Literal("shop.b".into());
+        let held = vec![HeldHost { host, namespace: "staging".into(), since: orch_model::StateIndex(1) }];
+        let mut first = ChangedServices { held_hosts: Some(held.clone()), ..answer("db", 7) };
+        first.services.get_mut("db").unwrap().declared_in = Some(Arc::new(["staging".to_owned()].into()));
+        catalog.apply(first);
+        catalog.apply(difference("a", "b"));
+        let restarted = Catalog::default();
+        restarted.restore(catalog.snapshot());
+        assert!(restarted.declared_in("DB").contains("staging"));
+        assert_eq!(*restarted.held_hosts(), *held);
     }
 
     #[test]

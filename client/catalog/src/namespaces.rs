@@ -1,9 +1,47 @@
-//! The instances of one namespace. The instances in a catalogue are ordered by namespace, so none has to be copied.
+//! The namespace that a service's name means. The instances in a catalogue are ordered by namespace, so none has to be copied.
 
-use orch_model::service::ServiceRegistration;
+use std::collections::{BTreeMap, BTreeSet};
 
-fn by_namespace(instances: &[ServiceRegistration]) -> impl Iterator<Item = &[ServiceRegistration]> {
-    instances.chunk_by(|one, other| one.namespace == other.namespace)
+use orch_model::Namespace;
+use orch_model::service::{NamespaceServices, ServiceRegistration, ServiceStub};
+
+/// The namespaces in which a caller looks for services.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Namespaces<'a> {
+    /// The caller is in this namespace and names none: see [`meant_namespace`].
+    MeantIn(&'a str),
+    Only(&'a str),
+    All,
+}
+
+impl<'a> Namespaces<'a> {
+    /// A namespace that a caller names, or `*` for all.
+    pub fn named(name: &'a str) -> Self {
+        if name == "*" { Self::All } else { Self::Only(name) }
+    }
+
+    /// The services in a list, by name. A service of the caller's namespace hides one of `default`.
+    pub fn services(self, list: &[NamespaceServices]) -> Vec<ServiceStub> {
+        let mut found: BTreeMap<&str, BTreeSet<&String>> = BTreeMap::new();
+        let is_named = |listing: &&NamespaceServices| match self {
+            Self::MeantIn(namespace) | Self::Only(namespace) => listing.namespace == namespace,
+            Self::All => true,
+        };
+        for service in list.iter().filter(is_named).flat_map(|listing| &listing.services) {
+            found.entry(&service.service_name).or_default().extend(&service.tags);
+        }
+        if matches!(self, Self::MeantIn(_)) {
+            let of_default = list.iter().filter(|listing| listing.namespace == Namespace::DEFAULT);
+            for service in of_default.flat_map(|listing| &listing.services) {
+                found.entry(&service.service_name).or_insert_with(|| service.tags.iter().collect());
+            }
+        }
+        let stub = |(name, tags): (&str, BTreeSet<&String>)| ServiceStub {
+            service_name: name.to_owned(),
+            tags: tags.into_iter().cloned().collect(),
+        };
+        found.into_iter().map(stub).collect()
+    }
 }
 
 /// The instances of a namespace.
@@ -12,12 +50,11 @@ pub fn in_namespace<'a>(instances: &'a [ServiceRegistration], namespace: &str) -
     &from[..from.partition_point(|instance| instance.namespace == namespace)]
 }
 
-/// The instances that a name without a namespace means. They come from exactly one namespace: `own`, else `default`,
-/// else the namespace whose instances are the oldest.
-pub fn in_nearest_namespace<'a>(instances: &'a [ServiceRegistration], own: &str) -> &'a [ServiceRegistration] {
-    let oldest = || by_namespace(instances).min_by_key(|all| all.iter().map(|instance| instance.create_index).min());
-    let mut named = [own, "default"].into_iter().map(|namespace| in_namespace(instances, namespace));
-    named.find(|found| !found.is_empty()).or_else(oldest).unwrap_or_default()
+/// The namespace that a service's name means in `own`: `default`, unless `own` declares the service or has instances.
+///
+/// It is never a third namespace, and does not change when the service stops.
+pub fn meant_namespace<'a>(instances: &[ServiceRegistration], declared_in: &BTreeSet<String>, own: &'a str) -> &'a str {
+    if declared_in.contains(own) || !in_namespace(instances, own).is_empty() { own } else { Namespace::DEFAULT }
 }
 
 #[cfg(test)]
@@ -25,16 +62,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_without_a_namespace_means_the_nearest_one() {
-        let all = [("a", 5), ("b", 7), ("b", 3), ("default", 9)].map(|(namespace, create_index)| ServiceRegistration {
-            namespace: namespace.into(),
-            create_index,
-            ..ServiceRegistration::default()
+    fn a_name_means_default_only_if_the_own_namespace_lacks_the_service() {
+        let running = ["old", "production"]
+            .map(|namespace| ServiceRegistration { namespace: namespace.into(), ..ServiceRegistration::default() });
+        let declared_in = ["production", "stopped"].map(String::from).into();
+        for (own, expected) in
+            [("production", "production"), ("old", "old"), ("stopped", "stopped"), ("new", "default")]
+        {
+            assert_eq!(meant_namespace(&running, &declared_in, own), expected);
+        }
+    }
+
+    #[test]
+    fn a_list_has_no_service_of_a_third_namespace_unless_that_is_named() {
+        let list = [("a", "db"), ("b", "web"), ("default", "db dns")].map(|(namespace, names)| {
+            let stub = |name: &str| ServiceStub { service_name: name.into(), tags: vec![namespace.into()] };
+            NamespaceServices { namespace: namespace.into(), services: names.split(' ').map(stub).collect() }
         });
-        assert_eq!(in_nearest_namespace(&all, "a"), &all[..1]);
-        assert_eq!(in_nearest_namespace(&all, "c"), &all[3..]);
-        assert_eq!(in_nearest_namespace(&all[..3], "c"), &all[1..3]);
-        assert_eq!(in_nearest_namespace(&[], "c"), []);
-        assert_eq!(in_namespace(&all, "c"), []);
+        for (namespaces, expected) in [
+            (Namespaces::MeantIn("a"), "db:a dns:default"),
+            (Namespaces::named("b"), "web:b"),
+            (Namespaces::named("*"), "db:a,default dns:default web:b"),
+        ] {
+            let line = |stub: ServiceStub| format!("{}:{}", stub.service_name, stub.tags.join(","));
+            assert_eq!(namespaces.services(&list).into_iter().map(line).collect::<Vec<_>>().join(" "), expected);
+        }
     }
 }

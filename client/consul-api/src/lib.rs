@@ -7,16 +7,18 @@
 mod shapes;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{Path, Query, Request, State};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
 use http::{HeaderName, StatusCode};
 use hyper_util::service::TowerToHyperService;
-use orch_catalog::{Catalog, in_nearest_namespace};
+use orch_catalog::{Catalog, Namespaces};
+use orch_model::Namespace;
 use orch_model::service::{ServiceRegistration, usable};
 use serde::Serialize;
 use serde_json::json;
@@ -51,6 +53,19 @@ struct ApiState {
     node: NodeFacts,
 }
 
+/// Finds the namespace of the job that runs at an address.
+pub type NamespaceFinder = dyn Fn(IpAddr) -> Option<String> + Send + Sync;
+
+/// The namespace of the program that asks.
+#[derive(Debug, Clone)]
+struct Caller(String);
+
+impl Caller {
+    fn namespaces<'a>(&'a self, query: &'a QueryPairs) -> Namespaces<'a> {
+        values(query, "ns").find(|name| !name.is_empty()).map_or(Namespaces::MeantIn(&self.0), Namespaces::named)
+    }
+}
+
 /// The query of a request. A name may come several times.
 type QueryPairs = [(String, String)];
 type Parameters = Query<Vec<(String, String)>>;
@@ -63,7 +78,7 @@ fn values<'a>(query: &'a QueryPairs, name: &'a str) -> impl Iterator<Item = &'a 
 }
 
 /// Answers until the future is dropped.
-pub async fn serve(listener: TcpListener, catalog: Arc<Catalog>, node: NodeFacts) {
+pub async fn serve(listener: TcpListener, catalog: Arc<Catalog>, node: NodeFacts, namespace_of: Box<NamespaceFinder>) {
     let router = router(catalog, node);
     let mut connections = JoinSet::new();
     loop {
@@ -71,12 +86,13 @@ pub async fn serve(listener: TcpListener, catalog: Arc<Catalog>, node: NodeFacts
             Some(_ended) = connections.join_next() => continue,
             accepted = listener.accept(), if connections.len() < MAX_CONNECTIONS => accepted,
         };
-        let Ok((stream, _)) = accepted else {
+        let Ok((stream, peer)) = accepted else {
             tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             continue;
         };
         orch_http_server::configure(&stream);
-        let service = TowerToHyperService::new(router.clone());
+        let caller = Caller(namespace_of(peer.ip().to_canonical()).unwrap_or_else(|| Namespace::DEFAULT.to_owned()));
+        let service = TowerToHyperService::new(router.clone().layer(Extension(caller)));
         // Errors are the client's fault, such as a closed connection.
         connections
             .spawn(async move { drop(orch_http_server::serve(stream, service, &CancellationToken::new()).await) });
@@ -155,14 +171,15 @@ fn answer(index: u64, body: impl Serialize) -> Response {
     ([(INDEX, index.to_string())], Json(body)).into_response()
 }
 
-async fn services(State(shared): State<Arc<ApiState>>, Query(query): Parameters) -> Result<Response, Refusal> {
+async fn services(
+    State(shared): State<Arc<ApiState>>,
+    Extension(caller): Extension<Caller>,
+    Query(query): Parameters,
+) -> Result<Response, Refusal> {
     let index = wait(&shared.catalog, &query).await;
     let list = wait_for_answer(&shared.catalog, Catalog::list).await?;
-    let mut names: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for service in list.iter().flat_map(|namespace| &namespace.services) {
-        let tags = names.entry(service.service_name.clone()).or_default();
-        tags.extend(service.tags.iter().filter(|tag| !tags.contains(tag)).cloned().collect::<Vec<_>>());
-    }
+    let services = caller.namespaces(&query).services(&list);
+    let names: BTreeMap<_, _> = services.into_iter().map(|service| (service.service_name, service.tags)).collect();
     Ok(answer(index, names))
 }
 
@@ -194,10 +211,15 @@ fn wants_passing(query: &QueryPairs) -> Result<bool, Refusal> {
 }
 
 /// The instances of a service, sorted by ID, so that the order is stable.
-async fn instances(catalog: &Catalog, name: &str, query: &QueryPairs) -> Result<Vec<ServiceRegistration>, Refusal> {
+async fn instances(
+    catalog: &Catalog,
+    name: &str,
+    namespaces: Namespaces<'_>,
+    query: &QueryPairs,
+) -> Result<Vec<ServiceRegistration>, Refusal> {
     let wants_passing = wants_passing(query)?;
     let found = wait_for_answer(catalog, |catalog| catalog.look_up(name)).await?;
-    let found = in_nearest_namespace(&found, "default");
+    let found = catalog.select(name, &found, namespaces);
     let mut found = if wants_passing { usable(found).cloned().collect() } else { found.to_vec() };
     for tag in values(query, "tag") {
         found.retain(|instance| instance.tags.iter().any(|own| own.eq_ignore_ascii_case(tag)));
@@ -210,50 +232,55 @@ async fn instances(catalog: &Catalog, name: &str, query: &QueryPairs) -> Result<
 
 async fn catalog_entries(
     State(shared): State<Arc<ApiState>>,
+    Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     Query(query): Parameters,
 ) -> Result<Response, Refusal> {
     let index = wait(&shared.catalog, &query).await;
-    let found = instances(&shared.catalog, &name, &query).await?;
+    let found = instances(&shared.catalog, &name, caller.namespaces(&query), &query).await?;
     Ok(answer(index, found.iter().map(CatalogEntry::of).collect::<Vec<_>>()))
 }
 
 async fn health_entries(
     State(shared): State<Arc<ApiState>>,
+    Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     Query(query): Parameters,
 ) -> Result<Response, Refusal> {
     let index = wait(&shared.catalog, &query).await;
-    let found = instances(&shared.catalog, &name, &query).await?;
+    let found = instances(&shared.catalog, &name, caller.namespaces(&query), &query).await?;
     Ok(answer(index, found.iter().map(HealthEntry::of).collect::<Vec<_>>()))
 }
 
 async fn checks_of_service(
     State(shared): State<Arc<ApiState>>,
+    Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     Query(query): Parameters,
 ) -> Result<Response, Refusal> {
     let index = wait(&shared.catalog, &query).await;
-    let found = instances(&shared.catalog, &name, &query).await?;
+    let found = instances(&shared.catalog, &name, caller.namespaces(&query), &query).await?;
     Ok(answer(index, found.iter().map(HealthCheck::of).collect::<Vec<_>>()))
 }
 
 async fn checks(
     State(shared): State<Arc<ApiState>>,
+    Extension(caller): Extension<Caller>,
     Path(state): Path<String>,
     Query(query): Parameters,
 ) -> Result<Response, Refusal> {
     let index = wait(&shared.catalog, &query).await;
     let list = wait_for_answer(&shared.catalog, Catalog::list).await?;
-    let services = list.iter().flat_map(|namespace| &namespace.services);
-    let names: BTreeSet<&str> = services.map(|service| service.service_name.as_str()).collect();
+    let namespaces = caller.namespaces(&query);
+    let services = namespaces.services(&list);
+    let names: BTreeSet<&str> = services.iter().map(|service| service.service_name.as_str()).collect();
     // Follow all at once, so that the servers are not asked for one after the other.
     for name in &names {
         shared.catalog.look_up(name);
     }
     let mut all = Vec::new();
     for name in names {
-        all.extend(instances(&shared.catalog, name, &[]).await?);
+        all.extend(instances(&shared.catalog, name, namespaces, &[]).await?);
     }
     let found = all.iter().map(HealthCheck::of).filter(|check| state == "any" || check.status == state);
     Ok(answer(index, found.collect::<Vec<_>>()))
@@ -299,7 +326,7 @@ mod tests {
     async fn send(catalog: &Arc<Catalog>, uri: &str) -> Response {
         let node = NodeFacts { name: "n1".into(), datacenter: "dc1".into() };
         let request = http::Request::get(uri).body(axum::body::Body::empty()).unwrap();
-        router(Arc::clone(catalog), node).oneshot(request).await.unwrap()
+        router(Arc::clone(catalog), node).layer(Extension(Caller("staging".into()))).oneshot(request).await.unwrap()
     }
 
     async fn ask(catalog: &Arc<Catalog>, uri: &str) -> (u64, Value) {
@@ -340,6 +367,21 @@ mod tests {
             let status = send(&catalog, &format!("/v1/health/service/web?{query}")).await.status();
             assert_eq!(status, StatusCode::BAD_REQUEST, "{query}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn another_namespace_than_the_callers_and_default_has_to_be_named() {
+        let catalog = catalog();
+        let instances = ["default", "production"]
+            .map(|namespace| ServiceRegistration { namespace: namespace.into(), ..ServiceRegistration::default() });
+        let mut changed = ChangedServices::of("web", 2, instances.into());
+        changed.services.get_mut("web").unwrap().declared_in = Some(Arc::new(["staging".to_owned()].into()));
+        catalog.apply(changed);
+        for (query, expected) in [("", 0), ("ns=production", 1), ("ns=*", 2)] {
+            let (_, found) = ask(&catalog, &format!("/v1/health/service/web?{query}")).await;
+            assert_eq!(found.as_array().unwrap().len(), expected, "{query}");
+        }
+        assert_eq!(ask(&catalog, "/v1/catalog/services?ns=other").await.1, json!({}));
     }
 
     #[tokio::test(start_paused = true)]

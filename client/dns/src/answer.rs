@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::net::IpAddr;
 
 use hickory_proto::rr::{Name, Record, RecordType};
-use orch_catalog::{in_namespace, in_nearest_namespace};
+use orch_catalog::in_namespace;
 use orch_model::service::{ServiceRegistration, usable};
 use rand::seq::SliceRandom;
 
@@ -54,16 +54,12 @@ impl Answer {
 }
 
 impl ServiceName {
-    /// The instances of a catalogue that should get requests for this name, in random order. `nearest` chooses the
+    /// The instances of a catalogue that should get requests for this name, in random order. `meant` is the
     /// namespace if the name has none.
-    pub fn choose<'a>(
-        &self,
-        instances: &'a [ServiceRegistration],
-        nearest: impl FnOnce(&'a [ServiceRegistration]) -> &'a [ServiceRegistration],
-    ) -> Vec<&'a ServiceRegistration> {
+    pub fn choose<'a>(&self, instances: &'a [ServiceRegistration], meant: &str) -> Vec<&'a ServiceRegistration> {
         let instances = match &self.namespace {
             Some(namespace) => in_named_namespace(instances, namespace),
-            None => nearest(instances),
+            None => in_namespace(instances, meant),
         };
         let mut found: Vec<_> = usable(instances).filter(|instance| fits(instance, self)).collect();
         found.shuffle(&mut rand::rng());
@@ -76,9 +72,9 @@ pub(crate) fn service_answer(
     kind: RecordType,
     wanted: &ServiceName,
     instances: &[ServiceRegistration],
-    own_namespace: &str,
+    meant_namespace: &str,
 ) -> Answer {
-    let found = wanted.choose(instances, |all| in_nearest_namespace(all, own_namespace));
+    let found = wanted.choose(instances, meant_namespace);
     let records = match kind {
         RecordType::SRV => found.iter().copied().filter_map(service).collect(),
         RecordType::A | RecordType::AAAA | RecordType::ANY | RecordType::CNAME => addresses(kind, &found),

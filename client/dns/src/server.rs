@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::RecordType;
-use orch_catalog::Instances;
+use orch_catalog::{Instances, meant_namespace};
 use orch_host::udp::ServerSocket;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
@@ -276,7 +276,9 @@ impl ServerState {
 
     fn service(&self, query: &Query, wanted: &ServiceName, instances: &Instances, asker: IpAddr) -> Answer {
         let namespace = self.sources.nodes.namespace_of(asker);
-        service_answer(query.query_type(), wanted, instances, namespace.as_deref().unwrap_or(HOST_NAMESPACE))
+        let declared_in = self.sources.catalog.declared_in(&wanted.name);
+        let meant = meant_namespace(instances, &declared_in, namespace.as_deref().unwrap_or(HOST_NAMESPACE));
+        service_answer(query.query_type(), wanted, instances, meant)
     }
 
     /// The instances of a service that was not asked for lately.
@@ -385,6 +387,7 @@ mod tests {
         let asked = tokio::spawn(async move { ask(server, "Web.Service.consul.").await });
         catalog.wants_more().await;
         let instance = ServiceRegistration {
+            namespace: "default".into(),
             address: "10.0.0.7".into(),
             status: ServiceStatus::Passing,
             ..ServiceRegistration::default()
@@ -400,8 +403,12 @@ mod tests {
         for (name, address) in
             [("web", "10.0.0.7"), ("alias", "web.service.consul"), ("circle", "circle.service.consul")]
         {
-            let instance =
-                ServiceRegistration { address: address.into(), status: ServiceStatus::Passing, ..Default::default() };
+            let instance = ServiceRegistration {
+                namespace: "default".into(),
+                address: address.into(),
+                status: ServiceStatus::Passing,
+                ..Default::default()
+            };
             catalog.restore(ChangedServices::of(name, 1, vec![instance]));
         }
         let server = start(&catalog).await;

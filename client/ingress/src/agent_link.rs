@@ -82,7 +82,11 @@ pub(crate) async fn follow(
                                certificates.store(Arc::new(store));
                            }
                            if let Some(services) = update.auth_services {
-                               middlewares.forward_auth.services.store(Arc::new(AuthServices(services)));
+                               let services = AuthServices { instances: services, declared_in: update.auth_declarations };
+                               middlewares.forward_auth.services.store(Arc::new(services));
+                           }
+                           if let Some(held_hosts) = update.held_hosts {
+                               builder.set_held_hosts(held_hosts);
                            }
                            if let Some(services) = update.metered {
                                meters.configure(services);

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use ::http::Uri;
-use orch_catalog::{Catalog, Instances, Interest, in_namespace};
+use orch_catalog::{Catalog, Instances, Interest, in_namespace, meant_namespace};
 use orch_dns::ServiceName;
 use orch_ingress_tags::forward_auth_address;
 use orch_model::service::ServiceRegistration;
@@ -37,26 +37,33 @@ impl FollowedAuthServices {
     }
 }
 
-/// The proxy's side: instances by the name of their service.
+/// The proxy's side. Both maps have the names of services as keys.
 #[derive(Debug, Default)]
-pub(crate) struct AuthServices(pub(crate) BTreeMap<String, Vec<ServiceRegistration>>);
+pub(crate) struct AuthServices {
+    pub(crate) instances: BTreeMap<String, Vec<ServiceRegistration>>,
+    pub(crate) declared_in: BTreeMap<String, BTreeSet<String>>,
+}
 
 impl AuthServices {
     /// Where a route of `namespace` reaches the service in a URL, in random order. `None` if the URL names no service.
     pub(crate) fn addresses(&self, url: &Uri, namespace: &str, policy: &AddressPolicy) -> Option<Vec<SocketAddr>> {
-        if self.0.is_empty() {
+        if self.instances.is_empty() {
             return None;
         }
         let service = ServiceName::of_host(url.host()?)?;
-        let instances = self.0.get(&service.name).map_or(&[][..], Vec::as_slice);
-        // Unlike in DNS, no third namespace: any tenant could take the name, get passwords and let requests pass.
-        let found = service.choose(instances, |all| match in_namespace(all, namespace) {
-            [] => in_namespace(all, "default"),
-            own => own,
-        });
+        let instances = self.instances.get(&service.name).map_or(&[][..], Vec::as_slice);
+        let meant =
+            meant_namespace(instances, self.declared_in.get(&service.name).unwrap_or(&BTreeSet::new()), namespace);
+        let found = service.choose(instances, meant);
         let port = url.port_u16().unwrap_or(80);
         let outside_of_mesh = found.iter().filter(|instance| !instance.mesh_only);
         Some(outside_of_mesh.filter_map(|instance| policy.address_of(&instance.address, port).ok()).collect())
+    }
+
+    /// Whether a URL names a service that `namespace` declares. The machine's resolver would find the one of `default`.
+    pub(crate) fn is_declared(&self, url: &Uri, namespace: &str) -> bool {
+        let service = url.host().and_then(ServiceName::of_host);
+        service.and_then(|service| self.declared_in.get(&service.name)).is_some_and(|all| all.contains(namespace))
     }
 
     /// The instances of the service in a URL that only the mesh reaches, in random order.
@@ -64,8 +71,8 @@ impl AuthServices {
     /// Only those of the route's own namespace: a tenant must not call another's services as the ingress.
     pub(crate) fn in_mesh(&self, url: &Uri, namespace: &str) -> Vec<ServiceRegistration> {
         let Some(service) = url.host().and_then(ServiceName::of_host) else { return Vec::new() };
-        let own = in_namespace(self.0.get(&service.name).map_or(&[][..], Vec::as_slice), namespace);
-        service.choose(own, |own| own).into_iter().filter(|instance| instance.mesh_only).cloned().collect()
+        let own = in_namespace(self.instances.get(&service.name).map_or(&[][..], Vec::as_slice), namespace);
+        service.choose(own, namespace).into_iter().filter(|instance| instance.mesh_only).cloned().collect()
     }
 }
 
@@ -88,10 +95,14 @@ mod tests {
             (&all[..], "http://login.service.nomad/", "c", Some("[10.0.0.3:80]")),
             (&all[..], "http://login.a.service.nomad/", "c", Some("[10.0.0.1:80]")),
             (&all[..], "http://login.service.consul/", "b", Some("[]")),
+            (&all[..], "http://login.service.consul/", "stopped", Some("[]")),
             (&all[..1], "http://login.service.consul/", "c", Some("[]")),
             (&all[..], "http://login.example.com/", "a", None),
         ] {
-            let services = AuthServices([("login".to_owned(), instances.to_vec())].into());
+            let services = AuthServices {
+                instances: [("login".to_owned(), instances.to_vec())].into(),
+                declared_in: [("login".to_owned(), ["stopped".to_owned()].into())].into(),
+            };
             let found = services.addresses(&url.parse().unwrap(), namespace, &AddressPolicy::default());
             assert_eq!(found.map(|found| format!("{found:?}")).as_deref(), expected, "{url} in {namespace}");
         }

@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use orch_ingress_tags::{Operator, canonical_entry_point};
 use orch_model::load::ServiceName;
-use orch_model::service::ServiceRegistration;
+use orch_model::service::{HeldHost, ServiceRegistration};
 use orch_proxy::dispatch::HOLD_TIMEOUT;
 use orch_proxy::meter::MeteredServices;
 use tokio::time::Instant;
 
 use crate::Config;
-use crate::hosts::HostOwners;
+use crate::hosts::{HostOwners, holders};
 use crate::service::{KnownService, ServiceKey};
-use crate::table::{Route, Table, remove_foreign_streams};
+use crate::table::{Holders, Route, Table, remove_foreign_streams};
 
 /// Tags that make canaries a service of their own.
 const SEPARATE_CANARY: [&str; 2] = ["traefik.nomad.canary=true", "traefik.consulcatalog.canary=true"];
@@ -25,6 +25,7 @@ pub(crate) struct TableBuilder {
     /// The settings for each namespace, with the middlewares that its services share.
     operators: BTreeMap<String, Operator>,
     services: BTreeMap<ServiceKey, KnownService>,
+    holders: Holders,
     host_owners: HostOwners,
     metered: MeteredServices,
     /// Services whose entry in `metered` has changed since the last update.
@@ -39,10 +40,15 @@ impl TableBuilder {
             operators: BTreeMap::new(),
             config,
             services: BTreeMap::new(),
+            holders: Holders::new(),
             host_owners: HostOwners::default(),
             metered,
             remetered,
         }
+    }
+
+    pub(crate) fn set_held_hosts(&mut self, held_hosts: Vec<HeldHost>) {
+        self.holders = holders(held_hosts, self.config.default_rule.as_deref());
     }
 
     /// Takes effect with [`Self::update`].
@@ -154,17 +160,18 @@ impl TableBuilder {
             self.update_routes(&expired, now);
         }
         let mut routes: Vec<_> = self.services.values().flat_map(|service| &service.routes).cloned().collect();
-        let mut warnings: BTreeSet<_> = self.host_owners.remove_foreign(&mut routes).into_iter().collect();
+        let mut warnings: BTreeSet<_> =
+            self.host_owners.remove_foreign(&mut routes, &self.holders).into_iter().collect();
         let plain = self.config.entry_points_where(|entry_point| !entry_point.is_tls && !entry_point.is_udp);
         let web = self.config.entry_points_where(|entry_point| {
             canonical_entry_point(&entry_point.name) == "web" || entry_point.address.port() == 80
         });
-        warnings.extend(remove_foreign_streams(&mut routes, plain, web));
+        warnings.extend(remove_foreign_streams(&mut routes, &self.holders, plain, web));
         warnings.extend(duplicates(&routes));
         for (key, service) in &self.services {
             warnings.extend(service.warnings.iter().map(|warning| format!("service {:?}: {warning}", key.name)));
         }
-        (Table::new(routes), warnings)
+        (Table::new(routes).with_holders(&self.holders), warnings)
     }
 
     /// When a service or one of its groups is given up, which needs a new table.

@@ -2,7 +2,26 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::table::Route;
+use orch_ingress_tags::default_hosts;
+use orch_model::service::{HeldHost, RoutedHost};
+
+use crate::table::{Holders, Route};
+
+/// Spells out the names of the default rule. If that gives a name two holders, the earlier one has it.
+pub(crate) fn holders(mut held_hosts: Vec<HeldHost>, default_rule: Option<&str>) -> Holders {
+    held_hosts.sort_by_key(|held| held.since);
+    let mut holders = Holders::new();
+    for held in held_hosts {
+        let names = match &held.host {
+            RoutedHost::Literal(name) => vec![name.clone()],
+            RoutedHost::OfService(service) => default_rule.map(|rule| default_hosts(rule, service)).unwrap_or_default(),
+        };
+        for name in names.into_iter().filter(|name| name != "*") {
+            holders.entry(name).or_insert_with(|| held.clone());
+        }
+    }
+    holders
+}
 
 /// A service that has had a host.
 #[derive(Debug)]
@@ -17,7 +36,8 @@ impl Owner {
     }
 }
 
-/// A host name belongs to the namespace that has used it for longest: others could take its requests away.
+/// The owners of host names without a holder: the servers are older, or a name has a variable that differs between allocations.
+/// Such a name belongs to the namespace that has used it for longest.
 ///
 /// A free host goes to the namespace of the oldest job. An owner that has lost all its instances gets the host back when it
 /// returns, so that a crash does not hand the host over for good.
@@ -29,12 +49,15 @@ pub(crate) struct HostOwners {
 
 impl HostOwners {
     /// Removes the routes for hosts of other namespaces, and returns a warning for each.
-    pub(crate) fn remove_foreign(&mut self, routes: &mut Vec<Route>) -> Vec<String> {
+    pub(crate) fn remove_foreign(&mut self, routes: &mut Vec<Route>, holders: &Holders) -> Vec<String> {
         self.update(routes);
         let mut warnings = Vec::new();
         routes.retain(|Route { router, name, .. }| {
-            let present_owner = |host: &str| self.owners.get(host)?.last();
-            let is_foreign = |host: &&str| present_owner(host).is_some_and(|owner| owner.namespace != name.namespace);
+            let present_owner = |host: &str| match holders.get(host) {
+                Some(held) => Some(held.namespace.as_str()),
+                None => Some(self.owners.get(host)?.last()?.namespace.as_str()),
+            };
+            let is_foreign = |host: &&str| present_owner(host).is_some_and(|owner| owner != name.namespace);
             let foreign = router.rule.hosts().into_iter().find(is_foreign);
             warnings.extend(foreign.map(|host| {
                 let service = &name.service;

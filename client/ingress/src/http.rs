@@ -48,6 +48,7 @@ pub(crate) struct Proxy {
     middlewares: Arc<MiddlewareRunner>,
     plain: Clients,
     /// For instances that speak HTTPS and name no transport.
+    verified: Clients,
     unverified: Clients,
     /// By name of the transport.
     transports: FastMap<String, Clients>,
@@ -70,6 +71,7 @@ impl Proxy {
             certificates,
             traffic,
             plain: Clients::plain(),
+            verified: Transport::default().clients(),
             unverified: Transport::unverified().clients(),
             held: Semaphore::new(MAX_HELD),
         }
@@ -132,7 +134,8 @@ impl Proxy {
     fn clients(&self, target: &Target) -> Option<&Clients> {
         match (target.scheme, &target.transport) {
             (Scheme::Http | Scheme::H2c, _) => Some(&self.plain),
-            (Scheme::Https, None) => Some(&self.unverified),
+            (Scheme::Https, None) if target.skips_verification => Some(&self.unverified),
+            (Scheme::Https, None) => Some(&self.verified),
             (Scheme::Https, Some(name)) => self.transports.get(name),
         }
     }

@@ -10,7 +10,7 @@ use orch_api::usage::RouteRequests;
 use orch_catalog::{Catalog, Instances, Interest};
 use orch_ingress_tags::ask_for_ingress;
 use orch_model::load::{Load, MeteredService, ProxyKind};
-use orch_model::service::ServiceRegistration;
+use orch_model::service::{HeldHost, ServiceRegistration};
 use orch_model::timeline::GroupRequests;
 use orch_proxy::child::{ChildKeeper, Launcher};
 use orch_proxy::dispatch::HOLD_TIMEOUT;
@@ -73,6 +73,7 @@ struct ProxySession {
     services: BTreeMap<String, Instances>,
     auth_services: BTreeMap<String, Instances>,
     metered: Option<Arc<[MeteredService]>>,
+    held_hosts: Option<Arc<[HeldHost]>>,
     certificates: Option<Certificates>,
     /// When the proxies that it replaces are stopped; `None` once they are.
     handover_ends: Option<Instant>,
@@ -87,6 +88,7 @@ impl ProxySession {
             services: BTreeMap::new(),
             auth_services: BTreeMap::new(),
             metered: None,
+            held_hosts: None,
             certificates: None,
             handover_ends: Some(Instant::now() + HANDOVER),
             updated: Instant::now(),
@@ -119,20 +121,34 @@ impl ProxySession {
             has_new_auth.then(|| auth.iter().map(|(name, instances)| (name.clone(), instances.to_vec())).collect());
         let is_unsent = |new: &Arc<_>| self.metered.as_ref().is_none_or(|sent| !Arc::ptr_eq(sent, new));
         let new_metered = catalog.metered().filter(is_unsent);
-        if services.is_empty() && certificates.is_none() && !has_new_auth && new_metered.is_none() {
+        let held_hosts = catalog.held_hosts();
+        let has_new_holders = self.held_hosts.as_ref().is_none_or(|sent| !Arc::ptr_eq(sent, &held_hosts));
+        if services.is_empty() && certificates.is_none() && !has_new_auth && !has_new_holders && new_metered.is_none() {
             return Ok(());
         }
         let is_withdrawn = |name: &&String| catalog.is_withdrawn(name);
         let withdrawn = services.keys().filter(is_withdrawn).cloned().collect();
         let metered =
             new_metered.as_ref().map(|all| all.iter().filter(|service| may_be_exposed(service)).cloned().collect());
-        let update =
-            Update { services, is_complete, withdrawn, certificates: certificates.cloned(), auth_services, metered };
+        let auth_names = auth_services.iter().flat_map(BTreeMap::<String, _>::keys);
+        let auth_declarations =
+            auth_names.map(|name| (name.clone(), BTreeSet::clone(&catalog.declared_in(name)))).collect();
+        let update = Update {
+            services,
+            is_complete,
+            withdrawn,
+            certificates: certificates.cloned(),
+            auth_services,
+            auth_declarations,
+            held_hosts: has_new_holders.then(|| held_hosts.to_vec()),
+            metered,
+        };
         let relay = needs_relay(&update).then(open_relay).transpose();
         let relay = relay.map_err(|error| format!("cannot connect it with the relay: {error}"))?;
         self.link.send(&update, relay.as_slice()).await.map_err(|error| format!("cannot write to it: {error}"))?;
         self.services.clone_from(current);
         self.metered = new_metered.or(self.metered.take());
+        self.held_hosts = Some(held_hosts);
         self.updated = Instant::now();
         self.auth_services.clone_from(auth);
         self.certificates = update.certificates.or(self.certificates.take());

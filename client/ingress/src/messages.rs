@@ -8,7 +8,7 @@ use std::time::Duration;
 use orch_api::ingress::IngressSecrets;
 use orch_api::usage::RouteRequests;
 use orch_model::load::{MeteredService, ServiceTraffic};
-use orch_model::service::ServiceRegistration;
+use orch_model::service::{HeldHost, ServiceRegistration};
 use orch_model::timeline::{GroupId, GroupRequests, Latencies};
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +29,10 @@ pub(crate) struct Update {
     pub(crate) certificates: Option<Certificates>,
     /// The instances of all services that `forwardauth` names; `None` if they have not changed.
     pub(crate) auth_services: Option<BTreeMap<String, Vec<ServiceRegistration>>>,
+    /// With `auth_services`: the namespaces that declare each.
+    pub(crate) auth_declarations: BTreeMap<String, BTreeSet<String>>,
+    /// `None` if they have not changed.
+    pub(crate) held_hosts: Option<Vec<HeldHost>>,
     /// All metered services that ask for ingress; `None` if they have not changed.
     pub(crate) metered: Option<Vec<MeteredService>>,
 }

@@ -1,6 +1,7 @@
 //! The routing table, which finds the service for a request.
 
 use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use orch_ingress_tags::{Router, RouterKind, Subject, Target};
@@ -8,6 +9,9 @@ use orch_model::timeline::GroupId;
 use orch_proxy::FastMap;
 use orch_proxy::dispatch::Candidates;
 use tokio::sync::watch;
+
+/// The holders that the servers have recorded, by host name.
+pub(crate) type Holders = BTreeMap<String, orch_model::service::HeldHost>;
 
 /// An immutable set of routes, indexed by host.
 #[derive(Debug, Default)]
@@ -134,6 +138,17 @@ impl Table {
         Self { routes, ..table }
     }
 
+    /// Keeps the wildcards and patterns of other namespaces from the held hosts that have no route now.
+    pub(crate) fn with_holders(mut self, holders: &Holders) -> Self {
+        for (host, held) in holders {
+            if !self.by_host.contains_key(host) {
+                self.by_host
+                    .insert(host.clone(), OwnedHost { namespace: held.namespace.to_string(), routes: Vec::new() });
+            }
+        }
+        self
+    }
+
     /// The namespace whose rules spell out `host`, or a wildcard for it.
     pub(crate) fn owner(&self, host: &str) -> Option<&str> {
         let wildcard = || self.by_host.get(&format!("*.{}", host.split_once('.')?.1));
@@ -206,11 +221,24 @@ impl Table {
 /// Without TLS, a connection names no host, so a TCP route takes all of them. It must not take an entry point on which an
 /// older job of another namespace serves a host.
 ///
-/// `plain` are the entry points without TLS. On `web`, routes serve hosts without naming it.
-pub(crate) fn remove_foreign_streams(routes: &mut [Route], plain: EntryPoints, web: EntryPoints) -> Vec<String> {
+/// `plain` are the entry points without TLS. On `web`, routes serve hosts without naming it, and visitors of a held host
+/// without routes arrive.
+pub(crate) fn remove_foreign_streams(
+    routes: &mut [Route],
+    holders: &Holders,
+    plain: EntryPoints,
+    web: EntryPoints,
+) -> Vec<String> {
     let is_stream = |route: &Route| matches!(route.router.kind, RouterKind::Tcp { .. }) && !route.router.is_tls;
     let mut warnings = Vec::new();
-    for position in (0..routes.len()).filter(|position| is_stream(&routes[*position])).collect::<Vec<_>>() {
+    let streams: Vec<_> = (0..routes.len()).filter(|position| is_stream(&routes[*position])).collect();
+    if streams.is_empty() {
+        return warnings;
+    }
+    let served: BTreeSet<_> = routes.iter().flat_map(|route| route.router.rule.hosts()).collect();
+    let without_routes: Vec<_> =
+        holders.iter().filter(|(host, _)| !served.contains(host.as_str())).map(|(_, held)| held).collect();
+    for position in streams {
         let stream = &routes[position];
         let older = routes.iter().filter(|route| {
             let is_older = route.service.create_index < stream.service.create_index;
@@ -218,6 +246,10 @@ pub(crate) fn remove_foreign_streams(routes: &mut [Route], plain: EntryPoints, w
             is_foreign && route.router.kind == RouterKind::Http && !route.router.rule.hosts().is_empty()
         });
         let named = older.map(|route| if route.entry_points == EntryPoints::ALL { web } else { route.entry_points });
+        let has_waiting_host = without_routes
+            .iter()
+            .any(|held| held.since.0 < stream.service.create_index && held.namespace.as_str() != stream.name.namespace);
+        let named = named.chain(has_waiting_host.then_some(web));
         let taken = named.fold(0, |bits, named| bits | named.0) & plain.0 & stream.entry_points.0;
         if taken != 0 && stream.router.rule.required_hosts().is_none() {
             let service = &stream.name.service;

@@ -152,6 +152,7 @@ pub struct Bridge {
     name: String,
     subnet: Subnet,
     subnet_ipv6: Option<Ipv6Net>,
+    is_routed: bool,
     further: FurtherAddresses,
     state: Mutex<State>,
     flows: FlowSweeper,
@@ -186,13 +187,27 @@ impl State {
 impl Bridge {
     pub fn new(name: String, subnet: Subnet) -> Self {
         let further = FurtherAddresses::None;
-        Self { name, subnet, subnet_ipv6: None, further, state: Mutex::default(), flows: FlowSweeper::default() }
+        Self {
+            name,
+            subnet,
+            subnet_ipv6: None,
+            is_routed: false,
+            further,
+            state: Mutex::default(),
+            flows: FlowSweeper::default(),
+        }
     }
 
     /// Gives allocations IPv6 addresses, too. The smaller of both networks limits their number.
     #[must_use]
     pub fn with_ipv6(self, subnet_ipv6: Option<Ipv6Net>) -> Self {
         Self { subnet_ipv6, ..self }
+    }
+
+    /// Lets machines with a route reach allocations at their own addresses, on all ports.
+    #[must_use]
+    pub fn routed(self, is_routed: bool) -> Self {
+        Self { is_routed, ..self }
     }
 
     /// Decides what [`FURTHER`] stands for, also for allocations that are restored.
@@ -261,7 +276,10 @@ impl Bridge {
             }
             for gateway in self.gateways() {
                 add_address(&mut netlink, bridge, gateway)?;
-                sysctl::enable_forwarding(gateway.addr())?;
+                if !sysctl::is_on(sysctl::forwarding(gateway.addr())) {
+                    table::transit::forbid(&self.name, gateway.addr())?;
+                    sysctl::enable_forwarding(gateway.addr())?;
+                }
             }
             set_up(&mut netlink, bridge)?;
             // So that ports are reachable at 127.0.0.1 as well.
@@ -360,7 +378,7 @@ impl Bridge {
         Table {
             name: &self.name,
             networks: self.gateways().collect(),
-            is_private: self.subnet == Subnet::DEFAULT,
+            is_private: !self.is_routed,
             further: self.further,
             has_wildcard_rules: false,
         }

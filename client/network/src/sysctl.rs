@@ -16,9 +16,6 @@ pub(crate) fn is_on(setting: impl AsRef<Path>) -> bool {
 }
 
 pub(crate) fn enable_forwarding(address: IpAddr) -> io::Result<()> {
-    if is_on(forwarding(address)) {
-        return Ok(());
-    }
     if address.is_ipv6() {
         // A machine that forwards ignores router advertisements unless this is 2, and would lose its default route.
         let interfaces = fs::read_dir(IPV6)?.flatten().filter(|entry| entry.file_name() != "default");

@@ -21,6 +21,7 @@ use crate::netlink::Netlink;
 use crate::{EVERYWHERE, FURTHER, FurtherAddresses, PortForward};
 
 pub(crate) mod mesh;
+pub(crate) mod transit;
 
 const SUBSYSTEM: u16 = 10;
 /// The type of a port, as the `nft` program knows it.
@@ -91,7 +92,7 @@ pub(crate) struct Table<'a> {
     pub(crate) name: &'a str,
     /// The networks of the bridge. A table in the namespace of an allocation has none.
     pub(crate) networks: Vec<IpNet>,
-    /// Whether other machines reach the IPv4 addresses on the bridge only through forwarded ports.
+    /// Whether other machines reach the addresses on the bridge only through forwarded ports.
     pub(crate) is_private: bool,
     pub(crate) further: FurtherAddresses,
     /// Whether ports may have the address [`EVERYWHERE`].
@@ -340,9 +341,7 @@ impl<'a> Table<'a> {
     fn shield(&self) -> Vec<Expressions> {
         let from_outside = [meta(MetaKey::Iifname), compare(Operator::NotEqual, interface(self.name))];
         let to_bridge = [meta(MetaKey::Oifname), equals(interface(self.name))];
-        let is_unasked = connection_bits(CT_STATE, ESTABLISHED | RELATED, Operator::Equal);
-        let is_direct = connection_bits(CT_STATUS, DESTINATION_TRANSLATED, Operator::Equal);
-        IPV4.rule(from_outside.into_iter().chain(to_bridge).chain(is_unasked).chain(is_direct).chain([verdict(DROP)]))
+        from_outside.into_iter().chain(to_bridge).chain(drop_uninvited()).collect()
     }
 
     /// Rules that give packets the host's address, where answers could not come back otherwise.
@@ -396,6 +395,13 @@ fn forward(family: &Family, map: &str, protocol: u8, address: Vec<Expressions>) 
         ]),
         other("nat", &[(1, DNAT), (2, family.number.into()), (3, 1), (5, family.port_register)]),
     ]))
+}
+
+/// Drops a packet unless it belongs to an accepted connection, or was sent to a forwarded port.
+fn drop_uninvited() -> impl Iterator<Item = Expressions> {
+    let is_unasked = connection_bits(CT_STATE, ESTABLISHED | RELATED, Operator::Equal);
+    let is_direct = connection_bits(CT_STATUS, DESTINATION_TRANSLATED, Operator::Equal);
+    is_unasked.into_iter().chain(is_direct).chain([verdict(DROP)])
 }
 
 /// `ct KEY & BITS OPERATOR 0`.

@@ -302,6 +302,7 @@ impl RelaySession {
                         version: 1,
                         instances: instances.to_vec(),
                         is_withdrawn,
+                        declared_in: Some(catalog.declared_in(name)),
                         mesh_record,
                     },
                 );

@@ -454,7 +454,8 @@ impl EventLoop {
     fn save_meta(&mut self) {
         self.meta.seen_index = self.desired.seen();
         self.meta.last_contact = self.offline.contact().last();
-        self.meta.requires_tokens = self.context.servers.requires_tokens.load(Ordering::Relaxed);
+        let access_mode = *self.context.servers.access_mode.lock();
+        (self.meta.requires_tokens, self.meta.is_private) = access_mode.unwrap_or_default().flags();
         self.context.state.put_meta(&self.meta);
         self.channels.status.send_modify(|status| {
             status.cluster_id.clone_from(&self.meta.cluster_id);

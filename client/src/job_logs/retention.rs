@@ -44,8 +44,6 @@ pub(crate) async fn enforce(context: Arc<Context>) {
         {
             let purged = match checked.find_purged(&context.servers, &jobs).await {
                 Ok(purged) => purged,
-                // These servers do not record purges, so any of the jobs may have been purged.
-                Err(ServerError::Unsupported) => jobs,
                 Err(error) => {
                     debug!(%error, "cannot ask the servers which jobs were purged");
                     BTreeSet::new()

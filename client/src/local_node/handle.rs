@@ -92,6 +92,11 @@ impl Handle {
         Arc::clone(&self.context.services.catalog)
     }
 
+    /// The namespace of the job that runs at an address of this node's networks.
+    pub fn namespace_at(&self, address: std::net::IpAddr) -> Option<String> {
+        self.context.networks.owner(address)
+    }
+
     /// Keeps `secrets` current for a proxy of this node, until the future is dropped.
     pub async fn follow_ingress_secrets(&self, secrets: &watch::Sender<IngressSecrets>) {
         let Context { servers, config, .. } = &*self.context;

@@ -4,7 +4,6 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
 use orch_model::AllocId;
@@ -58,6 +57,7 @@ impl RelayHost for Handle {
     }
 
     fn publishes_names(&self) -> bool {
-        self.context.config.telemetry.allocations || !self.context.servers.requires_tokens.load(Ordering::Relaxed)
+        self.context.config.telemetry.allocations
+            || *self.context.servers.access_mode.lock() == Some(orch_node_api::AccessMode::Open)
     }
 }

@@ -1,14 +1,13 @@
 //! The client's session with the servers: its health, and forwarding of API requests over its connection.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use orch_api::PartHealth;
 use orch_model::allocation::ClientStatus;
 use orch_node_api::local::ServerLink;
-use orch_node_api::{Body, Error, Request, Response};
+use orch_node_api::{AccessMode, Body, Error, Request, Response};
 use tokio::sync::watch;
 use tokio::time::{timeout, timeout_at};
 use tonic::transport::Channel;
@@ -25,8 +24,8 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[async_trait]
 impl ServerLink for Handle {
-    fn requires_tokens(&self) -> bool {
-        self.context.servers.requires_tokens.load(Ordering::Relaxed)
+    fn access_mode(&self) -> Option<AccessMode> {
+        *self.context.servers.access_mode.lock()
     }
 
     async fn is_cut_off(&self) -> bool {

@@ -80,6 +80,7 @@ impl Networks {
     ) -> Self {
         let bridge = Bridge::new(config.bridge.name.clone(), config.bridge.subnet)
             .with_ipv6(config.bridge.subnet_ipv6)
+            .routed(config.bridge.is_routed)
             .with_further_addresses(config.bridge.further_addresses);
         let dir = config.state_dir.join("networks");
         let mut records = stored.networks.clone();

@@ -18,7 +18,6 @@ use crate::clock::wall_clock;
 use crate::config::ConsulAgent;
 use crate::node::DescriptionSender;
 use crate::node::consul::{ConsulStep, TokenHolder};
-use crate::session::ServerError;
 
 /// Time for a server to sign an identity, and the size limit of its answer.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -95,10 +94,6 @@ async fn log_in(
 ) -> Result<Option<Token>, String> {
     let query = format!("consul=true&{}", holder.query());
     let answer = node.servers.get(alloc, "identities", &query, MAX_BYTES, TIMEOUT).await;
-    if let (Err(ServerError::Unsupported), TokenHolder::Task(_)) = (&answer, holder) {
-        // It has started without a token before the upgrade, too.
-        return Ok(None);
-    }
     let (_, body) = answer.map_err(|error| format!("cannot get an identity: {error}"))?;
     // The error of the parser would show a part of the token.
     let identities: Vec<IdentityToken> = serde_json::from_slice(&body).map_err(|_| "the identity is malformed")?;

@@ -40,10 +40,7 @@ pub(crate) async fn follow(
             parsed.map(|parsed| (parsed, body)).map_err(|error| ServerError::Failed(error.to_string()))
         });
         outage.record(&answer, |error| {
-            // Older servers have no certificates.
-            if *error != ServerError::Unsupported {
-                warn!(%error, "cannot follow the certificates for ingress: the last known ones stay in use");
-            }
+            warn!(%error, "cannot follow the certificates for ingress: the last known ones stay in use");
         });
         match answer {
             Ok((changed, body)) => {

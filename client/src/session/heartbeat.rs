@@ -118,8 +118,11 @@ impl HeartbeatServer {
         let mut alternatives = self.alternatives();
         alternatives.shuffle(&mut rand::rng());
         // The first may be this server under another name. Trying more would delay the next heartbeat.
-        let responds =
-            |address: &String| self.open(address, timeout, timeout).and_then(|mut it| it.handshake()).is_ok();
+        let responds = |address: &String| {
+            self.open(address, timeout, timeout)
+                .and_then(|mut stream| stream.conn.complete_io(&mut stream.sock))
+                .is_ok()
+        };
         alternatives.iter().take(2).any(responds)
     }
 
@@ -138,16 +141,16 @@ impl HeartbeatServer {
             None => {
                 let mut stream = self.open(&self.address, CONNECT_TIMEOUT, timeout)?;
                 stream.write_all(&self.preamble.to_bytes())?;
-                let meter = SocketMeter::new(&self.traffic, stream.tcp().peer_addr());
+                let meter = SocketMeter::new(&self.traffic, stream.sock.peer_addr());
                 connection.insert((stream, meter))
             }
         };
-        stream.tcp().set_read_timeout(Some(timeout))?;
+        stream.sock.set_read_timeout(Some(timeout))?;
         let sent = Instant::now();
         stream.write_all(&[1])?;
         stream.flush()?;
         let answered = stream.read_exact(&mut [0]).map(|()| sent.elapsed());
-        meter.read(stream.tcp().as_fd());
+        meter.read(stream.sock.as_fd());
         answered
     }
 }
@@ -230,21 +233,46 @@ fn connect(address: &str, timeout: Duration) -> io::Result<TcpStream> {
 
 #[cfg(test)]
 mod tests {
-    use std::net::TcpListener;
-
     use orch_model::Timestamp;
-    use orch_proto::heartbeat::PREAMBLE_BYTES;
+    use orch_proto::heartbeat::{MAGIC_BYTES, PREAMBLE_BYTES};
+    use orch_tls::testing::TestAuthority;
+    use orch_tls::{Accepted, AgentStream, Role};
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpListener;
 
     use super::*;
 
-    #[test]
-    fn heartbeats_identify_their_session_and_reconnect() {
-        let server = TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = server.local_addr().unwrap().to_string();
+    struct TestServer {
+        listener: TcpListener,
+        tls: AgentTls,
+        address: String,
+    }
+
+    impl TestServer {
+        async fn new(authority: &TestAuthority) -> Self {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let address = listener.local_addr().unwrap().to_string();
+            Self { listener, tls: authority.agent(Role::Server).unwrap(), address }
+        }
+
+        async fn accept(&self) -> io::Result<AgentStream> {
+            let (mut stream, _) = self.listener.accept().await?;
+            stream.read_exact(&mut [0; MAGIC_BYTES]).await?;
+            let Accepted::Agent { stream, .. } = self.tls.accept(stream).await? else { panic!("an enrolment") };
+            Ok(stream)
+        }
+    }
+
+    #[tokio::test]
+    async fn heartbeats_identify_their_session_and_reconnect() {
+        let authority = TestAuthority::new("a").unwrap();
+        let server = TestServer::new(&authority).await;
+        let address = server.address.clone();
         let preamble = Preamble { node_id: [1; 16], token: [2; 16] };
         let contact = Arc::new(ServerContact::new(Timestamp(1), Duration::ZERO));
-        let tls = Arc::new(AgentTls::open(None, orch_tls::Role::Client, "global", None).unwrap());
-        let interval = Duration::from_millis(5);
+        let tls = Arc::new(authority.agent(Role::Client).unwrap());
+        // Also the time for a handshake.
+        let interval = Duration::from_secs(1);
         let target = HeartbeatServer {
             address,
             preamble,
@@ -254,26 +282,26 @@ mod tests {
             traffic: Arc::default(),
         };
         let heartbeat = Heartbeat::start(target, interval, Arc::clone(&contact)).unwrap();
-        let accept = || {
-            let (mut stream, _) = server.accept().unwrap();
+        let accept = async || {
+            let mut stream = server.accept().await.unwrap();
             let mut bytes = [0; PREAMBLE_BYTES];
-            stream.read_exact(&mut bytes).unwrap();
+            stream.read_exact(&mut bytes).await.unwrap();
             assert_eq!(Preamble::from_bytes(&bytes), Some(preamble));
-            stream.read_exact(&mut [0]).unwrap();
+            stream.read_u8().await.unwrap();
             stream
         };
         assert_eq!(heartbeat.state(), None);
-        drop(accept());
-        let mut stream = accept();
+        drop(accept().await);
+        let mut stream = accept().await;
         assert_eq!(contact.last(), Timestamp(1), "no heartbeat was answered");
-        stream.write_all(&[1]).unwrap();
+        stream.write_u8(1).await.unwrap();
         // The next heartbeat is sent only after this response.
-        stream.read_exact(&mut [0]).unwrap();
+        stream.read_u8().await.unwrap();
         assert_eq!(heartbeat.state().unwrap().unanswered, 1);
         assert!(contact.last() > Timestamp(1));
         drop(heartbeat);
-        stream.write_all(&[1]).unwrap();
-        assert_eq!(stream.read(&mut [0]).unwrap(), 0, "heartbeats end with their session");
+        stream.write_u8(1).await.unwrap();
+        assert!(stream.read_u8().await.is_err(), "heartbeats end with their session");
     }
 
     #[test]
@@ -284,33 +312,35 @@ mod tests {
     }
 
     /// Heartbeats to a server that answers the first and then hangs. Returns also its listener and its connection.
-    fn to_hanging_server(alternative: String) -> (Heartbeat, TcpListener, TcpStream) {
-        let server = TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = server.local_addr().unwrap().to_string();
+    async fn to_hanging_server(authority: &TestAuthority, alternative: String) -> (Heartbeat, TestServer, AgentStream) {
+        let server = TestServer::new(authority).await;
+        let address = server.address.clone();
         let target = HeartbeatServer {
             servers: watch::channel(vec![address.clone(), alternative]).1,
             address,
             preamble: Preamble { node_id: [1; 16], token: [2; 16] },
-            tls: Arc::new(AgentTls::open(None, orch_tls::Role::Client, "global", None).unwrap()),
+            tls: Arc::new(authority.agent(Role::Client).unwrap()),
             near: Duration::MAX,
             traffic: Arc::default(),
         };
         let contact = Arc::new(ServerContact::new(Timestamp(1), Duration::ZERO));
         let heartbeat = Heartbeat::start(target, Duration::from_secs(3), contact).unwrap();
-        let (mut stream, _) = server.accept().unwrap();
-        stream.read_exact(&mut [0; PREAMBLE_BYTES + 1]).unwrap();
-        stream.write_all(&[1]).unwrap();
+        let mut stream = server.accept().await.unwrap();
+        stream.read_exact(&mut [0; PREAMBLE_BYTES + 1]).await.unwrap();
+        stream.write_u8(1).await.unwrap();
         (heartbeat, server, stream)
     }
 
     #[tokio::test]
     async fn a_silent_server_is_left_only_if_another_responds() {
-        let other = TcpListener::bind("127.0.0.1:0").unwrap();
-        let (leaving, _server, _stream) = to_hanging_server(other.local_addr().unwrap().to_string());
-        let (staying, server, _stream) = to_hanging_server("127.0.0.1:0".to_owned());
-        tokio::time::timeout(Duration::from_secs(60), leaving.server_hangs()).await.unwrap();
+        let authority = TestAuthority::new("a").unwrap();
+        let other = TestServer::new(&authority).await;
+        let (leaving, _server, _stream) = to_hanging_server(&authority, other.address.clone()).await;
+        let (staying, server, _stream) = to_hanging_server(&authority, "127.0.0.1:0".to_owned()).await;
+        let left = async { tokio::join!(other.accept(), leaving.server_hangs()) };
+        drop(tokio::time::timeout(Duration::from_secs(60), left).await.unwrap());
         // The next heartbeat comes over a new connection.
-        server.accept().unwrap();
+        server.listener.accept().await.unwrap();
         assert!(futures::FutureExt::now_or_never(staying.server_hangs()).is_none());
     }
 }

@@ -1,6 +1,5 @@
 //! The state of the session, and the requests that this node sends to the servers over its connection.
 
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
@@ -9,6 +8,7 @@ use http::{HeaderMap, Method, StatusCode};
 use orch_model::ids::Secret;
 use orch_model::load::Load;
 use orch_model::{AllocId, NodeId};
+use orch_node_api::AccessMode;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
@@ -29,9 +29,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Why the servers did not answer a request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ServerError {
-    /// They are too old for it.
-    #[error("the servers are too old")]
-    Unsupported,
+    #[error("the servers do not know it")]
+    NotFound,
     #[error("{0}")]
     Failed(String),
 }
@@ -53,8 +52,8 @@ pub(crate) struct ServerLink {
     pub(crate) lost_at: Mutex<Instant>,
     /// Asks for a heartbeat ahead of a long interval, when it matters whether the connection still works.
     pub(crate) probe: Notify,
-    /// Whether the servers ask for tokens, as they said last.
-    pub(crate) requires_tokens: AtomicBool,
+    /// Whose requests the servers accept, as they said last; `None` before the first session.
+    pub(crate) access_mode: Mutex<Option<AccessMode>>,
     /// Takes reports of load for the leader.
     pub(crate) load: mpsc::Sender<Load>,
     /// Tracks the streams that serve others. The agent waits for them when it stops.
@@ -69,6 +68,7 @@ impl ServerLink {
         connected: watch::Receiver<Option<Channel>>,
         load: mpsc::Sender<Load>,
     ) -> Self {
+        let has_joined = !stored.cluster_id.is_empty();
         Self {
             node_id: identity.node_id,
             node_secret: identity.secret.clone(),
@@ -76,7 +76,9 @@ impl ServerLink {
             connected,
             lost_at: Mutex::new(Instant::now()),
             probe: Notify::new(),
-            requires_tokens: AtomicBool::new(stored.requires_tokens),
+            access_mode: Mutex::new(
+                has_joined.then(|| AccessMode::from_flags(stored.requires_tokens, stored.is_private)),
+            ),
             load,
             streams: TaskTracker::new(),
         }
@@ -161,7 +163,7 @@ impl ServerLink {
             let body = to_bytes(body, limit).await.map_err(failed)?;
             match head.status {
                 status if status.is_success() => Ok((head.headers, body)),
-                StatusCode::NOT_FOUND => Err(ServerError::Unsupported),
+                StatusCode::NOT_FOUND => Err(ServerError::NotFound),
                 status => Err(failed(format!("{status}: {}", String::from_utf8_lossy(&body).trim()))),
             }
         };

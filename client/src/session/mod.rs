@@ -13,6 +13,7 @@ use orch_catalog::Catalog;
 use orch_failure::{Backoff, ErrorChain};
 use orch_model::load::Load;
 use orch_model::node::NodeDescription;
+use orch_node_api::AccessMode;
 use orch_proto::heartbeat::Preamble;
 use orch_proto::v1;
 use orch_proto::v1::client_frame::Frame as ClientFrame;
@@ -368,7 +369,7 @@ impl Session {
     ) -> SessionEnd {
         // Messages of the previous session are outdated.
         while self.messages.try_recv().is_ok() || self.load.try_recv().is_ok() {}
-        self.link.requires_tokens.store(welcome.requires_tokens, Ordering::Relaxed);
+        *self.link.access_mode.lock() = Some(AccessMode::from_flags(welcome.requires_tokens, welcome.is_private));
         self.connected.send_replace(Some(connection.channel.clone()));
         let every = match welcome.beat_interval_ms {
             0 => BEAT_INTERVAL,
@@ -531,7 +532,8 @@ impl Session {
             }
             ServerFrame::Security(security) => {
                 self.transport.compare(&security);
-                self.link.requires_tokens.store(security.requires_tokens, Ordering::Relaxed);
+                let mode = AccessMode::from_flags(security.requires_tokens, security.is_private);
+                *self.link.access_mode.lock() = Some(mode);
                 Some(SessionEvent::Security)
             }
             ServerFrame::Close(close) => return Err(closed(&close)),

@@ -56,9 +56,17 @@ impl Subscription {
         }
     }
 
-    pub(super) fn receive(&mut self, v1::ServiceChanges { services, list, continued }: v1::ServiceChanges) {
-        for v1::ServiceChange { name, version, complete, replaced_allocs, instances, withdrawn, mesh_record } in
-            services
+    pub(super) fn receive(&mut self, v1::ServiceChanges { services, list, continued, held_hosts }: v1::ServiceChanges) {
+        for v1::ServiceChange {
+            name,
+            version,
+            complete,
+            replaced_allocs,
+            instances,
+            withdrawn,
+            mesh_record,
+            declared_in,
+        } in services
         {
             let mesh_record = match mesh_record.map(|bytes| decode(&bytes)) {
                 // Rules that cannot be read must not pass for no rules.
@@ -68,7 +76,12 @@ impl Subscription {
             let change = self.received.services.entry(name).or_default();
             (change.version, change.is_withdrawn) = (version, withdrawn);
             change.mesh_record = mesh_record;
-            if !complete {
+            if let Some(namespaces) = declared_in {
+                change.declared_in = Some(Arc::new(namespaces.names.into_iter().collect()));
+            }
+            if complete {
+                change.declared_in.get_or_insert_default();
+            } else {
                 let ids = replaced_allocs.iter().filter_map(|bytes| Some(alloc_id(bytes)?.to_string()));
                 change.replaced_allocs.get_or_insert_default().extend(ids);
             }
@@ -77,6 +90,9 @@ impl Subscription {
         }
         if let Some(list) = list {
             self.received.list = decode(&list);
+        }
+        if let Some(hosts) = held_hosts {
+            self.received.held_hosts = decode(&hosts);
         }
         if !continued {
             self.catalog.apply(std::mem::take(&mut self.received));
@@ -121,7 +137,7 @@ mod tests {
             let instances = [ServiceRegistration { id: id.into(), ..ServiceRegistration::default() }];
             let instances = vec![document::encode(&instances[..]).unwrap().into()];
             let change = v1::ServiceChange { name: "db".into(), complete: true, instances, ..Default::default() };
-            subscription.receive(v1::ServiceChanges { services: vec![change], list: None, continued });
+            subscription.receive(v1::ServiceChanges { services: vec![change], continued, ..Default::default() });
             assert_eq!(catalog.look_up("db").map(|instances| instances.len()), expected);
         }
     }

@@ -64,15 +64,15 @@ pub(super) struct MeteredStream {
 
 impl MeteredStream {
     pub(super) fn new(stream: AgentStream, traffic: &Arc<Traffic>) -> Self {
-        let mut meter = SocketMeter::new(traffic, stream.tcp().peer_addr());
-        meter.read(stream.tcp().as_fd());
+        let mut meter = SocketMeter::new(traffic, stream.get_ref().0.peer_addr());
+        meter.read(stream.get_ref().0.as_fd());
         Self { stream, meter, read_at: Instant::now() }
     }
 }
 
 impl Drop for MeteredStream {
     fn drop(&mut self) {
-        self.meter.read(self.stream.tcp().as_fd());
+        self.meter.read(self.stream.get_ref().0.as_fd());
     }
 }
 
@@ -85,7 +85,7 @@ impl AsyncRead for MeteredStream {
         let Self { stream, meter, read_at } = &mut *self;
         let read = Pin::new(&mut *stream).poll_read(context, buffer);
         if read.is_ready() && read_at.elapsed() >= READING_INTERVAL {
-            meter.read(stream.tcp().as_fd());
+            meter.read(stream.get_ref().0.as_fd());
             *read_at = Instant::now();
         }
         read

@@ -10,7 +10,7 @@ use orch_failure::{ErrorChain, OutageLog};
 use orch_proto::v1;
 use orch_tls::{
     AgentConnector, AgentTls, ApiCertificate, EnrolmentReply, EnrolmentRequest, JoinToken, KnownAuthorities,
-    Membership, Role, TlsError, Trust, is_unknown_issuer, is_unreachable,
+    Membership, Role, TlsError, Trust, is_unknown_issuer,
 };
 use parking_lot::Mutex;
 use rand::RngExt as _;
@@ -27,7 +27,7 @@ use crate::node::identity::Identity;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The same with a `heartbeat_interval`: the handshake may have to share a slow link with a download.
 const FAR_CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
-/// Interval at which a client without a certificate asks for one.
+/// Interval at which a client that has only its operator's certificate asks for one of the cluster.
 const ENROLMENT_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval of the checks whether the certificate must be renewed.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(600);
@@ -109,6 +109,7 @@ impl Transport {
             node_pool: config.node_pool.clone(),
             node_secret: identity.secret.reveal().clone(),
             join_token: config.join_token.as_ref().map(|token| token.secret().to_owned()).unwrap_or_default(),
+            machine_secret: String::new(),
             hosts: tls.api_hosts(),
         };
         Ok(Self {
@@ -127,11 +128,6 @@ impl Transport {
     /// Whether the client has no certificate yet, and recognises its cluster by the join token.
     pub(crate) fn relies_on_token(&self) -> bool {
         self.join_token.is_some() && self.tls.membership().is_none()
-    }
-
-    /// Whether the client may use servers that have no certificates.
-    fn accepts_plain_text(&self) -> bool {
-        self.join_token.is_none() && !self.tls.has_lost_certificate()
     }
 
     /// Whether the operator makes the certificates.
@@ -198,7 +194,7 @@ impl Transport {
         Ok(endpoint.connect_with_connector(connector).await?)
     }
 
-    /// Asks a server for a certificate. Succeeds without one if the servers speak plain text only.
+    /// Asks a server for a certificate.
     async fn enrol(&self, address: &str) -> Result<(), ConnectError> {
         let trust = self.join_token.as_ref().map_or(Trust::SecretOrFirst, |token| Trust::Root(token.root()));
         let trust_name = self.tls.trust_name(trust);
@@ -225,13 +221,7 @@ impl Transport {
                 Ok(())
             }
             Ok(EnrolmentReply::Refused { reason }) => Err(ConnectError::Refused(reason)),
-            Ok(EnrolmentReply::NotReady { plain_text: true, .. }) if self.accepts_plain_text() => Ok(()),
             Ok(EnrolmentReply::NotReady { reason, .. }) => Err(ConnectError::NotReady(reason)),
-            // A server that predates certificates closes the connection.
-            Err(error) if self.accepts_plain_text() && !is_unreachable(&error) => {
-                debug!(server = address, %error, "server knows no certificates");
-                Ok(())
-            }
             Err(error) => Err(ConnectError::Enrolment(error)),
         }
     }
@@ -291,18 +281,13 @@ fn has_ended(membership: &Membership) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use orch_tls::{AgentName, Authority};
+    use orch_tls::testing::TestAuthority;
     use tokio::net::TcpListener;
 
     use super::*;
 
     fn member(cluster: &str, role: Role) -> AgentTls {
-        let ca = Authority::generate(cluster).unwrap();
-        let tls = AgentTls::open(None, role, "global", None).unwrap();
-        let name = AgentName { role, region: "global".into(), id: Some("1".into()) };
-        let chain = ca.issue(&name, &tls.public_key()).unwrap();
-        tls.install(Membership { chain, roots: ca.root().into() }).unwrap();
-        tls
+        TestAuthority::new(cluster).unwrap().agent(role).unwrap()
     }
 
     #[tokio::test]

@@ -121,12 +121,14 @@ impl DataSource for Local {
 }
 
 /// Namespaces in which a service is looked up.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ServiceScope {
     /// The task's namespace.
     OwnNamespace,
-    /// The task's namespace, or else the nearest that has the service: in Consul, services have no namespace.
-    NearestNamespace,
+    /// The task's namespace, or `default` if no job of that declares the service.
+    OwnOrDefault,
+    /// The namespace that the template names; `*` for all.
+    Named(String),
 }
 
 /// Namespace and path of a variable.
@@ -234,8 +236,8 @@ impl Dependency {
     pub(crate) fn fingerprint(&self, data: &dyn DataSource) -> Option<Fingerprint> {
         Some(match self {
             Self::File(_) => return None,
-            Self::Service(name, scope) => data.service(name, *scope).fingerprint(),
-            Self::Services(scope) => data.services(*scope).fingerprint(),
+            Self::Service(name, scope) => data.service(name, scope.clone()).fingerprint(),
+            Self::Services(scope) => data.services(scope.clone()).fingerprint(),
             Self::Variable(path) => data.variable(path).fingerprint(),
             Self::VariableExists(path) => data.variable_exists(path).fingerprint(),
             Self::Variables(prefix) => data.variables(prefix).fingerprint(),

@@ -1,6 +1,7 @@
 //! A fake server: it sends allocations to clients and records their messages.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,8 +19,11 @@ use orch_proto::v1::{
     Allocs, Bytes, ClientFrame, Close, Empty, Hello, Inventory, InventoryItem, ServerFrame, Welcome, client_frame,
     server_frame,
 };
+use orch_tls::testing::TestAuthority;
+use orch_tls::{Accepted, AgentTls, Enrolled, EnrolmentReply, Role};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
+use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
@@ -67,6 +71,30 @@ pub(crate) struct Server {
     router: Router,
 }
 
+/// Returns the connection of a session. A client that asks for a certificate gets one.
+async fn accept(
+    stream: TcpStream,
+    tls: Arc<AgentTls>,
+    authority: Arc<TestAuthority>,
+) -> io::Result<Option<DuplexStream>> {
+    // Otherwise responses wait for delayed acknowledgements of the client.
+    stream.set_nodelay(true)?;
+    let mut enrolment = match tls.accept(stream).await? {
+        Accepted::Enrolment(enrolment) => enrolment,
+        Accepted::Agent { mut stream, .. } => {
+            // tonic takes no TLS stream of ours.
+            let (served, mut pipe) = tokio::io::duplex(1 << 16);
+            tokio::spawn(async move { tokio::io::copy_bidirectional(&mut stream, &mut pipe).await });
+            return Ok(Some(served));
+        }
+    };
+    let request = enrolment.request().await?;
+    let membership = authority.membership(request.role, &request.id, &enrolment.public_key).unwrap();
+    let enrolled = Enrolled { cluster_id: String::new(), membership, key_encryption_keys: Vec::new() };
+    enrolment.reply(&EnrolmentReply::Enrolled(Box::new(enrolled))).await?;
+    Ok(None)
+}
+
 impl Server {
     pub(crate) async fn start() -> Self {
         Self::with(Router::new().route("/v1/status/leader", axum::routing::get(|| async { "the leader" }))).await
@@ -82,9 +110,11 @@ impl Server {
             router,
         };
         let service = ClientsServer::new(server.clone());
-        // Otherwise responses wait for delayed acknowledgements of the client.
-        let incoming =
-            TcpListenerStream::new(listener).map(|stream| stream.inspect(|stream| stream.set_nodelay(true).unwrap()));
+        let authority = Arc::new(TestAuthority::new("test").unwrap());
+        let tls = Arc::new(authority.agent(Role::Server).unwrap());
+        let accepted = TcpListenerStream::new(listener)
+            .map(move |stream| accept(stream.unwrap(), Arc::clone(&tls), Arc::clone(&authority)));
+        let incoming = futures::StreamExt::buffer_unordered(accepted, usize::MAX).filter_map(Result::transpose);
         // The task ends with the runtime of the test.
         tokio::spawn(tonic::transport::Server::builder().add_service(service).serve_with_incoming(incoming));
         server

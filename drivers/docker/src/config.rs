@@ -1,9 +1,10 @@
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use orch_driver::{ConfigReader, Error};
 use orch_host::capabilities;
+use orch_model::driver::Permission;
 use serde_json::Value;
 
 use crate::dialect::Dialect;
@@ -12,7 +13,7 @@ use crate::dialect::Dialect;
 const LABEL_NAMES: [&str; 8] =
     ["job_name", "job_id", "parent_job_id", "task_group_name", "task_name", "namespace", "node_name", "node_id"];
 
-const KEYS: [&str; 22] = [
+const KEYS: [&str; 23] = [
     "endpoint",
     "auth",
     "tls",
@@ -21,6 +22,7 @@ const KEYS: [&str; 22] = [
     "gc",
     "volumes",
     "allow_privileged",
+    "allow_unconfined",
     "allow_caps",
     "allow_runtimes",
     "nvidia_runtime",
@@ -64,6 +66,10 @@ pub struct Config {
     pub selinux_label: Option<String>,
     /// Whether tasks may be privileged.
     pub allow_privileged: bool,
+    /// Whether tasks may have other security profiles and unusual devices, without `allow_privileged`.
+    pub allow_unconfined: bool,
+    /// Permissions that the node neither gives nor denies. Only tasks that were stored with them are admitted to it.
+    pub undecided: BTreeSet<Permission>,
     /// Capabilities that tasks may have, in lower case without `cap_`; `all` allows every capability.
     pub allow_caps: Vec<String>,
     /// Runtimes that tasks may select.
@@ -179,6 +185,8 @@ impl Default for Config {
             volumes_enabled: false,
             selinux_label: None,
             allow_privileged: false,
+            allow_unconfined: false,
+            undecided: BTreeSet::new(),
             allow_caps: capabilities::USUAL.map(str::to_owned).into(),
             allow_runtimes: vec!["runc".to_owned(), "nvidia".to_owned()],
             nvidia_runtime: "nvidia".to_owned(),
@@ -219,6 +227,27 @@ impl Config {
         }
         reader.finish(read)
     }
+
+    pub(crate) fn permissions(&self) -> BTreeSet<Permission> {
+        let all = [
+            (Permission::Privileged, self.allow_privileged),
+            (Permission::Unconfined, self.allow_privileged || self.allow_unconfined),
+            (Permission::Volumes, self.volumes_enabled),
+        ];
+        all.into_iter().filter(|(_, is_given)| *is_given).map(|(permission, _)| permission).collect()
+    }
+
+    /// The settings for a task that was admitted with these permissions.
+    pub(crate) fn for_task(&self, admitted: &BTreeSet<Permission>) -> Self {
+        let is_kept = |permission| admitted.contains(&permission) && self.undecided.contains(&permission);
+        let mut config = self.clone();
+        if is_kept(Permission::Privileged) {
+            config.allow_privileged = true;
+            config.allow_caps = vec!["all".to_owned()];
+        }
+        config.volumes_enabled |= is_kept(Permission::Volumes);
+        config
+    }
 }
 
 fn read(reader: &mut ConfigReader<'_>, default: Config) -> Config {
@@ -241,6 +270,7 @@ fn read(reader: &mut ConfigReader<'_>, default: Config) -> Config {
         volumes_enabled,
         selinux_label,
         allow_privileged: reader.boolean("allow_privileged"),
+        allow_unconfined: reader.boolean("allow_unconfined"),
         allow_caps: if reader.has("allow_caps") { caps(reader, "allow_caps") } else { default.allow_caps },
         allow_runtimes: texts_or(reader, "allow_runtimes", default.allow_runtimes),
         nvidia_runtime: reader.text("nvidia_runtime").unwrap_or(default.nvidia_runtime),
@@ -397,6 +427,22 @@ mod tests {
     fn missing_and_empty_blocks_mean_the_defaults() {
         assert_eq!(read(json!({})).unwrap(), Config::default());
         assert_eq!(read(json!({"gc": {}, "volumes": [{}], "auth": {}})).unwrap(), Config::default());
+    }
+
+    #[test]
+    fn both_engines_permit_only_what_their_block_says() {
+        for (plugin, expected) in [
+            (json!({"volumes": {"selinuxlabel": "z"}}), ""),
+            (json!({"allow_unconfined": true}), "unconfined"),
+            (json!({"allow_privileged": true}), "unconfined privileged"),
+            (json!({"volumes": {"enabled": true}}), "volumes"),
+        ] {
+            let podman = crate::podman_config(&serde_json::from_value(plugin.clone()).unwrap());
+            for config in [read(plugin), podman] {
+                let names: Vec<_> = config.unwrap().permissions().into_iter().map(Permission::name).collect();
+                assert_eq!(names.join(" "), expected);
+            }
+        }
     }
 
     #[test]

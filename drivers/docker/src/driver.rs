@@ -1,4 +1,4 @@
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,7 +18,7 @@ use orch_driver::{
     Health, TaskHandle, TaskId, TaskSpec, TaskStats,
 };
 use orch_host::cgroup::{Quota, TaskCgroup};
-use orch_host::signals;
+use orch_model::driver::Permission;
 use orch_model::{AllocId, Nanos, Timestamp};
 use orch_thread_safe::ThreadSafe;
 use tokio::task::spawn_blocking;
@@ -27,7 +27,7 @@ use tracing::warn;
 
 use crate::config::Config;
 use crate::dialect::Dialect;
-use crate::engine::{self, Engine};
+use crate::engine::{self, Engine, signal_number};
 use crate::images::Images;
 use crate::launch::{force_removal, launch};
 use crate::listing::{FORGOTTEN_PREFIX, ListedContainer};
@@ -37,7 +37,7 @@ use crate::planning::plan_container;
 use crate::table::TaskTable;
 use crate::task::{Task, TaskContainer};
 use crate::task_config::TaskConfig;
-use crate::{NodeIdentity, copy_image, exec, fingerprint, libpod, network, pin, podman, stats, time};
+use crate::{NodeIdentity, copy_image, exec, fingerprint, image_volumes, libpod, network, pin, podman, stats, time};
 
 /// Stop signal if neither the request nor the image specifies one.
 const DEFAULT_STOP_SIGNAL: &str = "SIGTERM";
@@ -176,7 +176,7 @@ impl DriverCore {
         Ok(found)
     }
 
-    /// Removes dangling containers and returns their descriptions.
+    /// Removes dangling containers and volumes, and returns their descriptions.
     async fn remove_dangling(&self, started: bool) -> Result<Vec<String>, Error> {
         if self.has_no_engine() {
             return Ok(Vec::new());
@@ -193,6 +193,8 @@ impl DriverCore {
                 Err(error) => return Err(engine::failed(format_args!("removing container {name}"), &error)),
             }
         }
+        let docker = self.docker("removing volumes")?;
+        removed.extend(image_volumes::sweep(&docker, &self.owner, self.config.gc.dangling_dry_run).await?);
         Ok(removed)
     }
 
@@ -201,7 +203,8 @@ impl DriverCore {
         let mut task = self.read_task(&spec.config)?;
         // Before the slow steps, so that a second start is refused, and the sweeper leaves the new container alone.
         let reservation = self.tasks.reserve(&spec.id)?;
-        let config = Arc::clone(&self.config);
+        let config = self.config.for_task(&spec.admitted);
+        let may_join_others = config.allow_privileged;
         let identity = self.identity.clone();
         let cores = Quota::processors();
         let prepared = spawn_blocking(move || {
@@ -217,7 +220,7 @@ impl DriverCore {
         if task.network.mac_address.is_some() {
             engine::require_api(&docker, MAC_ADDRESS_SINCE, "mac_address").await?;
         }
-        if !self.config.allow_privileged {
+        if !may_join_others {
             network::check_joined(&docker, &spec, &task.network, self.config.dialect.name()).await?;
         }
         let image = self.images.ensure(&spec, &task).await?;
@@ -225,6 +228,7 @@ impl DriverCore {
         if task.image.is_empty() {
             plan.body.image = Some(image.id().to_owned());
         }
+        image_volumes::keep(&docker, &self.owner, &spec, image.id(), &mut plan).await?;
         copy_image::fill_volumes(&docker, self.config.dialect, &plan, &spec.mounts).await?;
         // Checked again, because the other tasks of the group have run while the image was pulled.
         let dirs = spec.dirs.clone();
@@ -253,15 +257,6 @@ impl DriverCore {
     }
 }
 
-/// Validates a signal's name. Returns its number, which every engine accepts.
-fn signal_number(name: &str) -> Result<String, Error> {
-    let number = signals::number(name).ok_or_else(|| Error::Failed {
-        message: format!("unknown signal {name:?}: use a name such as SIGTERM"),
-        source: None,
-    })?;
-    Ok(number.to_string())
-}
-
 #[async_trait]
 impl Driver for DockerDriver {
     fn name(&self) -> &'static str {
@@ -277,6 +272,10 @@ impl Driver for DockerDriver {
             fs_isolation: FsIsolation::Image,
             logs: true,
         }
+    }
+
+    fn permissions(&self) -> BTreeSet<Permission> {
+        self.0.config.permissions()
     }
 
     async fn fingerprint(&self) -> Fingerprint {
@@ -468,6 +467,13 @@ impl Driver for DockerDriver {
         network::remove(&self.0.docker("removing a network")?, alloc).await
     }
 
+    async fn remove_storage(&self, alloc: AllocId) -> Result<(), Error> {
+        if self.0.has_no_engine() {
+            return Ok(());
+        }
+        image_volumes::remove_of(&self.0.docker("removing volumes")?, &self.0.owner, alloc).await
+    }
+
     async fn disk_usage(&self, task: &TaskId) -> Result<u64, Error> {
         let task = self.0.task(task).await?;
         let docker = self.0.docker("measuring the size of a container")?;
@@ -534,9 +540,9 @@ async fn sweep_periodically(driver: std::sync::Weak<DriverCore>, period: Duratio
         let Some(driver) = driver.upgrade() else { return };
         let name = driver.config.dialect.name();
         match driver.remove_dangling(true).await {
-            Ok(removed) => {
-                removed.into_iter().for_each(|what| warn!(driver = name, what, "removed a dangling container"))
-            }
+            Ok(removed) => removed
+                .into_iter()
+                .for_each(|what| warn!(driver = name, what, "removed a dangling container or volume")),
             Err(error) => warn!(driver = name, %error, "cannot remove dangling containers"),
         }
     }

@@ -74,6 +74,16 @@ pub(crate) fn with_url_safe_credentials(mut request: BollardRequest) -> BollardR
     request
 }
 
+/// Gives a pull an empty file of logins. Without one, Podman uses the logins of the user that runs its service.
+pub(crate) fn without_logins(mut request: BollardRequest) -> BollardRequest {
+    // `{}` in base64.
+    if let Ok(empty) = "e30=".parse() {
+        request.headers_mut().remove(AUTH_HEADER);
+        request.headers_mut().insert("x-registry-config", empty);
+    }
+    request
+}
+
 /// The HTTP status of an error response; `None` if there was no response.
 pub(crate) fn http_status(error: &EngineError) -> Option<u16> {
     match error {
@@ -132,6 +142,15 @@ pub(crate) async fn require_api(docker: &Docker, since: (u32, u32), option: &str
 fn parse_version(version: &str) -> Option<(u32, u32)> {
     let (major, minor) = version.split_once('.')?;
     Some((major.parse().ok()?, minor.parse().ok()?))
+}
+
+/// Validates a signal's name. Returns its number, which every engine accepts.
+pub(crate) fn signal_number(name: &str) -> Result<String, Error> {
+    let number = orch_host::signals::number(name).ok_or_else(|| Error::Failed {
+        message: format!("unknown signal {name:?}: use a name such as SIGTERM"),
+        source: None,
+    })?;
+    Ok(number.to_string())
 }
 
 /// The engine's error message, or the reason why it did not respond, in one line.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bollard::models::ImageInspect;
 use bollard::query_parameters::{ImportImageOptions, RemoveImageOptions};
 use futures::StreamExt;
-use orch_driver::{DownloadGuard, Error, FetchFrom, TaskDirs, TaskId, TaskSpec};
+use orch_driver::{DownloadGuard, Error, FetchFrom, TaskId, TaskSpec};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio_util::io::ReaderStream;
@@ -137,12 +137,12 @@ impl Images {
         let mut reference = Reference::parse(&task.image);
         let mut existing = None;
         if let Some(archive) = task.load.as_ref().filter(|_| task.image.is_empty()) {
-            let name = self.load(&spec.dirs, archive).await?;
+            let name = self.load(spec, archive).await?;
             reference =
                 Reference::parse(&name.ok_or_else(|| Error::permanent(format!("there is no image in {archive}")))?);
         } else if let Some(archive) = &task.load {
             existing = self.find(&reference, "").await?;
-            self.load(&spec.dirs, archive).await?;
+            self.load(spec, archive).await?;
         } else {
             self.update(&reference, spec, task).await?;
         }
@@ -237,13 +237,15 @@ impl Images {
 
     /// Loads an archive into the engine: from `local/`, where artifacts are downloaded to, else from the task's
     /// directory. Returns the name of the first image in it.
-    async fn load(&self, dirs: &TaskDirs, archive: &str) -> Result<Option<String>, Error> {
+    async fn load(&self, spec: &TaskSpec, archive: &str) -> Result<Option<String>, Error> {
+        let dirs = &spec.dirs;
         let refused =
             |why: String| Error::StartFailed { message: format!("load: {archive}: {why}"), recoverable: false };
         let in_local = dirs.local.join(archive);
         let named = if in_local.exists() { in_local } else { dirs.task.join(archive) };
         // A task of Podman may name a file of the node if it could also mount it.
-        let reads_node = self.0.config.dialect == Dialect::Podman && self.0.config.volumes_enabled;
+        let reads_node =
+            self.0.config.dialect == Dialect::Podman && self.0.config.for_task(&spec.admitted).volumes_enabled;
         let path = within(if reads_node { Path::new("/") } else { &dirs.task }, named).await.map_err(refused)?;
         let file = tokio::fs::File::open(&path).await.map_err(|error| refused(error.to_string()))?;
         let docker = self.0.engine.client().map_err(|error| unreachable_engine(&error))?;

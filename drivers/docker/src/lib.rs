@@ -19,6 +19,7 @@ mod driver;
 mod engine;
 mod exec;
 mod fingerprint;
+mod image_volumes;
 mod images;
 mod launch;
 mod libpod;

@@ -31,11 +31,15 @@ pub(crate) async fn set_cpuset(docker: Docker, container: &str, cpus: String) ->
 /// A client whose `create_image` does not verify the registry. `from_image` must include the tag or digest.
 ///
 /// `platform` is empty or `os[/architecture[/variant]]`, of characters that need no escaping.
-pub(crate) fn insecure_puller(docker: Docker, platform: &str) -> Docker {
+pub(crate) fn insecure_puller(
+    docker: Docker,
+    platform: &str,
+    authorize: fn(BollardRequest) -> BollardRequest,
+) -> Docker {
     let parts = ["OS", "Arch", "Variant"].into_iter().zip(platform.split_terminator('/'));
     let platform: String = parts.map(|(name, value)| format!("&{name}={value}")).collect();
     docker.with_request_modifier(move |request| {
-        let mut request = engine::with_url_safe_credentials(request);
+        let mut request = authorize(request);
         let mut query = request.uri().query().unwrap_or_default().split('&');
         let image = query.find_map(|pair| pair.strip_prefix("fromImage=")).unwrap_or_default();
         let path = format!("{PREFIX}/images/pull?reference={image}&tlsVerify=false&compatMode=true{platform}");

@@ -129,7 +129,10 @@ async fn download(
 ) -> Result<(), String> {
     let failed = |error| format!("Failed to pull {}: {}", image.reference, engine::describe(&error));
     // The engine sends no header before the registry has answered, so `engine_timeout` would cap the pull's own timeouts.
-    let mut docker = engine.client().map_err(failed)?.with_timeout(Duration::MAX);
+    let docker = engine.client().map_err(failed)?.with_timeout(Duration::MAX);
+    let authorize =
+        if image.credentials.is_some() { engine::with_url_safe_credentials } else { engine::without_logins };
+    let mut docker = docker.with_request_modifier(authorize);
     let mut options = CreateImageOptions {
         from_image: Some(image.reference.repository.clone()),
         tag: Some(image.reference.version().to_owned()),
@@ -137,7 +140,7 @@ async fn download(
         ..CreateImageOptions::default()
     };
     if image.is_insecure {
-        docker = libpod::insecure_puller(docker, &image.platform);
+        docker = libpod::insecure_puller(docker, &image.platform, authorize);
         options.from_image = Some(image.reference.to_string());
     }
     // Podman 4.3 puts the error of such a pull in a field that bollard does not read. Only a success has an ID.

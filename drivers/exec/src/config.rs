@@ -1,9 +1,10 @@
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use caps::Capability;
 use orch_driver::{ConfigReader, Error};
 use orch_host::users::IdRanges;
+use orch_model::driver::{Permission, USUAL_CAPABILITIES};
 use orch_supervisor::{id_ranges_of, oom_score_of};
 use serde_json::Value;
 
@@ -27,7 +28,7 @@ pub struct Config {
     pub no_pivot_root: bool,
     pub default_pid_mode: NamespaceMode,
     pub default_ipc_mode: NamespaceMode,
-    /// The capabilities that tasks may request.
+    /// The capabilities that no task exceeds.
     pub allow_caps: CapabilitySet,
     /// Users that no task may run as.
     pub denied_host_uids: IdRanges,
@@ -37,6 +38,8 @@ pub struct Config {
     pub pids_limit: Option<u64>,
     /// Directories of the host in which images may be, besides the tasks' own directories.
     pub image_dirs: Vec<PathBuf>,
+    /// What the block permits in so many words. A default permits nothing.
+    pub permissions: BTreeSet<Permission>,
 }
 
 /// Whether a task has its own namespace of a kind.
@@ -61,6 +64,7 @@ impl Default for Config {
             denied_host_gids: IdRanges::default(),
             pids_limit: Some(PIDS_LIMIT),
             image_dirs: Vec::new(),
+            permissions: BTreeSet::new(),
         }
     }
 }
@@ -81,13 +85,14 @@ impl Config {
             "default_pid_mode",
             "default_ipc_mode",
             "allow_caps",
+            "allowed_modes",
             "denied_host_uids",
             "denied_host_gids",
             "pids_limit",
             "image_dirs",
         ];
         let mut reader = ConfigReader::new(config, &keys);
-        let read = Self {
+        let mut read = Self {
             chroot_env: read_chroot_env(&mut reader, chroot_env),
             no_pivot_root: reader.boolean("no_pivot_root"),
             default_pid_mode: mode(&mut reader, "default_pid_mode").unwrap_or_default(),
@@ -105,7 +110,9 @@ impl Config {
                 limit => limit,
             },
             image_dirs: reader.texts("image_dirs").into_iter().map(PathBuf::from).collect(),
+            permissions: BTreeSet::new(),
         };
+        read.permissions = permissions(&mut reader, &read);
         if let Some(path) = read.image_dirs.iter().find(|path| !path.is_absolute()) {
             reader.refuse("image_dirs", format_args!("must name absolute paths, not {:?}", path.display()));
         }
@@ -185,6 +192,36 @@ impl TaskConfig {
     }
 }
 
+fn permissions(reader: &mut ConfigReader<'_>, node: &Config) -> BTreeSet<Permission> {
+    let mut permissions = BTreeSet::new();
+    if reader.has("allow_caps") {
+        let is_allowed = |name: &&str| CapabilitySet::of(name).is_ok_and(|one| node.allow_caps.contains(one));
+        permissions.extend(USUAL_CAPABILITIES.into_iter().filter(is_allowed).map(Permission::Capability));
+        permissions.insert(Permission::ListedCapabilities);
+    }
+    if reader.has("denied_host_gids") {
+        permissions.insert(Permission::SystemGroups);
+    }
+    let allowed =
+        reader.block("allowed_modes", &["pid", "ipc"], |modes| (allows_host(modes, "pid"), allows_host(modes, "ipc")));
+    let (allows_pid, allows_ipc) = allowed.unwrap_or_default();
+    if allows_pid || node.default_pid_mode == NamespaceMode::Host {
+        permissions.insert(Permission::HostPid);
+    }
+    if allows_ipc || node.default_ipc_mode == NamespaceMode::Host {
+        permissions.insert(Permission::HostIpc);
+    }
+    permissions
+}
+
+fn allows_host(reader: &mut ConfigReader<'_>, key: &str) -> bool {
+    let modes = reader.texts(key);
+    if let Some(other) = modes.iter().find(|mode| !["host", "private"].contains(&mode.as_str())) {
+        reader.refuse(key, format_args!("may have \"private\" and \"host\", not {other:?}"));
+    }
+    modes.iter().any(|mode| mode == "host")
+}
+
 fn read_chroot_env(reader: &mut ConfigReader<'_>, env: &BTreeMap<String, String>) -> BTreeMap<PathBuf, PathBuf> {
     if env.is_empty() {
         return default_chroot_env();
@@ -245,6 +282,22 @@ mod tests {
 
     fn set(names: &[&str]) -> CapabilitySet {
         names.iter().fold(CapabilitySet::default(), |set, name| set | CapabilitySet::of(name).unwrap())
+    }
+
+    #[test]
+    fn only_what_the_plugin_block_says_is_a_permission() {
+        for (plugin, expected) in [
+            (json!({}), ""),
+            (json!({"allow_caps": ["CAP_CHOWN", "sys_admin"]}), "chown listed_caps"),
+            (json!({"denied_host_gids": ""}), "system_groups"),
+            (json!({"allowed_modes": {"pid": ["host"], "ipc": ["private"]}}), "host_pid"),
+            (json!({"allowed_modes": {"ipc": ["host"]}, "default_pid_mode": "host"}), "host_pid host_ipc"),
+        ] {
+            let names: Vec<_> = node(plugin).unwrap().permissions.into_iter().map(Permission::name).collect();
+            assert_eq!(names.join(" "), expected);
+        }
+        node(json!({"allowed_modes": {"pid": ["hots"]}})).unwrap_err();
+        assert_eq!(USUAL_CAPABILITIES, orch_host::capabilities::USUAL);
     }
 
     #[test]

@@ -1,6 +1,7 @@
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use orch_driver::{Error, Fingerprint, FsIsolation, TaskSpec};
+use orch_model::driver::Permission;
 use orch_supervisor::{PlannedTask, Privileges, SupervisedDriver, TaskPlanner};
 
 use crate::capabilities::CapabilitySet;
@@ -16,6 +17,10 @@ impl TaskPlanner for Config {
     fn capabilities(&self) -> orch_driver::Capabilities {
         let fs_isolation = FsIsolation::Chroot;
         orch_driver::Capabilities { signals: true, exec: true, mounts: true, devices: true, fs_isolation, logs: true }
+    }
+
+    fn permissions(&self) -> BTreeSet<Permission> {
+        self.permissions.clone()
     }
 
     fn fingerprint(&self) -> Fingerprint {

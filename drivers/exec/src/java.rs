@@ -1,8 +1,9 @@
 //! The driver `java`: a task of `exec` whose command is the host's JVM.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use orch_driver::{Capabilities, ConfigReader, Error, Fingerprint, Health, TaskSpec};
+use orch_model::driver::Permission;
 use orch_supervisor::{DriverTasks, HostPrograms, PlannedTask, Privileges, SupervisedDriver, TaskPlanner};
 use serde_json::Value;
 
@@ -51,6 +52,10 @@ impl TaskPlanner for JavaConfig {
 
     fn capabilities(&self) -> Capabilities {
         self.sandbox.capabilities()
+    }
+
+    fn permissions(&self) -> BTreeSet<Permission> {
+        self.sandbox.permissions()
     }
 
     fn fingerprint(&self) -> Fingerprint {

@@ -1,6 +1,6 @@
 //! [`Driver`] over a plugin.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +11,7 @@ use orch_driver::{
     TaskStats,
 };
 use orch_host::signals;
+use orch_model::driver::{Description, Permission};
 use orch_model::{Nanos, Timestamp};
 use orch_supervisor::Handle;
 use parking_lot::Mutex;
@@ -152,6 +153,11 @@ impl Driver for ExternalDriver {
 
     fn capabilities(&self) -> Capabilities {
         self.plugin.description.driver_capabilities()
+    }
+
+    /// A plugin that replaces a built-in driver has its own configuration, and decides by itself.
+    fn permissions(&self) -> BTreeSet<Permission> {
+        if Description::of(self.name).is_some() { Permission::all().collect() } else { BTreeSet::new() }
     }
 
     async fn fingerprint(&self) -> Fingerprint {

@@ -34,7 +34,7 @@ pub(crate) fn is_sealed() -> bool {
 /// The process starts again with the same arguments and descriptors, so this must be its first action, before any thread
 /// exists. It fails without the right to mount, which sandboxes need as well.
 pub(crate) fn seal() -> io::Result<PathBuf> {
-    let mount = env::var(MOUNT).ok().and_then(|number| number.parse::<RawFd>().ok());
+    let mount = env::var_os(MOUNT).and_then(|number| number.to_str()?.parse::<RawFd>().ok());
     let (Some(mount), Some(path)) = (mount, env::var_os(PATH)) else {
         let Err(error) = execute_from_mount(&env::current_exe()?);
         return Err(error);

@@ -27,4 +27,4 @@ pub use self::build::Build;
 pub use self::convert::{CheckTiming, Conversion, ConvertOptions, ImageFacts, OneOff, PROJECT_META, mark_recreated};
 pub use self::load::{FILE_NAMES, Files, ListedFile, LoadOptions, load, split_command};
 pub use self::print::Format;
-pub use self::project::Project;
+pub use self::project::{MountSource, Project};

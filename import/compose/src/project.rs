@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use orch_hcl::{Severity, Source};
 use orch_import::{Message, Problem};
@@ -27,6 +27,15 @@ pub struct Project {
     pub(crate) unset_variables: Vec<String>,
 }
 
+/// The origin of the files of a mount.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum MountSource {
+    /// A path of the node.
+    Path(PathBuf),
+    /// The name that the volume has in the cluster, and in the engine under Compose.
+    Volume(String),
+}
+
 /// Without the variables, which may be secrets.
 impl fmt::Debug for Project {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -37,6 +46,11 @@ impl fmt::Debug for Project {
 impl Project {
     pub fn name(&self) -> &str {
         self.root.text_at("name")
+    }
+
+    /// The directory that relative paths begin in.
+    pub fn directory(&self) -> &Path {
+        &self.directory
     }
 
     /// What is probably not as the author meant it, in the order of the files.
@@ -150,6 +164,21 @@ impl Project {
     pub fn has_bind_mounts(&self) -> bool {
         let mut mounts = self.all_services().flat_map(|service| service.list_at("volumes"));
         mounts.any(|mount| mount.text_at("type") == "bind")
+    }
+
+    /// The bind mounts and named volumes that the service may write to.
+    pub fn writable_mounts(&self, service: &str) -> Vec<MountSource> {
+        let mounts = self.service(service).into_iter().flat_map(|service| service.list_at("volumes"));
+        let mut sources = Vec::new();
+        for mount in mounts.filter(|mount| !mount.is_true("read_only")) {
+            let source = mount.text_at("source");
+            if mount.text_at("type") == "bind" {
+                sources.push(MountSource::Path(source.into()));
+            } else if let Some(volume) = self.root.get("volumes").and_then(|volumes| volumes.get(source)) {
+                sources.push(MountSource::Volume(volume.text_at("name").to_owned()));
+            }
+        }
+        sources
     }
 
     /// The selected services and the others.

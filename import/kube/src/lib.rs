@@ -19,6 +19,7 @@ mod selector;
 mod autoscaler;
 mod claims;
 mod config;
+mod generated;
 mod hooks;
 mod kinds;
 mod pod;
@@ -33,6 +34,7 @@ mod workload;
 mod tests;
 
 pub use self::claims::ClaimedVolume;
+pub use self::generated::{KeptKey, keep_generated};
 pub use self::hooks::Phase;
 pub use self::object::{Kind, Object, ObjectId, Settings};
 pub use self::policy::POLICY_NOTE;

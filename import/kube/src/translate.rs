@@ -140,6 +140,8 @@ fn translate_sorted<'a>(
     let mut workloads = workloads.all;
     let service_names = services.keys().copied().collect();
     workloads.iter_mut().for_each(|workload| workload.finish(&service_names));
+    let shared = orch_import::volumes_of_several_groups(workloads.iter().map(|workload| &workload.job));
+    workloads.iter_mut().for_each(|workload| orch_import::state_several_writers(&mut workload.job, &shared));
     let claims =
         surroundings.claims.values().flatten().chain(workloads.iter().flat_map(|workload| &workload.own_claims));
     translation.claimed = claims.map(|claim| claim.volume.clone()).collect();

@@ -50,7 +50,7 @@ pub struct Config {
     pub allow_file: bool,
     /// A netrc file with logins for HTTP and for git over HTTP; a missing file is ignored.
     ///
-    /// Default none. Agents set `.netrc` in the home directory of their user.
+    /// Default none.
     pub netrc: Option<PathBuf>,
     /// Bytes per second of all downloads over HTTP and S3 together; 0, the default, is unlimited.
     pub rate: u64,

@@ -11,7 +11,7 @@ use orch_model::allocation::ClientStatus;
 use orch_model::job::TaskGroup;
 use orch_model::load::fixed_services;
 use orch_model::node::NodeStatus;
-use orch_model::service::{DEFAULT_RULE_ATTRIBUTE, ENTRY_POINTS_ATTRIBUTE, MIDDLEWARES_ATTRIBUTE};
+use orch_model::service::{DEFAULT_RULE_ATTRIBUTE, ENTRY_POINTS_ATTRIBUTE, MIDDLEWARES_ATTRIBUTE, RoutedHost};
 use orch_model::{Allocation, Job, Namespace};
 use orch_state::State;
 
@@ -39,7 +39,7 @@ struct Proxy<'s> {
 /// Why a route may not get its requests.
 enum Obstacle {
     Unserved(String),
-    /// Servers cannot tell: each proxy leaves a host to the namespace that it has served first.
+    /// The host has no holder yet, so each proxy leaves it to the namespace that it has served first.
     Contested(String),
 }
 
@@ -131,7 +131,7 @@ impl<'s> Addresses<'s> {
                     continue;
                 }
                 let (urls, obstacle) = match self.served(&of_proxies, &router) {
-                    Ok((served, entry_point)) => (served.urls(entry_point), self.rival(job, service, served)),
+                    Ok((served, entry_point)) => (served.urls(entry_point), self.rival(job, service, &router, served)),
                     Err(reason) => (Vec::new(), Some(Obstacle::Unserved(reason))),
                 };
                 let status = if *is_ready { "ready" } else { idle_status };
@@ -199,10 +199,19 @@ impl<'s> Addresses<'s> {
     }
 
     /// Another job that takes the requests of a route.
-    fn rival(&self, job: &Job, service: &str, router: &Router) -> Option<Obstacle> {
+    fn rival(&self, job: &Job, service: &str, declared: &Router, router: &Router) -> Option<Obstacle> {
         let routes = self.state.routes();
         let claim = Claim::of(router.clone());
+        let by_default_rule =
+            declared.rule_text.is_empty().then(|| RoutedHost::OfService(service.to_ascii_lowercase()));
         for host in &claim.hosts {
+            let keys = [RoutedHost::Literal(host.clone())].into_iter().chain(by_default_rule.clone());
+            if let Some(held) = keys.filter_map(|key| self.state.held_host(&key)).min_by_key(|held| held.since) {
+                if held.namespace != job.namespace {
+                    return Some(Obstacle::Unserved(format!("another namespace holds the host {host:?}")));
+                }
+                continue;
+            }
             let foreign = routes.claimants_of_host(host).filter(|claimant| claimant.job.namespace != job.namespace);
             let Some(rival) = foreign.min().and_then(|claimant| self.state.job(&claimant.job)) else { continue };
             // A job that has not changed since before the other existed was certainly the first to use the host.
@@ -218,7 +227,11 @@ impl<'s> Addresses<'s> {
         let mut rivals = older
             .take(MAX_RIVALS)
             .filter(|(claimant, other)| claimant.job.namespace != job.namespace || other.service != service);
-        rivals.next().map(|_| Obstacle::Unserved("an older job has the same rule".to_owned()))
+        let holds_host =
+            claim.hosts.iter().any(|host| self.state.held_host(&RoutedHost::Literal(host.clone())).is_some());
+        rivals
+            .find(|(claimant, _)| !holds_host || claimant.job.namespace == job.namespace)
+            .map(|_| Obstacle::Unserved("an older job has the same rule".to_owned()))
     }
 
     fn web_ports(&self, job: &Job, group: &TaskGroup) -> Vec<ServiceRoute> {

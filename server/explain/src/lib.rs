@@ -37,6 +37,9 @@ pub use drain_preview::explain_drain;
 pub use excluded_nodes::excluded_nodes;
 pub use job_why::drain::{Drains, drains};
 pub use job_why::{explain_job, without_node};
-pub use overview::{Findings, NodeLoad, Severity, examined_jobs, leader_problem, node_loads, problems};
+pub use overview::{
+    Findings, NodeLoad, Severity, examined_jobs, leader_problem, node_loads, open_problem, open_until_upgraded_problem,
+    problems, recovery_key_problem,
+};
 pub use volumes::csi::{attachment_wait, mount_wait, volume_wait};
 pub use volumes::notices::volume_notices;

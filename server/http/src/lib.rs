@@ -52,9 +52,12 @@ pub use agent::{AclSettings, Agent, AgentInfo, ParseJob, RenderMetrics, SearchSe
 pub use control::{Consistency, ControlPlane, Scope, Table, View};
 pub use forward::region_rollout::OfferedRollout;
 pub use list::filter::Filter;
-pub use orch_node_api::{Body, Error, Kind, LocalNode, Request, Response, error, local};
+pub use orch_node_api::{AccessMode, Body, Error, Kind, LocalNode, Request, Response, error, local};
 pub use protocol::connection::OpenConnection;
 pub use protocol::cross_site::AllowedHosts;
-pub use router::{Routers, client_routers, from_address, over_loopback, router, routers};
+pub use router::entrance::{
+    from_address, from_dev_user, from_owner_of_region, from_region, from_task_socket, over_loopback, unencrypted,
+};
+pub use router::{Routers, client_routers, router, routers};
 pub use routes::identity_claim::IDENTITY_CLAIM_PATH;
 pub use ui::{UiFiles, UiLabel, UiSettings, base_path};

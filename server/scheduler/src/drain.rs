@@ -85,9 +85,7 @@ impl DrainStep {
         let is_overdue = drain.force_at.is_some_and(|at| at.plus(PLUGIN_GRACE) <= now);
         let left: Vec<_> = left.into_iter().filter(|alloc| is_overdue || !serves_volumes(state, alloc)).collect();
         let only_system = left.iter().all(|alloc| alloc.job.kind() == Some(JobType::System));
-        if state.rules() >= orch_state::RULES_WITH_FLEETS {
-            self.stop.extend(left.iter().filter(|alloc| alloc.may_stand_in()).map(|alloc| alloc.id));
-        }
+        self.stop.extend(left.iter().filter(|alloc| alloc.may_stand_in()).map(|alloc| alloc.id));
         for alloc in left.into_iter().filter(|alloc| !alloc.is_terminal()) {
             if drain.force_at.is_some_and(|at| at <= now) {
                 self.stop.push(alloc.id);

@@ -15,7 +15,7 @@ use orch_model::progress::JobProgress;
 use orch_model::seed::Seed;
 use orch_model::time::Timestamp;
 use orch_model::{AllocId, Allocation, DeploymentId, EvalId, Job, NodeId};
-use orch_state::{RULES_WITH_PREEMPTION, RULES_WITH_WAITING_DEPLOYMENTS, State};
+use orch_state::State;
 
 use crate::every_node::{NodeFitness, runs_on_every_node};
 use crate::feasible::{ClassVerdict, NodeTable};
@@ -216,8 +216,7 @@ impl<'a> DecisionBuilder<'a> {
             requests.iter().map(|requests| u32::try_from(requests.len()).unwrap_or(u32::MAX)).collect();
         let mut placed = place_all(&mut placer, &versions, requests);
         // Preemption comes after all groups have used the free room, so that no allocation is evicted needlessly.
-        let may_preempt = self.state.rules() >= RULES_WITH_PREEMPTION
-            && job.kind().is_some_and(|kind| self.state.meta().scheduler.preemption.is_enabled_for(kind));
+        let may_preempt = job.kind().is_some_and(|kind| self.state.meta().scheduler.preemption.is_enabled_for(kind));
         for ((group, versions), result) in (0_u16..).zip(&versions).zip(&mut placed).filter(|_| may_preempt) {
             versions.preempt(&mut placer, group, result);
             if let Some(decisions) = groups.get_mut(usize::from(group)) {
@@ -362,7 +361,6 @@ impl<'a> DecisionBuilder<'a> {
             parts += 1;
         }
         let lacks_room = parts == 0
-            && self.state.rules() >= RULES_WITH_WAITING_DEPLOYMENTS
             && !runs_on_every_node(job)
             && rollouts.iter().all(|(name, group)| group.gate.is_open() && self.outcome.failed.contains_key(name));
         if active.is_none() && (parts > 0 || lacks_room || rollouts.values().all(|group| !group.gate.is_open())) {

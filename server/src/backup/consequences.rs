@@ -185,14 +185,9 @@ impl Findings<'_> {
         for alloc in current.allocs().filter(|alloc| alloc.has_sticky_disk() && is_left(alloc)) {
             let Some(described) = current.node(&alloc.node_id).map(|node| &node.described) else { continue };
             let node = &described.name;
-            // Clients of 0.3.0 report 0.2.0, too, and those of 0.1.0 no version.
-            let effect = if described.attributes.get("orch.version").is_none_or(|version| version.starts_with("0.2.")) {
-                format!("its allocation stops, and node {node:?} erases the data: upgrade that node first")
-            } else {
-                format!(
-                    "its allocation stops. The data goes to the trash of node {node:?}, unless the instance starts there again"
-                )
-            };
+            let effect = format!(
+                "its allocation stops. The data goes to the trash of node {node:?}, unless the instance starts there again"
+            );
             self.add("disk", format!("{}/{}", alloc.job.namespace, alloc.name()), effect);
         }
     }

@@ -8,8 +8,8 @@ use orch_model::StateIndex;
 use orch_model::ids::ClusterId;
 use orch_model::operator::SchedulerConfig;
 use orch_proto::v1::{BlankPeer, StatusReply};
+use orch_state::Command;
 use orch_state::commands::{FormCluster, SetSchedulerConfig};
-use orch_state::{Command, RULES_WITH_PREEMPTION};
 
 /// Whether the server `own_id` has to initialise a cluster of the servers it has `seen`.
 ///
@@ -29,7 +29,7 @@ pub(super) fn should_form(own_id: u64, expect: usize, seen: &[BlankPeer], replie
 /// The scheduler's configuration comes first, so that no cluster is ever without it.
 pub(super) fn first_commands(cluster_id: ClusterId, version: u16, scheduler: Option<SchedulerConfig>) -> Vec<Command> {
     let mut commands = Vec::new();
-    if let Some(config) = scheduler.filter(|_| version >= RULES_WITH_PREEMPTION) {
+    if let Some(config) = scheduler {
         // The API takes writes meanwhile, and a default must not replace what an operator has set.
         let check_index = Some(StateIndex(0));
         commands.push(Command::SetSchedulerConfig(SetSchedulerConfig { config, check_index }));

@@ -34,6 +34,10 @@ const GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
+const NEEDS_SECRET: &str = "servers that form a cluster together must prove to each other who they are: give all the same \
+                            `encrypt` in their `server` blocks, from `openssl rand -base64 32`. To join a cluster that exists, \
+                            set ORCH_JOIN_TOKEN to a token of `orch node join-token -server`";
+
 /// Keeps this server in a cluster.
 #[derive(Debug)]
 pub struct ClusterMembership {
@@ -108,6 +112,14 @@ impl ClusterMembership {
             if replies.is_empty() && began.elapsed() >= GRACE_PERIOD {
                 let failure = self.failure.lock().clone();
                 self.discovery.set_problem(failure.map(|failure| format!("no server to join responds: {failure}")));
+            }
+            return retry;
+        }
+        let has_proof = self.config.has_secret() || self.config.uses_external_ca();
+        if self.config.access != orch_http::AccessMode::Open && !has_proof {
+            // It may still be given a certificate by a cluster that exists.
+            if began.elapsed() >= GRACE_PERIOD && self.config.join_token.is_none() {
+                self.discovery.set_problem(Some(NEEDS_SECRET.to_owned()));
             }
             return retry;
         }

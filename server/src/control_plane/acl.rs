@@ -11,8 +11,8 @@ use orch_model::ids::Secret;
 use tracing::warn;
 use uuid::Uuid;
 
-/// A secret for callers on other machines. It is created when it is needed first.
-const SECRET: &str = "bootstrap-secret";
+/// Proves access to this server's data directory, to get the first token or to join. It is created when it is needed first.
+pub(crate) const SECRET: &str = "bootstrap-secret";
 
 /// Holds the index of the bootstrap that may be repeated, as the refusal of a second one names it.
 const RESET: &str = "acl-bootstrap-reset";

@@ -10,7 +10,7 @@ use futures::StreamExt;
 use orch_http::control::{Backup, Backups};
 use orch_http::{Body, Consistency, Kind};
 use orch_state::commands::{PART_BYTES, RestoreState};
-use orch_state::{Command, RULES_WITH_RESTORE, snapshot};
+use orch_state::{Command, snapshot};
 use tokio::io::AsyncWriteExt;
 use tokio::task::spawn_blocking;
 use tracing::{info, warn};
@@ -39,7 +39,6 @@ impl Backups for ServerControlPlane {
 
     /// Verifies the complete backup before its first part is written to the log.
     async fn restore_snapshot(&self, body: Body) -> HttpResult<()> {
-        self.check_servers()?;
         // Fail now without a leader, not after minutes of retrying the first part.
         self.node.read_barrier().await.map_err(to_http_error)?;
         let archive = self.receive(body).await?;
@@ -66,24 +65,6 @@ impl Backups for ServerControlPlane {
 }
 
 impl ServerControlPlane {
-    /// Fails if some servers are too old to restore backups.
-    fn check_servers(&self) -> HttpResult<()> {
-        if self.node.store().snapshot().rules() >= RULES_WITH_RESTORE {
-            return Ok(());
-        }
-        let members = self.node.members().into_iter().map(|status| status.member);
-        let old: Vec<_> =
-            members.filter(|member| member.supported_rules() < RULES_WITH_RESTORE).map(|member| member.name).collect();
-        Err(orch_http::Error::new(
-            Kind::Unavailable,
-            if old.is_empty() {
-                "the servers were only just upgraded: try again in a moment".to_owned()
-            } else {
-                format!("restoring a backup needs newer servers: upgrade {} first", old.join(", "))
-            },
-        ))
-    }
-
     /// Writes the request body to an unnamed temporary file.
     async fn receive(&self, body: Body) -> HttpResult<File> {
         let dir = self.config.data_dir.clone();

@@ -1,13 +1,15 @@
 //! Rotating the built-in CA, and securing the cluster.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use orch_http::Kind;
 use orch_http::control::{AclBootstrapFiles, ClusterSecurity, StateAccess as _};
+use orch_http::{AccessMode, Kind};
 use orch_model::StateIndex;
-use orch_model::acl::AclToken;
+use orch_model::acl::{AclToken, SecretHash};
 use orch_model::enrolment::CertificateAuthority;
+use orch_model::ids::Secret;
 use orch_model::keyring::RootKeyState;
 use orch_state::Command;
 use orch_state::commands::{ChangeAuthority, CloseCluster};
@@ -17,6 +19,9 @@ use super::{HttpResult, ServerControlPlane, acl};
 use crate::consensus::Consensus as _;
 use crate::enrolment::authorities::{self, UnusableAuthority};
 use crate::keyring::KeyringError;
+
+/// How long a request for the owner's token waits for the first leader to store it.
+const OWNER_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[async_trait]
 impl ClusterSecurity for ServerControlPlane {
@@ -38,8 +43,19 @@ impl ClusterSecurity for ServerControlPlane {
         Ok(self.propose(Command::CloseCluster(Box::new(command))).await?.index)
     }
 
-    fn is_closed(&self) -> bool {
-        self.node.store().snapshot().is_closed()
+    fn access_mode(&self) -> AccessMode {
+        self.config.access_mode(&self.node.store().with_unconfirmed())
+    }
+
+    fn has_held_owner_token(&self, hash: &SecretHash) -> bool {
+        self.owner.has_held(hash)
+    }
+
+    async fn owner_token(&self) -> HttpResult<Secret<String>> {
+        let unavailable = |message: String| orch_http::Error::new(Kind::Unavailable, message);
+        let stored = self.owner.stored(Instant::now() + OWNER_TIMEOUT).await;
+        let stored = stored.map_err(|error| unavailable(format!("the owner's token is not available: {error}")))?;
+        stored.ok_or_else(|| unavailable("the cluster has no owner's token yet: it needs a leader and its keys".into()))
     }
 
     fn ingress_pools(&self) -> &[String] {

@@ -59,7 +59,7 @@ impl ServerControlPlane {
     async fn forward(&self, addr: &str, request: Request) -> HttpResult<Response> {
         // A new cluster closes its first connections as soon as all servers have certificates. Unlike a proposal, a
         // request that is cut off cannot be repeated.
-        if !self.federation.tls.is_encrypted() {
+        if !self.federation.tls.has_certificate() {
             Prerequisite::ServerCertificate.wait(self).await;
         }
         let unavailable =

@@ -21,7 +21,7 @@ use crate::repositories::Repositories;
 use crate::sessions::Sessions;
 use crate::transport::channels::Channels;
 
-mod acl;
+pub(crate) mod acl;
 mod backups;
 mod certificates;
 mod dry_run;
@@ -49,6 +49,7 @@ pub struct ServerControlPlane {
     pub identity: Arc<Identity>,
     pub node: Arc<RaftNode>,
     pub keyring: Arc<Keyring>,
+    pub(crate) owner: Arc<crate::owner::OwnerToken>,
     pub sessions: Arc<Sessions>,
     pub channels: Arc<Channels>,
     pub discovery: Arc<Discovery>,

@@ -9,7 +9,7 @@ use orch_api::{BrakeStatus, PartHealth, Time};
 use orch_http::control::{Operations, Schedulers, StateAccess as _};
 use orch_model::scaling::AutoscalingStatus;
 use orch_model::{JobKey, Nanos};
-use orch_state::{Command, RULES_WITH_AUTOSCALING};
+use orch_state::Command;
 
 use super::{HttpResult, ServerControlPlane, to_http_error};
 use crate::clock::wall_clock;
@@ -56,7 +56,7 @@ impl Operations for ServerControlPlane {
 
     fn autoscaling(&self, job: &JobKey) -> HttpResult<Vec<AutoscalingStatus>> {
         let state = self.node.store().snapshot();
-        if self.config.autoscaler.is_off || state.rules() < RULES_WITH_AUTOSCALING {
+        if self.config.autoscaler.is_off {
             return Ok(Vec::new());
         }
         self.autoscaler.status(&state, job).ok_or_else(orch_http::Error::no_leader)

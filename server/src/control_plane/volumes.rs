@@ -18,7 +18,7 @@ use orch_node_api::calls::volume::{MAX_REPORT_BYTES, VolumeOnNode};
 use orch_node_api::calls::{self, NodeTransport as _};
 use orch_scheduler::{VolumeRequirements, volume_node};
 use orch_state::commands::DeleteStep;
-use orch_state::{Command, RULES_WITH_VOLUME_RECOVERY, State, commands};
+use orch_state::{Command, State, commands};
 
 use super::forwarding::response_error;
 use super::{HttpResult, ServerControlPlane, random_seed, to_http_error};
@@ -54,10 +54,7 @@ impl VolumeManagement for ServerControlPlane {
             }
         };
         if !wanted_path.is_empty() && Path::new(&wanted_path) != Path::new(&info.path) {
-            let message = format!(
-                "volume {} keeps its directory {}: a plugin has created it, or the agent of its node is too old to change it",
-                volume.name, info.path
-            );
+            let message = format!("volume {} keeps its directory {}: a plugin has created it", volume.name, info.path);
             return Err(Error::new(Kind::Conflict, message));
         }
         let capacity = if info.capacity_bytes > 0 { info.capacity_bytes } else { volume.capacity };
@@ -99,8 +96,7 @@ impl VolumeManagement for ServerControlPlane {
                 return Err(Error::new(error.kind(), message));
             }
         };
-        let can_abandon = self.node.store().snapshot().rules() >= RULES_WITH_VOLUME_RECOVERY;
-        let step = if !is_confirmed && can_abandon { DeleteStep::Abandon } else { DeleteStep::Finish };
+        let step = if is_confirmed { DeleteStep::Finish } else { DeleteStep::Abandon };
         Ok(HostVolumeDeleteResponse { index: self.delete_step(&volume, step).await?.0, data })
     }
 }

@@ -7,6 +7,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::future::Either;
+use orch_http::AccessMode;
 use orch_model::enrolment::{AgentId, CertificatesRequired};
 use orch_model::region::{Region, RegionDescription};
 use orch_model::{NodeId, RaftId, StateIndex};
@@ -19,6 +20,7 @@ use tonic::body::Body;
 use tonic::server::NamedService;
 use tower::Service;
 
+use crate::config::Config;
 use crate::consensus::Store;
 use crate::transport::OpenConnections;
 
@@ -43,9 +45,10 @@ pub enum RpcService {
 #[derive(Debug)]
 pub struct AccessControl {
     pub store: Arc<Store>,
-    pub region: String,
-    /// Whether the configuration says that no agent speaks plain text.
-    pub refuses_plain_text: bool,
+    pub config: Arc<Config>,
+    /// Whether this server had other members at its start. If they have no certificates, their data is of 0.1.0, and they
+    /// cannot prove who they are until they have elected a leader.
+    pub had_members: bool,
 }
 
 impl AccessControl {
@@ -65,23 +68,22 @@ impl AccessControl {
             Peer::SecretHolder if required == CertificatesRequired::None && service == RpcService::Servers => None,
             Peer::SecretHolder => Some("the cluster exists: ask it for a certificate".to_owned()),
             Peer::Anyone => {
-                let limit = match service {
-                    RpcService::Servers => CertificatesRequired::Servers,
-                    RpcService::Clients | RpcService::Regions => CertificatesRequired::All,
-                };
-                let is_refused = self.refuses_plain_text || required >= limit;
-                is_refused.then(|| "this cluster accepts no connections in plain text: run a newer orch".to_owned())
+                let is_forming = required == CertificatesRequired::None && service == RpcService::Servers;
+                let needs_proof = self.config.has_secret()
+                    || self.config.uses_external_ca()
+                    || !(self.had_members || self.config.access_mode(&state) == AccessMode::Open);
+                (!is_forming || needs_proof).then(|| "ask the cluster for a certificate".to_owned())
             }
         }
     }
 
     fn member_refusal(&self, service: RpcService, member: &Member, state: &State) -> Option<String> {
         let name = &member.name;
-        let own = AgentName { role: name.role, region: self.region.clone(), id: None };
+        let own = AgentName { role: name.role, region: self.config.region.clone(), id: None };
         if name.host() != own.host() {
             return Some(format!(
                 "the certificate is for region {:?}, this server is in {:?}",
-                name.region, self.region
+                name.region, self.config.region
             ));
         }
         if service == RpcService::Servers && name.role != Role::Server {
@@ -106,7 +108,6 @@ impl AccessControl {
     pub async fn close_refused(self: Arc<Self>, open: Arc<OpenConnections>, shutdown: CancellationToken) {
         let mut changes = self.store.subscribe();
         let mut last = StateIndex(0);
-        let mut required = CertificatesRequired::None;
         // Certificates end without a change of the state.
         let mut expiry = tokio::time::interval(EXPIRY_INTERVAL);
         loop {
@@ -121,10 +122,8 @@ impl AccessControl {
             let state = self.store.snapshot();
             let index = state.table_index(Table::Enrolment).max(state.table_index(Table::Regions));
             if is_due || index != last {
-                // Streams in plain text that were opened before certificates were required would go on.
-                let is_stricter = state.certificates_required() > required;
-                open.close_unless(|peer| self.admits(peer) && !(is_stricter && *peer == Peer::Anyone));
-                (last, required) = (index, state.certificates_required());
+                open.close_unless(|peer| self.admits(peer));
+                last = index;
             }
         }
     }
@@ -137,7 +136,7 @@ impl AccessControl {
     /// Whether a server may call `method` although its certificate is revoked: it must learn that it was removed.
     fn is_open_to_removed(&self, method: &str, peer: &Peer) -> bool {
         let Peer::Member(member) = peer else { return false };
-        let own = AgentName { role: Role::Server, region: self.region.clone(), id: None };
+        let own = AgentName { role: Role::Server, region: self.config.region.clone(), id: None };
         method == STATUS_METHOD && member.name.host() == own.host()
     }
 }
@@ -204,7 +203,11 @@ mod tests {
     #[test]
     fn a_certificate_opens_only_the_services_of_its_role_and_region() {
         let store = Arc::new(Store::new(State::default(), 0));
-        let access = AccessControl { store, region: "global".into(), refuses_plain_text: false };
+        let access = AccessControl {
+            store,
+            config: Arc::new(crate::leader::testing::config("unused".as_ref())),
+            had_members: false,
+        };
         for (role, region, servers, clients) in [
             (Role::Server, "global", true, true),
             (Role::Client, "global", false, true),
@@ -217,6 +220,21 @@ mod tests {
             let is_admitted = |service| access.refusal(service, &peer).is_none();
             let admitted = (is_admitted(RpcService::Servers), is_admitted(RpcService::Clients));
             assert_eq!(admitted, (servers, clients), "{role} of {region}");
+        }
+    }
+
+    #[test]
+    fn a_new_server_admits_a_peer_without_proof_only_if_it_is_configured_to_be_open() {
+        for (access, is_admitted) in
+            [(AccessMode::Open, true), (AccessMode::Private, false), (AccessMode::Secured, false)]
+        {
+            let store = Arc::new(Store::new(State::default(), 0));
+            let config = Arc::new(Config { access, ..crate::leader::testing::config("unused".as_ref()) });
+            assert_eq!(
+                AccessControl { store, config, had_members: false }.admits(&Peer::Anyone),
+                is_admitted,
+                "{access:?}"
+            );
         }
     }
 }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use orch_model::StateIndex;
+use orch_http::AccessMode;
 use orch_model::enrolment::AgentId;
 use orch_proto::v1::Security;
 use orch_state::{State, Table};
@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::authorities;
+use crate::config::Config;
 use crate::consensus::Store;
 
 /// What all client sessions of this server announce.
@@ -21,19 +22,17 @@ pub struct SecurityAnnouncement {
     current: watch::Sender<Security>,
     /// Apart from the rest, because only nodes in the mesh get it.
     revoked_nodes: watch::Sender<Vec<String>>,
-    /// Whether access control is on by the configuration of this server.
-    requires_tokens: bool,
+    config: Arc<Config>,
 }
 
 impl SecurityAnnouncement {
-    pub fn new(state: &State, requires_tokens: bool) -> Self {
-        let current = watch::Sender::new(announced(state, requires_tokens));
-        Self { current, revoked_nodes: watch::Sender::new(revoked_nodes(state)), requires_tokens }
+    pub fn new(state: &State, config: Arc<Config>) -> Self {
+        let current = watch::Sender::new(announced(state, config.access_mode(state)));
+        Self { current, revoked_nodes: watch::Sender::new(revoked_nodes(state)), config }
     }
 
-    /// Whether access control is on.
-    pub fn requires_tokens(&self) -> bool {
-        self.current.borrow().requires_tokens
+    pub fn access_mode(&self, state: &State) -> AccessMode {
+        self.config.access_mode(state)
     }
 
     /// The present announcement, which counts as unseen, and later ones.
@@ -51,13 +50,14 @@ impl SecurityAnnouncement {
     /// Keeps the announcement up to date, until `shutdown`.
     pub async fn follow(self: Arc<Self>, store: Arc<Store>, shutdown: CancellationToken) {
         let mut changes = store.subscribe();
-        let mut seen = StateIndex(0);
+        let mut seen = None;
         loop {
-            let state = store.snapshot();
-            let index = state.table_index(Table::Enrolment);
-            if index != seen {
-                seen = index;
-                send_if_new(&self.current, announced(&state, self.requires_tokens));
+            let state = store.with_unconfirmed();
+            let mode = self.access_mode(&state);
+            let now = Some((state.table_index(Table::Enrolment), mode));
+            if now != seen {
+                seen = now;
+                send_if_new(&self.current, announced(&state, mode));
                 send_if_new(&self.revoked_nodes, revoked_nodes(&state));
             }
             drop(state);
@@ -80,9 +80,9 @@ fn revoked_nodes(state: &State) -> Vec<String> {
         .collect()
 }
 
-fn announced(state: &State, requires_tokens: bool) -> Security {
+fn announced(state: &State, mode: AccessMode) -> Security {
     let KnownAuthorities { valid, former } = authorities::list_known(state);
     let bytes = |hashes: Vec<[u8; 32]>| hashes.into_iter().map(Vec::from).collect();
-    let requires_tokens = requires_tokens || state.is_closed();
-    Security { authorities: bytes(valid), former_authorities: bytes(former), requires_tokens }
+    let (requires_tokens, is_private) = mode.flags();
+    Security { authorities: bytes(valid), former_authorities: bytes(former), requires_tokens, is_private }
 }

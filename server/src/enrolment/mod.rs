@@ -8,8 +8,8 @@
 //! restored elsewhere, recognise the servers, and get a new certificate for their old key. A CA is retired when all
 //! connected agents have certificates from the next one.
 //!
-//! An agent that has a certificate never connects in plain text again. Plain text is accepted from agents that predate
-//! certificates, until the leader logs that all servers, and then all nodes, have one.
+//! Servers that form a cluster have no certificates yet. They accept each other by their shared secret, or without a
+//! proof if the cluster is open, until the leader logs that all servers have one.
 //!
 //! Enrolment also gives the key-encryption key to servers. So a server must be a member already, or have a join token
 //! or the shared secret, or there must be no secrets yet.

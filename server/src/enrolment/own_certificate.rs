@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime};
 use orch_failure::Backoff;
 use orch_proto::v1::Empty;
 use orch_proto::v1::peers_client::PeersClient;
-use orch_state::{RULES_WITH_CERTIFICATES, Scope, Table};
+use orch_state::{OLDEST_SHARED_RULES, Scope, Table};
 use orch_tls::{AgentTls, Enrolled, EnrolmentReply, EnrolmentRequest, Peer, Role, Trust, is_unknown_issuer};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
@@ -26,10 +26,10 @@ const OTHER_TOKEN: &str = "the servers belong to another cluster than the join t
 
 const ENROLMENT: &[Scope] = &[Scope::Table(Table::Enrolment)];
 
-/// Pause between attempts to get a certificate, as soon as all servers know certificates. Until this one has its own, others
-/// that do cannot reach it.
+/// Pause between attempts to get a certificate, once the cluster works. Until this server has its own, the others cannot
+/// reach it.
 const RETRY: Duration = Duration::from_millis(50);
-/// Pause between requests for a certificate while some servers predate certificates.
+/// Pause between requests for a certificate while this server knows no cluster.
 const RETRY_EARLY: Duration = Duration::from_secs(1);
 /// Pauses between requests for missing key-encryption keys.
 const KEY_RETRIES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(5));
@@ -67,7 +67,7 @@ impl OwnCertificate {
                 () = shutdown.cancelled() => return,
                 () = tokio::time::sleep(backoff.limit()) => {}
             }
-            let Some(key) = self.keyring.missing_key().filter(|_| self.tls.is_encrypted()) else {
+            let Some(key) = self.keyring.missing_key().filter(|_| self.tls.has_certificate()) else {
                 if missing.take().is_some() {
                     info!("this server has all key-encryption keys again");
                 }
@@ -145,8 +145,8 @@ impl OwnCertificate {
         let began = Instant::now();
         loop {
             tokio::time::sleep(RETRY).await;
-            let knows_certificates = self.node.store().with_unconfirmed().rules() >= RULES_WITH_CERTIFICATES;
-            if knows_certificates || began.elapsed() >= RETRY_EARLY {
+            let knows_cluster = self.node.store().with_unconfirmed().rules() >= OLDEST_SHARED_RULES;
+            if knows_cluster || began.elapsed() >= RETRY_EARLY {
                 return;
             }
         }
@@ -212,6 +212,7 @@ impl OwnCertificate {
             name: self.config.name.clone(),
             node_pool: String::new(),
             node_secret: String::new(),
+            machine_secret: String::new(),
             join_token: self.config.join_token.as_ref().map(|token| token.secret().to_owned()).unwrap_or_default(),
             hosts: self.tls.api_hosts(),
         }

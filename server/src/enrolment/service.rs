@@ -3,11 +3,13 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use orch_http::AccessMode;
 use orch_model::enrolment::{AgentId, CertificateAuthority, EnrolledAgent};
+use orch_model::ids::Secret;
 use orch_model::node::secret::hash_of_stored;
 use orch_model::{NodeId, RaftId, StateIndex, Timestamp};
 use orch_state::commands::EnrolAgent;
-use orch_state::{Command, RULES_WITH_CERTIFICATES, State};
+use orch_state::{Command, State};
 use orch_tls::{
     AgentName, AgentTls, Authority, Enrolled, Enrolment, EnrolmentReply, EnrolmentRequest, Membership, Role,
     granted_hosts, key_hash, secret_hash,
@@ -34,6 +36,8 @@ pub struct EnrolmentService {
     /// The built-in CA with its decrypted key, cached by its create index.
     pub authority: Mutex<Option<(StateIndex, Arc<Authority>)>>,
     pub refusals: Refusals,
+    /// The secret in this server's data directory.
+    pub machine_secret: Option<Secret<String>>,
 }
 
 /// How an agent without a token has proven that it belongs to the cluster.
@@ -42,6 +46,8 @@ pub enum Proof {
     None,
     /// It has the secret that the servers share.
     Secret,
+    /// It can read this server's data directory.
+    Machine,
     /// It is this server.
     Own,
 }
@@ -51,6 +57,7 @@ impl Proof {
         match self {
             Self::None => "first contact",
             Self::Secret => "shared secret",
+            Self::Machine => "same machine",
             Self::Own => "own authority",
         }
     }
@@ -68,7 +75,7 @@ impl EnrolmentService {
     pub async fn serve(&self, mut enrolment: Enrolment, address: SocketAddr) {
         let answered = async {
             let request = enrolment.request().await?;
-            let proof = if enrolment.has_secret { Proof::Secret } else { Proof::None };
+            let proof = if enrolment.has_secret { Proof::Secret } else { self.proof_of_machine(&request) };
             if request.role == Role::Client {
                 self.wait_for_own_certificate().await;
             }
@@ -86,17 +93,21 @@ impl EnrolmentService {
         }
     }
 
+    /// A cluster that was secured by command admits new agents only by a token, and an open one has its own rules.
+    fn proof_of_machine(&self, request: &EnrolmentRequest) -> Proof {
+        let sent = secret_hash(&request.machine_secret);
+        let is_known = self.machine_secret.as_ref().is_some_and(|secret| secret_hash(secret.reveal()) == sent);
+        let state = self.store.with_unconfirmed();
+        let counts = !state.is_closed() && self.config.access_mode(&state) != AccessMode::Open;
+        if is_known && counts { Proof::Machine } else { Proof::None }
+    }
+
     /// Waits if this server is about to get its first certificate, which is sooner than the client would ask again.
     async fn wait_for_own_certificate(&self) {
-        if !self.tls.is_encrypted() && self.consensus.leadership().borrow().is_self && !self.has_legacy_member() {
+        if !self.tls.has_certificate() && self.consensus.leadership().borrow().is_self {
             // After a timeout, the client is told to come back.
             self.tls.wait_for_first_certificate().await;
         }
-    }
-
-    /// Whether a server predates certificates.
-    fn has_legacy_member(&self) -> bool {
-        self.consensus.members().iter().any(|status| status.member.supported_rules() < RULES_WITH_CERTIFICATES)
     }
 
     /// Answers a request of the agent that holds the private key of `public_key`. `source` is its address.
@@ -110,7 +121,7 @@ impl EnrolmentService {
         match self.enrol(request, public_key, proof, source).await {
             Ok(enrolled) => EnrolmentReply::Enrolled(Box::new(enrolled)),
             Err(Refusal::ForGood(reason)) => EnrolmentReply::Refused { reason },
-            Err(Refusal::NotReady(reason)) => EnrolmentReply::NotReady { plain_text: self.has_legacy_member(), reason },
+            Err(Refusal::NotReady(reason)) => EnrolmentReply::NotReady { plain_text: false, reason },
         }
     }
 
@@ -137,7 +148,7 @@ impl EnrolmentService {
         let cluster_id = self.identity.cluster_id();
         let cluster_id = cluster_id.ok_or_else(|| Refusal::NotReady("this server belongs to no cluster yet".into()))?;
         let (stored, authority) = self.authority()?;
-        if request.role == Role::Client && !self.tls.is_encrypted() {
+        if request.role == Role::Client && !self.tls.has_certificate() {
             return Err(Refusal::NotReady("this server has no certificate itself yet".into()));
         }
         self.ensure_recorded(request, id, key_hash(public_key), proof, stored.create_index).await?;
@@ -214,23 +225,36 @@ impl EnrolmentService {
         // An approval is a join token whose secret is that of the node.
         let approval = secret_hash(&request.node_secret);
         let is_approved = matches!(id, AgentId::Client(_)) && state.join_token(&approval).is_some();
-        let has_token = !request.join_token.is_empty() || is_approved;
+        // The client of an agent that joins by a token for its server alone needs none.
+        let is_local = proof == Proof::Machine && !self.config.requires_introduction;
+        let has_valid_token = state
+            .join_token(&secret_hash(&request.join_token))
+            .is_some_and(|token| token.client_uses.is_some() || token.for_servers == (request.role == Role::Server));
+        let has_token = (!request.join_token.is_empty() && (has_valid_token || !is_local)) || is_approved;
+        // The barrier would wait for a member's certificate, because the leader uses its own already.
+        let is_member = matches!(id, AgentId::Server(raft_id) if self.is_member(raft_id));
+        if proof == Proof::None && !has_token && !is_member && self.config.access_mode(state) == AccessMode::Open {
+            // A server that lags may not know that the cluster has stopped being open.
+            self.consensus.read_barrier().await.map_err(|error| Refusal::NotReady(error.to_string()))?;
+        }
+        let is_open = self.config.access_mode(&self.store.with_unconfirmed()) == AccessMode::Open;
         let refusal = |reason: &str| {
             Refusal::ForGood(format!("{reason}, or `orch node approve {}` admits this one", hex::encode(approval)))
         };
         let replaces_key = match id {
             AgentId::Server(raft_id) => {
                 if !has_token {
-                    self.check_server(raft_id, proof, state)?;
+                    self.check_server(raft_id, proof, is_open, state)?;
                 }
-                proof != Proof::None
+                matches!(proof, Proof::Secret | Proof::Own)
             }
             // A token admits new nodes. It does not let one node pass for another.
             AgentId::Client(node_id) => {
                 let is_proven = proves_node(node_id, &request.node_secret, state)?;
-                if (state.is_closed() || self.config.requires_introduction) && !is_proven && !has_token {
+                let needs_token = !(is_open || is_local) || self.config.requires_introduction;
+                if needs_token && !is_proven && !has_token {
                     return Err(refusal(
-                        "a new client needs a token to join this cluster: `orch node join-token` makes one",
+                        "a new client needs a token in ORCH_JOIN_TOKEN to join this cluster: `orch node join-token` makes one",
                     ));
                 }
                 is_proven
@@ -278,17 +302,24 @@ impl EnrolmentService {
         }
     }
 
+    fn is_member(&self, id: RaftId) -> bool {
+        self.consensus.members().iter().any(|status| status.id == id)
+    }
+
     /// Whether a server may join without a token.
     ///
-    /// It gets the keys of the cluster's secrets. So it must be a voter already, or have the shared secret, or there must
-    /// be nothing to protect yet.
-    fn check_server(&self, id: RaftId, proof: Proof, state: &State) -> Result<(), Refusal> {
-        let is_member = self.consensus.members().iter().any(|status| status.id == id);
-        if proof != Proof::None || is_member || (!self.config.has_secret() && !state.has_user_secrets()) {
+    /// It gets the keys of the cluster's secrets. So it must be a member already, or have a proof, or the cluster must be
+    /// open and have nothing to protect yet.
+    fn check_server(&self, id: RaftId, proof: Proof, is_open: bool, state: &State) -> Result<(), Refusal> {
+        let has_nothing_to_protect = is_open && !self.config.has_secret() && !state.has_user_secrets();
+        if proof != Proof::None || self.is_member(id) || has_nothing_to_protect {
             return Ok(());
         }
         Err(Refusal::ForGood(if self.config.has_secret() {
             "this server needs the same `server.encrypt` as the others, or a token of `orch node join-token -server`"
+                .into()
+        } else if !is_open {
+            "a new server needs a token in ORCH_JOIN_TOKEN to join this cluster: `orch node join-token -server` makes one"
                 .into()
         } else {
             "the cluster holds secrets, so a server needs a token to join: `orch node join-token -server` makes one"

@@ -52,3 +52,6 @@ pub fn check_description(description: &RegionDescription, own_region: &str) -> R
     }
     Ok(())
 }
+
+/// Metadata by which a region says that it has passed on the request only for its owner, or with a management token.
+pub const FROM_OWNER: &str = "orch-from-owner";

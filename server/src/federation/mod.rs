@@ -10,6 +10,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use orch_http::AccessMode;
 use orch_model::enrolment::AgentId;
 use orch_model::region::{RegionDescription, RegionServer};
 use orch_state::State;
@@ -25,7 +26,9 @@ mod messages;
 mod outgoing;
 mod shared_records;
 
-pub use messages::{CLUSTER_ID, JoinRequest, MAX_JOIN_MESSAGE, PollReply, RegionRequest, check_description};
+pub use messages::{
+    CLUSTER_ID, FROM_OWNER, JoinRequest, MAX_JOIN_MESSAGE, PollReply, RegionRequest, check_description,
+};
 pub use outgoing::{RegionChannels, RegionError};
 pub use shared_records::{SHARED_TABLES, SharedRecords};
 
@@ -63,7 +66,7 @@ impl Federation {
             servers: self.consensus.members().iter().map(describe_server).collect(),
             roots,
             revoked_keys: revoked.iter().map(|agent| agent.key).take(MAX_KEYS).filter(|key| !is_in_use(key)).collect(),
-            is_open: !self.config.requires_tokens && !state.is_closed(),
+            is_open: self.config.access_mode(state) != AccessMode::Secured,
         }
     }
 }

@@ -155,7 +155,7 @@ impl Federation {
     ) -> Result<Vec<u8>, RegionError> {
         let data = document::encode(request)?;
         let attempt = |mut client: RegionsClient<Channel>| {
-            let request = self.request(Bytes { data: data.clone() });
+            let request = self.request(region, Bytes { data: data.clone() });
             async move { client.exchange(request).await }.map_ok(|reply| reply.into_inner().data).boxed()
         };
         Ok(self.try_servers(region, SERVER_TIMEOUT + wait, &attempt).await?.1)
@@ -165,7 +165,7 @@ impl Federation {
     pub async fn forward(&self, region: &RegionDescription, request: Request) -> Result<Response, RegionError> {
         let open = |mut client: RegionsClient<Channel>| {
             let (sender, outbound) = byte_stream::channel();
-            let outbound = self.request(outbound);
+            let outbound = self.request(region, outbound);
             async move { Ok(byte_stream::connection(client.tunnel(outbound).await?.into_inner(), sender)) }.boxed()
         };
         let (position, connection) = self.try_servers(region, SERVER_TIMEOUT, &open).await?;
@@ -177,9 +177,14 @@ impl Federation {
         response.map_err(|error| RegionError::Interrupted(error.to_string()))
     }
 
-    fn request<T>(&self, message: T) -> tonic::Request<T> {
+    fn request<T>(&self, region: &RegionDescription, message: T) -> tonic::Request<T> {
         let mut request = tonic::Request::new(message);
-        if let Some(id) = self.store.snapshot().meta().cluster_id.and_then(|id| id.to_string().parse().ok()) {
+        let state = self.store.snapshot();
+        // For a region that is not secured, the API has required all rights, which an open cluster gives to anyone.
+        if region.is_open && self.config.access_mode(&state) != orch_http::AccessMode::Open {
+            request.metadata_mut().insert(super::FROM_OWNER, tonic::metadata::MetadataValue::from_static("1"));
+        }
+        if let Some(id) = state.meta().cluster_id.and_then(|id| id.to_string().parse().ok()) {
             request.metadata_mut().insert(CLUSTER_ID, id);
         }
         request

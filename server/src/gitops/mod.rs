@@ -14,7 +14,7 @@ use std::sync::Arc;
 use orch_model::StateIndex;
 use orch_model::gitops::{GitSource, SourceKey};
 use orch_state::commands::AdvanceSource;
-use orch_state::{Command, RULES_WITH_GITOPS, Scope, State, Table};
+use orch_state::{Command, OLDEST_SHARED_RULES, Scope, State, Table};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -50,7 +50,7 @@ pub(crate) async fn run(server: Arc<ServerControlPlane>, shutdown: CancellationT
 /// Keeps a runner for each source that is not paused. New settings end the fetch for the former ones.
 async fn supervise(server: &Arc<ServerControlPlane>, term: u64) {
     let store = server.node.store();
-    store.wait_rules(RULES_WITH_GITOPS).await;
+    store.wait_rules(OLDEST_SHARED_RULES).await;
     // Decisions need all that earlier leaders have committed.
     while server.node.read_barrier().await.is_err() {
         tokio::time::sleep(writing::RETRY_AFTER).await;

@@ -12,7 +12,7 @@ use orch_model::JobKey;
 use orch_model::scaling::AutoscalingStatus;
 use orch_model::seed::Seed;
 use orch_state::commands::ReleaseAllocs;
-use orch_state::{Command, RULES_WITH_AUTOSCALING, Scope, State, Table};
+use orch_state::{Command, Scope, State, Table};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -84,7 +84,6 @@ struct AutoscalerService {
 impl AutoscalerService {
     async fn run(mut self) {
         let store = Arc::clone(&self.context.store);
-        store.wait_rules(RULES_WITH_AUTOSCALING).await;
         let mut load = self.context.load.subscribe();
         let mut next_tick = Instant::now();
         let mut idle_since = None;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orch_node_api::calls::NodeTransport;
+use orch_state::OLDEST_SHARED_RULES;
 use orch_thread_safe::ThreadSafe;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -34,7 +35,7 @@ mod regions;
 mod server_health;
 mod tasks;
 #[cfg(test)]
-mod testing;
+pub(crate) mod testing;
 
 /// Pause between attempts of a new leader to confirm its leadership.
 const CONFIRM_INTERVAL: Duration = Duration::from_millis(500);
@@ -114,6 +115,16 @@ async fn lead(
     let mut restored = context.store.restored();
     let ended = shutdown.child_token();
     let services = TaskTracker::new();
+    services.spawn(tasks::repeat(tasks::members(), context.clone(), ended.clone()));
+    // That task raises the rules of an upgraded cluster. Until then, no other command is accepted.
+    let is_ready = tokio::select! {
+        () = context.store.wait_rules(OLDEST_SHARED_RULES) => true,
+        () = shutdown.cancelled() => false,
+        _ = leadership.wait_for(|now| !now.is_self || now.term != term) => false,
+    };
+    if !is_ready {
+        return ended.cancel();
+    }
     let (scheduling, plan_applier) = scheduling::start(context);
     services.spawn(plan_applier.run(ended.clone()));
     services.spawn(scheduling.run(ended.clone()));

@@ -11,9 +11,9 @@ use crate::config::{
 use crate::consensus::testing::SoleServer;
 use crate::keyring::Keyring;
 
-/// The context of `server`, whose files are in `dir`, with a changed configuration.
-pub(super) fn context(server: &Arc<SoleServer>, dir: &Path, change: impl FnOnce(&mut Config)) -> LeaderContext {
-    let mut config = Config {
+/// The configuration of an open server whose files are in `dir`.
+pub(crate) fn config(dir: &Path) -> Config {
+    Config {
         name: "s1".into(),
         region: "global".into(),
         datacenter: "dc1".into(),
@@ -34,7 +34,8 @@ pub(super) fn context(server: &Arc<SoleServer>, dir: &Path, change: impl FnOnce(
         gc: GcConfig::default(),
         detection: DetectionConfig::default(),
         rpc_limits: RpcLimits::default(),
-        requires_tokens: false,
+        access: orch_node_api::AccessMode::Open,
+        owner_token_file: dir.join("owner-token"),
         requires_introduction: false,
         mesh: Default::default(),
         autopilot: AutopilotConfig::default(),
@@ -46,7 +47,12 @@ pub(super) fn context(server: &Arc<SoleServer>, dir: &Path, change: impl FnOnce(
         gitops: crate::config::GitOpsConfig::default(),
         replication: None,
         initial_scheduler: None,
-    };
+    }
+}
+
+/// The context of `server`, whose files are in `dir`, with a changed configuration.
+pub(super) fn context(server: &Arc<SoleServer>, dir: &Path, change: impl FnOnce(&mut Config)) -> LeaderContext {
+    let mut config = config(dir);
     change(&mut config);
     LeaderContext {
         consensus: Arc::clone(server) as _,

@@ -8,12 +8,13 @@ use axum::Router;
 use futures::Stream;
 use orch_http::Routers;
 use orch_model::node::NodeDescription;
+use orch_model::node::secret::hashed;
 use orch_model::{NodeId, StateIndex, document};
 use orch_proto::v1::clients_server::Clients;
 use orch_proto::v1::server_frame::Frame;
 use orch_proto::v1::{Bytes, ClientFrame, Close, Hello, ServerFrame, Welcome, client_frame};
 use orch_state::commands::RegisterNode;
-use orch_state::{Command, RULES_WITH_FLEETS, RejectionKind, Reply};
+use orch_state::{Command, RejectionKind, Reply};
 use orch_tls::{Peer, Role};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -22,7 +23,7 @@ use tracing::{debug, info, warn};
 use uuid::Uuid;
 
 use crate::consensus::ConsensusError;
-use crate::sessions::client_session::{OpenedSession, ServedSession, inventory};
+use crate::sessions::client_session::{ServedSession, inventory};
 use crate::sessions::{Session, SessionContext};
 use crate::transport::{byte_stream, http_tunnel};
 
@@ -58,8 +59,7 @@ impl Clients for ClientsService {
     }
 
     async fn tunnel(&self, request: Request<Streaming<Bytes>>) -> Result<Response<ByteStream>, Status> {
-        let is_certified = matches!(request.extensions().get(), Some(Peer::Member(_)));
-        tunnel(&self.context, request, |routers| if is_certified { &routers.clients } else { &routers.plain_text })
+        tunnel(&self.context, request, |routers| routers.clients.clone())
     }
 
     async fn answer(&self, request: Request<Streaming<Bytes>>) -> Result<Response<ByteStream>, Status> {
@@ -82,10 +82,10 @@ impl Clients for ClientsService {
 pub(super) fn tunnel(
     context: &SessionContext,
     request: Request<Streaming<Bytes>>,
-    select: impl FnOnce(&Routers) -> &Router,
+    select: impl FnOnce(&Routers) -> Router,
 ) -> Result<Response<ByteStream>, Status> {
     let routers = context.routers.get().ok_or_else(|| Status::unavailable("this server is still starting"))?;
-    let router = select(routers).clone();
+    let router = select(routers);
     let (sender, outbound) = byte_stream::channel();
     let connection = byte_stream::connection(request.into_inner(), sender);
     let shutdown = context.shutdown.clone();
@@ -106,10 +106,8 @@ impl SessionContext {
             Ok(_) | Err(_) => return,
         };
         match self.open(hello, &frames, peer).await {
-            Ok((session, inventory_index, withheld_until)) => {
-                let is_certified = matches!(peer, Peer::Member(_));
-                let opened = OpenedSession { inventory_index, withheld_until, is_certified };
-                ServedSession::serve(self, &session, opened, incoming).await;
+            Ok((session, inventory_index)) => {
+                ServedSession::serve(self, &session, inventory_index, incoming).await;
                 self.sessions.record_disconnect(&session);
                 debug!(node_id = %session.node_id, "client session ended");
             }
@@ -120,14 +118,13 @@ impl SessionContext {
         }
     }
 
-    /// Registers the node, and sends the first inventory. Returns the session, the index of the inventory, and whether
-    /// devices of the node were withheld.
+    /// Registers the node, and sends the first inventory. Returns the session and the index of the inventory.
     async fn open(
         &self,
         hello: Hello,
         frames: &mpsc::Sender<ServerFrame>,
         peer: &Peer,
-    ) -> Result<(Arc<Session>, StateIndex, u16), Close> {
+    ) -> Result<(Arc<Session>, StateIndex), Close> {
         let refused = |reason: String| Close { reason, go_elsewhere: false, refused: true, is_copy: false };
         let own = self.identity.cluster_id_text();
         if own.is_empty() {
@@ -163,15 +160,20 @@ impl SessionContext {
             let reason = "the certificate belongs to another node".to_owned();
             return Err(Close { reason, go_elsewhere: false, refused: false, is_copy: false });
         }
-        let mut description: NodeDescription =
+        let description: NodeDescription =
             document::decode(&hello.description).map_err(|error| refused(error.to_string()))?;
+        if description.needs_upgrade() {
+            // Not refused for good: that would end the agent, and it has to look after its tasks until it is upgraded.
+            let reason =
+                "the servers work with clients from 0.4.0 on: upgrade orch here, the tasks keep running".to_owned();
+            return Err(Close { reason, go_elsewhere: false, refused: false, is_copy: false });
+        }
         self.wait_for_leader().await?;
         if self.is_copy(node_id, &hello, &description).await {
             warn!(%node_id, name = description.name, "two machines have one node ID: the copy takes a new identity");
             return Err(Close { is_copy: true, ..refused("another machine runs with this node's identity".into()) });
         }
-        let withheld_until = self.withhold(&mut description).await;
-        let stated_interval = description.heartbeat_interval();
+        let long_interval = description.heartbeat_interval();
         let epoch = self.register(node_id, description).await?;
         if self.store.snapshot().node(&node_id).is_none_or(|node| node.session.epoch < epoch) {
             // The state here may be older than what the client has already seen.
@@ -183,11 +185,10 @@ impl SessionContext {
             });
         }
         let session = self.sessions.open(node_id, epoch, frames);
-        // An older leader would give the node up after the usual time.
-        let long_interval = stated_interval.filter(|_| self.store.snapshot().rules() >= RULES_WITH_FLEETS);
         long_interval.into_iter().for_each(|interval| session.allow_interval(interval));
         info!(%node_id, epoch, "client session opened");
         let servers = self.consensus.members().into_iter().map(|status| status.member.rpc_addr).collect();
+        let (requires_tokens, is_private) = self.security.access_mode(&self.store.snapshot()).flags();
         let welcome = Welcome {
             cluster_id,
             epoch,
@@ -195,12 +196,13 @@ impl SessionContext {
             servers,
             long_interval: long_interval.is_some(),
             heartbeat_token: session.token.as_bytes().to_vec(),
-            requires_tokens: self.security.requires_tokens(),
+            requires_tokens,
+            is_private,
         };
         let state = self.store.snapshot();
         session.send(Frame::Welcome(welcome)).await;
         session.send(Frame::Inventory(inventory(&state, &node_id))).await;
-        Ok((session, state.last_index(), withheld_until))
+        Ok((session, state.last_index()))
     }
 
     /// Fails if this server cannot reach a leader. Another server may still belong to a quorum.
@@ -221,7 +223,7 @@ impl SessionContext {
     }
 
     async fn register(&self, node_id: NodeId, mut description: NodeDescription) -> Result<u64, Close> {
-        self.conceal_secret(&mut description);
+        description.secret_id = hashed(&description.secret_id);
         let command = Command::RegisterNode(RegisterNode {
             node_id,
             description: Arc::new(description),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use futures::{Stream, StreamExt as _};
 use orch_proto::heartbeat;
-use orch_tls::{Accepted, AgentStream, AgentTls, Peer, TLS_FIRST_BYTE};
+use orch_tls::{Accepted, AgentTls, Peer, TLS_FIRST_BYTE};
 use tracing::{debug, warn};
 
 use crate::enrolment::{AccessControl, EnrolmentService};
@@ -48,19 +48,9 @@ impl IncomingConnections {
             heartbeat::FIRST_BYTE => self.heartbeats.receive(socket.into_heartbeat()?).await,
             // A task of its own, because a handshake takes long.
             TLS_FIRST_BYTE => return tokio::spawn(self.accept_encrypted(socket)).await.map_err(io::Error::other)?,
-            _ if self.access.admits(&Peer::Anyone) => {
-                let AcceptedSocket { stream, deadline, permit, .. } = socket;
-                let entry = self.open.register(Peer::Anyone);
-                let stream = AgentStream::Plain(stream);
-                return Ok(Some(RpcConnection::new(stream, Peer::Anyone, deadline, entry, permit)));
-            }
             _ => {
-                let reason = "it has no certificate: either it is waiting for one, or it needs a newer orch";
-                let refusals = &self.enrolment.refusals;
-                let address = socket.address.ip();
-                if refusals.insists_on_plain_text(address, std::time::Instant::now())
-                    && refusals.is_news(address, reason)
-                {
+                let reason = "agents speak only TLS: if this is one, upgrade orch there";
+                if self.enrolment.refusals.is_news(socket.address.ip(), reason) {
                     warn!(peer = %socket.address, reason, "connection in plain text refused");
                 }
             }
@@ -82,6 +72,8 @@ impl IncomingConnections {
         let AcceptedSocket { stream, address, deadline, permit } = socket;
         let accepted = within(deadline, self.tls.accept(stream)).await;
         match accepted.inspect_err(|error| self.log_failed_handshake(address, error))? {
+            // A joining server calls like this until it has its certificate.
+            Accepted::Agent { peer: Peer::Anyone, .. } if !self.access.admits(&Peer::Anyone) => Ok(None),
             Accepted::Agent { stream, peer } => {
                 // Services tell a revoked agent why they refuse it.
                 let entry = self.open.register(peer.clone());

@@ -134,7 +134,7 @@ impl Peers for PeersService {
         }
         let cluster_id =
             self.identity.cluster_id().ok_or_else(|| Status::unavailable("this server belongs to no cluster yet"))?;
-        check_rules(&member, self.node.store().snapshot().rules())?;
+        check_rules(&member, self.node.store().snapshot().rules().max(orch_state::OLDEST_SHARED_RULES))?;
         info!(raft_id = %RaftId(request.raft_id), name = member.name, addr = member.rpc_addr, "server asks to join the cluster");
         // A member with the same address but another id has lost its log. It must not count as a voter that holds
         // committed entries. But if the asking server is a member, the two may have swapped their addresses.
@@ -226,7 +226,7 @@ impl Peers for PeersService {
     }
 
     async fn tunnel(&self, request: Request<Streaming<Bytes>>) -> Result<Response<ByteStream>, Status> {
-        tunnel(&self.context, request, |routers| &routers.servers)
+        tunnel(&self.context, request, |routers| routers.servers.clone())
     }
 }
 

@@ -11,7 +11,7 @@ use orch_proto::v1::Bytes;
 use orch_proto::v1::region_admission_server::RegionAdmission;
 use orch_proto::v1::regions_server::Regions;
 use orch_state::commands::ChangeRegion;
-use orch_state::{Command, RULES_WITH_REGIONS, State};
+use orch_state::{Command, State};
 use orch_tls::{ForeignServer, Peer, secret_hash};
 use serde::Serialize;
 use tonic::{Request, Response, Status, Streaming};
@@ -23,8 +23,8 @@ use crate::clock::wall_clock;
 use crate::consensus::ConsensusError;
 use crate::enrolment::region_of;
 use crate::federation::{
-    CLUSTER_ID, Federation, JoinRequest, PollReply, REPLICATION_WAIT, RegionRequest, SHARED_TABLES, SharedRecords,
-    check_description,
+    CLUSTER_ID, FROM_OWNER, Federation, JoinRequest, PollReply, REPLICATION_WAIT, RegionRequest, SHARED_TABLES,
+    SharedRecords, check_description,
 };
 use crate::sessions::SessionContext;
 
@@ -58,6 +58,11 @@ fn joined_sender<T>(request: &Request<T>, state: &State) -> Result<Arc<Region>, 
     Ok(Arc::clone(region))
 }
 
+fn router_for_region(routers: &orch_http::Routers, is_from_owner: bool) -> axum::Router {
+    let router = routers.users.clone();
+    if is_from_owner { orch_http::from_owner_of_region(router) } else { orch_http::from_region(router) }
+}
+
 fn reply<T: Serialize>(value: &T) -> Result<Response<Bytes>, Status> {
     let data = document::encode(value).map_err(|error| Status::internal(error.to_string()))?;
     Ok(Response::new(Bytes { data }))
@@ -86,11 +91,6 @@ impl RegionAdmission for RegionsService {
         let state = self.current_state().await?;
         let secret = secret_hash(secret.reveal());
         let name = description.name.clone();
-        if state.rules() < RULES_WITH_REGIONS {
-            return Err(Status::failed_precondition(
-                "some servers of the other region are too old: upgrade them first",
-            ));
-        }
         // Here as well as in `apply`, so that a stranger cannot write to the log.
         if let Err(reason) = state.admit_region(&secret, &description, wall_clock()) {
             warn!(region = name, reason, "region refused");
@@ -109,12 +109,13 @@ impl Regions for RegionsService {
     async fn exchange(&self, request: Request<Bytes>) -> Result<Response<Bytes>, Status> {
         let state = self.current_state().await?;
         let region = joined_sender(&request, &state)?;
+        let is_from_owner = request.metadata().contains_key(FROM_OWNER);
         match document::decode(&request.into_inner().data).map_err(unreadable)? {
             RegionRequest::Poll { description, jobs } => {
                 self.update(&region, description).await?;
                 reply(&self.poll(&state, &jobs))
             }
-            RegionRequest::Offer { order, phases } => reply(&self.adopt(order, phases).await?),
+            RegionRequest::Offer { order, phases } => reply(&self.adopt(order, phases, is_from_owner).await?),
             RegionRequest::Replicate { token, after } => {
                 // It would keep old versions of all records in memory during the wait.
                 drop(state);
@@ -125,7 +126,8 @@ impl Regions for RegionsService {
 
     async fn tunnel(&self, request: Request<Streaming<Bytes>>) -> Result<Response<ByteStream>, Status> {
         joined_sender(&request, &self.federation.store.snapshot())?;
-        tunnel(&self.context, request, |routers| &routers.users)
+        let is_from_owner = request.metadata().contains_key(FROM_OWNER);
+        tunnel(&self.context, request, |routers| router_for_region(routers, is_from_owner))
     }
 }
 
@@ -168,11 +170,12 @@ impl RegionsService {
         &self,
         order: RolloutOrder,
         phases: BTreeMap<String, RegionPhase>,
+        is_from_owner: bool,
     ) -> Result<Option<String>, Status> {
         let routers = self.context.routers.get().ok_or_else(|| Status::unavailable("this server is still starting"))?;
         let request = orch_http::OfferedRollout { order, phases }.into_request();
         let request = request.map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let Ok(response) = routers.users.clone().oneshot(request).await;
+        let Ok(response) = router_for_region(routers, is_from_owner).oneshot(request).await;
         if response.status().is_success() {
             return Ok(None);
         }
@@ -197,7 +200,7 @@ impl RegionsService {
         let token = state.acl_token_with_secret(&SecretHash(secret_hash(&secret.trim().to_ascii_lowercase())));
         let is_valid =
             token.is_some_and(|token| token.kind == AclTokenKind::Management && !token.has_expired(wall_clock()));
-        if is_valid || !(self.federation.config.requires_tokens || state.is_closed()) {
+        if is_valid || self.federation.config.access_mode(state) != orch_http::AccessMode::Secured {
             return Ok(());
         }
         Err(Status::permission_denied("`acl.replication_token` is not a management token of the authoritative region"))

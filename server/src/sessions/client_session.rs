@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use orch_model::allocation::{AllocUpdate, ClientStatus};
 use orch_model::load::LoadReport;
+use orch_model::node::secret::hashed;
 use orch_model::node::{DrainDeadline, NodeDescription, NodeStatus};
 use orch_model::{AllocId, Allocation, JobVersionKey, Nanos, NodeId, StateIndex, document};
 use orch_proto::v1::server_frame::Frame;
@@ -13,7 +14,7 @@ use orch_proto::v1::{
     Allocs, ClientFrame, Close, Drain, Empty, Inventory, InventoryItem, Need, Security, Updates, client_frame,
 };
 use orch_state::commands::{DescribeNode, DrainRequest, NodeTransition, NodeTransitions, SetDrain};
-use orch_state::{Command, RULES_WITH_DRAINS, State};
+use orch_state::{Command, State};
 use serde::de::DeserializeOwned;
 use tokio::sync::{Notify, mpsc, watch};
 use tonic::Streaming;
@@ -34,17 +35,6 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Approximate size limit of a frame with allocations.
 const FRAME_BYTES: usize = 1 << 20;
 
-/// What is known of a session when it begins.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct OpenedSession {
-    /// Index of the inventory that the client has received.
-    pub(crate) inventory_index: StateIndex,
-    /// See [`ServedSession::withheld_until`].
-    pub(crate) withheld_until: u16,
-    /// Whether the client has a certificate.
-    pub(crate) is_certified: bool,
-}
-
 pub(crate) struct ServedSession<'a> {
     context: &'a SessionContext,
     session: Arc<Session>,
@@ -55,10 +45,9 @@ pub(crate) struct ServedSession<'a> {
     frames: mpsc::Receiver<client_frame::Frame>,
     /// A frame that was taken from `frames` but not processed yet.
     next: Option<client_frame::Frame>,
-    /// Rules that all servers must know before this node's devices and services are stored; 0 if nothing was left out.
+    /// Rules that all servers must know before this node's reports are stored whole; 0 if nothing was left out.
     withheld_until: u16,
-    /// `None` for clients that predate certificates.
-    security: Option<watch::Receiver<Security>>,
+    security: watch::Receiver<Security>,
 }
 
 impl ServedSession<'_> {
@@ -69,19 +58,19 @@ impl ServedSession<'_> {
     pub(crate) async fn serve(
         context: &SessionContext,
         session: &Arc<Session>,
-        opened: OpenedSession,
+        inventory_index: StateIndex,
         incoming: Streaming<ClientFrame>,
     ) {
         let (queue, frames) = mpsc::channel(QUEUED_FRAMES);
         let mut open = ServedSession {
             context,
             session: Arc::clone(session),
-            inventory_index: opened.inventory_index,
+            inventory_index,
             jobs: BTreeSet::new(),
             frames,
             next: None,
-            withheld_until: opened.withheld_until,
-            security: opened.is_certified.then(|| context.security.subscribe()),
+            withheld_until: 0,
+            security: context.security.subscribe(),
         };
         let services = Subscription::new(&context.services, session.node_id);
         let follows_metered = Notify::new();
@@ -98,8 +87,7 @@ impl ServedSession<'_> {
             () = read => return,
             () = send_services(&services, session) => return,
             () = send_metered(context, session, &follows_metered) => return,
-            // In plain text, others could replace the key in a request, or the roots in its answer.
-            () = certificates.serve(context, session), if opened.is_certified => return,
+            () = certificates.serve(context, session) => return,
             () = session.ended.cancelled() => "the session was replaced, or this server cannot reach the leader",
             () = context.shutdown.cancelled() => "this server is stopping",
         };
@@ -155,10 +143,6 @@ impl ServedSession<'_> {
     /// Drains the node, because its agent is about to leave. It stays ineligible afterwards.
     async fn drain_node(&self, drain: Drain) -> bool {
         let node_id = self.session.node_id;
-        if self.context.store.snapshot().rules() < RULES_WITH_DRAINS {
-            warn!(%node_id, "cannot drain the node of a leaving client before all servers are upgraded");
-            return true;
-        }
         let request = DrainRequest {
             deadline: DrainDeadline::from_nanos(Nanos(drain.deadline_ns)),
             ignore_system_jobs: drain.ignore_system_jobs,
@@ -248,8 +232,7 @@ impl ServedSession<'_> {
                 return false;
             }
         };
-        self.context.conceal_secret(&mut description);
-        self.withheld_until = self.withheld_until.max(self.context.withhold(&mut description).await);
+        description.secret_id = hashed(&description.secret_id);
         let command = Command::DescribeNode(DescribeNode {
             node_id: self.session.node_id,
             epoch: self.session.epoch,
@@ -358,9 +341,8 @@ pub(crate) fn inventory(state: &State, node: &NodeId) -> Inventory {
         .allocs_of_node(node)
         .map(|alloc| InventoryItem { alloc_id: bytes(alloc), alloc_modify_index: alloc.alloc_modify_index.0 })
         .collect();
-    let is_unknown = |alloc: &&Arc<Allocation>| {
-        alloc.client_status == ClientStatus::Unknown || withheld::may_be_incomplete(alloc, state.rules())
-    };
+    let is_unknown =
+        |alloc: &&Arc<Allocation>| alloc.client_status == ClientStatus::Unknown || withheld::may_be_incomplete(alloc);
     let unknown = state.allocs_of_node(node).filter(is_unknown);
     Inventory { index: state.last_index().0, items, unknown: unknown.map(|alloc| bytes(alloc)).collect() }
 }
@@ -452,10 +434,8 @@ async fn next_frame(
 }
 
 /// Waits for an announcement that the client has not received.
-async fn next_security(announced: &mut Option<watch::Receiver<Security>>) -> Security {
-    if let Some(announced) = announced
-        && announced.changed().await.is_ok()
-    {
+async fn next_security(announced: &mut watch::Receiver<Security>) -> Security {
+    if announced.changed().await.is_ok() {
         return announced.borrow_and_update().clone();
     }
     std::future::pending().await

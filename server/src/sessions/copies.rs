@@ -30,7 +30,6 @@ impl SessionContext {
                 && node.session.epoch != hello.resumed_epoch
                 && hash_of_stored(&node.described.secret_id) == hash_of_stored(&description.secret_id)
         });
-        // Agents that predate the field could not take a new identity.
         let Some(instance) = Uuid::try_parse(&hello.instance).ok().filter(|_| is_contested) else { return false };
         let timeout = if description.heartbeat_interval().is_some() { FAR_TIMEOUT } else { TIMEOUT };
         let uri = format!("{IDENTITY_CLAIM_PATH}?node_id={node_id}&instance={instance}&has_moved={}", hello.has_moved);

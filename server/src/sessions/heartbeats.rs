@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orch_proto::heartbeat::{self, PREAMBLE_BYTES, Preamble};
-use orch_tls::{Accepted, AgentStream, AgentTls};
+use orch_tls::{Accepted, AgentStream, AgentTls, Peer};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
@@ -91,16 +91,15 @@ async fn receive_heartbeats(connection: HeartbeatConnection, sessions: &Sessions
     Ok(())
 }
 
-/// Reads the preamble, after the TLS handshake if there is one. `None` if the client says something else.
+/// Reads the preamble after the TLS handshake. `None` if the client says something else.
 async fn open(mut stream: TcpStream, tls: &AgentTls) -> io::Result<Option<(AgentStream, Preamble)>> {
-    let mut bytes = [0; PREAMBLE_BYTES];
-    let (magic, rest) = bytes.split_at_mut(heartbeat::MAGIC_BYTES);
-    stream.read_exact(magic).await?;
-    if magic != heartbeat::ENCRYPTED {
-        stream.read_exact(rest).await?;
-        return Ok(Preamble::from_bytes(&bytes).map(|preamble| (AgentStream::Plain(stream), preamble)));
+    let mut marker = [0; heartbeat::MAGIC_BYTES];
+    stream.read_exact(&mut marker).await?;
+    if marker != heartbeat::ENCRYPTED {
+        return Ok(None);
     }
-    let Accepted::Agent { mut stream, .. } = tls.accept(stream).await? else { return Ok(None) };
+    let Accepted::Agent { mut stream, peer: Peer::Member(_) } = tls.accept(stream).await? else { return Ok(None) };
+    let mut bytes = [0; PREAMBLE_BYTES];
     stream.read_exact(&mut bytes).await?;
     Ok(Preamble::from_bytes(&bytes).map(|preamble| (stream, preamble)))
 }

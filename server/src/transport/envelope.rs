@@ -33,10 +33,10 @@ pub fn open_encoded<'a>(identity: &Identity, envelope: &'a Envelope) -> Result<&
     Ok(&envelope.document)
 }
 
-/// Refuses a request for another server. Older senders leave `to` at 0.
+/// Refuses a request for another server.
 pub fn check_receiver(identity: &Identity, to: u64) -> Result<(), Status> {
     let own = identity.raft_id();
-    if to == 0 || to == own.0 {
+    if to == own.0 {
         return Ok(());
     }
     Err(Status::failed_precondition(format!("this is server {own}, not {}", RaftId(to))))

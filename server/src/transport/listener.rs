@@ -144,7 +144,8 @@ impl RpcConnection {
         let connection =
             Self { stream, peer, handshake, closing: Box::pin(entry.closing()), _entry: entry, _permit: permit };
         if connection.is_of_client()
-            && let Err(error) = setsockopt(connection.stream.tcp(), sockopt::TcpUserTimeout, &CLIENT_ACK_TIMEOUT_MS)
+            && let Err(error) =
+                setsockopt(connection.stream.get_ref().0, sockopt::TcpUserTimeout, &CLIENT_ACK_TIMEOUT_MS)
         {
             debug!(%error, "cannot set TCP_USER_TIMEOUT");
         }
@@ -218,15 +219,25 @@ impl AsyncWrite for RpcConnection {
 mod tests {
     use std::time::Duration;
 
+    use orch_tls::{Accepted, AgentTls, Role};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     use super::*;
     use crate::transport::OpenConnections;
 
-    fn plain(socket: AcceptedSocket) -> RpcConnection {
-        let AcceptedSocket { stream, deadline, permit, .. } = socket;
-        let entry = Arc::new(OpenConnections::default()).register(Peer::Anyone);
-        RpcConnection::new(AgentStream::Plain(stream), Peer::Anyone, deadline, entry, permit)
+    /// Both ends of a connection to the listener at `addr`.
+    async fn connect(
+        addr: SocketAddr,
+        sockets: &mut (impl Stream<Item = io::Result<AcceptedSocket>> + Unpin),
+    ) -> (AgentStream, RpcConnection) {
+        let tls = AgentTls::open(None, Role::Server, "global", None).unwrap();
+        let accept = async {
+            let AcceptedSocket { stream, deadline, permit, .. } = sockets.next().await.unwrap().unwrap();
+            let Accepted::Agent { stream, peer } = tls.accept(stream).await.unwrap() else { panic!("an enrolment") };
+            let entry = Arc::new(OpenConnections::default()).register(peer.clone());
+            RpcConnection::new(stream, peer, deadline, entry, permit)
+        };
+        tokio::join!(async { tls.connect(&addr.to_string(), b"").await.unwrap() }, accept)
     }
 
     fn limits(conns_per_client: usize, for_loopback: bool) -> RpcLimits {
@@ -256,15 +267,13 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap();
         let mut connections = Box::pin(accept(listener, limits(0, true)));
-        let mut speaks = TcpStream::connect(addr).await.unwrap();
-        let mut accepted = plain(connections.next().await.unwrap().unwrap());
+        let (mut speaks, mut accepted) = connect(addr, &mut connections).await;
         speaks.write_all(&[1; PREFACE_BYTES]).await.unwrap();
         accepted.read_exact(&mut [0; PREFACE_BYTES]).await.unwrap();
         let waiting = tokio::time::timeout(Duration::from_secs(60), accepted.read(&mut [0; 1])).await;
         assert!(waiting.is_err(), "{waiting:?}");
 
-        let mut silent = TcpStream::connect(addr).await.unwrap();
-        let mut accepted = plain(connections.next().await.unwrap().unwrap());
+        let (mut silent, mut accepted) = connect(addr, &mut connections).await;
         silent.write_all(&[1; PREFACE_BYTES - 1]).await.unwrap();
         let read = accepted.read_exact(&mut [0; PREFACE_BYTES]).await;
         assert_eq!(read.unwrap_err().kind(), io::ErrorKind::TimedOut);

@@ -11,15 +11,10 @@ const REMINDER: Duration = Duration::from_secs(600);
 /// The most addresses to remember.
 const MAX_ADDRESSES: usize = 1024;
 
-/// Time in which a joining server gets its certificate. Until then, it calls in plain text.
-const JOINING: Duration = Duration::from_secs(10);
-
 /// Refusals by address.
 #[derive(Debug, Default)]
 pub struct Refusals {
     last: Mutex<BTreeMap<IpAddr, (String, Instant)>>,
-    /// When each address first called in plain text.
-    plain_since: Mutex<BTreeMap<IpAddr, Instant>>,
 }
 
 impl Refusals {
@@ -35,16 +30,6 @@ impl Refusals {
         known.insert(address, (reason.to_owned(), Instant::now()));
         true
     }
-
-    /// Records a connection in plain text. Returns whether the address has made them for longer than a joining agent does.
-    pub fn insists_on_plain_text(&self, address: IpAddr, now: Instant) -> bool {
-        let mut known = self.plain_since.lock();
-        known.retain(|_, since| now.duration_since(*since) < REMINDER);
-        if known.len() < MAX_ADDRESSES {
-            known.entry(address).or_insert(now);
-        }
-        known.get(&address).is_some_and(|since| now.duration_since(*since) >= JOINING)
-    }
 }
 
 #[cfg(test)]
@@ -58,14 +43,5 @@ mod tests {
         assert!(refusals.is_news(one, "revoked") && refusals.is_news(other, "revoked"));
         assert!(!refusals.is_news(one, "revoked"));
         assert!(refusals.is_news(one, "expired") && refusals.is_news(one, "revoked"));
-    }
-
-    #[test]
-    fn plain_text_is_tolerated_while_an_agent_may_be_joining() {
-        let refusals = Refusals::default();
-        let start = Instant::now();
-        let insists =
-            |seconds| refusals.insists_on_plain_text([10, 0, 0, 1].into(), start + Duration::from_secs(seconds));
-        assert_eq!([0, 9, 10, 86_400].map(insists), [false, false, true, false]);
     }
 }

@@ -5,7 +5,7 @@
 //! cannot honour gets the reply [`Reply::Rejected`]. Side effects are returned as data, in [`Changes`].
 //!
 //! Modules in the order of their dependence, which is also a good order to read them: [`rules`], `table_list`, [`scope`], [`row`],
-//! `job_change`, `proposal`, [`region_rollout`], `restore`, [`usage`], [`route_index`], [`fits`](mod@fits), [`state`], [`digest`], `tx`, `records`, `tables`, [`csi_fit`], [`csi_duties`], [`differences`], [`snapshot`],
+//! `job_change`, `proposal`, [`region_rollout`], `restore`, [`usage`], [`route_index`], `host_index`, [`declared_services`], [`fits`](mod@fits), [`state`], [`digest`], `tx`, `records`, `tables`, [`csi_fit`], [`csi_duties`], [`differences`], [`snapshot`],
 //! `region_steps`, [`commands`], [`entry`], [`forwarded`], [`apply`](mod@apply), [`invariants`].
 //!
 //! Log and snapshots are decoded strictly: an unknown field stops the server, with the name of the version that it
@@ -26,6 +26,7 @@ pub mod apply;
 pub mod commands;
 pub mod csi_duties;
 pub mod csi_fit;
+pub mod declared_services;
 pub mod differences;
 pub mod digest;
 pub mod entry;
@@ -41,6 +42,7 @@ pub mod snapshot;
 pub mod state;
 pub mod usage;
 
+mod host_index;
 mod job_change;
 mod mesh_addresses;
 mod mesh_records;

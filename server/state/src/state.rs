@@ -27,6 +27,8 @@ use orch_model::{
 use orch_thread_safe::ThreadSafe;
 use serde::{Deserialize, Serialize};
 
+use crate::declared_services::DeclaredServices;
+use crate::host_index::HostIndex;
 use crate::mesh_addresses::MeshAddresses;
 use crate::proposal::RecentProposals;
 use crate::region_rollout::RegionRollout;
@@ -58,6 +60,8 @@ pub struct State {
     /// Jobs with a group that waits for its dependencies, or has yet to complete.
     pub(crate) progressing_jobs: OrdSet<JobKey>,
     pub(crate) routes: RouteIndex,
+    pub(crate) hosts: HostIndex,
+    pub(crate) declared_services: DeclaredServices,
     pub(crate) versions: OrdMap<JobVersionKey, Arc<Job>>,
     pub(crate) submissions: OrdMap<JobVersionKey, Arc<Submission>>,
     /// The index of the last purge of each job.

@@ -20,7 +20,7 @@ tables! {
             RunVersion = 11 => load_run_version,
         ],
         save: 1,
-        check: [check_rows, check_routes],
+        check: [check_rows, check_routes, check_declared_services],
         restore: merge(jobs),
         gc: keep(for_jobs),
     }
@@ -330,6 +330,18 @@ tables! {
         save: 28,
         sealed: sealed,
         restore: merge(notifiers),
+        gc: nothing,
+    }
+    held_hosts {
+        tables: [
+            /// Host names with the namespaces that hold them.
+            HeldHosts = 130,
+        ],
+        digest: [HeldHost = 130],
+        records: [HeldHost = 130 => load],
+        save: 29,
+        check: [check],
+        restore: backup,
         gc: nothing,
     }
 }

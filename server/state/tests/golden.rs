@@ -95,7 +95,7 @@ fn check(state: &State, format: u16) {
             check_volumes(state);
         }
         _ => {
-            check_deployments(state, StateIndex([57, 58, 65, 82, 133, 168, 217][usize::from(format) - 4]));
+            check_deployments(state, StateIndex([57, 58, 65, 82, 133, 168, 217, 221][usize::from(format) - 4]));
             check_volumes(state);
             check_disconnect(state);
         }
@@ -137,6 +137,7 @@ fn check(state: &State, format: u16) {
         assert_eq!(state.variables_for_reader(&"default".into(), "dump").count(), 1);
         assert_eq!(state.join_token(&[9; 32]).unwrap().client_uses, Some(2));
     }
+    check_names(state, format);
     check_keyring(state, format);
     check_acl(state, format);
     let web = state.job_row(&key("web")).unwrap();
@@ -158,6 +159,17 @@ fn check(state: &State, format: u16) {
     assert!(state.node(&node_id(3)).is_none() && !state.node(&node_id(1)).unwrap().is_ready());
     assert!(state.usage().row(&node_id(2)).unwrap().used.cpu >= Mhz(500));
     assert!(state.job(&key("old")).unwrap().stop);
+}
+
+fn check_names(state: &State, format: u16) {
+    let held: Vec<_> = state.held_hosts().map(|held| format!("{:?} {}", held.host, held.namespace)).collect();
+    let guessing = state.allocs().filter(|alloc| alloc.tasks.iter().any(|task| task.guesses_namespaces)).count();
+    if format < 11 {
+        assert_eq!((held.len(), guessing), (0, 0));
+        return;
+    }
+    assert_eq!(held, ["Literal(\"shop.example.com\") default", "OfService(\"shop\") default"]);
+    assert_eq!(guessing, 1);
 }
 
 fn check_jobs_per_node_and_drains(state: &State) {

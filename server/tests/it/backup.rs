@@ -129,7 +129,7 @@ async fn an_incomplete_backup_is_refused_without_any_change() {
     wait_for_leader(&plane).await;
     register(&plane, "web", 1).await.unwrap();
     let backup = save(&plane).await;
-    wait_for("restoring is possible", || async { state(&member).rules() >= orch_state::RULES_WITH_RESTORE }).await;
+    wait_for("restoring is possible", || async { state(&member).rules() >= orch_state::RULES }).await;
     for bad in [&b""[..], b"garbage", &backup[..backup.len() / 2]] {
         let error = plane.restore_snapshot(Body::from(bad.to_vec())).await.unwrap_err();
         assert_eq!(error.kind(), Kind::Invalid, "{error}");

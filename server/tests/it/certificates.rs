@@ -13,7 +13,7 @@ use orch_proto::v1::server_frame::Frame;
 use orch_proto::v1::{ClientFrame, Envelope, Hello, SnapshotId, client_frame};
 use orch_server::Config;
 use orch_state::commands::{ChangeRootKeys, FormerKey};
-use orch_state::{Command, RULES_WITH_KEYRING};
+use orch_state::{Command, RULES};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -82,17 +82,17 @@ async fn a_removed_server_loses_its_certificate_and_gets_another_when_it_joins_a
     assert_eq!(certificates().await.iter().filter(|(_, is_revoked)| !is_revoked).count(), 3);
 }
 
-/// TCP proxy from `listen` to `target`. TLS connections wait until `is_open` is true.
+/// TCP proxy from `listen` to `target`. Connections wait until `is_open` is true, except those of servers without a certificate.
 async fn relay(listen: SocketAddr, target: SocketAddr, is_open: watch::Receiver<bool>) {
-    const HANDSHAKE: u8 = 0x16;
     let listener = TcpListener::bind(listen).await.unwrap();
     tokio::spawn(async move {
         while let Ok((mut from, _)) = listener.accept().await {
             let mut is_open = is_open.clone();
             tokio::spawn(async move {
-                let mut first = [0];
-                from.peek(&mut first).await?;
-                if first != [HANDSHAKE] || is_open.wait_for(|is_open| *is_open).await.is_ok() {
+                let mut hello = [0; 4096];
+                from.peek(&mut hello).await?;
+                let is_formation = hello.windows(14).any(|protocol| protocol == b"orch-formation");
+                if is_formation || is_open.wait_for(|is_open| *is_open).await.is_ok() {
                     tokio::io::copy_bidirectional(&mut from, &mut TcpStream::connect(target).await?).await?;
                 }
                 std::io::Result::Ok(())
@@ -136,7 +136,7 @@ async fn the_follower_that_alone_can_use_the_first_root_key_creates_the_authorit
     let mut members = servers_with(3, |config| symlink("nowhere", keystore(config)).unwrap()).await;
     let leader = leader_of(&members).await;
     let plane = members[leader].plane();
-    wait_for("the rules know root keys", || async { stale(&plane).await.rules() >= RULES_WITH_KEYRING }).await;
+    wait_for("the rules know root keys", || async { stale(&plane).await.rules() >= RULES }).await;
     let former = FormerKey { id: None, rekey: false };
     plane.propose(Command::ChangeRootKeys(ChangeRootKeys::Add { key, former })).await.unwrap();
 

@@ -43,7 +43,9 @@ async fn joining_in_vain(retry_interval: Duration) -> (Vec<Member>, Arc<AtomicUs
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             // Requests for a certificate have a pause of their own.
-            if stream.read_u8().await.is_ok_and(|first| first != orch_tls::TLS_FIRST_BYTE) {
+            let mut hello = [0; 4096];
+            let is_formation = |name: &[u8]| name == b"orch-formation";
+            if stream.read(&mut hello).await.is_ok() && hello.windows(14).any(is_formation) {
                 counted.fetch_add(1, Ordering::Relaxed);
             }
         }

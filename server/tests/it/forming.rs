@@ -42,8 +42,7 @@ async fn a_request_that_is_forwarded_right_after_the_election_outlasts_the_chang
     let awaited = has_changed.clone();
     let api = Router::new().fallback(async move || awaited.cancelled().await);
     for server in members.iter().flat_map(|member| &member.server) {
-        let routers =
-            Routers { users: Router::new(), clients: Router::new(), plain_text: Router::new(), servers: api.clone() };
+        let routers = Routers { users: Router::new(), clients: Router::new(), servers: api.clone() };
         server.set_routers(routers);
     }
     let forward = async |member: &Member| {

@@ -7,8 +7,8 @@ use orch_model::{NodeId, document};
 use orch_proto::heartbeat::Preamble;
 use orch_proto::v1::client_frame::Frame;
 use orch_proto::v1::{ClientFrame, Hello, ServerFrame, Welcome, server_frame};
+use orch_tls::AgentStream;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -49,8 +49,10 @@ impl SilentClient {
 }
 
 /// Opens a heartbeat connection and sends one heartbeat. Returns the number of bytes in the reply.
-async fn send_heartbeat(addr: &str, preamble: Preamble) -> (TcpStream, usize) {
-    let mut stream = TcpStream::connect(addr).await.unwrap();
+async fn send_heartbeat(addr: &str, preamble: Preamble) -> (AgentStream, usize) {
+    // The token identifies the session, so the certificate of any client will do.
+    let tls = crate::node::enrol(9, addr).await.unwrap();
+    let mut stream = tls.connect(addr, &orch_proto::heartbeat::ENCRYPTED).await.unwrap();
     stream.write_all(&preamble.to_bytes()).await.unwrap();
     stream.write_all(&[1]).await.unwrap();
     // The connection is reset if the server closes it before it has read the heartbeat.

@@ -33,6 +33,7 @@ async fn only_the_leader_shows_the_last_run_of_each_task() {
         "reseal_secrets",
         "roll_out_variables",
         "send_notifications",
+        "settle_hosts",
         "tidy_volume_copies",
         "watch_members",
         "wrap_root_keys",

@@ -62,6 +62,7 @@ pub(crate) async fn enrol(number: u32, addr: &str) -> Result<Arc<AgentTls>, Stri
         node_pool: String::new(),
         node_secret: description.secret_id.reveal().clone(),
         join_token: String::new(),
+        machine_secret: String::new(),
         hosts: Vec::new(),
     };
     let tls = Arc::new(AgentTls::open(None, Role::Client, "global", None).unwrap());

@@ -42,12 +42,12 @@ after(() => browser.close());
 /**
  * Runs the command line, and returns its output. With `browser`, which is the program for `-ui`, its messages instead.
  * @param {string[]} words
- * @param {{input?: string, token?: string, browser?: string}} [options]
+ * @param {{input?: string, token?: string, browser?: string, environment?: Record<string, string>}} [options]
  * @returns {Promise<string>}
  */
-export const orch = (words, { input = "", token, browser: BROWSER } = {}) =>
+export const orch = (words, { input = "", token, browser: BROWSER, environment } = {}) =>
   new Promise((resolve, reject) => {
-    const options = { env: { ...process.env, BROWSER, ...(token && { ORCH_TOKEN: token }) } };
+    const options = { env: { ...process.env, ...environment, BROWSER, ...(token && { ORCH_TOKEN: token }) } };
     const child = execFile(env("ORCH_BIN"), words, options, (error, output, messages) =>
       error ? reject(error) : resolve(BROWSER ? messages : output),
     );

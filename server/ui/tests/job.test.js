@@ -292,6 +292,24 @@ browse("a job is edited with its variables, and a version that changed meanwhile
   assert.match((await api("/job/notes/submission?version=4")).Source, /memory = 24/);
 });
 
+browse("an edit keeps the values that the job has from the environment", async (page) => {
+  const declared = 'variable "db" { default = "test" }\nvariable "zones" {\n  type = list(string)\n}\n';
+  const source = declared + spec("ledger", { task: `${SLEEPS}\n      env { TEXT = join(var.db, var.zones) }` });
+  const environment = { ORCH_VAR_db: "prod", NOMAD_VAR_zones: '["<", ">"]' };
+  await orch(["job", "run", "-detach", "-"], { input: source, environment });
+  await page.goto("jobs/ledger/definition");
+  await press(page, "Edit");
+  await page.getByRole("button", { name: "Plan" }).waitFor();
+  await page.getByRole("textbox", { name: "Job text" }).press("Control+a");
+  await page.keyboard.insertText(source.replace("memory = 16", "memory = 24"));
+  await press(page, "Plan");
+  await press(page, "Run");
+  await confirm(page, "Run");
+  const [task] = (await api("/job/ledger")).TaskGroups[0].Tasks;
+  assert.deepEqual([task.Resources.MemoryMB, task.Env.TEXT], [24, "<prod>"]);
+  await api("/job/ledger?purge=true", { method: "DELETE" });
+});
+
 browse(
   "an example runs as a template, with an action, a periodic job runs now, and an uploaded one is dispatched",
   async (page) => {

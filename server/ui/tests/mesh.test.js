@@ -92,6 +92,20 @@ browse("intentions are created, replaced only on request, and deleted", async (p
   await page.getByText("No intentions").waitFor();
 });
 
+browse("deleting the row for all ports keeps the denial of one port", async (page) => {
+  const pair = { Source: { Name: "shop" }, Destination: { Name: "till" } };
+  await api("/intentions", { body: { ...pair, Action: "allow" } });
+  await api("/intentions", { body: { ...pair, Action: "deny", Ports: [8000] } });
+  await page.goto("mesh/intentions");
+  await button(page, "Delete shop → till").click();
+  await button(page, "Delete").click();
+  await button(page, "Delete shop → till").waitFor({ state: "detached" });
+  assert.equal((await api("/intentions/check?source=shop&destination=till&port=8000")).Allowed, false);
+  await button(page, "Delete shop → till on 8000").click();
+  await button(page, "Delete").click();
+  await page.getByText("No intentions").waitFor();
+});
+
 browse(
   "of 1,000 pairs, the graph draws the failing and the busiest, or those of one name, also in a cycle",
   async (page) => {

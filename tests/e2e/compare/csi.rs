@@ -46,11 +46,14 @@ struct Orchestrator<'a> {
     program: &'a Path,
     /// Where the plugin finds its mounts.
     mounts: &'a Path,
+    /// The command that erases a volume.
+    delete: &'a str,
 }
 
 impl Orchestrator<'_> {
     fn run(&self, words: &str, file: Option<&str>) -> bool {
         let mut command = Command::new(self.program);
+        let words = words.replace("volume delete", self.delete);
         command.args(words.split(' ')).args(file.map(|text| self.cluster.write_job(text)));
         cli::output(command.env_clear().env("NOMAD_ADDR", format!("http://{}", self.api.address()))).status == Some(0)
     }
@@ -103,16 +106,18 @@ impl Orchestrator<'_> {
 fn assert_same_calls(cluster: &Cluster, drivers: &str, mounts: Option<&Path>) {
     if let Some((nomad, program)) = Nomad::dev(cluster, &format!("{ISOLATION}\n{drivers}")).zip(peer("nomad")) {
         let of_host = cluster.dir().join("nomad-c1/client/csi/monolith/strict");
-        let peer = Orchestrator { cluster, api: nomad.api(), program: &program, mounts: mounts.unwrap_or(&of_host) };
+        let mounts = mounts.unwrap_or(&of_host);
+        let peer = Orchestrator { cluster, api: nomad.api(), program: &program, mounts, delete: "volume delete" };
         assert_recorded("csi/answers.txt", &peer.answers(&Storage::new(cluster, "of-nomad")));
     }
     let mut agent = cluster.agent("both", orch_tests::address::claim(), orch_tests::Role::Both, "");
-    agent.configure(drivers);
+    agent.configure(&drivers.replace("allow_caps", "allow_unconfined = true\nallow_caps"));
     agent.start();
     agent.api().wait_nodes(1, SOON);
     let program = cli::binary();
     let of_host = agent.data_dir().join("client/csi/volumes/strict");
-    let own = Orchestrator { cluster, api: agent.api(), program: &program, mounts: mounts.unwrap_or(&of_host) };
+    let mounts = mounts.unwrap_or(&of_host);
+    let own = Orchestrator { cluster, api: agent.api(), program: &program, mounts, delete: "volume delete -now" };
     differences::assert_only_listed("csi", own.answers(&Storage::new(cluster, "of-orch")));
 }
 

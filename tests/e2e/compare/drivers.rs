@@ -83,6 +83,8 @@ fn attributes(api: &Api) -> String {
         ensure!(DRIVERS.iter().all(|name| node["Drivers"][name]["Healthy"] == true), "{}", node["Drivers"]);
         let all: BTreeMap<String, String> = serde_json::from_value(node["Attributes"].clone())?;
         let own = all.iter().filter(|(key, _)| DRIVERS.iter().any(|name| key.starts_with(&format!("driver.{name}"))));
+        // Nomad reports no permissions.
+        let own = own.filter(|(key, _)| *key != "driver.podman.permits");
         // These depend on the machine.
         let varying = ["podman.version", "podman.cgroupVersion"];
         let line = |(key, value): (&String, &String)| match key.strip_prefix("driver.") {
@@ -172,7 +174,9 @@ fn java_qemu_and_podman_run_tasks_as_in_nomad() {
         assert_recorded("drivers/answers.txt", &answers(&nomad.as_ref().unwrap().api(), root));
     }
     let mut agent = cluster.agent("both", address::claim(), Role::Both, &client);
-    agent.configure(&plugins);
+    // Nomad's plugin allows both by default.
+    let permissions = "allow_privileged = true\nvolumes { enabled = true }\nsocket_path";
+    agent.configure(&plugins.replace("socket_path", permissions));
     agent.set_search_path(search_path(&cluster));
     agent.start();
     differences::assert_only_listed(SUITE, answers(&agent.api().with_timeout(SOON), root));

@@ -1,8 +1,10 @@
 //! `orch compose`, with both engines.
 
 use std::fs;
+use std::io::Write as _;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use anyhow::ensure;
 use orch_tests::cli::{self, Output};
@@ -65,6 +67,13 @@ volumes:
   shared: {external: true}
 "#;
 
+const SHOP: &str = r#"
+name: shop
+services:
+  db: {image: "busybox:1.36", command: sleep 1000, init: true, volumes: ["./data:/data"]}
+  web: {image: "busybox:1.36", command: sleep 1000, init: true}
+"#;
+
 /// The example, on an agent that allows bind mounts.
 struct Project {
     agent: Agent,
@@ -95,6 +104,12 @@ impl Project {
             Ok(())
         });
         Self { agent, directory, engine, _cluster: cluster }
+    }
+
+    fn of(compose: &str) -> Self {
+        let project = Self::new(Engine::sharing);
+        fs::write(project.directory.join("compose.yaml"), compose).unwrap();
+        project
     }
 
     fn command(&self, args: &[&str]) -> Command {
@@ -179,8 +194,7 @@ fn takes_over_the_volume_of_the_engine(project: &Project) {
 
 #[test]
 fn the_daily_commands_of_compose_keep_data_and_report_failures() {
-    let project = Project::new(Engine::sharing);
-    fs::write(project.directory.join("compose.yaml"), DAILY).unwrap();
+    let project = Project::of(DAILY);
     fs::write(project.directory.join("guest.yaml"), GUEST).unwrap();
     project.ok(&["up", "-d"]);
     let script = "id -u; pwd; echo $A; stat -c %u /fast";
@@ -217,6 +231,82 @@ fn the_daily_commands_of_compose_keep_data_and_report_failures() {
     project.ok(&["down", "-v"]);
     let volumes = project.agent.api().get("/v1/volumes?type=host").unwrap();
     assert!(volumes[0]["Name"] == "shared" && volumes[1].is_null(), "{volumes}");
+}
+
+#[test]
+fn no_service_starts_on_a_directory_that_a_container_of_compose_writes_to() {
+    let project = Project::of(SHOP);
+    project.ok(&["up", "--wait"]);
+    project.ok(&["stop"]);
+    let mount = format!("--volume={}/data:/data", project.directory.display());
+    let label = "--label=com.docker.compose.project=shop";
+    project.engine.docker(&["run", "-d", "--net=none", "--name=shop-db-1", label, &mount, IMAGE, "sleep", "1000"]);
+    for command in [&["up", "-d"][..], &["start"], &["restart", "db"], &["run", "db", "true"]] {
+        let refused = project.run(command);
+        assert!(refused.status == Some(1) && refused.stderr.contains("shop-db-1 ("), "{command:?}: {refused:?}");
+    }
+    project.ok(&["up", "--wait", "web"]);
+    assert_eq!(project.ok(&["ps", "--services"]), "web\n");
+    project.engine.docker(&["rm", "--force", "shop-db-1"]);
+    project.ok(&["start"]);
+}
+
+#[test]
+fn run_fails_if_it_would_drop_input_and_does_not_wait_for_an_idle_pipe() {
+    let project = Project::of(SHOP);
+    let mut command = project.command(&["run", "-T", "db", "touch", "/data/ran"]);
+    let dump = fs::File::open(project.directory.join("compose.yaml")).unwrap();
+    let refused = command.stdin(dump).output().unwrap();
+    let said = String::from_utf8_lossy(&refused.stderr);
+    assert!(!refused.status.success() && said.contains("orch compose exec -T db"), "{refused:?}");
+    assert!(!project.directory.join("data/ran").exists());
+
+    let (idle, _writer) = std::io::pipe().unwrap();
+    assert!(command.stdin(idle).output().unwrap().status.success());
+
+    let script = "touch /data/began; until [ -e /data/written ]; do sleep 0.1; done";
+    let (late, mut writer) = std::io::pipe().unwrap();
+    let running = project.command(&["run", "db", "sh", "-c", script]).stdin(late).stderr(Stdio::piped()).spawn();
+    wait_for("the command has begun", SOON, || Ok(fs::metadata(project.directory.join("data/began"))?));
+    writer.write_all(b"dump").unwrap();
+    fs::write(project.directory.join("data/written"), "").unwrap();
+    let failed = running.unwrap().wait_with_output().unwrap();
+    assert!(!failed.status.success() && String::from_utf8_lossy(&failed.stderr).contains("came late"), "{failed:?}");
+}
+
+#[test]
+fn up_does_not_undo_what_another_command_has_changed_meanwhile() {
+    let project = Project::of(SHOP);
+    // Runs `other` while `up` asks for the engine's version, which is after it has read the job.
+    let up_beside = |args: &[&str], other: &str| {
+        let wrapper = project.directory.join("docker");
+        let orch = cli::binary().display().to_string();
+        let script =
+            format!("#!/bin/sh\nPATH=${{PATH#*:}}\n[ $1 = version ] && '{orch}' {other} >&2\nexec docker \"$@\"\n");
+        fs::write(&wrapper, script).unwrap();
+        fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755)).unwrap();
+        let path = format!("{}:/usr/local/bin:/usr/bin:/bin", project.directory.display());
+        cli::output(project.command(&[&["up", "-d"], args].concat()).env("PATH", path))
+    };
+    let assert_conflict = |output: Output, running: &str| {
+        assert!(output.status == Some(1) && output.stderr.contains("has changed while this command ran"), "{output:?}");
+        assert_eq!(project.ok(&["ps", "--services"]), running);
+    };
+    assert_conflict(up_beside(&["web"], "compose up -d db"), "db\n");
+    // Both want the same.
+    let same = up_beside(&["web"], "compose up -d web");
+    assert_eq!(same.status, Some(0), "{same:?}");
+    assert_conflict(up_beside(&["--force-recreate", "web"], "compose stop db"), "web\n");
+}
+
+#[test]
+fn a_secret_that_changes_with_its_service_is_no_conflict() {
+    let project = Project::of(&(SHOP.replace("true}", "true, secrets: [key]}") + "secrets: {key: {file: key.txt}}\n"));
+    for key in ["first", "second"] {
+        fs::write(project.directory.join("key.txt"), key).unwrap();
+        project.ok(&["up", "--wait", "--force-recreate", "web"]);
+        assert_eq!(project.ok(&["exec", "-T", "web", "cat", "/run/secrets/key"]), key);
+    }
 }
 
 #[test]

@@ -12,12 +12,12 @@ use crate::SOON;
 
 #[test]
 fn a_csi_plugin_in_a_container_mounts_for_another_and_its_successor_unmounts() {
-    assert_mounts_for_another("docker", Engine::sharing, "allow_caps = [\"all\"]");
+    assert_mounts_for_another("docker", Engine::sharing, "allow_caps = [\"all\"]\nallow_unconfined = true");
 }
 
 #[test]
 fn a_csi_plugin_under_podman_does_the_same() {
-    assert_mounts_for_another("podman", Engine::podman_sharing, "");
+    assert_mounts_for_another("podman", Engine::podman_sharing, "allow_privileged = true");
 }
 
 fn assert_mounts_for_another(driver: &str, start_engine: fn(&Path) -> Engine, option: &str) {
@@ -49,5 +49,5 @@ fn assert_mounts_for_another(driver: &str, start_engine: fn(&Path) -> Engine, op
     cli.ok(["alloc", "signal", "-s", "SIGKILL", &plugin.id, "node"]);
     cli.ok(["job", "stop", "-detach", "db"]);
     storage.assert_all_released();
-    cli.ok(["volume", "delete", "data"]);
+    cli.ok(["volume", "delete", "-now", "data"]);
 }

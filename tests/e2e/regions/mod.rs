@@ -76,7 +76,7 @@ fn token_for(server: &Agent, region: &str, flags: &str) -> String {
 }
 
 /// Joins the region of `joining`, which is `region`, to that of `other`. Each has the flags for its commands.
-fn join(joining: &Agent, region: &str, own_flags: &str, other: &Agent, other_flags: &str) {
+pub(crate) fn join(joining: &Agent, region: &str, own_flags: &str, other: &Agent, other_flags: &str) {
     token_for(joining, "unused", own_flags);
     let token = token_for(other, region, other_flags);
     ok(&joining.cli(), &format!("server join {own_flags} -region-token={token} {}", other.ip));

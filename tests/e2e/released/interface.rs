@@ -10,6 +10,9 @@ use super::{FEDERATED, MESHED, Release, SECURED};
 /// The releases that have lists.
 const RELEASES: [Release; 3] = [SECURED, FEDERATED, MESHED];
 
+/// The beginnings of lines that CHANGELOG lists as removed.
+const REMOVED: [&str; 3] = ["orch operator rpc", "PUT /v1/orch/certificates/require", "nomad_rpc_plain_text"];
+
 /// A name that no flag and no key has.
 const UNKNOWN: &str = "never_released";
 
@@ -22,7 +25,7 @@ fn lines_of(release: &Release, list: &str) -> Vec<String> {
 /// The lines of all releases, each once.
 fn lines(list: &str) -> Vec<String> {
     let all: BTreeSet<_> = RELEASES.iter().flat_map(|release| lines_of(release, list)).collect();
-    all.into_iter().collect()
+    all.into_iter().filter(|line| !REMOVED.iter().any(|removed| line.starts_with(removed))).collect()
 }
 
 /// The command line with an address at which no agent listens.

@@ -51,6 +51,7 @@ impl Cluster {
         self.autoscale(report.as_ref());
         self.analyse_canaries(report.as_slice());
         self.advance_jobs();
+        self.settle_hosts();
         if self.now_ms.is_multiple_of(5000) {
             if self.has(Feature::ScaledPool) {
                 self.scale_pool();

@@ -49,6 +49,9 @@ impl Cluster {
                 if self.has(Feature::Mesh) {
                     self.join_mesh(&mut job);
                 }
+                if self.has(Feature::Routes) {
+                    self.add_route(&mut job);
+                }
                 let line = format!("job run {}", jobs::describe(&job));
                 return Some(line + self.change_job(RegionalChange::Register(RegisterJob::new(job, eval_id).into())));
             }

@@ -68,6 +68,9 @@ impl Cluster {
         if self.has_due_gate() || state.periodic_jobs().next().is_some() {
             return Some("a gate or a launch is due".to_owned());
         }
+        if HoldHosts::due(state).is_some() {
+            return Some("a host name waits for its holder".to_owned());
+        }
         if self.has_due_source() {
             return Some("a source has work to do".to_owned());
         }

@@ -15,6 +15,7 @@ mod deployments_end;
 mod desired_count;
 mod dry_runs;
 mod evaluations_end;
+mod held_hosts;
 pub(crate) mod home_nodes;
 mod intentions;
 pub(crate) mod judged_canaries;
@@ -56,6 +57,7 @@ pub(crate) struct Ledger {
     addresses: mesh_addresses::MeshAddresses,
     deletions: deletions::Deletions,
     disks: sticky_disks::StickyDisks,
+    hosts: held_hosts::AbandonedHosts,
     intentions: intentions::Intentions,
     launches: launches_once::Launches,
     owners: tenants::DiskOwners,
@@ -102,6 +104,7 @@ pub(crate) fn after_entry(cluster: &mut Cluster, before: &State, entry: &Entry, 
         ledger.steps = Default::default();
         ledger.intentions.restore(backup.last_index(), after.last_index());
         readers::check(&change, Some(&backup));
+        held_hosts::check_restore(&change, &backup);
     } else {
         readers::check(&change, None);
         linked_disks::check(before, after);
@@ -118,6 +121,7 @@ pub(crate) fn after_entry(cluster: &mut Cluster, before: &State, entry: &Entry, 
     ledger.owners.check_registrations(&change);
     ledger.locks.check(&change);
     ledger.stops.check(&change);
+    ledger.hosts.check(&change, coverage);
     if has_mesh {
         ledger.addresses.check(&change, clients, coverage);
         ledger.intentions.check(&change);
@@ -167,6 +171,7 @@ pub(crate) fn settled(cluster: &mut Cluster) {
     evaluations_end::check(state, leader);
     deployments_end::check(state);
     unique_names::check(state);
+    held_hosts::check_settled(state);
     desired_count::check(state, now);
     stopped_allocs_end::check(state);
     nodes_run_desired_allocs::check(state, clients);

@@ -134,7 +134,11 @@ pub(super) const SECTIONS: &[Section] = &[
     keys(
         "acl",
         &[
-            supported("enabled", Kind::Bool, "Whether requests need a token; the same for all agents; default `false`"),
+            supported(
+                "enabled",
+                Kind::Bool,
+                "`true` secures the cluster: policies divide the rights among tokens. `false` on the servers opens it to everyone who reaches it, unless it was secured. Default: private, for its owner only",
+            ),
             supported(
                 "token_ttl",
                 Kind::Duration,
@@ -170,7 +174,7 @@ pub(super) const SECTIONS: &[Section] = &[
             supported(
                 "http",
                 Kind::Bool,
-                "Whether the API is served with HTTPS; plain HTTP is then answered on loopback only; default `false`",
+                "Whether the API is served with HTTPS; plain HTTP is then answered only within the machine. Default: HTTPS beyond loopback, and plain HTTP for requests that need no token",
             ),
             supported(
                 "rpc",

@@ -63,7 +63,7 @@ pub(super) const SECTIONS: &[Section] = &[
             supported(
                 "netrc",
                 Kind::Text,
-                "File with logins for HTTP and git; default `.netrc` in the home directory of the agent's user",
+                "File with logins for HTTP and git, which all jobs can then use; default none",
             ),
         ],
     ),

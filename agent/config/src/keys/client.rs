@@ -12,6 +12,8 @@ const OPTIONS: &str = "Further options, most of them comma-separated lists:\
                        <br>`driver.raw_exec.enable`: `true` enables `raw_exec`\
                        <br>`driver.allowlist`: the only drivers that jobs can use\
                        <br>`driver.denylist`: drivers that jobs cannot use\
+                       <br>`env.allowlist`: further variables of the agent that tasks of `exec` and `java` \
+                       [inherit](templates.md), such as `SITE,APP_*`; default none, or all if `env.denylist` is set\
                        <br>`env.denylist`: variables that tasks do not inherit from the agent; default those with \
                        credentials, such as `AWS_SECRET_ACCESS_KEY`\
                        <br>`user.denylist`: users that tasks cannot run as; default `root,Administrator`\
@@ -142,6 +144,11 @@ pub(super) const SECTIONS: &[Section] = &[
                 "bridge_network_subnet_ipv6",
                 Kind::Text,
                 "Their IPv6 addresses, such as `fd00:a110:c8::/64`; default none",
+            ),
+            supported(
+                "bridge_network_routed",
+                Kind::Bool,
+                "Whether machines with a route reach these addresses, on all ports; default `false`",
             ),
             redundant("bridge_network_hairpin_mode", Kind::Bool),
             supported(

@@ -124,8 +124,8 @@ pub(super) const SECTIONS: &[Section] = &[
             supported(
                 "encrypt",
                 Kind::Text,
-                "Secret by which new servers recognise each other, the same on all: 16, 24 or 32 bytes in base64. Without it, \
-                 they trust the first contact",
+                "Secret by which new servers recognise each other, the same on all: 16, 24 or 32 bytes in base64. Several \
+                 servers need it to form a cluster, unless that is open",
             ),
             ignored("plan_apply_pipeline", Kind::Int, "plans are always pipelined"),
             ignored("enable_event_broker", Kind::Bool, EVENTS),
@@ -249,8 +249,8 @@ pub(super) const SECTIONS: &[Section] = &[
             supported(
                 "enforcement",
                 Kind::Text,
-                "`strict` admits new clients only with a token of `orch node join-token` or `node intro create`, as a secured cluster \
-                 does; default `warn`: first contact is trusted and logged. With `tls.rpc`, a certificate of \
+                "`strict` admits new clients only with a token of `orch node join-token` or `node intro create`, also in an open \
+                 cluster and on a server's machine; default `warn`. With `tls.rpc`, a certificate of \
                  `tls.ca_file` is enough",
             ),
             supported(

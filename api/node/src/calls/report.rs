@@ -16,7 +16,7 @@ pub const CONCURRENT_NODES: usize = 128;
 
 const MAX_REPORT_BYTES: usize = 16 << 20;
 
-/// Sends a request to `path` of a node. `None` if the node does not answer in time, or is too old for the question.
+/// Sends a request to `path` of a node. `None` if the node does not answer in time.
 pub async fn ask_node<T: DeserializeOwned>(
     nodes: &dyn NodeTransport,
     node: NodeId,

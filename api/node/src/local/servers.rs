@@ -6,13 +6,13 @@ use async_trait::async_trait;
 use orch_api::PartHealth;
 
 use crate::error::Error;
-use crate::{Request, Response};
+use crate::{AccessMode, Request, Response};
 
 /// A part of [`LocalNode`](super::LocalNode).
 #[async_trait]
 pub trait ServerLink {
-    /// Whether the servers ask for tokens, so that this agent must do so, too.
-    fn requires_tokens(&self) -> bool;
+    /// Whose requests the servers accept, as they said last; `None` before this node has reached one.
+    fn access_mode(&self) -> Option<AccessMode>;
 
     /// Whether the agent has been without a server for longer than a change of the leader takes. If it has lost its
     /// session only now, this waits for the next.

@@ -149,6 +149,9 @@ pub struct TaskState {
     /// Set while it holds off restarts and updates.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hold: Option<Box<TaskHold>>,
+    /// Whether its templates still get a service of another namespace, as they did before their agent was upgraded.
+    #[serde(skip_serializing_if = "is_default")]
+    pub guesses_namespaces: bool,
     /// The latest events, oldest first, at most [`TaskState::MAX_EVENTS`].
     pub events: Vec<TaskEvent>,
 }

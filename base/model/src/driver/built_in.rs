@@ -1,6 +1,6 @@
 //! The descriptions of the drivers that are part of orch.
 
-use super::{Description, Isolation, Program, Trait};
+use super::{Description, Isolation, Program, Trait, requests};
 
 /// All built-in drivers, sorted by name.
 pub const BUILT_IN: &[Description] = &[AGENT_UPGRADE, DOCKER, EXEC, JAVA, MOCK, PODMAN, QEMU, RAW_EXEC, WASM];
@@ -89,6 +89,7 @@ pub const DOCKER: Description = Description {
         Trait::LogsOnlyUtf8,
     ],
     recent_options: &["cpus", "mount_task_dirs", "pull_latest", "tmpfs"],
+    requests: requests::of_docker,
     ..Description::new("docker", Isolation::Container)
 };
 
@@ -109,6 +110,7 @@ pub const EXEC: Description = Description {
     ],
     required_option: Some("command"),
     program: Some(Program::Command("command")),
+    requests: requests::of_sandbox,
     ..Description::new("exec", Isolation::Sandbox)
 };
 
@@ -126,6 +128,7 @@ pub const JAVA: Description = Description {
         "cap_drop",
         "work_dir",
     ],
+    requests: requests::of_sandbox,
     ..Description::new("java", Isolation::Sandbox)
 };
 
@@ -214,6 +217,7 @@ pub const PODMAN: Description = Description {
     required_option: Some("image"),
     program: Some(Program::Image("image")),
     recent_options: &["cpus", "group_add", "interactive", "memory_hard_limit", "mount", "mount_task_dirs"],
+    requests: requests::of_podman,
     ..Description::new("podman", Isolation::Container)
 };
 

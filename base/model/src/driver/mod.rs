@@ -4,8 +4,12 @@
 //! these properties and never compares a driver's name, which `tests/architecture.rs` checks.
 
 mod built_in;
+mod permission;
+mod requests;
 
 pub use built_in::{AGENT_UPGRADE, BUILT_IN, DOCKER, EXEC, JAVA, MOCK, PODMAN, QEMU, RAW_EXEC, WASM};
+pub use permission::{Permission, Request, USUAL_CAPABILITIES};
+pub(crate) use requests::Settings;
 
 /// A built-in driver.
 #[derive(Debug, Clone, Copy)]
@@ -22,11 +26,22 @@ pub struct Description {
     pub traits: &'static [Trait],
     /// The keys that clients of 0.3.0 would refuse or ignore.
     pub(crate) recent_options: &'static [&'static str],
+    /// Finds the settings of a task that need the operator's permission.
+    pub(crate) requests: fn(Settings<'_>) -> Vec<Request>,
 }
 
 impl Description {
     const fn new(name: &'static str, isolation: Isolation) -> Self {
-        Self { name, isolation, options: &[], required_option: None, program: None, traits: &[], recent_options: &[] }
+        Self {
+            name,
+            isolation,
+            options: &[],
+            required_option: None,
+            program: None,
+            traits: &[],
+            recent_options: &[],
+            requests: |_| Vec::new(),
+        }
     }
 
     /// The built-in driver of that name.

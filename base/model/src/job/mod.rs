@@ -13,6 +13,7 @@ mod disconnect;
 mod empty_mounts;
 mod group;
 mod network;
+mod permissions;
 mod placement;
 mod policies;
 mod port_addresses;

@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use self::csi_plugins::PluginReport;
-use crate::driver::Isolation;
+use crate::driver::{Isolation, Permission};
 use crate::ids::{HostVolumeId, NodeId, RaftId, Secret, StateIndex};
 use crate::time::{Nanos, Timestamp};
 use crate::units::{MebiBytes, Mhz, Usage};
@@ -183,10 +183,15 @@ pub const DEFAULT_MAX_KILL_TIMEOUT: Nanos = Nanos::from_secs(30);
 pub const MAX_KILL_TIMEOUT_ATTRIBUTE: &str = "orch.max_kill_timeout";
 
 impl NodeDescription {
-    /// The longest `kill_timeout` that its tasks get. Clients of 0.2.0 do not say, so they count as having the default.
+    /// The longest `kill_timeout` that its tasks get.
     pub fn max_kill_timeout(&self) -> Nanos {
         let stated = self.attributes.get(MAX_KILL_TIMEOUT_ATTRIBUTE).and_then(|text| text.parse().ok());
         stated.unwrap_or(DEFAULT_MAX_KILL_TIMEOUT)
+    }
+
+    /// Whether its agent is of 0.3.0 or earlier, which servers refuse. 0.3.0 calls itself 0.2.0.
+    pub fn needs_upgrade(&self) -> bool {
+        matches!(self.version.as_str(), "0.1.0" | "0.2.0")
     }
 
     /// Whether a program in the node's `plugin_dir` runs the tasks of a driver.
@@ -206,6 +211,13 @@ impl NodeDescription {
             Some(built_in) if !self.has_driver_plugin(driver) => built_in.isolation,
             Some(_) | None => Isolation::None,
         }
+    }
+
+    /// Whether the node gives a permission to the tasks of a driver; `None` if it does not have the driver.
+    pub fn permits(&self, driver: &str, permission: Permission) -> Option<bool> {
+        let info = self.drivers.get(driver).filter(|info| info.detected)?;
+        let names = info.attributes.get(&Permission::attribute(driver));
+        Some(names.is_some_and(|names| names.split(',').any(|name| name == permission.name())))
     }
 
     /// The task that mounts the volumes of a plugin: the newest healthy one, or else the newest.

@@ -47,7 +47,6 @@ pub(super) async fn cause_of_failure(
     checks: &BTreeMap<String, CheckResult>,
 ) -> Option<Cause> {
     checks.values().find(|check| check.status == "failure")?;
-    // Servers of older releases do not explain.
     context.client.allocation_reasons(alloc_id).await.ok()?.cause
 }
 

@@ -77,7 +77,8 @@ impl LocalEngine {
         let engine = Some(Self(home.engine)).filter(|_| home.is_this_machine)?;
         if engine.ask(&["version"]).await.is_none() {
             terminal::err(format!(
-                "warning: `{} version` fails, so images are not built, and no volume of Compose is taken over",
+                "warning: `{} version` fails, so images are not built, no volume of Compose is taken over, and \
+                 containers of Compose that still write to the project's data go unnoticed",
                 home.engine.name()
             ));
             return None;
@@ -230,6 +231,16 @@ impl LocalEngine {
     /// Whether this machine's `engine` has a container of that name.
     pub(super) async fn has_container(engine: Engine, name: &str) -> bool {
         Self(engine).ask(&["container", "inspect", "--", name]).await.is_some()
+    }
+
+    /// The containers of this machine's `engine` that have the label, running or not, as `inspect` prints them.
+    pub(super) async fn containers_with_label(engine: Engine, label: &str) -> Vec<serde_json::Value> {
+        let ids = Self(engine).ask(&["ps", "--all", "--quiet", &format!("--filter=label={label}")]).await;
+        let Some(ids) = ids.filter(|ids| !ids.is_empty()) else { return Vec::new() };
+        let mut inspect = Command::new(engine.name());
+        let output = inspect.args(["container", "inspect", "--"]).args(ids.lines()).stdin(Stdio::null()).output().await;
+        // The command fails if a container is gone meanwhile, but still prints the others.
+        output.ok().and_then(|output| serde_json::from_slice(&output.stdout).ok()).unwrap_or_default()
     }
 
     /// Whether this machine's `engine` has a volume of that name, whichever node is the project's home.

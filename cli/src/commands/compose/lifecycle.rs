@@ -10,13 +10,13 @@ use orch_compose::{PROJECT_META, Project, mark_recreated};
 use orch_model::Job;
 use orch_model::job::JobStatus;
 
+use super::home::Home;
 use super::progress::{self, Goal};
-use super::project::{ProjectFlags, Selection};
-use super::running::{
-    Deployed, Instance, allocations, has_ended, instances_of, jobs_with_prefix, register, stored_jobs,
-};
-use super::{Services, report, run, volumes};
-use crate::commands::imported::secrets;
+use super::project::{ProjectFlags, Selection, TranslationFlags};
+use super::registration::{ensure_unchanged, register};
+use super::running::{Deployed, Instance, allocations, has_ended, instances_of, jobs_with_prefix, stored_jobs};
+use super::{Services, report, rivals, run, volumes};
+use crate::commands::imported::{self, secrets};
 use crate::context::Context;
 use crate::exit::{CommandResult, FAILURE, SUCCESS};
 use crate::retry;
@@ -149,12 +149,28 @@ pub(super) async fn stop_services(
         return stop_jobs(context, &deployed.jobs, grace).await;
     }
     // An attached `up` has read the job long ago.
-    let jobs = stored_jobs(context, &deployed.project).await?;
-    for job in jobs.iter().filter(|job| !job.stop && job.name == deployed.project.name()) {
+    let mut jobs = stored_jobs(context, &deployed.project).await?;
+    stop_groups(context, &deployed.project, &mut jobs, services, grace).await
+}
+
+/// Sets the count of `services` to 0, in the cluster and in `jobs`. Fails if the cluster no longer has `jobs` as they are.
+pub(super) async fn stop_groups(
+    context: &Context,
+    project: &Project,
+    jobs: &mut [Job],
+    services: &[String],
+    grace: Grace,
+) -> anyhow::Result<()> {
+    for job in jobs.iter_mut().filter(|job| job.name == project.name()) {
+        if job.stop {
+            ensure_unchanged(context, job).await?;
+            continue;
+        }
         let mut scaled = job.clone();
         scaled.task_groups.iter_mut().filter(|group| services.contains(&group.name)).for_each(|group| group.count = 0);
-        register(context, scaled, None).await?;
+        register(context, scaled.clone(), Some(job), None).await?;
         wait_ended(context, job, services.iter().map(String::as_str).collect(), grace).await?;
+        *job = scaled;
     }
     Ok(())
 }
@@ -167,6 +183,7 @@ pub(super) async fn start(context: &Context, services: &[String], flags: &Projec
     } else {
         flags.load_with(&Selection::named(services))?.services()
     };
+    refuse_rivals(context, &deployed, &wanted).await?;
     let mut ended = deployed.ended_services(context).await?;
     ended.retain(|service, has_failed| {
         services.is_empty() || services.contains(service) || *has_failed && wanted.contains(service)
@@ -186,7 +203,10 @@ pub(super) async fn start(context: &Context, services: &[String], flags: &Projec
             }
         }
         if job != *stored {
-            evaluations.push(register(context, job, None).await?);
+            // An earlier release has stored the job without modes, and a service that starts may be a second writer.
+            let shared = orch_import::volumes_of_several_groups(&deployed.jobs);
+            orch_import::state_several_writers(&mut job, &shared);
+            evaluations.push(register(context, job, Some(stored), None).await?);
         }
     }
     deployed.refresh(context).await?;
@@ -201,6 +221,17 @@ pub(super) async fn start(context: &Context, services: &[String], flags: &Projec
             FAILURE
         },
     )
+}
+
+async fn refuse_rivals(context: &Context, deployed: &Deployed, services: &[String]) -> anyhow::Result<()> {
+    let rivals = rivals::find(deployed.engine().unwrap_or_default(), &deployed.project, services).await;
+    // Only then the home node matters, which takes further rights to find.
+    if rivals.is_empty() {
+        return Ok(());
+    }
+    let existing = imported::volumes::list(context).await?;
+    let home = Home::choose(context, deployed, &TranslationFlags::default(), &existing).await?;
+    if home.is_this_machine { rivals::refuse(&rivals) } else { Ok(()) }
 }
 
 pub(super) async fn restart(context: &Context, services: &[String], flags: &ProjectFlags) -> CommandResult {

@@ -6,12 +6,15 @@ mod engine;
 mod exec;
 mod exits;
 mod home;
+mod input;
 mod lifecycle;
 mod logs;
 mod prepare;
 mod progress;
 mod project;
 mod ps;
+mod registration;
+mod rivals;
 mod run;
 mod running;
 mod up;
@@ -107,7 +110,7 @@ async fn dispatch(context: &Context, mut flags: ProjectFlags, verb: Verb) -> Com
     ensure!(namespace != "*", "a project is in one namespace: name it with -namespace");
     flags.namespace = if namespace == Namespace::DEFAULT { String::new() } else { namespace.to_owned() };
     match verb {
-        Verb::Up(verb) => up::run(context, &verb.add_to(&mut flags), &flags).await,
+        Verb::Up(verb) => Box::pin(up::run(context, &verb.add_to(&mut flags), &flags)).await,
         Verb::Down(verb) => lifecycle::down(context, &verb.add_to(&mut flags), &flags).await,
         Verb::Ps(verb) => ps::run(context, &verb.add_to(&mut flags), &flags).await,
         Verb::Logs(args) => logs::run(context, &args, &flags).await,

@@ -10,9 +10,9 @@ use orch_model::Job;
 use super::engine::{ImageFlags, LocalEngine};
 use super::home::{self, Home};
 use super::project::{Translation, TranslationFlags};
-use super::report;
 use super::running::Deployed;
 use super::volumes::find_missing;
+use super::{report, rivals};
 use crate::commands::imported::{secrets, volumes};
 use crate::context::Context;
 use crate::terminal;
@@ -38,6 +38,9 @@ pub(super) async fn prepare(
     let project = &deployed.project;
     let existing = volumes::list(context).await?;
     let home = Home::choose(context, deployed, flags, &existing).await?;
+    if home.is_this_machine {
+        rivals::refuse(&rivals::find(home.engine, project, &project.services()).await)?;
+    }
     options.engine = home.engine;
     options.home_node = Some(home.node.name.clone());
     options.is_home_remote = !home.is_this_machine;
@@ -87,7 +90,7 @@ impl Prepared {
         let Self { translation, existing, engine, home, changed_variables } = self;
         let missing = find_missing(context, &translation.conversion.volumes, &existing, &home, engine).await?;
         volumes::provide(context, missing, &existing, &|name, action| report(context, "Volume", name, action)).await?;
-        secrets::write(context, &changed_variables).await?;
+        secrets::write_unless_changed(context, &changed_variables).await?;
         Ok(translation)
     }
 }

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _};
+use std::os::fd::AsFd as _;
 
-use anyhow::{Context as _, anyhow, bail};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use orch_api::client::LogOptions;
 use orch_compose::{ConvertOptions, OneOff, Project, split_command};
 use orch_model::Job;
@@ -11,10 +12,12 @@ use orch_model::driver::Trait;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::engine::ImageFlags;
+use super::input::Input;
 use super::prepare::prepare;
 use super::progress::{self, Goal};
 use super::project::{ProjectFlags, Selection, TranslationFlags};
-use super::running::{Deployed, Instance, allocations, has_ended, instances_of, register};
+use super::registration::register;
+use super::running::{Deployed, Instance, allocations, has_ended, instances_of};
 use super::{lifecycle, up, volumes};
 use crate::commands::alloc::follow::{Destination, Tail};
 use crate::commands::alloc::logs::TaskLogs;
@@ -28,7 +31,7 @@ use crate::terminal;
 pub(super) struct RunArgs {
     /// Name of the service
     service: String,
-    /// Command to run in place of the service's, which gets no input
+    /// Command to run in place of the service's. It gets no input, so a file or a pipe with data is refused
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     command: Vec<String>,
     /// Set an environment variable, without a value to that of the shell; repeatable
@@ -65,6 +68,8 @@ pub(super) async fn run(context: &Context, args: RunArgs, flags: &ProjectFlags) 
     let entrypoint = entrypoint.map_err(|cause| anyhow!("-entrypoint: {cause}"))?;
     let service = std::slice::from_ref(&args.service);
     let mut deployed = Deployed::find(context, flags, service).await?;
+    // Only now: a Compose file may have been the input.
+    refuse_input(&args.service)?;
     let dependencies = deployed.project.dependencies(&args.service);
     if !args.no_deps && !start_missing(context, flags, &args, &mut deployed, &dependencies).await? {
         return Ok(FAILURE);
@@ -75,7 +80,7 @@ pub(super) async fn run(context: &Context, args: RunArgs, flags: &ProjectFlags) 
     let name = format!("{}{}", job_prefix(&deployed.project), &uuid::Uuid::new_v4().simple().to_string()[..8]);
     let one_off = OneOff {
         job: name.clone(),
-        service: args.service,
+        service: args.service.clone(),
         command: args.command,
         environment,
         entrypoint,
@@ -88,9 +93,17 @@ pub(super) async fn run(context: &Context, args: RunArgs, flags: &ProjectFlags) 
     let read = translation.jobs.into_iter().next().context("the service gives no job")?;
     let job = read.job.clone();
     let running = async {
-        let evaluation = register(context, read.job, Some(read.submission)).await?;
+        // A program such as `pg_dump` may have begun to write to the pipe meanwhile.
+        refuse_input(&args.service)?;
+        let evaluation = register(context, read.job, None, Some(read.submission)).await?;
         progress::wait_scheduled(context, &evaluation).await?;
-        attach(context, &job).await
+        let code = attach(context, &job).await?;
+        match Input::peek(io::stdin().as_fd()) {
+            Input::Nothing => {}
+            Input::Idle => terminal::err("note: the command has run without input, because `run` passes none on"),
+            Input::Data => bail!("the command has run without its input, which came late. {}", advice(&args.service)),
+        }
+        Ok(code)
     };
     let mut terminate = signal(SignalKind::terminate())?;
     let mut hang_up = signal(SignalKind::hangup())?;
@@ -103,6 +116,20 @@ pub(super) async fn run(context: &Context, args: RunArgs, flags: &ProjectFlags) 
     lifecycle::purge(context, &name).await?;
     secrets::delete(context, Vec::from_iter(deployed.project.items_of_run(&job))).await?;
     result
+}
+
+/// A restore such as `run db psql < dump.sql` must not succeed without having read anything.
+fn refuse_input(service: &str) -> anyhow::Result<()> {
+    let has_data = Input::peek(io::stdin().as_fd()) == Input::Data;
+    ensure!(!has_data, "`run` cannot pass its standard input to the command. {}", advice(service));
+    Ok(())
+}
+
+fn advice(service: &str) -> String {
+    format!(
+        "Use `orch compose exec -T {service} COMMAND < FILE` while the service is up. \
+         If the input is not meant for the command, add `< /dev/null`"
+    )
 }
 
 pub(super) fn job_prefix(project: &Project) -> String {

@@ -1,14 +1,12 @@
 //! What the cluster has of a project.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use orch_api::allocation::{AllocatedPortMapping, TaskState};
 use orch_api::client::QueryOptions;
-use orch_api::job::JobRegisterRequest;
-use orch_api::{AllocListStub, Allocation, JobListStub, JobSubmission};
+use orch_api::{AllocListStub, Allocation, JobListStub};
 use orch_compose::{CheckTiming, PROJECT_META, Project};
 use orch_import::Engine;
 use orch_model::Job;
@@ -16,9 +14,8 @@ use orch_model::allocation::{ClientStatus, DesiredStatus, TaskRunState};
 use orch_model::job::NetworkResource;
 
 use super::project::{ProjectFlags, Selection};
-use crate::commands::imported::registration_error;
 use crate::context::Context;
-use crate::{retry, terminal};
+use crate::retry;
 
 /// A project, with the jobs that `up` has made of it.
 pub(super) struct Deployed {
@@ -294,16 +291,4 @@ pub(super) struct PublishedPort {
     pub(super) open_at: String,
     pub(super) published: u64,
     pub(super) target: u64,
-}
-
-/// Registers a job, prints its warnings, and returns the ID of its evaluation.
-pub(super) async fn register(context: &Context, job: Job, submission: Option<JobSubmission>) -> anyhow::Result<String> {
-    let job = Arc::new(job);
-    let request = JobRegisterRequest { job: Some(Arc::clone(&job)), submission, ..JobRegisterRequest::default() };
-    let registered = retry::idempotent_write(async || context.client.register_job(&request).await).await;
-    let response = registered.map_err(|error| registration_error(error, &job))?;
-    if !response.warnings.is_empty() {
-        terminal::err(context.style.yellow(response.warnings.trim_end()));
-    }
-    Ok(response.eval_id)
 }

@@ -13,7 +13,8 @@ use super::lifecycle::Grace;
 use super::prepare::prepare;
 use super::progress::{self, Goal};
 use super::project::{ProjectFlags, Selection, Translation, TranslationFlags};
-use super::running::{Deployed, register};
+use super::registration::{ensure_unchanged, register};
+use super::running::Deployed;
 use super::{Services, lifecycle, logs, report, volumes};
 use crate::context::Context;
 use crate::exit::{CommandResult, FAILURE, INTERRUPTED, SUCCESS};
@@ -100,7 +101,7 @@ pub(super) async fn run(context: &Context, args: &UpArgs, flags: &ProjectFlags) 
     let options = args.options(&deployed.project, &Vec::from_iter(ended.into_keys()))?;
     let mut prepared = prepare(context, &deployed, &args.translation, &args.images, options).await?;
     if args.renew_anon_volumes {
-        volumes::discard_unnamed(context, &deployed, &mut prepared).await?;
+        volumes::discard_unnamed(context, &mut deployed, &mut prepared).await?;
     } else {
         volumes::check_unnamed(&deployed, &prepared)?;
     }
@@ -175,12 +176,14 @@ pub(super) async fn submit(
     let has_kept = |job: &Job| job.task_groups.iter().any(|group| kept.contains(&group.name));
     let mut evaluations = Vec::new();
     for read in translation.jobs {
-        evaluations.push(match deployed.jobs.iter().find(|stored| stored.name == read.job.name && has_kept(stored)) {
-            Some(stored) => register(context, with_other_groups(read.job, stored, kept), None).await?,
-            None => register(context, read.job, Some(read.submission)).await?,
+        let base = deployed.jobs.iter().find(|stored| stored.name == read.job.name);
+        evaluations.push(match base.filter(|stored| has_kept(stored)) {
+            Some(stored) => register(context, with_other_groups(read.job, stored, kept), base, None).await?,
+            None => register(context, read.job, base, Some(read.submission)).await?,
         });
     }
     for job in deployed.jobs.iter().filter(|job| !names.contains(&job.name) && !has_kept(job)) {
+        ensure_unchanged(context, job).await?;
         lifecycle::purge(context, job.id.as_str()).await?;
         report(context, "Job", &job.name, "Removed");
     }
@@ -209,8 +212,7 @@ fn with_other_groups(mut job: Job, stored: &Job, kept: &[String]) -> Job {
 async fn print_addresses(context: &Context, deployed: &Deployed) -> anyhow::Result<()> {
     let selected = deployed.project.services();
     for job in &deployed.jobs {
-        // Servers of older releases know no routes.
-        let routes = context.client.job_routes(job.id.as_str()).await.unwrap_or_default();
+        let routes = context.client.job_routes(job.id.as_str()).await?;
         for route in routes.iter().filter(|route| !route.service.is_empty() && selected.contains(&route.group)) {
             for url in &route.urls {
                 terminal::err(format!("   {} answers at {}", route.group, context.style.bold(url)));

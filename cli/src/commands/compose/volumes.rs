@@ -19,6 +19,7 @@ use super::report;
 use super::running::{Deployed, jobs_with_prefix};
 use crate::commands::imported::volumes::{Missing, delete_host_volume, list};
 use crate::commands::volume::spec::{self, VolumeSpec};
+use crate::commands::volume::{erasing_command, is_erased_by_deletion};
 use crate::context::Context;
 use crate::terminal;
 
@@ -113,7 +114,7 @@ pub(super) fn check_unnamed(deployed: &Deployed, prepared: &Prepared) -> anyhow:
 /// Stops the selected services that have unnamed volumes, and deletes those.
 pub(super) async fn discard_unnamed(
     context: &Context,
-    deployed: &Deployed,
+    deployed: &mut Deployed,
     prepared: &mut Prepared,
 ) -> anyhow::Result<()> {
     let project = &deployed.project;
@@ -122,7 +123,7 @@ pub(super) async fn discard_unnamed(
     let services = discarded.iter().filter_map(|volume| project.service_of_volume(&volume.name));
     let groups: BTreeSet<String> = services.map(|service| project.location(service).1.to_owned()).collect();
     if !groups.is_empty() {
-        lifecycle::stop_services(context, deployed, &Vec::from_iter(groups), Grace::default()).await?;
+        lifecycle::stop_groups(context, project, &mut deployed.jobs, &Vec::from_iter(groups), Grace::default()).await?;
     }
     for volume in &discarded {
         report(context, "Volume", &volume.name, &delete_host_volume(context, volume).await?);
@@ -153,6 +154,11 @@ pub(super) async fn delete(context: &Context, project: &Project, named: &[String
         };
         if let Some((_, user)) = others.iter().find(|(_, job)| mounts(job)) {
             terminal::err(format!(" ! Volume  {name}  Kept, because the job {:?} uses it", user.id.as_str()));
+            continue;
+        }
+        if is_erased_by_deletion(volume) {
+            let command = erasing_command(context, &volume.namespace, std::slice::from_ref(name));
+            terminal::err(format!(" ! Volume  {name}  Kept, because it has no trash. To erase it: {command}"));
             continue;
         }
         report(context, "Volume", name, &delete_host_volume(context, volume).await?);

@@ -1,15 +1,15 @@
 //! The variables from which tasks get their secrets.
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use orch_api::Variable;
-use orch_api::client::QueryOptions;
+use orch_api::client::{QueryOptions, VariableWritten};
 use orch_import::Secrets;
 
 use crate::context::Context;
 use crate::output::shell_word;
 use crate::retry;
 
-/// The variables that differ from the stored ones. Fails if an external secret is missing.
+/// The variables that differ from the stored ones, each with the stored index. Fails if an external secret is missing.
 pub(crate) async fn find_changed(context: &Context, wanted: &[Secrets]) -> anyhow::Result<Vec<Variable>> {
     let mut changed = Vec::new();
     for Secrets { path, items, external } in wanted {
@@ -24,7 +24,8 @@ pub(crate) async fn find_changed(context: &Context, wanted: &[Secrets]) -> anyho
         let mut merged = stored.items.clone();
         merged.extend(items.clone());
         if merged != stored.items {
-            changed.push(Variable { path: path.clone(), items: merged, ..Variable::default() });
+            let modify_index = stored.modify_index;
+            changed.push(Variable { path: path.clone(), items: merged, modify_index, ..Variable::default() });
         }
     }
     Ok(changed)
@@ -34,6 +35,22 @@ pub(crate) async fn write(context: &Context, variables: &[Variable]) -> anyhow::
     for variable in variables {
         let written = retry::idempotent_write(async || context.client.put_variable(variable, None).await).await;
         written.with_context(|| format!("cannot write the variable {}", variable.path))?;
+    }
+    Ok(())
+}
+
+/// Writes the result of [`find_changed`]. Fails at a variable that another command has changed since.
+pub(crate) async fn write_unless_changed(context: &Context, variables: &[Variable]) -> anyhow::Result<()> {
+    for variable in variables {
+        let Variable { path, items, modify_index, .. } = variable;
+        let put = async || context.client.put_variable(variable, Some(*modify_index)).await;
+        let written =
+            retry::idempotent_write(put).await.with_context(|| format!("cannot write the variable {path}"))?;
+        if let VariableWritten::Conflict(_) = written {
+            // An attempt whose response was lost may have succeeded.
+            let is_written = read(context, path).await?.items == *items;
+            ensure!(is_written, "the variable {path} is locked, or has changed while this command ran: run it again");
+        }
     }
     Ok(())
 }

@@ -26,7 +26,7 @@ pub(crate) enum IntentionCommand {
     Check(IntentionCheckArgs),
     /// List the intentions whose destination is in the namespace
     List(IntentionListArgs),
-    /// Delete the intentions of a source and a destination
+    /// Delete an intention of a source and a destination
     Delete(IntentionDeleteArgs),
     /// Replace all intentions of a destination by a service-intentions entry of Consul
     Apply(IntentionApplyArgs),
@@ -87,9 +87,12 @@ pub(crate) struct IntentionListArgs {
 pub(crate) struct IntentionDeleteArgs {
     #[command(flatten)]
     pair: PairArgs,
-    /// Only the intention with exactly these ports; may be repeated
+    /// The ports of the intention; may be repeated; default: the intention for all ports
     #[arg(long, value_name = "port", value_delimiter = ',')]
     port: Vec<u16>,
+    /// Delete every intention of the source and the destination, whatever its ports
+    #[arg(long, conflicts_with = "port")]
+    all: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -152,8 +155,19 @@ async fn list(context: &Context, args: IntentionListArgs) -> CommandResult {
 
 async fn delete(context: &Context, args: IntentionDeleteArgs) -> CommandResult {
     let (source, destination) = args.pair.names(context);
+    if args.all {
+        context.client.delete_intentions(&source, &destination).await?;
+        terminal::line("Intentions deleted.");
+        return Ok(SUCCESS);
+    }
     context.client.delete_intention(&source, &destination, &args.port).await?;
     terminal::line("Intention deleted.");
+    // A token may write intentions without the right to list them.
+    let listed = context.client.in_namespace(destination.namespace.as_str()).intentions(&QueryOptions::default()).await;
+    let stored = listed.map(|(stored, _)| stored).unwrap_or_default();
+    for other in stored.iter().filter(|other| other.source == source && other.destination == destination) {
+        terminal::line(format!("Still in force: {other}"));
+    }
     Ok(SUCCESS)
 }
 

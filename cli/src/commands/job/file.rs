@@ -1,11 +1,12 @@
 //! Reads job files: HCL with variables, or the JSON of the API.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use anyhow::{Context as _, bail};
 use orch_api::JobSubmission;
-use orch_jobspec::{Diagnostic, FileAccess, ParseOptions, Source, Variables, check};
+use orch_hcl::{Labels, Scope, UnknownRoots};
+use orch_jobspec::{Diagnostic, Diagnostics, FileAccess, ParseOptions, Source, Variables, check};
 use orch_model::Job;
 use orch_model::admission::AdmissionContext;
 
@@ -75,7 +76,7 @@ impl JobFileArgs {
 
     /// Reads and checks the job. Prints warnings on standard error.
     ///
-    /// Mistakes in the file are returned as [`Diagnostics`](orch_jobspec::Diagnostics).
+    /// Mistakes in the file are returned as [`Diagnostics`].
     pub(crate) fn read(&self) -> anyhow::Result<ReadJob> {
         let source = spec_file::read(&self.path)?;
         let mut read = if self.json {
@@ -153,7 +154,6 @@ pub(crate) fn read_with(source: Source, options: ParseOptions) -> anyhow::Result
 }
 
 fn read_hcl(source: Source, options: ParseOptions, path: PathBuf) -> anyhow::Result<ReadJob> {
-    let text = source.text().to_owned();
     let drivers = orch_model::driver::names();
     // Servers check the limits of their cluster themselves, and may know keys that this version does not.
     let context = AdmissionContext {
@@ -164,7 +164,7 @@ fn read_hcl(source: Source, options: ParseOptions, path: PathBuf) -> anyhow::Res
         servers_decide: true,
         ..AdmissionContext::new(&drivers)
     };
-    let checked = check(source, &options, &context);
+    let checked = check(source.clone(), &options, &context);
     let mut advice = checked.diagnostics.to_vec();
     let (job, warnings) = match checked.parsed {
         Some(parsed) if !checked.diagnostics.has_errors() => {
@@ -177,15 +177,49 @@ fn read_hcl(source: Source, options: ParseOptions, path: PathBuf) -> anyhow::Res
         }
         _ => return Err(checked.diagnostics.into()),
     };
-    let Variables { flags, files, .. } = options.variables;
+    let Variables { environment, flags, files, .. } = options.variables;
+    let mut variable_flags = used_environment(environment, &source, &files)?;
+    variable_flags.extend(flags);
     let submission = JobSubmission {
-        source: text,
+        source: source.text().to_owned(),
         format: "hcl2".to_owned(),
-        variable_flags: flags.into_iter().collect(),
+        variable_flags,
         variables: files.iter().map(Source::text).collect::<Vec<_>>().join("\n"),
         ..JobSubmission::default()
     };
     Ok(ReadJob { job, submission, path, advice, doubts: checked.doubts.into_vec(), warnings })
+}
+
+/// The values of `environment` for variables that `job` declares and that none of `files` sets.
+///
+/// A submission stores them as flags. Those override files, and everyone who may read the job can read them.
+fn used_environment(
+    environment: Vec<(String, String)>,
+    job: &Source,
+    files: &[Source],
+) -> Result<BTreeMap<String, String>, Diagnostics> {
+    if environment.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    let scope = Scope::new(UnknownRoots::KeepLiteral, FileAccess::Disabled);
+    // The parser has reported the mistakes in these files.
+    let ignored = Diagnostics::new();
+    let job = orch_hcl::parse(job.clone())?;
+    let mut top = job.reader(&scope, &ignored);
+    let mut names = BTreeSet::new();
+    for block in top.blocks_with("variable", Labels::Exactly(&["name"])) {
+        names.insert(block.label(0).to_owned());
+    }
+    for block in top.blocks("variables") {
+        names.extend(block.attributes().into_iter().map(|(name, ..)| name));
+    }
+    for file in files {
+        let file = orch_hcl::parse(file.clone())?;
+        for (name, _) in file.reader(&scope, &ignored).attributes() {
+            names.remove(&name);
+        }
+    }
+    Ok(environment.into_iter().filter(|(name, _)| names.contains(name)).collect())
 }
 
 /// HCL variables from the environment: `ORCH_VAR_name`, else `NOMAD_VAR_name`.
@@ -206,6 +240,39 @@ fn hcl_variables(vars: impl Iterator<Item = (String, String)>) -> Vec<(String, S
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn pairs<T: FromIterator<(String, String)>>(pairs: &[(&str, &str)]) -> T {
+        pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+    }
+
+    #[test]
+    fn a_submission_has_the_values_from_the_environment_that_the_job_uses_and_no_others() {
+        let text = r#"
+            variable "db" { default = "test" }
+            variable "in_hcl" {}
+            variable "in_json" {}
+            variable "in_flag" {}
+            variables { short = "test" }
+            job "web" {
+              task "app" {
+                driver = "raw_exec"
+                config {
+                  command = "echo"
+                  args    = [var.db, var.in_hcl, var.in_json, var.in_flag, var.short]
+                }
+              }
+            }"#;
+        let names = ["db", "in_hcl", "in_json", "in_flag", "short", "of_another_job"];
+        let variables = Variables {
+            environment: pairs(&names.map(|name| (name, "environment"))),
+            files: vec![Source::new("a.hcl", r#"in_hcl = "file""#), Source::new("b.json", r#"{"in_json": "file"}"#)],
+            flags: pairs(&[("in_flag", "flag")]),
+            allow_undeclared: false,
+        };
+        let read = read_with(Source::new("web.hcl", text), ParseOptions { variables, ..ParseOptions::default() });
+        let expected: BTreeMap<_, _> = pairs(&[("db", "environment"), ("in_flag", "flag"), ("short", "environment")]);
+        assert_eq!(read.unwrap().submission.variable_flags, expected);
+    }
 
     #[test]
     fn orch_var_wins_over_nomad_var() {

@@ -1,7 +1,7 @@
 //! `orch job logs`.
 
 use anyhow::Context as _;
-use orch_api::client::{Error, JobLogLines, JobLogOptions};
+use orch_api::client::{JobLogLines, JobLogOptions};
 use orch_api::job_logs::MAX_TAIL;
 
 use super::children;
@@ -84,15 +84,12 @@ async fn show(context: &Context, args: &JobLogsArgs) -> anyhow::Result<()> {
     let job = if args.is_search() { found.id } else { newest_descendant(&context, found.id).await? };
     let needs_merged_log = args.is_search() || args.timestamps;
     let mut log = match context.client.job_logs(&job, &args.options()).await {
-        // Older servers do not know the route.
+        // The error for one allocation says why there is no output.
         Err(error) if error.is_not_found() && !needs_merged_log => return show_one(&context, &job, args).await,
-        Err(Error::Status { message, .. }) if message == "Not Found" => {
-            anyhow::bail!("-since, -grep and -timestamps need a newer orch on the servers")
-        }
         log => log?,
     };
     let past = PastLines::read(&mut log).await?;
-    // The log of one allocation can be read from older nodes too, and its errors say why there is no output.
+    // The errors for one allocation say why there is no output.
     if past.lines.is_empty() && !needs_merged_log && (!args.follow || !past.errors.is_empty()) {
         drop(log);
         let shown = show_one(&context, &job, args).await;
@@ -120,7 +117,7 @@ async fn print(past: PastLines, mut log: JobLogLines, args: &JobLogsArgs) -> any
 
 /// Prints the logs of one allocation: a crashed allocation, or else the newest.
 async fn show_one(context: &Context, job: &str, args: &JobLogsArgs) -> anyhow::Result<()> {
-    // Servers of older releases do not explain.
+    // The token may read logs, but not the job.
     let cause = context.client.job_reasons(job).await.ok().and_then(|reasons| reasons.cause);
     let (context, alloc) = match cause.filter(|cause| cause.has_exited && args.group.is_none()) {
         Some(cause) => target::allocation(context, &cause.allocation, false, None).await?,

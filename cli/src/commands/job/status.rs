@@ -100,7 +100,7 @@ async fn detail(context: &Context, args: &JobStatusArgs, given: &str) -> Command
         return Ok(SUCCESS);
     }
     let mut overview = overview(&job);
-    // Servers of older releases do not explain the state.
+    // A server of Nomad does not explain the state.
     let reasons = context.client.job_reasons(&found.id).await.ok();
     if let Some(reasons) = &reasons {
         overview

@@ -48,6 +48,9 @@ pub(super) struct DeleteArgs {
     /// Also delete the volumes of the claims and StatefulSets; host volumes go into the trash
     #[arg(long)]
     volumes: bool,
+    /// Let -volumes erase those that have no trash, such as CSI volumes
+    #[arg(long, requires = "volumes")]
+    now: bool,
 }
 
 /// By namespace, in the order in which their locks are taken.
@@ -85,14 +88,16 @@ impl DiffArgs {
             let options = Options { may_wait: true, ..self.translation.options() };
             orch_kube::translate(objects, name, &options).map_err(|messages| refusal(&messages))?;
         }
-        let request = |given| Request {
+        let mut repeated = self.input.render_again(scope, &self.translation, occasion)?;
+        let mut request = |namespace: &str, given| Request {
             given,
+            repeated: repeated.remove(namespace).unwrap_or_default(),
             has_driver: self.translation.driver.is_some(),
             pruned_app: self.input.app.clone().filter(|_| self.prune),
             options: self.translation.options(),
             ..Request::default()
         };
-        Ok((by_namespace.into_iter().map(|(name, given)| (name, request(given))).collect(), missing))
+        Ok((by_namespace.into_iter().map(|(name, given)| (name.clone(), request(&name, given))).collect(), missing))
     }
 }
 
@@ -220,7 +225,10 @@ pub(super) async fn delete(scope: &Scope, args: DeleteArgs) -> CommandResult {
         let name = name.with_context(|| format!("name the objects of the kind {}", kind.name()))?;
         requests.entry(own.to_owned()).or_default().deleted.push(ObjectId::new(kind, name));
     }
-    requests.values_mut().for_each(|request| request.deletes_volumes = args.volumes);
+    for request in requests.values_mut() {
+        request.deletes_volumes = args.volumes;
+        request.may_erase_volumes = args.now;
+    }
     carry_out(&scope.context, requests).await.map(|_| SUCCESS)
 }
 

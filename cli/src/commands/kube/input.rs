@@ -104,16 +104,37 @@ impl InputFlags {
         self.chart.as_ref().and(self.app.as_deref())
     }
 
-    pub(super) fn read(&self, scope: &Scope, flags: &TranslationFlags, occasion: Occasion) -> anyhow::Result<Input> {
-        ensure!(!self.is_empty(), "name the manifests with -f, -k or -chart");
-        let own = scope.context.namespace();
+    fn reader(&self, flags: &TranslationFlags) -> Reader {
         let settings = Settings {
             app: self.app.clone().unwrap_or_default(),
             engine: flags.driver.map(Engine::from).unwrap_or_default(),
             ignored: flags.ignore.clone(),
             revision: 0,
         };
-        let mut reader = Reader::new(settings, &flags.options());
+        Reader::new(settings, &flags.options())
+    }
+
+    /// The objects of a second rendering of the chart, by namespace. They show which values it generates.
+    pub(super) fn render_again(
+        &self,
+        scope: &Scope,
+        flags: &TranslationFlags,
+        occasion: Occasion,
+    ) -> anyhow::Result<BTreeMap<String, Vec<Object>>> {
+        let own = scope.context.namespace();
+        let mut reader = self.reader(flags);
+        self.render_into(&mut reader, own, occasion)?;
+        let mut by_namespace: BTreeMap<String, Vec<Object>> = BTreeMap::new();
+        for object in reader.finish().map_err(|messages| refusal(&messages))?.0 {
+            by_namespace.entry(object.namespace.as_deref().unwrap_or(own).to_owned()).or_default().push(object);
+        }
+        Ok(by_namespace)
+    }
+
+    pub(super) fn read(&self, scope: &Scope, flags: &TranslationFlags, occasion: Occasion) -> anyhow::Result<Input> {
+        ensure!(!self.is_empty(), "name the manifests with -f, -k or -chart");
+        let own = scope.context.namespace();
+        let mut reader = self.reader(flags);
         self.read_into(&mut reader, own, occasion)?;
         let (objects, warnings) = reader.finish().map_err(|messages| refusal(&messages))?;
         // A pipe from a program that has failed is empty, and `-prune` would take that for an empty application.
@@ -158,6 +179,10 @@ impl InputFlags {
         if let Some(directory) = &self.kustomize {
             reader.read("kustomize build", &output_of(Command::new("kustomize").args(["build", "--"]).arg(directory))?);
         }
+        self.render_into(reader, namespace, occasion)
+    }
+
+    fn render_into(&self, reader: &mut Reader, namespace: &str, occasion: Occasion) -> anyhow::Result<()> {
         if let Some(chart) = &self.chart {
             let release = self.app.as_deref().context("-chart needs -app, for the name of the release")?;
             let mut helm = Command::new("helm");

@@ -23,12 +23,16 @@ use crate::terminal;
 #[derive(Default)]
 pub(super) struct Request {
     pub(super) given: Vec<Object>,
+    /// The objects of a second rendering, if some of `given` come from a chart.
+    pub(super) repeated: Vec<Object>,
     /// Whether the user has chosen their driver.
     pub(super) has_driver: bool,
     pub(super) deleted: Vec<ObjectId>,
     /// The app whose other objects are deleted too.
     pub(super) pruned_app: Option<String>,
     pub(super) deletes_volumes: bool,
+    /// Whether that includes volumes without a trash.
+    pub(super) may_erase_volumes: bool,
     pub(super) options: Options,
 }
 
@@ -74,7 +78,7 @@ impl Plan {
     pub(super) async fn new(context: &Context, request: Request) -> anyhow::Result<Self> {
         let stored = store::read(context).await?;
         let options = request.options.clone();
-        let deletes_volumes = request.deletes_volumes;
+        let Request { deletes_volumes, may_erase_volumes, .. } = request;
         let (entries, verdicts) = merge(context, &stored, request).await?;
         let translation = translate(context, &entries, options).await?;
         print_warnings(&translation.warnings);
@@ -125,6 +129,8 @@ impl Plan {
                 terminal::err(
                     "No applied claim is among these objects. Those deleted earlier need `orch volume delete`",
                 );
+            } else if !may_erase_volumes {
+                volumes::refuse_erasure(context, &plan.removed_volumes).await?;
             }
         }
         Ok(Self { verdicts, entries, ..plan })
@@ -137,7 +143,8 @@ async fn merge(
     stored: &Entries,
     request: Request,
 ) -> anyhow::Result<(Entries, Vec<(ObjectId, Verdict)>)> {
-    let Request { given, has_driver, deleted, pruned_app, .. } = request;
+    let Request { mut given, repeated, has_driver, deleted, pruned_app, .. } = request;
+    release::keep_generated(stored, &mut given, repeated);
     let is_new_workload = |object: &Object| object.id.kind.is_workload() && !stored.contains_key(&object.id);
     let usual_engine =
         if !has_driver && given.iter().any(is_new_workload) { usual_engine(context).await } else { Engine::Docker };

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use orch_kube::ObjectId;
+use orch_kube::{KeptKey, Object, ObjectId};
 
 use super::follow::{BatchState, batch_state};
 use super::store::{Entries, Entry};
 use crate::context::Context;
+use crate::terminal;
 
 /// Whether a job of the app has been submitted, and no hook of its installation has yet to succeed.
 pub(super) async fn is_installed(context: &Context, stored: &Entries, app: &str) -> anyhow::Result<bool> {
@@ -17,6 +18,25 @@ pub(super) async fn is_installed(context: &Context, stored: &Entries, app: &str)
         }
     }
     Ok(submitted().next().is_some())
+}
+
+/// Gives the Secrets in `given` the stored values of the keys that their chart generates, and says so.
+pub(super) fn keep_generated(stored: &Entries, given: &mut [Object], repeated: Vec<Object>) {
+    let stored: Vec<&Object> = stored.values().map(|entry| &entry.object).collect();
+    let kept = orch_kube::keep_generated(given, repeated, &stored);
+    for of_secret in kept.chunk_by(|one, other| one.secret == other.secret) {
+        let keys: Vec<&str> = of_secret.iter().map(|kept| kept.key.as_str()).collect();
+        terminal::err(format!(
+            "note: {} keeps its stored {}, which the chart generates anew each time. A value that you set for the chart replaces it",
+            of_secret[0].secret,
+            keys.join(", ")
+        ));
+    }
+    for KeptKey { secret, key, .. } in kept.iter().filter(|kept| kept.hides_change) {
+        terminal::err(format!(
+            "warning: the chart also changes other text in {key} of {secret}, and that is not applied: set the generated part in its values"
+        ));
+    }
 }
 
 /// Gives the hooks in `given` the revision of their app, and keeps the objects that only an installation writes.

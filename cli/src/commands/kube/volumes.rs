@@ -12,6 +12,7 @@ use orch_kube::{ClaimedVolume, Translation};
 use orch_model::node::NodeStatus;
 
 use crate::commands::imported::volumes::{self, Missing};
+use crate::commands::volume::is_erased_by_deletion;
 use crate::commands::volume::spec::{self, VolumeSpec};
 use crate::context::Context;
 use crate::terminal;
@@ -45,6 +46,13 @@ impl Existing {
             .chain(self.of_plugins.iter().map(String::as_str))
             .filter(is_meant)
             .collect()
+    }
+
+    /// The names of the volumes whose data is erased with these claims.
+    fn without_trash(&self, claims: &[ClaimedVolume]) -> Vec<&str> {
+        let names = claims.iter().filter(|claim| !claim.is_retained).flat_map(|claim| self.of_claim(claim));
+        let on_host = |name: &str| self.on_hosts.iter().find(|volume| volume.name == name);
+        names.filter(|name| on_host(name).is_none_or(is_erased_by_deletion)).collect()
     }
 }
 
@@ -166,6 +174,18 @@ async fn node_of(context: &Context, volume: &str, host: Option<&String>) -> anyh
     }
 }
 
+/// Fails if [`delete`] would erase data, instead of moving it into a trash.
+pub(super) async fn refuse_erasure(context: &Context, claims: &[ClaimedVolume]) -> anyhow::Result<()> {
+    let existing = Existing::read(context).await?;
+    let erased = existing.without_trash(claims);
+    ensure!(
+        erased.is_empty(),
+        "nothing is deleted, because these volumes have no trash: {}. To erase their data for good, repeat the command with -now",
+        erased.join(", ")
+    );
+    Ok(())
+}
+
 /// The jobs that have mounted them must have ended.
 pub(super) async fn delete(context: &Context, claims: &[ClaimedVolume]) -> anyhow::Result<()> {
     let existing = Existing::read(context).await?;
@@ -191,4 +211,31 @@ pub(super) async fn delete(context: &Context, claims: &[ClaimedVolume]) -> anyho
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use orch_kube::{Kind, ObjectId};
+
+    use super::*;
+
+    #[test]
+    fn only_the_volumes_of_csi_plugins_and_programs_are_erased_with_their_claims() {
+        let on_host = |(name, plugin): (&str, &str)| HostVolumeStub {
+            name: name.into(),
+            plugin_id: plugin.into(),
+            ..HostVolumeStub::default()
+        };
+        let existing = Existing {
+            on_hosts: [("made", "mkdir"), ("registered", ""), ("program", "lvm")].map(on_host).into(),
+            of_plugins: ["csi", "retained", "unrelated"].map(String::from).into(),
+        };
+        let claims = ["made", "registered", "program", "csi", "retained"].map(|name| ClaimedVolume {
+            owner: ObjectId::new(Kind::PersistentVolumeClaim, name),
+            name: name.into(),
+            is_per_instance: false,
+            is_retained: name == "retained",
+        });
+        assert_eq!(existing.without_trash(&claims), ["program", "csi"]);
+    }
 }

@@ -101,7 +101,7 @@ impl Migration<'_> {
         }
         if token_type.is_some() && !target_has_acl {
             terminal::err(
-                "Warning: unlike Nomad, orch has no access control, so anybody can read the copied variables.",
+                "Warning: unlike Nomad, orch has no access control, so each of its users can read the copied variables.",
             );
         }
         if token_type.as_ref().is_some_and(|token_type| token_type != "management") {

@@ -95,12 +95,7 @@ pub(crate) async fn run(context: &Context, args: NodeDrainArgs) -> CommandResult
 }
 
 async fn preview(context: &Context, id: &str, spec: DrainSpec) -> CommandResult {
-    let preview = match retry::read(async || context.client.preview_drain(id, spec.clone()).await).await {
-        Ok(preview) => preview,
-        // The node was found a moment ago, so it is the route that is missing.
-        Err(error) if error.is_not_found() => bail!("The server is too old to preview a drain; nothing was changed"),
-        Err(error) => return Err(error.into()),
-    };
+    let preview = retry::read(async || context.client.preview_drain(id, spec.clone()).await).await?;
     let mut table = Table::new(["Job ID", "Namespace", "Task Group", "Outcome", "Nodes", "Description"]);
     for DrainMove { namespace, job_id, group, outcome, nodes, text, count: _ } in preview.moves {
         table.row([job_id, namespace, group, outcome.to_string(), node_names(&nodes.unwrap_or_default()), text]);

@@ -32,9 +32,6 @@ pub(crate) async fn run(context: &Context, args: NodeJoinTokenArgs) -> CommandRe
     let NodeJoinTokenArgs { server, client, ttl, uses, pool, name } = args;
     let request = JoinTokenRequest { server, client, ttl, uses, node_pool: pool, agent_name: name };
     let created = context.client.create_join_token(&request).await?;
-    if server && client && !created.admits_both {
-        anyhow::bail!("the servers are too old for a token that admits both roles: upgrade all of them first");
-    }
     terminal::line(created.token);
     Ok(SUCCESS)
 }

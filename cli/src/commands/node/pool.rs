@@ -121,7 +121,7 @@ pub(super) async fn run(context: &Context, command: NodePoolCommand) -> CommandR
         NodePoolCommand::Info(args) => {
             let pool = resolve::node_pool(context, &args.pool).await?;
             terminal::out(if args.format.is_requested() { args.format.render(&pool)? } else { detail(&pool) });
-            // Older servers, and servers without a leader, cannot tell.
+            // Servers without a leader cannot tell.
             if !args.format.is_requested()
                 && let Ok(Some(scaling)) = context.client.node_pool_scaling(&pool.name).await
             {

@@ -66,12 +66,9 @@ pub(crate) enum OperatorCommand {
         #[command(subcommand)]
         command: keyring::RootCommand,
     },
-    /// Manage the connections between agents
-    Rpc {
-        #[command(subcommand)]
-        command: secure::RpcCommand,
-    },
-    /// Close the cluster: requests and new agents need a token from then on; run it on a server
+    /// Print the owner's token of a private cluster, for other machines and programs; run it on a server
+    OwnerToken,
+    /// Secure the cluster: policies divide the rights among tokens from then on; run it on a server
     Secure,
     /// Show and change the scheduler configuration
     Scheduler {
@@ -123,7 +120,7 @@ pub(crate) async fn run(context: &Context, command: OperatorCommand) -> CommandR
         OperatorCommand::Metrics(args) => metrics::run(context, args).await,
         OperatorCommand::Raft { command } => raft(context, command).await,
         OperatorCommand::Root { command } => keyring::run(context, command).await,
-        OperatorCommand::Rpc { command } => secure::rpc(context, command).await,
+        OperatorCommand::OwnerToken => secure::owner_token(context).await,
         OperatorCommand::Secure => secure::close(context).await,
         OperatorCommand::Scheduler { command } => scheduler::run(context, command).await,
         OperatorCommand::Snapshot { command } => snapshot::run(context, command).await,

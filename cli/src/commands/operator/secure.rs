@@ -1,22 +1,13 @@
-//! `orch operator secure` and `orch operator rpc`.
+//! `orch operator secure` and `orch operator owner-token`.
 
-use clap::Subcommand;
 use orch_api::mesh::MeshEdge;
 
-use super::keyring::advise_recovery_key;
 use crate::commands::acl;
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::output::DataFormat;
 use crate::output::Table;
 use crate::{retry, terminal};
-
-#[derive(Debug, Subcommand)]
-#[command(defer = true, disable_help_subcommand = true)]
-pub(crate) enum RpcCommand {
-    /// Refuse agents of 0.1.0, which connect in plain text
-    RequireTls,
-}
 
 pub(super) async fn close(context: &Context) -> CommandResult {
     let crossing = calls_between_namespaces(context).await;
@@ -60,7 +51,25 @@ pub(super) async fn close(context: &Context) -> CommandResult {
     for MeshEdge { source, destination, .. } in crossing {
         terminal::err(format!("  {source} => {destination}"));
     }
-    advise_recovery_key();
+    print_recovery_key(context, closed.token.secret_id.reveal()).await;
+    Ok(SUCCESS)
+}
+
+/// Securing replaces the key that recovery keys open. A failure here must not look like a failure to secure the cluster.
+async fn print_recovery_key(context: &Context, token: &str) {
+    match context.client.with_token(token).create_recovery_key(true).await {
+        Ok(key) => terminal::line(format!(
+            "\nKeep this recovery key apart from the backups. They cannot restore secrets without it, and it is not shown \
+             again:\n\n{key}"
+        )),
+        Err(error) => {
+            terminal::err(format!("\nNo recovery key was made (`orch operator keyring recovery-key`): {error}"))
+        }
+    }
+}
+
+pub(super) async fn owner_token(context: &Context) -> CommandResult {
+    terminal::line(context.client.owner_token().await?.secret_id.reveal());
     Ok(SUCCESS)
 }
 
@@ -72,11 +81,4 @@ async fn calls_between_namespaces(context: &Context) -> Vec<MeshEdge> {
         edge.denials == 0 && !["", &edge.destination.namespace].contains(&edge.source.namespace.as_str())
     });
     edges
-}
-
-pub(super) async fn rpc(context: &Context, command: RpcCommand) -> CommandResult {
-    let RpcCommand::RequireTls = command;
-    retry::idempotent_write(async || context.client.require_certificates().await).await?;
-    terminal::line("Connections in plain text are refused from now on");
-    Ok(SUCCESS)
 }

@@ -116,7 +116,7 @@ impl View {
         Ok(rows)
     }
 
-    /// A list is shown without figures if they are late, or if the agent is too old to have them.
+    /// A list is shown without figures if they are late.
     async fn add_usage(&self, client: &Client, options: &QueryOptions, rows: &mut [Row]) {
         let read = async {
             match self {

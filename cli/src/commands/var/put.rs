@@ -1,7 +1,7 @@
 //! `orch var put`.
 
 use std::collections::BTreeMap;
-use std::io::{IsTerminal as _, Read as _};
+use std::io::Read as _;
 
 use anyhow::{Context as _, bail};
 use orch_api::Variable;
@@ -25,7 +25,7 @@ pub(crate) struct VarPutArgs {
     /// Format of the specification [default: by the extension of the file, else json]
     #[arg(long = "in", value_name = "format")]
     input: Option<SpecFormat>,
-    /// Format of the output [default: none on a terminal, else json]
+    /// Also print the variable, with its values, in this format [default: none]
     #[arg(long, value_name = "format")]
     out: Option<Format>,
     /// Go template for -out go-template, which sees the fields of the JSON
@@ -73,19 +73,14 @@ pub(super) async fn run(context: &Context, args: VarPutArgs) -> CommandResult {
             return Ok(FAILURE);
         }
     };
-    if written.readers.is_none() && !args.reader.is_empty() {
-        bail!("the variable was written without its readers, because the servers are too old for them");
-    }
     args.ui.open(&context, Page::Variable(&written.path));
     let keys = replaced.iter().flat_map(|replaced| replaced.items.keys());
     let dropped: Vec<_> = keys.filter(|key| !variable.items.contains_key(*key)).collect();
     if !dropped.is_empty() {
         terminal::err(format!("Dropped the items {dropped:?}; -merge keeps items that are not given"));
     }
-    // A change of the readers alone must not put the stored secrets into a log.
-    let names_readers = !args.reader.is_empty() || !args.remove_reader.is_empty();
-    let is_quiet = std::io::stdout().is_terminal() || args.items.is_empty() && names_readers;
-    let default = if args.template.is_none() && is_quiet { Format::None } else { Format::Json };
+    // Unlike Nomad, also into a pipe: that may be the log of a CI job.
+    let default = if args.template.is_some() { Format::GoTemplate } else { Format::None };
     match args.out.unwrap_or(default) {
         Format::None => {
             let verb = if written.create_index == written.modify_index { "Created" } else { "Updated" };
@@ -154,6 +149,7 @@ fn variable_of(args: &VarPutArgs) -> anyhow::Result<Variable> {
     let mut items = args.items.iter().peekable();
     let mut variable = match spec_file(&args.target) {
         Some(file) => spec::read(&file, args.input)?,
+        None if args.target.contains('=') => bail!("the first argument is the path of the variable, not an item"),
         None => {
             let file = items.next_if(|item| spec_file(item).is_some());
             let spec = file.and_then(|item| spec_file(item)).map(|file| spec::read(&file, args.input)).transpose()?;
@@ -196,7 +192,10 @@ fn set_items<'a>(items: &mut BTreeMap<String, String>, given: impl Iterator<Item
                 text
             }
             value => match value.strip_prefix('@') {
-                Some(file) => std::fs::read_to_string(file).with_context(|| format!("cannot read {file}"))?,
+                // The name may be a secret that begins with @.
+                Some(file) => std::fs::read_to_string(file).with_context(|| {
+                    format!("cannot read the file of {key:?}; write \\@ if its value begins with @")
+                })?,
                 // Nomad's escape for a value that begins with @.
                 None => value.strip_prefix('\\').filter(|rest| rest.starts_with('@')).unwrap_or(value).to_owned(),
             },
@@ -250,5 +249,25 @@ mod tests {
         let error = parsed("app", &["hunter2"]).unwrap_err().to_string();
         assert!(error.contains("key=value") && !error.contains("hunter2"), "{error}");
         assert!(parsed("app", &[]).is_err());
+    }
+
+    #[test]
+    fn no_mistake_repeats_a_value() {
+        let dir = tempfile::tempdir().unwrap();
+        let spec = |name: &str, text: &str| {
+            std::fs::write(dir.path().join(name), text).unwrap();
+            format!("@{}", dir.path().join(name).display())
+        };
+        for (target, item, hint) in [
+            ("password=hunter2".to_owned(), "user=app", "path"),
+            ("app".to_owned(), "password=@hunter2", "password"),
+            (spec("open.hcl", "items {\n  password = \"hunter2\n}\n"), "a=b", "open.hcl:2"),
+            (spec("bare.hcl", "items {\n  password = hunter2\n}\n"), "a=b", "bare.hcl:2"),
+            (spec("misplaced.hcl", "path = \"app\"\npassword = \"hunter2\"\n"), "a=b", "misplaced.hcl:2"),
+            (spec("text.json", r#"{"Items": "hunter2"}"#), "a=b", "text.json:1"),
+        ] {
+            let error = terminal::describe(&parsed(&target, &[item]).unwrap_err());
+            assert!(error.contains(hint) && !error.contains("hunter2"), "{error}");
+        }
     }
 }

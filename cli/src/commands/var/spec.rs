@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use anyhow::bail;
+use anyhow::{anyhow, bail};
 use clap::ValueEnum;
 use orch_api::Variable;
-use orch_hcl::{BodyReader, Number, Value};
+use orch_hcl::{BodyReader, Diagnostics, Number, Value};
 
 use crate::commands::spec_file;
 
@@ -24,10 +24,28 @@ pub(super) fn read(path: &str, format: Option<SpecFormat>) -> anyhow::Result<Var
         Some(_) | None => SpecFormat::Json,
     });
     let source = spec_file::read(path)?;
-    match format {
+    let name = source.name().to_owned();
+    let decoded = match format {
         SpecFormat::Hcl => spec_file::decode_hcl(source, decode),
         SpecFormat::Json => spec_file::decode_json(&source),
-    }
+    };
+    decoded.map_err(|error| without_text(error, &name))
+}
+
+/// Reduces the error of a parser to its positions, because it quotes the file.
+fn without_text(error: anyhow::Error, file: &str) -> anyhow::Error {
+    let positions = if let Some(diagnostics) = error.downcast_ref::<Diagnostics>() {
+        diagnostics.to_vec().iter().map(|mistake| (mistake.line, mistake.column)).collect()
+    } else if let Some(mistake) = error.downcast_ref::<serde_json::Error>() {
+        vec![(mistake.line(), mistake.column())]
+    } else {
+        return error;
+    };
+    let places: Vec<String> = positions.iter().map(|(line, column)| format!("{file}:{line}:{column}")).collect();
+    anyhow!(
+        "the specification is invalid at {}, which is not quoted because it may be secret: `orch var init` writes an example",
+        places.join(", ")
+    )
 }
 
 fn decode(body: &mut BodyReader<'_>) -> anyhow::Result<Variable> {

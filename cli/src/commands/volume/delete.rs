@@ -1,6 +1,6 @@
 //! `orch volume delete` and `orch volume deregister`.
 
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use orch_api::HostVolumeStub;
 use orch_api::volume::DeletedVolumeData;
 use orch_model::HostVolume;
@@ -22,7 +22,7 @@ pub(crate) struct VolumeDeleteArgs {
     /// Delete a host volume even if jobs have claims on it or its node does not respond
     #[arg(long)]
     force: bool,
-    /// Erase the data at once, instead of moving it into the trash
+    /// Erase the data at once, instead of moving it into the trash; needed for CSI volumes and those of plugin programs
     #[arg(long)]
     now: bool,
     #[command(flatten)]
@@ -41,6 +41,9 @@ pub(crate) struct VolumeDeregisterArgs {
 pub(super) async fn run(context: &Context, args: VolumeDeleteArgs) -> CommandResult {
     match lookup::exact(context, args.kind, &args.volume).await? {
         FoundVolume::Host(found) => {
+            if is_erased_by_deletion(&found) {
+                require_now(context, &found.namespace, &args)?;
+            }
             let client = context.in_namespace(&found.namespace).client;
             let deleted = if args.now {
                 client.erase_host_volume(&found.id, args.force).await?
@@ -56,12 +59,55 @@ pub(super) async fn run(context: &Context, args: VolumeDeleteArgs) -> CommandRes
         }
         FoundVolume::Csi(found) => {
             ensure!(!args.force, "-force is for host volumes; `orch volume deregister -force` forgets a CSI volume");
+            require_now(context, &found.namespace, &args)?;
             context.client.delete_csi_volume(&found.id, &args.secrets.into_map()).await?;
             terminal::line(format!("Successfully deleted volume {:?}", found.id));
             terminal::line("CSI volumes have no trash: its plugin has deleted the data");
         }
     }
     Ok(SUCCESS)
+}
+
+/// Whether the volume's plugin is a program, which has no trash. A registered volume has no plugin, and keeps its data.
+pub(crate) fn is_erased_by_deletion(volume: &HostVolumeStub) -> bool {
+    !matches!(volume.plugin_id.as_str(), "" | HostVolume::MKDIR | HostVolume::LOOP)
+}
+
+/// The command that deletes a volume without a trash. `arguments` end with the volume.
+pub(crate) fn erasing_command(context: &Context, namespace: &str, arguments: &[String]) -> String {
+    let arguments: Vec<String> = arguments.iter().map(|argument| shell_word(argument)).collect();
+    format!("orch volume delete -now {}{}", scope_flags(context, namespace), arguments.join(" "))
+}
+
+fn require_now(context: &Context, namespace: &str, args: &VolumeDeleteArgs) -> anyhow::Result<()> {
+    if args.now {
+        return Ok(());
+    }
+    let mut arguments = Vec::new();
+    arguments.extend(args.kind.map(|kind| match kind {
+        VolumeKind::Host => "-type=host".to_owned(),
+        VolumeKind::Csi => "-type=csi".to_owned(),
+    }));
+    arguments.extend(args.force.then(|| "-force".to_owned()));
+    arguments.extend(args.secrets.pairs.iter().map(|(key, _)| format!("-secret={key}=VALUE")));
+    arguments.push(args.volume.clone());
+    bail!(
+        "the volume {:?} has no trash, so it is not deleted. To erase its data for good: {}",
+        args.volume,
+        erasing_command(context, namespace, &arguments)
+    )
+}
+
+/// The flags with which another command finds a volume of `namespace`, each followed by a space.
+fn scope_flags(context: &Context, namespace: &str) -> String {
+    let mut flags = String::new();
+    if let Some(region) = Some(&context.client.config().region).filter(|region| !region.is_empty()) {
+        flags += &format!("-region {} ", shell_word(region));
+    }
+    if namespace != "default" {
+        flags += &format!("-namespace {} ", shell_word(namespace));
+    }
+    flags
 }
 
 fn fate_of_data(
@@ -73,13 +119,7 @@ fn fate_of_data(
     let is_built_in = matches!(volume.plugin_id.as_str(), HostVolume::MKDIR | HostVolume::LOOP);
     match data {
         Some(DeletedVolumeData { trashed: Some(entry), .. }) => {
-            let mut flags = String::new();
-            if let Some(region) = Some(&context.client.config().region).filter(|region| !region.is_empty()) {
-                flags += &format!("-region {} ", shell_word(region));
-            }
-            if volume.namespace != "default" {
-                flags += &format!("-namespace {} ", shell_word(&volume.namespace));
-            }
+            let flags = scope_flags(context, &volume.namespace);
             format!(
                 "Its data is in the trash until {}, unless the node runs out of room. To undo this: orch volume trash restore {flags}{}",
                 time_nanos(entry.expire_time),
@@ -100,7 +140,7 @@ fn fate_of_data(
                 .into()
         }
         None => {
-            "Its data is not in the trash, unless `orch volume trash list` shows it: an agent is too old to tell".into()
+            "Its data is not in the trash, unless `orch volume trash list` shows it: its node has not answered".into()
         }
     }
 }

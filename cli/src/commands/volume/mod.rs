@@ -19,6 +19,7 @@ mod write;
 use clap::{Subcommand, ValueEnum};
 
 pub(super) use self::csi_status::topology;
+pub(super) use self::delete::{erasing_command, is_erased_by_deletion};
 use crate::context::Context;
 use crate::exit::CommandResult;
 
@@ -32,7 +33,7 @@ pub(crate) enum VolumeCommand {
     /// List volumes, or show one
     #[command(aliases = ["list", "ls"])]
     Status(status::VolumeStatusArgs),
-    /// Delete an unused volume; the data of `mkdir` and `loop` volumes goes into the trash
+    /// Delete an unused volume; the data of `mkdir` and `loop` volumes goes into the trash, and other data needs -now
     Delete(delete::VolumeDeleteArgs),
     /// Forget an unused CSI volume, and keep its data
     Deregister(delete::VolumeDeregisterArgs),

@@ -156,9 +156,6 @@ fn warn_of_silent_nodes(listing: &TrashListing) {
     let more = listing.silent_nodes.len() - nodes.len();
     nodes.extend((more > 0).then(|| format!("and {more} more")));
     if !nodes.is_empty() {
-        terminal::err(format!(
-            "Warning: these nodes have not answered, or are too old for a trash: {}",
-            nodes.join(", ")
-        ));
+        terminal::err(format!("Warning: these nodes have not answered: {}", nodes.join(", ")));
     }
 }

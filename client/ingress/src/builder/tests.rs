@@ -2,6 +2,7 @@ use ::http::HeaderMap;
 use orch_ingress_tags::Subject;
 use orch_model::allocation::ServiceStatus;
 use orch_model::load::{MeteredService, OnDemand, ServiceOwner};
+use orch_model::service::RoutedHost;
 
 use super::*;
 use crate::EntryPoint;
@@ -115,6 +116,40 @@ async fn an_older_job_of_another_namespace_gets_a_host_only_when_it_is_free() {
     for (rule, expected) in [("Host(`x`)", "first"), ("Host(`y`)", "older")] {
         let (table, _) = build(&mut builder, &[of("first", "a", 9, rule), of("older", "b", 1, "Host(`x`)")]);
         assert_eq!(found(&table, "x", "/").unwrap(), [expected]);
+    }
+}
+
+#[tokio::test]
+async fn no_route_of_another_namespace_gets_a_held_host_that_has_no_instances() {
+    let other = |tag: &str| ServiceRegistration {
+        tags: vec![tag.into()],
+        ..instance("other", "b", 5, ServiceStatus::Passing, "")
+    };
+    let headers = HeaderMap::new();
+    let subject =
+        Subject { host: "shop.x", path: "/", query: "", method: "GET", headers: &headers, client: [0; 4].into() };
+    for host in [RoutedHost::Literal("shop.x".into()), RoutedHost::OfService("shop".into())] {
+        for tag in [
+            "traefik.http.routers.a.rule=Host(`shop.x`)",
+            "traefik.http.routers.a.rule=Host(`*.x`)",
+            "traefik.http.routers.a.rule=PathPrefix(`/`)",
+            "traefik.tcp.routers.a.rule=HostSNI(`*`)",
+            "traefik.enable=true",
+        ] {
+            let default_rule = Some("Host(`{{ .Name }}.x`)".to_owned());
+            let mut builder =
+                TableBuilder::new(Arc::new(Config { default_rule, ..Config::clone(&builder(&["web"]).config) }));
+            for (holder, expected) in [("a", false), ("b", true)] {
+                builder.set_held_hosts(vec![HeldHost {
+                    host: host.clone(),
+                    namespace: holder.into(),
+                    since: orch_model::StateIndex(1),
+                }]);
+                let (table, _) = build(&mut builder, &[other(tag)]);
+                let is_served = table.find(0, false, &subject).is_some() || table.has_streams(0);
+                assert_eq!(is_served, expected, "{tag} while {holder} holds {host:?}");
+            }
+        }
     }
 }
 

@@ -142,6 +142,9 @@ impl AuthClient {
         if let Some(error) = refused {
             return Err(error);
         }
+        if self.services.load().is_declared(question.uri(), namespace) {
+            return Err("the service has no usable instance".to_owned());
+        }
         // Also for the name of a service, which a Consul beside this cluster may know.
         let context =
             if found.is_some() { "the service has no usable instance, and the resolver failed: " } else { "" };

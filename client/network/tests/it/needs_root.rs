@@ -122,8 +122,9 @@ fn allocations_do_not_reach_what_listens_on_the_loopback_interface_of_the_host()
 }
 
 #[test]
-fn neighbours_reach_only_published_ports_unless_the_subnet_is_the_operators() {
-    for (subnet, is_routed) in [(Subnet::DEFAULT, false), ("10.9.0.0/24".parse().unwrap(), true)] {
+fn neighbours_reach_only_published_ports_unless_the_bridge_is_routed() {
+    let own: Subnet = "10.9.0.0/24".parse().unwrap();
+    for (subnet, is_routed) in [(Subnet::DEFAULT, false), (own, false), (own, true)] {
         unshare(CloneFlags::CLONE_NEWNET).unwrap();
         let dir = tempfile::tempdir().unwrap();
         let [web, neighbour] = ["web", "neighbour"].map(|name| dir.path().join(name));
@@ -132,7 +133,7 @@ fn neighbours_reach_only_published_ports_unless_the_subnet_is_the_operators() {
         run("ip address add 10.8.0.1/24 dev lan && ip link set lan up");
         let join = "ip address add 10.8.0.2/24 dev lan && ip link set lan up && ip route add default via 10.8.0.1";
         inside(&neighbour, || run(join)).join().unwrap();
-        let bridge = Bridge::new("orch".into(), subnet);
+        let bridge = Bridge::new("orch".into(), subnet).routed(is_routed);
         let address = bridge.attach("web", &web, vec![("10.8.0.1:20000".parse().unwrap(), 80)]).unwrap().address;
         serve(&web, 80);
         serve(&neighbour, 80);
@@ -143,6 +144,39 @@ fn neighbours_reach_only_published_ports_unless_the_subnet_is_the_operators() {
         assert_eq!(inside(&web, || seen_by(([10, 8, 0, 2], 80))).join().unwrap().unwrap(), "10.8.0.1");
         bridge.detach("web").unwrap();
         [&web, &neighbour].into_iter().for_each(|path| namespace::remove(path).unwrap());
+    }
+}
+
+#[test]
+fn a_machine_routes_for_its_neighbours_only_if_it_did_before() {
+    for was_router in [false, true] {
+        unshare(CloneFlags::CLONE_NEWNET).unwrap();
+        std::fs::write("/proc/sys/net/ipv4/ip_forward", if was_router { "1" } else { "0" }).unwrap();
+        let dir = tempfile::tempdir().unwrap();
+        let neighbour = |name: &str, network: u8| {
+            let path = dir.path().join(name);
+            assert!(namespace::create(&path).unwrap());
+            run(&format!("ip link add {name} type veth peer name lan netns {}", path.display()));
+            run(&format!("ip address add 10.{network}.0.1/24 dev {name} && ip link set {name} up"));
+            let join = format!(
+                "ip address add 10.{network}.0.2/24 dev lan && ip link set lan up && ip route add default via 10.{network}.0.1"
+            );
+            inside(&path, move || run(&join)).join().unwrap();
+            path
+        };
+        let [outside, private] = [neighbour("outside", 7), neighbour("private", 8)];
+        serve(&private, 80);
+        let web = dir.path().join("web");
+        assert!(namespace::create(&web).unwrap());
+        let bridge = Bridge::new("orch".into(), Subnet::DEFAULT);
+        bridge.attach("web", &web, Vec::new()).unwrap();
+        let later = neighbour("later", 9);
+
+        let reaches_private = |from: &Path| inside(from, || seen_by(([10, 8, 0, 2], 80))).join().unwrap().is_ok();
+        assert_eq!([outside.as_path(), &web, &later].map(reaches_private), [was_router, true, true]);
+        bridge.detach("web").unwrap();
+        assert_eq!(reaches_private(&outside), was_router, "after the bridge is gone");
+        [&outside, &private, &web, &later].into_iter().for_each(|path| namespace::remove(path).unwrap());
     }
 }
 

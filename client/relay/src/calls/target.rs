@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 
-use orch_catalog::{Instances, in_namespace, in_nearest_namespace};
+use orch_catalog::{Instances, in_namespace, meant_namespace};
 use orch_model::Namespace;
 use orch_model::load::ServiceName;
 use orch_model::mesh::{MeshName, MeshRecord, MeshTopic};
@@ -150,14 +150,14 @@ impl Target {
         let context = &self.caller.context;
         self.caller.instances(service)?;
         let unscoped = context.catalog.look_up(service)?;
-        let nearest = in_nearest_namespace(&unscoped, namespace).first().map(|instance| instance.namespace.as_str());
-        let has_service = |namespace: &&str| {
-            *is_exact
-                || nearest == Some(*namespace)
-                || context.metered.lock().contains_key(&ServiceName::new(namespace, service))
-        };
-        let chosen = [namespace, Namespace::DEFAULT].into_iter().find(has_service).or(nearest);
-        Some(ServiceName::new(chosen.unwrap_or(namespace), service))
+        let is_metered = |namespace| context.metered.lock().contains_key(&ServiceName::new(namespace, service));
+        // Older servers do not say which namespaces declare a service.
+        if *is_exact || is_metered(namespace) {
+            return Some(ServiceName::new(namespace, service));
+        }
+        let meant = meant_namespace(&unscoped, &context.catalog.declared_in(service), namespace);
+        let exists = is_metered(meant) || !in_namespace(&unscoped, meant).is_empty();
+        Some(ServiceName::new(if exists { meant } else { namespace }, service))
     }
 
     fn build(&self, RouteInputs { spec, record, service, metered }: &RouteInputs) -> Route {

@@ -270,6 +270,19 @@ async fn a_named_namespace_or_datacenter_of_an_upstream_excludes_all_others() {
 }
 
 #[tokio::test]
+async fn an_upstream_does_not_leave_a_namespace_that_declares_its_service() {
+    let mut site = Site::new();
+    site.start("a", ServiceStatus::Passing, &[]).await;
+    let upstream = site.upstream("prod", false, "");
+    assert_eq!(callees(&upstream).len(), 1);
+    let mut changed = ChangedServices::of("db", 2, site.instances.clone());
+    changed.services.get_mut("db").unwrap().declared_in = Some(Arc::new(["prod".to_owned()].into()));
+    site.caller.context.catalog.apply(changed);
+    site.caller.context.mark_changed();
+    assert_eq!(callees(&upstream).len(), 0);
+}
+
+#[tokio::test]
 async fn a_connection_to_a_sleeping_service_is_held_until_it_has_an_instance_or_its_start_fails() {
     let mut site = Site::new();
     site.offer("a", MeshOptions::default());

@@ -17,6 +17,12 @@ use crate::alloc::ports::{LabelledPort, ports_of, ports_of_task};
 const USER_VARIABLES: [&str; 9] =
     ["HOME", "USER", "LOGNAME", "MAIL", "SHELL", "PWD", "OLDPWD", "TMPDIR", "XDG_RUNTIME_DIR"];
 
+/// Variables that a sandbox inherits without the operator's permission. A `*` at the end matches any text.
+const HARMLESS_VARIABLES: [&str; 9] =
+    ["JAVA_HOME", "LANG", "LANGUAGE", "LC_*", "PATH", "SSL_CERT_DIR", "SSL_CERT_FILE", "TERM", "TZ"];
+/// These are harmless too, in either case, unless they have a login.
+const PROXY_VARIABLES: [&str; 4] = ["ALL_PROXY", "HTTPS_PROXY", "HTTP_PROXY", "NO_PROXY"];
+
 /// Pairs of task and port that get variables such as `NOMAD_ADDR_<task>_<label>`. The kernel limits an environment's size.
 const MAX_PORTS_OF_TASKS: usize = 1024;
 
@@ -37,6 +43,7 @@ pub(super) struct EnvInputs<'a> {
     pub(super) isolation: FsIsolation,
     pub(super) host_env: &'a BTreeMap<String, String>,
     pub(super) denylist: &'a BTreeSet<String>,
+    pub(super) allowlist: &'a BTreeSet<String>,
     /// Values of `secret` blocks, by `secret.NAME.KEY`.
     pub(super) secrets: &'a BTreeMap<String, String>,
 }
@@ -56,7 +63,7 @@ pub(super) fn build(inputs: &EnvInputs<'_>) -> Variables {
     let meta: Vec<_> = meta(inputs).into_iter().map(|(key, value)| (key, variables.interpolate(&value))).collect();
     let env = &mut variables.env;
     env.extend(meta);
-    for (name, value) in inputs.host_env.iter().filter(|(name, _)| is_inherited(inputs, name)) {
+    for (name, value) in inputs.host_env.iter().filter(|(name, value)| is_inherited(inputs, name, value)) {
         env.entry(name.clone()).or_insert_with(|| value.clone());
     }
     upstreams(&mut variables, inputs.group);
@@ -68,14 +75,20 @@ pub(super) fn build(inputs: &EnvInputs<'_>) -> Variables {
 
 /// Whether the task inherits a variable of the agent. Tasks of other users do not inherit those that describe the
 /// agent's user.
-fn is_inherited(inputs: &EnvInputs<'_>, name: &str) -> bool {
+fn is_inherited(inputs: &EnvInputs<'_>, name: &str, value: &str) -> bool {
     let is_same_user = match inputs.isolation {
         FsIsolation::None => inputs.task.user.is_empty(),
-        FsIsolation::Chroot => false,
-        FsIsolation::Image => return false,
+        FsIsolation::Chroot if is_for_sandbox(inputs.allowlist, name, value) => false,
+        FsIsolation::Chroot | FsIsolation::Image => return false,
     };
     // The agent's own settings, such as its join token, are not for tasks.
     !name.starts_with("ORCH_") && !inputs.denylist.contains(name) && (is_same_user || !USER_VARIABLES.contains(&name))
+}
+
+fn is_for_sandbox(allowlist: &BTreeSet<String>, name: &str, value: &str) -> bool {
+    let matches = |pattern: &str| pattern.strip_suffix('*').map_or(pattern == name, |start| name.starts_with(start));
+    let is_open_proxy = PROXY_VARIABLES.iter().any(|proxy| proxy.eq_ignore_ascii_case(name)) && !value.contains('@');
+    is_open_proxy || HARMLESS_VARIABLES.into_iter().chain(allowlist.iter().map(String::as_str)).any(matches)
 }
 
 fn paths(env: &mut BTreeMap<String, String>, inputs: &EnvInputs<'_>) {
@@ -299,6 +312,22 @@ mod tests {
         (alloc, group)
     }
 
+    #[test]
+    fn a_sandbox_inherits_only_harmless_and_allowed_variables() {
+        let allowlist = ["SITE".to_owned(), "APP_*".to_owned()].into();
+        for (name, value, expected) in [
+            ("LC_TIME", "C", true),
+            ("SITE", "a", true),
+            ("APP_MODE", "a", true),
+            ("https_proxy", "http://proxy:3128", true),
+            ("https_proxy", "http://ann:secret@proxy:3128", false),
+            ("SITE_KEY", "a", false),
+            ("GITHUB_TOKEN", "a", false),
+        ] {
+            assert_eq!(is_for_sandbox(&allowlist, name, value), expected, "{name}={value}");
+        }
+    }
+
     fn env(isolation: FsIsolation) -> BTreeMap<String, String> {
         let (alloc, group) = example();
         env_of(&alloc, &group, &[], isolation)
@@ -328,6 +357,7 @@ mod tests {
             own_address: None,
             isolation,
             host_env: &host,
+            allowlist: &BTreeSet::new(),
             denylist: &denylist,
             secrets: &BTreeMap::new(),
         };

@@ -134,6 +134,7 @@ impl TaskSetup {
             isolation: driver(context, task)?.capabilities().fs_isolation,
             host_env: &context.config.host_env,
             denylist: &context.config.env_denylist,
+            allowlist: &context.config.env_allowlist,
             secrets,
         }))
     }

@@ -15,6 +15,8 @@ pub(crate) enum TaskReport {
     Changed(Changed, Effects),
     /// A template can no longer be rendered. The task fails with this event.
     TemplateFailed(EventKind),
+    /// Whether its templates still get services of other namespaces, as they did under an older agent.
+    GuessesNamespaces(bool),
     /// The task is a CSI plugin that has not been healthy for too long. It is restarted, which counts as a failure.
     Unhealthy(String),
     /// A mount of one of its CSI volumes has died. It is restarted with a new one.

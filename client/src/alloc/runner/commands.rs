@@ -48,6 +48,9 @@ impl AllocRunner {
     pub(super) fn apply_report(&mut self, index: usize, report: TaskReport) {
         match report {
             TaskReport::Event(event) => self.step(AllocInput::Task(index, TaskInput::Note(event))),
+            TaskReport::GuessesNamespaces(guesses) => {
+                self.step(AllocInput::Task(index, TaskInput::GuessesNamespaces(guesses)))
+            }
             TaskReport::Changed(what, effects) => self.apply_effects(index, what, effects),
             TaskReport::Hold(hold, reply) => {
                 let _requester_gone = reply.send(self.hold(&[index], hold));

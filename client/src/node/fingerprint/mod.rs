@@ -11,6 +11,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use orch_driver::{Driver, Fingerprint, Health};
 use orch_model::Timestamp;
+use orch_model::driver::Permission;
 use orch_model::node::{DriverInfo, NodeDescription, NodeNetwork};
 use orch_model::service::DEFAULT_RULE_ATTRIBUTE;
 use tokio::time::Instant;
@@ -191,11 +192,15 @@ fn fingerprint_all(drivers: &Drivers) -> FuturesUnordered<impl Future<Output = (
         let driver = Arc::clone(driver);
         async move {
             let result = tokio::time::timeout(DRIVER_TIMEOUT, driver.fingerprint()).await;
-            let fingerprint = result.unwrap_or_else(|_elapsed| Fingerprint {
+            let mut fingerprint = result.unwrap_or_else(|_elapsed| Fingerprint {
                 health: Health::Unhealthy,
                 description: format!("The driver did not respond within {} s", DRIVER_TIMEOUT.as_secs()),
                 ..Fingerprint::default()
             });
+            let permissions: Vec<_> = driver.permissions().into_iter().map(Permission::name).collect();
+            if fingerprint.health != Health::Undetected && !permissions.is_empty() {
+                fingerprint.attributes.insert(Permission::attribute(&name), permissions.join(","));
+            }
             (name, fingerprint)
         }
     };

@@ -41,12 +41,20 @@ impl<'a> ServiceQuery<'a> {
 
     /// The instances with the tag, from the datacenter or region that the query names.
     fn find(&self, ctx: &mut TaskContext<'_>, scope: ServiceScope) -> Result<Vec<ServiceRegistration>, EvalError> {
-        let answer = ctx.data.service(self.name, scope);
+        let answer = ctx.data.service(self.name, scope.clone());
         let mut found = ctx.resolve(Dependency::Service(self.name.to_owned(), scope), answer)?.unwrap_or_default();
         if let Some(tag) = self.tag {
             found.retain(|instance| instance.tags.iter().any(|own| own == tag));
         }
         Ok(found)
+    }
+}
+
+/// Takes `?ns=NAMESPACE` off the end of a name.
+fn split_namespace(text: &str) -> (&str, ServiceScope) {
+    match text.split_once("?ns=") {
+        Some((name, namespace)) => (name, ServiceScope::Named(namespace.to_owned())),
+        None => (text, ServiceScope::OwnOrDefault),
     }
 }
 
@@ -78,7 +86,8 @@ fn consul_service(ctx: &mut TaskContext<'_>, args: &[Value]) -> Result<Value, Ev
     let (service, inline) = given.split_once('|').map_or((given, None), |(service, inline)| (service, Some(inline)));
     // Consul sorts by distance from the node after `~`, which needs coordinates.
     let query = ServiceQuery::parse(service.split_once('~').map_or(service, |(service, _)| service));
-    let mut found = query.find(ctx, ServiceScope::NearestNamespace)?;
+    let (name, scope) = split_namespace(query.name);
+    let mut found = ServiceQuery { name, ..query }.find(ctx, scope)?;
     if let Some(datacenter) = query.place {
         found.retain(|instance| instance.datacenter == datacenter);
     }
@@ -120,21 +129,27 @@ fn consul_instance(service: &ServiceRegistration) -> Result<Value, EvalError> {
     Value::map(fields(service).into_iter().chain(more).map(|(name, value)| (name.into(), value)).collect())
 }
 
-/// All services, or those with instances in the datacenter after `@`.
+/// The services, or those of the namespace after `?ns=` and with instances in the datacenter after `@`.
 fn consul_services(ctx: &mut TaskContext<'_>, args: &[Value]) -> Result<Value, EvalError> {
-    let datacenter = match args {
+    let given = match args {
         [] => "",
-        [given] => text(given)?.trim_start_matches('@'),
-        _ => return Err("takes at most a datacenter".into()),
+        [given] => text(given)?,
+        _ => return Err("takes at most one text, such as \"?ns=NAMESPACE@DATACENTER\"".into()),
     };
-    let stubs = service_stubs(ctx, ServiceScope::NearestNamespace)?;
+    let (query, datacenter) = match given.split_once('@') {
+        Some(parts) => parts,
+        None if given.starts_with("?ns=") => (given, ""),
+        None => ("", given),
+    };
+    let (_, scope) = split_namespace(query);
+    let stubs = service_stubs(ctx, scope.clone())?;
     if datacenter.is_empty() {
         return service_list(&stubs);
     }
     let mut local = Vec::new();
     for ServiceStub { service_name, .. } in stubs {
         let query = ServiceQuery { tag: None, name: &service_name, place: None };
-        let mut found = query.find(ctx, ServiceScope::NearestNamespace)?;
+        let mut found = query.find(ctx, scope.clone())?;
         found.retain(|instance| instance.datacenter == datacenter);
         if !found.is_empty() {
             let tags: BTreeSet<_> = found.into_iter().flat_map(|instance| instance.tags).collect();
@@ -145,7 +160,7 @@ fn consul_services(ctx: &mut TaskContext<'_>, args: &[Value]) -> Result<Value, E
 }
 
 fn service_stubs(ctx: &mut TaskContext<'_>, scope: ServiceScope) -> Result<Vec<ServiceStub>, EvalError> {
-    let answer = ctx.data.services(scope);
+    let answer = ctx.data.services(scope.clone());
     Ok(ctx.resolve(Dependency::Services(scope), answer)?.unwrap_or_default())
 }
 

@@ -1,21 +1,23 @@
 //! The `config` of `plugin "podman"`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use orch_driver::{ConfigReader, Error};
+use orch_model::driver::Permission;
 use serde_json::Value;
 
 use crate::config::{self, AllowedModes, Config, Gc, Logging};
 use crate::dialect::Dialect;
 
-const KEYS: [&str; 13] = [
+const KEYS: [&str; 14] = [
     "socket_path",
     "socket",
     "client_http_timeout",
     "auth",
     "volumes",
     "allow_privileged",
+    "allow_unconfined",
     "dns_servers",
     "extra_labels",
     "logging",
@@ -42,11 +44,22 @@ pub fn podman_config(config: &BTreeMap<String, Value>) -> Result<Config, Error> 
         reader.refuse("networking", "is not supported: set default_rootless_network_cmd in Podman's containers.conf");
     }
     let volumes = reader.block("volumes", &["enabled", "selinuxlabel"], |volumes| {
-        (volumes.boolean_or("enabled", true), volumes.text("selinuxlabel").filter(|label| !label.is_empty()))
+        (
+            volumes.has("enabled").then(|| volumes.boolean("enabled")),
+            volumes.text("selinuxlabel").filter(|label| !label.is_empty()),
+        )
     });
-    let (volumes_enabled, selinux_label) = volumes.unwrap_or((true, None));
+    let (volumes_enabled, selinux_label) = volumes.unwrap_or_default();
     let (socket_name, endpoint) = socket(&mut reader);
-    let allow_privileged = reader.boolean_or("allow_privileged", true);
+    let allow_privileged = reader.boolean("allow_privileged");
+    // Up to 0.4.0, both were allowed by default.
+    let mut undecided = BTreeSet::new();
+    if !reader.has("allow_privileged") {
+        undecided.insert(Permission::Privileged);
+    }
+    if volumes_enabled.is_none() {
+        undecided.insert(Permission::Volumes);
+    }
     let container = reader.block("gc", &["container"], |gc| gc.boolean_or("container", true)).unwrap_or(true);
     let default = Config::default();
     let read = Config {
@@ -55,9 +68,11 @@ pub fn podman_config(config: &BTreeMap<String, Value>) -> Result<Config, Error> 
         socket_name,
         engine_timeout: config::positive(&mut reader, "client_http_timeout", DEFAULT_TIMEOUT),
         auth: config::auth(&mut reader),
-        volumes_enabled,
+        volumes_enabled: volumes_enabled.unwrap_or(false),
         selinux_label,
         allow_privileged,
+        allow_unconfined: reader.boolean("allow_unconfined"),
+        undecided,
         allow_caps: if allow_privileged { vec!["all".to_owned()] } else { default.allow_caps.clone() },
         // Podman has the same default as Docker.
         allowed_modes: AllowedModes { userns: vec!["host".to_owned()], ..AllowedModes::default() },

@@ -4,14 +4,23 @@ use std::time::Duration;
 use bollard::models::HostConfig;
 use orch_driver::{TaskDirs, TaskSpec};
 use orch_model::MebiBytes;
+use orch_model::job::Task;
 use serde_json::{Value, from_value, json};
 
 use super::*;
 use crate::NodeIdentity;
 use crate::plan::{ContainerPlan, NodeContext, task_label};
 
-fn plan(plugin: &Value, mut task: Value) -> Result<ContainerPlan, String> {
-    let config = podman_config(&from_value(plugin.clone()).unwrap()).unwrap();
+/// Plans a task that servers have admitted as it is.
+fn plan(plugin: &Value, task: Value) -> Result<ContainerPlan, String> {
+    plan_interpolated(plugin, &task, task.clone())
+}
+
+/// Plans a task that servers have admitted as `written`.
+fn plan_interpolated(plugin: &Value, written: &Value, mut task: Value) -> Result<ContainerPlan, String> {
+    let written = Task { driver: "podman".into(), config: from_value(written.clone()).unwrap(), ..Task::default() };
+    let admitted = written.requests().into_iter().map(|request| request.permission).collect();
+    let config = podman_config(&from_value(plugin.clone()).unwrap()).unwrap().for_task(&admitted);
     task["image"] = json!("redis");
     let path = |name: &str| PathBuf::from("/data/1").join(name);
     let dirs =
@@ -45,6 +54,8 @@ fn a_node_can_take_the_host_away_from_tasks_of_podman() {
     ] {
         let message = plan(&strict, task.clone()).unwrap_err();
         assert!(message.contains("plugin \"podman\"") || message.contains("allow_caps"), "{message}");
+        // On a node that says nothing, only a task that was stored with the setting has it.
+        plan_interpolated(&json!({}), &json!({}), task.clone()).unwrap_err();
         plan(&json!({}), task).unwrap();
     }
     let usual =

@@ -10,6 +10,7 @@ mod options;
 mod needs_docker {
     mod conformance;
     mod engine_loss;
+    mod image_volumes;
     mod images;
     mod limits;
     mod podman;

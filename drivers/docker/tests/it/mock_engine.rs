@@ -85,6 +85,7 @@ async fn answer(
         ("POST", ["images", "create"]) | ("GET", ["version"]) => std::future::pending().await,
         ("GET", ["images", name, "json"]) => (StatusCode::OK, json!({"Id": name, "RepoDigests": ["app@sha256:1"]})),
         ("GET", ["containers", "json"]) | ("DELETE", ["images", _]) => (StatusCode::OK, json!([])),
+        ("GET", ["volumes"]) => (StatusCode::OK, json!({"Volumes": []})),
         ("POST", ["containers", "create"]) => (StatusCode::CONFLICT, json!({"message": "the name is in use"})),
         _ => (StatusCode::NOT_FOUND, json!({"message": "not found"})),
     };

@@ -1,4 +1,4 @@
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use orch_driver::{
     TaskStats, start_step,
 };
 use orch_host::cgroup::TaskCgroup;
+use orch_model::driver::Permission;
 use tokio::task::spawn_blocking;
 
 use super::{DriverTasks, ShutdownRequest};
@@ -28,6 +29,11 @@ pub trait TaskPlanner: fmt::Debug + Send + Sync + 'static {
 
     /// The features that the driver supports.
     fn capabilities(&self) -> Capabilities;
+
+    /// What the node's configuration permits to tasks beyond their isolation.
+    fn permissions(&self) -> BTreeSet<Permission> {
+        BTreeSet::new()
+    }
 
     /// Whether the driver works on this host. May block for up to a second.
     fn fingerprint(&self) -> Fingerprint;
@@ -81,6 +87,10 @@ impl<P: TaskPlanner> Driver for SupervisedDriver<P> {
 
     fn capabilities(&self) -> Capabilities {
         self.planner.capabilities()
+    }
+
+    fn permissions(&self) -> BTreeSet<Permission> {
+        self.planner.permissions()
     }
 
     async fn fingerprint(&self) -> Fingerprint {

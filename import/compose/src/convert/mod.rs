@@ -175,9 +175,10 @@ impl Project {
         if !translator.check_sizes() {
             return Err(translator.report.finish(&self.sources).0);
         }
-        let jobs = translator.jobs();
+        let mut jobs = translator.jobs();
         let mut declarations = self.root.clone();
         let volumes = translator.volumes(&mut declarations, &jobs);
+        translator.state_shared_volumes(&mut jobs, &volumes);
         translator.finish_declarations(declarations);
 
         let (mut messages, is_refused) = translator.report.finish(&self.sources);

@@ -100,7 +100,7 @@ impl Translator<'_> {
         declared.filter(|path| path.starts_with('/') && !covered.contains(&Path::new(path))).cloned().collect()
     }
 
-    /// Gives `path` a host volume, because a restart makes a new container, whose own volumes are empty.
+    /// Gives `path` a host volume, because the engine's own volumes end with the allocation.
     ///
     /// Returns false if the engine has to make the volume: two instances would share a host volume.
     fn mount_unnamed(&mut self, draft: &mut Draft<'_>, path: &str, mount: VolumeMount, place: Place) -> bool {
@@ -115,7 +115,7 @@ impl Translator<'_> {
         let is_possible = is_valid_name(&source) && self.unnamed_volumes.len() < MAX_VOLUMES;
         if may_run_twice || !is_possible || !self.unnamed_volumes.insert(source.clone()) {
             self.transient_volumes.push(source);
-            self.report.warn("volumes", place, format!("each restart loses the data in {}", quoted(path)));
+            self.report.warn("volumes", place, format!("each update loses the data in {}", quoted(path)));
             return false;
         }
         let request = VolumeRequest { name: source.clone(), r#type: "host".to_owned(), source, ..Default::default() };

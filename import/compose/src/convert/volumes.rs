@@ -61,6 +61,18 @@ impl Translator<'_> {
         volumes
     }
 
+    /// Gives an `access_mode` to the volumes that the files let several containers write to.
+    pub(super) fn state_shared_volumes(&self, jobs: &mut [Job], volumes: &[Volume]) {
+        let mut shared = orch_import::volumes_of_several_groups(&*jobs);
+        // Other projects may use an external volume, and the container of `run` works beside those of its service.
+        let has_other_writers =
+            |volume: &&Volume| volume.kind == VolumeKind::External || self.options.one_off.is_some();
+        shared.extend(volumes.iter().filter(has_other_writers).map(|volume| volume.name.clone()));
+        for job in jobs {
+            orch_import::state_several_writers(job, &shared);
+        }
+    }
+
     fn declared_volume(&mut self, declared: &mut Item, siting: &Siting<'_>) -> Volume {
         let is_shared = is_share(declared);
         let [name, external, driver, options] =

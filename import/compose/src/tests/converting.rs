@@ -212,6 +212,30 @@ fn data_without_a_named_volume_outlives_a_restart_unless_the_service_may_run_twi
 }
 
 #[test]
+fn a_volume_gets_an_access_mode_where_the_files_give_it_several_writers() {
+    let modes = |web: &str, other: &str, volume: &str, options: &ConvertOptions| {
+        let services = format!("web: {{image: a, volumes: ['data:/a'], {web}}}, other: {{image: a, {other}}}");
+        let jobs = jobs(&Folder::new(format!("services: {{{services}}}\nvolumes: {{data: {{{volume}}}}}")), options);
+        let requests = jobs.iter().flat_map(|job| &job.task_groups).flat_map(|group| group.volumes.values());
+        requests.map(|request| request.access_mode == "single-node-writer").collect::<Vec<_>>()
+    };
+    let up = ConvertOptions::default();
+    for (web, other, volume, expected) in [
+        ("", "", "", &[false][..]),
+        ("", "volumes: ['data:/a:ro']", "", &[false, false]),
+        ("", "volumes: ['data:/a']", "", &[true, true]),
+        ("", "volumes: ['data:/a'], deploy: {mode: global}", "", &[true, true]),
+        ("deploy: {replicas: 2}", "", "", &[true]),
+        ("deploy: {update_config: {order: start-first}}", "", "", &[true]),
+        ("", "", "external: true", &[true]),
+    ] {
+        assert_eq!(modes(web, other, volume, &up), expected, "{web} {other} {volume}");
+    }
+    let one_off = crate::OneOff { job: "once".into(), service: "web".into(), ..Default::default() };
+    assert_eq!(modes("", "", "", &ConvertOptions { one_off: Some(one_off), ..up }), [true]);
+}
+
+#[test]
 fn a_volume_has_the_constraints_and_the_neighbours_of_its_services() {
     let compose = "
 services: {db: {image: a, volumes: ['data:/a', 'log:/b'], deploy: {placement: {constraints: [node.labels.disk==ssd]}}}}

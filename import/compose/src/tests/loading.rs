@@ -150,3 +150,14 @@ fn the_printed_project_loads_as_itself() {
     let printed = folder.load().unwrap().print(Format::Yaml);
     assert_eq!(Folder::new(&printed).load().unwrap().print(Format::Yaml), printed);
 }
+
+#[test]
+fn writable_mounts_have_absolute_paths_and_the_names_of_the_engine() {
+    use crate::MountSource;
+    let compose = "name: shop\nvolumes: {db: {}, seed: {}}\nservices:\n  web:\n    image: a\n    \
+                   volumes: ['./data:/a', './conf:/b:ro', 'db:/c', 'seed:/d:ro', /unnamed]\n";
+    assert_eq!(
+        Folder::new(compose).load().unwrap().writable_mounts("web"),
+        [MountSource::Path("/srv/My.App_1/data".into()), MountSource::Volume("shop_db".into())]
+    );
+}

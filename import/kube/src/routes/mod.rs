@@ -264,6 +264,10 @@ fn tags(
         router.push(format!("service={name}"));
         tags.push(format!("services.{name}.loadbalancer.server.port={port}"));
         tags.extend(scheme.map(|scheme| format!("services.{name}.loadbalancer.server.scheme={scheme}")));
+        if scheme == Some("https") {
+            // The annotation `backend-protocol` verifies nothing in Kubernetes.
+            tags.push(format!("services.{name}.loadbalancer.serverstransport=unverified"));
+        }
     } else {
         router.push("service=noop@internal".to_owned());
     }

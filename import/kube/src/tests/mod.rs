@@ -1,6 +1,7 @@
 //! No Kubernetes is at hand to ask, so each test of a meaning names its page below https://kubernetes.io/docs/.
 
 mod access;
+mod generated;
 mod pods;
 mod reading;
 mod storage;

@@ -104,3 +104,33 @@ fn a_directory_of_a_file_server_is_a_share() {
     assert!(share.kind == VolumeKind::Share && share.text.contains("builtin-nfs"));
     assert_fails(translate(&web("", "volumes: [{name: v, rbd: {image: a}}]", "")), &["`Volume.rbd`"]);
 }
+
+#[test]
+fn a_claim_gets_an_access_mode_where_the_objects_give_it_several_writers() {
+    const POD: &str = "volumes: [{name: v, persistentVolumeClaim: {claimName: data}}]";
+    const MOUNT: &str = "volumeMounts: [{name: v, mountPath: /v}]";
+    let modes = |workloads: &str, access: &str| {
+        let claim = object("PersistentVolumeClaim", "data", &format!("spec: {{accessModes: [{access}]}}"));
+        let is_stated = |job: &Job| job.task_groups[0].volumes["v"].access_mode == "single-node-writer";
+        jobs(&format!("{workloads}{claim}")).iter().map(is_stated).collect::<Vec<_>>()
+    };
+    let cron = |policy: &str| {
+        let pod = format!("{{restartPolicy: Never, containers: [{{name: main, image: 'app:1', {MOUNT}}}], {POD}}}");
+        let job = format!("{{spec: {{template: {{spec: {pod}}}}}}}");
+        object(
+            "CronJob",
+            "dump",
+            &format!("spec: {{schedule: '0 1 * * *', concurrencyPolicy: {policy}, jobTemplate: {job}}}"),
+        )
+    };
+    let one = web("", POD, MOUNT);
+    let reader =
+        workload("Deployment", "reader", ["", POD, "volumeMounts: [{name: v, mountPath: /v, readOnly: true}]"]);
+    assert_eq!(modes(&format!("{one}{reader}"), "ReadWriteOnce"), [false, false]);
+    assert_eq!(modes(&cron("Forbid"), "ReadWriteOnce"), [false]);
+    assert_eq!(modes(&cron("Allow"), "ReadWriteOnce"), [true]);
+    assert_eq!(modes(&format!("{one}{}", cron("Forbid")), "ReadWriteOnce"), [true, true]);
+    assert_eq!(modes(&web("replicas: 2", POD, MOUNT), "ReadWriteOnce"), [true]);
+    // Its update starts the new pod first.
+    assert_eq!(modes(&one, "ReadWriteMany"), [true]);
+}

@@ -3,7 +3,6 @@
 use orch_model::Job;
 use orch_model::admission::Report;
 use orch_model::scaling::{Policy, Source};
-use orch_state::RULES_WITH_AUTOSCALING;
 
 use crate::inputs::Inputs;
 
@@ -27,8 +26,6 @@ pub(super) fn check(&Inputs { state, settings, .. }: &Inputs<'_>, job: &mut Job,
             let to = group.count;
             warn(format!("`count` changes {from} to {to}, though a policy manages it: leave `count` out to keep it"));
         }
-        // Older servers could not read the field in the log.
-        scaling.keep_count &= state.rules() >= RULES_WITH_AUTOSCALING;
         let policy = Policy::parse(scaling).ok().flatten().filter(|_| scaling.enabled);
         for check in policy.iter().flat_map(|policy| &policy.checks) {
             if let (Source::External { name, .. }, Some(sources)) = (&check.source, &settings.metric_sources)

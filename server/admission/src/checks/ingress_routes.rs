@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 
 use orch_acl::{Acl, NamespaceCapability};
 use orch_ingress_tags::{Claim, HostPattern};
-use orch_model::{Job, StateIndex};
-use orch_state::route_index::{Claimant, RouteIndex, ServiceClaim, claims_of};
+use orch_model::service::RoutedHost;
+use orch_model::{Job, JobKey, StateIndex};
+use orch_state::State;
+use orch_state::route_index::{RouteIndex, ServiceClaim, claims_of};
 
 use crate::inputs::Inputs;
 
@@ -20,7 +22,7 @@ const MAX_COMPARISONS: usize = 20_000;
 pub(super) fn warnings(&Inputs { state, permissions, .. }: &Inputs<'_>, job: &Job) -> Vec<String> {
     let acl = permissions.submitter;
     let create_index = state.job(&job.key()).map_or(StateIndex(u64::MAX), |stored| stored.create_index);
-    let mut rivals = Rivals { routes: state.routes(), job, create_index, acl, comparisons: MAX_COMPARISONS };
+    let mut rivals = Rivals { state, routes: state.routes(), job, create_index, acl, comparisons: MAX_COMPARISONS };
     let mut warnings = Vec::new();
     let mut seen = BTreeSet::new();
     for ServiceClaim { service, claim } in job.task_groups.iter().flat_map(claims_of) {
@@ -37,6 +39,7 @@ pub(super) fn warnings(&Inputs { state, permissions, .. }: &Inputs<'_>, job: &Jo
 
 /// Finds the jobs that compete with a submitted one.
 struct Rivals<'a> {
+    state: &'a State,
     routes: &'a RouteIndex,
     job: &'a Job,
     /// The stored job's index, or the highest possible index if the job is new.
@@ -48,38 +51,32 @@ struct Rivals<'a> {
 
 impl Rivals<'_> {
     /// Another namespace spells out the same host name.
-    ///
-    /// A running proxy leaves a name with its current namespace. A starting proxy gives it to the namespace of the oldest job.
-    fn same_host(&self, host: &str) -> Option<String> {
-        let (foreign, own): (Vec<_>, Vec<_>) =
-            self.routes.claimants_of_host(host).partition(|claimant| self.is_foreign(claimant));
-        let rival = foreign.into_iter().min()?;
-        let oldest = own.first().map_or(self.create_index, |own| own.create_index.min(self.create_index));
-        let outcome = match (oldest < rival.create_index, own.is_empty()) {
-            (false, true) => "the name belongs to that namespace, so this route is not served",
-            (false, false) => "that job is older, so this route is not served, except by proxies that served it first",
-            (true, true) => {
-                "running proxies do not serve this route, but one that starts takes the name away from that job, which is newer"
-            }
-            (true, false) => {
-                "this namespace has the older job and keeps the name, except on proxies that served the other first"
-            }
+    fn same_host(&self, name: &str) -> Option<String> {
+        let host = RoutedHost::Literal(name.to_owned());
+        let holder = self.state.job_holding_host(&host)?;
+        let (rival, outcome) = if self.is_foreign(holder) {
+            (
+                holder,
+                "the name belongs to that namespace while a stored job there names it, so this route is not served",
+            )
+        } else {
+            (self.state.jobs_with_host(&host).find(|job| self.is_foreign(job))?, "this namespace keeps the name")
         };
-        Some(format!("{} uses the host name {host:?}: {outcome}", self.name(rival)))
+        Some(format!("{} uses the host name {name:?}: {outcome}", self.name(rival)))
     }
 
     /// Another job has the same rule.
     fn same_rule(&self, service: &str, claim: &Claim) -> Option<String> {
         // Jobs of one namespace can provide one service together.
         let (rival, _) = self.routes.collisions(claim).find(|(claimant, other)| {
-            self.is_foreign(claimant) || claimant.job.job_id != self.job.id && other.service != service
+            self.is_foreign(&claimant.job) || claimant.job.job_id != self.job.id && other.service != service
         })?;
         let outcome = if self.create_index < rival.create_index {
             "this job is older and gets the requests"
         } else {
             "that job is older and keeps the requests"
         };
-        Some(format!("{} claims {}, too: {outcome}", self.name(rival), claim.description))
+        Some(format!("{} claims {}, too: {outcome}", self.name(&rival.job), claim.description))
     }
 
     /// A pattern of one namespace matches a name that another spells out.
@@ -99,7 +96,10 @@ impl Rivals<'_> {
         let mut foreign = patterns.filter(|(_, claimant)| claimant.job.namespace != *namespace).take(MAX_PATTERNS);
         let (_, rival) = foreign.find(|(pattern, _)| pattern.matches(host))?;
         drop(foreign);
-        Some(format!("this job takes the host name {host:?} away from {}, whose pattern matches it", self.name(rival)))
+        Some(format!(
+            "this job takes the host name {host:?} away from {}, whose pattern matches it",
+            self.name(&rival.job)
+        ))
     }
 
     fn lost_by_pattern(&mut self, pattern: &HostPattern, claim: &Claim) -> Option<String> {
@@ -108,8 +108,9 @@ impl Rivals<'_> {
         let (host, rival) = routes.hosts().take_while(|_| self.may_compare()).find(|(host, claimant)| {
             claimant.job.namespace != *namespace && !host.starts_with('*') && pattern.matches(host)
         })?;
-        let host = if self.is_visible(rival) { format!("the host name {host:?}") } else { "a host name".to_owned() };
-        Some(format!("{} gets no requests for {host} that {} uses", claim.description, self.name(rival)))
+        let host =
+            if self.is_visible(&rival.job) { format!("the host name {host:?}") } else { "a host name".to_owned() };
+        Some(format!("{} gets no requests for {host} that {} uses", claim.description, self.name(&rival.job)))
     }
 
     fn may_compare(&mut self) -> bool {
@@ -117,19 +118,17 @@ impl Rivals<'_> {
         self.comparisons > 0
     }
 
-    fn is_foreign(&self, claimant: &Claimant) -> bool {
-        claimant.job.namespace != self.job.namespace
+    fn is_foreign(&self, rival: &JobKey) -> bool {
+        rival.namespace != self.job.namespace
     }
 
-    fn is_visible(&self, claimant: &Claimant) -> bool {
-        self.acl.allows(claimant.job.namespace.as_str(), &[NamespaceCapability::ReadJob])
+    fn is_visible(&self, rival: &JobKey) -> bool {
+        self.acl.allows(rival.namespace.as_str(), &[NamespaceCapability::ReadJob])
     }
 
-    fn name(&self, claimant: &Claimant) -> String {
-        match (self.is_visible(claimant), self.is_foreign(claimant)) {
-            (true, _) => {
-                format!("job {:?} in namespace {:?}", claimant.job.job_id.as_str(), claimant.job.namespace.as_str())
-            }
+    fn name(&self, rival: &JobKey) -> String {
+        match (self.is_visible(rival), self.is_foreign(rival)) {
+            (true, _) => format!("job {:?} in namespace {:?}", rival.job_id.as_str(), rival.namespace.as_str()),
             (false, true) => "a job of another namespace".to_owned(),
             (false, false) => "another job".to_owned(),
         }

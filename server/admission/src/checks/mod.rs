@@ -21,9 +21,9 @@ mod namespace;
 mod node_pool;
 mod parent;
 mod periodic;
+mod permissions;
 mod quota;
 mod risks;
-mod server_versions;
 mod specification;
 mod upstreams;
 mod variables;
@@ -36,8 +36,9 @@ const CHECKS: &[Check] = &[
     Rewrite(parent::keep_stored),
     Rewrite(specification::keep_stored_forms),
     Rewrite(variables::unpin_denied),
-    Rewrite(server_versions::move_task_ports),
     Always(specification::check),
+    // After the limits of the specification, which bound its work.
+    IfValid(|inputs, job, _| permissions::bind(inputs, job)),
     Always(multiregion::check),
     Always(namespace::check),
     Always(node_pool::check),
@@ -59,7 +60,6 @@ const CHECKS: &[Check] = &[
     Warn(kill_timeout::warnings),
     Warn(variables::warnings),
     Always(periodic::check),
-    Always(server_versions::check),
     Permit(agent_upgrade::permit),
     Permit(csi::permit),
     Permit(host_volumes::permit),

@@ -6,15 +6,17 @@
 //! A new kind of risk is a function in a file beside this one, and a line in [`FINDERS`].
 
 mod empty_mounts;
+mod permissions;
 mod relay_user;
 mod second_writer;
 mod writers;
 
-use std::cell::OnceCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 
 use orch_model::Job;
 use orch_model::admission::{FieldError, FieldPath, Step};
+use orch_model::driver::Permission;
 use orch_model::job::{Task, TaskGroup};
 use orch_state::State;
 
@@ -24,7 +26,8 @@ use self::writers::Writers;
 ///
 /// The overview calls them for every job. So they return at once if a job has nothing of their kind, and take what
 /// they need of other jobs from an index in the [`Survey`].
-const FINDERS: &[fn(&Survey<'_>, &Job, &mut Vec<Risk>)] = &[second_writer::find, empty_mounts::find, relay_user::find];
+const FINDERS: &[fn(&Survey<'_>, &Job, &mut Vec<Risk>)] =
+    &[second_writer::find, empty_mounts::find, relay_user::find, permissions::find];
 
 /// Something in a job that admission refuses if it is new.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -60,6 +63,8 @@ pub struct Survey<'s> {
     /// The job of a submission. The indexes need only what concerns it.
     submitted: Option<&'s Job>,
     writers: OnceCell<Writers<'s>>,
+    /// By the name of a driver.
+    denied_everywhere: RefCell<BTreeMap<(String, Permission), bool>>,
 }
 
 impl std::fmt::Debug for Survey<'_> {
@@ -70,7 +75,7 @@ impl std::fmt::Debug for Survey<'_> {
 
 impl<'s> Survey<'s> {
     pub const fn new(state: &'s State) -> Self {
-        Self { state, submitted: None, writers: OnceCell::new() }
+        Self { state, submitted: None, writers: OnceCell::new(), denied_everywhere: RefCell::new(BTreeMap::new()) }
     }
 
     /// All risks of a job, as if it were submitted for the first time.

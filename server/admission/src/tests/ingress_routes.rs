@@ -34,9 +34,9 @@ fn a_submission_tells_which_namespace_gets_a_host_name() {
     for (stored, rule, expected) in [
         (vec![other(shop)], login, r#"uses the host name "shop.b": the name belongs to that namespace"#),
         (vec![other(shop)], "Host(`shop.b`) && Path(`/${NOMAD_ALLOC_INDEX}`)", "belongs to that namespace"),
-        (vec![other(shop), own(login)], login, "that job is older, so this route is not served"),
-        (vec![own("Host(`old.b`)"), other(shop)], shop, "one that starts takes the name away"),
-        (vec![own(shop), other(shop)], shop, "this namespace has the older job and keeps the name"),
+        (vec![other(shop), own(login)], login, "belongs to that namespace"),
+        (vec![own("Host(`old.b`)"), other(shop)], shop, "belongs to that namespace"),
+        (vec![own(shop), other(shop)], shop, "this namespace keeps the name"),
         (vec![routed("default", "first", "first", login), other(shop)], shop, "keeps the name"),
         (vec![other(previews)], shop, r#"takes the host name "shop.b" away from job "other" in namespace "apps""#),
         (vec![other("Host(`*.b`)")], shop, "takes the host name"),
@@ -55,15 +55,17 @@ fn a_submission_tells_which_namespace_gets_a_host_name() {
 }
 
 #[test]
-fn a_host_name_is_free_once_its_job_has_given_it_up() {
+fn a_host_name_is_free_once_no_stored_job_names_it() {
     let owner = routed("apps", "other", "other", "Host(`a.b`)");
     let mut without_instances = owner.clone();
     without_instances.task_groups[0].count = 0;
-    for next in
-        [Job { stop: true, ..owner.clone() }, without_instances, routed("apps", "other", "other", "Host(`c.d`)")]
-    {
+    for (next, is_kept) in [
+        (Job { stop: true, ..owner.clone() }, true),
+        (without_instances, true),
+        (routed("apps", "other", "other", "Host(`c.d`)"), false),
+    ] {
         let cluster = cluster_with([owner.clone(), next]);
-        assert!(!cluster.warnings(routed("default", "own", "own", "Host(`a.b`)")).contains("a.b"));
+        assert_eq!(cluster.warnings(routed("default", "own", "own", "Host(`a.b`)")).contains("a.b"), is_kept);
     }
     let mut cluster = cluster_with([owner.clone()]);
     let purge = DeregisterJob {

@@ -11,10 +11,10 @@ use crate::{AdmittedJob, Inputs, Permissions, Refusal, Settings, admit};
 
 mod ingress_routes;
 mod mesh;
+mod permissions;
 mod quotas;
 mod risks;
 mod second_writer;
-mod server_versions;
 mod upstreams;
 
 const NOW: Timestamp = Timestamp(1_790_000_000_000_000_000);

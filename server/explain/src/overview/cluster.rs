@@ -37,6 +37,36 @@ pub fn leader_problem() -> (Severity, ClusterProblem) {
     )
 }
 
+fn security_problem(
+    severity: Severity,
+    state: &str,
+    title: &str,
+    text: &str,
+    command: &str,
+) -> (Severity, ClusterProblem) {
+    let problem = failing("", "", title, text);
+    (severity, ClusterProblem { state: state.to_owned(), command: command.to_owned(), ..problem })
+}
+
+/// The problem of a cluster that is configured to be open, on an agent that other machines reach.
+pub fn open_problem() -> (Severity, ClusterProblem) {
+    let text = "Every machine that reaches this agent can run programs on the cluster: remove `acl { enabled = false }` from \
+                the servers, or secure the cluster";
+    security_problem(Severity::Open, "open", "Open to all", text, "orch operator secure")
+}
+
+/// The problem of a cluster that has a server of 0.4.0.
+pub fn open_until_upgraded_problem() -> (Severity, ClusterProblem) {
+    let text = "Every caller can run programs on the cluster, until its last server is upgraded";
+    security_problem(Severity::Open, "open", "Open to all", text, "orch server members")
+}
+
+pub fn recovery_key_problem() -> (Severity, ClusterProblem) {
+    let text = "If all servers are lost, a backup cannot restore variables and other secrets: create a recovery key";
+    let command = "orch operator keyring recovery-key";
+    security_problem(Severity::NoRecoveryKey, "missing", "No recovery key", text, command)
+}
+
 /// The problem of a region whose records cannot be replicated here.
 pub(super) fn replication_problem(region: &Region) -> Option<(Severity, ClusterProblem)> {
     let name = &region.description.name;

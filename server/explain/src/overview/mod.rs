@@ -4,6 +4,7 @@
 
 mod cluster;
 mod jobs;
+mod names;
 mod nodes;
 mod risks;
 mod severity;
@@ -14,7 +15,7 @@ use orch_api::why::JobReasons;
 use orch_model::{Job, Namespace};
 use orch_state::State;
 
-pub use self::cluster::leader_problem;
+pub use self::cluster::{leader_problem, open_problem, open_until_upgraded_problem, recovery_key_problem};
 pub use self::jobs::examined_jobs;
 pub use self::nodes::{NodeLoad, node_loads};
 pub use self::severity::Severity;
@@ -44,6 +45,7 @@ pub fn problems(state: &State, findings: &Findings<'_>) -> Vec<(Severity, Cluste
     let of_sources: Vec<_> =
         findings.sources.iter().filter_map(|source| cluster::source_problem(source, &problems)).collect();
     problems.extend(of_sources);
+    problems.extend(findings.jobs.iter().filter_map(|(job, _)| names::problem(state, job)));
     problems.extend(risks::problems(state, findings.is_wanted));
     if let Some(is_visible) = findings.node_readers {
         problems.extend(nodes::problems(state, is_visible));

@@ -59,6 +59,10 @@ pub(super) fn problems(state: &State, is_visible: &dyn Fn(&Namespace) -> bool) -
 fn problem(node: &Node, load: NodeLoad) -> Option<(Severity, ClusterProblem)> {
     let (severity, state, text) = match (node.status, node.drain) {
         (NodeStatus::Down, _) => lost_node(node, "Down", "had", load.live + load.lost),
+        _ if node.described.needs_upgrade() => {
+            let text = "Needs an upgrade: it runs orch 0.3.0 or earlier. Its tasks are neither stopped nor replaced until then";
+            (Severity::LostNode, "outdated", text.to_owned())
+        }
         (NodeStatus::Disconnected, _) => lost_node(node, "Disconnected", "has", load.live + load.lost),
         (NodeStatus::Ready | NodeStatus::Initializing, Some(drain)) => {
             let left = format!("{} {} left", count(load.live, "allocation"), verb(load.live, "is", "are"));

@@ -8,6 +8,8 @@ pub enum Severity {
     LostNode,
     /// Tokens that were deleted in the authoritative region stay valid meanwhile.
     Replication,
+    /// Requests need no token.
+    Open,
     FailingJob,
     DegradedJob,
     WaitingJob,
@@ -21,6 +23,8 @@ pub enum Severity {
     /// One that is paused, or whose canaries wait for their promotion.
     HeldDeployment,
     Drain,
+    /// A template or upstream relies on a service of another namespace without naming that.
+    UnnamedNamespace,
     /// A stored job that admission would refuse if it were new.
     RiskyJob,
     /// A CSI plugin whose job does not say whether a detach is a fence.
@@ -28,6 +32,8 @@ pub enum Severity {
     /// A node without allocations, such as one that was drained and then shut down.
     LostEmptyNode,
     FullNode,
+    /// Backups cannot restore the secrets.
+    NoRecoveryKey,
 }
 
 impl Severity {
@@ -46,9 +52,12 @@ impl Severity {
             Self::FailedNotifier => "NotifierFailed",
             Self::HeldDeployment => "DeploymentHeld",
             Self::Drain => "NodeDraining",
+            Self::UnnamedNamespace => "NamespaceUnnamed",
             Self::RiskyJob => "JobAtRisk",
             Self::UndeclaredFence => "FenceUndeclared",
             Self::FullNode => "NodeFull",
+            Self::Open => "ClusterOpen",
+            Self::NoRecoveryKey => "RecoveryKeyMissing",
         }
     }
 }

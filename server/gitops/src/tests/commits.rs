@@ -253,3 +253,25 @@ fn a_restore_remembers_that_a_job_has_completed_in_another_source() {
     leader.change(SHOP, SourceChange::Resume);
     assert_eq!((leader.push([once(60)]).len(), leader.status("once")), (0, SourceJobStatus::Healthy));
 }
+
+#[test]
+fn an_unchanged_job_with_a_risk_is_written_again_and_a_new_one_is_refused() {
+    let with_volume = |id: &str, access_mode: &str| {
+        let mut job = template(id, 1);
+        let (r#type, source, access_mode) = ("host".into(), id.into(), access_mode.into());
+        let request = orch_model::job::VolumeRequest { r#type, source, access_mode, ..Default::default() };
+        job.task_groups[0].volumes.insert("data".into(), request);
+        job
+    };
+    let mut leader = Leader::new(SourceSettings { heal: true, ..SourceSettings::default() });
+    // As an earlier release has stored it.
+    leader.run(with_volume("old", ""));
+    assert_eq!(leader.push([with_volume("old", "")]), ["Commit old"]);
+
+    leader.stop("old", true);
+    assert_eq!(leader.settle(SHOP), ["Heal old"]);
+
+    assert!(leader.push([with_volume("old", ""), with_volume("new", "")]).is_empty());
+    assert!(leader.report().error.contains("access_mode"), "{:?}", leader.report());
+    assert_eq!(leader.push([with_volume("old", ""), with_volume("new", "single-node-writer")]), ["Commit new"]);
+}

@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use orch_model::acl::SecretHash;
 use orch_model::{AllocId, NodeId};
-use orch_node_api::token_of;
+use orch_node_api::{AccessMode, token_of};
 use orch_state::State;
 use tracing::debug;
 
 use super::caller::{Caller, KnownCaller};
 use super::lease::Lease;
+use super::private::only_for_owner;
 use super::resolve::{Door, Resolver};
 use super::{Access, Object, Target, denied};
 use crate::Request;
@@ -33,6 +34,8 @@ pub(crate) async fn authorise(
     name: &str,
 ) -> Result<Option<Lease>, Error> {
     let agent = &callers.agent;
+    // Before the caller is resolved, so that a change in between ends the lease.
+    let mode = agent.access_mode();
     let found = callers.caller(door, access, request.headers(), author).await?;
     if let Some(known) = request.extensions().get::<KnownCaller>() {
         // A request is authorised once.
@@ -49,13 +52,13 @@ pub(crate) async fn authorise(
     };
     if !access.permits(&found.0, &target) {
         debug!(%access, accessor = ?found.0.accessor(), "permission denied");
-        return Err(denied());
+        return Err(if mode == AccessMode::Private { only_for_owner() } else { denied() });
     }
     // Here, so that it also holds for bodies that are streamed or passed on to another agent.
     if found.0.is_anonymous() {
         body::limit_without_token(request.body_mut())?;
     }
-    Ok(Some(Lease::new(Arc::clone(callers), access, target, found, token_of(request.headers()))))
+    Ok(Some(Lease::new(Arc::clone(callers), mode, access, target, found, token_of(request.headers()))))
 }
 
 async fn target(agent: &Agent, access: Access, params: &Params, name: &str, caller: &Caller) -> Result<Target, Error> {

@@ -7,6 +7,7 @@ use axum::body::HttpBody as _;
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, stream};
 use orch_model::ids::Secret;
+use orch_node_api::AccessMode;
 use orch_state::{Scope, Table};
 use tokio::time::Instant;
 
@@ -31,6 +32,8 @@ const LONGEST_WAIT: Duration = Duration::from_secs(600);
 #[derive(Debug, Clone)]
 pub(crate) struct Lease {
     callers: Arc<Resolver>,
+    /// The cluster's mode when the request arrived.
+    mode: AccessMode,
     access: Access,
     target: Target,
     credentials: Credentials,
@@ -42,13 +45,14 @@ pub(crate) struct Lease {
 impl Lease {
     pub(crate) fn new(
         callers: Arc<Resolver>,
+        mode: AccessMode,
         access: Access,
         target: Target,
         (caller, credentials): (Caller, Credentials),
         secret: &str,
     ) -> Self {
         let secret = Secret::new(if callers.agent.control.is_some() { String::new() } else { secret.to_owned() });
-        Self { callers, access, target, credentials, secret, caller }
+        Self { callers, mode, access, target, credentials, secret, caller }
     }
 
     pub(crate) fn caller(&self) -> &Caller {
@@ -57,7 +61,7 @@ impl Lease {
 
     /// Whether the request needed no token when it arrived, but would need one now.
     pub(crate) fn was_open_until_now(&self) -> bool {
-        self.caller.is_unchecked() && self.access != Access::Anyone && self.callers.agent.requires_tokens()
+        self.caller.is_unchecked() && self.access != Access::Anyone && self.callers.agent.access_mode() > self.mode
     }
 
     /// The caller as of now; an error if it may no longer get the response.
@@ -117,7 +121,8 @@ impl Lease {
         while !self.was_open_until_now() {
             match &self.callers.agent.control {
                 Some(control) => {
-                    let scopes = [Scope::Table(Table::Enrolment)];
+                    // An upgraded cluster that turns private stores the owner's token.
+                    let scopes = [Scope::Table(Table::Enrolment), Scope::Table(Table::AclTokens)];
                     let Ok(seen) = control.view(Consistency::Stale).await.map(|view| view.newest(&scopes)) else {
                         return;
                     };

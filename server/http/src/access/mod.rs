@@ -20,14 +20,17 @@ use orch_model::{Namespace, NodeId};
 use orch_state::Command;
 use orch_state::commands::Subject;
 
+mod attribution;
 mod authorise;
 mod caller;
 mod lease;
 mod object;
+mod private;
 mod remote;
 mod resolve;
 mod workload;
 
+pub(crate) use attribution::Attribution;
 pub(crate) use authorise::authorise;
 pub(crate) use caller::{Caller, KnownCaller};
 pub(crate) use lease::Lease;
@@ -114,7 +117,7 @@ impl Access {
             Self::KnownNamespace => acl.knows_namespace(&target.name),
             Self::NodePool(capability) if target.name.is_empty() => acl.allows_some_node_pool(capability),
             Self::NodePool(capability) => acl.allows_node_pool(&target.name, capability),
-            Self::Node(level) => acl.allows_node(level),
+            Self::Node(level) => acl.allows_node(level) || caller.operates_node(&target.name),
             Self::Agent(level) => acl.allows_agent(level),
             Self::Operator(level) => acl.allows_operator(level),
             Self::Quota(level) => acl.allows_quota(level),

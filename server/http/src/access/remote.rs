@@ -13,9 +13,10 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::caller::{Caller, TokenIdentity};
-use super::denied;
+use super::private::FROM_PORT;
 use super::resolve::{Credentials, hash_of};
 use super::workload::TaskIdentity;
+use super::{Attribution, denied};
 use crate::clock::now;
 use crate::error::{Error, Kind};
 use crate::local::LocalNode;
@@ -76,8 +77,8 @@ impl RemoteCallers {
         }
         let answer = tokio::time::timeout(ANSWER_TIMEOUT, ask(local, secret)).await;
         match answer.unwrap_or_else(|_| Err(Error::new(Kind::Unavailable, "no server says what this token permits"))) {
-            Ok(permissions) => {
-                let caller = caller_of(credentials, &permissions)?;
+            Ok((permissions, attribution)) => {
+                let caller = caller_of(credentials, &permissions, attribution)?;
                 let mut known = self.known.lock();
                 if known.len() >= KEPT_CALLERS {
                     known.clear();
@@ -113,14 +114,17 @@ fn has_expired(caller: &Caller) -> bool {
     caller.expires().is_some_and(|expires| expires <= now())
 }
 
-/// Asks a server what a token permits.
-async fn ask(local: &dyn LocalNode, secret: &str) -> Result<CallerPermissions, Error> {
-    let mut request = http::Request::get("/v1/orch/acl/permissions").header(header::HOST, "orch");
+/// Asks a server what a token permits, and whose it is.
+async fn ask(local: &dyn LocalNode, secret: &str) -> Result<(CallerPermissions, Option<Attribution>), Error> {
+    let mut request =
+        http::Request::get("/v1/orch/acl/permissions").header(header::HOST, "orch").header(FROM_PORT, "1");
     if !secret.is_empty() {
         request = request.header("x-nomad-token", secret);
     }
-    let request: Request = request.body(Body::empty()).map_err(|error| Error::internal(error.to_string()))?;
-    let response = local.tunnel(request).await?;
+    let mut request: Request = request.body(Body::empty()).map_err(|error| Error::internal(error.to_string()))?;
+    Attribution::request(request.headers_mut());
+    let mut response = local.tunnel(request).await?;
+    let attribution = Attribution::take(response.headers_mut());
     let status = response.status();
     let unavailable = |error: String| Error::new(Kind::Unavailable, error);
     let body = response.into_body().collect().await.map_err(|error| unavailable(error.to_string()))?.to_bytes();
@@ -130,10 +134,16 @@ async fn ask(local: &dyn LocalNode, secret: &str) -> Result<CallerPermissions, E
     if !status.is_success() {
         return Err(unavailable(format!("a server cannot say what this token permits: {status}")));
     }
-    serde_json::from_slice(&body).map_err(|error| Error::internal(format!("cannot read a server's answer: {error}")))
+    let permissions = serde_json::from_slice(&body)
+        .map_err(|error| Error::internal(format!("cannot read a server's answer: {error}")))?;
+    Ok((permissions, attribution))
 }
 
-fn caller_of(credentials: &Credentials, permissions: &CallerPermissions) -> Result<Caller, Error> {
+fn caller_of(
+    credentials: &Credentials,
+    permissions: &CallerPermissions,
+    attribution: Option<Attribution>,
+) -> Result<Caller, Error> {
     let merged = || {
         let policies = permissions.policies.iter().map(|policy| Policy::parse(&policy.name, &policy.rules));
         let policies = policies.collect::<Result<Vec<_>, _>>();
@@ -149,13 +159,14 @@ fn caller_of(credentials: &Credentials, permissions: &CallerPermissions) -> Resu
             task: task.task.clone(),
         };
         let acl = merged()?.of_workload(workload.clone());
-        return Ok(Caller::task(TaskIdentity { workload, expires: expiry(permissions) }, acl));
+        return Ok(Caller::task(TaskIdentity { workload, has_own_token: false, expires: expiry(permissions) }, acl));
     }
     let acl = if permissions.management { Caller::unlimited() } else { Arc::new(merged()?) };
     let (Credentials::Token(secret), Ok(accessor)) = (credentials, permissions.accessor_id.parse()) else {
         return Ok(Caller::anonymous(acl));
     };
-    Ok(Caller::with_token(TokenIdentity { accessor, secret: *secret, expires: expiry(permissions) }, acl))
+    let attribution = attribution.map(Arc::new);
+    Ok(Caller::with_token(TokenIdentity { accessor, secret: *secret, expires: expiry(permissions), attribution }, acl))
 }
 
 fn expiry(permissions: &CallerPermissions) -> Option<Timestamp> {

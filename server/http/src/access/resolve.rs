@@ -1,24 +1,25 @@
 //! Finds out who sends a request: from the replicated state on servers, by asking a server on other agents.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use http::{HeaderMap, HeaderName};
 use orch_acl::{Acl, Policy, Workload};
 use orch_admission::task_variables::{acl_of_task, policies_of};
 use orch_identity::looks_like_token;
 use orch_model::NodeId;
-use orch_model::acl::{ANONYMOUS, AclPolicy, AclTokenKind, SecretHash};
+use orch_model::acl::{ANONYMOUS, AclPolicy, AclTokenKind, OWNER, SecretHash};
 use orch_model::ids::Secret;
 use orch_model::node::secret::hash_of_stored;
-use orch_node_api::token_of;
+use orch_node_api::{AccessMode, token_of};
 use orch_state::State;
 use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
 use super::caller::{Caller, TokenIdentity};
+use super::private::{FROM_PORT, NodeSecrets};
 use super::remote::RemoteCallers;
 use super::workload::TaskIdentity;
 use super::{Access, denied};
@@ -28,7 +29,8 @@ use crate::control::Consistency;
 use crate::error::{Error, Kind};
 
 /// Header with the ID of a node that sends a request of its own. Its secret is the token.
-const NODE: HeaderName = HeaderName::from_static("x-orch-node");
+pub(super) const NODE: HeaderName = HeaderName::from_static("x-orch-node");
+pub(super) const TOKEN: HeaderName = HeaderName::from_static("x-nomad-token");
 
 /// Number of merged sets of policies to keep. Each is small, and all are dropped when there are more.
 const KEPT_ACLS: usize = 4096;
@@ -38,8 +40,21 @@ const KEPT_ACLS: usize = 4096;
 pub(crate) enum Door {
     /// From a user, or from a client agent that forwards a user's request.
     Users,
+    /// From the user of a dev agent, as the kernel says.
+    DevUser,
+    /// On the socket of a task.
+    TaskSocket,
+    /// From a joined region, which has checked that the caller is its owner or has a management token.
+    Region,
     /// From a server.
     Servers,
+}
+
+impl Door {
+    /// A router notes the door in the request's extensions.
+    pub(crate) fn of(request: &crate::Request) -> Self {
+        request.extensions().get().copied().unwrap_or(Self::Users)
+    }
 }
 
 /// The credentials of a request. Secrets that never change are only kept as hashes.
@@ -58,7 +73,7 @@ pub fn hash_of(secret: &str) -> SecretHash {
 }
 
 impl Credentials {
-    fn from_headers(headers: &HeaderMap) -> Result<Self, Error> {
+    pub(super) fn from_headers(headers: &HeaderMap) -> Result<Self, Error> {
         let secret = token_of(headers);
         if secret.is_empty() {
             return Ok(Self::Nothing);
@@ -87,6 +102,7 @@ pub(crate) struct Resolver {
     pub(super) remote: RemoteCallers,
     /// Whether this server has read the newest state since its start.
     has_caught_up: AtomicBool,
+    pub(super) node_secrets: OnceLock<NodeSecrets>,
 }
 
 /// Names and indexes of policies.
@@ -102,6 +118,7 @@ impl Resolver {
             acls: Mutex::default(),
             remote: RemoteCallers::new(agent.info.acl.cache_ttl),
             has_caught_up: AtomicBool::new(false),
+            node_secrets: OnceLock::new(),
         }
     }
 
@@ -111,9 +128,10 @@ impl Resolver {
     pub(crate) async fn learn_whether_secured(&self, access: Access) -> Result<(), Error> {
         let agent = &self.agent;
         let is_about_agent = matches!(access, Access::Anyone | Access::Caller | Access::Agent(_));
-        let Some(control) = agent.control.as_ref().filter(|_| !is_about_agent && !agent.requires_tokens()) else {
+        let Some(control) = &agent.control else { return Ok(()) };
+        if is_about_agent || agent.is_secured() {
             return Ok(());
-        };
+        }
         if !self.has_caught_up.load(Ordering::Relaxed) {
             control.view(Consistency::Linearizable).await?;
             self.has_caught_up.store(true, Ordering::Relaxed);
@@ -136,8 +154,14 @@ impl Resolver {
         if door == Door::Servers && is_checked_by_server {
             return Ok((Caller::agent(), Credentials::Nothing));
         }
-        if !agent.requires_tokens() || access == Access::Anyone {
+        let mode = agent.access_mode();
+        if mode == AccessMode::Open || access == Access::Anyone {
             return Ok((Caller::unchecked(), Credentials::Nothing));
+        }
+        if mode == AccessMode::Private
+            && let Some(caller) = self.private_caller_without_token(door, access, headers)?
+        {
+            return Ok((caller, Credentials::Nothing));
         }
         let credentials =
             author.map_or_else(|| Credentials::from_headers(headers), |hash| Ok(Credentials::Token(hash)))?;
@@ -159,12 +183,19 @@ impl Resolver {
             }
             (None, Some(local)) => self.remote.caller(local.as_ref(), &credentials, token_of(headers)).await,
             (None, None) => Err(denied()),
-        };
-        Ok((caller?, credentials))
+        }?;
+        let is_from_socket = !headers.contains_key(FROM_PORT) && access != Access::Caller;
+        if mode == AccessMode::Private && caller.is_task_with_own_token() && is_from_socket {
+            return Ok((Caller::unchecked(), Credentials::Nothing));
+        }
+        Ok((caller, credentials))
     }
 
     /// The caller with these credentials, as `state` knows it.
     pub(crate) fn in_state(&self, state: &State, credentials: &Credentials) -> Result<Caller, Error> {
+        if self.agent.is_private() {
+            return self.in_private_state(state, credentials);
+        }
         match credentials {
             Credentials::Nothing => {
                 let anonymous: Vec<_> = state.acl_policy(ANONYMOUS).into_iter().collect();
@@ -172,7 +203,9 @@ impl Resolver {
             }
             Credentials::Token(hash) => {
                 let forbidden = |message: &str| Error::new(Kind::Forbidden, message);
-                let token = state.acl_token_with_secret(hash).ok_or_else(|| forbidden("ACL token not found"))?;
+                // The owner's token ends with `acl.enabled`, before the leader has deleted it.
+                let token = state.acl_token_with_secret(hash).filter(|token| token.accessor != OWNER);
+                let token = token.ok_or_else(|| forbidden("ACL token not found"))?;
                 if token.has_expired(now()) {
                     return Err(forbidden("ACL token expired"));
                 }

@@ -11,6 +11,8 @@ use crate::error::{Error, Kind};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TaskIdentity {
     pub(crate) workload: Workload,
+    /// Whether the job gives the task one of its tokens. Only a server knows that.
+    pub(super) has_own_token: bool,
     /// When its token expires. It ends with its allocation, too.
     pub(crate) expires: Option<Timestamp>,
 }
@@ -25,12 +27,19 @@ impl TaskIdentity {
         let alloc = state.alloc(&workload.alloc_id).filter(|alloc| !alloc.is_client_terminal());
         let alloc = alloc.ok_or_else(|| forbidden("the allocation of the identity token has ended".into()))?;
         let group = alloc.task_group().map(|group| group.name.clone()).unwrap_or_default();
+        let task = alloc.task_group().and_then(|group| group.task(&workload.task));
+        let mut identities = task.into_iter().flat_map(|task| task.identity.iter().chain(&task.identities));
+        let has_own_token = identities.any(|identity| identity.env || identity.file);
         let workload = Workload {
             namespace: workload.namespace.to_string(),
             job_id: workload.job_id.to_string(),
             group,
             task: workload.task,
         };
-        Ok(Self { workload, expires: exp.map(|seconds| Timestamp(seconds.saturating_mul(1_000_000_000))) })
+        Ok(Self {
+            workload,
+            has_own_token,
+            expires: exp.map(|seconds| Timestamp(seconds.saturating_mul(1_000_000_000))),
+        })
     }
 }

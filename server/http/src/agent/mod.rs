@@ -8,6 +8,7 @@ use http::{HeaderName, HeaderValue};
 use orch_api::job::JobParseRequest;
 use orch_model::Job;
 use orch_model::identity::ConsulIdentities;
+use orch_node_api::AccessMode;
 use orch_thread_safe::ThreadSafe;
 use serde_json::Value;
 
@@ -54,15 +55,26 @@ pub struct Agent {
 }
 
 impl Agent {
-    /// Whether requests need a token: by the agent's configuration, or because the servers say so.
-    pub(crate) fn requires_tokens(&self) -> bool {
-        let is_told = match (&self.control, &self.local) {
-            (Some(control), _) => control.is_closed(),
-            // A client agent without a configuration of its own must not be the one that lets everybody in.
-            (None, Some(local)) => local.requires_tokens(),
-            (None, None) => false,
-        };
-        self.info.acl.enabled || is_told
+    /// Whose requests this agent serves. The servers decide, but an agent's own configuration can ask for tokens.
+    pub(crate) fn access_mode(&self) -> AccessMode {
+        let configured = self.info.acl.mode;
+        if configured == AccessMode::Secured {
+            return configured;
+        }
+        match (&self.control, &self.local) {
+            (Some(control), _) => control.access_mode(),
+            (None, Some(local)) => local.access_mode().unwrap_or(configured),
+            (None, None) => configured,
+        }
+    }
+
+    /// Whether policies divide the rights among tokens and tasks.
+    pub(crate) fn is_secured(&self) -> bool {
+        self.access_mode() == AccessMode::Secured
+    }
+
+    pub(crate) fn is_private(&self) -> bool {
+        self.access_mode() == AccessMode::Private
     }
 }
 
@@ -85,6 +97,10 @@ pub struct AgentInfo {
     pub serves_prometheus: bool,
     /// Whether profiles and facts about the machine are served without access control, too.
     pub serves_debug: bool,
+    /// Whether it is a development agent.
+    pub is_dev: bool,
+    /// Whether other machines can reach its ports.
+    pub is_beyond_loopback: bool,
     /// Settings of access control.
     pub acl: AclSettings,
     /// The issuer that workload identities name: the URL at which others reach this API.
@@ -106,8 +122,8 @@ pub struct AgentInfo {
 /// Settings of access control.
 #[derive(Debug, Clone)]
 pub struct AclSettings {
-    /// Whether requests need the permission of a token.
-    pub enabled: bool,
+    /// What `acl.enabled` asks for; private if it is not set.
+    pub mode: AccessMode,
     /// How long an agent that is no server uses what a server has said about a token.
     pub cache_ttl: Duration,
     /// Shortest time after which a new token may expire.
@@ -121,7 +137,7 @@ pub struct AclSettings {
 impl Default for AclSettings {
     fn default() -> Self {
         Self {
-            enabled: false,
+            mode: AccessMode::Private,
             cache_ttl: Duration::from_secs(30),
             min_expiration: Duration::from_secs(60),
             max_expiration: Duration::from_secs(24 * 60 * 60),

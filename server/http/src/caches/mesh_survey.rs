@@ -57,8 +57,7 @@ fn calling_nodes(state: &State) -> BTreeMap<NodeId, CallingNode> {
     nodes.filter(|(_, node)| may_have_routes || !node.namespaces.is_empty()).collect()
 }
 
-/// Older nodes do not know the question, and a node with a `heartbeat_interval` pays for its traffic.
+/// A node with a `heartbeat_interval` pays for its traffic.
 fn reports_calls(node: &Node) -> bool {
-    let features = node.described.attributes.get("orch.features").map_or("", String::as_str);
-    features.split(',').any(|feature| feature == "mesh_links") && node.described.heartbeat_interval().is_none()
+    node.described.heartbeat_interval().is_none()
 }

@@ -60,6 +60,8 @@ pub(crate) struct Shared {
     pub(crate) parsers: Arc<Semaphore>,
     /// Limits the number of monitors of the agent's log.
     pub(crate) monitors: Arc<Semaphore>,
+    /// Held exclusively by a request that reads intentions and writes them back, and shared by all other writes of them.
+    pub(crate) intention_writes: tokio::sync::RwLock<()>,
     /// Finds out who sends a request.
     pub(crate) callers: Arc<Resolver>,
     /// Sign the tokens of tasks.

@@ -1,15 +1,14 @@
 //! Proposing commands, and the parts of their replies that responses contain.
 
 use orch_model::{EvalId, StateIndex};
-use orch_state::commands::TooNew;
-use orch_state::{Command, Committed, RULES_WITH_SUBMITTERS, Reply, Submitter};
+use orch_state::{Command, Committed, Reply, Submitter};
 use uuid::Uuid;
 
 use super::Call;
 use crate::Response;
 use crate::clock::now;
 use crate::control::Consistency;
-use crate::error::{Error, Kind};
+use crate::error::Error;
 
 /// Outcome of a write about a job.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,21 +71,12 @@ impl Call {
         Ok(committed)
     }
 
-    /// Fails while some server is too old for `rules`. Proposing checks the rules of the command itself, so this is for
-    /// newer fields, and for work that precedes the command.
-    pub(crate) async fn need_rules(&self, rules: u16) -> Result<(), Error> {
-        if self.agent.control()?.view(Consistency::Stale).await?.rules() >= rules {
-            return Ok(());
-        }
-        Err(Error::new(Kind::Unavailable, TooNew.to_string()))
-    }
-
-    /// The caller, as the author of a version of a job. `None` without a token, or while some server could not store it.
+    /// The caller, as the author of a version of a job. `None` without a token, and for the owner.
     pub(crate) async fn submitter(&self) -> Result<Option<Submitter>, Error> {
         let caller = self.caller();
         let accessor = caller.accessor();
         let workload = caller.workload();
-        if accessor.is_none() && workload.is_none() {
+        if caller.is_owner() || (accessor.is_none() && workload.is_none()) {
             return Ok(None);
         }
         let view = self.agent.control()?.view(Consistency::Stale).await?;
@@ -94,7 +84,7 @@ impl Call {
             Some(workload) => format!("task {} of job {}", workload.task, workload.job_id),
             None => accessor.and_then(|id| view.acl_token(&id)).map(|token| token.name.clone()).unwrap_or_default(),
         };
-        Ok((view.rules() >= RULES_WITH_SUBMITTERS).then_some(Submitter { name, accessor }))
+        Ok(Some(Submitter { name, accessor }))
     }
 
     /// Proposes a command. The response is empty except for the index.

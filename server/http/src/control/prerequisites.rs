@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use orch_state::{RULES_WITH_CERTIFICATES, RULES_WITH_KEYRING, Scope, State, Table};
+use orch_state::{OLDEST_SHARED_RULES, Scope, State, Table};
 use tokio::time::Instant;
 
 use super::{Consistency, ControlPlane};
@@ -35,7 +35,7 @@ pub enum Prerequisite {
 impl Prerequisite {
     /// Waits until it exists, for a few seconds at most.
     ///
-    /// Returns at once if nothing is about to create it: without a leader, or while some server is too old for it.
+    /// Returns at once if nothing is about to create it: without a leader.
     pub async fn wait(self, control: &dyn ControlPlane) {
         let deadline = Instant::now() + TIMEOUT;
         while let Ok(view) = control.view(Consistency::Stale).await {
@@ -59,13 +59,13 @@ impl Prerequisite {
     }
 
     fn is_pending(self, control: &dyn ControlPlane, state: &State) -> bool {
-        let has_certificates = state.rules() >= RULES_WITH_CERTIFICATES;
         state.meta().cluster_id.is_none()
+            || state.rules() < OLDEST_SHARED_RULES
             || match self {
                 Self::Cluster => false,
-                Self::RootKey => state.rules() >= RULES_WITH_KEYRING && state.active_root_key().is_none(),
-                Self::CertificateAuthority => has_certificates && state.certificate_authority().is_none(),
-                Self::ServerCertificate => has_certificates && control.region_root().is_none(),
+                Self::RootKey => state.active_root_key().is_none(),
+                Self::CertificateAuthority => state.certificate_authority().is_none(),
+                Self::ServerCertificate => control.region_root().is_none(),
             }
     }
 }

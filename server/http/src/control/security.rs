@@ -2,7 +2,9 @@
 
 use async_trait::async_trait;
 use orch_model::StateIndex;
-use orch_model::acl::AclToken;
+use orch_model::acl::{AclToken, SecretHash};
+use orch_model::ids::Secret;
+use orch_node_api::AccessMode;
 
 use super::AclBootstrapFiles;
 use crate::error::Error;
@@ -17,8 +19,15 @@ pub trait ClusterSecurity {
     /// replaced. Returns the index of the write.
     async fn close_cluster(&self, token: AclToken) -> Result<StateIndex, Error>;
 
-    /// Whether the cluster was secured, so that requests need a token whatever this agent's configuration says.
-    fn is_closed(&self) -> bool;
+    /// Whose requests the cluster serves, by its state and this server's configuration.
+    fn access_mode(&self) -> AccessMode;
+
+    /// Whether this server's file has had an owner's token with this hash since the start. It counts here even if the
+    /// state has none or another.
+    fn has_held_owner_token(&self, hash: &SecretHash) -> bool;
+
+    /// The owner's token of a private cluster. Waits a few seconds for a new cluster to store it.
+    async fn owner_token(&self) -> Result<Secret<String>, Error>;
 
     /// Node pools whose nodes get the certificates for services; all if it is empty.
     fn ingress_pools(&self) -> &[String];

@@ -48,7 +48,8 @@ pub(crate) async fn forward(shared: &Shared, name: &str, mut request: Request) -
         return Err(Error::invalid("the request goes in circles: give all regions the same `authoritative_region`"));
     }
     if region.description.is_open {
-        let (caller, _) = shared.callers.caller(Door::Users, Access::Management, request.headers(), None).await?;
+        let (caller, _) =
+            shared.callers.caller(Door::of(&request), Access::Management, request.headers(), None).await?;
         permit_region(caller.acl(), &region.description)?;
     }
     request.headers_mut().append(HOP, HeaderValue::from_static("1"));

@@ -10,7 +10,7 @@ use orch_model::{Job, JobKey, StateIndex};
 use orch_node_api::token_of;
 use orch_state::commands::{ChangeRollout, DeregisterJob, RegisterJob};
 use orch_state::region_rollout::{RegionRollout, RegionalChange};
-use orch_state::{Command, RULES_WITH_LOCAL_OVERRIDES, State};
+use orch_state::{Command, State};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use uuid::Uuid;
 
@@ -156,8 +156,7 @@ async fn begin(
 /// Keeps a rollout that has not started or not arrived here from undoing a later change of the job in this region alone.
 pub(crate) async fn withdraw(call: &Call, job: JobKey) -> Result<(), Error> {
     let view = call.agent.control()?.view(Consistency::Stale).await?;
-    let awaits_late_orders = view.rules() >= RULES_WITH_LOCAL_OVERRIDES;
-    if view.region_rollout(&job).is_some_and(|rollout| rollout.pending.is_some() || awaits_late_orders) {
+    if view.region_rollout(&job).is_some() {
         call.propose(Command::ChangeRollout(ChangeRollout::Withdraw { job })).await?;
     }
     Ok(())

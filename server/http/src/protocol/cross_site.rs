@@ -41,12 +41,8 @@ impl AllowedHosts {
     /// Removes the checked headers from accepted requests: agents that get them forwarded have other settings.
     pub(crate) fn check(&self, request: &mut Request, changes: bool) -> Result<(), Error> {
         let host = host(request).map(str::to_owned);
-        // DNS rebinding: a page whose name resolves to 127.0.0.1 is same-origin, but `Host` still contains its name.
-        if request.extensions().get::<OverLoopback>().is_some()
-            && let Some(host) = host.as_deref().filter(|host| !self.has_name(host))
-        {
-            let why = format!("this agent does not know {host:?} as a name of its own");
-            return Err(refused(&why, Some(without_port(host))));
+        if request.extensions().get::<OverLoopback>().is_some() {
+            self.check_host(request)?;
         }
         if changes && let Some(origin) = self.foreign_origin(request, host.as_deref()) {
             let why = format!("a web page of {origin:?} may not change anything here");
@@ -55,6 +51,13 @@ impl AllowedHosts {
         request.headers_mut().remove(header::ORIGIN);
         request.headers_mut().remove(SEC_FETCH_SITE);
         Ok(())
+    }
+
+    /// Rejects DNS rebinding: a page whose name resolves to this agent is same-origin, but `Host` still contains its name.
+    pub(crate) fn check_host(&self, request: &Request) -> Result<(), Error> {
+        let Some(host) = host(request).filter(|host| !self.has_name(host)) else { return Ok(()) };
+        let why = format!("this agent does not know {host:?} as a name of its own");
+        Err(refused(&why, Some(without_port(host))))
     }
 
     fn has_name(&self, host: &str) -> bool {

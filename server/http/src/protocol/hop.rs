@@ -44,9 +44,16 @@ pub(crate) fn finish_response(mut response: Response) -> Response {
 
 fn end_hop(headers: &mut HeaderMap) {
     let named: Vec<HeaderName> = options(headers).filter_map(|name| name.parse().ok()).collect();
-    for name in named.iter().chain(&HOP_BY_HOP) {
+    for name in named.iter().filter(|name| !is_end_to_end(name)).chain(&HOP_BY_HOP) {
         headers.remove(name);
     }
+}
+
+/// Whether a header is forwarded even if `Connection` lists it. Otherwise a caller could show two agents different
+/// tokens, or keep its name out of the audit log.
+fn is_end_to_end(name: &HeaderName) -> bool {
+    matches!(name.as_str(), "x-nomad-token" | "authorization" | "sec-websocket-protocol")
+        || name.as_str().starts_with("x-orch-")
 }
 
 /// The options in all `Connection` headers.

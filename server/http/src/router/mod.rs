@@ -1,12 +1,11 @@
 //! Receives requests, applies the rules that hold for all of them, and calls the handler of their route.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 
+use axum::Router;
 use axum::body::HttpBody as _;
 use axum::extract::State;
 use axum::response::IntoResponse as _;
-use axum::{Extension, Router};
 use http::header;
 use orch_oidc::Providers;
 use tokio::sync::Semaphore;
@@ -14,11 +13,12 @@ use tokio::time::Instant;
 use tracing::Instrument as _;
 
 mod audit;
+pub(crate) mod entrance;
 mod table;
 
-use self::audit::{AuditedRequest, RemoteAddress};
+use self::audit::AuditedRequest;
 use self::table::Table;
-use crate::access::{Access, Door, Resolver, authorise, denied};
+use crate::access::{Attribution, Door, KnownCaller, Resolver, authorise, denied};
 use crate::agent::Agent;
 use crate::caches::row_texts::RowTexts;
 use crate::caches::signing::Signers;
@@ -27,7 +27,6 @@ use crate::call::{Call, Shared};
 use crate::error::{Error, Kind};
 use crate::forward::region_rollout::OfferedRollout;
 use crate::forward::{Answerer, other_region, to_leader, tunnel};
-use crate::protocol::cross_site::OverLoopback;
 use crate::protocol::gzip;
 use crate::protocol::params::{Params, decode_path};
 use crate::protocol::unread_body::UnreadBody;
@@ -43,8 +42,6 @@ pub struct Routers {
     pub users: Router,
     /// For connections of clients: also serves their internal routes. Clients forward requests of their users, too.
     pub clients: Router,
-    /// For connections of clients that predate certificates. No variable travels over them.
-    pub plain_text: Router,
     /// For connections between agents: also serves the servers' internal routes.
     pub servers: Router,
 }
@@ -76,6 +73,7 @@ fn routers_with(agent: Agent, users: &'static Table, clients: &'static Table) ->
         parsers: Arc::new(Semaphore::new(limits::HCL_PARSERS)),
         read_threads: crate::call::threads::ReadThreads::new(),
         monitors: Arc::new(Semaphore::new(limits::MONITORS)),
+        intention_writes: tokio::sync::RwLock::default(),
         upgrades: Arc::new(Upgrades::new()),
         usage: SurveyCache::new(),
         mesh: SurveyCache::new(),
@@ -86,12 +84,7 @@ fn routers_with(agent: Agent, users: &'static Table, clients: &'static Table) ->
         let state = RouterState { shared: shared.clone(), audience, users, clients };
         Router::new().fallback(handle).with_state(state)
     };
-    Routers {
-        users: router(Audience::Users),
-        clients: router(Audience::Clients),
-        plain_text: router(Audience::PlainText),
-        servers: router(Audience::Servers),
-    }
+    Routers { users: router(Audience::Users), clients: router(Audience::Clients), servers: router(Audience::Servers) }
 }
 
 /// The state of a router.
@@ -108,8 +101,6 @@ struct RouterState {
 enum Audience {
     Users,
     Clients,
-    /// Clients without a certificate.
-    PlainText,
     /// They also forward requests of clients.
     Servers,
 }
@@ -117,7 +108,7 @@ enum Audience {
 impl RouterState {
     fn tables(&self) -> impl Iterator<Item = &'static Table> {
         let (is_client, is_server) = match self.audience {
-            Audience::Users | Audience::PlainText => (false, false),
+            Audience::Users => (false, false),
             Audience::Clients => (true, false),
             Audience::Servers => (true, true),
         };
@@ -138,18 +129,30 @@ async fn handle(State(state): State<RouterState>, mut request: Request) -> Respo
 async fn respond_with_audit(state: &RouterState, mut request: Request) -> Response {
     let agent = &state.shared.agent;
     // Other agents have recorded what they forward.
-    let Some(trail) = agent.audit.as_ref().filter(|_| state.audience == Audience::Users) else {
+    let trail = if state.audience == Audience::Users { agent.audit.as_ref() } else { None };
+    let sends_attribution = Attribution::is_requested(request.headers());
+    if trail.is_none() && !sends_attribution {
         return respond(state, request).await;
-    };
-    let audited = AuditedRequest::begin(trail, &mut request);
-    if let Err(error) = audited.received().await {
+    }
+    let audited = trail.map(|trail| AuditedRequest::begin(trail, &mut request));
+    if let Some(audited) = &audited
+        && let Err(error) = audited.received().await
+    {
         return error.into_response();
     }
-    let response = Box::pin(respond(state, request)).await;
-    match audited.completed(agent, response.status()).await {
-        Ok(()) => response,
-        Err(error) => error.into_response(),
+    let caller = KnownCaller::default();
+    request.extensions_mut().insert(caller.clone());
+    let mut response = Box::pin(respond(state, request)).await;
+    let attribution = audit::attribute(agent, &caller, &mut response).await;
+    if let Some(audited) = &audited
+        && let Err(error) = audited.completed(&attribution, response.status()).await
+    {
+        response = error.into_response();
     }
+    if sends_attribution {
+        attribution.send(response.headers_mut());
+    }
+    response
 }
 
 async fn respond(state: &RouterState, request: Request) -> Response {
@@ -182,16 +185,6 @@ async fn respond(state: &RouterState, request: Request) -> Response {
     response
 }
 
-/// `router` for connections to a loopback address, where the `Host` header must name this agent.
-pub fn over_loopback(router: Router) -> Router {
-    router.layer(Extension(OverLoopback))
-}
-
-/// `router` for a connection from `address`, which the audit log names.
-pub fn from_address(router: &Router, address: SocketAddr) -> Router {
-    router.clone().layer(Extension(RemoteAddress(address)))
-}
-
 async fn answer(state: &RouterState, mut request: Request) -> Result<Response, Error> {
     let shared = &state.shared;
     let path = decode_path(request.uri().path())?.into_owned();
@@ -202,6 +195,17 @@ async fn answer(state: &RouterState, mut request: Request) -> Result<Response, E
     let is_upgrade = request.headers().contains_key(header::UPGRADE);
     let changes = verb != Verb::Get || is_upgrade || route.is_some_and(|route| route.changes_on_get);
     shared.agent.info.allowed_hosts.check(&mut request, changes)?;
+    match state.audience {
+        Audience::Users => {
+            entrance::check(&shared.agent, &request, &path, route.map(|route| route.contract.access))?;
+            if Door::of(&request) != Door::TaskSocket {
+                shared.callers.admit_at_port(request.headers_mut());
+            }
+        }
+        Audience::Servers => drop(request.extensions_mut().insert(Door::Servers)),
+        Audience::Clients => {}
+    }
+    let door = Door::of(&request);
     if changes && orch_telemetry::traces::is_enabled() {
         request.extensions_mut().insert(crate::call::traces::Arrival(crate::clock::now()));
     }
@@ -217,13 +221,8 @@ async fn answer(state: &RouterState, mut request: Request) -> Result<Response, E
         control.ensure_caught_up().await?;
     }
     let region = params.get("region");
-    if let Err(error) = shared.agent.info.check_region(region) {
-        // The request may be about variables.
-        return if state.audience == Audience::PlainText {
-            Err(error)
-        } else {
-            other_region::forward(shared, region, request).await
-        };
+    if shared.agent.info.check_region(region).is_err() {
+        return other_region::forward(shared, region, request).await;
     }
     // Servers may know routes that this client does not.
     if shared.agent.control.is_none() && !found.is_some_and(|found| found.is_of_every_agent()) {
@@ -234,7 +233,7 @@ async fn answer(state: &RouterState, mut request: Request) -> Result<Response, E
             _ => {
                 if let Some(route) = route {
                     // Remembers the caller for a time without a server. The server decides about this request.
-                    drop(shared.callers.caller(Door::Users, route.contract.access, request.headers(), None).await);
+                    drop(shared.callers.caller(door, route.contract.access, request.headers(), None).await);
                 }
                 return tunnel(shared, request).await;
             }
@@ -242,12 +241,7 @@ async fn answer(state: &RouterState, mut request: Request) -> Result<Response, E
     }
     let found = found.ok_or_else(Error::unknown_path)?;
     let route = route.ok_or_else(Error::method)?;
-    if state.audience == Audience::PlainText && matches!(route.contract.access, Access::Variable(_)) {
-        let message = "variables are only sent over encrypted connections: run a newer orch on this client";
-        return Err(Error::new(Kind::Forbidden, message));
-    }
-    let door = if state.audience == Audience::Servers { Door::Servers } else { Door::Users };
-    if changes && door == Door::Users {
+    if changes && door != Door::Servers {
         shared.callers.learn_whether_secured(route.contract.access).await?;
     }
     let author = request.extensions().get::<OfferedRollout>().and_then(|offered| offered.order.author);

@@ -59,7 +59,12 @@ pub(crate) fn routes() -> Vec<Route> {
 
 /// Fails while access control is off.
 pub(crate) fn must_be_enabled(call: &Call) -> Result<(), Error> {
-    if call.agent.requires_tokens() { Ok(()) } else { Err(Error::invalid("ACL support disabled")) }
+    if call.agent.is_secured() { Ok(()) } else { Err(Error::invalid("ACL support disabled")) }
+}
+
+/// Fails while requests need no token. In a private cluster, the owner's token can be read and handed to a browser.
+pub(crate) fn must_check_tokens(call: &Call) -> Result<(), Error> {
+    if call.agent.is_private() && !call.caller().is_unchecked() { Ok(()) } else { must_be_enabled(call) }
 }
 
 /// Proposes a change of access control.
@@ -76,6 +81,9 @@ pub(crate) fn hash<T: Serialize>(content: &T) -> Result<Blob, Error> {
 /// The policies that the caller has, by name.
 fn own_policies(call: &Call, state: &State) -> Vec<Arc<StoredPolicy>> {
     let caller = call.caller();
+    if call.agent.is_private() {
+        return Vec::new();
+    }
     if let Some(workload) = caller.workload() {
         return policies_of(state, workload).cloned().collect();
     }
@@ -160,7 +168,7 @@ async fn delete(call: Call, name: String) -> Result<Response, Error> {
 }
 
 async fn permissions(call: Call) -> Result<Response, Error> {
-    must_be_enabled(&call)?;
+    must_check_tokens(&call)?;
     query::object(&call, &POLICIES, |view| {
         let caller = call.caller();
         let text = |policy: &Arc<StoredPolicy>| PolicyText { name: policy.name.clone(), rules: policy.rules.clone() };

@@ -19,7 +19,7 @@ use orch_state::commands::ChangeLogin;
 use tracing::{debug, info};
 use uuid::Uuid;
 
-use super::acl::must_be_enabled;
+use super::acl::{must_be_enabled, must_check_tokens};
 use super::acl_auth_methods::{change, secret_context};
 use super::acl_tokens::{Definition, issue, shape_with_secret};
 use crate::Response;
@@ -232,7 +232,7 @@ async fn complete(call: Call) -> Result<Response, Error> {
 }
 
 async fn one_time(call: Call) -> Result<Response, Error> {
-    must_be_enabled(&call)?;
+    must_check_tokens(&call)?;
     let accessor = call.caller().accessor().ok_or_else(denied)?;
     let secret = Uuid::new_v4().to_string();
     let create = ChangeLogin::CreateOneTimeToken { secret: hash_of(&secret).0, accessor, ttl: ONE_TIME_TTL };
@@ -251,7 +251,9 @@ async fn one_time(call: Call) -> Result<Response, Error> {
 }
 
 async fn exchange(call: Call) -> Result<Response, Error> {
-    must_be_enabled(&call)?;
+    if !call.agent.is_private() {
+        must_be_enabled(&call)?;
+    }
     let mut call = match to_keyring(call).await? {
         Answerer::Here(call) => call,
         Answerer::Forwarded(response) => return Ok(response),

@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use orch_api::acl::{AclBootstrapRequest, AclToken, AclTokenListStub, AclTokenRoleLink};
 use orch_api::certificate::ClosedCluster;
-use orch_model::acl::{AclToken as StoredToken, AclTokenKind};
+use orch_model::acl::{AclToken as StoredToken, AclTokenKind, OWNER};
 use orch_model::ids::{AclRoleId, AclTokenId, Secret};
 use orch_model::keyring::SealedRecord;
 use orch_model::{Nanos, StateIndex, Timestamp};
-use orch_node_api::token_of;
-use orch_state::{RULES_WITH_ACL, State, commands};
+use orch_node_api::{AccessMode, token_of};
+use orch_state::{State, commands};
 use uuid::Uuid;
 
-use super::acl::{change, hash, must_be_enabled};
+use super::acl::{change, hash, must_be_enabled, must_check_tokens};
 use super::certificates::certified_agents;
 use super::job_policies::{self, JobPolicies};
 use crate::Response;
@@ -49,6 +49,8 @@ pub(crate) fn routes() -> Vec<Route> {
         )
         .needs(Prerequisite::CertificateAuthority)
         .answers::<ClosedCluster>(),
+        Route::get("/v1/orch/owner-token", Access::Management, "Read the owner's token of a private cluster", owner)
+            .answers::<AclToken>(),
         Route::get("/v1/acl/tokens", Access::Management, "List tokens", all)
             .lists::<AclTokenListStub>()
             .params(&[flag("global", "Only tokens that are valid in all regions, or only others")]),
@@ -135,6 +137,22 @@ async fn all(call: Call) -> Result<Response, Error> {
     .await
 }
 
+async fn owner(call: Call) -> Result<Response, Error> {
+    match call.agent.access_mode() {
+        AccessMode::Private => {}
+        AccessMode::Open => return Err(Error::invalid("the cluster is open: requests need no token")),
+        AccessMode::Secured => {
+            let message = "the cluster is secured, and has no owner's token: `orch acl token create` makes others";
+            return Err(Error::invalid(message));
+        }
+    }
+    let control = call.agent.control()?;
+    let secret_id = control.owner_token().await?;
+    let view = control.view(Consistency::Stale).await?;
+    let stored = view.acl_token(&OWNER).ok_or_else(|| Error::not_found(MISSING))?;
+    call.answer(&AclToken { secret_id, ..shape(&view, stored)? })
+}
+
 async fn own(call: Call) -> Result<Response, Error> {
     let accessor = call.caller().accessor();
     read(&call, accessor).await
@@ -153,7 +171,7 @@ fn must_own(call: &Call, accessor: Option<AclTokenId>) -> Result<(), Error> {
 }
 
 async fn read(call: &Call, accessor: Option<AclTokenId>) -> Result<Response, Error> {
-    must_be_enabled(call)?;
+    must_check_tokens(call)?;
     let control = call.agent.control()?;
     query::object::<AclToken>(call, &SCOPES, |view| {
         let token = accessor.and_then(|accessor| view.acl_token(&accessor));
@@ -378,7 +396,6 @@ async fn first_token(call: &Call, secret: Uuid) -> Result<StoredToken, Error> {
 }
 
 async fn close(mut call: Call) -> Result<Response, Error> {
-    call.need_rules(RULES_WITH_ACL).await?;
     if call.caller().accessor().is_none() {
         must_be_operator(&mut call)?;
     }

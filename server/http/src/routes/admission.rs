@@ -4,7 +4,7 @@ use orch_acl::Workload;
 use orch_admission::{AdmittedJob, Denial, Inputs, Permissions, Refusal, TaskAcl};
 use orch_model::Job;
 use orch_model::admission::Report;
-use orch_state::{RULES_WITH_PARTITIONS, State};
+use orch_state::State;
 
 use crate::access::denied;
 use crate::call::Call;
@@ -26,15 +26,13 @@ pub(super) async fn admit(call: &Call, job: Job) -> Result<AdmittedJob, Error> {
 /// `apply` repeats the checks that depend on the state, so local state is enough to accept a job, which saves a round
 /// trip to the quorum. Local state may be behind, for example lack a new namespace, so only a linearizable read can
 /// reject a job.
-pub(super) async fn admit_optimistically(call: &Call, mut job: Job) -> Result<AdmittedJob, Error> {
+pub(super) async fn admit_optimistically(call: &Call, job: Job) -> Result<AdmittedJob, Error> {
     let view = call.agent.control()?.view(Consistency::Stale).await?;
-    if view.rules() >= RULES_WITH_PARTITIONS {
-        job = match admit_in(call, &view, job) {
-            Ok(admitted) => return Ok(admitted),
-            Err(Refusal::Denied(denial)) => return Err(forbidden(denial)),
-            Err(Refusal::Invalid { job, .. }) => *job,
-        };
-    }
+    let job = match admit_in(call, &view, job) {
+        Ok(admitted) => return Ok(admitted),
+        Err(Refusal::Denied(denial)) => return Err(forbidden(denial)),
+        Err(Refusal::Invalid { job, .. }) => *job,
+    };
     drop(view);
     admit(call, job).await
 }
@@ -80,7 +78,7 @@ pub(super) fn permit_use_of_nodes(call: &Call, job: &Job) -> Result<(), Error> {
 fn with_inputs<T>(call: &Call, state: &State, run: impl FnOnce(&Inputs<'_>) -> T) -> T {
     let submitter = call.acl();
     let task_acl: TaskAcl<'_> = &|workload: &Workload| call.callers.acl_of_task(state, workload).ok();
-    let permissions = Permissions { submitter: &submitter, task_acl: call.agent.requires_tokens().then_some(task_acl) };
+    let permissions = Permissions { submitter: &submitter, task_acl: call.agent.is_secured().then_some(task_acl) };
     let info = &call.agent.info;
     run(&Inputs { state, permissions, settings: &info.admission, region: &info.region, now: now() })
 }

@@ -67,6 +67,8 @@ async fn own(mut call: Call) -> Result<Response, Error> {
     }
     let agent = &call.agent;
     let mut answer = AgentSelf { config: agent.info.config.clone(), ..AgentSelf::default() };
+    let access = [("access".to_owned(), agent.access_mode().as_str().to_owned())];
+    answer.stats.insert("security".to_owned(), access.into());
     if let Some(control) = &agent.control {
         answer.stats.extend(control.stats());
         let name = format!("{}.{}", agent.info.name, agent.info.region);

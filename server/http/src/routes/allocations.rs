@@ -7,7 +7,7 @@ use orch_api::{AllocListParts, AllocListStub, Allocation as AllocationShape};
 use orch_model::allocation::ClientStatus;
 use orch_model::evaluation::Trigger;
 use orch_model::{AllocId, Allocation, JobKey, NodeId};
-use orch_state::{Command, RULES_WITH_SUCCESSION, commands};
+use orch_state::{Command, commands};
 
 use crate::Response;
 use crate::call::write::{EvalsWritten, new_eval_id, new_seed};
@@ -204,14 +204,13 @@ async fn stop(call: Call, id: String) -> Result<Response, Error> {
     let may_have_ended = call.params.flag("reschedule")?.unwrap_or(false);
     let view = call.agent.control()?.view(Consistency::Stale).await?;
     let has_failed = may_have_ended && view.alloc(&alloc_id).is_some_and(|alloc| is_unreplaced(alloc));
-    let obeys_policy = may_have_ended && view.rules() >= RULES_WITH_SUCCESSION;
     drop(view);
     let written = if has_failed {
         // The allocation has already ended, so only its replacement is left to do.
         reschedule(&call, vec![alloc_id], Trigger::AllocStop).await?
     } else {
         let command =
-            commands::StopAlloc { alloc_id, no_shutdown_delay, reschedule: obeys_policy, eval_id: new_eval_id() };
+            commands::StopAlloc { alloc_id, no_shutdown_delay, reschedule: may_have_ended, eval_id: new_eval_id() };
         call.write_evals(Command::StopAlloc(command)).await?
     };
     let eval_id = written.eval_ids.first().map(ToString::to_string).unwrap_or_default();

@@ -7,7 +7,7 @@ use orch_api::certificate::{
 };
 use orch_model::enrolment::{AgentId, CertificateAuthority, CertificatesRequired, EnrolledAgent, JoinToken};
 use orch_model::{Nanos, NodeId, RaftId, StateIndex, Timestamp};
-use orch_state::{Command, RULES_WITH_CERTIFICATES, RULES_WITH_TOKENS_FOR_BOTH, State, commands};
+use orch_state::{Command, State, commands};
 use orch_tls::{fingerprint, root_hash, secret_hash};
 
 use crate::Response;
@@ -43,12 +43,6 @@ pub(crate) fn routes() -> Vec<Route> {
             rotate,
         )
         .needs(Prerequisite::CertificateAuthority).answers::<AuthorityCertificate>(),
-        Route::put(
-            "/v1/orch/certificates/require",
-            Access::Management,
-            "Refuse agents that predate certificates from now on, which connect in plain text",
-            require,
-        ),
         Route::put("/v1/orch/join-token", Access::Management, "Create a token with which agents join", create_token)
             .needs(Prerequisite::CertificateAuthority).takes::<JoinTokenRequest>()
             .answers::<JoinTokenCreated>(),
@@ -135,17 +129,11 @@ async fn rotate(call: Call) -> Result<Response, Error> {
         Answerer::Here(call) => call,
         Answerer::Forwarded(response) => return Ok(response),
     };
-    call.need_rules(RULES_WITH_CERTIFICATES).await?;
     let control = call.agent.control()?;
     let index = control.rotate_authority().await?;
     let view = control.view(Consistency::Stale).await?;
     let authority = view.certificate_authority().map(|authority| certificate(authority)).unwrap_or_default();
     call.written(&authority, index)
-}
-
-async fn require(call: Call) -> Result<Response, Error> {
-    let required = CertificatesRequired::All;
-    call.write_plain(Command::RequireCertificates(commands::RequireCertificates { required })).await
 }
 
 async fn create_token(mut call: Call) -> Result<Response, Error> {
@@ -162,9 +150,6 @@ async fn create_token(mut call: Call) -> Result<Response, Error> {
         return Err(Error::invalid(format!("Uses must be at most {MAX_USES}")));
     }
     let admits_both = request.server && request.client;
-    if admits_both {
-        call.need_rules(RULES_WITH_TOKENS_FOR_BOTH).await?;
-    }
     let (token, expires_at, index) = issue(&call, request, ttl).await?;
     call.written(&JoinTokenCreated { token, expiration_time: Time(expires_at), admits_both }, index)
 }
@@ -218,7 +203,6 @@ async fn introduce(mut call: Call) -> Result<Response, Error> {
 
 /// Makes a join token. Returns its text, its end, and the index of its creation.
 async fn issue(call: &Call, request: JoinTokenRequest, ttl: Nanos) -> Result<(String, Timestamp, StateIndex), Error> {
-    call.need_rules(RULES_WITH_CERTIFICATES).await?;
     let view = call.agent.control()?.view(Consistency::Linearizable).await?;
     let authority = view.certificate_authority().ok_or_else(|| {
         Error::new(Kind::Unavailable, "the cluster has no certificate authority yet: try again in a few seconds")
@@ -246,7 +230,6 @@ async fn revoke(mut call: Call, agent: String) -> Result<Response, Error> {
     let server = || u64::from_str_radix(&agent, 16).map(|id| AgentId::Server(RaftId(id))).ok();
     let id =
         node.or_else(server).ok_or_else(|| Error::invalid(format!("{agent:?} is not the ID of a node or server")))?;
-    call.need_rules(RULES_WITH_CERTIFICATES).await?;
     if let AgentId::Server(id) = id {
         if request.undo {
             return Err(Error::invalid(

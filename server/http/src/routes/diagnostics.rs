@@ -88,7 +88,7 @@ async fn cpu_profile(diagnostics: &dyn Diagnostics, seconds: Option<u64>) -> Res
 
 /// Without access control, the router has let everybody through.
 fn permitted(call: &Call) -> Result<&dyn Diagnostics, Error> {
-    if !call.agent.requires_tokens() && !call.agent.info.serves_debug {
+    if !call.agent.is_secured() && !call.agent.info.serves_debug {
         let message = "Permission denied: without access control, this needs `enable_debug = true` on the agent";
         return Err(Error::new(Kind::Forbidden, message));
     }

@@ -6,7 +6,6 @@
 use orch_api::drain_preview::DrainPreview;
 use orch_api::node::NodeDrainRequest;
 use orch_model::NodeId;
-use orch_state::RULES_WITH_DRAINS;
 
 use super::nodes;
 use crate::Response;
@@ -35,7 +34,6 @@ async fn preview(mut call: Call, path_id: String) -> Result<Response, Error> {
     nodes::must_match(&request.node_id, &path_id)?;
     let spec = request.drain_spec.ok_or_else(|| Error::invalid("DrainSpec is missing: send the drain to preview"))?;
     let drain = nodes::drain_request(spec);
-    call.need_rules(RULES_WITH_DRAINS).await?;
     let control = call.agent.control()?;
     let view = control.view(Consistency::Linearizable).await?;
     if view.node(&node_id).is_none() {

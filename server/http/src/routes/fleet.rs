@@ -89,7 +89,7 @@ async fn summary(call: Call) -> Result<Response, Error> {
     })
 }
 
-/// The contacts of the server with this RPC address. `None` if it does not answer in time, or is too old for that.
+/// The contacts of the server with this RPC address. `None` if it does not answer in time.
 async fn ask_server(control: &dyn ControlPlane, address: &str) -> Option<Vec<NodeContact>> {
     let request = calls::request(http::Method::GET, CONTACTS_PATH, Body::empty()).ok()?;
     let contacts = calls::report::read(control.server_http(address, request), SERVER_TIMEOUT).await;

@@ -10,7 +10,6 @@ use orch_model::identity::{API_AUDIENCE, SigningAlgorithm};
 use orch_model::ids::Secret;
 use orch_model::job::{Task, WorkloadIdentity};
 use orch_model::{Allocation, Timestamp};
-use orch_state::RULES_WITH_KEYRING;
 use serde_json::{Value, json};
 
 use super::workload::permitted_alloc;
@@ -110,7 +109,6 @@ async fn tokens(call: Call, id: String) -> Result<Response, Error> {
         Answerer::Here(call) => call,
         Answerer::Forwarded(response) => return Ok(response),
     };
-    call.need_rules(RULES_WITH_KEYRING).await?;
     let control = call.agent.control()?;
     let id = ids::parse(&id, "alloc not found")?;
     let alloc = permitted_alloc(&call, &control.view(Consistency::Linearizable).await?, id)?;
@@ -151,7 +149,6 @@ async fn keys(call: Call) -> Result<Response, Error> {
         Answerer::Here(call) => call,
         Answerer::Forwarded(response) => return Ok(response),
     };
-    call.need_rules(RULES_WITH_KEYRING).await?;
     let control = call.agent.control()?;
     // Others fetch the keys before the first token exists.
     for algorithm in [SigningAlgorithm::EdDsa, SigningAlgorithm::Rs256] {

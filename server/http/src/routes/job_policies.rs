@@ -37,7 +37,7 @@ pub(crate) struct JobPolicies {
 /// Stores the policies. It is called before the cluster is closed, so that no task is ever denied.
 pub(crate) async fn attach(call: &Call) -> Result<JobPolicies, Error> {
     // Under access control, tasks have what they may have. A job must not gain a variable by naming it.
-    if call.agent.requires_tokens() {
+    if call.agent.is_secured() {
         return Ok(JobPolicies::default());
     }
     let control = call.agent.control()?;

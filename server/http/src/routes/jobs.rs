@@ -10,7 +10,7 @@ use orch_api::{JobSubmission, JobSummary};
 use orch_model::admission;
 use orch_model::job::JobStatus;
 use orch_model::{Job, JobKey, Namespace, StateIndex};
-use orch_state::{Command, GroupSummary, JobRow, RULES_WITH_JOB_CHECKS, Submission};
+use orch_state::{Command, GroupSummary, JobRow, Submission};
 
 use super::admission::{admit_optimistically, examine, permit_use_of_nodes};
 use crate::Response;
@@ -190,11 +190,6 @@ async fn register(mut call: Call, id: Option<String>) -> Result<Response, Error>
     if let Some(submitter) = call.submitter().await? {
         command.submission.get_or_insert_default().submitter = Some(submitter);
     }
-    let view = call.agent.control()?.view(Consistency::Stale).await?;
-    if view.rules() < RULES_WITH_JOB_CHECKS {
-        command.preserve_early(view.job(&command.job.key()).map(Arc::as_ref));
-    }
-    drop(view);
     // A child job has its parent's `multiregion` block, but belongs to one region.
     if let Some(request) = for_regions.filter(|_| command.job.parent_id.is_empty()) {
         let written =

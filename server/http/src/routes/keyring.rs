@@ -4,8 +4,8 @@ use orch_acl::OperatorCapability;
 use orch_api::variable::{KeyringDeleteResponse, KeyringRotateResponse, RecoveredKeys, RecoveryKey, RootKeyMeta};
 use orch_model::Timestamp;
 use orch_model::ids::Secret;
+use orch_state::Command;
 use orch_state::commands::ChangeRootKeys;
-use orch_state::{Command, RULES_WITH_KEYRING};
 
 use crate::Response;
 use crate::call::{Call, query};
@@ -78,7 +78,6 @@ async fn rotate(call: Call) -> Result<Response, Error> {
         Answerer::Here(call) => call,
         Answerer::Forwarded(response) => return Ok(response),
     };
-    call.need_rules(RULES_WITH_KEYRING).await?;
     let algorithm = call.params.get("algorithm");
     if !["", "aes256-gcm"].contains(&algorithm) {
         return Err(Error::invalid(format!("unknown algorithm {algorithm:?}: use aes256-gcm")));
@@ -100,7 +99,6 @@ async fn create_recovery_key(call: Call) -> Result<Response, Error> {
         Answerer::Here(call) => call,
         Answerer::Forwarded(response) => return Ok(response),
     };
-    call.need_rules(RULES_WITH_KEYRING).await?;
     let replace = call.params.flag("replace")?.unwrap_or(false);
     let key = call.agent.control()?.new_recovery_key(replace).await?;
     call.answer(&RecoveryKey { recovery_key: key.reveal().clone() })
@@ -113,7 +111,6 @@ async fn recover(mut call: Call) -> Result<Response, Error> {
 }
 
 async fn delete(call: Call, id: String) -> Result<Response, Error> {
-    call.need_rules(RULES_WITH_KEYRING).await?;
     let id = ids::parse(&id, "root key not found")?;
     let force = call.params.flag("force")?.unwrap_or(false);
     let call = match to_keyring(call).await? {

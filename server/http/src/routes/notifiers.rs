@@ -5,8 +5,8 @@ use std::sync::Arc;
 use orch_api::notify::{Notifier, NotifierRequest, NotifierScope, NotifierTest};
 use orch_model::notify::{self, DEFAULT_DELAY, DELAYS, MAX_URL_BYTES, NotifierKey, NotifierSettings};
 use orch_model::{Namespace, Nanos, Timestamp};
+use orch_state::Command;
 use orch_state::commands::{ChangeNotifier, NotifierChange};
-use orch_state::{Command, RULES_WITH_NOTIFIERS};
 
 use crate::Response;
 use crate::call::{Call, query};
@@ -89,7 +89,6 @@ async fn put(mut call: Call, name: String) -> Result<Response, Error> {
     let request: NotifierRequest = call.json().await?;
     let key = key(&call, name);
     key.check().map_err(Error::invalid)?;
-    call.need_rules(RULES_WITH_NOTIFIERS).await?;
     let control = call.agent.control()?;
     let former = stored(&call, &key).await.ok();
     let is_of_operator = is_operator(&call);

@@ -7,8 +7,8 @@ use http::{HeaderValue, header};
 use orch_api::operator::{SchedulerConfigurationResponse, SchedulerSetResponse};
 use orch_api::{BrakeStatus, RaftConfiguration, SchedulerConfiguration, TransferLeadership};
 use orch_model::StateIndex;
-use orch_model::operator::{Preemption, SchedulerConfig};
-use orch_state::{Command, RULES_WITH_PREEMPTION, commands};
+use orch_model::operator::SchedulerConfig;
+use orch_state::{Command, commands};
 use tokio_util::io::ReaderStream;
 
 use crate::call::{Call, INDEX, query};
@@ -136,15 +136,7 @@ async fn set_scheduler_configuration(mut call: Call) -> Result<Response, Error> 
         given = shown.take();
     }
     let wanted: SchedulerConfiguration = body::decode(given)?;
-    let mut config = wanted.to_model().map_err(|error| Error::invalid(error.to_string()))?;
-    let rules = call.agent.control()?.view(Consistency::Stale).await?.rules();
-    if rules < RULES_WITH_PREEMPTION {
-        if config.preemption.sysbatch || config.preemption.batch || config.preemption.service {
-            call.need_rules(RULES_WITH_PREEMPTION).await?;
-        }
-        // Servers of 0.1.0 cannot read any other value.
-        config.preemption = Preemption::default();
-    }
+    let config = wanted.to_model().map_err(|error| Error::invalid(error.to_string()))?;
     let check_index = call.params.number("cas")?.map(StateIndex);
     let command = commands::SetSchedulerConfig { config, check_index };
     let (updated, index) = match call.propose(Command::SetSchedulerConfig(command)).await {

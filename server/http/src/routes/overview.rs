@@ -2,21 +2,22 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use orch_api::overview::{AllocTile, NodeOverview, Overview};
-use orch_explain::{Findings, NodeLoad};
+use orch_api::overview::{AllocTile, ClusterProblem, NodeOverview, Overview};
+use orch_explain::{Findings, NodeLoad, Severity};
 use orch_model::allocation::ClientStatus;
 use orch_model::job::TaskGroup;
 use orch_model::node::Eligibility;
 use orch_model::{Allocation, Job, Namespace, Node, NodeId};
 
 use super::{sources, why};
-use crate::Response;
+use crate::agent::Agent;
 use crate::call::{Call, query};
 use crate::control::{Scope, Table, View};
 use crate::error::Error;
 use crate::list::natural_order::Natural;
 use crate::protocol::params::Read;
 use crate::route::{Access, Level, Route, flag, text};
+use crate::{AccessMode, Response};
 
 const MAX_PROBLEMS: usize = 50;
 
@@ -68,6 +69,10 @@ async fn overview(call: Call) -> Result<Response, Error> {
             is_operator: call.acl().allows_operator(Level::Read),
         };
         problems.extend(orch_explain::problems(&view, &findings));
+        if findings.is_operator {
+            problems.extend(security_problems(&call.agent, &view));
+            problems.sort_by_key(|(severity, _)| *severity);
+        }
     }
     let (mut nodes, allocations) = occupied_nodes(&view, &read);
     let only_node = call.params.get("node");
@@ -81,11 +86,29 @@ async fn overview(call: Call) -> Result<Response, Error> {
         problems: problems.into_iter().take(MAX_PROBLEMS).map(|(_, problem)| problem).collect(),
         jobs,
         allocations,
+        access: call.agent.access_mode().as_str().to_owned(),
         features: features(&view, &read, may_read_nodes),
         nodes: (lists_nodes && may_read_nodes).then(|| nodes.iter().map(|node| node.row(has_tiles)).collect()),
     })?;
     meta.write_to(response.headers_mut());
     Ok(response)
+}
+
+/// The problems that follow from this agent's configuration as well as from the state.
+fn security_problems(agent: &Agent, view: &View) -> Vec<(Severity, ClusterProblem)> {
+    let mut problems = Vec::new();
+    if agent.access_mode() == AccessMode::Open {
+        if agent.info.acl.mode != AccessMode::Open {
+            problems.push(orch_explain::open_until_upgraded_problem());
+        } else if agent.info.is_beyond_loopback {
+            problems.push(orch_explain::open_problem());
+        }
+    }
+    // A dev agent is not backed up.
+    if !agent.info.is_dev && view.unrecoverable_key().is_some() {
+        problems.push(orch_explain::recovery_key_problem());
+    }
+    problems
 }
 
 fn features(view: &View, read: &Read, may_read_nodes: bool) -> Vec<String> {

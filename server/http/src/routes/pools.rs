@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use orch_api::scaling::PoolScaling;
 use orch_api::{JobListStub, NodeListStub, NodePool};
-use orch_state::{Command, RULES_WITH_FLEETS, commands};
+use orch_state::{Command, commands};
 
 use super::{jobs, nodes};
 use crate::Response;
@@ -115,9 +115,6 @@ async fn put(mut call: Call, name: String) -> Result<Response, Error> {
         return Err(Error::invalid("node pool name does not match the one in the path"));
     }
     let pool = given.to_model().map_err(Error::invalid)?;
-    if pool.node_gc_threshold.is_some() {
-        call.need_rules(RULES_WITH_FLEETS).await?;
-    }
     call.write_plain(Command::PutNodePool(commands::PutNodePool { pool })).await
 }
 

@@ -6,7 +6,7 @@ use orch_api::{AgentMember, Time};
 use orch_model::region::{Region, RegionPhase, RegionToken};
 use orch_state::commands::ChangeRegion;
 use orch_state::region_rollout::{RegionRollout, RolloutHold};
-use orch_state::{Command, RULES_WITH_REGIONS, State};
+use orch_state::{Command, State};
 use orch_tls::{JoinToken, secret_hash};
 
 use super::certificates::token_lifetime;
@@ -97,7 +97,6 @@ async fn create_token(mut call: Call) -> Result<Response, Error> {
         return Err(Error::invalid(format!("Name must be that of another region, of 1 to {MAX_NAME} bytes")));
     }
     let expires_at = now().plus(token_lifetime(&request.ttl)?);
-    call.need_rules(RULES_WITH_REGIONS).await?;
     let token = call.agent.control()?.region_root().and_then(JoinToken::generate_for).ok_or_else(no_certificate)?;
     let record = RegionToken { secret: secret_hash(token.secret()), region: request.name, expires_at, used_by: None };
     let index = call.propose(Command::ChangeRegion(Box::new(ChangeRegion::CreateToken(record)))).await?.index;
@@ -121,7 +120,6 @@ async fn join(mut call: Call) -> Result<Response, Error> {
     let control = call.agent.control()?;
     // Before the other region stores this one: without a quorum, this one could not store the other.
     control.view(Consistency::Linearizable).await?;
-    call.need_rules(RULES_WITH_REGIONS).await?;
     control.region_root().ok_or_else(no_certificate)?;
     call.answer(&RegionJoined { name: control.join_region(request.addresses, token).await? })
 }

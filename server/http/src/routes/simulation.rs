@@ -7,7 +7,7 @@ use orch_api::simulation::{AddedNodes, ClusterLoad, SimulatedGroup, SimulationRe
 use orch_model::node::{NodeDescription, NodeStatus};
 use orch_model::{Job, JobKey, Node, NodeId};
 use orch_scheduler::simulation::{GroupEffect, Scenario, typical};
-use orch_state::{RULES_WITH_DRAINS, State};
+use orch_state::State;
 
 use super::admission;
 use crate::Response;
@@ -36,7 +36,6 @@ pub(crate) fn routes() -> Vec<Route> {
 async fn simulate(mut call: Call) -> Result<Response, Error> {
     let request: SimulationRequest = call.json().await?;
     check_size(&request)?;
-    call.need_rules(RULES_WITH_DRAINS).await?;
     let control = call.agent.control()?;
     let acl = call.acl();
     let mut admitted = Vec::new();

@@ -46,7 +46,7 @@ async fn users(call: Call) -> Result<Response, Error> {
         tasks.sort_by_key(|task| !task.reads);
         let more_tasks = tasks.len().saturating_sub(MAX_TASKS) as u64;
         tasks.truncate(MAX_TASKS);
-        let shows_policies = call.agent.requires_tokens() && acl.is_management();
+        let shows_policies = call.agent.is_secured() && acl.is_management();
         Ok(VariableUse { tasks, more_tasks, policies: shows_policies.then(|| policies(view, namespace, path)) })
     })
     .await
@@ -64,7 +64,7 @@ fn tasks(call: &Call, state: &State, namespace: &str, path: &str) -> Vec<Variabl
             continue;
         }
         let may_read = |acl: Acl| acl.allows_variable(namespace, path, VariableCapability::Read);
-        let allowed = !call.agent.requires_tokens() || call.callers.acl_of_task(state, &workload).is_ok_and(may_read);
+        let allowed = !call.agent.is_secured() || call.callers.acl_of_task(state, &workload).is_ok_and(may_read);
         let orch_acl::Workload { namespace, job_id, group, task } = workload;
         found.push(VariableTask { namespace, job_id, group, task, reads, allowed });
     }

@@ -10,8 +10,8 @@ use orch_api::variable::VariableLock;
 use orch_model::keyring::Sealed;
 use orch_model::variable::{self, DEFAULT_LOCK_TIME, Items};
 use orch_model::{Namespace, Nanos, StateIndex, Timestamp};
+use orch_state::Command;
 use orch_state::commands::{ChangeVariable, VariableChange};
-use orch_state::{Command, RULES_WITH_VARIABLE_READERS};
 use uuid::Uuid;
 
 use crate::Response;
@@ -197,7 +197,6 @@ async fn new_readers(
     let Some(readers) = &given.readers else { return Ok(None) };
     let readers = readers.iter().cloned().collect();
     variable::check_readers(&readers).map_err(Error::invalid)?;
-    call.need_rules(RULES_WITH_VARIABLE_READERS).await?;
     // Versions of a job can pin the former items, which a new reader would get although the writer may not see them.
     if let Some(stored) = stored.filter(|stored| !readers.is_subset(&stored.readers))
         && !call.acl().allows_variable(stored.namespace.as_str(), &stored.path, VariableCapability::Read)

@@ -5,7 +5,7 @@ use orch_model::seed::Seed;
 use orch_model::{HostVolumeId, NodeId, StateIndex};
 use orch_scheduler::volume_moves::{companions, plan_move};
 use orch_state::commands::{MoveStep, MoveVolumes};
-use orch_state::{Command, RULES_WITH_VOLUME_MOVES, State};
+use orch_state::{Command, State};
 
 use super::allocations::node_name;
 use super::volume_archives::streamed_body;
@@ -53,7 +53,6 @@ pub(crate) fn routes_between_agents() -> Vec<Route> {
 }
 
 async fn begin(mut call: Call, id: String) -> Result<Response, Error> {
-    call.need_rules(RULES_WITH_VOLUME_MOVES).await?;
     let request: HostVolumeMoveRequest = call.json_if_any().await?.unwrap_or_default();
     let named = Some(request.node_id.as_str()).filter(|id| !id.is_empty());
     let wanted = named.map(|id| ids::parse::<NodeId>(id, "node not found")).transpose()?;

@@ -222,9 +222,6 @@ async fn put(mut call: Call, origin: VolumeOrigin) -> Result<Response, Error> {
     let request: HostVolumeWriteRequest = call.json().await?;
     let requested = request.volume.ok_or_else(|| Error::invalid("missing volume definition: set Volume"))?;
     let request = checked(&call, requested, origin)?;
-    if request.volume.mobility.migrate {
-        call.need_rules(orch_state::RULES_WITH_VOLUME_MOVES).await?;
-    }
     let warnings = warnings(&request.volume, origin);
     let control = call.agent.control()?;
     // The update of a volume must not take it from a namespace that the caller may not write.

@@ -63,7 +63,7 @@ async fn nodes(call: Call, id: String) -> Result<Response, Error> {
     let workload = workload_of(&alloc, call.params.get("task"))?;
     query::object(&call, &[Scope::Table(Table::Nodes), Scope::Table(Table::AclPolicies)], |view| {
         permitted_alloc(&call, view, id)?;
-        let acl = call.agent.requires_tokens().then(|| call.callers.acl_of_task(view, &workload)).transpose()?;
+        let acl = call.agent.is_secured().then(|| call.callers.acl_of_task(view, &workload)).transpose()?;
         Ok(acl.is_none_or(|acl| acl.allows_node(Level::Read)).then(|| {
             let living = view.nodes().filter(|node| node.status != NodeStatus::Down);
             let mut listed: Vec<_> = living.map(|node| ListedNode::of(node)).collect();
@@ -106,7 +106,7 @@ async fn variables(call: Call, id: String) -> Result<Response, Error> {
     query::object(&call, &scopes, |view| {
         // It may have moved or ended while this query waited.
         permitted_alloc(&call, view, id)?;
-        let acl = call.agent.requires_tokens().then(|| call.callers.acl_of_task(view, &workload)).transpose()?;
+        let acl = call.agent.is_secured().then(|| call.callers.acl_of_task(view, &workload)).transpose()?;
         let mut answer = TaskVariables::default();
         for (namespace, path) in &paths {
             let may_read = |acl: &Acl| acl.allows_variable(namespace.as_str(), path, VariableCapability::Read);

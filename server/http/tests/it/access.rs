@@ -8,6 +8,7 @@ use axum::Router;
 use http::StatusCode;
 use http_body_util::BodyExt as _;
 use orch_acl::{Capability as _, NamespaceCapability, Policy};
+use orch_http::AccessMode;
 use orch_http::Body;
 use orch_model::acl::{AclPolicy, AclToken, AclTokenKind, SecretHash};
 use orch_model::ids::AclTokenId;
@@ -47,7 +48,7 @@ const OPEN: [&str; 15] = [
 /// The routers of an agent with access control.
 pub fn routers(control: Option<Arc<Servers>>, local: Option<Arc<FakeNode>>) -> orch_http::Routers {
     let mut agent = agent(control, local, None);
-    agent.info.acl.enabled = true;
+    agent.info.acl.mode = orch_http::AccessMode::Secured;
     orch_http::routers(agent)
 }
 
@@ -319,7 +320,7 @@ async fn a_management_token_opens_everything() {
 }
 
 /// Serves a router on this machine.
-async fn serve(router: Router) -> SocketAddr {
+pub async fn serve(router: Router) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();
     tokio::spawn(async move { axum::serve(listener, router).await });
@@ -390,7 +391,8 @@ async fn a_client_agent_uses_what_it_knows_of_a_token_until_it_must_ask_again() 
     let servers = small_cluster();
     let client = |server, cache_ttl| {
         let mut agent = agent(None, Some(Arc::new(node_behind(server))), None);
-        (agent.info.acl.enabled, agent.info.acl.cache_ttl) = (true, std::time::Duration::from_secs(cache_ttl));
+        (agent.info.acl.mode, agent.info.acl.cache_ttl) =
+            (AccessMode::Secured, std::time::Duration::from_secs(cache_ttl));
         orch_http::router(agent)
     };
     let server = Some(serve(router(&servers)).await);
@@ -407,13 +409,14 @@ async fn a_client_agent_uses_what_it_knows_of_a_token_until_it_must_ask_again() 
 
 #[tokio::test]
 async fn a_client_agent_asks_for_tokens_if_its_servers_do() {
-    for (requires_tokens, status) in [(true, 403), (false, 200)] {
+    let [open, private, secured] = [AccessMode::Open, AccessMode::Private, AccessMode::Secured].map(Some);
+    for (access_mode, status) in [(secured, 403), (private, 403), (None, 403), (open, 200)] {
         let servers = small_cluster();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let server = listener.local_addr().unwrap();
         let secured = router(&servers);
         tokio::spawn(async move { axum::serve(listener, secured).await });
-        let node = Arc::new(FakeNode { requires_tokens, ..node_behind(Some(server)) });
+        let node = Arc::new(FakeNode { access_mode, ..node_behind(Some(server)) });
         let client = super::router(None, Some(node));
         let path = format!("/v1/client/fs/ls/{}", uuid(1));
         assert_eq!(ask(&client, "GET", &path, "", "").await.status, status);

@@ -69,6 +69,7 @@ async fn jobs_mount_only_the_host_volumes_that_a_policy_names() {
         name: "data".into(),
         r#type: "host".into(),
         source: "data-1".into(),
+        access_mode: if read_only { "" } else { "single-node-writer" }.into(),
         read_only,
         ..orch_model::job::VolumeRequest::default()
     };
@@ -203,7 +204,8 @@ async fn the_agent_decides_who_gets_the_first_token_and_how_long_tokens_may_last
     let mut agent = super::agent(Some(small_cluster()), None, None);
     agent.info.introduction_ttl = (secs(9), secs(8));
     let acl = &mut agent.info.acl;
-    (acl.enabled, acl.remote_bootstrap, acl.min_expiration, acl.max_expiration) = (true, true, secs(5), secs(10));
+    (acl.mode, acl.remote_bootstrap, acl.min_expiration, acl.max_expiration) =
+        (orch_http::AccessMode::Secured, true, secs(5), secs(10));
     let router = orch_http::router(agent);
     let first = ask(&router, "PUT", "/v1/acl/bootstrap", "", "").await.json();
     let manager = first["SecretID"].as_str().unwrap();

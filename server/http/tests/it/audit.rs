@@ -5,18 +5,20 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use http::StatusCode;
 use orch_audit::{AuditFile, AuditLog, Guarantee};
-use orch_http::{AuditFilter, AuditTrail};
-use serde_json::Value;
+use orch_http::{AuditFilter, AuditTrail, Body};
+use serde_json::{Value, json};
 
-use super::access::{ask, token_for};
+use super::access::{self, ask, new_token, serve, token_for};
 use super::servers::Servers;
-use super::{agent, job, small_cluster};
+use super::{agent, answer_of, job, node_behind, small_cluster, uuid};
 
 fn router(servers: &Arc<Servers>, path: &Path, filters: Vec<AuditFilter>) -> axum::Router {
     let mut agent = agent(Some(Arc::clone(servers)), None, None);
-    agent.info.acl.enabled = true;
+    agent.info.acl.mode = orch_http::AccessMode::Secured;
     router_of(agent, path, filters)
 }
 
@@ -32,6 +34,74 @@ fn router_of(mut agent: orch_http::Agent, path: &Path, filters: Vec<AuditFilter>
     let trail = AuditTrail { log: AuditLog::open(file).unwrap(), filters, address: "10.0.0.1:4646".into() };
     agent.audit = Some(Arc::new(trail));
     orch_http::router(agent)
+}
+
+/// The router of a client agent that runs allocation 1, and forwards to a server without an audit log.
+async fn client_router(servers: &Arc<Servers>, path: &Path) -> axum::Router {
+    let server = serve(access::routers(Some(Arc::clone(servers)), None).clients).await;
+    let mut agent = agent(None, Some(Arc::new(node_behind(Some(server)))), None);
+    agent.info.acl.mode = orch_http::AccessMode::Secured;
+    router_of(agent, path, Vec::new())
+}
+
+/// The token and the decision in the newest record.
+fn last_attribution(path: &Path) -> (Value, Value) {
+    let record: Value = serde_json::from_str(fs::read_to_string(path).unwrap().lines().last().unwrap()).unwrap();
+    (record["payload"]["auth"].clone(), record["payload"]["decision"].clone())
+}
+
+#[tokio::test]
+async fn a_client_agent_names_the_token_as_a_server_does() {
+    let servers = small_cluster();
+    let dir = tempfile::tempdir().unwrap();
+    let [server_log, client_log] = ["server.log", "client.log"].map(|name| dir.path().join(name));
+    let server = router(&servers, &server_log, Vec::new());
+    let client = client_router(&servers, &client_log).await;
+    let writer = token_for(&servers, r#"namespace "default" { policy = "write" }"#);
+    let (_, management) = new_token(&servers, &[], None);
+    let unknown = uuid(77).to_string();
+    for (method, uri, token, name) in [
+        ("DELETE", "/v1/job/web", writer.as_str(), json!("test")),
+        ("PUT", "/v1/system/gc", &writer, json!("test")),
+        ("GET", "/v1/jobs", &management, json!("test")),
+        // The client answers these two itself.
+        ("GET", "/v1/agent/self", &management, json!("test")),
+        ("GET", "/v1/agent/self", &writer, json!("test")),
+        ("DELETE", "/v1/job/web", "", Value::Null),
+        ("DELETE", "/v1/job/web", &unknown, Value::Null),
+    ] {
+        ask(&server, method, uri, token, "").await;
+        let answer = ask(&client, method, uri, token, "").await;
+        let recorded = last_attribution(&client_log);
+        assert_eq!(recorded, last_attribution(&server_log), "{method} {uri}");
+        assert_eq!(recorded.0["name"], name, "{method} {uri}");
+        assert_eq!(answer.header("x-orch-attribution"), "");
+    }
+}
+
+#[tokio::test]
+async fn the_headers_of_a_caller_neither_change_nor_hide_its_name() {
+    let servers = small_cluster();
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("audit.log");
+    let client = client_router(&servers, &path).await;
+    let (accessor, secret) = new_token(&servers, &[], None);
+    let bearer = format!("Bearer {}", new_token(&servers, &[], None).1);
+    let claimed = STANDARD.encode(json!({ "auth": { "accessor_id": uuid(9), "name": "other" } }).to_string());
+    for (token, connection, expected) in [
+        (secret.as_str(), "keep-alive", json!(accessor)),
+        (&secret, "x-orch-attribution", json!(accessor)),
+        (&secret, "x-nomad-token", json!(accessor)),
+        ("invalid", "keep-alive", Value::Null),
+    ] {
+        let request = http::Request::delete("/v1/job/web")
+            .header("x-nomad-token", token)
+            .header("authorization", &bearer)
+            .header("x-orch-attribution", &claimed)
+            .header("connection", connection);
+        answer_of(&client, request.body(Body::empty()).unwrap()).await;
+        assert_eq!(last_attribution(&path).0["accessor_id"], expected, "{connection}");
+    }
 }
 
 #[tokio::test]

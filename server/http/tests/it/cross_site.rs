@@ -34,17 +34,16 @@ async fn pages_of_other_sites_cannot_register_jobs_on_servers_or_clients() {
 }
 
 #[tokio::test]
-async fn loopback_requests_with_a_foreign_host_name_are_refused() {
+async fn requests_to_an_open_cluster_with_a_foreign_host_name_are_refused() {
     let router = router(Some(small_cluster()), Some(small_node()));
     let host = "evil.example:4646";
     let origin = "http://evil.example:4646";
     let files = format!("/v1/client/fs/ls/{}", uuid(1));
     for uri in ["/v1/jobs", &files] {
-        let (status, _, body) = ask(&over_loopback(router.clone()), Method::GET, uri, host, origin).await;
-        assert!(status == 403 && body.contains("\"evil.example\" to `http_allowed_hosts`"), "{status} {body}");
-        // From elsewhere an agent is reached by names that it need not know.
-        let (status, is_open, _) = ask(&router, Method::GET, uri, host, origin).await;
-        assert_eq!((status, is_open), (200, false));
+        for router in [&over_loopback(router.clone()), &router] {
+            let (status, _, body) = ask(router, Method::GET, uri, host, origin).await;
+            assert!(status == 403 && body.contains("\"evil.example\" to `http_allowed_hosts`"), "{status} {body}");
+        }
     }
 }
 

@@ -13,6 +13,7 @@ use orch_api::allocation::AllocHoldRequest;
 use orch_api::job_logs::NodeLogQuery;
 use orch_api::service::CheckResult;
 use orch_api::{AllocResourceUsage, Blob, FileInfo, HostStats, NodeMetadata, PartHealth, StreamFrame};
+use orch_http::AccessMode;
 use orch_http::local::{
     AllocControl, ByteStream, Connection, CopyRound, DeletedVolumeData, Disposal, ExecRequest, ExecSession, FileAccess,
     FrameStream, HostVolumeImportResponse, HostVolumeInfo, HostVolumeReport, HostVolumeRequest, InUse,
@@ -38,7 +39,7 @@ pub struct FakeNode {
     /// The server that it has a session with; without one it answers itself.
     pub server: Option<SocketAddr>,
     /// Whether that server asks for tokens.
-    pub requires_tokens: bool,
+    pub access_mode: Option<AccessMode>,
 }
 
 const FILE: &[u8] = b"hello\n";
@@ -93,8 +94,8 @@ impl NodeIdentity for FakeNode {
 
 #[async_trait]
 impl ServerLink for FakeNode {
-    fn requires_tokens(&self) -> bool {
-        self.requires_tokens
+    fn access_mode(&self) -> Option<AccessMode> {
+        self.access_mode
     }
     async fn is_cut_off(&self) -> bool {
         false

@@ -64,6 +64,35 @@ async fn each_kind_of_name_can_be_deleted() {
 }
 
 #[tokio::test]
+async fn deleting_the_intention_for_all_ports_leaves_those_for_some() {
+    let rules = ["allow web db", "deny web db 8000", "deny api db"];
+    let client = client_with(router(Some(Servers::new()), None), &rules).await;
+    let stored = async || client.intentions(&QueryOptions::default()).await.unwrap().0;
+    let Intention { source, destination, .. } = rule(rules[0]);
+    let mut others = stored().await;
+    others.retain(|other| other.action == IntentionAction::Deny);
+
+    client.delete_intention(&source, &destination, &[]).await.unwrap();
+    assert_eq!(stored().await, others, "with their indexes");
+    assert_verdicts(&client, &["deny web db 8000"]).await;
+
+    let error = client.delete_intention(&source, &destination, &[]).await.unwrap_err();
+    assert!(error.to_string().contains("only for some ports"), "{error}");
+    assert_eq!(stored().await, others);
+}
+
+#[tokio::test]
+async fn all_intentions_of_a_pair_are_deleted_on_request() {
+    let router = router(Some(Servers::new()), None);
+    let client = client_with(router.clone(), &["allow web db", "deny web db 8000", "deny api db"]).await;
+    let ambiguous = ask(&router, "DELETE", "/v1/intentions?source=web&destination=db&all=true&port=8000", "", "").await;
+    assert_eq!(ambiguous.status, 400);
+    let Intention { source, destination, .. } = rule("allow web db");
+    client.delete_intentions(&source, &destination).await.unwrap();
+    assert_eq!(listed(&client).await, ["default/api => default/db (deny)"]);
+}
+
+#[tokio::test]
 async fn the_intentions_of_a_destination_are_replaced_entirely_or_not_at_all() {
     let client = client_with(router(Some(Servers::new()), None), &["allow old db", "deny * cache"]).await;
     for (rules, is_valid) in [(&["deny * db"][..], true), (&["allow web db", "allow web cache"], false)] {

@@ -39,8 +39,14 @@ async fn agents(control: Arc<Servers>) -> Agents {
     tokio::spawn(async move { axum::serve(listener, router(Some(control), None)).await });
     let id = NodeId::from_uuid(uuid(9));
     let alloc = AllocId::from_uuid(uuid(99));
-    let other =
-        FakeNode { id, alloc, healthy: true, task: FakeTask::default(), server: Some(server), requires_tokens: false };
+    let other = FakeNode {
+        id,
+        alloc,
+        healthy: true,
+        task: FakeTask::default(),
+        server: Some(server),
+        access_mode: Some(orch_http::AccessMode::Open),
+    };
     let elsewhere = serve(router(None, Some(Arc::new(other)))).await;
     Agents { server, node, elsewhere, running }
 }

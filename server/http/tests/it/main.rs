@@ -116,6 +116,7 @@ fn agent(control: Option<Arc<Servers>>, local: Option<Arc<FakeNode>>, metrics: O
         response_headers: vec![(http::HeaderName::from_static("x-extra"), http::HeaderValue::from_static("yes"))],
         ..AgentInfo::default()
     };
+    info.acl.mode = orch_http::AccessMode::Open;
     info.admission.drivers = vec!["mock_driver"];
     info.allowed_hosts.configured = vec!["ui.example.org".into()];
     Agent {
@@ -190,7 +191,14 @@ fn larger_job(id: &str) -> Job {
 fn node_behind(server: Option<SocketAddr>) -> FakeNode {
     let id = NodeId::from_uuid(uuid(2));
     let alloc = AllocId::from_uuid(uuid(1));
-    FakeNode { id, alloc, healthy: true, task: FakeTask::default(), server, requires_tokens: false }
+    FakeNode {
+        id,
+        alloc,
+        healthy: true,
+        task: FakeTask::default(),
+        server,
+        access_mode: Some(orch_http::AccessMode::Open),
+    }
 }
 
 fn small_node() -> Arc<FakeNode> {

@@ -28,7 +28,6 @@ use super::job_logs::cluster;
 use super::servers::{NODE_SECRET, Servers, alloc_id, placement};
 use super::{Answer, answer_of, put, router, routers};
 
-const LINKS: (&str, &str) = ("orch.features", "task_ports,mesh_links");
 const HUB: (&str, &str) = (HUB_ATTRIBUTE, "true");
 const TOKEN: [u8; 16] = [7; 16];
 
@@ -72,11 +71,12 @@ fn add_attributes(servers: &Servers, number: u32, attributes: &[(&str, &str)]) {
     servers.write(Command::RegisterNode(RegisterNode { node_id, description, server: RaftId(1), seed: 1 }));
 }
 
-/// Nodes 1 and 2 answer, 3 is silent, 4 is old, 5 is at the edge, and 6 has no allocation in the mesh.
+/// Nodes 1 and 2 answer, 3 is silent, 4 and 5 are at the edge, and 6 has no allocation in the mesh.
 async fn calling_cluster() -> Arc<Servers> {
     let servers = cluster(6).await;
-    [1, 2, 3, 5, 6].into_iter().for_each(|number| add_attributes(&servers, number, &[LINKS]));
-    add_attributes(&servers, 5, &[(HEARTBEAT_INTERVAL_ATTRIBUTE, "5m")]);
+    for number in [4, 5] {
+        add_attributes(&servers, number, &[(HEARTBEAT_INTERVAL_ATTRIBUTE, "5m")]);
+    }
     servers.agents.lock().remove(&node_id(3));
     let job = servers.register(mesh_job("shop", json!([])), 1);
     let placements =

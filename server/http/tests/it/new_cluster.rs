@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use orch_state::{RULES, RULES_WITH_CERTIFICATES};
+use orch_state::RULES;
 use tokio::time::{Instant, sleep};
 
 use super::servers::Servers;
@@ -48,18 +48,6 @@ async fn the_wait_ends_at_its_deadline() {
     let began = Instant::now();
     assert_eq!(get(&router(Some(servers), None), ROOT_KEYS).await.status, 200);
     assert_eq!(began.elapsed().as_secs(), 5);
-}
-
-#[tokio::test(start_paused = true)]
-async fn nothing_waits_for_records_that_some_server_is_too_old_for() {
-    let servers = Servers::just_elected();
-    servers.form(RULES_WITH_CERTIFICATES - 1);
-    let router = router(Some(servers), None);
-    let began = Instant::now();
-    for uri in [CERTIFICATES, ROOT_KEYS] {
-        assert_eq!(get(&router, uri).await.status, 200, "{uri}");
-    }
-    assert_eq!(began.elapsed(), Duration::ZERO);
 }
 
 #[tokio::test(start_paused = true)]

@@ -39,12 +39,12 @@ async fn a_cluster_without_problems_shows_its_nodes() {
     let tile = |number| json!({ "ID": uuid(number), "JobID": "web", "Namespace": "default", "Status": "running", "MemoryMB": 100 });
     let node = json!({
         "ID": uuid(2), "Name": "node-1", "Datacenter": "dc1", "NodePool": "default", "Status": "ready",
-        "Draining": false, "Eligible": true, "Version": "0.1.0", "Address": "", "CPU": 4000, "MemoryMB": 8192,
+        "Draining": false, "Eligible": true, "Version": "0.4.0", "Address": "", "CPU": 4000, "MemoryMB": 8192,
         "ReservedCPU": 200, "ReservedMemoryMB": 200, "Allocations": 2, "Tiles": [tile(1), tile(2)],
     });
     assert_eq!(
         overview(&servers, "").await,
-        json!({ "Problems": [], "MoreProblems": 0, "Jobs": { "healthy": 1 }, "Allocations": 2, "Nodes": [node], "Features": [] })
+        json!({ "Problems": [], "MoreProblems": 0, "Jobs": { "healthy": 1 }, "Allocations": 2, "Nodes": [node], "Features": [], "Access": "open" })
     );
     assert_eq!(overview(&servers, "nodes=false").await["Nodes"], Value::Null);
 }
@@ -59,6 +59,24 @@ async fn the_worst_problem_comes_first() {
     let waiting = &found["Problems"][3];
     assert!(waiting["Text"].as_str().unwrap().starts_with("2 allocations have no node: not enough memory"));
     assert_eq!(waiting["Command"], "orch job why db");
+}
+
+#[tokio::test]
+async fn a_task_that_still_gets_a_service_of_another_namespace_is_a_problem() {
+    use orch_model::allocation::{AllocUpdate, TaskState};
+
+    let servers = small_cluster();
+    let alloc = servers.state().allocs().next().cloned().unwrap();
+    let tasks = [TaskState { guesses_namespaces: true, ..TaskState::default() }].into();
+    let update =
+        AllocUpdate { id: alloc.id, client_status: ClientStatus::Running, tasks, health: None, services: None };
+    servers.write(Command::UpdateAllocs(orch_state::commands::UpdateAllocs {
+        updates: vec![(alloc.node_id, update)],
+        seed: 1,
+    }));
+    let found = overview(&servers, "").await;
+    let is_listed = |problem: &Value| problem["Text"].as_str().unwrap().contains("?ns=NAMESPACE");
+    assert!(found["Problems"].as_array().unwrap().iter().any(is_listed), "{found}");
 }
 
 #[tokio::test]

@@ -82,6 +82,15 @@ async fn a_host_is_lost_to_an_older_job_and_contested_once_that_job_has_changed(
     let contested =
         |job| format!("{job} contested another namespace uses the host \"b\" too, and may get its requests");
     assert_eq!(routes(&router).await[..2], ["new", "old"].map(contested));
+
+    let held = Some(("apps".into(), StateIndex(1)));
+    let host = orch_model::service::RoutedHost::Literal("b".into());
+    let changes = vec![orch_state::commands::HolderChange { host, from: None, to: held }];
+    servers.write(Command::HoldHosts(orch_state::commands::HoldHosts { chosen_at: StateIndex(1), changes }));
+    assert_eq!(
+        routes(&router).await[..2],
+        ["new down http://b/", "old unserved another namespace holds the host \"b\""]
+    );
 }
 
 #[tokio::test]

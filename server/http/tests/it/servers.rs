@@ -32,6 +32,7 @@ use orch_model::volume::VolumeState;
 use orch_model::{
     AllocId, ClusterId, EvalId, HostVolume, Job, JobKey, NodeId, RaftId, RootKeyId, StateIndex, Timestamp, testing,
 };
+use orch_node_api::AccessMode;
 use orch_node_api::calls::NodeTransport;
 use orch_scheduler::SimulatedDrain;
 use orch_scheduler::simulation::{Scenario, Simulation};
@@ -54,6 +55,9 @@ const EPOCH: i64 = 1_893_456_000_000_000_000;
 /// The secret of node 1.
 pub const NODE_SECRET: &str = "5f0c7a1e-9b3d-4c55-8f0a-2d7b1c6e4a90";
 
+/// The token in the server's file.
+pub const OWNER_TOKEN: &str = "0e1f3c52-7a44-4b1d-9c60-5d2e8f7a6b31";
+
 /// A control plane whose writes are applied at once.
 pub struct Servers {
     /// Shared with the followers.
@@ -63,6 +67,8 @@ pub struct Servers {
     pub knows_leader: Mutex<bool>,
     /// Whether this server has restarted, and does not know how far its log is committed.
     pub is_behind: Mutex<bool>,
+    /// The mode until the cluster is secured.
+    pub access_mode: Mutex<AccessMode>,
     /// Whether the root key and the CA appear as soon as a request waits for them.
     creates_on_demand: bool,
     /// Number of waits that have ended.
@@ -134,6 +140,7 @@ impl Servers {
             leader,
             knows_leader: Mutex::new(true),
             is_behind: Mutex::new(false),
+            access_mode: Mutex::new(AccessMode::Open),
             creates_on_demand: true,
             woken: Mutex::new(0),
             asked: Mutex::default(),
@@ -287,7 +294,7 @@ impl orch_http::control::RegionAccess for Servers {
 #[async_trait]
 impl StateAccess for Servers {
     async fn ensure_caught_up(&self) -> Result<(), Error> {
-        if *self.is_behind.lock() { Err(Error::new(Kind::Unavailable, "behind")) } else { Ok(()) }
+        if *self.is_behind.lock() { Err(Error::new(orch_http::Kind::Unavailable, "behind")) } else { Ok(()) }
     }
     async fn view(&self, consistency: Consistency) -> Result<View, Error> {
         if consistency == Consistency::Linearizable && !*self.knows_leader.lock() {
@@ -358,8 +365,14 @@ impl ClusterSecurity for Servers {
     async fn close_cluster(&self, _: AclToken) -> Result<StateIndex, Error> {
         Err(Error::no_leader())
     }
-    fn is_closed(&self) -> bool {
-        self.state().is_closed()
+    fn access_mode(&self) -> AccessMode {
+        if self.state().is_closed() { AccessMode::Secured } else { *self.access_mode.lock() }
+    }
+    fn has_held_owner_token(&self, hash: &orch_model::acl::SecretHash) -> bool {
+        *hash == orch_http::hash_of_token(OWNER_TOKEN)
+    }
+    async fn owner_token(&self) -> Result<Secret<String>, Error> {
+        Ok(Secret::new(OWNER_TOKEN.to_owned()))
     }
     fn ingress_pools(&self) -> &[String] {
         &[]

@@ -38,7 +38,7 @@ impl Served {
 async fn get(settings: &UiSettings, uri: &str, headers: &[(&str, &str)]) -> Served {
     let mut agent = super::agent(None, None, None);
     agent.info.ui = settings.clone();
-    agent.info.acl.enabled = true;
+    agent.info.acl.mode = orch_http::AccessMode::Secured;
     let request = headers.iter().fold(Request::get(uri), |request, (name, value)| request.header(*name, *value));
     let response = orch_http::router(agent).oneshot(request.body(Body::empty()).unwrap()).await.unwrap();
     let (parts, body) = response.into_parts();

@@ -152,14 +152,6 @@ async fn a_node_reads_the_variables_of_its_own_live_allocations() {
         StatusCode::NOT_FOUND,
         "users have no such route"
     );
-    let in_plain_text = of_alloc(&routers.plain_text, 1, NODE_SECRET, "").await.status;
-    assert_eq!(in_plain_text, StatusCode::NOT_FOUND, "clients without a certificate have no such route");
-    let refused = get(&routers.plain_text, "/v1/var/nomad/jobs").await;
-    assert!(
-        refused.status == StatusCode::FORBIDDEN && refused.body.contains("encrypted connections"),
-        "{}",
-        refused.body
-    );
     servers.report(1, ClientStatus::Complete, None);
     assert_eq!(of_alloc(&routers.clients, 1, NODE_SECRET, "").await.status, StatusCode::FORBIDDEN, "it has ended");
 }

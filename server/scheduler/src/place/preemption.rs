@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use orch_model::{Allocation, Node};
+use orch_model::Allocation;
 use orch_state::RowId;
 use orch_state::fits::TakenOver;
 
@@ -118,8 +118,7 @@ impl<'a> Placer<'a> {
         let is_feasible = feasibility.verdicts.get(class as usize) == Some(&ClassVerdict::Feasible)
             && feasibility.rules.unmet_constraint(node).is_none()
             && context.rules.ask.usage.fits_in(row.capacity)
-            && context.limits.exhausted_value(row_id, class).is_none()
-            && waits_for_preempted(node);
+            && context.limits.exhausted_value(row_id, class).is_none();
         if !is_feasible {
             return None;
         }
@@ -223,11 +222,4 @@ fn adjustment<'t>(taken_over: &'t TakenOver, predecessor: Option<&'t Arc<Allocat
         leaves: predecessor.is_some_and(|old| !old.is_client_terminal() && !old.desired.is_stop()),
         is_penalised: false,
     }
-}
-
-/// Whether the client of a node waits for the end of preempted allocations before it starts the new allocation.
-///
-/// Clients of 0.1.0 do not wait, and do not report `orch.version`.
-fn waits_for_preempted(node: &Node) -> bool {
-    node.described.attributes.contains_key("orch.version")
 }

@@ -192,7 +192,6 @@ fn perform(world: &mut World, step: &Step) {
         Step::Node { number, cpu, memory, rack } => {
             let mut described = node(*number).size(*cpu, *memory).meta("rack", &rack.to_string()).description();
             described.resources.dynamic_ports.last = described.resources.dynamic_ports.first + 3;
-            described.attributes.insert("orch.version".into(), "0.2.0".into());
             described.max_allocs = if *rack == 3 { 2 } else { 0 };
             let shrinks = world.state.node(&crate::world::node_id(*number)).is_some();
             if !shrinks {

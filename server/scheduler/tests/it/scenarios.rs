@@ -174,7 +174,7 @@ fn key(id: &str) -> JobKey {
 
 fn register_node(world: &mut World, number: u32, settings: &[&str]) {
     let mut described = node(number).description();
-    described.attributes.insert("orch.version".into(), "0.2.0".into());
+    described.attributes.insert("orch.version".into(), "0.4.0".into());
     for setting in settings {
         let (key, value) = setting.split_once('=').unwrap();
         match key {

@@ -124,10 +124,7 @@ fn a_sticky_disk_is_named_if_it_was_collected_or_its_node_is_old_or_silent() {
     };
     commit(&mut running, Command::NodeTransitions(NodeTransitions { transitions: vec![silence], seed: 2 }));
     let found = preview(&running, &empty, Timestamp(HOUR)).unwrap().consequences;
-    assert!(
-        found[0].effect.contains("upgrade that node first") && found[1].effect.contains("may run twice"),
-        "{found:?}"
-    );
+    assert!(found[0].effect.contains("goes to the trash") && found[1].effect.contains("may run twice"), "{found:?}");
 }
 
 #[test]

@@ -53,7 +53,7 @@ pub(in crate::consensus) async fn send(
     let (index, term) = snapshot.meta.last_log_id.map_or((0, 0), |id| (id.index, id.leader_id.term));
     let id = SnapshotId { cluster_id: header.cluster_id.clone(), from: header.from, to: header.to, term, index, size };
     let mut client = peer.client()?;
-    // An older server does not report its progress, and gets the whole file.
+    // Without an answer, the server gets the whole file.
     let progress = tokio::time::timeout(PROGRESS_TIMEOUT, client.snapshot_progress(id.clone())).await;
     let offset = progress.ok().and_then(Result::ok).map_or(0, |reply| reply.into_inner().offset).min(size);
     file.seek(SeekFrom::Start(offset)).await.map_err(unreadable)?;

@@ -38,6 +38,8 @@ pub struct MonitoredNode {
     pub given_up: bool,
     /// How much longer than other nodes it may take to notice that its server has failed.
     pub allowance: Duration,
+    /// Whether the servers refuse its agent. Then silence does not tell that its tasks have ended.
+    pub needs_upgrade: bool,
 }
 
 impl MonitoredNode {
@@ -56,6 +58,7 @@ impl MonitoredNode {
                 status: node.status,
                 given_up: node.given_up || must_register_again(node),
                 allowance: node.described.silence_allowance(),
+                needs_upgrade: node.described.needs_upgrade(),
             })
             .collect()
     }
@@ -161,6 +164,13 @@ impl Detector {
         let mut verdicts = Vec::new();
         for node in nodes {
             match node.status {
+                NodeStatus::Disconnected if node.needs_upgrade => {}
+                NodeStatus::Ready | NodeStatus::Initializing if node.needs_upgrade => {
+                    if self.loss_reason(node, now).is_some() {
+                        let reason = "it runs orch 0.3.0 or earlier, and needs an upgrade".to_owned();
+                        verdicts.push(NodeVerdict::new(node, NodeStatus::Disconnected, reason));
+                    }
+                }
                 NodeStatus::Initializing | NodeStatus::Disconnected if node.given_up => {
                     self.braked.remove(&node.node_id);
                     let reason = "it did not return in time".to_owned();
@@ -291,6 +301,7 @@ mod tests {
             status,
             given_up: false,
             allowance: Duration::ZERO,
+            needs_upgrade: false,
         }
     }
 
@@ -368,6 +379,19 @@ mod tests {
         assert!(detector.judge(&nodes, now).is_empty());
         detector.digest(RaftId(1), vec![restarting(30)], now);
         assert_eq!(detector.judge(&nodes, now).len(), 1);
+    }
+
+    #[test]
+    fn a_node_that_needs_an_upgrade_is_disconnected_and_never_down() {
+        let start = Instant::now();
+        let mut detector = Detector::new(DetectionConfig::default(), start);
+        let old = |status| [MonitoredNode { needs_upgrade: true, ..node(1, status) }];
+        let verdicts = detector.judge(&old(NodeStatus::Ready), start + Duration::from_secs(60));
+        assert_eq!(verdicts.iter().map(|verdict| verdict.status).collect::<Vec<_>>(), [NodeStatus::Disconnected]);
+        for days in [1, 100] {
+            detector.release();
+            assert_eq!(detector.judge(&old(NodeStatus::Disconnected), start + Duration::from_secs(days * 86_400)), []);
+        }
     }
 
     #[test]

@@ -12,7 +12,7 @@ mod tests;
 use std::time::{Duration, Instant};
 
 use orch_model::seed::Seed;
-use orch_state::{Command, RULES_WITH_DRAINS};
+use orch_state::Command;
 use tracing::{info, warn};
 
 pub use self::controller::{PoolAction, PoolController};
@@ -27,7 +27,6 @@ const REST_FACTOR: u32 = 50;
 
 /// Scales one pool until it is cancelled.
 pub(super) async fn scale(context: LeaderContext, term: u64, pool: String, policy: PoolPolicy) {
-    context.store.wait_rules(RULES_WITH_DRAINS).await;
     let mut controller = PoolController::new(pool.clone(), policy.limits);
     let mut reported = String::new();
     loop {

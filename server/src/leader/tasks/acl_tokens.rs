@@ -5,7 +5,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use orch_model::Nanos;
 use orch_state::commands::ChangeAcl;
-use orch_state::{Command, RULES_WITH_ACL, State};
+use orch_state::{Command, State};
 use tracing::debug;
 
 use super::Task;
@@ -44,9 +44,6 @@ impl Task for DeleteExpiredTokens {
 
 /// Tokens that expired at least `threshold` ago.
 fn expired(state: &State, threshold: Nanos) -> Vec<orch_model::ids::AclTokenId> {
-    if state.rules() < RULES_WITH_ACL {
-        return Vec::new();
-    }
     let now = wall_clock();
     let is_due = |expires: orch_model::Timestamp| expires.plus(threshold) <= now;
     let expired = state.acl_tokens().filter(|token| token.expires.is_some_and(is_due));

@@ -10,7 +10,7 @@ use orch_api::ingress::{CERTIFICATES, NAMESPACE_CERTIFICATES};
 use orch_model::notify::FaultKind;
 use orch_model::variable::{Items, Variable};
 use orch_model::{Namespace, Nanos, Timestamp};
-use orch_state::{RULES_WITH_NOTIFIERS, Table};
+use orch_state::Table;
 
 use super::{Task, report_faults};
 use crate::clock::wall_clock;
@@ -23,10 +23,6 @@ pub(super) struct ReportCertificateFaults;
 impl Task for ReportCertificateFaults {
     fn name(&self) -> &'static str {
         "report_certificate_faults"
-    }
-
-    fn needs_rules(&self) -> u16 {
-        RULES_WITH_NOTIFIERS
     }
 
     fn interval(&self, _: &LeaderContext) -> Duration {

@@ -1,5 +1,5 @@
-//! Creates the built-in CA, and retires former CAs after a rotation. Ends plain text once all agents have
-//! certificates.
+//! Creates the built-in CA, and retires former CAs after a rotation. Requires certificates once all servers
+//! have one.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -9,25 +9,19 @@ use orch_model::RaftId;
 use orch_model::enrolment::{AgentId, CertificateAuthority, CertificatesRequired, EnrolledAgent};
 use orch_model::node::NodeStatus;
 use orch_state::commands::{ChangeAuthority, EnrolAgent, RequireCertificates, RevokeAgent};
-use orch_state::{Command, RULES_WITH_CERTIFICATES, State, Table};
-use tracing::{info, warn};
+use orch_state::{Command, State, Table};
+use tracing::info;
 
 use super::{BUSY, Task};
 use crate::consensus::{ConsensusError, MemberStatus};
 use crate::enrolment::authorities;
 use crate::leader::LeaderContext;
-use crate::metrics;
-
-/// The most nodes that a warning names.
-const NAMED_NODES: usize = 20;
 
 /// Time without a response after which the certificate of a server does not count.
 const SILENCE: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(super) struct MaintainCertificates {
-    /// The nodes without a certificate at the last run.
-    uncertified: BTreeSet<String>,
     /// Servers that were missing in the cluster at the last run.
     removed: BTreeSet<RaftId>,
 }
@@ -36,10 +30,6 @@ pub(super) struct MaintainCertificates {
 impl Task for MaintainCertificates {
     fn name(&self) -> &'static str {
         "maintain_certificates"
-    }
-
-    fn needs_rules(&self) -> u16 {
-        RULES_WITH_CERTIFICATES
     }
 
     fn interval(&self, _: &LeaderContext) -> Duration {
@@ -68,16 +58,13 @@ impl Task for MaintainCertificates {
         cross_sign(context, authority).await?;
         retire_others(context, &state, authority).await?;
         self.follow_members(context, &state).await?;
-        if context.config.operator_certificate.is_none() {
-            self.report_uncertified(&state);
-        }
-        let required = match context.config.uses_external_ca() {
-            true => CertificatesRequired::All,
-            false => required(&state, &context.consensus.members()),
-        };
-        if required > state.certificates_required() {
+        let has_certificate = |status: &MemberStatus| state.enrolled_agent(AgentId::Server(status.id)).is_some();
+        let are_certified =
+            context.config.uses_external_ca() || context.consensus.members().iter().all(has_certificate);
+        let required = CertificatesRequired::All;
+        if are_certified && state.certificates_required() < required {
             context.consensus.propose(Command::RequireCertificates(RequireCertificates { required })).await?;
-            info!(?required, "connections without certificates are refused from now on");
+            info!("connections without certificates are refused from now on");
         }
         Ok(())
     }
@@ -109,25 +96,6 @@ impl MaintainCertificates {
         }
         self.removed = removed;
         Ok(())
-    }
-
-    /// Names the nodes that still connect in plain text, in a metric and once in the log.
-    fn report_uncertified(&mut self, state: &State) {
-        let is_accepted = state.certificates_required() < CertificatesRequired::All;
-        let connected = state.nodes().filter(|node| is_accepted && node.status != NodeStatus::Down);
-        let uncertified = connected.filter(|node| state.enrolled_agent(AgentId::Client(node.id)).is_none());
-        let uncertified: BTreeSet<_> = uncertified.map(|node| node.described.name.to_string()).collect();
-        self.uncertified.difference(&uncertified).for_each(|node| metrics::plain_text(node, false));
-        uncertified.difference(&self.uncertified).for_each(|node| metrics::plain_text(node, true));
-        if self.uncertified.is_empty() && !uncertified.is_empty() {
-            let nodes: Vec<_> = uncertified.iter().take(NAMED_NODES).map(String::as_str).collect();
-            warn!(
-                count = uncertified.len(),
-                nodes = nodes.join(", "),
-                "nodes connect in plain text: upgrade orch there, or refuse them with `orch operator rpc require-tls`"
-            );
-        }
-        self.uncertified = uncertified;
     }
 }
 
@@ -172,17 +140,4 @@ async fn retire_others(
 
 fn is_recent(heard: Instant) -> bool {
     heard.elapsed() < SILENCE
-}
-
-/// The agents that can be required to have certificates, because all of them do.
-fn required(state: &State, members: &[MemberStatus]) -> CertificatesRequired {
-    let has_certificate = |id: AgentId| state.enrolled_agent(id).is_some();
-    if !members.iter().all(|status| has_certificate(AgentId::Server(status.id))) {
-        return CertificatesRequired::None;
-    }
-    let mut nodes = state.nodes().filter(|node| node.status != NodeStatus::Down);
-    match nodes.all(|node| has_certificate(AgentId::Client(node.id))) {
-        true => CertificatesRequired::All,
-        false => CertificatesRequired::Servers,
-    }
 }

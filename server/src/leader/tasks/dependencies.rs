@@ -8,7 +8,7 @@ use orch_model::seed::Seed;
 use orch_model::{StateIndex, Timestamp};
 use orch_scheduler::dependencies::DependencyStep;
 use orch_state::commands::AdvanceJob;
-use orch_state::{Command, RULES_WITH_DEPENDENCIES, Table};
+use orch_state::{Command, Table};
 use tracing::info;
 
 use super::{IDLE, Task};
@@ -32,10 +32,6 @@ pub(super) struct AdvanceJobs {
 impl Task for AdvanceJobs {
     fn name(&self) -> &'static str {
         "advance_jobs"
-    }
-
-    fn needs_rules(&self) -> u16 {
-        RULES_WITH_DEPENDENCIES
     }
 
     fn interval(&self, _: &LeaderContext) -> Duration {

@@ -12,7 +12,7 @@ use orch_model::{HostVolume, HostVolumeId, NodeId};
 use orch_node_api::calls::NodeTransport;
 use orch_node_api::calls::volume::VolumeOnNode;
 use orch_state::commands::MoveVolumes;
-use orch_state::{Command, RULES_WITH_VOLUME_RECOVERY, Table};
+use orch_state::{Command, Table};
 use tracing::{debug, info, warn};
 
 use super::{IDLE, Task};
@@ -54,10 +54,6 @@ impl AdoptForgottenVolumes {
 impl Task for AdoptForgottenVolumes {
     fn name(&self) -> &'static str {
         "adopt_forgotten_volumes"
-    }
-
-    fn needs_rules(&self) -> u16 {
-        RULES_WITH_VOLUME_RECOVERY
     }
 
     fn interval(&self, _: &LeaderContext) -> Duration {

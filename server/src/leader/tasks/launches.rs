@@ -7,7 +7,7 @@ use futures::StreamExt as _;
 use orch_model::{EvalId, JobKey, Timestamp};
 use orch_scheduler::LaunchCalendar;
 use orch_state::commands::LaunchJob;
-use orch_state::{Command, RULES_WITH_PERIODIC_JOBS, Table};
+use orch_state::{Command, Table};
 use tracing::warn;
 use uuid::Uuid;
 
@@ -33,10 +33,6 @@ pub(super) struct LaunchJobs {
 impl Task for LaunchJobs {
     fn name(&self) -> &'static str {
         "launch_jobs"
-    }
-
-    fn needs_rules(&self) -> u16 {
-        RULES_WITH_PERIODIC_JOBS
     }
 
     fn interval(&self, _: &LeaderContext) -> Duration {

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use orch_model::RaftId;
-use orch_state::Command;
 use orch_state::commands::RaiseVersion;
+use orch_state::{Command, OLDEST_SHARED_RULES};
 use tracing::{debug, info, warn};
 
 use super::{Task, dead_servers};
@@ -30,6 +30,8 @@ pub(super) struct MaintainMembers {
     unresponsive: BTreeSet<RaftId>,
     stalled: StalledFollowers,
     has_learner: bool,
+    /// Names of the servers that kept the cluster from working at the last run.
+    outdated: Vec<String>,
 }
 
 impl Default for MaintainMembers {
@@ -39,6 +41,7 @@ impl Default for MaintainMembers {
             unresponsive: BTreeSet::new(),
             stalled: StalledFollowers::default(),
             has_learner: false,
+            outdated: Vec::new(),
         }
     }
 }
@@ -57,6 +60,7 @@ impl Task for MaintainMembers {
         let members = context.consensus.members();
         self.has_learner = members.iter().any(|status| !status.voter);
         log_unresponsive(&members, self.leading_since, &mut self.unresponsive);
+        log_outdated(&members, &mut self.outdated);
         let term = context.consensus.leadership().borrow().term;
         context.server_health.observe(&members, term, wall_clock());
         let mut results = vec![promote(context, &members).await, raise_rules(context, &members).await];
@@ -80,6 +84,18 @@ fn log_unresponsive(members: &[MemberStatus], leading_since: Instant, unresponsi
             warn!(name, addr = status.member.rpc_addr, "server does not respond");
         }
     }
+}
+
+fn log_outdated(members: &[MemberStatus], logged: &mut Vec<String>) {
+    let outdated = members.iter().filter(|status| status.member.supported_rules() < OLDEST_SHARED_RULES);
+    let names: Vec<_> = outdated.map(|status| status.member.name.clone()).collect();
+    if !names.is_empty() && names != *logged {
+        warn!(
+            servers = names.join(", "),
+            "the cluster takes no writes while it has servers of orch 0.3.0 or earlier: upgrade or remove them"
+        );
+    }
+    *logged = names;
 }
 
 /// Followers that are alive but make no replication progress.

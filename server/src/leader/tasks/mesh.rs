@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use orch_model::mesh::MeshSettings;
-use orch_state::{Command, RULES_WITH_MESH, Table, commands};
+use orch_state::{Command, Table, commands};
 use tracing::warn;
 
 use super::{IDLE, Task};
@@ -22,10 +22,6 @@ pub(super) struct MaintainMesh {
 impl Task for MaintainMesh {
     fn name(&self) -> &'static str {
         "maintain_mesh"
-    }
-
-    fn needs_rules(&self) -> u16 {
-        RULES_WITH_MESH
     }
 
     fn interval(&self, _: &LeaderContext) -> Duration {
@@ -52,7 +48,7 @@ impl Task for MaintainMesh {
         }
         let settings = MeshSettings {
             range: if must_wait { stored.range } else { range },
-            isolates_namespaces: context.config.requires_tokens || state.is_closed(),
+            isolates_namespaces: context.config.access_mode(&state) == orch_node_api::AccessMode::Secured,
             closes_sidecar_ports: config.opens_sidecar_ports.map_or(stored.closes_sidecar_ports, |opens| !opens),
         };
         if settings != stored || state.has_expired_mesh_addresses(wall_clock()) {

@@ -14,6 +14,7 @@ mod digest;
 mod drains;
 mod forgotten_volumes;
 mod garbage;
+mod hosts;
 mod inspection;
 mod launches;
 mod members;
@@ -40,7 +41,7 @@ use orch_model::notify::FaultKind;
 use orch_model::{StateIndex, Timestamp};
 use orch_node_api::calls::NodeTransport;
 use orch_state::commands::ReportFaults;
-use orch_state::{Command, RULES_WITH_NOTIFIERS, Scope, Table};
+use orch_state::{Command, Scope, Table};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -57,7 +58,12 @@ const IDLE: Duration = Duration::from_secs(60);
 /// Pause of a task that has failed, or that waits for something else than a change of the state.
 const BUSY: Duration = Duration::from_secs(1);
 
-/// Creates every task for a new leader.
+/// Creates the task that a new leader starts first.
+pub(super) fn members() -> Box<dyn Task> {
+    Box::new(members::MaintainMembers::default())
+}
+
+/// Creates the other tasks of a new leader.
 pub(super) fn all(nodes: Arc<dyn NodeTransport>) -> Vec<Box<dyn Task>> {
     vec![
         Box::new(drains::DrainNodes::default()),
@@ -72,8 +78,8 @@ pub(super) fn all(nodes: Arc<dyn NodeTransport>) -> Vec<Box<dyn Task>> {
         Box::new(proposal_ids::ExpireProposalIds),
         Box::new(certificates::MaintainCertificates::default()),
         Box::new(acl_tokens::DeleteExpiredTokens),
-        Box::new(members::MaintainMembers::default()),
         Box::new(mesh::MaintainMesh::default()),
+        Box::new(hosts::SettleHosts),
         Box::new(root_keys::MaintainRootKeys),
         Box::new(wrapping::WrapRootKeys::default()),
         Box::new(resealing::ResealSecrets::default()),
@@ -104,7 +110,7 @@ async fn report_faults(
 ) -> Result<(), ConsensusError> {
     let state = context.store.snapshot();
     let report = ReportFaults { kind, errors };
-    if state.rules() < RULES_WITH_NOTIFIERS || report.is_known(&state) {
+    if report.is_known(&state) {
         return Ok(());
     }
     context.consensus.propose(Command::ReportFaults(Box::new(report))).await.map(drop)
@@ -115,11 +121,6 @@ async fn report_faults(
 pub(super) trait Task: Send {
     /// Name in metrics and `agent-info`, in snake case.
     fn name(&self) -> &'static str;
-
-    /// The rules that all servers must know before the first run.
-    fn needs_rules(&self) -> u16 {
-        0
-    }
 
     /// Longest pause until the next run.
     fn interval(&self, context: &LeaderContext) -> Duration;
@@ -146,7 +147,6 @@ pub(super) async fn repeat(mut task: Box<dyn Task>, context: LeaderContext, ende
     let name = task.name();
     let mut logged: Option<(String, Instant)> = None;
     let runs = async {
-        context.store.wait_rules(task.needs_rules()).await;
         loop {
             // Before the run, so that no change during the run is missed.
             let seen = context.store.snapshot().highest_scope_index();

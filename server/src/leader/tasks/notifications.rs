@@ -10,7 +10,7 @@ use orch_model::notify::{Notifier, NotifierKey};
 use orch_model::{StateIndex, Timestamp};
 use orch_notify::{Message, Watch};
 use orch_state::commands::{AdvanceNotifier, NotifierStep};
-use orch_state::{Command, RULES_WITH_NOTIFIERS, Table};
+use orch_state::{Command, Table};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
@@ -52,10 +52,6 @@ struct WatchedNotifier {
 impl Task for SendNotifications {
     fn name(&self) -> &'static str {
         "send_notifications"
-    }
-
-    fn needs_rules(&self) -> u16 {
-        RULES_WITH_NOTIFIERS
     }
 
     fn interval(&self, context: &LeaderContext) -> Duration {

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use orch_model::EvalId;
 use orch_model::region::RegionPhase;
 use orch_state::commands::ChangeRollout;
-use orch_state::{Command, RULES_WITH_REGIONS, Table};
+use orch_state::{Command, Table};
 use tracing::info;
 use uuid::Uuid;
 
@@ -24,10 +24,6 @@ pub(super) struct AdvanceRegionRollouts {
 impl Task for AdvanceRegionRollouts {
     fn name(&self) -> &'static str {
         "advance_region_rollouts"
-    }
-
-    fn needs_rules(&self) -> u16 {
-        RULES_WITH_REGIONS
     }
 
     fn interval(&self, _: &LeaderContext) -> Duration {

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use orch_model::keyring::RootKeyState;
 use orch_model::{Nanos, RootKeyId, Timestamp};
 use orch_state::commands::{ChangeRootKeys, Resealed};
-use orch_state::{Command, RULES_WITH_KEYRING, State, Table};
+use orch_state::{Command, State, Table};
 use tracing::info;
 
 use super::root_keys::active_since;
@@ -31,10 +31,6 @@ pub(super) struct ResealSecrets {
 impl Task for ResealSecrets {
     fn name(&self) -> &'static str {
         "reseal_secrets"
-    }
-
-    fn needs_rules(&self) -> u16 {
-        RULES_WITH_KEYRING
     }
 
     fn interval(&self, context: &LeaderContext) -> Duration {

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use orch_model::keyring::{RootKey, RootKeyState};
 use orch_model::{Nanos, Timestamp};
 use orch_state::commands::{ChangeRootKeys, FormerKey};
-use orch_state::{Command, RULES_WITH_KEYRING, State, Table};
+use orch_state::{Command, State, Table};
 use tracing::info;
 
 use super::{BUSY, IDLE, Task};
@@ -20,10 +20,6 @@ pub(super) struct MaintainRootKeys;
 impl Task for MaintainRootKeys {
     fn name(&self) -> &'static str {
         "maintain_root_keys"
-    }
-
-    fn needs_rules(&self) -> u16 {
-        RULES_WITH_KEYRING
     }
 
     fn interval(&self, context: &LeaderContext) -> Duration {

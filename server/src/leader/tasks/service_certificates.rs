@@ -16,7 +16,7 @@ use orch_model::service::DEFAULT_RULE_ATTRIBUTE;
 use orch_model::variable::{Items, Variable};
 use orch_model::{Namespace, StateIndex};
 use orch_state::commands::{ChangeVariable, VariableChange};
-use orch_state::{Command, JobRow, RULES_WITH_KEYRING, State, Table};
+use orch_state::{Command, JobRow, State, Table};
 use tracing::{info, warn};
 
 use super::{Task, report_faults};
@@ -60,7 +60,7 @@ impl Task for IssueServiceCertificates {
             return report_faults(context, FaultKind::CertificateOrder, BTreeMap::new()).await;
         };
         let state = context.store.snapshot();
-        if state.rules() < RULES_WITH_KEYRING || !context.keyring.is_usable() {
+        if !context.keyring.is_usable() {
             return Ok(());
         }
         let specs = state.metered_jobs().map(|row| row.job.job_modify_index);

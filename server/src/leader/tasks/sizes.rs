@@ -11,7 +11,7 @@ use orch_model::seed::Seed;
 use orch_model::sizing::{RETENTION, Resource};
 use orch_model::{Job, JobKey, StateIndex};
 use orch_node_api::calls::{NodeTransport, usage_history};
-use orch_state::{Command, RULES_WITH_RECOMMENDATIONS, Table};
+use orch_state::{Command, Table};
 
 use super::{BUSY, IDLE, Task};
 use crate::clock::wall_clock;
@@ -69,10 +69,6 @@ fn interval_of(job: &Job) -> Duration {
 impl Task for RecommendSizes {
     fn name(&self) -> &'static str {
         "recommend_sizes"
-    }
-
-    fn needs_rules(&self) -> u16 {
-        RULES_WITH_RECOMMENDATIONS
     }
 
     fn interval(&self, _: &LeaderContext) -> Duration {

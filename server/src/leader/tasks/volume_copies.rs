@@ -10,7 +10,7 @@ use orch_node_api::Kind;
 use orch_node_api::calls::NodeTransport;
 use orch_node_api::calls::volume::VolumeOnNode;
 use orch_state::commands::MoveVolumes;
-use orch_state::{Command, RULES_WITH_VOLUME_MOVES, Table};
+use orch_state::{Command, Table};
 use tracing::{debug, info};
 
 use super::{IDLE, Task};
@@ -37,10 +37,6 @@ impl TidyVolumeCopies {
 impl Task for TidyVolumeCopies {
     fn name(&self) -> &'static str {
         "tidy_volume_copies"
-    }
-
-    fn needs_rules(&self) -> u16 {
-        RULES_WITH_VOLUME_MOVES
     }
 
     fn interval(&self, _: &LeaderContext) -> Duration {
@@ -74,7 +70,7 @@ impl Task for TidyVolumeCopies {
                 }
                 let dropped = VolumeOnNode { nodes: &*self.nodes, node, volume: volume.id }.drop_copy(seen);
                 match tokio::time::timeout(TIMEOUT, dropped).await {
-                    // A node that is gone or too old for moves has none.
+                    // A node that is gone has none.
                     Ok(Err(error)) if state.node(&node).is_some() && error.kind() != Kind::NotImplemented => {
                         debug!(volume_id = %volume.id, node_id = %node, %error, "cannot remove a copy of a host volume: retrying");
                     }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use orch_failure::Backoff;
+use orch_state::Command;
 use orch_state::commands::ChangeRootKeys;
-use orch_state::{Command, RULES_WITH_KEYRING};
 use tracing::info;
 
 use super::Task;
@@ -49,9 +49,6 @@ impl Task for WrapRootKeys {
 
 async fn wrap_all(context: &LeaderContext) -> Result<(), ConsensusError> {
     let state = context.store.snapshot();
-    if state.rules() < RULES_WITH_KEYRING {
-        return Ok(());
-    }
     let mut failure = None;
     for key in state.root_keys().filter(|key| context.keyring.needs_wrapping(key)) {
         let wrapping = match context.keyring.rewrap(key).await {

@@ -2,7 +2,7 @@ use orch_model::testing;
 use orch_proto::v1::clients_client::ClientsClient;
 use orch_proto::v1::clients_server::ClientsServer;
 use orch_proto::v1::{Beat, Hello, ServerFrame};
-use orch_state::commands::{RaiseVersion, RestoreState};
+use orch_state::commands::RestoreState;
 use tokio::net::TcpListener;
 use tokio::sync::OnceCell;
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
@@ -43,7 +43,7 @@ async fn start_server(consensus: Arc<SoleServer>, dir: &std::path::Path) -> (Str
         job_documents: JobDocuments::default(),
         routers: Arc::new(OnceCell::new()),
         beat_interval: Duration::from_secs(3),
-        security: Arc::new(SecurityAnnouncement::new(&State::default(), false)),
+        security: Arc::new(SecurityAnnouncement::new(&State::default(), Arc::new(crate::leader::testing::config(dir)))),
         tasks: TaskTracker::new(),
         shutdown: CancellationToken::new(),
     };
@@ -60,20 +60,25 @@ async fn next(incoming: &mut Streaming<ServerFrame>) -> Frame {
     frame.expect("no frame from the server").unwrap().unwrap().frame.unwrap()
 }
 
-/// Opens a session for node 1, which has a device, and reads its welcome and inventory.
-async fn connect(addr: String) -> (mpsc::Sender<ClientFrame>, Streaming<ServerFrame>) {
-    let node = testing::node(1).devices("nvidia/gpu/T4", 1, &[]);
+/// Asks for a session of node 1.
+async fn say_hello(addr: String, description: &NodeDescription) -> (mpsc::Sender<ClientFrame>, Streaming<ServerFrame>) {
     let hello = Hello {
-        node_id: node.clone().build().id.as_uuid().as_bytes().to_vec(),
-        description: document::encode(&node.description()).unwrap(),
+        node_id: testing::node(1).build().id.as_uuid().as_bytes().to_vec(),
+        description: document::encode(description).unwrap(),
         ..Hello::default()
     };
     let (frames, outgoing) = mpsc::channel(8);
     frames.try_send(ClientFrame { frame: Some(client_frame::Frame::Hello(hello)) }).unwrap();
     let mut client = ClientsClient::connect(addr).await.unwrap();
-    let mut incoming = client.session(ReceiverStream::new(outgoing)).await.unwrap().into_inner();
+    (frames, client.session(ReceiverStream::new(outgoing)).await.unwrap().into_inner())
+}
+
+/// Opens a session for node 1, and reads the frames with which it begins.
+async fn connect(addr: String) -> (mpsc::Sender<ClientFrame>, Streaming<ServerFrame>) {
+    let (frames, mut incoming) = say_hello(addr, &testing::node(1).description()).await;
     assert!(matches!(next(&mut incoming).await, Frame::Welcome(_)));
     assert!(matches!(next(&mut incoming).await, Frame::Inventory(_)));
+    assert!(matches!(next(&mut incoming).await, Frame::Security(_)));
     (frames, incoming)
 }
 
@@ -106,19 +111,15 @@ async fn a_session_from_before_a_restore_sends_an_inventory_instead_of_single_ch
 }
 
 #[tokio::test]
-async fn devices_are_stored_once_all_servers_know_them() {
+async fn a_client_of_an_early_release_is_told_to_upgrade_and_asked_to_come_back() {
     let dir = tempfile::tempdir().unwrap();
     let consensus = Arc::new(SoleServer::new(1, None));
     let (addr, _sessions) = start_server(Arc::clone(&consensus), dir.path()).await;
-    let id = testing::node(1).build().id;
-    let devices = || consensus.store.snapshot().node(&id).unwrap().described.resources.devices.len();
-    let (_frames, mut incoming) = connect(addr.clone()).await;
-    assert_eq!(devices(), 0);
-    let raise = Command::RaiseVersion(RaiseVersion { version: orch_state::RULES_WITH_DEVICES });
-    consensus.propose(raise).await.unwrap();
-    assert!(matches!(next(&mut incoming).await, Frame::Close(Close { refused: false, .. })));
-    let _reopened = connect(addr).await;
-    assert_eq!(devices(), 1);
+    let description = NodeDescription { version: "0.2.0".into(), ..testing::node(1).description() };
+    let (_frames, mut incoming) = say_hello(addr, &description).await;
+    let Frame::Close(close) = next(&mut incoming).await else { panic!("the session is open") };
+    assert!(close.reason.contains("upgrade orch") && !close.refused, "{close:?}");
+    assert_eq!(consensus.store.snapshot().nodes().count(), 0);
 }
 
 #[tokio::test]

@@ -1,12 +1,15 @@
 //! The instances of a service at one time, encoded for clients, and the frames that lead from one revision to another.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use bytes::Bytes;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use orch_model::mesh::MeshTopic;
 use orch_model::service::ServiceRegistration;
-use orch_model::{AllocId, Allocation, NodeId, StateIndex, document};
-use orch_proto::v1::{ServiceChange, ServiceChanges};
+use orch_model::{AllocId, Allocation, Namespace, NodeId, StateIndex, document};
+use orch_proto::v1::{NamespaceNames, ServiceChange, ServiceChanges};
 use orch_state::State;
 use sha2::{Digest as _, Sha256};
 use tracing::error;
@@ -26,6 +29,9 @@ const WITHDRAWN: u64 = 2;
 pub(super) struct Revision {
     pub(super) version: u64,
     allocs: OrdMap<AllocId, EncodedInstances>,
+    is_withdrawn: bool,
+    /// The namespaces in which the name does not mean `default`.
+    declared_in: Arc<BTreeSet<Namespace>>,
     /// In place of instances, for a topic of the mesh.
     mesh_record: Option<Bytes>,
 }
@@ -71,16 +77,34 @@ impl Revision {
             (true, _) if state.offers_service(name) => EMPTY,
             (true, _) => WITHDRAWN,
         };
-        Self { version, allocs, mesh_record: None }
+        let is_withdrawn = version == WITHDRAWN;
+        let declared_in = declaring_namespaces(state, name);
+        let version = declared_in.iter().fold(version, |version, namespace| {
+            version_of(&[&version.to_be_bytes(), namespace.as_str().as_bytes()].concat())
+        });
+        Self { version, allocs, is_withdrawn, declared_in: declared_in.into(), mesh_record: None }
+    }
+
+    /// Whether the same namespaces declare the service `name` in `state`.
+    pub(super) fn has_declarations_of(&self, state: &State, name: &str) -> bool {
+        *self.declared_in == declaring_namespaces(state, name)
     }
 
     /// The revision of a topic of the mesh. Its version is a hash, so an unchanged record is never sent again.
     pub(super) fn of_mesh(state: &State, topic: &MeshTopic) -> Self {
         let mesh_record = shared_document(&state.mesh_record(topic));
-        let hash = Sha256::digest(mesh_record.as_deref().unwrap_or_default());
-        let hash = hash.first_chunk().copied().map_or(0, u64::from_be_bytes);
-        Self { version: hash.saturating_add(WITHDRAWN + 1), allocs: OrdMap::new(), mesh_record }
+        Self { version: version_of(mesh_record.as_deref().unwrap_or_default()), mesh_record, ..Self::default() }
     }
+}
+
+fn version_of(bytes: &[u8]) -> u64 {
+    let hash = Sha256::digest(bytes).first_chunk().copied().map_or(0, u64::from_be_bytes);
+    hash.saturating_add(WITHDRAWN + 1)
+}
+
+fn declaring_namespaces(state: &State, name: &str) -> BTreeSet<Namespace> {
+    let all = state.declared_services().namespaces(name);
+    all.filter(|namespace| namespace.as_str() != Namespace::DEFAULT).cloned().collect()
 }
 
 fn encode(state: &State, alloc: &Allocation, name: &str) -> Option<EncodedInstances> {
@@ -117,12 +141,17 @@ impl FrameBuilder {
             name: name.to_owned(),
             version: new.version,
             complete: old.is_none(),
-            withdrawn: new.version == WITHDRAWN,
+            withdrawn: new.is_withdrawn,
             ..ServiceChange::default()
         };
         let mut change = ServiceChange { mesh_record: new.mesh_record.clone(), ..empty() };
         self.bytes += new.mesh_record.as_ref().map_or(0, Bytes::len);
         let mut is_news = old.is_none_or(|old| old.allocs.is_empty() || new.allocs.is_empty());
+        if old.map_or(!new.declared_in.is_empty(), |old| old.declared_in != new.declared_in) {
+            let names = new.declared_in.iter().map(ToString::to_string).collect();
+            change.declared_in = Some(NamespaceNames { names });
+            is_news = true;
+        }
         let nothing = OrdMap::new();
         for difference in old.map_or(&nothing, |old| &old.allocs).diff(&new.allocs) {
             if self.bytes >= FRAME_BYTES {
@@ -154,9 +183,13 @@ impl FrameBuilder {
         self.last.list = Some(list);
     }
 
+    pub(super) fn set_held_hosts(&mut self, hosts: Bytes) {
+        self.last.held_hosts = Some(hosts);
+    }
+
     /// No frames if nothing was added.
     pub(super) fn finish(mut self) -> Vec<ServiceChanges> {
-        if !self.full.is_empty() || !self.last.services.is_empty() || self.last.list.is_some() {
+        if !self.full.is_empty() || self.last != ServiceChanges::default() {
             self.full.push(self.last);
         }
         self.full

@@ -27,11 +27,17 @@ pub(super) struct Mailbox {
 struct Unsent {
     services: BTreeMap<String, Revision>,
     list: Option<Bytes>,
+    held_hosts: Option<Bytes>,
 }
 
 impl Mailbox {
     pub(super) fn put(&self, name: &str, revision: &Revision) {
         self.unsent.lock().services.insert(name.to_owned(), revision.clone());
+        self.filled.notify_one();
+    }
+
+    pub(super) fn put_held_hosts(&self, hosts: &Bytes) {
+        self.unsent.lock().held_hosts = Some(hosts.clone());
         self.filled.notify_one();
     }
 
@@ -78,7 +84,7 @@ impl<'a> Subscription<'a> {
     /// Waits for changes, and returns their frames: none if the client has them already.
     pub async fn next_frames(&self) -> Vec<ServiceChanges> {
         self.mailbox.filled.notified().await;
-        let Unsent { services, list } = std::mem::take(&mut *self.mailbox.unsent.lock());
+        let Unsent { services, list, held_hosts } = std::mem::take(&mut *self.mailbox.unsent.lock());
         let mut frames = FrameBuilder::default();
         let mut sent = self.sent.lock();
         for (name, new) in services {
@@ -91,6 +97,7 @@ impl<'a> Subscription<'a> {
             *sent = Sent::Revision(new);
         }
         list.into_iter().for_each(|list| frames.set_list(list));
+        held_hosts.into_iter().for_each(|hosts| frames.set_held_hosts(hosts));
         frames.finish()
     }
 }

@@ -209,6 +209,42 @@ fn a_service_without_instances_is_withdrawn_unless_a_job_has_it() {
 }
 
 #[test]
+fn clients_learn_which_namespaces_declare_a_service() {
+    let mut world = World::new("a");
+    let feed = ServiceFeed::default();
+    world.report(1, Some(ServiceStatus::Passing));
+    let subscription = following(&feed, "shop", 0);
+    let first = world.frames(&feed, &subscription).remove(0).services.remove(0);
+    assert_eq!(first.declared_in, None);
+    let namespace = orch_model::namespace::NamespaceSpec::named(&"staging".into()).into();
+    world.write(Command::PutNamespace(orch_state::commands::PutNamespace { namespace }));
+    for (name, expected) in [("shop", &["staging"][..]), ("other", &[]), ("sh${NOMAD_ALLOC_INDEX}", &["staging"])] {
+        let mut job = Job { namespace: "staging".into(), stop: true, ..testing::job("shop", 1) };
+        job.task_groups[0].services = vec![Service { name: name.into(), ..Service::default() }];
+        world.write(Command::RegisterJob(Box::new(RegisterJob::new(job, EvalId::from_uuid(Uuid::new_v4())))));
+        let change = world.frames(&feed, &subscription).remove(0).services.remove(0);
+        assert_eq!(change.declared_in.unwrap().names, expected, "{name}");
+    }
+    let returning = following(&feed, "shop", first.version);
+    assert_eq!(world.frames(&feed, &returning)[0].services[0].declared_in.as_ref().unwrap().names, ["staging"]);
+}
+
+#[test]
+fn the_holders_of_hosts_come_with_the_first_list_and_after_each_change() {
+    let mut world = World::new("traefik.http.routers.a.rule=Host(`shop.b`)");
+    let feed = ServiceFeed::default();
+    let subscription = Subscription::new(&feed, NodeId::default());
+    subscription.follow(FollowServices { list: true, ..FollowServices::default() });
+    let held = |world: &mut World| {
+        let sent = world.frames(&feed, &subscription).pop()?.held_hosts?;
+        Some(document::decode::<Vec<orch_model::service::HeldHost>>(&sent).unwrap().len())
+    };
+    assert_eq!([held(&mut world), held(&mut world)], [Some(0), None]);
+    world.write(Command::HoldHosts(orch_state::commands::HoldHosts::due(&world.state).unwrap()));
+    assert_eq!(held(&mut world), Some(1));
+}
+
+#[test]
 fn a_change_of_the_list_waits_for_the_pause_after_the_last_unless_a_client_is_new() {
     let mut world = World::new("a");
     let feed = ServiceFeed::default();

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use orch_model::mesh::MeshTopic;
 use orch_model::service::ServiceStub;
 use orch_model::{Namespace, StateIndex};
+use orch_state::declared_services::DeclaredServices;
 use orch_state::differences::ServiceTable;
 use orch_state::{Scope, State, Table, by_namespace};
 
@@ -36,6 +37,7 @@ type Subscriptions = BTreeMap<usize, Arc<Mailbox>>;
 pub(super) struct Topics {
     /// The catalogue that the revisions were made from.
     table: ServiceTable,
+    declared: DeclaredServices,
     services: BTreeMap<String, Topic>,
     /// The entries of `services` that are topics of the mesh, each with the index of its revision.
     mesh: BTreeMap<String, (MeshTopic, StateIndex)>,
@@ -57,6 +59,8 @@ struct ListTopic {
     is_outdated: bool,
     /// End of the pause after the last change that was sent.
     paused_until: Option<Instant>,
+    /// The holders of host names, which proxies need with the list, and the index of their last change.
+    held_hosts: (Bytes, StateIndex),
     subscriptions: Subscriptions,
 }
 
@@ -68,7 +72,7 @@ impl Topics {
     /// The scopes whose changes call for a refresh.
     pub(super) fn scopes(&self) -> Vec<Scope> {
         let of_mesh = State::MESH_TABLES.into_iter().filter(|_| !self.mesh.is_empty());
-        of_mesh.chain([Table::Services]).map(Scope::Table).collect()
+        of_mesh.chain([Table::Services, Table::Jobs, Table::HeldHosts]).map(Scope::Table).collect()
     }
 
     /// When a refresh is due for a change of the list that is held back.
@@ -79,6 +83,7 @@ impl Topics {
     /// Brings all topics up to `state`. Returns whether there was work to do.
     pub(super) fn refresh(&mut self, state: &State, now: Instant) -> bool {
         let old = std::mem::replace(&mut self.table, state.service_table());
+        let old_declared = std::mem::replace(&mut self.declared, state.declared_services().clone());
         if self.is_empty() {
             return false;
         }
@@ -93,6 +98,8 @@ impl Topics {
                 list.is_outdated |= list.update(state, key);
             }
         }
+        has_changes |= self.refresh_declarations(state, &old_declared);
+        has_changes |= self.list.as_mut().is_some_and(|list| list.refresh_held_hosts(state));
         if let Some(list) =
             self.list.as_mut().filter(|list| list.is_outdated && list.paused_until.is_none_or(|end| end <= now))
         {
@@ -100,6 +107,24 @@ impl Topics {
             list.publish();
             list.paused_until = Some(now + list_pause(began.elapsed(), list.stubs.len()));
             has_changes = true;
+        }
+        has_changes
+    }
+
+    fn refresh_declarations(&mut self, state: &State, old: &DeclaredServices) -> bool {
+        let names: Vec<String> = if self.declared.has_other_patterns(old) {
+            self.services.keys().cloned().collect()
+        } else {
+            self.declared.changed_names(old).map(str::to_owned).collect()
+        };
+        let mut has_changes = false;
+        for name in names.iter().filter(|name| !MeshTopic::is_key(name)) {
+            let Some(topic) = self.services.get_mut(name) else { continue };
+            if !topic.revision.has_declarations_of(state, name) {
+                topic.revision = topic.revision.updated(state, name);
+                topic.subscriptions.values().for_each(|mailbox| mailbox.put(name, &topic.revision));
+                has_changes = true;
+            }
         }
         has_changes
     }
@@ -151,6 +176,8 @@ impl Topics {
         if follows_list {
             let list = self.list.get_or_insert_with(|| ListTopic::new(state));
             if list.subscriptions.insert(id, Arc::clone(&mailbox)).is_none() {
+                // Before the list, with which a proxy begins to serve.
+                mailbox.put_held_hosts(&list.held_hosts.0);
                 // The client may have a newer list from another server.
                 if list.is_outdated {
                     list.publish();
@@ -170,6 +197,11 @@ fn list_pause(work: Duration, services: usize) -> Duration {
     (work * LIST_PAUSE_FACTOR).clamp(shortest * services, longest * services)
 }
 
+fn encode_held_hosts(state: &State) -> (Bytes, StateIndex) {
+    let document = shared_document(&state.held_hosts().collect::<Vec<_>>()).unwrap_or_default();
+    (document, state.scope_index(&Scope::Table(Table::HeldHosts)))
+}
+
 impl ListTopic {
     fn new(state: &State) -> Self {
         let stubs = state
@@ -177,7 +209,18 @@ impl ListTopic {
             .map(|(namespace, name)| ((namespace.clone(), name.to_owned()), state.service_stubs(namespace, name)));
         let document = Bytes::new();
         let subscriptions = Subscriptions::new();
-        Self { stubs: stubs.collect(), document, is_outdated: true, paused_until: None, subscriptions }
+        let held_hosts = encode_held_hosts(state);
+        Self { stubs: stubs.collect(), document, is_outdated: true, paused_until: None, held_hosts, subscriptions }
+    }
+
+    /// Hands the holders of host names to all subscriptions if they have changed. Returns whether they have.
+    fn refresh_held_hosts(&mut self, state: &State) -> bool {
+        if self.held_hosts.1 == state.scope_index(&Scope::Table(Table::HeldHosts)) {
+            return false;
+        }
+        self.held_hosts = encode_held_hosts(state);
+        self.subscriptions.values().for_each(|mailbox| mailbox.put_held_hosts(&self.held_hosts.0));
+        true
     }
 
     /// Returns whether the entry of a service has changed. Most changes of instances leave names and tags as they are.

@@ -190,7 +190,7 @@ impl RevokeAgent {
     }
 }
 
-/// Refuse connections in plain text. A lower requirement than the present one is ignored.
+/// Refuse agents without a certificate. A lower requirement than the present one is ignored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequireCertificates {
     pub required: CertificatesRequired,

@@ -32,6 +32,7 @@ mod dispatch_job;
 mod drain;
 mod enrolment;
 mod evals;
+mod hold_hosts;
 mod host_volumes;
 mod job_versions;
 mod launch_job;
@@ -84,6 +85,7 @@ pub use dispatch_job::DispatchJob;
 pub use drain::{CompleteDrain, DrainRequest, MigrateAllocs, SetDrain};
 pub use enrolment::{ChangeAuthority, CreateAuthority, CreateJoinToken, EnrolAgent, RequireCertificates, RevokeAgent};
 pub use evals::{EvaluateJob, PutEvals};
+pub use hold_hosts::{HoldHosts, HolderChange};
 pub use host_volumes::{DeleteHostVolume, DeleteStep, DeleteVolumeClaim, PutHostVolume};
 pub use job_versions::{RevertJob, SetJobStability};
 pub use launch_job::LaunchJob;
@@ -205,7 +207,7 @@ commands! {
     EnrolAgent(EnrolAgent) = "enrol_agent", rules 8, |_| Cluster;
     /// Revoke the certificate of an agent.
     RevokeAgent(RevokeAgent) = "revoke_agent", rules 8, |_| Cluster;
-    /// Refuse connections in plain text.
+    /// Refuse agents without a certificate.
     RequireCertificates(RequireCertificates) = "require_certificates", rules 8, |_| Cluster;
     /// Add, activate or delete root keys.
     ChangeRootKeys(ChangeRootKeys) = "change_root_keys", rules 8, |_| Cluster;
@@ -263,6 +265,8 @@ commands! {
     AdvanceNotifier(Box<AdvanceNotifier>) = "advance_notifier", rules 10, |command| Namespace(&command.key.namespace);
     /// Replace the faults of one kind of the leader's work.
     ReportFaults(Box<ReportFaults>) = "report_faults", rules 10, |_| Cluster;
+    /// Give host names to namespaces, or free them.
+    HoldHosts(HoldHosts) = "hold_hosts", rules 11, |_| Cluster;
 }
 
 /// What a command changes. The HTTP API refuses a command about another subject than its request was authorised for.
@@ -288,7 +292,12 @@ pub struct TooNew;
 impl State {
     /// Fails unless all servers know the command. A field or variant that is newer than its command needs a check of its own.
     pub fn check_rules_of(&self, command: &Command) -> Result<(), TooNew> {
-        if command.first_rules() <= self.rules() { Ok(()) } else { Err(TooNew) }
+        // An upgraded cluster takes no write before its rules are raised, so no code has to spare servers of earlier rules.
+        let is_outdated = self.meta().cluster_id.is_some() && self.rules() < crate::OLDEST_SHARED_RULES;
+        if command.first_rules() > self.rules() || is_outdated && !matches!(command, Command::RaiseVersion(_)) {
+            return Err(TooNew);
+        }
+        Ok(())
     }
 }
 

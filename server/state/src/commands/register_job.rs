@@ -100,19 +100,6 @@ impl RegisterJob {
             }
         }
     }
-
-    /// Preserves counts and resources before the command is proposed, for clusters whose rules do not know these
-    /// options.
-    ///
-    /// `stored` may be outdated when the command is applied.
-    pub fn preserve_early(&mut self, stored: Option<&Job>) {
-        if let Some(stored) = stored {
-            let mut job = std::mem::take(&mut self.job);
-            self.preserve(&mut job, stored);
-            self.job = job;
-        }
-        (self.preserve_counts, self.preserve_resources) = (false, false);
-    }
 }
 
 /// Whether `job` differs from the `current` one at most in stating or omitting the default modes of host volumes.

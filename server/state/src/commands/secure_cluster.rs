@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use orch_model::acl::AclToken;
+use orch_model::acl::{AclToken, OWNER};
 use orch_model::enrolment::{AgentId, CertificateAuthority, EnrolledAgent};
 use orch_model::ids::RaftId;
 use orch_model::keyring::RootKey;
@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::acl::create_token;
 use super::{ChangeRootKeys, FormerKey, Reply};
+use crate::rules::RULES_WITH_OWNER;
 use crate::state::State;
 use crate::tx::Tx;
 
@@ -52,6 +53,9 @@ impl CloseCluster {
         let created = create_token(tx, &self.token);
         if created != Reply::Done {
             return created;
+        }
+        if tx.rules >= RULES_WITH_OWNER && tx.state.acl_token(&OWNER).is_some() {
+            tx.remove_acl_token(&OWNER);
         }
         let is_stranger = |agent: &&Arc<EnrolledAgent>| {
             matches!(agent.id, AgentId::Server(id) if !self.servers.contains(&id)) && !agent.is_revoked

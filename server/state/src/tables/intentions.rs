@@ -55,13 +55,17 @@ impl State {
         MeshPolicy { intentions: bare.collect(), isolates_namespaces: self.mesh.settings.isolates_namespaces }
     }
 
-    /// The namespace to which an upstream leads, chosen as nodes do: the job's, else `default`, else the oldest.
+    /// The namespace to which an upstream leads, chosen as nodes do; `None` if it leads to no service.
     fn upstream_namespace(&self, job: &Job, upstream: &ConsulUpstream) -> Option<Namespace> {
         if !upstream.destination_namespace.is_empty() {
             return Some(upstream.destination_namespace.as_str().into());
         }
         let name = &upstream.destination_name;
-        let offering = self.namespaces.keys().filter_map(|namespace| {
+        let meant = self.namespace_of_service(&job.namespace, name);
+        // Older entries must replay as they were applied: the job's namespace, else `default`, else the oldest.
+        let is_candidate =
+            |namespace: &&Namespace| self.rules() < crate::RULES_WITH_EXACT_NAMES || **namespace == meant;
+        let offering = self.namespaces.keys().filter(is_candidate).filter_map(|namespace| {
             let oldest = self.allocs_of_service(namespace, name).map(|alloc| alloc.create_index).min();
             let is_offered = self.mesh.is_offered(&ServiceName::new(namespace.as_str(), name));
             let rank =

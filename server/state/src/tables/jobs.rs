@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{SnapshotLoader, progress};
 use crate::RULES_WITH_LASTING_CLAIMS;
+use crate::declared_services::DeclaredServices;
 use crate::digest::{Digest, DigestTag};
 use crate::records::{RecordTag, RecordWriter, SnapshotError};
 use crate::route_index::RouteIndex;
@@ -59,6 +60,10 @@ impl State {
     /// Jobs by the routes in their tags.
     pub fn routes(&self) -> &RouteIndex {
         &self.routes
+    }
+
+    pub fn declared_services(&self) -> &DeclaredServices {
+        &self.declared_services
     }
 
     /// The jobs that were created from a periodic or parameterized job, in the order of their IDs.
@@ -109,6 +114,8 @@ impl Tx<'_> {
         self.digest.job(DigestTag::Job, &key, &[job.create_index.0, job.version, u64::from(job.stop)]);
         index_by_kind(self.state, &key, &job);
         self.state.routes.put(&key, &job);
+        self.state.hosts.put_job(&key, Some(&job));
+        self.state.declared_services.replace(old.as_ref().map(|row| &*row.job), Some(&job));
         self.index_mesh_services(old.as_ref().map(|row| &*row.job), Some(&job));
         let job = Arc::new(job);
         // Before the new version is stored, because its progress follows from the earlier versions.
@@ -249,6 +256,8 @@ impl Tx<'_> {
         self.review_recommendations(key);
         progress::index(self.state, key);
         self.state.routes.remove(key);
+        self.state.hosts.put_job(key, None);
+        self.state.declared_services.replace(Some(&removed.job), None);
         self.remove_claims(claims);
         let versions: Vec<_> = self.versions_of(key).collect();
         for version in versions {
@@ -406,6 +415,15 @@ pub(crate) fn check_routes(state: &State, breaches: &mut Vec<String>) {
     }
 }
 
+/// The index of declared services equals one that is computed from the jobs.
+pub(crate) fn check_declared_services(state: &State, breaches: &mut Vec<String>) {
+    let mut rebuilt = DeclaredServices::default();
+    state.jobs().for_each(|row| rebuilt.replace(None, Some(&row.job)));
+    if rebuilt != state.declared_services {
+        breaches.push(format!("the declared services are {:?}, but should be {rebuilt:?}", state.declared_services));
+    }
+}
+
 /// Saves versions first, because rows and allocations refer to them.
 pub(crate) fn save(state: &State, writer: &mut RecordWriter<'_>) -> Result<(), SnapshotError> {
     save_versions(state, writer)?;
@@ -556,6 +574,8 @@ pub(crate) fn load(loader: &mut SnapshotLoader, record: JobRecord) {
     };
     index_by_kind(&mut loader.state, &key, &row.job);
     loader.state.routes.put(&key, &row.job);
+    loader.state.hosts.put_job(&key, Some(&row.job));
+    loader.state.declared_services.replace(None, Some(&row.job));
     super::mesh::add_job(&mut loader.state, &row.job);
     loader.state.jobs.insert(key.clone(), Arc::new(row));
     progress::index(&mut loader.state, &key);

@@ -27,6 +27,7 @@ pub(crate) mod csi_volumes;
 pub(crate) mod deployments;
 pub(crate) mod enrolment;
 pub(crate) mod evals;
+pub(crate) mod held_hosts;
 pub(crate) mod host_volumes;
 pub(crate) mod intentions;
 pub(crate) mod jobs;
@@ -121,7 +122,8 @@ impl State {
     pub fn has_user_secrets(&self) -> bool {
         !self.variables.is_empty()
             || !self.notifiers.is_empty()
-            || !self.acl_tokens.is_empty()
+            // The owner's token is replaced if its key is lost.
+            || self.acl_tokens().any(|token| token.accessor != orch_model::acl::OWNER)
             || csi_volumes::sealed(self).next().is_some()
     }
 

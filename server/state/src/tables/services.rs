@@ -71,6 +71,12 @@ impl State {
         tags.into_iter().map(stub).collect()
     }
 
+    /// The namespace that a service's name means in `own`: `default`, unless `own` declares the service or has instances.
+    pub fn namespace_of_service(&self, own: &Namespace, name: &str) -> Namespace {
+        let is_own = self.declared_services.contains(own, name) || self.service_index(own, name).is_some();
+        if is_own { own.clone() } else { Namespace::new(Namespace::DEFAULT) }
+    }
+
     /// Whether a job that was not stopped has the service, so that it may get instances.
     pub fn offers_service(&self, name: &str) -> bool {
         let is_named = |service: &Service| match service.name.split_once("${") {

@@ -7,7 +7,7 @@ use super::*;
 /// `first` is the index of the first command.
 pub(super) fn commands(first: u64) -> Vec<Command> {
     let volume = CsiVolume { fs_type: "ext4".into(), ..testing::csi_volume("disk", CsiAccess::SingleNodeWriter) };
-    let description = Arc::new(testing::node(9).csi_plugin().description());
+    let description = Arc::new(recorded(&testing::node(9).csi_plugin()));
     let mut job = testing::job("stores", 1);
     job.task_groups[0].volumes.insert("disk".into(), testing::csi_request("disk", CsiAccess::SingleNodeWriter));
     let version = JobVersionKey { job: key("stores"), created: StateIndex(first + 2), version: 0 };

@@ -42,6 +42,8 @@ use uuid::Uuid;
 mod csi;
 #[path = "mesh.rs"]
 mod mesh;
+#[path = "names.rs"]
+mod names;
 #[path = "notifiers.rs"]
 mod notifiers;
 #[path = "recovery.rs"]
@@ -61,6 +63,11 @@ mod volume_moves;
 
 pub(crate) fn uuid(number: u128) -> Uuid {
     Uuid::from_u128(number)
+}
+
+/// The description of a node, with the version that the frozen files have.
+fn recorded(node: &testing::NodeBuilder) -> orch_model::node::NodeDescription {
+    orch_model::node::NodeDescription { version: "0.1.0".into(), ..node.clone().description() }
 }
 
 pub(crate) fn node_id(number: u32) -> NodeId {
@@ -178,6 +185,7 @@ pub(crate) fn history() -> Vec<Entry> {
     let first = i64::try_from(entries.len()).unwrap() + 1;
     let withdraw = Command::ChangeRollout(ChangeRollout::Withdraw { job: key("far") });
     entries.extend([first, first + 1].map(|second| Entry { id, ..entry(second, withdraw.clone()) }));
+    entries.extend((first + 2..).zip(names::commands()).map(|(second, command)| entry(second, command)));
     entries
 }
 
@@ -307,7 +315,7 @@ fn commands_of_rules_3() -> Vec<Command> {
     let plan = Plan::new(PlanId::from_uuid(uuid(63)), EvalId::from_uuid(uuid(20)), version, StateIndex(43));
     let mut placing = placement(7, 2);
     placing.index = 0;
-    let mut description = testing::node(2).meta("rack", "r1").host_volume("logs", true).description();
+    let mut description = recorded(&testing::node(2).meta("rack", "r1").host_volume("logs", true));
     let listed = NodeVolume { path: "/v/data".into(), read_only: false, id: Some(HostVolumeId::from_uuid(uuid(70))) };
     description.host_volumes.insert("data".into(), listed);
     vec![
@@ -328,7 +336,7 @@ fn commands_of_rules_3() -> Vec<Command> {
 
 /// Commands of rules 4: a node misses its heartbeats, and an allocation waits for it.
 fn commands_of_rules_4() -> Vec<Command> {
-    let description = Arc::new(testing::node(4).description());
+    let description = Arc::new(recorded(&testing::node(4)));
     let mut job = testing::job("edge", 1);
     job.task_groups[0].disconnect =
         Some(DisconnectStrategy { lost_after: Nanos::from_secs(3600), ..DisconnectStrategy::default() });
@@ -387,7 +395,7 @@ fn commands_of_rules_6() -> Vec<Command> {
 /// Commands of rules 7: a system job, a dispatch, drains, an allocation with a device, a periodic job, a tagged version,
 /// and a canary that preempts another allocation.
 fn commands_of_rules_7() -> Vec<Command> {
-    let description = Arc::new(testing::node(5).devices("nvidia/gpu/T4", 2, &[("memory", "15 GiB")]).description());
+    let description = Arc::new(recorded(&testing::node(5).devices("nvidia/gpu/T4", 2, &[("memory", "15 GiB")])));
     let version = JobVersionKey { job: key("train"), created: StateIndex(75), version: 0 };
     let plan = Plan::new(PlanId::from_uuid(uuid(65)), EvalId::from_uuid(uuid(43)), version, StateIndex(75));
     let mut placing = placement(9, 5);
@@ -479,10 +487,10 @@ fn preempting_canary() -> Plan {
 /// Commands of rules 1.
 fn first_commands() -> Vec<Command> {
     let node = |number| {
-        let description = Arc::new(testing::node(number).meta("rack", "r1").description());
+        let description = Arc::new(recorded(&testing::node(number).meta("rack", "r1")));
         Command::RegisterNode(RegisterNode { node_id: node_id(number), description, server: RaftId(1), seed: 1 })
     };
-    let described = Arc::new(testing::node(1).size(8000, 16_384).description());
+    let described = Arc::new(recorded(&testing::node(1).size(8000, 16_384)));
     let placing = Plan { placements: vec![placement(1, 1), placement(2, 2)], ..plan(1, 0, 5) };
     let replacing = Plan {
         placements: vec![placement(3, 2)],

@@ -7,7 +7,7 @@ use super::*;
 
 pub(super) fn commands() -> Vec<Command> {
     let found = HostVolume { node_id: node_id(11), ..testing::host_volume(980, "found") };
-    let mut description = testing::node(11).description();
+    let mut description = recorded(&testing::node(11));
     description.host_volumes.insert(found.name.clone(), NodeVolume { id: Some(found.id), ..NodeVolume::default() });
     let register =
         RegisterNode { node_id: found.node_id, description: description.into(), server: RaftId(1), seed: 981 };

@@ -13,7 +13,7 @@ pub(super) fn commands(first: u64) -> Vec<Command> {
     let volume = HostVolume { node_id: source, mobility, ..testing::host_volume(970, "moves") };
     let put =
         |state| Command::PutHostVolume(Box::new(PutHostVolume { volume: HostVolume { state, ..volume.clone() } }));
-    let description = Arc::new(testing::node(10).description());
+    let description = Arc::new(recorded(&testing::node(10)));
     let begin = MoveVolumes::Begin { volumes: vec![volume.id], target, is_of_drain: true };
     let advance = |offset, step| MoveVolumes::Advance { id: StateIndex(first + offset), step };
     let moves = [

@@ -97,7 +97,7 @@ fn each_use_of_csi_needs_its_capability() {
         assert!(matches!(status, 403 | 404), "{path}: {status}");
     }
     run(manager, &["job", "stop", "-detach", "db"]);
-    needs(&["volume", "delete", "-type=csi", "data"], &["csi-read-volume"], "csi-write-volume", true);
+    needs(&["volume", "delete", "-now", "-type=csi", "data"], &["csi-read-volume"], "csi-write-volume", true);
     for words in
         [["volume", "snapshot", "delete", "strict", "snap-lost"], ["volume", "snapshot", "create", "copy", "lost"]]
     {

@@ -202,7 +202,7 @@ fn after_a_restore_a_volume_without_a_fence_waits_for_the_silent_node_that_has_i
     let place = site.place_of(&first);
     site.cluster.clients[place].kill();
     site.cli().ok(["operator", "snapshot", "restore", &backup]);
-    site.cli().assert_refused(&["volume", "delete", "data"], "volume in use: data, releasing on node");
+    site.cli().assert_refused(&["volume", "delete", "-now", "data"], "volume in use: data, releasing on node");
     site.submit("");
     let command = format!("orch volume detach data {}", &first.node_id[..8]);
     site.cli().wait_shown(&["job", "why", "db"], &["it is releasing on node", &command]);

@@ -42,7 +42,7 @@ fn a_csi_volume_is_created_used_grown_copied_and_deleted() {
     site.cli().wait_shown(&["job", "why", "rival"], &["of job \"db\" uses volume data"]);
     cli.ok(["job", "stop", "-detach", "-purge", "rival"]);
     for command in [
-        &["volume", "delete", "data"][..],
+        &["volume", "delete", "-now", "data"][..],
         &["volume", "deregister", "-force", "data"],
         &["volume", "detach", "data", "c1"],
     ] {
@@ -90,7 +90,7 @@ fn a_csi_volume_is_created_used_grown_copied_and_deleted() {
     ]);
     assert_eq!(fs::read_to_string(storage.files("data").join("log")).unwrap().trim(), writer.id);
     for id in ["again", "copy[0]", "copy[1]"] {
-        cli.ok(["volume", "delete", id]);
+        cli.ok(["volume", "delete", "-now", id]);
     }
     assert_eq!(fs::read_dir(storage.dir.join("volumes")).unwrap().count(), 0);
     assert_eq!(
@@ -124,13 +124,16 @@ fn a_wrong_csi_volume_is_refused_with_its_cause_and_nothing_is_lost() {
     let shared = |file: String| site.file(&file.replace("single-node-writer", "multi-node-multi-writer"));
     site.cli().ok(["volume", "create", &shared(storage::volume("media", SECRETS))]);
     site.cli().ok(["volume", "register", &shared(existing("vol-media"))]);
-    site.cli().assert_refused(&["volume", "delete", "new"], "its data is also registered as \"media\"");
+    site.cli().assert_refused(&["volume", "delete", "-now", "new"], "its data is also registered as \"media\"");
     site.cli().assert_refused(&["volume", "register", &site.file(&existing("vol-media"))], "could get two writers");
     site.cluster.run_job(&storage::user("alone", "media", WRITE, ""));
     site.cli().wait_shown(&["job", "why", "alone"], &["cannot be kept to one writer"]);
 
     // A deletion that may have happened keeps the volume from new users; a refused one does not.
-    site.cli().assert_refused(&["volume", "delete", "-secret=password=guessed", "data"], "the password is wrong");
+    let advice = "orch volume delete -now -secret=password=VALUE data";
+    site.cli().assert_refused(&["volume", "delete", "-secret=password=guessed", "data"], advice);
+    site.cli()
+        .assert_refused(&["volume", "delete", "-now", "-secret=password=guessed", "data"], "the password is wrong");
     site.storage.fail("NodeStageVolume", "INTERNAL mount -o password=hunter2 failed");
     site.submit("");
     site.cli().wait_shown(&["job", "why", "db"], &["mount -o password=*** failed"]);
@@ -138,11 +141,11 @@ fn a_wrong_csi_volume_is_refused_with_its_cause_and_nothing_is_lost() {
     site.writer();
     site.cli().ok(["job", "stop", "-detach", "db"]);
     site.storage.fail("DeleteVolume", "lost");
-    site.cli().assert_refused(&["volume", "delete", "data"], "the answer was lost");
+    site.cli().assert_refused(&["volume", "delete", "-now", "data"], "the answer was lost");
     site.submit("");
     site.cli().wait_shown(&["job", "why", "db"], &["volume data is being deleted"]);
     site.storage.fail("DeleteVolume", "");
-    site.cli().ok(["volume", "delete", "data"]);
+    site.cli().ok(["volume", "delete", "-now", "data"]);
     site.storage.assert_all_released();
 }
 
@@ -191,8 +194,8 @@ fn calls_about_a_volume_in_local_storage_go_to_the_controller_of_its_node() {
 
     site.cli().ok(["node", "drain", "-enable", "-yes", &site.cluster.clients[0].node_id(&site.api())]);
     Storage::wait_healthy(&site.api(), 1);
-    site.cli().assert_refused(&["volume", "delete", "c1"], "has no healthy controller in");
-    site.cli().ok(["volume", "delete", "c2"]);
+    site.cli().assert_refused(&["volume", "delete", "-now", "c1"], "has no healthy controller in");
+    site.cli().ok(["volume", "delete", "-now", "c2"]);
 }
 
 #[test]

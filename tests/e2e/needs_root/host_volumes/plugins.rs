@@ -72,6 +72,8 @@ fn a_program_creates_restores_and_deletes_a_volume() {
     site.cluster.run_job(&user(WRITE, ""));
     site.writer_on(&site.cluster.clients[0]);
     site.stop_user();
-    assert!(site.cli().ok(["volume", "delete", "data"]).contains("have no trash"));
+    site.cli().assert_refused(&["volume", "delete", "-force", "data"], "orch volume delete -now -force data");
+    assert!(path.exists());
+    assert!(site.cli().ok(["volume", "delete", "-now", "data"]).contains("have no trash"));
     assert!(!path.exists());
 }

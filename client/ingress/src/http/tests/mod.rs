@@ -282,11 +282,10 @@ async fn a_service_that_decides_about_requests_is_found_by_its_name() {
         status: ServiceStatus::Passing,
         ..ServiceRegistration::default()
     });
-    proxy
-        .middlewares
-        .forward_auth
-        .services
-        .store(Arc::new(AuthServices([("login".to_owned(), instances.into())].into())));
+    proxy.middlewares.forward_auth.services.store(Arc::new(AuthServices {
+        instances: [("login".to_owned(), instances.into())].into(),
+        ..AuthServices::default()
+    }));
     let tag = format!("traefik.http.middlewares.m.forwardauth.address=http://login.service.consul:{port}/verify?a");
     proxy.serve(&[(1, instance(ECHO).await)], &[RULE, "traefik.http.routers.a.middlewares=m", &tag]);
     for _ in 0..10 {
@@ -377,7 +376,11 @@ async fn instances_can_speak_https() {
     let mut proxy = TestProxy::start().await;
     proxy.serve(
         &[(1, listener.local_addr().unwrap())],
-        &[RULE, "traefik.http.services.a.loadbalancer.server.scheme=https"],
+        &[
+            RULE,
+            "traefik.http.services.a.loadbalancer.server.scheme=https",
+            "traefik.http.services.a.loadbalancer.serverstransport=unverified",
+        ],
     );
     let acceptor = tokio_rustls::TlsAcceptor::from(
         crate::tls::config("web", Arc::default(), tokio::sync::watch::channel(Arc::default()).1).unwrap(),

@@ -63,6 +63,14 @@ async fn a_transport_decides_which_certificates_are_accepted() {
 }
 
 #[tokio::test]
+async fn without_a_transport_a_certificate_is_verified() {
+    let (address, _) = encrypted_instance().await;
+    let mut proxy = TestProxy::start().await;
+    proxy.serve(&[(1, address)], &[RULE, "traefik.http.services.a.loadbalancer.server.scheme=https"]);
+    assert_eq!(status_of(&proxy, "GET / HTTP/1.1").await, "502");
+}
+
+#[tokio::test]
 async fn an_instance_with_a_rejected_certificate_is_passed_over() {
     let (trusted, transport) = encrypted_instance().await;
     let (other, _) = encrypted_instance().await;

@@ -12,6 +12,7 @@ use orch_model::{AllocId, Allocation};
 
 mod csi_volumes;
 mod directory;
+mod driver_storage;
 mod network;
 mod volume_claims;
 
@@ -68,6 +69,7 @@ impl AllocHooks {
         Self(vec![
             Box::new(network::NetworkHook::default()),
             Box::new(directory::DirectoryHook),
+            Box::new(driver_storage::DriverStorageHook::default()),
             Box::new(volume_claims::VolumeClaimsHook),
             Box::new(csi_volumes::CsiVolumesHook),
         ])

@@ -66,7 +66,7 @@ async fn read_variables(setup: &TaskSetup, variables: &Variables) -> Result<BTre
                 index = newest;
                 format!("the variable {missing} does not exist yet")
             }
-            Err(error @ ServerError::Unsupported) => {
+            Err(error @ ServerError::NotFound) => {
                 return Err(PrepareError::Setup(format!("cannot read secrets: {error}")));
             }
             Err(ServerError::Failed(reason)) => {

@@ -1,11 +1,12 @@
 //! The task specification for the driver.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use orch_driver::{FsIsolation, LogSpec, Progress, TaskId, TaskLimits, TaskNetwork, TaskPort, TaskSpec, resolver};
 use orch_model::allocation::EventKind;
+use orch_model::driver::Permission;
 use orch_model::job::{DnsConfig, LogConfig, Task};
 use orch_model::{Allocation, MebiBytes};
 use serde_json::Value;
@@ -43,6 +44,7 @@ pub(super) fn build(setup: &TaskSetup, prepared: PreparedTask) -> Result<TaskSpe
         job_name: job.name.clone(),
         group: group.name.clone(),
         config: prepared.config,
+        admitted: admitted(task),
         user: prepared.user,
         denied_uids: prepared.denied_uids,
         limits: limits(setup, task)?,
@@ -56,6 +58,11 @@ pub(super) fn build(setup: &TaskSetup, prepared: PreparedTask) -> Result<TaskSpe
         env: prepared.variables.env,
         progress: Progress::new(move |text| reporter.event(EventKind::Driver(text.into()))),
     })
+}
+
+/// Servers send a task only if it may have all that it requests.
+fn admitted(task: &Task) -> BTreeSet<Permission> {
+    task.requests().into_iter().map(|request| request.permission).collect()
 }
 
 /// The resource limits. Tasks with reserved cores get their full capacity.
@@ -200,6 +207,7 @@ pub(super) fn for_download(
         job_name: job.name.clone(),
         group: setup.group()?.name.clone(),
         config,
+        admitted: admitted(task),
         user: None,
         denied_uids: Vec::new(),
         limits: limits(setup, task)?,

@@ -56,6 +56,8 @@ pub(crate) enum TaskInput {
     Note(EventKind),
     /// The allocation begins or ends its wait for downloads and for its predecessor.
     Staging(bool),
+    /// Whether its templates still get services of other namespaces, as they did under an older agent.
+    GuessesNamespaces(bool),
     /// Hold off restarts and updates, or with `None` end that.
     Hold(Option<Box<TaskHold>>),
 }

@@ -92,11 +92,12 @@ async fn the_client_decides_which_users_and_variables_tasks_get() {
         let machine = machine();
         let mut config = machine.config();
         (config.user_denylist, config.user_checked_drivers) = ([denied.into()].into(), [checked.into()].into());
-        config.host_env = ["KEPT", "HIDDEN"].map(|name| (name.to_owned(), String::new())).into();
+        config.env_allowlist = ["KEPT".into(), "HIDDEN".into()].into();
+        config.host_env = ["KEPT", "HIDDEN", "OTHER"].map(|name| (name.to_owned(), String::new())).into();
         config.env_denylist = ["HIDDEN".into()].into();
-        let inherited = |spec: TaskSpec| ["KEPT", "HIDDEN"].map(|name| spec.env.contains_key(name));
+        let inherited = |spec: TaskSpec| ["KEPT", "HIDDEN", "OTHER"].map(|name| spec.env.contains_key(name));
         let found = prepare(&machine, config, &alloc).await.ok().map(inherited);
-        assert_eq!(found, is_allowed.then_some([true, false]), "{denied} {checked}");
+        assert_eq!(found, is_allowed.then_some([true, false, false]), "{denied} {checked}");
     }
 }
 

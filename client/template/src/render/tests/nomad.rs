@@ -13,7 +13,10 @@ impl DataSource for ClusterData {
         None
     }
 
-    fn service(&self, name: &str, _: ServiceScope) -> Lookup<Vec<ServiceRegistration>> {
+    fn service(&self, name: &str, scope: ServiceScope) -> Lookup<Vec<ServiceRegistration>> {
+        if scope == ServiceScope::Named("empty".into()) {
+            return Lookup::Found(Vec::new());
+        }
         let instance = |number: u16| ServiceRegistration {
             id: format!("id-{number}"),
             service_name: "db".into(),
@@ -34,7 +37,10 @@ impl DataSource for ClusterData {
         }
     }
 
-    fn services(&self, _: ServiceScope) -> Lookup<Vec<ServiceStub>> {
+    fn services(&self, scope: ServiceScope) -> Lookup<Vec<ServiceStub>> {
+        if scope == ServiceScope::Named("empty".into()) {
+            return Lookup::Found(Vec::new());
+        }
         Lookup::Found(vec![ServiceStub { service_name: "db".into(), tags: vec!["primary".into()] }])
     }
 
@@ -170,6 +176,11 @@ fn consul_functions_show_the_instances_that_should_get_requests() {
         ),
         ("{{ with index (service \"db\") 0 }}{{ .ServiceMeta.v }} {{ .Status }}{{ end }}", "1 passing"),
         ("{{ range services }}{{ .Name }}{{ end }}", "db"),
+        (r#"{{ len (service "primary.db?ns=prod@dc1|any") }}{{ len (service "db?ns=empty") }}"#, "30"),
+        (
+            r#"{{ len (services "?ns=prod@dc1") }}{{ len (services "?ns=prod") }}{{ len (services "?ns=empty") }}"#,
+            "110",
+        ),
         ("{{ len (services \"@dc1\") }}{{ len (services \"@dc2\") }}", "10"),
     ] {
         assert_eq!(String::from_utf8(in_cluster(text).content).unwrap(), expected, "{text}");

@@ -3,6 +3,8 @@
 use std::io;
 use std::process::Command;
 
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use orch_driver::{Driver as _, TaskPort};
 use orch_driver_docker::{Config, Gc, podman_config};
 use orch_tests::engine::{DEADLINE, Engine, IMAGE, PASSWORD, REGISTRY, USER};
@@ -22,7 +24,7 @@ async fn podman_applies_the_options_of_task_and_plugin_and_leaves_containers_to_
     let node = Node::new(&engine);
     let plugin = json!({
         "socket": [{"name": "main", "socket_path": engine.endpoint()}], "dns_servers": ["10.9.8.7"],
-        "extra_labels": ["task_name"], "gc": {"container": false},
+        "extra_labels": ["task_name"], "gc": {"container": false}, "allow_privileged": true,
     });
     let driver = node.driver_with(podman_config(&config(plugin)).unwrap());
     let script = "cat /proc/self/oom_score_adj; grep NoNewPrivs /proc/self/status; grep -o size=3072k /proc/mounts; \
@@ -109,6 +111,16 @@ async fn podman_takes_images_from_archives_the_node_and_registries() {
         let auth = json!({"username": USER, "password": password, "tls_verify": tls_verify});
         json!({"image": format!("docker://{name}"), "auth": auth, "arch": "amd64"})
     };
+    // A login of Podman's user is not for tasks.
+    let login = BASE64_STANDARD.encode(format!("{USER}:{PASSWORD}"));
+    std::fs::write(engine.dir.join("auth.json"), json!({"auths": {REGISTRY: {"auth": login}}}).to_string()).unwrap();
+    let anonymous = json!({"image": name, "auth": {"tls_verify": false}});
+    assert!(refusal(anonymous).await.starts_with(&format!("Failed to pull {name}")));
+    let own_pull =
+        Command::new("podman").args(["--url", &engine.endpoint(), "pull", "--tls-verify=false", &name]).output();
+    assert!(own_pull.as_ref().unwrap().status.success(), "{own_pull:?}");
+    engine.docker(&["rmi", &name]);
+
     assert!(refusal(pull(PASSWORD, true)).await.contains("HTTPS"));
     assert!(node.run(&driver, spec(pull(PASSWORD, false))).await.1.success());
     let forced = with(pull("wrong", false), &json!({"force_pull": true}));

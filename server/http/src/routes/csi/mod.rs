@@ -146,11 +146,6 @@ async fn ask_controller(
     calls::csi::ask_node(&**control, node, &request).await.map_err(|failure| failed(action, &failure))
 }
 
-/// Whether all servers know the owners of external volumes and snapshots.
-async fn records_owners(call: &Call) -> Result<bool, Error> {
-    Ok(call.agent.control()?.view(Consistency::Stale).await?.rules() >= orch_state::RULES_WITH_CSI_OWNERS)
-}
-
 fn failed(action: &str, failure: &orch_model::csi::calls::CsiFailure) -> Error {
     Error::new(if failure.is_final { Kind::Invalid } else { Kind::Unavailable }, format!("cannot {action}: {failure}"))
 }

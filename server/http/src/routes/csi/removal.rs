@@ -10,7 +10,7 @@ use orch_state::commands::{ChangeCsiVolume, ForceDetach};
 use orch_state::{Command, State};
 use tokio::time::Instant;
 
-use super::{ask_controller, controller, current, failed, given_secrets, owners, records_owners, secrets_of};
+use super::{ask_controller, controller, current, failed, given_secrets, owners, secrets_of};
 use crate::Response;
 use crate::call::Call;
 use crate::call::write::new_seed;
@@ -57,11 +57,7 @@ pub(super) async fn delete(call: Call, id: String) -> Result<Response, Error> {
         }
         return Err(failed("delete the volume", &failure));
     }
-    let key = volume.key.clone();
-    let removal = match records_owners(&call).await? {
-        true => ChangeCsiVolume::Deleted(key),
-        false => ChangeCsiVolume::Forget { key, force: false },
-    };
+    let removal = ChangeCsiVolume::Deleted(volume.key.clone());
     Ok(call.done_at(change(removal).await?.index))
 }
 

@@ -7,7 +7,7 @@ use orch_node_api::calls;
 use orch_state::Command;
 use orch_state::commands::ChangeCsiVolume;
 
-use super::{ask_controller, current, given_secrets, owners, records_owners, secrets_of};
+use super::{ask_controller, current, given_secrets, owners, secrets_of};
 use crate::Response;
 use crate::call::Call;
 use crate::control::Consistency;
@@ -95,15 +95,10 @@ pub(super) async fn create(call: Call) -> Result<Response, Error> {
         for snapshot in reply.snapshots {
             let source = owners::source_of_snapshot(plugin_id, &snapshot);
             owners::require_own_copy(&call, &key.namespace, Some(volume.external_key()), source).await?;
-            if records_owners(&call).await? {
-                let key = VolumeKey::new(&key.namespace, &snapshot.id);
-                let claim = ChangeCsiVolume::ClaimSnapshot {
-                    key,
-                    plugin_id: plugin_id.clone(),
-                    topologies: topologies.clone(),
-                };
-                call.propose(Command::ChangeCsiVolume(claim)).await?;
-            }
+            let key = VolumeKey::new(&key.namespace, &snapshot.id);
+            let claim =
+                ChangeCsiVolume::ClaimSnapshot { key, plugin_id: plugin_id.clone(), topologies: topologies.clone() };
+            call.propose(Command::ChangeCsiVolume(claim)).await?;
             created.snapshots.push(shape(snapshot, plugin_id));
         }
     }
@@ -119,7 +114,7 @@ pub(super) async fn delete(call: Call) -> Result<Response, Error> {
     let owner = owners::permit(&call, &key.namespace, &snapshot, &request.secrets).await?;
     let topologies = owner.as_ref().map_or(&[][..], |owner| &owner.topologies);
     ask_controller(&call, ControllerFeature::Snapshots, "delete snapshots", topologies, request).await?;
-    if owner.is_some() && records_owners(&call).await? {
+    if owner.is_some() {
         call.propose(Command::ChangeCsiVolume(ChangeCsiVolume::ForgetSnapshot { key, plugin_id })).await?;
     }
     Ok(call.done())

@@ -11,8 +11,8 @@ use orch_model::ids::Secret;
 use orch_model::volume::AttachmentMode;
 use orch_model::{Namespace, StateIndex};
 use orch_node_api::calls;
+use orch_state::Command;
 use orch_state::commands::ChangeCsiVolume;
-use orch_state::{Command, RULES_WITH_CSI, RULES_WITH_CSI_OWNERS};
 
 use super::{ask_controller, failed, missing_controller, owners, plugins, reading, secrets_of};
 use crate::Response;
@@ -163,7 +163,6 @@ async fn write(
     let view = control.view(Consistency::Linearizable).await?;
     take_plugin(&view, &mut volume)?;
     let stored = view.csi_volume(&volume.key).cloned();
-    let has_owners = view.rules() >= RULES_WITH_CSI_OWNERS;
     drop(view);
     if let Some(stored) = &stored {
         keep_stored(&mut volume, &mut secrets, stored, secrets_of(call, stored)?)?;
@@ -190,23 +189,19 @@ async fn write(
     if expandable.is_some_and(|stored| volume.range.min > stored.capacity.max(stored.range.min)) {
         expand(call, &mut volume, &secrets).await?;
     }
-    volume.needs_growing &= has_owners;
     volume.has_mount_flags = !secrets.mount_flags.reveal().is_empty();
     if secrets != VolumeSecrets::default() {
         let plain = serde_json::to_vec(&secrets).map_err(|error| Error::internal(error.to_string()))?;
         volume.secrets = Some(control.seal(&volume.key.sealed_record().seal_context(), &plain)?);
     }
     // `create` gives each caller a volume of its own.
-    let shares = has_owners && origin == Origin::Registered && stored.is_none() && call.acl().is_management();
+    let shares = origin == Origin::Registered && stored.is_none() && call.acl().is_management();
     let change = if shares { ChangeCsiVolume::Share(Box::new(volume)) } else { ChangeCsiVolume::Put(Box::new(volume)) };
     Ok(call.propose(Command::ChangeCsiVolume(change)).await?.index)
 }
 
 /// Fills in what is known of the plugin. Fails where the state would refuse the volume after its creation.
 fn take_plugin(view: &View, volume: &mut CsiVolume) -> Result<(), Error> {
-    if view.rules() < RULES_WITH_CSI {
-        return Err(Error::invalid("CSI volumes are not supported by all servers yet: upgrade them first"));
-    }
     if view.namespace(&volume.key.namespace).is_none() {
         return Err(Error::invalid(format!("namespace {:?} does not exist", volume.key.namespace.as_str())));
     }

@@ -3,14 +3,15 @@
 mod check;
 
 use orch_api::mesh::{DestinationIntentions, IntentionCheck};
-use orch_model::mesh::{Intention, MAX_INTENTIONS, MeshName};
-use orch_state::Command;
+use orch_model::mesh::{Intention, IntentionKey, MAX_INTENTIONS, MeshName};
 use orch_state::commands::{ChangeIntentions, IntentionChange};
+use orch_state::{Command, State};
 
 use crate::Response;
 use crate::call::{Call, query};
-use crate::control::{Scope, Table};
+use crate::control::{Consistency, Scope, Table};
 use crate::error::Error;
+use crate::forward::{Answerer, to_leader};
 use crate::list::Page;
 use crate::route::{Access, Capability, Param, Route, flag, number, text};
 
@@ -26,9 +27,10 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::put("/v1/intentions", WRITE, "Create an intention", put)
             .params(&[flag("replace", "Replace an intention with the same names and ports, but the other action")])
             .takes::<Intention>(),
-        Route::delete("/v1/intentions", WRITE, "Delete the intentions of a caller and a callee", delete)
-            .params(&PAIR)
-            .params(&[text("port", "Only the intention with exactly these ports, with commas in between")]),
+        Route::delete("/v1/intentions", WRITE, "Delete an intention", delete).params(&PAIR).params(&[
+            text("port", "Its ports, with commas in between; default: the intention for all ports"),
+            flag("all", "Delete every intention of the caller and the callee, whatever its ports"),
+        ]),
         Route::put("/v1/intentions/destination", WRITE, "Replace all intentions of a callee", replace)
             .takes::<DestinationIntentions>(),
         Route::get("/v1/intentions/check", Access::READ_JOB, "Read whether a call would be allowed", check)
@@ -51,7 +53,11 @@ async fn list(call: Call) -> Result<Response, Error> {
     .await
 }
 
-async fn put(mut call: Call) -> Result<Response, Error> {
+async fn put(call: Call) -> Result<Response, Error> {
+    let mut call = match forward_write(call).await? {
+        Answerer::Here(call) => call,
+        Answerer::Forwarded(response) => return Ok(response),
+    };
     let submitted = call.json().await?;
     let intention = canonical(&call, submitted)?;
     let replaces = call.params.flag("replace")?.unwrap_or(false);
@@ -59,11 +65,45 @@ async fn put(mut call: Call) -> Result<Response, Error> {
 }
 
 async fn delete(call: Call) -> Result<Response, Error> {
+    let call = match forward_write(call).await? {
+        Answerer::Here(call) => call,
+        Answerer::Forwarded(response) => return Ok(response),
+    };
     let key = named_in_query(&call)?.key();
-    write(&call, IntentionChange::Delete(key)).await
+    let deletes_pair = call.params.flag("all")?.unwrap_or(false);
+    if deletes_pair && !key.ports.is_empty() {
+        return Err(Error::invalid("`all` cannot be combined with `port`"));
+    }
+    if deletes_pair || !key.ports.is_empty() {
+        return write(&call, IntentionChange::Delete(key)).await;
+    }
+    let _exclusive = call.intention_writes.write().await;
+    let change = deletion(&*call.agent.control()?.view(Consistency::Linearizable).await?, key)?;
+    propose(&call, change).await
 }
 
-async fn replace(mut call: Call) -> Result<Response, Error> {
+/// The change that deletes a pair's intention for all ports, and no other.
+fn deletion(state: &State, key: IntentionKey) -> Result<IntentionChange, Error> {
+    let others = || state.intentions_for(key.destination.clone()).filter(|stored| stored.key() != key);
+    if !others().any(|other| other.source == key.source) {
+        return Ok(IntentionChange::Delete(key));
+    }
+    if state.intention(&key).is_none() {
+        return Err(Error::not_found(format!(
+            "intention not found: {} => {} has intentions only for some ports: name the ports of the one to delete",
+            key.source, key.destination
+        )));
+    }
+    // `Delete` would take the pair's other intentions too, and writing them again would open their ports in between.
+    let intentions = others().map(|other| Intention::clone(other)).collect();
+    Ok(IntentionChange::Replace { destination: key.destination, intentions })
+}
+
+async fn replace(call: Call) -> Result<Response, Error> {
+    let mut call = match forward_write(call).await? {
+        Answerer::Here(call) => call,
+        Answerer::Forwarded(response) => return Ok(response),
+    };
     let DestinationIntentions { destination, intentions } = call.json().await?;
     // `apply` counts too, but only after the whole list was replicated.
     if intentions.len() > MAX_INTENTIONS {
@@ -75,7 +115,22 @@ async fn replace(mut call: Call) -> Result<Response, Error> {
     write(&call, IntentionChange::Replace { destination, intentions }).await
 }
 
+/// Passes a write on to the leader, whose lock keeps a concurrent [`deletion`] from undoing it.
+async fn forward_write(call: Call) -> Result<Answerer, Error> {
+    let control = call.agent.control()?;
+    if !control.leads() {
+        // Waits for the end of an election, as other writes do.
+        control.view(Consistency::Linearizable).await?;
+    }
+    to_leader(call).await
+}
+
 async fn write(call: &Call, change: IntentionChange) -> Result<Response, Error> {
+    let _shared = call.intention_writes.read().await;
+    propose(call, change).await
+}
+
+async fn propose(call: &Call, change: IntentionChange) -> Result<Response, Error> {
     let command = ChangeIntentions { namespace: call.params.namespace(), change };
     call.write_plain(Command::ChangeIntentions(Box::new(command))).await
 }

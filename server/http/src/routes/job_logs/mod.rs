@@ -11,7 +11,7 @@ use orch_api::job_logs::{JobLogLine, LoggedJob, MAX_TAIL, NodeLogLine, NodeLogQu
 use orch_go_syntax::regexp;
 use orch_model::{JobKey, Nanos, StateIndex};
 use orch_node_api::job_logs::LineFilter;
-use orch_state::{RULES_WITH_PURGES, State};
+use orch_state::State;
 use regex::RegexBuilder;
 use serde_json::json;
 
@@ -85,10 +85,6 @@ async fn merged(call: Call) -> Result<Response, Error> {
     let view = control.view(params::consistency(&call.params)?).await?;
     let created = view.job(&key).map(|job| job.create_index);
     let not_found = || Error::not_found("job not found, and no node has matching lines of it");
-    // Under older rules, a missing job may have been purged without a record.
-    if created.is_none() && view.rules() < RULES_WITH_PURGES {
-        return Err(not_found());
-    }
     query.job_created_from = created.unwrap_or_else(|| last_purge_of_lineage(&view, &key)).0;
     query.purged_children = view.purged_children(&key).map(|(key, index)| (key.job_id.to_string(), index.0)).collect();
     let follow = query.follow;
@@ -128,10 +124,6 @@ async fn node_log(call: Call) -> Result<Response, Error> {
 async fn purges(mut call: Call) -> Result<Response, Error> {
     let view = call.agent.control()?.view(Consistency::Linearizable).await?;
     permitted_node(&call, &view)?;
-    // As older servers answer: the node keeps no logs while purges leave no record.
-    if view.rules() < RULES_WITH_PURGES {
-        return Err(Error::unknown_path());
-    }
     let PurgeCheck { mut jobs, .. } = call.json::<PurgeCheck>().await?;
     jobs.retain(|job| is_purged(&view, job));
     call.answer(&PurgeCheck { jobs, last_purge: view.last_purge().0 })

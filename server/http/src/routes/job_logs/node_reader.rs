@@ -161,7 +161,7 @@ impl NodeReader {
         let selected = view.allocs_of_node(&self.node).filter(|alloc| query.includes(&(&***alloc).into()));
         let mut allocs: Vec<_> = selected.map(|alloc| alloc.id.to_string()).collect();
         drop(view);
-        // The node may have kept logs. Absent and older nodes are not named: they would be in every job's log.
+        // The node may have kept logs. Absent nodes are not named: they would be in every job's log.
         if allocs.is_empty() && matches!(failure, NodeFailure::Other(_)) {
             allocs.push(String::new());
         }

@@ -43,7 +43,7 @@ pub(super) async fn read(call: Call, name: String) -> Result<Response, Error> {
     let view = control.view(Consistency::Linearizable).await?;
     let agent = Arc::clone(&call.agent);
     let preview = tokio::task::spawn_blocking(move || {
-        let requires_tokens = agent.requires_tokens();
+        let requires_tokens = agent.is_secured();
         let cluster = Cluster {
             settings: &agent.info.admission,
             region: &agent.info.region,

@@ -10,7 +10,7 @@ use crate::error::{Error, Kind};
 pub(super) fn of_caller(call: &Call, state: &State, settings: &SourceSettings) -> Result<Option<Grant>, Error> {
     let caller = call.caller();
     let of_operator = Grant { policies: settings.policies.clone(), roles: Vec::new(), is_of_operator: true };
-    if caller.is_unchecked() {
+    if caller.is_owner() {
         // Without access control they count for nothing, but they keep the source working when it begins.
         return Ok(Some(of_operator).filter(|grant| !grant.policies.is_empty()));
     }

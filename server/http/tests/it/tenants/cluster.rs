@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::Router;
 use http::StatusCode;
 use http_body_util::BodyExt as _;
-use orch_http::Body;
+use orch_http::{AccessMode, Body};
 use orch_state::State;
 use parking_lot::Mutex;
 use regex::Regex;
@@ -124,7 +124,16 @@ impl Cluster {
     pub fn reset(&mut self) {
         self.servers.set_state(Arc::clone(&self.initial));
         // Its caches rely on indexes that never go back.
-        self.router = router(&self.servers);
+        self.router = match *self.servers.access_mode.lock() {
+            AccessMode::Private => orch_http::over_loopback(crate::router(Some(Arc::clone(&self.servers)), None)),
+            AccessMode::Open | AccessMode::Secured => router(&self.servers),
+        };
+    }
+
+    /// Takes `acl.enabled` out of the server's configuration. Requests then come over loopback.
+    pub fn make_private(&mut self) {
+        *self.servers.access_mode.lock() = AccessMode::Private;
+        self.reset();
     }
 
     /// Returns status, headers and body.

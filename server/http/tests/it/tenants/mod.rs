@@ -184,7 +184,7 @@ async fn a_caller_without_a_token_neither_sees_nor_changes_the_victims_data() {
 
 #[tokio::test(start_paused = true)]
 async fn a_restarted_server_that_does_not_know_its_state_answers_only_about_its_health() {
-    let mut cluster = Cluster::new().await;
+    let cluster = Cluster::new().await;
     let routes = cluster.routes().await;
     let examples = lines("examples.txt");
     *cluster.servers.is_behind.lock() = true;
@@ -195,6 +195,25 @@ async fn a_restarted_server_that_does_not_know_its_state_answers_only_about_its_
                 let (status, _, _) = cluster.send(&request, token).await;
                 assert_eq!(status == 503, route.name != "GET /v1/agent/health", "{request}: {status}");
             }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_private_cluster_shows_and_changes_nothing_for_another_user_of_the_machine() {
+    let mut cluster = Cluster::new().await;
+    let routes = cluster.routes().await;
+    let baselines = baselines(&mut cluster, &routes).await;
+    cluster.make_private();
+    // A token from the time when the cluster was secured counts no more than a guess.
+    let tokens = ["", "not a token", &cluster.victim.token].map(str::to_owned);
+    for Baseline { route, template, .. } in &baselines {
+        for token in &tokens {
+            let Outcome { status, body, effects, has_written } =
+                cluster.try_out(&template.of(&cluster.victim), token).await;
+            assert!(effects.is_empty() && !has_written, "{}: {effects:?} {body:.300}", route.name);
+            let is_refused = status == 403 && body.contains("orch operator owner-token");
+            assert!(is_refused || route.requires == "none", "{}: {status} {body:.300}", route.name);
         }
     }
 }

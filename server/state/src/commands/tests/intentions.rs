@@ -137,6 +137,14 @@ fn upstreams_between_namespaces_are_allowed_once_when_isolation_begins_unless_th
 }
 
 #[test]
+fn no_upstream_is_allowed_into_a_namespace_that_its_name_does_not_mean() {
+    let mut log = with_upstreams(&[]);
+    log.run_job(Job { namespace: "other".into(), stop: true, ..sidecar_job("db", json!({})) });
+    log.isolate_namespaces();
+    assert_eq!(log.listed_rules(), ["cache", "vault"].map(|name| format!("other/web => {name} (allow)")));
+}
+
+#[test]
 fn a_restore_takes_back_intentions_but_not_the_isolation() {
     let mut log = with_upstreams(&[]);
     let saved = log.state.clone();

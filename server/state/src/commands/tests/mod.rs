@@ -26,6 +26,7 @@ mod csi;
 mod deployments;
 mod digest;
 mod enrolment;
+mod held_hosts;
 mod intentions;
 mod jobs;
 mod lasting_facts;

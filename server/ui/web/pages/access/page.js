@@ -6,10 +6,11 @@ import { mebibytes, megahertz, short } from "../../core/format.js";
 import { List, wordsIn } from "../../core/list.js";
 import { Action, Command, Copy, Empty, loaded, Page } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
+import { token } from "../../core/session.js";
 import { html } from "../../lib/core.js";
 import { submitted, useAnswer } from "../cluster/parts.js";
 import { share } from "../node/room.js";
-import { AclsOff } from "./acls_off.js";
+import { AclsOff, OWNER } from "./acls_off.js";
 import { AuditLog } from "./audit.js";
 import { KINDS } from "./kinds.js";
 
@@ -132,7 +133,9 @@ export default function Access({ rest }) {
   const part = KINDS.has(asked) || asked === "quotas" || asked === "audit" ? asked : "policies";
   const kind = KINDS.get(part);
   const rights = useRead("/orch/acl/permissions");
-  const isOff = !!kind?.listRoute.startsWith("/acl/") && rights.error?.status === 400;
+  const own = useRead(token.value ? "/acl/token/self" : null);
+  const isSecured = rights.error?.status !== 400 && own.data?.AccessorID !== OWNER;
+  const isOff = !!kind?.listRoute.startsWith("/acl/") && !isSecured;
   if (kind && id && !isOff) {
     if (id !== "new" || param("stored")) return html`<${EditPage} part=${part} kind=${kind} id=${id} />`;
     return html`<${Page} title="Create a ${kind.noun}" crumbs=${[[kind.title, listLink(part)]]}><${Form} part=${part} kind=${kind} /><//>`;

@@ -137,7 +137,7 @@ function Forms() {
     </form>`
     }
     <label class="choice"><input type="checkbox" checked=${remember} onChange=${() => setRemember(!remember)} />Remember in this tab</label>
-    <p class="muted">The token is forgotten when the tab is closed; without this, at each reload. From a terminal that has a token:</p>
+    <p class="muted">The token is forgotten when the tab is closed; without this, at each reload. From a terminal that has a token, or with sudo on a server of a private cluster:</p>
     <${Command} text="orch ui -authenticate" />
   </div>`;
 }

@@ -6,7 +6,6 @@ use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use axum::response::IntoResponse as _;
@@ -16,7 +15,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use orch_driver::start_step;
-use orch_node_api::{Body, Response, token_of};
+use orch_node_api::{AccessMode, Body, Response, token_of};
 use orch_tls::secret_hash;
 use parking_lot::Mutex;
 use rustix::fs::{AtFlags, CWD, FileType, Mode, OFlags};
@@ -158,7 +157,7 @@ impl Door {
             return Some((StatusCode::UNAUTHORIZED, "this socket needs a token: send X-Nomad-Token"));
         }
         // With access control, the API itself checks the token.
-        if self.context.servers.requires_tokens.load(Ordering::Relaxed) {
+        if *self.context.servers.access_mode.lock() == Some(AccessMode::Secured) {
             return None;
         }
         // Comparing hashes takes the same time whatever the tokens have in common.

@@ -242,12 +242,7 @@ async fn tokens_to_start(setup: &TaskSetup) -> Result<Vec<Token>, PrepareError> 
                 return Ok(tokens);
             }
             Err(_) if are_valid => return Ok(kept),
-            Err(ServerError::Unsupported) => {
-                let message = "The task gets no identity token: the servers are too old";
-                setup.reporter.event(EventKind::TaskSetup(message.into()));
-                return Ok(Vec::new());
-            }
-            Err(ServerError::Failed(reason)) => outage.failed(|| {
+            Err(reason) => outage.failed(|| {
                 let message = format!("Waiting for an identity token: {reason}");
                 setup.reporter.event(EventKind::TaskSetup(message.into()));
             }),

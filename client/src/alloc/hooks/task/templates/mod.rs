@@ -7,12 +7,14 @@ use orch_model::job::{ChangeMode, RestartPolicy, Task, Template};
 use orch_template::{ChangeMarkers, Sandbox, Source, Wait};
 
 mod consul_keys;
+mod guesses;
 mod node_list;
 mod values;
 mod watch;
 
 pub(crate) use self::watch::TemplateWatch;
 
+use self::guesses::Guesses;
 use self::values::TaskValues;
 use self::watch::{ChangeAction, ChangeRule, TemplatePlan};
 use super::private_file::SealedRenderings;
@@ -34,8 +36,9 @@ impl TaskHook for TemplatesHook {
         if setup.run > 0 && restart_policy(setup)?.render_templates == Some(true) {
             watch.stop();
         }
+        let guesses = Guesses::load(&private_dir(setup)?, false).await;
         if !watch.is_running() {
-            watch.start(plan(setup, &prepared.variables, false)?);
+            watch.start(plan(setup, &prepared.variables, false, guesses)?);
         }
         watch.wait_ready().await?;
         // The task is about to read its files as they are now.
@@ -52,15 +55,20 @@ impl TaskHook for TemplatesHook {
         let Some(watch) = &setup.templates else { return Ok(()) };
         // This may wait for a server, so hooks that resume other work come before this one.
         let variables = running_variables(setup).await?;
+        let guesses = Guesses::load(&private_dir(setup)?, true).await;
         if !watch.is_running() {
-            watch.start(plan(setup, &variables, true)?);
+            watch.start(plan(setup, &variables, true, guesses)?);
         }
         Ok(())
     }
 }
 
 fn markers(setup: &TaskSetup) -> Result<ChangeMarkers, PrepareError> {
-    Ok(ChangeMarkers::new(setup.dir.task(&setup.task()?.name).task.join("private")))
+    Ok(ChangeMarkers::new(private_dir(setup)?))
+}
+
+fn private_dir(setup: &TaskSetup) -> Result<PathBuf, PrepareError> {
+    Ok(setup.dir.task(&setup.task()?.name).task.join("private"))
 }
 
 fn restart_policy(setup: &TaskSetup) -> Result<RestartPolicy, PrepareError> {
@@ -69,7 +77,12 @@ fn restart_policy(setup: &TaskSetup) -> Result<RestartPolicy, PrepareError> {
     Ok(task.restart_policy.clone().or_else(|| group.restart_policy.clone()).unwrap_or_default())
 }
 
-fn plan(setup: &TaskSetup, variables: &Variables, running: bool) -> Result<TemplatePlan, PrepareError> {
+fn plan(
+    setup: &TaskSetup,
+    variables: &Variables,
+    running: bool,
+    guesses: Guesses,
+) -> Result<TemplatePlan, PrepareError> {
     let task = setup.task()?;
     let config = &setup.context.config.templates;
     let dirs = setup.dir.task(&task.name);
@@ -79,7 +92,7 @@ fn plan(setup: &TaskSetup, variables: &Variables, running: bool) -> Result<Templ
     Ok(TemplatePlan {
         templates: templates.collect::<Result<_, _>>()?,
         on_change: change_rules(task)?,
-        values: TaskValues::new(setup, env.collect(), running)?,
+        values: TaskValues::new(setup, env.collect(), running, guesses)?,
         sandbox: Sandbox::new(dirs.task, dirs.shared),
         markers: markers(setup)?,
         settings: config.clone(),

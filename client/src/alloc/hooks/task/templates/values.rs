@@ -1,13 +1,13 @@
 //! The values that a task's templates read: its environment, and variables from the servers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::OptionFuture;
-use orch_catalog::{Catalog, Instances, Interest, in_namespace, in_nearest_namespace};
+use orch_catalog::{Catalog, Instances, Interest, Namespaces};
 use orch_model::AllocId;
 use orch_model::kv::{KeyQuery, KeyValues};
 use orch_model::node::ListedNode;
@@ -18,6 +18,7 @@ use tokio::sync::{Notify, watch};
 use tracing::{info, warn};
 
 use super::consul_keys::ConsulKeys;
+use super::guesses::Guesses;
 use super::node_list::NodeList;
 use super::{PrepareError, TaskSetup};
 use crate::alloc::hooks::task::variables::{KnownVariables, VariableQuery, VariableReader};
@@ -44,6 +45,7 @@ pub(super) struct TaskValues {
     consul: Option<ConsulKeys>,
     nodes: NodeList,
     catalog: Arc<Catalog>,
+    pub(super) guesses: Guesses,
     /// Whether templates have read the list of all services.
     reads_list: AtomicBool,
     /// The services that templates have read, as they were at the last signal of a change.
@@ -62,6 +64,7 @@ impl TaskValues {
         setup: &TaskSetup,
         env: BTreeMap<String, String>,
         is_running: bool,
+        guesses: Guesses,
     ) -> Result<Self, PrepareError> {
         Ok(Self {
             alloc: setup.alloc.id,
@@ -76,6 +79,7 @@ impl TaskValues {
             consul: ConsulKeys::new(setup)?,
             nodes: NodeList::new(setup)?,
             catalog: Arc::clone(&setup.context.services.catalog),
+            guesses,
             reads_list: AtomicBool::new(false),
             services: Mutex::default(),
         })
@@ -180,27 +184,25 @@ impl DataSource for TaskValues {
         drop(read);
         let Some(found) = found else { return Lookup::Missing };
         let own = &self.reader.namespace;
-        Lookup::Found(match scope {
-            ServiceScope::OwnNamespace => in_namespace(&found, own).to_vec(),
-            ServiceScope::NearestNamespace => in_nearest_namespace(&found, own).to_vec(),
-        })
+        let instances = match &scope {
+            ServiceScope::OwnNamespace => self.catalog.select(name, &found, Namespaces::Only(own)),
+            ServiceScope::Named(namespace) => self.catalog.select(name, &found, Namespaces::named(namespace)),
+            ServiceScope::OwnOrDefault => {
+                self.guesses.instances(name, &found, self.catalog.select(name, &found, Namespaces::MeantIn(own)))
+            }
+        };
+        Lookup::Found(instances.to_vec())
     }
 
     fn services(&self, scope: ServiceScope) -> Lookup<Vec<ServiceStub>> {
         self.reads_list.store(true, Ordering::Relaxed);
         let Some(namespaces) = self.catalog.list() else { return Lookup::Missing };
         let own = &self.reader.namespace;
-        let is_wanted = |namespace: &str| scope == ServiceScope::NearestNamespace || namespace == own;
-        let wanted = namespaces.iter().filter(|namespace| is_wanted(&namespace.namespace));
-        let mut found: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-        for service in wanted.flat_map(|namespace| &namespace.services) {
-            found.entry(service.service_name.clone()).or_default().extend(service.tags.iter().cloned());
-        }
-        let stub = |(service_name, tags): (String, BTreeSet<String>)| ServiceStub {
-            service_name,
-            tags: tags.into_iter().collect(),
-        };
-        Lookup::Found(found.into_iter().map(stub).collect())
+        Lookup::Found(match &scope {
+            ServiceScope::OwnNamespace => Namespaces::Only(own).services(&namespaces),
+            ServiceScope::Named(namespace) => Namespaces::named(namespace).services(&namespaces),
+            ServiceScope::OwnOrDefault => self.guesses.services(&namespaces, own),
+        })
     }
 
     fn variable(&self, path: &VariablePath) -> Lookup<Variable> {

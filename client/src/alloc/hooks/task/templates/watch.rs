@@ -155,12 +155,15 @@ async fn render(plan: TemplatePlan, state: watch::Sender<RenderState>) {
     };
     let values = Arc::new(values);
     let (manager, updates) = Manager::new(templates, Arc::clone(&values) as Arc<dyn DataSource>, config);
-    let handler = UpdateHandler { on_change, running, reporter, state, markers, pending: None };
+    let handler = UpdateHandler { on_change, running, reporter: reporter.clone(), state, markers, pending: None };
     let rendering = async { tokio::join!(manager.run(CancellationToken::new()), handler.run(updates)) };
     tokio::select! {
         _ = rendering => {}
         () = values.follow() => {}
+        () = values.guesses.follow(&reporter) => {}
     }
+    // Templates that are rendered only once end the manager at once.
+    values.guesses.publish(&reporter).await;
 }
 
 /// Turns updates of the template manager into reports to the runner.

@@ -88,9 +88,7 @@ pub(super) async fn attempt(setup: &TaskSetup) -> Result<HeldToken, LoginError> 
     let role = if role.is_empty() { client.settings().role.clone() } else { role };
     let identity = vault.identity_name();
     let jwt = request_token(setup, &identity).await.map_err(|error| match error {
-        ServerError::Unsupported => {
-            LoginError::Refused(format!("the task has no identity {identity:?} to log in with"))
-        }
+        ServerError::NotFound => LoginError::Refused(format!("the task has no identity {identity:?} to log in with")),
         ServerError::Failed(reason) => LoginError::Waiting(format!("no identity to log in with: {reason}")),
     })?;
     let token = client.login(&role, &jwt).await.map_err(|error| match error {
