@@ -57,6 +57,8 @@ enum StatusOverride {
     OtherRegion,
     /// 503 for a write that may have been applied, to distinguish it from a rejected one.
     OutcomeUnknown,
+    /// 503 for a restarted server that cannot serve yet, so that a load balancer takes another.
+    Behind,
 }
 
 impl StatusOverride {
@@ -66,7 +68,7 @@ impl StatusOverride {
             Self::Method => StatusCode::METHOD_NOT_ALLOWED,
             Self::MetricsFormat => StatusCode::UNSUPPORTED_MEDIA_TYPE,
             Self::NoSuchFile | Self::UnknownPath => StatusCode::NOT_FOUND,
-            Self::OutcomeUnknown => StatusCode::SERVICE_UNAVAILABLE,
+            Self::OutcomeUnknown | Self::Behind => StatusCode::SERVICE_UNAVAILABLE,
         }
     }
 }
@@ -104,6 +106,13 @@ impl Error {
     /// The cluster has no leader.
     pub fn no_leader() -> Self {
         Self::new(Kind::NotLeader, "No cluster leader")
+    }
+
+    /// A restarted server does not know how far its state is current. Clients match on the first words.
+    pub fn behind() -> Self {
+        let message = "No cluster leader has told this server yet how far its state is current: start the other servers, \
+                       or if they are lost for good, list the remaining ones in peers.json";
+        Self { status_override: Some(StatusOverride::Behind), ..Self::new(Kind::NotLeader, message) }
     }
 
     /// A write that may have been applied or not.

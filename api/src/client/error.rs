@@ -149,9 +149,14 @@ impl Error {
         matches!(self, Self::Status { status, message } if status.is_server_error() && message.starts_with("No cluster leader"))
     }
 
+    /// Whether the agent refuses plain HTTP from this machine.
+    pub(super) fn asks_for_https(&self) -> bool {
+        matches!(self, Self::Status { status: StatusCode::FORBIDDEN, message } if message.contains("speaks HTTPS"))
+    }
+
     /// Whether a write may have been applied: the leader was lost before it could respond.
     pub fn is_outcome_unknown(&self) -> bool {
-        matches!(self, Self::Status { status, .. } if *status == StatusCode::SERVICE_UNAVAILABLE)
+        self.kind() == ErrorKind::OutcomeUnknown
     }
 
     /// Whether the agent refused the request, so that it fails again if it is repeated.
@@ -209,6 +214,7 @@ mod tests {
             (409, "job already exists", ErrorKind::Conflict, false),
             (429, "retry later", ErrorKind::RateLimited, true),
             (500, "No cluster leader", ErrorKind::NoLeader, true),
+            (503, "No cluster leader has told this server yet", ErrorKind::NoLeader, true),
             (500, "the disk is full", ErrorKind::Server, true),
             (500, "1 error(s) occurred:\n\n* priority: too high", ErrorKind::Invalid, false),
             (500, "Enforcing job modify index 0: job already exists", ErrorKind::Conflict, false),

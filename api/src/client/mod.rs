@@ -42,7 +42,9 @@ mod volume_archives;
 mod volumes;
 
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -116,6 +118,8 @@ pub struct Client {
     /// Extra headers, which replace the client's own headers of the same name.
     headers: HeaderMap,
     idle: Arc<Mutex<Vec<Connection>>>,
+    /// Whether the agent is known to take tokens over plain HTTP.
+    takes_plain_text: Arc<AtomicBool>,
 }
 
 /// An unparsed response, for endpoints without a method here.
@@ -131,7 +135,7 @@ const NO_BODY: Option<&()> = None;
 impl Client {
     /// A client of the agent at `config.address`. It connects with the first request.
     pub fn new(config: Config) -> Self {
-        Self { config, tls: None, headers: HeaderMap::new(), idle: Arc::default() }
+        Self { config, tls: None, headers: HeaderMap::new(), idle: Arc::default(), takes_plain_text: Arc::default() }
     }
 
     /// The same client for the `https://` address that [`Address::of_https`] has read.
@@ -302,7 +306,33 @@ impl Client {
     }
 
     async fn connect(&self) -> Result<Connection, Error> {
+        if self.exposes_token() && !self.takes_plain_text.load(Ordering::Relaxed) {
+            Box::pin(self.check_plain_text()).await?;
+        }
         Connection::open(&self.config.address, self.tls.as_ref(), CONNECT_TIMEOUT).await
+    }
+
+    /// Whether requests may carry a token over a network without encryption.
+    fn exposes_token(&self) -> bool {
+        let Address::Tcp { host, .. } = &self.config.address else { return false };
+        let is_loopback = host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+        self.tls.is_none() && !self.config.token.is_empty() && !is_loopback
+    }
+
+    /// Fails if the agent wants HTTPS. It asks without the token, which would otherwise be refused after it has leaked.
+    async fn check_plain_text(&self) -> Result<(), Error> {
+        let connection = Connection::open(&self.config.address, None, CONNECT_TIMEOUT).await?;
+        let request =
+            self.with_token("").request(Method::GET, "/v1/orch/acl/permissions", &Query::default(), Bytes::new())?;
+        let answer = self.send_over(connection, request, ANSWER_TIMEOUT).await?;
+        let (connection, response) = answer.map_err(|failure| self.broken(failure.source))?;
+        match self.accepted(connection, response, ANSWER_TIMEOUT).await {
+            Err(error) if error.asks_for_https() => return Err(error),
+            Ok(_) | Err(Error::Status { .. }) => {}
+            Err(error) => return Err(error),
+        }
+        self.takes_plain_text.store(true, Ordering::Relaxed);
+        Ok(())
     }
 
     async fn send_over(

@@ -56,6 +56,31 @@ async fn answer(request: Request<Incoming>) -> Result<Response<Full<Bytes>>, htt
 }
 
 #[tokio::test]
+async fn no_token_is_sent_in_plain_text_to_an_agent_that_wants_https() {
+    for (refusal, expected) in [("this cluster is private, and speaks HTTPS", 0), ("Permission denied", 1)] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        // Unlike the address, the name does not show that the agent is on this machine.
+        let address = Address::Tcp { host: "localhost".into(), port: listener.local_addr().unwrap().port() };
+        let tokens = Arc::new(AtomicUsize::new(0));
+        let counted = Arc::clone(&tokens);
+        let refuse = service_fn(move |request: Request<Incoming>| {
+            counted.fetch_add(request.headers().get_all("x-nomad-token").iter().count(), Ordering::SeqCst);
+            async move { Response::builder().status(403).body(Full::new(Bytes::from(refusal))) }
+        });
+        tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                let http = hyper::server::conn::http1::Builder::new();
+                tokio::spawn(http.serve_connection(TokioIo::new(stream), refuse.clone()));
+            }
+        });
+        let client = Client::new(Config { address, token: "secret".into(), ..Config::default() });
+        let error = client.jobs(&QueryOptions::default()).await.unwrap_err();
+        assert!(error.to_string().contains(refusal), "{error}");
+        assert_eq!(tokens.load(Ordering::SeqCst), expected, "{refusal}");
+    }
+}
+
+#[tokio::test]
 async fn reads_return_response_metadata_and_reuse_connections() {
     let (client, connections) = agent().await;
     for _ in 0..5 {

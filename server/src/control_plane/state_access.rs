@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use orch_http::control::StateAccess;
-use orch_http::{Consistency, Kind, View};
+use orch_http::{Consistency, View};
 use orch_model::StateIndex;
 use orch_state::{Command, Committed, Scope};
 
@@ -17,9 +17,7 @@ impl StateAccess for ServerControlPlane {
         if self.node.may_show_state().await {
             return Ok(());
         }
-        let message = "this server does not know yet how far its state is current, and waits for a leader: start the other \
-                       servers, or if they are lost for good, list the remaining ones in peers.json";
-        Err(orch_http::Error::new(Kind::Unavailable, message))
+        Err(orch_http::Error::behind())
     }
 
     async fn view(&self, consistency: Consistency) -> HttpResult<View> {

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use orch_tests::lan::Lan;
-use orch_tests::{Agent, Cluster, Role, wait_for};
+use orch_tests::{Agent, Api, Cluster, Role, wait_for};
 use serde_json::{Value, json};
 
 use crate::SOON;
@@ -55,18 +55,27 @@ fn after_their_ca_has_expired_all_three_return() {
 
 /// Calls each route of the release without a token.
 fn check_every_route_is_refused(server: &Agent) {
-    for line in fs::read_to_string(MESHED.file("routes.txt")).unwrap().lines() {
-        let words: Vec<_> = line.split(' ').collect();
-        let (method, pattern) = (words[0], words[1]);
-        if pattern == "/v1/agent/health" {
-            continue;
-        }
-        let parts: Vec<_> = pattern.split('/').map(|part| if part.starts_with('{') { "kept" } else { part }).collect();
-        // With `stale`, a read needs no leader.
-        let path = format!("{}?stale", parts.join("/"));
-        let status = server.api().send(method, &path, &Value::Null).map(|response| response.status);
-        assert!(matches!(status, Ok(403 | 503)), "{method} {path}: {status:?}");
+    let routes = fs::read_to_string(MESHED.file("routes.txt")).unwrap();
+    let routes: Vec<_> = routes.lines().filter(|line| !line.contains(" /v1/agent/health")).collect();
+    // Each request waits a few seconds for a leader. One address may have 100 connections.
+    for several in routes.chunks(90) {
+        std::thread::scope(|scope| {
+            for line in several {
+                let api = server.api();
+                scope.spawn(move || check_route_is_refused(&api, line));
+            }
+        });
     }
+}
+
+fn check_route_is_refused(api: &Api, line: &str) {
+    let words: Vec<_> = line.split(' ').collect();
+    let (method, pattern) = (words[0], words[1]);
+    let parts: Vec<_> = pattern.split('/').map(|part| if part.starts_with('{') { "kept" } else { part }).collect();
+    // With `stale`, a read needs no leader.
+    let path = format!("{}?stale", parts.join("/"));
+    let status = api.send(method, &path, &Value::Null).map(|response| response.status);
+    assert!(matches!(status, Ok(503)), "{method} {path}: {status:?}");
 }
 
 fn check_contents(cluster: &Cluster) {

@@ -83,6 +83,7 @@ pub(super) fn check(agent: &Agent, request: &Request, path: &str, access: Option
     Ok(())
 }
 
+/// Clients match on "speaks HTTPS".
 fn needs_https(mode: AccessMode) -> Error {
     let token = if mode == AccessMode::Private {
         ", and ORCH_TOKEN to what `sudo orch operator owner-token` prints there"

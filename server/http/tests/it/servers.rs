@@ -294,7 +294,7 @@ impl orch_http::control::RegionAccess for Servers {
 #[async_trait]
 impl StateAccess for Servers {
     async fn ensure_caught_up(&self) -> Result<(), Error> {
-        if *self.is_behind.lock() { Err(Error::new(orch_http::Kind::Unavailable, "behind")) } else { Ok(()) }
+        if *self.is_behind.lock() { Err(Error::behind()) } else { Ok(()) }
     }
     async fn view(&self, consistency: Consistency) -> Result<View, Error> {
         if consistency == Consistency::Linearizable && !*self.knows_leader.lock() {
