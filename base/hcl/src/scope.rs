@@ -22,6 +22,8 @@ pub(crate) const OVER_BUDGET: &str =
 pub enum UnknownRoots {
     /// `attr.kernel.name` evaluates to the string `${attr.kernel.name}`, to be interpolated later.
     KeepLiteral,
+    /// `"${name}"` stays as it is, but `name` without quotes fails.
+    KeepInQuotes,
     /// The evaluation fails.
     Error,
 }

@@ -58,7 +58,7 @@ pub(crate) fn decode_hcl<T>(
 ) -> anyhow::Result<T> {
     let document = parse_hcl1(source)?;
     let diagnostics = Diagnostics::new();
-    let scope = Scope::new(UnknownRoots::KeepLiteral, FileAccess::Disabled);
+    let scope = Scope::new(UnknownRoots::KeepInQuotes, FileAccess::Disabled);
     let mut body = document.reader(&scope, &diagnostics);
     let value = decode(&mut body)?;
     body.finish();

@@ -282,6 +282,7 @@ impl<'a> Evaluator<'a> {
     fn unknown_root(&self, name: &str, whole: &Expression, scope: &Scope) -> EvalResult<Value> {
         match scope.unknown_roots() {
             UnknownRoots::KeepLiteral => Ok(Value::String(format!("${{{}}}", self.slice(whole.span()).trim()))),
+            UnknownRoots::KeepInQuotes => Err(Fault::new(self.span_of(whole), format!("`{name}` needs quotes"))),
             UnknownRoots::Error => Err(Fault::new(self.span_of(whole), format!("`{name}` is not defined"))
                 .with_help(self.suggest(name, scope.names()))),
         }

@@ -157,7 +157,7 @@ impl Evaluator<'_> {
     /// The unchanged source text of an interpolation that refers to an undefined name, if the scope keeps such names.
     fn kept_literal(&self, interpolation: &Interpolation, scope: &Scope) -> Option<&str> {
         let keeps =
-            scope.unknown_roots() == UnknownRoots::KeepLiteral && self.is_unknown_reference(&interpolation.expr, scope);
+            scope.unknown_roots() != UnknownRoots::Error && self.is_unknown_reference(&interpolation.expr, scope);
         keeps.then(|| self.slice(interpolation.span()))
     }
 
