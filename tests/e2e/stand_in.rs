@@ -62,7 +62,7 @@ fn zeros_in_a_file_leave_a_development_agent_whole() {
 #[test]
 fn an_agent_may_be_neither_server_nor_client() {
     let cluster = Cluster::empty();
-    let agent = StandIn::start(&cluster, &[]);
+    let agent = StandIn::start(&cluster, &["-acl-enabled=false"]);
     let config = &agent.1.get("/v1/agent/self").unwrap()["config"];
     assert_eq!([&config["Server"]["Enabled"], &config["Client"]["Enabled"]], [false, false]);
     assert_eq!((&config["ACL"]["Enabled"], &config["Ports"]["HTTP"]), (&json!(false), &json!(4646)));

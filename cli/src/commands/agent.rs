@@ -223,9 +223,10 @@ impl clap::FromArgMatches for AgentArgs {
     }
 }
 
-/// Whether `-flag=false` is the same as no flag. Some keys of Consul's block are true by default.
+/// Whether `-flag=false` is the same as no flag. Some keys of Consul's block are true by default, and `acl.enabled` has
+/// three meanings.
 fn is_switch(flag: &AgentFlag) -> bool {
-    kind(flag) == Kind::Bool && FLAGS.iter().any(|plain| plain.name == flag.name)
+    kind(flag) == Kind::Bool && flag.key != "acl.enabled" && FLAGS.iter().any(|plain| plain.name == flag.name)
 }
 
 fn kind(flag: &AgentFlag) -> Kind {
@@ -247,6 +248,7 @@ mod tests {
             "--bind=127.0.0.2",
             "--retry-join=a",
             "--retry-join=b",
+            "--acl-enabled=false",
         ]);
         let args = AgentArgs::from_arg_matches(&matches).unwrap();
         let sources = args.sources(Some("eu"));
@@ -258,6 +260,7 @@ mod tests {
                 "server.retry_join=a -retry-join",
                 "server.retry_join=b -retry-join",
                 "bind_addr=127.0.0.2 -bind",
+                "acl.enabled=false -acl-enabled",
                 "region=eu -region"
             ]
         );
