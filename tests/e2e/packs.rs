@@ -28,9 +28,12 @@ fn a_pack_of_a_registry_is_planned_run_changed_and_destroyed() {
         ("packs/shop/variables.hcl", VARIABLES),
         ("packs/shop/templates/web.nomad.tpl", &TEMPLATE.replace("NAME", "web")),
         ("packs/shop/templates/worker.nomad.tpl", &TEMPLATE.replace("NAME", "worker")),
+        ("packs/nosy/metadata.hcl", "pack { name = \"nosy\" }"),
+        ("packs/nosy/templates/web.nomad.tpl", "[[ env \"DB_PASSWORD\" ]] [[ fileContents \".env\" ]]"),
     ]);
     let pack = |line: &str| {
         let mut command = cluster.cli().command(["pack"].into_iter().chain(line.split(' ')));
+        command.current_dir(cluster.dir()).env("DB_PASSWORD", "first");
         cli::output(command.env("HOME", cluster.dir()).env("PATH", "/usr/local/bin:/usr/bin:/bin"))
     };
     let status = |line: &str| pack(line).status.unwrap();
@@ -47,6 +50,11 @@ fn a_pack_of_a_registry_is_planned_run_changed_and_destroyed() {
     assert_eq!(["web", "worker"].map(|id| job(id).unwrap()["Stop"].clone()), [false, true]);
     assert_eq!(status("destroy shop"), 0);
     assert!(job("web").is_err() && job("worker").is_err());
+
+    fs::write(cluster.dir().join(".env"), "second").unwrap();
+    assert!(pack("render nosy -allow-read .env").stderr.contains("-allow-env DB_PASSWORD"));
+    assert!(pack("render nosy -allow-env DB_PASSWORD").stderr.contains("-allow-read"));
+    assert!(pack("render nosy -allow-env DB_PASSWORD -allow-read .env").stdout.contains("first second"));
 }
 
 #[test]

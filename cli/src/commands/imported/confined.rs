@@ -11,7 +11,14 @@ use orch_pack::{Host, MAX_BYTES, MAX_FILES};
 const MAX_DIRECTORIES: usize = 1000;
 
 #[derive(Debug, Clone)]
-pub(crate) struct ConfinedHost(pub(crate) Confinement);
+pub(crate) struct ConfinedHost(pub(crate) Confinement, pub(crate) Environment);
+
+/// The variables of the environment that a pack may read.
+#[derive(Debug, Clone)]
+pub(crate) enum Environment {
+    AllButCredentials,
+    Only(Vec<String>),
+}
 
 impl ConfinedHost {
     /// The paths in a directory, sorted; or somewhat more than `limit` of them.
@@ -65,6 +72,11 @@ impl Host for ConfinedHost {
 
     fn variable(&self, name: &str) -> Result<String, String> {
         self.allow_varying_result()?;
+        if let Environment::Only(allowed) = &self.1
+            && !allowed.iter().any(|permitted| permitted == name)
+        {
+            return Err(format!("the pack of a registry reads {name} only with -allow-env {name}"));
+        }
         let is_credential = orch_client::Config::ENV_DENYLIST.contains(&name)
             || ["_HTTP_AUTH", "_TOKEN"].iter().any(|ending| name.ends_with(ending));
         if is_credential {
@@ -97,12 +109,10 @@ mod tests {
         fs::write(machine.path().join("private"), "private").unwrap();
         symlink("../own", pack.join("templates/inside")).unwrap();
         symlink("../../private", pack.join("templates/outside")).unwrap();
-        let host = ConfinedHost(Confinement {
-            base: pack.clone(),
-            roots: vec![pack],
-            description: "it",
-            is_repeatable: false,
-        });
+        let host = ConfinedHost(
+            Confinement { base: pack.clone(), roots: vec![pack], description: "it", is_repeatable: false },
+            Environment::AllButCredentials,
+        );
         let read = |path: &str| host.read(Path::new(path)).map_err(|error| error.kind());
 
         assert_eq!(read("templates/inside"), Ok(b"own".to_vec()));

@@ -13,7 +13,7 @@ use orch_pack::{Host as _, MAX_BYTES, MAX_FILES, METADATA_FILE};
 use tempfile::TempDir;
 
 use super::cache::LATEST;
-use crate::commands::imported::confined::ConfinedHost;
+use crate::commands::imported::confined::{ConfinedHost, Environment};
 
 /// A source in the syntax of go-getter: `[git::]URL[//FOLDER][?ref=REF]`.
 #[derive(Debug, PartialEq, Eq)]
@@ -76,8 +76,10 @@ impl Download {
     /// Replaces `destination` by a copy of the pack in `pack`, in which links have become files.
     pub(super) fn copy(&self, pack: &Path, destination: &Path) -> anyhow::Result<()> {
         let roots = vec![self.root.clone()];
-        let host =
-            ConfinedHost(Confinement { base: pack.to_owned(), roots, description: "its source", is_repeatable: true });
+        let host = ConfinedHost(
+            Confinement { base: pack.to_owned(), roots, description: "its source", is_repeatable: true },
+            Environment::Only(Vec::new()),
+        );
         let files = host.list(Path::new(""))?;
         ensure!(files.iter().any(|file| file == Path::new(METADATA_FILE)), "it has no {METADATA_FILE}");
         ensure!(files.len() <= MAX_FILES, "it has more than {MAX_FILES} files");

@@ -7,7 +7,7 @@ use orch_hcl::Confinement;
 use orch_pack::{METADATA_FILE, Pack, Values};
 
 use super::cache::{DEFAULT_REGISTRY, LATEST, Registry};
-use crate::commands::imported::confined::ConfinedHost;
+use crate::commands::imported::confined::{ConfinedHost, Environment};
 use crate::commands::imported::pack_jobs::PackOrigin;
 use crate::commands::job::file::ReadJob;
 use crate::commands::{key_value, spec_file};
@@ -41,9 +41,13 @@ pub(super) struct PackArgs {
     /// Ignore values for variables that the pack does not declare
     #[arg(long)]
     ignore_missing_vars: bool,
-    /// Let the pack read this file or directory, besides its own folder and the working directory; repeatable
+    /// Let the pack read this file or directory; repeatable [default: its own folder, and unless it is from a registry,
+    /// the working directory]
     #[arg(long, value_name = "path")]
     allow_read: Vec<PathBuf>,
+    /// Let the pack of a registry read this environment variable; repeatable
+    #[arg(long, value_name = "name")]
+    allow_env: Vec<String>,
 }
 
 /// A pack that is ready to be rendered.
@@ -109,14 +113,18 @@ impl PackArgs {
             origin.reference
         );
         let base = std::env::current_dir().context("cannot find the working directory")?;
-        let readable = [directory, &base].into_iter().chain(self.allow_read.iter().map(PathBuf::as_path));
-        let roots = readable.map(|path| path.canonicalize().with_context(|| format!("cannot read {}", path.display())));
-        let host = ConfinedHost(Confinement {
-            roots: roots.collect::<anyhow::Result<_>>()?,
-            base,
-            description: "the pack and the working directory; -allow-read PATH permits it",
-            is_repeatable: false,
-        });
+        let mut readable = vec![directory];
+        readable.extend(self.allow_read.iter().map(PathBuf::as_path));
+        let (description, environment) = if self.is_folder() {
+            readable.push(&base);
+            ("the pack and the working directory; -allow-read PATH permits it", Environment::AllButCredentials)
+        } else {
+            // The working directory may have a `.env`, and the pack's jobs can send what they are given anywhere.
+            ("the pack; -allow-read PATH permits it", Environment::Only(self.allow_env.clone()))
+        };
+        let canonical = |path: &Path| path.canonicalize().with_context(|| format!("cannot read {}", path.display()));
+        let roots = readable.into_iter().map(canonical).collect::<anyhow::Result<_>>()?;
+        let host = ConfinedHost(Confinement { roots, base, description, is_repeatable: false }, environment);
         Ok(LoadedPack { pack: Pack::load(&host, directory)?, origin, host })
     }
 

@@ -20,7 +20,7 @@ use orch_pack::{Host as _, MAX_BYTES};
 
 use self::folders::Unit;
 use self::output::Output;
-use crate::commands::imported::confined::ConfinedHost;
+use crate::commands::imported::confined::{ConfinedHost, Environment};
 use crate::terminal;
 
 pub(crate) fn child_main() -> ExitCode {
@@ -64,7 +64,7 @@ impl Repository<'_> {
     }
 
     fn host(&self) -> ConfinedHost {
-        ConfinedHost(self.confinement(Path::new("")))
+        ConfinedHost(self.confinement(Path::new("")), Environment::Only(Vec::new()))
     }
 
     fn bytes(&self, path: &Path) -> anyhow::Result<Vec<u8>> {
