@@ -32,6 +32,13 @@ impl HostVolumes {
         let known = self.dynamic.lock().get(&id).cloned();
         if let Some(volume) = known {
             let volume = StoredVolume { definition: definition.or(volume.definition), ..volume };
+            let has_trash = plugin_order(id, &volume).is_some_and(|order| order.is_built_in());
+            if disposal == Disposal::Trash && has_trash && self.trash.is_short_of_room(&self.measure_disk) {
+                return Err(HostVolumeError::Conflict(format!(
+                    "the node's disk is almost full, so its trash would not keep volume {}: `volume delete -now` erases it",
+                    volume.name
+                )));
+            }
             let dispose = |disposal| self.dispose(id, &volume, Origin::Deleted, disposal);
             // Erasing a tree can take minutes, in which no other volume could change. So it is only renamed here.
             let is_tree = plugin_order(id, &volume).is_some_and(|order| order.plugin == MKDIR);

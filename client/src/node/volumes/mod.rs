@@ -74,6 +74,7 @@ pub(crate) struct HostVolumes {
     holders: Holders,
     copies: Copies,
     trash: Trash,
+    measure_disk: fn(&std::path::Path) -> Option<DiskSpace>,
     /// Held for the whole of a change, including its plugin. Readers do not wait for it.
     changing: Mutex<()>,
     dynamic: Mutex<BTreeMap<HostVolumeId, StoredVolume>>,
@@ -103,6 +104,7 @@ impl HostVolumes {
         let reclaimable_bytes = if config.disk_free.is_some() { 0 } else { trash.bytes_beside(&config.alloc_dir) };
         Self {
             trash,
+            measure_disk: DiskSpace::measure,
             free_disk: OnceLock::new(),
             reclaimable_disk: MebiBytes(reclaimable_bytes >> 20),
             configured: config.host_volumes.clone(),
@@ -294,7 +296,7 @@ impl HostVolumes {
     }
 
     fn make_room(&self, bytes: u64) {
-        self.trash.make_room(bytes, &DiskSpace::measure);
+        self.trash.make_room(bytes, &self.measure_disk);
     }
 
     fn check_name(&self, id: HostVolumeId, name: &str) -> Result<(), HostVolumeError> {

@@ -72,6 +72,22 @@ fn a_created_volume_survives_a_restart_and_is_deleted_with_its_data() {
 }
 
 #[test]
+fn a_volume_that_the_trash_would_not_keep_is_deleted_only_on_request() {
+    let node = Node::new();
+    let mut volumes = node.volumes();
+    let path = PathBuf::from(volumes.create(&request(1, "data"), Use::Idle).unwrap().path);
+    volumes.create(&request(2, "other"), Use::Idle).unwrap();
+    volumes.measure_disk = |_| Some(DiskSpace { free: 50 << 30, total: 1000 << 30 });
+    assert!(volumes.delete(id(2), None, Disposal::Trash).unwrap().trashed.is_some());
+
+    volumes.measure_disk = |_| Some(DiskSpace { free: 1 << 30, total: 20 << 30 });
+    let error = volumes.delete(id(1), None, Disposal::Trash).unwrap_err().to_string();
+    assert!(error.contains("-now") && path.is_dir(), "{error}");
+    volumes.delete(id(1), None, Disposal::Erase).unwrap();
+    assert!(!path.exists());
+}
+
+#[test]
 fn deleting_a_registered_volume_keeps_its_directory() {
     let node = Node::new();
     let volumes = node.volumes();

@@ -27,8 +27,9 @@ const TRASH_DIR: &str = ".trash";
 const RECORD: &str = "entry.json";
 const DATA: &str = "data";
 
-/// With less of a disk free, entries go before their time.
+/// With less free than both of these, entries go before their time.
 const MIN_FREE_PERCENT: u64 = 10;
+const MIN_FREE_BYTES: u64 = 5 << 30;
 
 /// Why data is in the trash.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,6 +81,10 @@ impl DiskSpace {
         let disk = rustix::fs::statvfs(path).ok()?;
         let usable = disk.f_blocks.saturating_sub(disk.f_bfree).saturating_add(disk.f_bavail);
         Some(Self { free: disk.f_bavail.saturating_mul(disk.f_frsize), total: usable.saturating_mul(disk.f_frsize) })
+    }
+
+    fn is_almost_full(self) -> bool {
+        self.free < (self.total / 100 * MIN_FREE_PERCENT).min(MIN_FREE_BYTES)
     }
 }
 
@@ -200,9 +205,14 @@ impl Trash {
         self.remains.lock().extend(stuck);
         self.erase_all(|entry| self.expiry(entry) <= now, "expired");
         for home in [&self.of_volumes, &self.of_allocs] {
-            let is_full = || space(home).is_some_and(|disk| disk.free < disk.total / 100 * MIN_FREE_PERCENT);
+            let is_full = || space(home).is_some_and(DiskSpace::is_almost_full);
             self.evict_while(home, &is_full, "the disk is almost full");
         }
+    }
+
+    /// Whether the data of a volume would be erased at the next round, for lack of room.
+    pub(super) fn is_short_of_room(&self, space: &dyn Fn(&Path) -> Option<DiskSpace>) -> bool {
+        self.is_enabled() && self.of_volumes.parent().and_then(space).is_some_and(DiskSpace::is_almost_full)
     }
 
     /// Erases entries until the disk of the volumes has `bytes` free; none if that cannot be reached.

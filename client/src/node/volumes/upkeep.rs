@@ -8,7 +8,6 @@ use orch_failure::ErrorChain;
 use orch_volumes::plugins::Created;
 use tracing::{debug, info, warn};
 
-use super::trash::DiskSpace;
 use super::{HostVolumes, plugin_order};
 use crate::node::DescriptionSender;
 use crate::state::StoredVolume;
@@ -49,7 +48,7 @@ impl HostVolumes {
         // Not at the start, which the removal of many files would delay.
         if round == Round::Later {
             self.remove_spare_copies();
-            self.trash.tidy(crate::clock::wall_clock(), &DiskSpace::measure);
+            self.trash.tidy(crate::clock::wall_clock(), &self.measure_disk);
         }
         self.find_programs() | self.restore(round) | (self.notices() != notices)
     }
