@@ -9,6 +9,8 @@ use orch_model::{AllocId, Allocation};
 pub struct Holder<D> {
     pub alloc: Arc<Allocation>,
     pub written: Vec<WrittenVolume<D>>,
+    /// Whether it was told to stop.
+    pub is_stopping: bool,
 }
 
 /// A host volume to which an allocation may write.
@@ -19,6 +21,8 @@ pub struct WrittenVolume<D> {
     pub directory: Option<D>,
     pub is_single_writer: bool,
     pub is_configured: bool,
+    /// Whether the job has no `access_mode` for it, and so has not asked for a second writer.
+    pub is_unstated: bool,
 }
 
 /// Another allocation that writes to a volume which allows one writer.
@@ -37,6 +41,10 @@ impl<D: PartialEq> Holder<D> {
         let is_other_job = self.alloc.job_key() != other.alloc.job_key();
         let pairs = self.written.iter().flat_map(|own| other.written.iter().map(move |theirs| [own, theirs]));
         let host = pairs.filter(|[own, theirs]| own.is_same(theirs)).filter_map(|pair| {
+            // Admission has counted it as gone, but a database writes until its last moment.
+            if other.is_stopping && pair[0].is_unstated {
+                return Some(rival(pair[0].name.clone(), false));
+            }
             let mut exclusive = pair.into_iter().filter(|claim| claim.is_single_writer).peekable();
             exclusive.peek()?;
             Some(rival(pair[0].name.clone(), is_other_job && exclusive.all(|claim| claim.is_configured)))

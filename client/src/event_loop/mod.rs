@@ -336,6 +336,7 @@ impl EventLoop {
         let stop = (!self.stand_ins.contains_key(&id)).then(|| handover::stop_reason(&entry.alloc));
         if stop.is_some() {
             entry.stopping_since.get_or_insert_with(Instant::now);
+            self.context.storage.volumes.note_stop(id);
         }
         runner.update(Arc::clone(&entry.alloc), stop);
     }

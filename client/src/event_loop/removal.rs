@@ -28,6 +28,7 @@ impl EventLoop {
         self.fallbacks.remove(&id);
         let Some(entry) = self.allocs.get_mut(&id) else { return };
         entry.removed = true;
+        self.context.storage.volumes.note_stop(id);
         match &entry.runner {
             Some(runner) => drop(runner.stop(KillReason::Requested)),
             None => self.clean_up_removed(id),

@@ -273,7 +273,8 @@ fn holder(alloc: &Arc<Allocation>) -> Holder<()> {
         directory: None,
         is_single_writer: ask.is_single_writer(),
         is_configured: false,
+        is_unstated: alloc.omits_access_mode(&ask.source),
         name: ask.source,
     });
-    Holder { alloc: Arc::clone(alloc), written: written.collect() }
+    Holder { alloc: Arc::clone(alloc), written: written.collect(), is_stopping: alloc.is_terminal() }
 }

@@ -394,6 +394,12 @@ impl Allocation {
         group.flat_map(|group| group.host_volumes(&self.job.namespace, self.index))
     }
 
+    /// Whether it asks for the volume `source` without an `access_mode`.
+    pub fn omits_access_mode(&self, source: &str) -> bool {
+        let mut requests = self.task_group().into_iter().flat_map(|group| group.volumes.values());
+        requests.any(|request| request.access_mode.is_empty() && request.source_for(self.index) == source)
+    }
+
     /// The CSI volumes that it asks for.
     pub fn csi_volumes(&self) -> impl Iterator<Item = crate::csi::CsiAsk> + '_ {
         self.task_group().into_iter().flat_map(|group| group.csi_volumes(&self.job.namespace, self.index))

@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::Task;
 
 /// Directories that every task has. A source below them is meant to be part of the allocation.
-const TASK_DIRS: [&str; 6] = ["local", "secrets", "alloc", "tmp", "..", "."];
+const TASK_DIRS: [&str; 5] = ["local", "secrets", "alloc", "tmp", "."];
 
 /// An entry of `volumes` whose source is relative, and is filled by no template or artifact.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,8 +21,7 @@ impl<'a> EmptyMount<'a> {
     fn parse(entry: &'a str) -> Option<Self> {
         let (source, rest) = entry.split_once(':')?;
         let (target, options) = rest.split_once(':').unwrap_or((rest, ""));
-        // A variable may become an absolute path on the node.
-        let is_relative = !source.is_empty() && !source.starts_with('/') && !source.starts_with("${");
+        let is_relative = !source.is_empty() && !source.starts_with('/') && !may_become_absolute(source);
         is_relative.then_some(Self { entry, source, target, options })
     }
 
@@ -44,7 +43,7 @@ impl<'a> EmptyMount<'a> {
     /// What is wrong, and the lines to write.
     pub fn advice(&self) -> String {
         let Self { entry, target, options, .. } = self;
-        let path = self.path();
+        let path = self.path().trim_start_matches("../");
         let fill = format!("write the files to `local/{path}` with a `template` or an `artifact`, and mount that");
         if !self.loses_data() {
             return format!(
@@ -62,6 +61,12 @@ impl<'a> EmptyMount<'a> {
              data, write `{temporary:?}`{of_files}"
         )
     }
+}
+
+/// Whether `source` begins with a variable that can be a path. Those of `NOMAD_` are names, except directories and `meta`.
+fn may_become_absolute(source: &str) -> bool {
+    let Some((variable, _)) = source.strip_prefix("${").and_then(|rest| rest.split_once('}')) else { return false };
+    !variable.starts_with("NOMAD_") || variable.starts_with("NOMAD_META_") || variable.ends_with("_DIR")
 }
 
 impl Task {
@@ -82,6 +87,11 @@ impl Task {
     /// Whether `path` is below a directory that every task has, or that one of its templates or artifacts writes to.
     fn fills(&self, path: &str) -> bool {
         let first = path.split('/').next().unwrap_or_default();
+        if first == ".." {
+            // The allocation's directory, the node above it, and the directories of other tasks are named on purpose.
+            let mut below = path.split('/').skip(1).take(2).peekable();
+            return below.peek().is_none() || below.any(|part| part == ".." || TASK_DIRS.contains(&part));
+        }
         let of_templates = self.templates.iter().map(|template| &template.dest_path);
         let files = of_templates.chain(self.artifacts.iter().map(|artifact| &artifact.relative_dest));
         let mut filled = files.map(|file| file.trim_start_matches("./").split('/').next().unwrap_or_default());

@@ -52,6 +52,16 @@ impl HostVolumes {
         }
     }
 
+    /// From now on, writers without an `access_mode` wait for the end of this allocation.
+    pub(crate) fn note_stop(&self, alloc: AllocId) {
+        self.holders.0.send_if_modified(|holders| {
+            if let Some(holder) = holders.get_mut(&alloc) {
+                holder.is_stopping = true;
+            }
+            false
+        });
+    }
+
     pub(crate) fn release(&self, alloc: AllocId) {
         self.holders.0.send_if_modified(|holders| holders.remove(&alloc).is_some());
     }
@@ -68,10 +78,11 @@ impl HostVolumes {
                 directory: configured.or_else(dynamic).and_then(|path| FileId::at(&path)),
                 is_single_writer: ask.is_single_writer(),
                 is_configured,
+                is_unstated: alloc.omits_access_mode(&ask.source),
                 name: ask.source,
             }
         });
-        Holder { alloc: Arc::clone(alloc), written: written.collect() }
+        Holder { alloc: Arc::clone(alloc), written: written.collect(), is_stopping: alloc.is_terminal() }
     }
 }
 
@@ -126,6 +137,24 @@ mod tests {
         };
         job.task_groups[0].volumes.insert("data".into(), request);
         Arc::new(orch_model::testing::alloc(number, &Arc::new(job)))
+    }
+
+    #[test]
+    fn a_writer_without_a_mode_waits_for_one_that_is_stopping() {
+        let root = tempfile::tempdir().unwrap();
+        let volumes = volumes(root.path());
+        for (mode, is_stopping, starts) in [("", true, false), ("", false, true), (SHARED, true, true)] {
+            let [first, second] = [writer(1, ("a", "fixed", "")), writer(2, ("b", "alias", mode))];
+            volumes.hold_again(&first);
+            if is_stopping {
+                volumes.note_stop(first.id);
+            }
+            let mut hold = Box::pin(volumes.hold(&second, &|_| ()));
+            assert_eq!(hold.as_mut().now_or_never().is_some(), starts, "{mode:?}, {is_stopping}");
+            volumes.release(first.id);
+            assert!(starts || hold.now_or_never().is_some());
+            volumes.release(second.id);
+        }
     }
 
     #[test]

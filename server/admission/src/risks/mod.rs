@@ -1,7 +1,8 @@
 //! Risks: what a job may do only on request, although earlier releases have admitted it.
 //!
 //! Admission refuses only the risks that a job adds to the stored one, so a job that runs stays editable. Starts, reverts,
-//! replacements and launches use stored versions, and are not judged. The overview lists the risks of stored jobs.
+//! replacements and launches use stored versions, which keep their risks. Only a job that has begun to write to their volume
+//! in the meantime is new to them. The overview lists the risks of stored jobs.
 //!
 //! A new kind of risk is a function in a file beside this one, and a line in [`FINDERS`].
 
@@ -9,15 +10,16 @@ mod empty_mounts;
 mod permissions;
 mod relay_user;
 mod second_writer;
+mod tag_copies;
 mod writers;
 
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 
-use orch_model::Job;
 use orch_model::admission::{FieldError, FieldPath, Step};
 use orch_model::driver::Permission;
-use orch_model::job::{Task, TaskGroup};
+use orch_model::job::{JobStatus, Task, TaskGroup};
+use orch_model::{Job, StateIndex};
 use orch_state::State;
 
 use self::writers::Writers;
@@ -27,7 +29,7 @@ use self::writers::Writers;
 /// The overview calls them for every job. So they return at once if a job has nothing of their kind, and take what
 /// they need of other jobs from an index in the [`Survey`].
 const FINDERS: &[fn(&Survey<'_>, &Job, &mut Vec<Risk>)] =
-    &[second_writer::find, empty_mounts::find, relay_user::find, permissions::find];
+    &[second_writer::find, empty_mounts::find, relay_user::find, permissions::find, tag_copies::find];
 
 /// Something in a job that admission refuses if it is new.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,6 +65,8 @@ pub struct Survey<'s> {
     /// The job of a submission. The indexes need only what concerns it.
     submitted: Option<&'s Job>,
     writers: OnceCell<Writers<'s>>,
+    /// While a version that no longer runs is surveyed: when it last did. Only the writers of that time are its rivals.
+    as_of: Cell<Option<StateIndex>>,
     /// By the name of a driver.
     denied_everywhere: RefCell<BTreeMap<(String, Permission), bool>>,
 }
@@ -75,7 +79,13 @@ impl std::fmt::Debug for Survey<'_> {
 
 impl<'s> Survey<'s> {
     pub const fn new(state: &'s State) -> Self {
-        Self { state, submitted: None, writers: OnceCell::new(), denied_everywhere: RefCell::new(BTreeMap::new()) }
+        Self {
+            state,
+            submitted: None,
+            writers: OnceCell::new(),
+            as_of: Cell::new(None),
+            denied_everywhere: RefCell::new(BTreeMap::new()),
+        }
     }
 
     /// All risks of a job, as if it were submitted for the first time.
@@ -103,6 +113,40 @@ pub struct Verdict {
 
 /// Compares the risks of a valid job with those of the stored job, and of the version that its source has last written.
 pub fn judge(state: &State, job: &Job) -> Verdict {
+    judge_beside(state, job, None)
+}
+
+/// The risks that a stored version would get by a revert, and has not had while it ran.
+pub fn added_by_revert(state: &State, version: &Job) -> Vec<Risk> {
+    if version.stop {
+        return Vec::new();
+    }
+    judge_beside(state, version, Some(version)).added
+}
+
+/// The risk of a forced launch while another launch of the job runs.
+pub fn added_by_forced_launch(state: &State, job: &Job) -> Option<Risk> {
+    let is_running = state.children_of(&job.key()).any(|child| child.status != JobStatus::Dead);
+    second_writer::of_forced_launch(job).filter(|_| is_running)
+}
+
+/// When a stored version has stopped running; `None` if it runs.
+fn end_of(state: &State, version: &Job) -> Option<StateIndex> {
+    let key = version.key();
+    let versions = || state.job_versions(&key);
+    // A stop is a version of its own.
+    let running = versions().filter(|job| job.version <= version.version && !job.stop).last();
+    let Some(running) = running else { return Some(version.job_modify_index) };
+    if let Some(next) = versions().find(|job| job.version > running.version) {
+        return Some(next.job_modify_index);
+    }
+    let row = state.job_row(&key)?;
+    let last_alloc = || state.allocs_of_job(&key).map(|alloc| alloc.create_index).max();
+    writers::has_ended(row).then(|| last_alloc().unwrap_or_default().max(version.job_modify_index))
+}
+
+/// `reverted` is a further version whose risks are kept.
+fn judge_beside(state: &State, job: &Job, reverted: Option<&Job>) -> Verdict {
     let survey = Survey { submitted: Some(job), ..Survey::new(state) };
     let risks = survey.risks(job);
     if risks.is_empty() {
@@ -112,7 +156,10 @@ pub fn judge(state: &State, job: &Job) -> Verdict {
     // A source writes its unchanged job again after the job was scaled, edited by hand or collected.
     let of_source = state.ownership(&key).and_then(|managed| managed.applied.as_ref()).map(|applied| &applied.job);
     let mut former = Vec::new();
-    for stored in state.job(&key).into_iter().chain(of_source) {
+    let versions = state.job(&key).map(AsRef::as_ref).into_iter().chain(reverted);
+    let with_ends = versions.map(|version| (version, end_of(state, version)));
+    for (stored, end) in with_ends.chain(of_source.map(|job| (job.as_ref(), None))) {
+        survey.as_of.set(end);
         // A mode that an early release has filled in is no statement that this submission withdraws.
         let mut stored = Job::clone(stored);
         stored.word_volumes_like(job, |stored, sent| sent.omits_modes_of(stored));

@@ -47,10 +47,29 @@ pub(super) fn find(survey: &Survey<'_>, job: &Job, risks: &mut Vec<Risk>) {
             let is_first = stored.is_some_and(|stored| has_writer(stored, writer));
             let is_unasked = |other: &Writer<'_>| !is_first || other.request.access_mode.is_empty();
             causes.extend(other_group(writer, &own_writers, &mut order, &is_unasked));
-            causes.extend(other_job(writer, survey.writers(), &is_unasked));
+            causes.extend(other_job(writer, survey.writers(), &|other| is_unasked(other) && has_met(survey, *other)));
         }
         risks.extend(causes.into_iter().map(|cause| risk(writer, &cause)));
     }
+}
+
+/// Whether `other` has written to its volume while the surveyed version ran.
+fn has_met(survey: &Survey<'_>, other: Writer<'_>) -> bool {
+    let Some(end) = survey.as_of.get() else { return true };
+    let key = other.job.key();
+    match survey.state.job_versions(&key).filter(|version| version.job_modify_index < end).last() {
+        Some(then) => !then.stop && has_writer(then, other),
+        // The version of that time is no longer kept, unless the job is newer.
+        None => other.job.create_index < end,
+    }
+}
+
+/// A forced launch ignores `prohibit_overlap`, on which the job's admission has relied.
+pub(super) fn of_forced_launch(job: &Job) -> Option<Risk> {
+    let writer = Writer::all_of(job).find(|writer| writer.request.access_mode.is_empty())?;
+    let writers = "this launch and the one that runs".to_owned();
+    let cause = Cause { code: "launches", writers, extent: 1, alternative: "wait for its end, or stop it" };
+    job.periodic.as_ref()?.prohibit_overlap.then(|| risk(writer, &cause))
 }
 
 /// Whether `stored` has the group of `writer`, and that writes to the same volume.
@@ -149,7 +168,7 @@ fn other_job(writer: Writer<'_>, writers: &Writers<'_>, counts: &dyn Fn(&Writer<
     let is_configured = writers.is_configured(writer.request);
     let is_rival = |other: &Writer<'_>| {
         let is_neighbour = other.job.namespace == job.namespace;
-        if is_neighbour && (other.job.id.as_str() == job.submitted_id() || are_steps(job, other.job)) {
+        if is_neighbour && (other.job.submitted_id() == job.submitted_id() || are_steps(job, other.job)) {
             return false;
         }
         (is_configured || !other.is_exclusive()) && counts(other)

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use orch_model::job::{Constraint, JobStatus, Operator, TaskGroup, VolumeRequest};
 use orch_model::node_pool::NodePool;
 use orch_model::volume::AccessMode;
-use orch_model::{Job, Namespace};
+use orch_model::{Job, JobKey, Namespace};
 use orch_state::{JobRow, State};
 
 /// The most writers with which one is compared. Those that may share its node come first, and one rival is enough.
@@ -37,12 +37,8 @@ impl<'a> Writer<'a> {
         self.request.access_mode == AccessMode::SingleNodeSingleWriter.as_str()
     }
 
-    /// The most instances that the group has without a request that admission sees.
     pub(super) fn instances(&self) -> i64 {
-        match &self.group.scaling {
-            Some(scaling) if scaling.has_checks() => self.group.count.max(scaling.max.unwrap_or_default()),
-            Some(_) | None => self.group.count,
-        }
+        instances(self.group)
     }
 
     /// Whether the two ask for a volume of the same name. Their sources have the same [`family`].
@@ -95,11 +91,27 @@ fn family(source: &str) -> &str {
     source.split_once('[').map_or(source, |(family, _)| family)
 }
 
-/// Whether a stored job has allocations, or gets them without a request. A parent stands for its children.
-fn is_active(row: &JobRow) -> bool {
+/// The most instances that a group has without a request that admission sees.
+pub(super) fn instances(group: &TaskGroup) -> i64 {
+    match &group.scaling {
+        Some(scaling) if scaling.has_checks() => group.count.max(scaling.max.unwrap_or_default()),
+        Some(_) | None => group.count,
+    }
+}
+
+/// Whether it is a batch job whose work is done.
+pub(super) fn has_ended(row: &JobRow) -> bool {
+    row.job.is_batch() && !row.job.is_template() && row.status == JobStatus::Dead
+}
+
+/// Whether a stored job has allocations, or gets them without a request. Until it is stopped, a parent stands for its children.
+fn is_active(state: &State, row: &JobRow) -> bool {
     let job = &row.job;
-    let has_ended = job.is_batch() && !job.is_template() && row.status == JobStatus::Dead;
-    !job.stop && !has_ended && job.parent_id.is_empty()
+    let has_parent = || {
+        let parent = JobKey::new(&job.namespace, &job.parent_id.as_str().into());
+        state.job(&parent).is_some_and(|parent| !parent.stop)
+    };
+    !job.stop && !has_ended(row) && (job.parent_id.is_empty() || !has_parent())
 }
 
 /// Writers by their volume, and then by their narrowest pin, so that a fleet with a job for each node needs no
@@ -120,7 +132,7 @@ impl<'a> Writers<'a> {
         let mut index = Self { configured, ..Self::default() };
         let wanted: Option<BTreeSet<_>> =
             submitted.map(|job| Writer::all_of(job).map(|writer| family(&writer.request.source)).collect());
-        for writer in state.jobs().filter(|row| is_active(row)).flat_map(|row| Writer::all_of(&row.job)) {
+        for writer in state.jobs().filter(|row| is_active(state, row)).flat_map(|row| Writer::all_of(&row.job)) {
             if wanted.as_ref().is_none_or(|wanted| wanted.contains(family(&writer.request.source))) {
                 index.insert(writer);
             }

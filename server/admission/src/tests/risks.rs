@@ -16,11 +16,37 @@ fn container(driver: &str, volumes: &[&str]) -> Job {
 #[test]
 fn dockers_spelling_of_a_volume_is_refused_with_the_lines_to_write() {
     for driver in ["docker", "podman"] {
-        for entry in ["pgdata:/data", "pgdata:/data:ro", "./pgdata:/data", "pg-${NOMAD_ALLOC_INDEX}:/data"] {
+        for entry in
+            ["pgdata:/data", "pgdata:/data:ro", "./pgdata:/data", "pg-${NOMAD_ALLOC_INDEX}:/data", "../pgdata:/data"]
+        {
             let errors = Cluster::new(RULES).errors(container(driver, &[entry]));
             assert!(errors.len() == 1 && errors[0].contains("`destination = \"/data\"`"), "{entry}: {errors:?}");
             assert!(errors[0].contains("for temporary data, write `\"local/pg"), "{errors:?}");
         }
+    }
+}
+
+#[test]
+fn a_variable_or_a_parent_directory_hides_no_temporary_volume() {
+    for (entry, errors) in [
+        ("${NOMAD_JOB_NAME}-data:/data", 1),
+        ("${NOMAD_ALLOC_DIR}/data:/data", 0),
+        ("${NOMAD_META_root}/data:/data", 0),
+        ("${meta.root}/data:/data", 0),
+        ("../alloc/data:/data", 0),
+        ("../other/local/data:/data", 0),
+    ] {
+        assert_eq!(Cluster::new(RULES).errors(container("docker", &[entry])).len(), errors, "{entry}");
+    }
+}
+
+#[test]
+fn tags_times_instances_are_limited() {
+    for (count, errors) in [(250, 0), (251, 1)] {
+        let mut job = job("web", count);
+        let tags = (0..1000).map(|number| format!("tag-{number}")).collect();
+        job.task_groups[0].services = vec![orch_model::job::Service { name: "web".into(), tags, ..Default::default() }];
+        assert_eq!(crate::risks::judge(&Cluster::new(RULES).state, &job).added.len(), errors);
     }
 }
 

@@ -8,7 +8,7 @@ use orch_model::{RaftId, testing};
 use orch_state::commands::RegisterNode;
 
 use super::*;
-use crate::risks::Survey;
+use crate::risks::{Survey, added_by_forced_launch, added_by_revert};
 
 const SHARED: &str = "single-node-writer";
 const SINGLE: &str = "single-node-single-writer";
@@ -193,6 +193,38 @@ fn a_stored_job_keeps_its_writers_and_gets_no_more() {
     for job in [db("db", 4, plain), db("db", 3, canary), db("db", 3, scaling)] {
         assert_eq!(cluster.errors(job).len(), 1);
     }
+}
+
+#[test]
+fn a_job_returns_beside_the_writers_that_it_has_met_and_no_later_ones() {
+    let stopped = |job: &mut Job| job.stop = true;
+    let elsewhere = |job: &mut Job| volume(job).source = "other".into();
+    for away in [db("a", 1, stopped), db("a", 1, elsewhere), db("a", 0, plain)] {
+        for has_met in [true, false] {
+            let mut cluster = Cluster::new(RULES);
+            cluster.store(db("a", 1, plain));
+            cluster.store(db("b", 1, |job| job.stop = !has_met));
+            cluster.store(away.clone());
+            cluster.store(db("b", 1, |job| job.priority = 60));
+            let first = cluster.state.job_versions(&away.key()).next().unwrap();
+            assert_eq!(added_by_revert(&cluster.state, first).is_empty(), has_met);
+            assert_eq!(cluster.errors(db("a", 1, plain)).is_empty(), has_met && away.stop);
+        }
+    }
+}
+
+#[test]
+fn a_running_launch_is_a_writer_for_a_forced_one_and_after_the_stop_of_its_parent() {
+    let mut cluster = Cluster::new(RULES);
+    let parent = db("dump", 1, |job| periodic(job, true));
+    cluster.store(parent.clone());
+    assert_eq!(added_by_forced_launch(&cluster.state, &parent), None);
+    cluster.store(Job { r#type: "batch".into(), parent_id: "dump".into(), ..db("dump/periodic-1", 1, plain) });
+    assert!(added_by_forced_launch(&cluster.state, &parent).is_some());
+
+    cluster.store(Job { stop: true, ..parent.clone() });
+    assert!(cluster.errors(db("other", 1, plain)).concat().contains("dump/periodic-1"));
+    assert_eq!(cluster.errors(parent), [""; 0]);
 }
 
 #[test]

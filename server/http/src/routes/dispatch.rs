@@ -13,7 +13,7 @@ use crate::call::write::{new_eval_id, unexpected};
 use crate::clock::now;
 use crate::error::Error;
 use crate::route::{Access, Capability, Param, Route, text};
-use crate::{Response, limits};
+use crate::{Consistency, Response, limits};
 
 pub(crate) fn routes() -> Vec<Route> {
     const DISPATCH: Access = Access::Namespace(&[Capability::DispatchJob]);
@@ -44,7 +44,13 @@ pub(crate) fn routes() -> Vec<Route> {
 
 async fn launch(call: Call, id: String) -> Result<Response, Error> {
     jobs::must_be_named(&id)?;
-    let command = commands::LaunchJob { job: jobs::key(&call, &id), at: now(), force: true, eval_id: new_eval_id() };
+    let key = jobs::key(&call, &id);
+    let view = call.agent.control()?.view(Consistency::Linearizable).await?;
+    if let Some(risk) = view.job(&key).and_then(|job| orch_admission::risks::added_by_forced_launch(&view, job)) {
+        return Err(Error::invalid(risk.error.to_string()));
+    }
+    drop(view);
+    let command = commands::LaunchJob { job: key, at: now(), force: true, eval_id: new_eval_id() };
     let written = call.write_job(Command::LaunchJob(command)).await?;
     let response = PeriodicForceResponse {
         eval_create_index: written.eval_id.map_or(0, |_| written.index.0),

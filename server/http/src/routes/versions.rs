@@ -135,6 +135,9 @@ async fn revert(mut call: Call, id: String) -> Result<Response, Error> {
     let view = call.agent.control()?.view(Consistency::Linearizable).await?;
     if let Some(version) = view.job_versions(&key).find(|job| job.version == request.job_version) {
         admission::permit_use_of_nodes(&call, version)?;
+        if let Some(risk) = orch_admission::risks::added_by_revert(&view, version).first() {
+            return Err(Error::invalid(risk.error.to_string()));
+        }
     }
     drop(view);
     let command = commands::RevertJob {
