@@ -33,11 +33,12 @@ pub enum Permission {
     Capability(&'static str),
     /// Whichever capabilities the node lists.
     ListedCapabilities,
-    /// A group of the node's system, such as `root` or `shadow`.
+    /// A user or group of the node other than `nobody`, such as `www-data` or `shadow`.
     SystemGroups,
     HostPid,
     HostIpc,
-    /// A container with fewer barriers: another profile of seccomp, AppArmor or SELinux, or an unusual device.
+    /// A container with fewer barriers: another profile of seccomp, AppArmor or SELinux, an unusual device, or the network of
+    /// a container that is not orch's.
     Unconfined,
     Privileged,
     /// Paths of the node, and the named volumes of the engine.

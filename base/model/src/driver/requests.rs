@@ -24,8 +24,8 @@ const HARMLESS_DEVICES: [&str; 23] = [
     "accel", "apex_", "dri", "dvb", "full", "fuse", "gpio", "kfd", "kvm", "net/tun", "null", "nvidia", "random",
     "serial/", "snd", "ttyACM", "ttyAMA", "ttyS", "ttyUSB", "urandom", "vchiq", "video", "zero",
 ];
-/// The group IDs of ordinary users, and that of `nogroup`.
-const ORDINARY_GROUPS: std::ops::RangeInclusive<u32> = 1000..=65534;
+/// The user and the group that own no files.
+const NOBODY: [&str; 4] = ["", "nobody", "nogroup", "65534"];
 
 /// The settings of a task, before variables are replaced.
 #[derive(Debug, Clone, Copy)]
@@ -90,25 +90,17 @@ pub(super) fn of_sandbox(task: Settings<'_>) -> Vec<Request> {
     requests.extend(task.requests("ipc_mode", Permission::HostIpc, may_be_host));
     // An image takes the place of the node's files. A variable may be empty.
     let has_image = task.texts("image").iter().any(|image| !replace_variables(image, |_| Some("")).is_empty());
-    if !has_image && may_have_system_group(task.user) {
+    // Any other user may own files there, or be in a group that reads those of root.
+    let is_nobody = task.user.split(':').all(|name| NOBODY.contains(&name));
+    if !has_image && !is_nobody {
         requests.push(Request::new(Permission::SystemGroups, "user", task.user));
     }
     requests
 }
 
-fn may_have_system_group(user: &str) -> bool {
-    if has_variable(user) {
-        return true;
-    }
-    let Some((name, group)) = user.split_once(':') else { return false };
-    match group.parse::<u32>() {
-        Ok(id) => !ORDINARY_GROUPS.contains(&id),
-        Err(_) => !["", name, "nobody", "nogroup"].contains(&group),
-    }
-}
-
 pub(super) fn of_docker(task: Settings<'_>) -> Vec<Request> {
     let mut requests = of_any_container(task);
+    requests.extend(task.requests("network_mode", Permission::Unconfined, may_join_other_network));
     for device in task.items("devices") {
         let path = if has_variable_key(device) { Some(device.to_string()) } else { text(&device["host_path"]) };
         if let Some(path) = path.filter(|path| !is_harmless_device(path)) {
@@ -249,13 +241,13 @@ mod tests {
     }
 
     #[test]
-    fn a_group_of_the_system_needs_permission_unless_an_image_hides_its_files() {
-        for user in ["nobody:root", "nobody:shadow", "42:42", "1000:0", "1000:4294967295", "${A}"] {
+    fn a_user_or_group_of_the_node_needs_permission_unless_an_image_hides_its_files() {
+        for user in ["nobody:root", "42:42", "postgres", "www-data:nogroup", "1000:1000", "${A}"] {
             assert_eq!(needed(of_sandbox, &json!({}), user), "system_groups", "{user}");
             assert_eq!(needed(of_sandbox, &json!({"image": "${A}"}), user), "system_groups", "{user}");
             assert_eq!(needed(of_sandbox, &json!({"image": "local/root"}), user), "", "{user}");
         }
-        for user in ["", "postgres", "www-data:www-data", "1000:1000", "nobody:nogroup"] {
+        for user in ["", "nobody", "65534:65534", "nobody:nogroup"] {
             assert_eq!(needed(of_sandbox, &json!({}), user), "", "{user}");
         }
     }
@@ -293,6 +285,10 @@ mod tests {
             );
         }
         assert_eq!(needed(of_docker, &json!({"devices": [{"${A}": "/dev/mem"}]}), ""), "unconfined");
+        for (mode, expected) in [("container:other", "unconfined"), ("container:db-${NOMAD_ALLOC_ID}", ""), ("lan", "")]
+        {
+            assert_eq!(needed(of_docker, &json!({"network_mode": mode}), ""), expected, "{mode}");
+        }
     }
 
     #[test]
