@@ -19,6 +19,8 @@ pub(crate) struct Table {
     /// The first that matches gets the request.
     routes: Vec<Route>,
     by_host: FastMap<String, OwnedHost>,
+    /// Whether `by_host` has a name such as `*.example.com`. Looking for one costs a request an allocation.
+    has_wildcards: bool,
     /// Positions of routes that need no particular host.
     any_host: Vec<usize>,
     /// `any_host` by namespace.
@@ -135,12 +137,13 @@ impl Table {
                 }
             }
         }
-        Self { routes, ..table }
+        Self { routes, has_wildcards: table.by_host.keys().any(|host| host.starts_with('*')), ..table }
     }
 
     /// Keeps the wildcards and patterns of other namespaces from the held hosts that have no route now.
     pub(crate) fn with_holders(mut self, holders: &Holders) -> Self {
         for (host, held) in holders {
+            self.has_wildcards |= host.starts_with('*');
             if !self.by_host.contains_key(host) {
                 self.by_host
                     .insert(host.clone(), OwnedHost { namespace: held.namespace.to_string(), routes: Vec::new() });
@@ -151,8 +154,12 @@ impl Table {
 
     /// The namespace whose rules spell out `host`, or a wildcard for it.
     pub(crate) fn owner(&self, host: &str) -> Option<&str> {
+        self.owned(host).map(|owned| owned.namespace.as_str())
+    }
+
+    fn owned(&self, host: &str) -> Option<&OwnedHost> {
         let wildcard = || self.by_host.get(&format!("*.{}", host.split_once('.')?.1));
-        self.by_host.get(host).or_else(wildcard).map(|owned| owned.namespace.as_str())
+        if self.has_wildcards { self.by_host.get(host).or_else(wildcard) } else { self.by_host.get(host) }
     }
 
     /// The route for a request that came by an entry point.
@@ -197,7 +204,7 @@ impl Table {
         is_tls: bool,
         subject: &'s Subject<'s>,
     ) -> impl Iterator<Item = &'t Route> + use<'t, 's> {
-        let (by_host, any_host) = match self.by_host.get(subject.host) {
+        let (by_host, any_host) = match self.owned(subject.host) {
             Some(host) => {
                 (&host.routes[..], self.any_host_by_namespace.get(&host.namespace).map_or(&[][..], Vec::as_slice))
             }

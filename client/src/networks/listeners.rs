@@ -68,17 +68,15 @@ impl Listeners {
         if let Some(member) = &network.cni {
             return member.resolver().nameservers.is_empty().then_some(PRIVATE_DNS_ADDRESS);
         }
-        let shared =
-            self.share_dns(network).inspect_err(|error| debug!(error, "using a DNS server inside the allocation"));
+        let shared = self.share_dns().inspect_err(|error| debug!(error, "using a DNS server inside the allocation"));
         Some(shared.map_or(PRIVATE_DNS_ADDRESS, |()| self.gateway))
     }
 
-    /// Adds a client to the DNS server on the bridge, which is opened for the first.
-    fn share_dns(&self, network: &StoredNetwork) -> Result<(), String> {
+    /// Opens the DNS server on the bridge, unless it is open.
+    fn share_dns(&self) -> Result<(), String> {
         let address = SocketAddr::new(self.gateway, DNS_PORT);
         let mut result = Ok(());
         self.duties.send_modify(|duties| {
-            duties.owners.extend(network.addresses().into_iter().map(|address| (address, network.owner.clone())));
             if !duties.listeners.contains_key(SHARED_DNS) {
                 let bound = Listener::bind(Purpose::Dns { namespace: None }, address);
                 result = bound.map(|listener| drop(duties.listeners.insert(SHARED_DNS.to_owned(), Arc::new(listener))));
@@ -90,6 +88,9 @@ impl Listeners {
     /// Opens the ports of an allocation whose namespace is at `path`. Blocks.
     pub(super) fn open(&self, alloc: AllocId, path: &Path, network: &StoredNetwork) -> Result<(), String> {
         self.quota.take(alloc, &network.owner, network.upstreams.len() + network.exposed.len())?;
+        // Also for a network with a DNS server of its own: its tasks can ask at the gateway, and at Consul's port.
+        let owners = network.addresses().into_iter().map(|address| (address, network.owner.clone()));
+        self.duties.send_modify(|duties| duties.owners.extend(owners));
         // First, because an upstream calls as a member.
         self.join_mesh(alloc, path, network)?;
         let upstream =
@@ -109,7 +110,7 @@ impl Listeners {
             let listener = Arc::new(bound.map_err(|error| format!("cannot listen on {address}: {error}"))?);
             self.duties.send_modify(|duties| drop(duties.listeners.insert(format!("{alloc}/{address}"), listener)));
         }
-        if network.name_server == Some(self.gateway) { self.share_dns(network) } else { Ok(()) }
+        if network.name_server == Some(self.gateway) { self.share_dns() } else { Ok(()) }
     }
 
     /// Makes the allocation a member of the mesh, if it is one.

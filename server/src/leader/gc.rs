@@ -367,6 +367,12 @@ impl<'a> GcStep<'a> {
         self.state.may_collect(Garbage::Deployment(deployment))
     }
 
+    /// Whether callers or visitors would reach another namespace without this job. For a launch, its parent does that.
+    fn guards_name(&self, job: &orch_model::Job) -> bool {
+        job.parent_id.is_empty()
+            && (self.state.declared_services().hides_default(job) || self.state.holds_contested_host(job))
+    }
+
     fn is_job_collectable(&mut self, row: &JobRow, key: &JobKey) -> bool {
         // A service without allocations has failed or is scaled to 0, and is still wanted.
         // So is a batch job that its policy can scale up from 0.
@@ -379,6 +385,7 @@ impl<'a> GcStep<'a> {
         }
         if self.state.job_versions(key).any(|job| job.version_tag.is_some())
             || !self.state.may_collect(Garbage::Job(key))
+            || self.guards_name(&row.job)
         {
             return false;
         }

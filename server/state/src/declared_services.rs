@@ -33,6 +33,12 @@ impl DeclaredServices {
         self.namespaces(&name.to_ascii_lowercase()).any(|declaring| declaring == namespace)
     }
 
+    /// Whether `job` keeps the callers in its namespace from a service of `default` with the same name.
+    pub fn hides_default(&self, job: &Job) -> bool {
+        let default = Namespace::from(Namespace::DEFAULT);
+        job.namespace != default && declarations(job).iter().any(|(name, _)| self.contains(&default, name))
+    }
+
     /// The names whose namespaces differ from those in `old`.
     pub fn changed_names<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = &'a str> {
         old.names.diff(&self.names).filter_map(|difference| match difference {

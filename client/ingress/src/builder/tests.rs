@@ -286,6 +286,16 @@ async fn a_deep_rule_that_admission_has_not_seen_harms_no_other_service() {
 }
 
 #[tokio::test]
+async fn a_wildcard_keeps_its_hosts_from_the_patterns_of_another_namespace() {
+    let of = |id, namespace, index, rule| instance(id, namespace, index, ServiceStatus::Passing, rule);
+    let owner = of("owner", "a", 2, "Host(`*.example.com`)");
+    let other = of("other", "b", 1, "PathPrefix(`/`) && !Path(`/long/enough`)");
+    let (table, _) = build(&mut builder(&["web"]), &[owner, other]);
+    assert_eq!(found(&table, "shop.example.com", "/").unwrap(), ["owner"]);
+    assert_eq!(found(&table, "example.org", "/").unwrap(), ["other"]);
+}
+
+#[tokio::test]
 async fn no_kind_of_rule_reaches_the_host_of_another_namespace() {
     let of = |id, namespace, index, rule| instance(id, namespace, index, ServiceStatus::Passing, rule);
     for rule in [

@@ -2,12 +2,13 @@ use super::*;
 use orch_model::allocation::{AllocUpdate, StopReason, TaskState};
 use orch_model::evaluation::{EvalOutcome, Trigger};
 use orch_model::ids::PlanId;
+use orch_model::job::Service;
 use orch_model::node::Eligibility;
 use orch_model::node_pool::NodePool;
 use orch_model::plan::{Placement, Plan, Stop};
 use orch_state::commands::{
-    ApplyPlans, DeregisterJob, DescribeNode, NodeTransition, NodeTransitions, PutEvals, PutNodePool, RegisterJob,
-    RegisterNode, UpdateAllocs,
+    ApplyPlans, DeregisterJob, DescribeNode, FormCluster, HoldHosts, NodeTransition, NodeTransitions, PutEvals,
+    PutNamespace, PutNodePool, RegisterJob, RegisterNode, UpdateAllocs,
 };
 use orch_state::{Command, Entry, RULES, apply};
 
@@ -38,9 +39,13 @@ impl World {
     }
 
     fn stop(&mut self, id: &str) {
+        self.stop_in("default", id);
+    }
+
+    fn stop_in(&mut self, namespace: &str, id: &str) {
         let eval_id = EvalId::from_uuid(Uuid::from_u128(u128::from(self.entries) + 1));
         let command = DeregisterJob {
-            job: JobKey::new(&"default".into(), &id.into()),
+            job: JobKey::new(&namespace.into(), &id.into()),
             purge: false,
             eval_id,
             eval_priority: None,
@@ -95,6 +100,36 @@ fn many_small_steps_collect_the_same_as_one_large_step() {
     assert_eq!(parts, whole);
     assert!(steps > 10, "{steps}");
     assert_eq!(collect(&world.state, &config, false), whole);
+}
+
+#[test]
+fn a_stopped_job_stays_while_its_service_or_host_would_pass_to_another_namespace() {
+    let mut world = World::default();
+    world.apply(Command::FormCluster(FormCluster { cluster_id: Default::default(), version: RULES }));
+    let staging = Box::new(orch_model::namespace::NamespaceSpec::named(&"staging".into()));
+    world.apply(Command::PutNamespace(PutNamespace { namespace: staging }));
+    for (namespace, id, service, host) in [
+        ("staging", "db", "db", "db.staging"),
+        ("staging", "shop", "shop", "shop"),
+        ("staging", "alone", "alone", "alone"),
+        ("default", "db", "db", "db.default"),
+        ("default", "rival", "rival", "shop"),
+    ] {
+        let mut job = orch_model::Job { namespace: namespace.into(), ..orch_model::testing::job(id, 1) };
+        let tags = vec![format!("traefik.http.routers.a.rule=Host(`{host}`)")];
+        job.task_groups[0].services = vec![Service { name: service.into(), tags, ..Service::default() }];
+        let eval_id = EvalId::from_uuid(Uuid::from_u128(u128::from(world.entries) + 1));
+        world.apply(Command::RegisterJob(Box::new(RegisterJob::new(job, eval_id))));
+        if let Some(due) = HoldHosts::due(&world.state) {
+            world.apply(Command::HoldHosts(due));
+        }
+        if namespace == "staging" {
+            world.stop_in(namespace, id);
+        }
+    }
+    world.complete_all();
+    let collected = collect(&world.state, &GcConfig::default(), true).jobs;
+    assert_eq!(collected, [JobKey::new(&"staging".into(), &"alone".into())]);
 }
 
 #[test]

@@ -43,6 +43,14 @@ impl State {
         self.hosts.jobs_from(host, &held.namespace).next().filter(|job| job.namespace == held.namespace)
     }
 
+    /// Whether the namespace of `job` holds one of its hosts, which a job of another namespace names too.
+    pub fn holds_contested_host(&self, job: &Job) -> bool {
+        hosts_of(job).iter().any(|host| {
+            let is_held = self.held_host(host).is_some_and(|held| held.namespace == job.namespace);
+            is_held && self.jobs_with_host(host).any(|other| other.namespace != job.namespace)
+        })
+    }
+
     /// The hosts whose holder has to change, each with its next one.
     pub(crate) fn due_holders(&self) -> impl Iterator<Item = (&RoutedHost, Option<HeldHost>)> {
         let mut still_served = BTreeMap::new();
