@@ -430,6 +430,7 @@ fn agent_info(config: &orch_config::Agent) -> AgentInfo {
         datacenter: config.datacenter.clone(),
         config: crate::described::configuration(config),
         serves_prometheus: config.http.prometheus,
+        names_in_metrics: config.http.prometheus || config.telemetry.names_jobs,
         serves_debug: config.http.debug,
         is_dev: config.dev,
         is_beyond_loopback: !config.open_ports.is_empty(),

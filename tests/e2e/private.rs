@@ -10,7 +10,7 @@ use super::SOON;
 
 const ENCRYPT: &str = "encrypt = \"MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=\"";
 
-/// The task writes a variable through its socket, and tries the same at the port in `meta.port`.
+/// The task writes a variable through its socket, tries the same at the agents' ports, and asks for the cluster's secrets.
 const JOB: &str = r#"
 job "writer" {
   group "app" {
@@ -23,6 +23,8 @@ job "writer" {
           put --unix-socket secrets/api.sock http://x/v1/var/shared
           put http://CLIENT:4646/v1/var/shared
           put http://SERVER:4646/v1/var/shared
+          for path in orch/owner-token operator/snapshot; do put -X GET --unix-socket secrets/api.sock http://x/v1/$path; done
+          put --unix-socket secrets/api.sock http://x/v1/orch/join-token
           echo done
           exec sleep 1000000
         EOT
@@ -98,7 +100,7 @@ fn only_the_owner_is_served_until_the_cluster_is_secured() {
 }
 
 #[test]
-fn a_task_has_all_rights_on_its_socket_only_and_root_on_a_client_those_of_its_node() {
+fn a_task_has_rights_on_its_socket_only_and_root_on_a_client_those_of_its_node() {
     let (cluster, token) = server_and_client();
     let [server, client] = [&cluster.servers[0], &cluster.clients[0]];
     cluster.run_job(&JOB.replace("CLIENT", &client.ip.to_string()).replace("SERVER", &server.ip.to_string()));
@@ -109,7 +111,7 @@ fn a_task_has_all_rights_on_its_socket_only_and_root_on_a_client_those_of_its_no
         ensure!(output.contains("done"), "{output}");
         Ok((alloc, output))
     });
-    assert_eq!(output, "200 403 403 done\n");
+    assert_eq!(output, "200 403 403 403 403 403 done\n");
 
     let on_client = client.cli();
     assert_eq!(on_client.ok(["alloc", "logs", &alloc[..8]]), output);

@@ -185,7 +185,9 @@ impl Resolver {
             (None, None) => Err(denied()),
         }?;
         let is_from_socket = !headers.contains_key(FROM_PORT) && access != Access::Caller;
-        if mode == AccessMode::Private && caller.is_task_with_own_token() && is_from_socket {
+        // These routes hand out tokens, keys and backups, which would outlast the task and work anywhere.
+        let is_for_owner = matches!(access, Access::Management | Access::Operation(_));
+        if mode == AccessMode::Private && caller.is_task_with_own_token() && is_from_socket && !is_for_owner {
             return Ok((Caller::unchecked(), Credentials::Nothing));
         }
         Ok((caller, credentials))

@@ -95,6 +95,8 @@ pub struct AgentInfo {
     pub config: Value,
     /// Whether metrics are served in the Prometheus format, too.
     pub serves_prometheus: bool,
+    /// Whether the operator has asked for metrics that name what runs.
+    pub names_in_metrics: bool,
     /// Whether profiles and facts about the machine are served without access control, too.
     pub serves_debug: bool,
     /// Whether it is a development agent.

@@ -14,7 +14,7 @@ use crate::call::Call;
 use crate::error::Error;
 use crate::protocol::gzip::Whole;
 use crate::route::{Access, Route, text};
-use crate::{Body, Response};
+use crate::{AccessMode, Body, Response};
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
@@ -44,7 +44,12 @@ async fn all(call: Call) -> Result<Response, Error> {
 }
 
 fn rendered(call: &Call) -> String {
-    call.agent.metrics.as_ref().map(|render| render()).unwrap_or_default()
+    let text = call.agent.metrics.as_ref().map(|render| render()).unwrap_or_default();
+    if call.agent.info.names_in_metrics || call.agent.access_mode() == AccessMode::Open {
+        return text;
+    }
+    // The route needs no token. Each series that names a job, a service or a route has this label.
+    text.split_inclusive('\n').filter(|line| !line.contains("namespace=\"")).collect()
 }
 
 /// Converts Prometheus' text format to JSON; `seconds` is the agent's uptime, for rates.

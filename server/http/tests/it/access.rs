@@ -417,7 +417,9 @@ async fn a_client_agent_asks_for_tokens_if_its_servers_do() {
         let secured = router(&servers);
         tokio::spawn(async move { axum::serve(listener, secured).await });
         let node = Arc::new(FakeNode { access_mode, ..node_behind(Some(server)) });
-        let client = super::router(None, Some(node));
+        let mut agent = super::agent(None, Some(node), None);
+        agent.info.acl.mode = AccessMode::default();
+        let client = orch_http::routers(agent).users;
         let path = format!("/v1/client/fs/ls/{}", uuid(1));
         assert_eq!(ask(&client, "GET", &path, "", "").await.status, status);
     }

@@ -100,6 +100,21 @@ async fn a_failed_allocation_that_is_stopped_to_be_rescheduled_is_replaced_at_on
 }
 
 #[tokio::test]
+async fn metrics_name_what_runs_only_in_an_open_cluster_or_on_request() {
+    use orch_http::AccessMode::{Open, Private};
+    for (mode, is_asked, is_named) in [(Private, false, false), (Private, true, true), (Open, false, true)] {
+        let servers = small_cluster();
+        *servers.access_mode.lock() = mode;
+        let mut agent = super::agent(Some(servers), None, None);
+        let text = "# TYPE requests counter\nrequests{namespace=\"shop\"} 1\n# TYPE uptime gauge\nuptime 1\n";
+        agent.metrics = Some(std::sync::Arc::new(|| text.to_owned()));
+        agent.info.names_in_metrics = is_asked;
+        let body = get(&orch_http::routers(agent).users, "/v1/metrics").await.body;
+        assert!(body.contains("uptime") && body.contains("shop") == is_named, "{mode:?}: {body}");
+    }
+}
+
+#[tokio::test]
 async fn metrics_are_served_as_json_and_in_the_prometheus_format() {
     let recorder = PrometheusBuilder::new().build_recorder();
     let router = router_with_metrics(Some(small_cluster()), None, Some(recorder.handle()));
