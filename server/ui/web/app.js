@@ -56,6 +56,8 @@ async function exchangeOneTimeToken() {
   const secret = param("ott");
   if (!secret) return;
   setParams({ ott: "" });
+  // The hub's greeting names the token from before, and would make this tab forget the new one.
+  await new Promise((resolve) => isTokenKnown.subscribe((isKnown) => isKnown && resolve(null)));
   await put("/acl/token/onetime/exchange", { OneTimeSecretID: secret }).then(
     (answer) => setToken(answer.Token.SecretID),
     (error) => note(`The link cannot sign you in: ${error.message}`),
