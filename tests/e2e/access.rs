@@ -12,6 +12,8 @@ use super::SOON;
 
 const ACL: &str = "acl {\n  enabled   = true\n  token_ttl = \"1s\"\n}\n";
 
+const ENCRYPT: &str = "encrypt = \"c2VjcmV0IG9mIHRoZSB0ZXN0cycgb3duIHNlcnZlcnM=\"";
+
 const POLICY: &str = r#"
 namespace "default" {
   policy       = "write"
@@ -42,7 +44,7 @@ fn cluster() -> Cluster {
     let mut cluster = Cluster::empty();
     let ips = vec![address::claim(), address::claim()];
     for (ip, name) in ips.iter().zip(["s1", "s2"]) {
-        let agent = cluster.agent(name, *ip, Role::Server { expect: 2, join: ips.clone() }, "");
+        let agent = cluster.agent(name, *ip, Role::Server { expect: 2, join: ips.clone() }, ENCRYPT);
         agent.configure(ACL);
         cluster.servers.push(agent);
     }

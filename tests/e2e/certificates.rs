@@ -264,7 +264,7 @@ fn a_closed_cluster_asks_requests_and_new_agents_for_tokens() {
     let mut stranger = cluster.agent("stranger", address::claim(), Role::Client { servers }, "");
     stranger.spawn();
     wait_for("a client without a token is refused", SOON, || {
-        ensure!(stranger.log().contains("a new client needs a token to join"), "{}", stranger.log());
+        ensure!(stranger.log().contains("a new client needs a token in ORCH_JOIN_TOKEN"), "{}", stranger.log());
         Ok(())
     });
     stranger.kill();

@@ -153,7 +153,7 @@ fn every_example_agent_starts() {
         let mut agent = command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap();
         wait_for(&format!("the agent with {name} responds"), SOON, || {
             let log = || fs::read_to_string(cluster.dir().join("log")).unwrap_or_default();
-            orch_tests::Api::new(ip).get("/v1/agent/self").with_context(log)
+            orch_tests::Api::new(ip).get("/v1/metrics").with_context(log)
         });
         processes::signal(i32::try_from(agent.id()).unwrap(), nix::sys::signal::Signal::SIGTERM);
         let status = agent.wait().unwrap();

@@ -51,7 +51,7 @@ fn found(cluster: &Cluster, agent: &Agent, id: &str, job: &str) -> String {
 fn start(agent: &mut Agent, driver: &str, has_permissions: bool) {
     agent.start();
     wait_for("the node has the driver", SOON, || {
-        let info = agent.api().get("/v1/nodes")?[0]["Drivers"][driver].take();
+        let info = agent.api().get("/v1/nodes")?[0]["Drivers"][driver].clone();
         let permits = &info["Attributes"][format!("driver.{driver}.permits")];
         ensure!(info["Healthy"] == true && permits.is_string() == has_permissions, "{info}");
         Ok(())

@@ -59,7 +59,9 @@ fn stop_and_find_nothing(site: &Site, jobs: [&str; 2]) {
         site.cluster.cli().ok(["job", "stop", "-detach", job]);
     }
     for (machine, agent) in site.machines.iter().zip(&site.cluster.clients) {
-        wait_for_output("", || machine.shell("nft list ruleset; ip -o link | grep -v ': lo:\\|: lan@' || true"));
+        // That table stays as long as forwarding does.
+        let left = "nft list tables | sed /orch-no-transit/d; ip -o link | grep -v ': lo:\\|: lan@' || true";
+        wait_for_output("", || machine.shell(left));
         wait_for("neither relay nor namespaces are left", SOON, || {
             let left = (relay(agent), processes::mounts(&agent.data_dir()));
             ensure!(left == (None, Vec::new()), "{left:?}");

@@ -36,8 +36,10 @@ fn the_mesh_keeps_tenants_apart() {
         let response = site.cluster.api().with_token(MANAGEMENT_TOKEN).send("PUT", &format!("/v1/{path}"), &body);
         assert_eq!(response.unwrap().status, 200, "{path}");
     }
-    site.add_client(&format!("{ACL}{PROMETHEUS}telemetry {{ publish_allocation_metrics = true }}"));
-    site.add_client(&format!("{ACL}{PROMETHEUS}{INGRESS}"));
+    let token = site.cluster.cli().ok(["node", "join-token", "-uses", "2", "-token", MANAGEMENT_TOKEN]);
+    let joining = format!("join_token = {:?}\n{ACL}{PROMETHEUS}", token.trim());
+    site.add_client(&format!("{joining}telemetry {{ publish_allocation_metrics = true }}"));
+    site.add_client(&format!("{joining}{INGRESS}"));
     run_cases(
         &site,
         &[
@@ -97,6 +99,6 @@ fn jobs_that_would_bypass_the_rules_are_refused(site: &Site) {
     let job = || in_namespace("red", Job::caller("refused", "c2"));
     let output = in_namespace("plain", job()).try_submit(site);
     assert!(output.status == Some(1) && output.stderr.contains("does not permit the network mode"), "{output:?}");
-    Job { task: format!("user = \"65531\"\n{}", job().task), ..job() }.submit(site);
-    site.cluster.cli().wait_shown(&["job", "why", "-namespace", "red", "refused"], &["\"65531\" is not allowed"]);
+    let output = Job { task: format!("user = \"65531\"\n{}", job().task), ..job() }.try_submit(site);
+    assert!(output.status == Some(1) && output.stderr.contains("65531"), "{output:?}");
 }

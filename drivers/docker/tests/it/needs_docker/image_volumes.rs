@@ -1,5 +1,7 @@
 //! The `VOLUME` of an image, with both engines.
 
+use std::process::Command;
+
 use orch_driver::{Driver as _, TaskId, TaskSpec};
 use orch_tests::engine::{Engine, IMAGE};
 
@@ -10,8 +12,18 @@ const DATABASE: &str = "orch/database:1";
 /// Makes an image whose `VOLUME` `/data` has a file, and belongs to its user.
 fn build_image(engine: &Engine) {
     let script = "mkdir /data && echo image > /data/log && chown -R 70 /data";
-    engine.docker(&["run", "--name=template", "--network=none", IMAGE, "sh", "-c", script]);
-    engine.docker(&["commit", "--change=VOLUME /data", "--change=USER 70", "template", DATABASE]);
+    engine.docker(&["create", "--name=template", "--network=none", IMAGE, "sh", "-c", script]);
+    engine.docker(&["start", "template"]);
+    engine.docker(&["wait", "template"]);
+    let changes = ["--change=VOLUME /data", "--change=USER 70", "template", DATABASE];
+    if engine.driver == "podman" {
+        // Podman does not understand the request of `docker commit`.
+        let mut commit = Command::new("podman");
+        commit.args(["--url", &engine.endpoint(), "commit", "--format=docker"]).args(changes);
+        assert!(commit.status().unwrap().success());
+    } else {
+        engine.docker(&[&["commit"][..], &changes].concat());
+    }
     engine.docker(&["rm", "template"]);
 }
 

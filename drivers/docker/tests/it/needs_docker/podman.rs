@@ -116,9 +116,11 @@ async fn podman_takes_images_from_archives_the_node_and_registries() {
     std::fs::write(engine.dir.join("auth.json"), json!({"auths": {REGISTRY: {"auth": login}}}).to_string()).unwrap();
     let anonymous = json!({"image": name, "auth": {"tls_verify": false}});
     assert!(refusal(anonymous).await.starts_with(&format!("Failed to pull {name}")));
-    let own_pull =
-        Command::new("podman").args(["--url", &engine.endpoint(), "pull", "--tls-verify=false", &name]).output();
-    assert!(own_pull.as_ref().unwrap().status.success(), "{own_pull:?}");
+    // A request that says nothing about logins does get it.
+    let url = format!("http://podman/v4.0.0/libpod/images/pull?tlsVerify=false&reference={name}");
+    let socket = engine.dir.join("docker.sock");
+    let bare = Command::new("curl").args(["-sS", "-XPOST", &url, "--unix-socket"]).arg(socket).output().unwrap();
+    assert!(String::from_utf8_lossy(&bare.stdout).contains("\"images\""), "{bare:?}");
     engine.docker(&["rmi", &name]);
 
     assert!(refusal(pull(PASSWORD, true)).await.contains("HTTPS"));
