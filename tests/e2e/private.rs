@@ -24,7 +24,10 @@ job "writer" {
           put http://CLIENT:4646/v1/var/shared
           put http://SERVER:4646/v1/var/shared
           for path in orch/owner-token operator/snapshot; do put -X GET --unix-socket secrets/api.sock http://x/v1/$path; done
-          put --unix-socket secrets/api.sock http://x/v1/orch/join-token
+          for path in orch/join-token acl/identity/client-introduction-token volume/host/register; do
+            put --unix-socket secrets/api.sock http://x/v1/$path
+          done
+          put -X GET --max-time 5 --unix-socket secrets/api.sock 'http://x/v1/jobs?index=999999&wait=1s'
           echo done
           exec sleep 1000000
         EOT
@@ -111,7 +114,7 @@ fn a_task_has_rights_on_its_socket_only_and_root_on_a_client_those_of_its_node()
         ensure!(output.contains("done"), "{output}");
         Ok((alloc, output))
     });
-    assert_eq!(output, "200 403 403 403 403 403 done\n");
+    assert_eq!(output, "200 403 403 403 403 403 403 403 200 done\n");
 
     let on_client = client.cli();
     assert_eq!(on_client.ok(["alloc", "logs", &alloc[..8]]), output);

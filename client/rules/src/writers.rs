@@ -41,8 +41,9 @@ impl<D: PartialEq> Holder<D> {
         let is_other_job = self.alloc.job_key() != other.alloc.job_key();
         let pairs = self.written.iter().flat_map(|own| other.written.iter().map(move |theirs| [own, theirs]));
         let host = pairs.filter(|[own, theirs]| own.is_same(theirs)).filter_map(|pair| {
-            // Admission has counted it as gone, but a database writes until its last moment.
-            if other.is_stopping && pair[0].is_unstated {
+            // Admission misses a writer that is stopping, is submitted at the same moment, or has another name for the volume.
+            let are_sole = self.alloc.job.sole_writer && other.alloc.job.sole_writer && pair[1].is_unstated;
+            if pair[0].is_unstated && (other.is_stopping || are_sole) {
                 return Some(rival(pair[0].name.clone(), false));
             }
             let mut exclusive = pair.into_iter().filter(|claim| claim.is_single_writer).peekable();

@@ -68,7 +68,8 @@ block!(
         create_index,
         modify_index,
         job_modify_index,
-        version_tag
+        version_tag,
+        sole_writer
     ],
     then = read_names_and_groups
 );

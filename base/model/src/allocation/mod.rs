@@ -394,10 +394,14 @@ impl Allocation {
         group.flat_map(|group| group.host_volumes(&self.job.namespace, self.index))
     }
 
-    /// Whether it asks for the volume `source` without an `access_mode`.
+    /// Whether it writes to the host volume `source` without an `access_mode`.
     pub fn omits_access_mode(&self, source: &str) -> bool {
-        let mut requests = self.task_group().into_iter().flat_map(|group| group.volumes.values());
-        requests.any(|request| request.access_mode.is_empty() && request.source_for(self.index) == source)
+        let Some(group) = self.task_group() else { return false };
+        group.volumes.iter().any(|(label, request)| {
+            request.access_mode.is_empty()
+                && request.source_for(self.index) == source
+                && group.writes_to_host_volume(label)
+        })
     }
 
     /// The CSI volumes that it asks for.

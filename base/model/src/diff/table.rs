@@ -83,6 +83,7 @@ pub(super) const JOB: Shape = shape(
         "JobModifyIndex",
         "SubmitTime",
         "NomadTokenID",
+        "SoleWriter",
     ],
     &[],
     &[

@@ -144,6 +144,7 @@ fn spec_of(job: &Job) -> Job {
         modify_index: StateIndex::default(),
         job_modify_index: StateIndex::default(),
         version_tag: None,
+        sole_writer: false,
         ..job.clone()
     };
     for group in &mut spec.task_groups {

@@ -102,6 +102,10 @@ pub struct Job {
     /// Groups and jobs that a new version of each group waits for.
     #[json(omit_empty)]
     pub depends_on: Vec<Dependency>,
+    /// Whether it was admitted as the only writer of its host volumes without an `AccessMode`. Nodes keep two such writers
+    /// of one directory apart. Set by the servers.
+    #[json(omit_empty)]
+    pub sole_writer: bool,
 }
 
 /// Description and links for the web page of a job.

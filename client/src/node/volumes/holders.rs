@@ -140,6 +140,20 @@ mod tests {
     }
 
     #[test]
+    fn two_writers_that_were_admitted_as_the_only_one_take_turns() {
+        let root = tempfile::tempdir().unwrap();
+        let volumes = volumes(root.path());
+        for (first_mode, is_first_sole, starts) in [("", true, false), ("", false, true), (SHARED, true, true)] {
+            let [mut first, mut second] = [writer(1, ("a", "fixed", first_mode)), writer(2, ("b", "dynamic", ""))];
+            Arc::make_mut(&mut Arc::make_mut(&mut first).job).sole_writer = is_first_sole;
+            Arc::make_mut(&mut Arc::make_mut(&mut second).job).sole_writer = true;
+            volumes.hold_again(&first);
+            assert_eq!(volumes.hold(&second, &|_| ()).now_or_never().is_some(), starts, "{first_mode:?}");
+            [first.id, second.id].into_iter().for_each(|alloc| volumes.release(alloc));
+        }
+    }
+
+    #[test]
     fn a_writer_without_a_mode_waits_for_one_that_is_stopping() {
         let root = tempfile::tempdir().unwrap();
         let volumes = volumes(root.path());

@@ -111,6 +111,14 @@ pub struct Verdict {
     pub kept: Vec<Risk>,
 }
 
+impl Verdict {
+    /// Whether the judged job writes to a volume without an `access_mode`, and keeps no second writer from earlier times.
+    pub(crate) fn is_sole_writer(&self, job: &Job) -> bool {
+        let has_unstated = writers::Writer::all_of(job).any(|writer| writer.request.access_mode.is_empty());
+        has_unstated && self.kept.iter().all(|risk| risk.title != second_writer::TITLE)
+    }
+}
+
 /// Compares the risks of a valid job with those of the stored job, and of the version that its source has last written.
 pub fn judge(state: &State, job: &Job) -> Verdict {
     judge_beside(state, job, None)

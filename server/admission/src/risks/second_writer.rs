@@ -12,7 +12,7 @@ use orch_model::job::{Constraint, Dependency, JobType, Operator, TaskGroup, Upda
 use super::writers::{Writer, Writers};
 use super::{Risk, Survey};
 
-const TITLE: &str = "A volume can get a second writer";
+pub(super) const TITLE: &str = "A volume can get a second writer";
 
 /// One way in which a group's volume gets a second writer.
 struct Cause {

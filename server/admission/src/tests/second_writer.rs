@@ -196,6 +196,16 @@ fn a_stored_job_keeps_its_writers_and_gets_no_more() {
 }
 
 #[test]
+fn nodes_are_told_of_a_sole_writer_but_not_of_one_that_keeps_others() {
+    let mut cluster = Cluster::new(RULES);
+    let is_sole = |cluster: &Cluster, job| cluster.admit_as(&Acl::management(), job).unwrap().job().sole_writer;
+    assert!(is_sole(&cluster, db("db", 1, plain)));
+    assert!(!is_sole(&Cluster::new(10), db("db", 1, plain)));
+    cluster.store(db("db", 2, plain));
+    assert!(!is_sole(&cluster, db("db", 2, |job| job.sole_writer = true)));
+}
+
+#[test]
 fn a_job_returns_beside_the_writers_that_it_has_met_and_no_later_ones() {
     let stopped = |job: &mut Job| job.stop = true;
     let elsewhere = |job: &mut Job| volume(job).source = "other".into();

@@ -62,6 +62,11 @@ impl Caller {
         Self { identity: Identity::Unchecked, acl: Arc::clone(&UNLIMITED) }
     }
 
+    /// A caller whose rights no token or policy of the state can end.
+    pub(super) fn unchecked_within(acl: &Arc<Acl>) -> Self {
+        Self { identity: Identity::Unchecked, acl: Arc::clone(acl) }
+    }
+
     pub(crate) fn agent() -> Self {
         Self { identity: Identity::Agent, acl: Arc::clone(&UNLIMITED) }
     }
@@ -83,7 +88,7 @@ impl Caller {
 
     /// Whether the caller has all rights without a policy: the owner of a private cluster, or anyone in an open one.
     pub(crate) fn is_owner(&self) -> bool {
-        self.is_unchecked() || self.accessor() == Some(OWNER)
+        (self.is_unchecked() && self.acl.is_management()) || self.accessor() == Some(OWNER)
     }
 
     /// A caller without token, with the permissions of the anonymous policy.

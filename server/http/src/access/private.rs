@@ -1,8 +1,8 @@
 //! The callers of a private cluster, which serves only its owner.
 //!
-//! The owner's token is a management token with a fixed accessor. Four kinds of callers have all rights without it: the
-//! user of a dev agent, the owner of a joined region, another server that forwards a request, and a task that uses its
-//! own token on its own socket. Root on a client has the rights of that node.
+//! The owner's token is a management token with a fixed accessor. Three kinds of callers have all rights without it: the
+//! user of a dev agent, the owner of a joined region, and another server that forwards a request. Root on a client has the
+//! rights of that node, and a task that uses its own token on its own socket has those to jobs and variables.
 
 use std::sync::{Arc, LazyLock};
 
@@ -39,6 +39,40 @@ node {
 
 static NODE_ACL: LazyLock<Arc<Acl>> =
     LazyLock::new(|| Arc::new(Acl::new(&[Policy::parse("node", NODE_POLICY).expect("the policy is valid")])));
+
+/// What a task may do on its socket. Nothing here leads to the files of a node, to the cluster's keys, or to another token.
+const TASK_POLICY: &str = r#"
+namespace "*" {
+  policy       = "write"
+  capabilities = ["host-volume-delete"]
+  variables {
+    path "*" {
+      capabilities = ["write", "read", "destroy", "list"]
+    }
+  }
+}
+host_volume "*" {
+  policy = "write"
+}
+node_pool "*" {
+  policy = "read"
+}
+node {
+  policy = "read"
+}
+agent {
+  policy = "read"
+}
+plugin {
+  policy = "read"
+}
+quota {
+  policy = "read"
+}
+"#;
+
+pub(super) static TASK_ACL: LazyLock<Arc<Acl>> =
+    LazyLock::new(|| Arc::new(Acl::new(&[Policy::parse("task", TASK_POLICY).expect("the policy is valid")])));
 
 /// The refusal of everyone but the owner. Clients match on its first words.
 pub(crate) fn only_for_owner() -> Error {
@@ -103,11 +137,11 @@ impl Resolver {
             // The first server has checked the request. Tasks and nodes have fewer rights, which a handler may need to know.
             (Door::Servers, Ok(Credentials::Nothing | Credentials::Token(_)) | Err(_)) => true,
             // The socket admits only the task's own tokens.
-            (Door::TaskSocket, _) => is_client,
+            (Door::TaskSocket, _) if is_client => return Ok(Some(Caller::unchecked_within(&TASK_ACL))),
             (Door::Users, Ok(Credentials::Node(id, hash))) if is_client => {
                 self.node_secrets().is_some_and(|own| own.id == *id && hash_of(own.secret.reveal()) == *hash)
             }
-            (Door::Users | Door::Servers, _) => false,
+            (Door::Users | Door::Servers | Door::TaskSocket, _) => false,
         };
         match credentials {
             _ if is_trusted => Ok(Some(Caller::unchecked())),

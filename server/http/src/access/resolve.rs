@@ -19,6 +19,7 @@ use sha2::{Digest as _, Sha256};
 use uuid::Uuid;
 
 use super::caller::{Caller, TokenIdentity};
+use super::private::TASK_ACL;
 use super::private::{FROM_PORT, NodeSecrets};
 use super::remote::RemoteCallers;
 use super::workload::TaskIdentity;
@@ -185,10 +186,8 @@ impl Resolver {
             (None, None) => Err(denied()),
         }?;
         let is_from_socket = !headers.contains_key(FROM_PORT) && access != Access::Caller;
-        // These routes hand out tokens, keys and backups, which would outlast the task and work anywhere.
-        let is_for_owner = matches!(access, Access::Management | Access::Operation(_));
-        if mode == AccessMode::Private && caller.is_task_with_own_token() && is_from_socket && !is_for_owner {
-            return Ok((Caller::unchecked(), Credentials::Nothing));
+        if mode == AccessMode::Private && caller.is_task_with_own_token() && is_from_socket {
+            return Ok((Caller::unchecked_within(&TASK_ACL), Credentials::Nothing));
         }
         Ok((caller, credentials))
     }
