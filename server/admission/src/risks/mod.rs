@@ -10,7 +10,7 @@ mod empty_mounts;
 mod permissions;
 mod relay_user;
 mod second_writer;
-mod tag_copies;
+mod service_copies;
 mod writers;
 
 use std::cell::{Cell, OnceCell, RefCell};
@@ -29,7 +29,7 @@ use self::writers::Writers;
 /// The overview calls them for every job. So they return at once if a job has nothing of their kind, and take what
 /// they need of other jobs from an index in the [`Survey`].
 const FINDERS: &[fn(&Survey<'_>, &Job, &mut Vec<Risk>)] =
-    &[second_writer::find, empty_mounts::find, relay_user::find, permissions::find, tag_copies::find];
+    &[second_writer::find, empty_mounts::find, relay_user::find, permissions::find, service_copies::find];
 
 /// Something in a job that admission refuses if it is new.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -4,6 +4,7 @@
 //! waits for a predecessor that writes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use orch_model::Job;
 use orch_model::admission::{FieldPath, Step};
@@ -33,7 +34,9 @@ pub(super) fn find(survey: &Survey<'_>, job: &Job, risks: &mut Vec<Risk>) {
     if unstated.peek().is_none() {
         return;
     }
-    let stored = survey.state.job(&job.key());
+    // A submission that brings a job back comes second, whoever was stored first.
+    let is_away = |stored: &&Arc<Job>| survey.submitted.is_some() && super::end_of(survey.state, stored).is_some();
+    let stored = survey.state.job(&job.key()).filter(|stored| !is_away(stored));
     let own_writers = Writers::of_job(job);
     let mut order = GroupOrder { job, awaited: BTreeMap::new() };
     for writer in unstated {
@@ -76,7 +79,8 @@ pub(super) fn of_forced_launch(job: &Job) -> Option<Risk> {
 fn has_writer(stored: &Job, writer: Writer<'_>) -> bool {
     stored.group(&writer.group.name).is_some_and(|group| {
         let is_same = |old: &VolumeRequest| old.source == writer.request.source;
-        group.volumes.get(writer.label).is_some_and(is_same) && group.writes_to_host_volume(writer.label)
+        let has_volume = group.volumes.get(writer.label).is_some_and(is_same);
+        has_volume && group.writes_to_host_volume(writer.label) && super::writers::instances(group) > 0
     })
 }
 

@@ -3,6 +3,8 @@
 use orch_model::job::{NetworkResource, Port, Template};
 use serde_json::json;
 
+use orch_model::job::Service;
+
 use super::*;
 
 fn container(driver: &str, volumes: &[&str]) -> Job {
@@ -41,12 +43,23 @@ fn a_variable_or_a_parent_directory_hides_no_temporary_volume() {
 }
 
 #[test]
-fn tags_times_instances_are_limited() {
-    for (count, errors) in [(250, 0), (251, 1)] {
-        let mut job = job("web", count);
-        let tags = (0..1000).map(|number| format!("tag-{number}")).collect();
-        job.task_groups[0].services = vec![orch_model::job::Service { name: "web".into(), tags, ..Default::default() }];
-        assert_eq!(crate::risks::judge(&Cluster::new(RULES).state, &job).added.len(), errors);
+fn services_times_instances_are_limited() {
+    let with_tags = |count, tag: &str| Service { tags: vec![tag.to_owned(); count], ..Service::default() };
+    for (case, instances, services, is_refused) in [
+        (
+            "a large fleet",
+            10_000,
+            vec![with_tags(10, "traefik.http.routers.shop.rule=Host(`shop.example.org`)"); 2],
+            false,
+        ),
+        ("many tags", 500, vec![with_tags(1000, "a-short-tag")], true),
+        ("a route for each instance", 100, vec![with_tags(1000, "${NOMAD_ALLOC_INDEX}")], true),
+        ("long after interpolation", 50, vec![with_tags(100, "${NOMAD_META_long}")], true),
+        ("many services", 50, vec![Service::default(); 200], true),
+    ] {
+        let mut job = Job { meta: [("long".into(), "x".repeat(38_000))].into(), ..job("web", instances) };
+        job.task_groups[0].services = services;
+        assert_eq!(!crate::risks::judge(&Cluster::new(RULES).state, &job).added.is_empty(), is_refused, "{case}");
     }
 }
 

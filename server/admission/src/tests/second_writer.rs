@@ -224,6 +224,18 @@ fn a_job_returns_beside_the_writers_that_it_has_met_and_no_later_ones() {
 }
 
 #[test]
+fn a_job_that_returns_comes_after_a_writer_that_has_asked_while_it_was_away() {
+    for has_met in [true, false] {
+        let mut cluster = Cluster::new(RULES);
+        cluster.store(db("a", 1, plain));
+        cluster.store(db("b", i64::from(has_met), mode(SHARED)));
+        cluster.store(db("a", 1, |job| job.stop = true));
+        cluster.store(db("b", 2, mode(SHARED)));
+        assert_eq!(cluster.errors(db("a", 1, plain)).is_empty(), has_met);
+    }
+}
+
+#[test]
 fn a_running_launch_is_a_writer_for_a_forced_one_and_after_the_stop_of_its_parent() {
     let mut cluster = Cluster::new(RULES);
     let parent = db("dump", 1, |job| periodic(job, true));
