@@ -70,16 +70,20 @@ fn with_path(name: &str, host: &str, path: &str, budget: &Budget) -> Result<Rout
     let host = host.to_ascii_lowercase();
     let path = format!("/{path}");
     // The more exact host comes first, then the longer path.
-    let (matcher, rank) = if host.contains('*') {
+    let (of_host, rank) = if host.contains('*') {
         let pattern = format!("^{}$", regex::escape(&host).replace(r"\*", ".*"));
-        (Some(Matcher::HostRegexp(vec![budget.pattern(&pattern)?])), 500)
+        let pattern = Rule::Is(Matcher::HostRegexp(vec![budget.pattern(&pattern)?]));
+        // Only a host that is spelled out belongs to a namespace. The pattern also matches several labels.
+        let is_wildcard = host.strip_prefix("*.").is_some_and(|domain| !domain.contains('*'));
+        let rule = if is_wildcard { Rule::Any(vec![Rule::Is(Matcher::Host(vec![host])), pattern]) } else { pattern };
+        (Some(rule), 500)
     } else if host.is_empty() {
         (None, 0)
     } else {
-        (Some(Matcher::Host(vec![host])), 1000)
+        (Some(Rule::Is(Matcher::Host(vec![host]))), 1000)
     };
     let priority = rank + port.map_or(0, |_| 250) + path.len();
-    let rules = [Matcher::PathPrefix(vec![path])].into_iter().chain(matcher).map(Rule::Is);
+    let rules = [Rule::Is(Matcher::PathPrefix(vec![path]))].into_iter().chain(of_host);
     let entry_points = port.map(|port| format!(":{port}")).into_iter().collect();
     Ok(Router { entry_points, ..Router::plain(name, Rule::All(rules.collect()), priority) })
 }

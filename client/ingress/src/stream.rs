@@ -104,7 +104,7 @@ async fn peek_hello(stream: &TcpStream) -> Option<Hello> {
         }
         if let Some(accepted) = acceptor.accept().ok()? {
             let hello = accepted.client_hello();
-            let host = hello.server_name().unwrap_or_default().to_ascii_lowercase();
+            let host = hello.server_name().unwrap_or_default().trim_end_matches('.').to_ascii_lowercase();
             let protocols = hello.alpn().into_iter().flatten().map(<[u8]>::to_vec).collect();
             return Some(Hello { host, protocols, is_postgres: false });
         }

@@ -225,8 +225,8 @@ impl Table {
     }
 }
 
-/// Without TLS, a connection names no host, so a TCP route takes all of them. It must not take an entry point on which an
-/// older job of another namespace serves a host.
+/// Without TLS, a connection names no host, so a TCP route takes all of them. It must not take an entry point on which
+/// another namespace serves a host. Except on `web`, that takes an older job: a new site must not end an old database's route.
 ///
 /// `plain` are the entry points without TLS. On `web`, routes serve hosts without naming it, and visitors of a held host
 /// without routes arrive.
@@ -247,15 +247,16 @@ pub(crate) fn remove_foreign_streams(
         holders.iter().filter(|(host, _)| !served.contains(host.as_str())).map(|(_, held)| held).collect();
     for position in streams {
         let stream = &routes[position];
-        let older = routes.iter().filter(|route| {
-            let is_older = route.service.create_index < stream.service.create_index;
-            let is_foreign = is_older && route.name.namespace != stream.name.namespace;
+        let sites = routes.iter().filter(|route| {
+            let is_foreign = route.name.namespace != stream.name.namespace;
             is_foreign && route.router.kind == RouterKind::Http && !route.router.rule.hosts().is_empty()
         });
-        let named = older.map(|route| if route.entry_points == EntryPoints::ALL { web } else { route.entry_points });
-        let has_waiting_host = without_routes
-            .iter()
-            .any(|held| held.since.0 < stream.service.create_index && held.namespace.as_str() != stream.name.namespace);
+        let named = sites.map(|route| {
+            let is_older = route.service.create_index < stream.service.create_index;
+            let is_protected = is_older && route.entry_points != EntryPoints::ALL;
+            if is_protected { route.entry_points } else { EntryPoints(route.entry_points.0 & web.0) }
+        });
+        let has_waiting_host = without_routes.iter().any(|held| held.namespace.as_str() != stream.name.namespace);
         let named = named.chain(has_waiting_host.then_some(web));
         let taken = named.fold(0, |bits, named| bits | named.0) & plain.0 & stream.entry_points.0;
         if taken != 0 && stream.router.rule.required_hosts().is_none() {

@@ -288,11 +288,15 @@ async fn a_deep_rule_that_admission_has_not_seen_harms_no_other_service() {
 #[tokio::test]
 async fn a_wildcard_keeps_its_hosts_from_the_patterns_of_another_namespace() {
     let of = |id, namespace, index, rule| instance(id, namespace, index, ServiceStatus::Passing, rule);
-    let owner = of("owner", "a", 2, "Host(`*.example.com`)");
-    let other = of("other", "b", 1, "PathPrefix(`/`) && !Path(`/long/enough`)");
-    let (table, _) = build(&mut builder(&["web"]), &[owner, other]);
-    assert_eq!(found(&table, "shop.example.com", "/").unwrap(), ["owner"]);
-    assert_eq!(found(&table, "example.org", "/").unwrap(), ["other"]);
+    let fabio = ServiceRegistration { tags: vec!["urlprefix-*.example.com/".to_owned()], ..of("owner", "a", 2, "") };
+    for owner in [of("owner", "a", 2, "Host(`*.example.com`)"), fabio] {
+        let mut other = of("other", "b", 1, "");
+        other.tags =
+            ["rule=PathPrefix(`/`)", "priority=9999"].map(|tag| format!("traefik.http.routers.b.{tag}")).into();
+        let (table, _) = build(&mut builder(&["web"]), &[owner, other]);
+        assert_eq!(found(&table, "shop.example.com", "/").unwrap(), ["owner"]);
+        assert_eq!(found(&table, "example.org", "/").unwrap(), ["other"]);
+    }
 }
 
 #[tokio::test]
@@ -322,7 +326,8 @@ async fn no_kind_of_rule_reaches_the_host_of_another_namespace() {
 
 #[tokio::test]
 async fn a_tcp_route_does_not_take_the_entry_point_of_another_namespace() {
-    let owner = instance("owner", "a", 1, ServiceStatus::Passing, "Host(`shop`)");
+    // Its job is the newer one: the other has added its route by an update.
+    let owner = instance("owner", "a", 3, ServiceStatus::Passing, "Host(`shop`)");
     let tags = vec!["traefik.tcp.routers.all.rule=HostSNI(`*`)".to_owned()];
     let other = ServiceRegistration { tags, ..instance("other", "b", 2, ServiceStatus::Passing, "") };
     let mut config = Config::clone(&builder(&["web", "db"]).config);
