@@ -352,6 +352,15 @@ pub(crate) const TABLE: &[Row] = table! {
             .on(Setup::Node),
         ],
     }
+    "Services" {
+        "Their size, times their instances": "64 MiB" => [
+            between("tags times instances", (400, 500), "64 MiB", |target, n| {
+                let mut job = tagged(vec!["a".to_owned(); 1000]);
+                job["TaskGroups"][0]["Count"] = n.into();
+                target.register(&job)
+            }),
+        ],
+    }
     "Routes" {
         "Routes": "1,000" => [
             exact("routes", 1000, "1000 routes", |target, n| target.register(&tagged(routers(n)))),

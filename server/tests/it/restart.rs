@@ -1,7 +1,5 @@
 //! A server that restarts before the others.
 
-use orch_http::Kind;
-
 use crate::cluster::{Member, has_job, leader_of, register, servers_with, wait_for, wait_for_certificates};
 
 /// Three stopped servers. All have applied the job `kept`, and some snapshots if the threshold is low.
@@ -42,7 +40,7 @@ async fn a_server_that_does_not_know_its_position_shows_nothing_until_there_is_a
     members[0].restart().await;
     members[0].stop().await;
     members[0].restart().await;
-    assert_eq!(members[0].plane().ensure_caught_up().await.unwrap_err().kind(), Kind::Unavailable);
+    assert_eq!(members[0].plane().ensure_caught_up().await.unwrap_err().status(), 503);
     let store = members[0].server.as_ref().unwrap().store();
     assert!(store.snapshot().certificate_authority().is_none(), "the log is not known to be committed");
     assert!(store.with_unconfirmed().certificate_authority().is_some(), "certificates can be renewed");

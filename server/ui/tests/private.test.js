@@ -7,7 +7,7 @@ browse("the owner is signed in by the command, and everybody else is asked for a
   await page.goto((await orch(["ui", "-show-url"])).match(/http\S+/)?.[0] ?? "");
   await page.getByText("No recovery key").waitFor();
   await page.goto("settings/tokens");
-  await page.getByText("Your token").waitFor();
+  await page.getByRole("heading", { name: "Your token" }).waitFor();
   await page.goto("administration/policies");
   await page.getByText("This cluster is private").waitFor();
 });

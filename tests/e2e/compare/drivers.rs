@@ -84,7 +84,7 @@ fn attributes(api: &Api) -> String {
         let all: BTreeMap<String, String> = serde_json::from_value(node["Attributes"].clone())?;
         let own = all.iter().filter(|(key, _)| DRIVERS.iter().any(|name| key.starts_with(&format!("driver.{name}"))));
         // Nomad reports no permissions.
-        let own = own.filter(|(key, _)| *key != "driver.podman.permits");
+        let own = own.filter(|(key, _)| !key.ends_with(".permits"));
         // These depend on the machine.
         let varying = ["podman.version", "podman.cgroupVersion"];
         let line = |(key, value): (&String, &String)| match key.strip_prefix("driver.") {
@@ -177,6 +177,7 @@ fn java_qemu_and_podman_run_tasks_as_in_nomad() {
     // Nomad's plugin allows both by default.
     let permissions = "allow_privileged = true\nvolumes { enabled = true }\nsocket_path";
     agent.configure(&plugins.replace("socket_path", permissions));
+    agent.configure("plugin \"exec\" {\nconfig {\ndenied_host_gids = \"\"\n}\n}\n");
     agent.set_search_path(search_path(&cluster));
     agent.start();
     differences::assert_only_listed(SUITE, answers(&agent.api().with_timeout(SOON), root));

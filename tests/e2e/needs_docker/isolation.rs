@@ -71,6 +71,7 @@ fn assert_isolated(cluster: &Cluster, driver: &str, client: &str, plugin: &str, 
         let file = cluster.write_job(&job_of("refused", way));
         let refusal = agent.cli().run(["job", "run", "-detach", file.to_str().unwrap()]);
         assert!(refusal.stderr.contains(way.line), "{refusal:?}");
+        assert!(!refusal.stderr.contains("gids") || refusal.stderr.contains("plugin \"exec\""), "{refusal:?}");
     }
 
     agent.kill();

@@ -90,7 +90,10 @@ impl Permission {
             Self::Privileged => "allow_privileged = true",
             Self::Volumes => "volumes { enabled = true }",
         };
-        format!("write `{line}` in the `config` of the node's `plugin \"{driver}\"`")
+        // All drivers with a sandbox take these from one block.
+        let is_of_sandbox = matches!(self, Self::SystemGroups | Self::HostPid | Self::HostIpc);
+        let plugin = if is_of_sandbox { super::EXEC.name } else { driver };
+        format!("write `{line}` in the `config` of the node's `plugin \"{plugin}\"`")
     }
 }
 

@@ -411,11 +411,7 @@ async fn a_client_agent_uses_what_it_knows_of_a_token_until_it_must_ask_again() 
 async fn a_client_agent_asks_for_tokens_if_its_servers_do() {
     let [open, private, secured] = [AccessMode::Open, AccessMode::Private, AccessMode::Secured].map(Some);
     for (access_mode, status) in [(secured, 403), (private, 403), (None, 403), (open, 200)] {
-        let servers = small_cluster();
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let server = listener.local_addr().unwrap();
-        let secured = router(&servers);
-        tokio::spawn(async move { axum::serve(listener, secured).await });
+        let server = serve(router(&small_cluster())).await;
         let node = Arc::new(FakeNode { access_mode, ..node_behind(Some(server)) });
         let mut agent = super::agent(None, Some(node), None);
         agent.info.acl.mode = AccessMode::default();
