@@ -251,6 +251,26 @@ browse(
   },
 );
 
+browse("a login is remembered if the provider answers before the hub has started", async (page) => {
+  // After the provider's redirect, the hub gets no message until the tab has signed in.
+  await page.addInitScript(() => {
+    if (!location.search.includes("code=")) return;
+    const post = MessagePort.prototype.postMessage;
+    /** @type {unknown[]} */
+    const held = [];
+    MessagePort.prototype.postMessage = function (/** @type {{token?: string}} */ message) {
+      held.push(message);
+      if (!message.token) return;
+      MessagePort.prototype.postMessage = post;
+      for (const it of held) this.postMessage(it);
+    };
+  });
+  await page.goto("settings/tokens?back=/ui/evaluations");
+  await press(page, "Sign in with sso");
+  await page.getByText("No evaluations").waitFor();
+  assert.deepEqual(Object.keys(JSON.parse((await storage(page)).session)), ["orch.token"]);
+});
+
 browse("policies, roles, tokens and namespaces are created, edited and deleted", async (page) => {
   /** @type {(noun: string, name: string) => Promise<void>} */
   const begin = async (noun, name) => {

@@ -5,7 +5,7 @@ import { jsonLines } from "./lines.js";
 
 /**
  * @typedef {{base?: string, token?: string, remembered?: string, visible?: boolean, region?: string, leaves?: boolean}} ToHub
- * `token` signs in or out. `remembered` is the token that a tab has kept while it was away.
+ * `token` signs in or out, and the hub always confirms it. `remembered` is the token that a tab has kept while it was away.
  * @typedef {{token?: string, connected?: boolean, changes?: Event[], gap?: boolean}} FromHub After a gap, anything may have changed.
  */
 
@@ -39,7 +39,7 @@ export class Hub {
         this.#token = token;
         for (const other of this.#tabs.keys()) other.postMessage({ token: this.#token });
         this.#followOnly([]);
-      } else if (!last) {
+      } else if (!last || data.token !== undefined) {
         tab.postMessage({ token: this.#token });
       }
       tab.postMessage({ connected: !this.#lost.has(region) });

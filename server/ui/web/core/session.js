@@ -44,9 +44,13 @@ export const lostAt = signal(0);
 /** @type {Set<(changes: Event[] | null) => void>} Each gets `null` if anything may have changed. */
 export const listeners = new Set();
 
+/** @type {string | undefined} The token that this tab has set, until the hub confirms it. Other tokens until then are older. */
+let unconfirmedToken;
+
 /** @param {FromHub} message */
 function receive(message) {
-  if (message.token !== undefined) {
+  if (message.token === unconfirmedToken) unconfirmedToken = undefined;
+  if (message.token !== undefined && unconfirmedToken === undefined) {
     if (!message.token || message.token !== rememberedToken()) tabStorage?.removeItem(REMEMBERED);
     token.value = message.token;
     isTokenKnown.value = true;
@@ -124,5 +128,6 @@ export function setToken(secret, { remember = true } = {}) {
   if (remember && secret) tabStorage?.setItem(REMEMBERED, `${secret} ${knownSignOut}`);
   else tabStorage?.removeItem(REMEMBERED);
   token.value = secret;
+  unconfirmedToken = secret;
   send({ token: secret });
 }
