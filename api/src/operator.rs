@@ -166,6 +166,13 @@ pub struct PreemptionConfig {
     pub service_scheduler_enabled: bool,
 }
 
+/// The result of setting the cluster's time to that of the servers' clocks.
+#[derive(Debug, Clone, PartialEq, Eq, GoJson)]
+pub struct ClockReset {
+    /// How far the time has moved; negative if it went back.
+    pub step: Nanos,
+}
+
 /// The brake that holds nodes back from being given up when many fall silent together.
 #[derive(Debug, Clone, PartialEq, GoJson)]
 pub struct BrakeStatus {

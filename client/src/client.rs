@@ -20,7 +20,6 @@ use tracing::{info, warn};
 
 use crate::alloc::registry::Registry;
 use crate::alloc::{self, hooks};
-use crate::clock::Clock;
 use crate::config::Config;
 use crate::context::{ClientNode, Context, Measurements, SecretSources, Storage};
 use crate::error::Error;
@@ -75,24 +74,23 @@ impl Client {
             config.join_token = introduction_file(&config.state_dir);
         }
         let (state, mut stored) = LocalState::open(&config)?;
-        let started = stored.tasks.values().map(|task| task.state.started_at);
-        let clock = Clock::start_after(started.fold(stored.meta.last_contact, Ord::max));
         let boot_id = orch_host::process::boot_id().unwrap_or_default().to_owned();
         let rebooted = !stored.meta.boot_id.is_empty() && stored.meta.boot_id != boot_id;
+        let clock = stored.resume_clock(rebooted);
         stored.meta.boots += 1;
         stored.meta.boot_id = boot_id;
         state.put_meta(&stored.meta);
 
         let volumes = HostVolumes::new(&config, identity.node_id, state.clone(), std::mem::take(&mut stored.volumes));
         // Before any task starts, because after a reboot some volumes are not mounted.
-        volumes.keep_up(upkeep::Round::First);
+        volumes.keep_up(upkeep::Round::First, &clock);
         let metadata = Metadata::new(config.meta.clone(), state.clone(), std::mem::take(&mut stored.node_metadata));
         let mut node = fingerprint::describe(&config, &identity);
         node.meta = metadata.read().meta;
         node.attributes.extend(copies::origin(&config.state_dir).map(|id| ("orch.copy_of".to_owned(), id.to_string())));
         volumes.describe(&mut node);
         node.csi_plugins = orch_csi::Plugins::built_in();
-        fingerprint::add_fast_drivers(&drivers, clock, &mut node).await;
+        fingerprint::add_fast_drivers(&drivers, clock.clone(), &mut node).await;
         let devices = Devices::new(config.devices.clone());
         node.resources.devices = devices::first(&devices).await;
         info!(node_id = %identity.node_id, name = node.name, "client initialized");
@@ -110,7 +108,7 @@ impl Client {
         let (messages, messages_receiver) = mpsc::channel(QUEUE);
         let (requests, requests_receiver) = mpsc::channel(QUEUE);
         let (load, load_receiver) = mpsc::channel(QUEUE);
-        let contact = Arc::new(ServerContact::new(stored.meta.last_contact, config.contact_timeout));
+        let contact = Arc::new(ServerContact::new(stored.meta.time_since_contact(clock.now()), config.contact_timeout));
         let offline_limit = watch::Sender::new(None);
         let router = Arc::new(OnceLock::new());
         let leaving = Arc::<AtomicBool>::default();
@@ -169,6 +167,7 @@ impl Client {
             load: load_receiver,
             offline_limit: offline_limit.subscribe(),
             contact: Arc::clone(&contact),
+            clock: context.clock.clone(),
             connected,
             catalog: Arc::clone(&context.services.catalog),
             networks: Arc::clone(&context.networks),

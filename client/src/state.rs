@@ -29,6 +29,7 @@ use self::shared_jobs::{Assignment, SharedJobs};
 use crate::config::Config;
 use crate::error::Error;
 
+mod clock;
 mod shared_jobs;
 
 /// Format version of the records. A newer one refuses to open. Version 2 added the records of `shared_jobs`.
@@ -54,6 +55,7 @@ pub(crate) struct StoredMeta {
     pub(crate) boot_id: String,
     /// When a server last answered, by the machine's clock.
     pub(crate) last_contact: Timestamp,
+    pub(crate) clock: crate::clock::StoredClock,
     /// The hardware with which the node last had a session.
     pub(crate) hardware: String,
     /// Whether requests need a token, as the servers last said.

@@ -1,15 +1,32 @@
-//! Clocks: wall-clock time as a [`Timestamp`], and monotonic time without the pauses of this process.
+//! Clocks: the cluster's time as a [`Timestamp`], and monotonic time without the pauses of this process.
 
 use std::time::{Duration, Instant, SystemTime};
 
-use orch_model::Timestamp;
+use orch_model::{Nanos, Timestamp};
+use orch_state::{RULES_WITH_CLOCK_STEPS, State};
 use parking_lot::Mutex;
 
-/// The wall-clock time.
-///
-/// It stamps new log entries and decides when delayed evaluations are due. `apply` never reads it.
+/// A server that starts believes its clock if the stored time is this close to it.
+const BELIEVED_GAP: Nanos = Nanos::from_secs(60);
+
+/// The cluster's time, on which the servers agree; this machine's while there is no leader. `apply` never reads it.
 pub fn wall_clock() -> Timestamp {
-    SystemTime::now().into()
+    orch_host::clock::now().into()
+}
+
+/// The time that follows from the stored time without a step.
+pub(crate) fn counted_time(state: &State) -> Timestamp {
+    stamp(state).max(state.now())
+}
+
+/// The stamp of a new entry. It stands still until the leader has compared the clocks, if its own may have jumped.
+pub(crate) fn stamp(state: &State) -> Timestamp {
+    if let Some(kept) = orch_host::clock::kept() {
+        return kept.into();
+    }
+    let machine = Timestamp::from(SystemTime::now());
+    let may_have_jumped = !state.now().is_none() && machine.since(state.now()) > BELIEVED_GAP;
+    if may_have_jumped && state.rules() >= RULES_WITH_CLOCK_STEPS { state.now() } else { machine }
 }
 
 /// The longest time counted between two ticks, which are about a second apart.

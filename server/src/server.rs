@@ -183,6 +183,7 @@ impl Server {
             discovery: Arc::new(Discovery::new(own_member(&config), identity.raft_id().0, config.bootstrap_expect)),
             federation,
             brake: Arc::default(),
+            timekeeping: Arc::default(),
             task_runs: Arc::default(),
             processors: Arc::new(crate::leader::scheduling::Processors::new(config.num_schedulers)),
             server_health: Arc::default(),
@@ -275,6 +276,7 @@ impl Server {
             config: Arc::clone(&self.config),
             silence_reports: Arc::clone(&silence_reports),
             brake: Arc::clone(&self.control_plane.brake),
+            timekeeping: Arc::clone(&self.control_plane.timekeeping),
             task_runs: Arc::clone(&self.control_plane.task_runs),
             processors: Arc::clone(&self.control_plane.processors),
             server_health: Arc::clone(&self.control_plane.server_health),
@@ -389,6 +391,7 @@ impl Server {
             node: Arc::clone(&self.node),
             discovery: Arc::clone(&self.control_plane.discovery),
             silence_reports,
+            timekeeping: Arc::clone(&self.control_plane.timekeeping),
             keyring: Arc::clone(&self.control_plane.keyring),
             context: Arc::clone(&context),
         })

@@ -75,6 +75,7 @@ pub(crate) const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-documents",
             "orch-go-json",
             "orch-go-syntax",
+            "orch-host",
             "orch-model",
             "orch-acl",
             "orch-admission",

@@ -263,6 +263,11 @@ impl Client {
         self.get("/v1/operator/brake", &QueryOptions::default()).await.map(|(status, _)| status)
     }
 
+    /// Sets the cluster's time to that of the servers' clocks, however far back that is.
+    pub async fn reset_clock(&self) -> Result<crate::operator::ClockReset, Error> {
+        self.write(Method::PUT, "/v1/operator/clock/reset", &[], NO_BODY).await
+    }
+
     /// Gives up the nodes that the brake holds back: they count as failed.
     pub async fn release_brake(&self) -> Result<BrakeStatus, Error> {
         self.write(Method::PUT, "/v1/operator/brake/release", &[], NO_BODY).await

@@ -7,7 +7,7 @@
 //! - [`mounts`] lists and unmounts file systems, [`files`] replaces files atomically, and [`checksum`] hashes them.
 //! - [`tree`] removes and measures directory trees without leaving them.
 //! - [`local_secret`] finds the secret for a port of this machine, and [`peer_user`] the user of a connection.
-//! - [`udp`] replies from the address that was asked.
+//! - [`udp`] replies from the address that was asked, and [`clock`] keeps a time that the machine's clock cannot move.
 //! - [`memory`] is the allocator of this process, and [`sampler`] finds where it spends CPU time.
 //! - [`logs`] names rotated log files, and [`programs`] makes downloaded programs executable.
 //!
@@ -20,6 +20,7 @@
 pub mod capabilities;
 pub mod cgroup;
 pub mod checksum;
+pub mod clock;
 pub mod confine;
 pub mod files;
 pub mod limits;

@@ -19,6 +19,8 @@ pub mod interpolation;
 mod json_fields;
 pub mod seed;
 pub mod time;
+
+pub mod clock_steps;
 pub mod units;
 
 pub mod admission;

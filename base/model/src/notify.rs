@@ -186,4 +186,8 @@ pub enum FaultKind {
     CertificateOrder,
     /// The subject is the path of the certificate's variable.
     CertificateExpiry,
+    /// The subject is the name of a server, or empty for the cluster's time. Needs rules 11.
+    Clock,
+    /// The built-in CA ends within a year. Needs rules 11.
+    AuthorityExpiry,
 }

@@ -29,6 +29,12 @@ impl Timestamp {
         Self(self.0.saturating_add(by.0))
     }
 
+    /// The same moment after the clock has stepped. [`Self::NONE`] stays.
+    #[must_use]
+    pub const fn moved(self, step: Nanos) -> Self {
+        if self.is_none() { self } else { self.plus(step) }
+    }
+
     /// Time since `earlier`; negative if `earlier` is later.
     pub const fn since(self, earlier: Self) -> Nanos {
         Nanos(self.0.saturating_sub(earlier.0))
@@ -39,6 +45,12 @@ impl Timestamp {
 impl From<SystemTime> for Timestamp {
     fn from(time: SystemTime) -> Self {
         Self(Nanos::from(time.duration_since(UNIX_EPOCH).unwrap_or_default()).0)
+    }
+}
+
+impl From<Timestamp> for SystemTime {
+    fn from(time: Timestamp) -> Self {
+        UNIX_EPOCH + time.since(Timestamp::NONE).to_std()
     }
 }
 
@@ -64,6 +76,19 @@ impl Nanos {
             Some(days) => days.parse::<u32>().ok().map(|days| Self::from_secs(i64::from(days) * 86_400)),
             None => text.parse().ok(),
         }
+    }
+
+    /// Its length in the largest unit of which it has at least two, such as `5 hours`. Jitter rarely changes that text.
+    pub fn rough(self) -> String {
+        let seconds = (self.0 / 1_000_000_000).abs();
+        let units = [(86_400, "days"), (3_600, "hours"), (60, "minutes")];
+        let (size, unit) = units.into_iter().find(|(size, _)| 10 * seconds >= 18 * size).unwrap_or((1, "seconds"));
+        format!("{} {unit}", (seconds + size / 2) / size)
+    }
+
+    /// As the difference of one clock from another: `5 hours ahead of`, or `5 hours behind`.
+    pub fn as_skew(self) -> String {
+        format!("{} {}", self.rough(), if self < Self::ZERO { "behind" } else { "ahead of" })
     }
 
     /// Converts to a `Duration`, negative ones to zero.

@@ -11,22 +11,23 @@ use std::time::{Duration, SystemTime};
 use arc_swap::ArcSwapOption;
 use orch_host::files::{self, Durability, Mode};
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData as _};
-use rustls::client::verify_server_cert_signed_by_trust_anchor;
+use rustls::client::{WebPkiServerVerifier, verify_server_cert_signed_by_trust_anchor};
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
-use rustls::time_provider::TimeProvider;
 use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use crate::api_certificate::ApiCertificate;
 use crate::authority::{Authority, AuthorityError, BACKDATED, leaf_params};
+use crate::clock::{AgentClock, AtClusterTime};
 use crate::credentials::Credentials;
 use crate::der::{certificates, issuer, key_hash, own_subject, validity};
 use crate::name::{AgentName, Role, host};
 use crate::operator::OperatorCertificate;
 use crate::protocol::{FORMATION, MEMBERS, SECRET_ENROLMENT};
+use crate::verifier::ServerVerifier;
 
 /// Files of an agent.
 const KEY: &str = "key.pem";
@@ -83,6 +84,13 @@ impl Membership {
         let life = end.duration_since(begin).ok()?;
         Some((begin + life.mul_f64(0.5 + 0.2 * spread.clamp(0.0, 1.0)), end))
     }
+
+    /// Whether the certificate should be renewed at `now`, or begins after the cluster's time: then a wrong clock has dated it.
+    pub fn is_due(&self, spread: f64, now: SystemTime, of_cluster: Option<SystemTime>) -> bool {
+        let begin = certificates(&self.chain).ok().and_then(|chain| Some(validity(chain.first()?)?.0));
+        let is_early = begin.zip(of_cluster).is_some_and(|(begin, time)| begin > time);
+        is_early || self.renewal(spread).is_none_or(|(due, _)| due <= now)
+    }
 }
 
 /// The key of an agent, its certificate, and the configurations made of them.
@@ -107,6 +115,7 @@ pub struct AgentTls {
     pub(crate) has_secret: bool,
     /// Takes the place of the certificate that the cluster issues.
     operator: Option<Arc<OperatorCertificate>>,
+    clock: Arc<AgentClock>,
     /// Gets each certificate, if the HTTPS port uses them.
     api: Option<Arc<ApiCertificate>>,
 }
@@ -159,6 +168,7 @@ impl AgentTls {
             formation,
             has_secret: secret.is_some(),
             operator: None,
+            clock: Arc::default(),
             api: None,
         };
         let Some(dir) = dir else { return Ok(agent) };
@@ -273,6 +283,11 @@ impl AgentTls {
 
     /// Uses a new certificate from the next connection on, and stores it. Blocks.
     pub fn install(&self, membership: Membership) -> Result<(), TlsError> {
+        if self.role == Role::Client {
+            // A server has just made it, so it tells the time. What the client knew may be from a clock that was wrong.
+            let made = certificates(&membership.chain)?.first().and_then(|leaf| validity(leaf));
+            made.into_iter().for_each(|(begin, _)| self.clock.set(begin + BACKDATED));
+        }
         if let Some(dir) = &self.dir {
             // The roots first: they only grow while there is an agent with a certificate of an older root.
             write_private(&dir.join(ROOTS), membership.roots.as_bytes())?;
@@ -288,13 +303,24 @@ impl AgentTls {
         let roots = certificates(&membership.roots)?;
         let retired = chain.iter().skip(1).filter(|other| !roots.contains(other)).filter_map(own_subject).collect();
         // Sessions and tickets belong to a configuration, so a revoked certificate cannot resume an old session.
-        let credentials = Credentials { retired, ..credentials(chain, self.key.private_key(), roots, &[MEMBERS])? };
+        let own = credentials(chain, self.key.private_key(), roots, &[MEMBERS], &self.clock)?;
+        let credentials = Credentials { retired, ..own };
         self.serve_api_with(&membership)?;
         self.membership.store(Some(Arc::new(membership)));
         self.members.store(Some(Arc::new(credentials)));
         self.generation.fetch_add(1, Ordering::Relaxed);
         self.installed.notify_waiters();
         Ok(())
+    }
+
+    /// Records the cluster's time, as a server has told it.
+    pub fn set_time(&self, time: SystemTime) {
+        self.clock.set(time);
+    }
+
+    /// A time that the cluster has reached, whatever this machine's clock says.
+    pub fn time(&self) -> SystemTime {
+        self.clock.now()
     }
 
     /// Waits a moment for a certificate, if this agent has none at all. Callers check whether it has come.
@@ -343,6 +369,7 @@ fn formation_credentials(secret: &[u8], key: &AgentKey, role: Role, region: &str
         key.private_key(),
         certificates(authority.root())?,
         &[FORMATION, SECRET_ENROLMENT],
+        &Arc::default(),
     )
 }
 
@@ -351,19 +378,24 @@ fn credentials(
     key: PrivatePkcs8KeyDer<'static>,
     roots: Vec<CertificateDer<'static>>,
     protocols: &[&[u8]],
+    clock: &Arc<AgentClock>,
 ) -> Result<Credentials, TlsError> {
     let store = Arc::new(root_store(roots)?);
     let provider = crate::provider();
     check_chain(&chain, &store)?;
-    let clock = AgentClock::of(&chain);
-    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&store), Arc::clone(&provider)).build()?;
-    let mut server = ServerConfig::builder_with_details(Arc::clone(&provider), Arc::clone(&clock))
+    chain.first().into_iter().for_each(|leaf| clock.start_from(leaf));
+    let of_clients = WebPkiClientVerifier::builder_with_provider(Arc::clone(&store), Arc::clone(&provider)).build()?;
+    let mut server = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&[&rustls::version::TLS13])?
-        .with_client_cert_verifier(verifier)
+        .with_client_cert_verifier(Arc::new(AtClusterTime { inner: of_clients, clock: Arc::clone(clock) }))
         .with_single_cert(chain.clone(), key.clone_key().into())?;
-    let mut client = ClientConfig::builder_with_details(provider, clock)
+    let of_servers = WebPkiServerVerifier::builder_with_provider(store, Arc::clone(&provider)).build()?;
+    let rules = AtClusterTime { inner: of_servers, clock: Arc::clone(clock) };
+    let verifier = ServerVerifier { rules, algorithms: provider.signature_verification_algorithms };
+    let mut client = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])?
-        .with_root_certificates(store)
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier))
         .with_client_auth_cert(chain, key.into())?;
     server.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
     client.alpn_protocols = protocols.iter().take(1).map(|protocol| protocol.to_vec()).collect();
@@ -384,28 +416,6 @@ fn check_chain(chain: &[CertificateDer<'_>], roots: &RootCertStore) -> Result<()
     let algorithms = crate::provider().signature_verification_algorithms.all;
     verify_server_cert_signed_by_trust_anchor(&ParsedCertificate::try_from(leaf)?, roots, others, now, algorithms)?;
     Ok(())
-}
-
-/// The clock that certificates are checked with.
-///
-/// A board without a battery may start in 1970. It is at least as late as when the agent's own certificate was made.
-#[derive(Debug)]
-struct AgentClock {
-    earliest: Duration,
-}
-
-impl AgentClock {
-    fn of(chain: &[CertificateDer<'_>]) -> Arc<dyn TimeProvider> {
-        let made = chain.first().and_then(|leaf| validity(leaf)).map(|(begin, _)| begin + BACKDATED);
-        let earliest = made.and_then(|made| made.duration_since(SystemTime::UNIX_EPOCH).ok()).unwrap_or_default();
-        Arc::new(Self { earliest })
-    }
-}
-
-impl TimeProvider for AgentClock {
-    fn current_time(&self) -> Option<UnixTime> {
-        Some(UnixTime::now().max(UnixTime::since_unix_epoch(self.earliest)))
-    }
 }
 
 fn open_key(dir: &Path) -> Result<KeyPair, TlsError> {

@@ -115,14 +115,19 @@ impl Authority {
         public_key: &[u8],
     ) -> Result<String, AuthorityError> {
         let public_key = SubjectPublicKeyInfo::from_der(public_key)?;
-        let mut params = leaf_params(name, SystemTime::now())?;
+        let mut params = leaf_params(name, orch_host::clock::now())?;
         params.subject_alt_names.extend(CertificateParams::new(hosts)?.subject_alt_names);
         Ok(params.signed_by(&public_key, &self.issuer)?.pem())
     }
 }
 
+/// When the CA with this certificate (PEM) expires.
+pub fn authority_end(root: &str) -> Option<SystemTime> {
+    Some(crate::der::validity(certificates(root).ok()?.first()?)?.1)
+}
+
 fn authority_params(common_name: &str) -> Result<CertificateParams, AuthorityError> {
-    let now = SystemTime::now();
+    let now = orch_host::clock::now();
     let mut params = CertificateParams::new(Vec::new())?;
     params.distinguished_name.push(DnType::CommonName, common_name);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));

@@ -8,6 +8,7 @@
 mod agent;
 mod api_certificate;
 mod authority;
+mod clock;
 mod connection;
 mod connector;
 pub mod create;
@@ -32,7 +33,7 @@ mod workload;
 
 pub use agent::{AgentTls, Membership, TlsError};
 pub use api_certificate::{ApiCertificate, MAX_HOSTS, granted_hosts};
-pub use authority::{Authority, AuthorityError, LEAF_LIFETIME};
+pub use authority::{Authority, AuthorityError, LEAF_LIFETIME, authority_end};
 pub use connection::{Accepted, AgentStream, BlockingStream, Member, Peer, TLS_FIRST_BYTE, is_unknown_issuer};
 pub use connector::{AgentConnector, RegionConnector};
 pub use der::{key_hash, public_key, validity};

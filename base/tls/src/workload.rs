@@ -78,7 +78,7 @@ impl Authority {
     /// Issues a certificate, in PEM, for an allocation whose relay holds the private key of `public_key`.
     pub fn issue_for_workload(&self, name: &WorkloadName, public_key: &[u8]) -> Result<String, AuthorityError> {
         let public_key = SubjectPublicKeyInfo::from_der(public_key)?;
-        Ok(name.params(SystemTime::now())?.signed_by(&public_key, &self.issuer)?.pem())
+        Ok(name.params(orch_host::clock::now())?.signed_by(&public_key, &self.issuer)?.pem())
     }
 }
 

@@ -144,8 +144,9 @@ async fn sample_sized_tasks(context: &Context, registry: &Registry) {
 
 /// Adds a round to the timeline at the end of each fine slot.
 async fn record_rounds(context: &Context, registry: &Registry) {
-    let clock = context.clock;
-    let machine = HostMeter::new(clock, context.config.alloc_dir.clone(), context.node.description.subscribe());
+    let clock = &context.clock;
+    let (_, mut steps) = clock.steady();
+    let machine = HostMeter::new(clock.clone(), context.config.alloc_dir.clone(), context.node.description.subscribe());
     // The first measurement covers the time since the boot.
     machine.measure_cores();
     let mut began = clock.now();
@@ -154,7 +155,13 @@ async fn record_rounds(context: &Context, registry: &Registry) {
     loop {
         let slot = Resolution::Fine.slot_at(clock.now().max(began));
         let end = Resolution::Fine.start_of(slot + 1);
-        tokio::time::sleep_until(clock.instant(end)).await;
+        tokio::select! {
+            () = tokio::time::sleep_until(clock.instant(end)) => {}
+            () = steps.stepped() => {
+                began = clock.now();
+                continue;
+            }
+        }
         let seconds = end.since(began.max(Resolution::Fine.start_of(slot))).to_std().as_secs().max(1);
         began = end;
 
@@ -172,6 +179,10 @@ async fn record_rounds(context: &Context, registry: &Registry) {
 
         let seconds = u16::try_from(seconds).unwrap_or(u16::MAX);
         let round = Round { slot, seconds, machine, groups: groups.into_iter().collect() };
+        // A round that is dated too early would take the later ones for wrong.
+        if clock.skew().is_some_and(|skew| skew < Nanos(-Resolution::Coarse.start_of(1).0)) {
+            continue;
+        }
         let timeline = Arc::clone(&context.measurements.timeline);
         let _cannot_fail = tokio::task::spawn_blocking(move || timeline.record(&round)).await;
     }

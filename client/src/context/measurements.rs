@@ -36,7 +36,7 @@ impl Measurements {
         description: &DescriptionSender,
     ) {
         if config.telemetry.node {
-            let meter = HostMeter::new(clock, config.alloc_dir.clone(), description.subscribe());
+            let meter = HostMeter::new(clock.clone(), config.alloc_dir.clone(), description.subscribe());
             loops.spawn(meter.publish(config.telemetry.interval, Arc::clone(&self.metrics)));
         }
         loops.spawn_graceful(|stop| usage_history::keep_saved(Arc::clone(&self.usage_history), clock, stop));

@@ -46,11 +46,12 @@ pub(crate) struct Context {
 impl Context {
     pub(crate) fn spawn_loops(&self, loops: &mut Loops) {
         let description = &self.node.description;
-        self.node.spawn_loops(loops, &self.config, self.clock, &self.servers);
+        loops.spawn(self.clock.clone().follow());
+        self.node.spawn_loops(loops, &self.config, self.clock.clone(), &self.servers);
         self.networks.spawn_loops(loops);
-        self.storage.spawn_loops(loops, description);
+        self.storage.spawn_loops(loops, description, &self.clock);
         self.services.spawn_loops(loops, &self.config, description);
         self.secrets.spawn_loops(loops, description);
-        self.measurements.spawn_loops(loops, &self.config, self.clock, description);
+        self.measurements.spawn_loops(loops, &self.config, self.clock.clone(), description);
     }
 }

@@ -15,8 +15,8 @@ pub(crate) struct Storage {
 }
 
 impl Storage {
-    pub(super) fn spawn_loops(&self, loops: &mut Loops, description: &DescriptionSender) {
-        loops.spawn(upkeep::repeat(Arc::clone(&self.volumes), description.clone()));
+    pub(super) fn spawn_loops(&self, loops: &mut Loops, description: &DescriptionSender, clock: &crate::clock::Clock) {
+        loops.spawn(upkeep::repeat(Arc::clone(&self.volumes), description.clone(), clock.clone()));
         loops.spawn(keep_csi(Arc::clone(&self.csi), description.clone()));
     }
 }

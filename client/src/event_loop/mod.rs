@@ -157,6 +157,9 @@ pub(crate) struct EventLoop {
     departure: Departure,
 }
 
+/// After a power cut, the time since the clock was last stored does not count as an age.
+const CLOCK_SAVE_INTERVAL: std::time::Duration = std::time::Duration::from_secs(3600);
+
 impl EventLoop {
     pub(crate) fn new(
         context: Arc<Context>,
@@ -217,6 +220,8 @@ impl EventLoop {
     pub(crate) async fn run(mut self, shutdown: CancellationToken) -> mpsc::Receiver<SessionEvent> {
         self.restore().await;
         let mut awaits_link = false;
+        let (_, mut clock_steps) = self.context.clock.steady();
+        let mut clock_saves = tokio::time::interval_at(Instant::now() + CLOCK_SAVE_INTERVAL, CLOCK_SAVE_INTERVAL);
         loop {
             if !std::mem::replace(&mut awaits_link, self.settle_stand_ins()) && awaits_link {
                 // The next regular heartbeat may be minutes away.
@@ -241,6 +246,8 @@ impl EventLoop {
                 () = self.gauges.due() => self.set_gauges(),
                 () = self.hold.expired() => self.release_services(),
                 () = self.offline.due() => self.check_contact(),
+                () = clock_steps.stepped() => self.save_meta(),
+                _ = clock_saves.tick() => self.save_meta(),
                 () = tokio::time::sleep(handover::LINK_CHECK_INTERVAL), if awaits_link => {}
             }
         }
@@ -454,7 +461,8 @@ impl EventLoop {
 
     fn save_meta(&mut self) {
         self.meta.seen_index = self.desired.seen();
-        self.meta.last_contact = self.offline.contact().last();
+        self.meta.clock = self.context.clock.stored();
+        self.meta.last_contact = self.offline.contact().last(self.context.clock.now());
         let access_mode = *self.context.servers.access_mode.lock();
         (self.meta.requires_tokens, self.meta.is_private) = access_mode.unwrap_or_default().flags();
         self.context.state.put_meta(&self.meta);

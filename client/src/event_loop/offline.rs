@@ -94,8 +94,8 @@ impl EventLoop {
             }
         }
         self.offline.checked = self.offline.checked.wrapping_add(1);
-        if self.offline.checked.is_multiple_of(CHECKS_PER_SAVE) && self.meta.last_contact != self.offline.contact.last()
-        {
+        let has_had_contact = self.offline.contact.silence() < CHECK_INTERVAL * CHECKS_PER_SAVE;
+        if self.offline.checked.is_multiple_of(CHECKS_PER_SAVE) && has_had_contact {
             self.save_meta();
         }
     }

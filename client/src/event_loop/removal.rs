@@ -68,7 +68,7 @@ impl EventLoop {
             let began = Instant::now();
             let remove = move || {
                 if let Some(logs) = logs {
-                    context.log_archive.keep(&logs, now);
+                    context.log_archive.keep(&logs, context.clock.proven(context.config.log_retention.max_age.into()));
                 }
                 trash_sticky_disk(&context.storage.volumes, &dir, id, alloc.as_deref())?;
                 dir.remove()

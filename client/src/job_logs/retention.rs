@@ -33,7 +33,7 @@ pub(crate) async fn enforce(context: Arc<Context>) {
     loop {
         let is_connected = connected.borrow_and_update().is_some();
         let archive = Arc::clone(&context.log_archive);
-        let now = context.clock.now();
+        let now = context.clock.proven(context.config.log_retention.max_age.into());
         let jobs = spawn_blocking(move || {
             archive.enforce_budget(now);
             archive.jobs()

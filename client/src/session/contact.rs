@@ -1,26 +1,31 @@
-//! The last contact with the servers. It decides whether the client counts as cut off.
+//! The last contact with the servers. It decides whether the client counts as cut off, and never by the time of day.
 
 use std::time::{Duration, Instant};
 
-use orch_model::Timestamp;
+use orch_host::clock::uptime;
+use orch_model::{Nanos, Timestamp};
 use parking_lot::Mutex;
-
-use crate::clock::wall_clock;
 
 /// The time at which a heartbeat was sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SentAt {
     monotonic: Instant,
-    wall: Timestamp,
+    /// The machine's uptime, which runs on while the agent is stopped or the machine sleeps. Negative before the boot.
+    uptime: Nanos,
 }
 
 impl SentAt {
     pub(crate) fn now() -> Self {
-        Self { monotonic: Instant::now(), wall: wall_clock() }
+        Self { monotonic: Instant::now(), uptime: uptime().into() }
     }
 
     pub(crate) fn elapsed(self) -> Duration {
         self.monotonic.elapsed()
+    }
+
+    fn whole_time_until(self, later: Self) -> Duration {
+        let awake = later.monotonic.saturating_duration_since(self.monotonic);
+        Nanos(later.uptime.0.saturating_sub(self.uptime.0)).to_std().max(awake)
     }
 }
 
@@ -36,12 +41,10 @@ pub(crate) struct ServerContact {
 }
 
 impl ServerContact {
-    /// `last` is the time of the last contact before the agent was restarted; none counts as now.
-    pub(crate) fn new(last: Timestamp, timeout: Duration) -> Self {
+    /// `ago` is the time since the last contact before the agent was restarted.
+    pub(crate) fn new(ago: Nanos, timeout: Duration) -> Self {
         let mut sent = SentAt::now();
-        if !last.is_none() {
-            sent.wall = last;
-        }
+        sent.uptime.0 = sent.uptime.0.saturating_sub(ago.0);
         Self { last: Mutex::new(sent), timeout }
     }
 
@@ -54,9 +57,9 @@ impl ServerContact {
         }
     }
 
-    /// The time of the last contact, for the local state.
-    pub(crate) fn last(&self) -> Timestamp {
-        self.last.lock().wall
+    /// The time of the last contact by a clock that shows `now`, for the local state.
+    pub(crate) fn last(&self, now: Timestamp) -> Timestamp {
+        now.plus(Nanos(-Nanos::from(self.time_since_last()).0))
     }
 
     /// Time without an answer after which the client counts as cut off.
@@ -71,7 +74,7 @@ impl ServerContact {
 
     /// Time since the last contact, including that in which the agent was stopped or the machine slept.
     pub(crate) fn time_since_last(&self) -> Duration {
-        self.silence().max(wall_clock().since(self.last()).to_std())
+        self.last.lock().whole_time_until(SentAt::now())
     }
 
     /// Whether the client has been cut off for `limit`.
@@ -81,40 +84,41 @@ impl ServerContact {
 
     fn was_lost_for(&self, limit: Duration, now: SentAt) -> bool {
         let last = *self.last.lock();
-        let silence = now.monotonic.saturating_duration_since(last.monotonic);
-        if silence < self.timeout {
-            return false;
+        now.monotonic.saturating_duration_since(last.monotonic) >= self.timeout && last.whole_time_until(now) >= limit
+    }
+}
+
+impl super::Session {
+    /// Takes the cluster's time from a frame; 0 if it has none.
+    pub(super) fn compare_clocks(&self, time_ns: i64) {
+        let time = Timestamp(time_ns);
+        if !time.is_none() {
+            self.clock.compare(time);
+            self.transport.tls().set_time(time.into());
         }
-        // Only the wall clock runs on while the agent is stopped or the machine sleeps. If it has been set back, the time
-        // is unknown, and the safe assumption is the longest.
-        let since = now.wall.since(last.wall);
-        since.0 < 0 || silence.max(since.to_std()) >= limit
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use orch_model::Nanos;
-
     use super::*;
 
     #[test]
     fn a_client_is_cut_off_after_a_timeout_and_then_counts_from_the_last_contact() {
         let secs = Duration::from_secs;
         let start = SentAt::now();
-        // The monotonic and the wall clock after these seconds.
-        let at = |monotonic, wall| SentAt {
+        // The monotonic clock and the uptime after these seconds.
+        let at = |monotonic, uptime| SentAt {
             monotonic: start.monotonic + secs(monotonic),
-            wall: start.wall.plus(Nanos::from_secs(wall)),
+            uptime: Nanos(start.uptime.0 + Nanos::from_secs(uptime).0),
         };
         for (case, now, limit, lost) in [
             ("a missed heartbeat", at(9, 9), 1, false),
             ("a limit below the timeout", at(10, 10), 1, true),
             ("within the limit", at(59, 59), 60, false),
             ("after the limit", at(60, 60), 60, true),
-            ("a clock that is put forward", at(3, 3600), 60, false),
+            ("a machine that has just woken", at(3, 3600), 60, false),
             ("a machine that has slept", at(10, 60), 60, true),
-            ("a clock that was set back", at(10, -3600), 60, true),
         ] {
             let contact = ServerContact { last: Mutex::new(start), timeout: secs(10) };
             assert_eq!(contact.was_lost_for(secs(limit), now), lost, "{case}");
@@ -124,12 +128,10 @@ mod tests {
     #[test]
     fn a_restarted_agent_counts_from_the_stored_contact_but_first_tries_to_connect() {
         let secs = Duration::from_secs;
+        let contact = ServerContact::new(Nanos::from_secs(3600), secs(10));
         let start = SentAt::now();
-        let an_hour_ago = start.wall.plus(Nanos::from_secs(-3600));
-        let contact = ServerContact::new(an_hour_ago, secs(10));
         let later = |monotonic| SentAt { monotonic: start.monotonic + secs(monotonic), ..start };
-        assert_eq!(contact.last(), an_hour_ago);
-        assert!(!contact.was_lost_for(secs(60), later(5)));
+        assert!(!contact.was_lost_for(secs(60), later(0)));
         assert!(contact.was_lost_for(secs(60), later(11)));
     }
 }

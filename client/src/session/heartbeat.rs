@@ -269,7 +269,7 @@ mod tests {
         let server = TestServer::new(&authority).await;
         let address = server.address.clone();
         let preamble = Preamble { node_id: [1; 16], token: [2; 16] };
-        let contact = Arc::new(ServerContact::new(Timestamp(1), Duration::ZERO));
+        let contact = Arc::new(ServerContact::new(orch_model::Nanos::from_secs(3600), Duration::ZERO));
         let tls = Arc::new(authority.agent(Role::Client).unwrap());
         // Also the time for a handshake.
         let interval = Duration::from_secs(1);
@@ -323,7 +323,7 @@ mod tests {
             near: Duration::MAX,
             traffic: Arc::default(),
         };
-        let contact = Arc::new(ServerContact::new(Timestamp(1), Duration::ZERO));
+        let contact = Arc::new(ServerContact::new(orch_model::Nanos::from_secs(3600), Duration::ZERO));
         let heartbeat = Heartbeat::start(target, Duration::from_secs(3), contact).unwrap();
         let mut stream = server.accept().await.unwrap();
         stream.read_exact(&mut [0; PREAMBLE_BYTES + 1]).await.unwrap();

@@ -134,6 +134,7 @@ pub(crate) struct Session {
     pub(crate) offline_limit: watch::Receiver<Option<Duration>>,
     /// Records answered heartbeats.
     pub(crate) contact: Arc<ServerContact>,
+    pub(crate) clock: crate::clock::Clock,
     pub(crate) filter: LocalAddressFilter,
     /// Publishes the connection for other requests to the server.
     pub(crate) connected: watch::Sender<Option<Channel>>,
@@ -323,6 +324,7 @@ impl Session {
                     return Err(SessionEnd::Failed);
                 }
                 self.contact.answered(sent);
+                self.compare_clocks(welcome.time_ns);
                 self.epoch = welcome.epoch;
                 Ok((connection, welcome))
             }
@@ -411,7 +413,8 @@ impl Session {
                 frame = connection.incoming.message(), if events.is_empty() => {
                     beats.heard();
                     match frame {
-                        Ok(Some(v1::ServerFrame { frame: Some(ServerFrame::Beat(_)) })) => {
+                        Ok(Some(v1::ServerFrame { frame: Some(ServerFrame::Beat(reply)) })) => {
+                            self.compare_clocks(reply.time_ns);
                             if let Some(sent) = beat_sent.take() {
                                 self.contact.answered(sent);
                                 beats.answered(sent.elapsed());

@@ -63,10 +63,6 @@ pub(crate) enum ConnectError {
     Refused(String),
     #[error("the server cannot give this client a certificate yet: {0}")]
     NotReady(String),
-    #[error(
-        "the certificate that the server has just issued has ended already: correct the clock there, or on this machine"
-    )]
-    IssuedInThePast,
     #[error(transparent)]
     Enrolment(io::Error),
     #[error(transparent)]
@@ -79,7 +75,7 @@ impl ConnectError {
         let first: &dyn std::error::Error = match self {
             Self::Enrolment(error) => error,
             Self::Transport(error) => error,
-            Self::Refused(_) | Self::NotReady(_) | Self::IssuedInThePast => return false,
+            Self::Refused(_) | Self::NotReady(_) => return false,
         };
         let causes = std::iter::successors(Some(first), |cause| cause.source());
         causes.filter_map(|cause| cause.downcast_ref()).any(is_unknown_issuer)
@@ -168,7 +164,7 @@ impl Transport {
     /// Connects to a server; `address` is `host:port`. The first time, the client gets its certificate there.
     pub(crate) async fn connect(&self, address: &str) -> Result<Channel, ConnectError> {
         let membership = self.tls.membership();
-        let has_ended = membership.as_deref().is_none_or(has_ended);
+        let has_ended = membership.as_deref().is_none_or(|membership| has_ended(membership, self.tls.time()));
         // A client that has lost its identity is another node.
         let certified = membership.as_ref().and_then(|membership| membership.name()?.id);
         let is_other = certified.is_some_and(|id| id != self.request.id);
@@ -199,9 +195,6 @@ impl Transport {
         let trust = self.join_token.as_ref().map_or(Trust::SecretOrFirst, |token| Trust::Root(token.root()));
         let trust_name = self.tls.trust_name(trust);
         match self.tls.enrol(address, trust, &self.request).await {
-            Ok(EnrolmentReply::Enrolled(enrolled)) if has_ended(&enrolled.membership) => {
-                Err(ConnectError::IssuedInThePast)
-            }
             Ok(EnrolmentReply::Enrolled(enrolled)) => {
                 let tls = Arc::clone(&self.tls);
                 let installed = tokio::task::spawn_blocking(move || tls.install(enrolled.membership)).await;
@@ -242,8 +235,8 @@ impl Transport {
                 () = self.outdated.notified() => true,
             };
             let membership = self.tls.membership();
-            let renewal = membership.as_ref().and_then(|membership| membership.renewal(self.spread));
-            let is_due = renewal.is_none_or(|(due, _)| due <= SystemTime::now());
+            let now = self.tls.time();
+            let is_due = membership.as_ref().is_none_or(|membership| membership.is_due(self.spread, now, Some(now)));
             if is_outdated {
                 // All clients of the cluster hear of it at once.
                 tokio::time::sleep(RENEWAL_SPREAD.mul_f64(0.1 + self.spread)).await;
@@ -275,8 +268,8 @@ impl Transport {
     }
 }
 
-fn has_ended(membership: &Membership) -> bool {
-    membership.renewal(0.0).is_none_or(|(_, end)| end <= SystemTime::now())
+fn has_ended(membership: &Membership, now: SystemTime) -> bool {
+    membership.renewal(0.0).is_none_or(|(_, end)| end <= now)
 }
 
 #[cfg(test)]

@@ -132,6 +132,9 @@ mod tests {
 
         let week_later = 2 + Resolution::Fine.slot_at(Resolution::Coarse.start_of(Resolution::Coarse.slots()));
         timeline.record(&round(week_later, []));
+        assert_eq!(slots(&timeline, group("z1", 1)), [1, 2], "the clock has only jumped");
+        let coarse = Resolution::Fine.slot_at(Resolution::Coarse.start_of(1));
+        (1..=Resolution::Coarse.slots()).for_each(|slot| timeline.record(&round(week_later + slot * coarse, [])));
         assert_eq!(slots(&timeline, group("z1", 1)), [0; 0]);
     }
 }

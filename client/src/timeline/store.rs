@@ -39,8 +39,9 @@ impl Store {
 
     /// Forgets expired groups, and as many that had no activity in `slot` as `wanted` new ones need.
     fn make_room(&mut self, slot: u32, wanted: usize) {
-        let age = |series: &Series| Resolution::Fine.start_of(slot).since(Resolution::Fine.start_of(series.newest()));
-        self.groups.retain(|_, series| age(series) < Resolution::Coarse.retention());
+        // The machine has a slot for all the time that has really passed, which a clock that jumps does not change.
+        let oldest = self.machine.oldest();
+        self.groups.retain(|_, series| Resolution::Fine.start_of(series.newest()) >= oldest);
         let excess = (self.groups.len() + wanted).saturating_sub(MAX_GROUPS);
         if excess == 0 {
             return;

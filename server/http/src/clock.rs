@@ -1,10 +1,8 @@
-//! The wall clock.
-
-use std::time::SystemTime;
+//! The time of day.
 
 use orch_model::Timestamp;
 
-/// The current time.
+/// The cluster's time on a server, and the machine's on a client.
 pub(crate) fn now() -> Timestamp {
-    SystemTime::now().into()
+    orch_host::clock::now().into()
 }

@@ -14,7 +14,7 @@ use super::forward::ProposeError;
 use super::node::{LEADER_TIMEOUT, RETRY_INTERVAL, RaftNode};
 use super::types::EntryResult;
 use super::{Committed, ConsensusError};
-use crate::clock::wall_clock;
+use crate::clock;
 
 impl RaftNode {
     /// Proposes a command that another server has forwarded. Fails unless this server leads.
@@ -74,7 +74,8 @@ impl RaftNode {
 
     /// Creates a log entry with the current time and the rules version that all servers support.
     fn new_entry(&self, id: Option<ProposalId>, command: Command) -> Arc<Entry> {
-        Arc::new(Entry { rules: self.store().snapshot().rules(), stamp: wall_clock(), command, id })
+        let state = self.store().snapshot();
+        Arc::new(Entry { rules: state.rules(), stamp: clock::stamp(&state), command, id })
     }
 
     /// Sends an entry to the present leader.

@@ -57,6 +57,7 @@ pub struct ServerControlPlane {
     pub(crate) repositories: Arc<Repositories>,
     /// Operator requests to the brake of the failure detector.
     pub brake: Arc<BrakeRequests>,
+    pub timekeeping: Arc<crate::leader::timekeeping::Timekeeping>,
     /// Empty unless this server leads.
     pub task_runs: Arc<TaskRuns>,
     pub processors: Arc<crate::leader::scheduling::Processors>,

@@ -18,6 +18,9 @@ use crate::leader::failure_detection::brake::BrakeRequest;
 use crate::leader::failure_detection::detector::BrakeState;
 use crate::leader::gc::{self, Collector};
 
+/// Time for the leader to stop its services, and to commit a step of the clock.
+const RESET_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
+
 /// The most passes of `system gc`. Each pass can make further objects collectable.
 const MAX_GC_PASSES: usize = 10;
 
@@ -52,6 +55,18 @@ impl Operations for ServerControlPlane {
 
     async fn brake_release(&self) -> HttpResult<BrakeStatus> {
         self.request_brake(BrakeRequest::Release).await
+    }
+
+    async fn reset_clock(&self) -> HttpResult<orch_model::Nanos> {
+        use orch_http::{Error, Kind};
+        if self.node.store().snapshot().rules() < orch_state::RULES_WITH_CLOCK_STEPS {
+            return Err(to_http_error(orch_state::commands::TooNew.into()));
+        }
+        if !orch_host::clock::is_plausible(std::time::SystemTime::now()) {
+            return Err(Error::new(Kind::BadRequest, "the leader's clock shows a year before 2026: set it first"));
+        }
+        let answer = tokio::time::timeout(RESET_TIMEOUT, self.timekeeping.reset()).await;
+        answer.ok().and_then(Result::ok).ok_or_else(Error::no_leader)
     }
 
     fn autoscaling(&self, job: &JobKey) -> HttpResult<Vec<AutoscalingStatus>> {

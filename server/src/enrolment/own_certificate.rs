@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use orch_failure::Backoff;
 use orch_proto::v1::Empty;
@@ -158,7 +158,7 @@ impl OwnCertificate {
         let id = self.identity.raft_id().to_string();
         // The spread of the servers' renewals follows from their ids.
         let spread = f64::from(u16::try_from(self.identity.raft_id().0 & 0xffff).unwrap_or_default()) / 65536.0;
-        let is_old = membership.renewal(spread).is_none_or(|(due, _)| due <= SystemTime::now());
+        let is_old = membership.is_due(spread, orch_host::clock::now(), orch_host::clock::kept());
         let is_outdated = || authorities::is_outdated(&membership, &self.node.store().with_unconfirmed());
         is_old
             || is_outdated()

@@ -206,7 +206,11 @@ impl<'a> GcStep<'a> {
     }
 
     fn is_old(&self, since: Timestamp, limit: Duration) -> bool {
-        self.all || self.now.since(since) >= Nanos::from(limit)
+        self.all || self.has_passed(since, limit.into())
+    }
+
+    fn has_passed(&self, since: Timestamp, period: Nanos) -> bool {
+        self.state.clock_steps().has_passed(since, period, self.now)
     }
 
     /// Whether an allocation ended long enough ago, and no future decision about its job depends on it.
@@ -294,7 +298,7 @@ impl<'a> GcStep<'a> {
     /// Whether a node's status is old enough for its removal. The threshold of a pool also holds with `all`.
     fn is_node_old(&self, node: &Node) -> bool {
         match self.pool_threshold(node) {
-            Some(threshold) => self.now.since(node.status_updated_at) >= threshold,
+            Some(threshold) => self.has_passed(node.status_updated_at, threshold),
             None => self.is_old(node.status_updated_at, self.config.nodes),
         }
     }
@@ -308,7 +312,7 @@ impl<'a> GcStep<'a> {
                 && self.state.may_reclaim(alloc, node)
         };
         node.status == NodeStatus::Down
-            && self.now.since(node.status_updated_at) < self.pool_threshold(node).unwrap_or(self.config.nodes.into())
+            && !self.has_passed(node.status_updated_at, self.pool_threshold(node).unwrap_or(self.config.nodes.into()))
             && self.state.allocs_of_node(&node.id).any(|alloc| waits(alloc))
     }
 

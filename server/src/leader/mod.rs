@@ -27,6 +27,7 @@ pub mod failure_detection;
 pub mod gc;
 pub mod pools;
 pub mod scheduling;
+pub mod timekeeping;
 pub mod volume_moves;
 
 mod attachments;
@@ -56,6 +57,7 @@ pub struct LeaderContext {
     pub server_health: Arc<HealthHistory>,
     pub load: Arc<LoadReports>,
     pub autoscaler: Arc<RunningAutoscaler>,
+    pub timekeeping: Arc<timekeeping::Timekeeping>,
 }
 
 impl LeaderContext {
@@ -91,7 +93,7 @@ pub(crate) async fn while_leading<F: Future<Output = ()>>(
     }
 }
 
-/// Leads until the end of `term`, or until a backup is restored.
+/// Leads until the end of `term`, until a backup is restored, or until the clock must step.
 async fn lead(
     context: &LeaderContext,
     nodes: &Arc<dyn NodeTransport>,
@@ -117,8 +119,15 @@ async fn lead(
     let services = TaskTracker::new();
     services.spawn(tasks::repeat(tasks::members(), context.clone(), ended.clone()));
     // That task raises the rules of an upgraded cluster. Until then, no other command is accepted.
+    let prepare = async {
+        context.store.wait_rules(OLDEST_SHARED_RULES).await;
+        while let Err(error) = timekeeping::settle(context, term).await {
+            warn!(raft.term = term, %error, "cannot commit a step of the clock: retrying");
+            tokio::time::sleep(CONFIRM_INTERVAL).await;
+        }
+    };
     let is_ready = tokio::select! {
-        () = context.store.wait_rules(OLDEST_SHARED_RULES) => true,
+        () = prepare => true,
         () = shutdown.cancelled() => false,
         _ = leadership.wait_for(|now| !now.is_self || now.term != term) => false,
     };
@@ -148,11 +157,12 @@ async fn lead(
     }
     services.close();
     let lost = leadership.wait_for(|now| !now.is_self || now.term != term);
-    let is_restored = tokio::select! {
-        () = shutdown.cancelled() => false,
-        _ = lost => false,
-        // The services keep data that was derived from the replaced state.
-        changed = restored.changed() => changed.is_ok(),
+    // The services keep data that was derived from the replaced state, or from the former time.
+    let restart = tokio::select! {
+        () = shutdown.cancelled() => None,
+        _ = lost => None,
+        changed = restored.changed() => changed.ok().map(|()| "a backup was restored"),
+        () = timekeeping::watch(context, term) => Some("the clock must step"),
     };
     ended.cancel();
     if tokio::time::timeout(STOP_TIMEOUT, services.wait()).await.is_err() {
@@ -160,10 +170,9 @@ async fn lead(
     }
     context.task_runs.clear();
     context.autoscaler.forget_pools();
-    if is_restored {
-        info!(raft.term = term, "backup restored: restarting leader services");
-    } else {
-        info!(raft.term = term, "leadership lost");
+    match restart {
+        Some(reason) => info!(raft.term = term, reason, "restarting leader services"),
+        None => info!(raft.term = term, "leadership lost"),
     }
 }
 

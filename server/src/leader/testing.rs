@@ -66,5 +66,6 @@ pub(super) fn context(server: &Arc<SoleServer>, dir: &Path, change: impl FnOnce(
         server_health: Arc::default(),
         load: Arc::default(),
         autoscaler: Arc::default(),
+        timekeeping: Arc::default(),
     }
 }

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orch_model::ids::ClusterId;
-use orch_model::{NodeId, RaftId, document};
+use orch_model::{Nanos, NodeId, RaftId, Timestamp, document};
 use orch_proto::v1::peers_server::Peers;
 use orch_proto::v1::{
     Bytes, Empty, Envelope, JoinReply, JoinRequest, KeyEncryptionKeysMessage, LeaveRequest, PromiseReply,
-    PromiseRequest, ReadIndexReply, SessionDigestRequest, StatusReply, StatusRequest,
+    PromiseRequest, ReadIndexReply, SessionDigestReply, SessionDigestRequest, StatusReply, StatusRequest,
 };
 use orch_state::forwarded::ForwardedProposal;
 use orch_tls::Peer;
@@ -22,6 +22,7 @@ use crate::cluster::Discovery;
 use crate::consensus::{Consensus, ConsensusError, Member, RaftNode, to_forwarded_result};
 use crate::data_dir::{Formation, Identity};
 use crate::keyring::{KeyEncryptionKey, Keyring};
+use crate::leader::timekeeping::Timekeeping;
 use crate::sessions::SessionContext;
 use crate::sessions::SilentSession;
 use crate::sessions::reports::SilenceReports;
@@ -33,6 +34,7 @@ pub struct PeersService {
     pub node: Arc<RaftNode>,
     pub discovery: Arc<Discovery>,
     pub silence_reports: Arc<SilenceReports>,
+    pub timekeeping: Arc<Timekeeping>,
     pub keyring: Arc<Keyring>,
     pub context: Arc<SessionContext>,
 }
@@ -178,7 +180,10 @@ impl Peers for PeersService {
         Ok(Response::new(Empty {}))
     }
 
-    async fn session_digest(&self, request: Request<SessionDigestRequest>) -> Result<Response<Empty>, Status> {
+    async fn session_digest(
+        &self,
+        request: Request<SessionDigestRequest>,
+    ) -> Result<Response<SessionDigestReply>, Status> {
         let request = request.into_inner();
         envelope::check_cluster(&self.identity, &request.cluster_id)?;
         if !self.node.leadership().borrow().is_self {
@@ -201,7 +206,12 @@ impl Peers for PeersService {
             })
             .collect();
         self.silence_reports.put(RaftId(request.from), silent);
-        Ok(Response::new(Empty {}))
+        let uptime = Nanos::from(orch_host::clock::uptime());
+        if let Some(clock) = request.clock.filter(|clock| clock.term == self.node.leadership().borrow().term) {
+            self.timekeeping.put_reading(RaftId(request.from), Timestamp(clock.leader_boot_ns).plus(uptime));
+        }
+        let time = orch_host::clock::kept().map_or(Timestamp::NONE, Timestamp::from);
+        Ok(Response::new(SessionDigestReply { uptime_ns: uptime.0, time_ns: time.0 }))
     }
 
     async fn key_encryption_keys(&self, request: Request<Empty>) -> Result<Response<KeyEncryptionKeysMessage>, Status> {

@@ -14,10 +14,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use orch_api::fleet::NodeContact;
+use orch_host::clock::Anchor;
+use orch_model::Timestamp;
 use orch_model::node::{MAX_HEARTBEAT_INTERVAL, silence_allowance};
 use orch_model::{AllocId, NodeId};
 use orch_proto::heartbeat::Preamble;
-use orch_proto::v1::{Beat, Empty, ServerFrame, server_frame::Frame};
+use orch_proto::v1::{Beat, BeatReply, ServerFrame, server_frame::Frame};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, broadcast, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -34,6 +36,7 @@ mod context;
 mod copies;
 pub mod heartbeats;
 pub mod job_documents;
+mod leader_clock;
 pub mod load;
 mod mesh;
 pub mod metered;
@@ -101,6 +104,8 @@ pub struct Session {
     allowance_ms: AtomicU64,
     /// The client's traffic as of its last heartbeat frame: bytes, and the seconds in which it has counted them.
     traffic: Mutex<(u64, u32)>,
+    /// The cluster's time as the client was last told.
+    told_time: Mutex<Anchor>,
     restarting: AtomicBool,
     dropped: AtomicBool,
     unsent: Mutex<UnsentChanges>,
@@ -152,6 +157,7 @@ impl Sessions {
             frame_ms: AtomicU64::new(millis(self.frame_clock.now())),
             allowance_ms: AtomicU64::new(0),
             traffic: Mutex::default(),
+            told_time: Mutex::new(Anchor::at(orch_host::clock::now())),
             restarting: AtomicBool::new(false),
             dropped: AtomicBool::new(false),
             unsent: Mutex::default(),
@@ -372,8 +378,21 @@ impl Session {
             self.allow_interval(Duration::from_millis(beat.next_ms.into()));
         }
         if let Some(frames) = self.frames.upgrade() {
-            drop(frames.try_send(ServerFrame { frame: Some(Frame::Beat(Empty {})) }));
+            if let Ok(room) = frames.try_reserve() {
+                room.send(ServerFrame { frame: Some(Frame::Beat(BeatReply { time_ns: self.time_to_tell().0 })) });
+            }
         }
+    }
+
+    /// The cluster's time if the client's idea of it may be outdated. Each byte counts on a metered link.
+    fn time_to_tell(&self) -> Timestamp {
+        let now = crate::clock::wall_clock();
+        let mut told = self.told_time.lock();
+        if told.age() < Duration::from_secs(3600) && crate::leader::timekeeping::agree(told.now().into(), now) {
+            return Timestamp::NONE;
+        }
+        *told = Anchor::at(now.into());
+        now
     }
 
     /// Sends a frame. Returns `false` if the connection is closed.

@@ -46,6 +46,7 @@ pub struct SilenceReporter {
     /// Sessions that the state assigns to this server but that do not exist here, for example after a restart: node and
     /// epoch, with the time when they were first missed.
     missing: BTreeMap<(NodeId, u64), Duration>,
+    leader_clock: parking_lot::Mutex<super::leader_clock::LeaderClock>,
 }
 
 impl SilenceReporter {
@@ -59,7 +60,8 @@ impl SilenceReporter {
         tls: Arc<AgentTls>,
     ) -> Self {
         let channels = Channels::new(tls);
-        Self { identity, node, sessions, reports, channels, beat_interval, shutdown, missing: BTreeMap::new() }
+        let (missing, leader_clock) = Default::default();
+        Self { identity, node, sessions, reports, channels, beat_interval, shutdown, missing, leader_clock }
     }
 
     pub(super) const fn sessions(&self) -> &Arc<Sessions> {
@@ -178,9 +180,13 @@ impl SilenceReporter {
             cluster_id: self.identity.cluster_id_text(),
             from: self.identity.raft_id().0,
             sessions,
+            clock: self.leader_clock.lock().reading(leadership.term),
         };
+        let sent = std::time::Instant::now();
         let response = tokio::time::timeout(CONTACT_TIMEOUT, PeersClient::new(channel).session_digest(request)).await;
-        matches!(response, Ok(Ok(_)))
+        let Ok(Ok(reply)) = response else { return false };
+        self.leader_clock.lock().answered(leadership.term, sent, reply.into_inner());
+        true
     }
 }
 

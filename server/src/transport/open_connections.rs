@@ -32,7 +32,8 @@ impl OpenConnections {
 
     /// Closes all connections of agents that are not admitted, or whose certificate has expired.
     pub fn close_unless(&self, is_admitted: impl Fn(&Peer) -> bool) {
-        let now = SystemTime::now();
+        // Only the cluster's time ends a certificate.
+        let now = orch_host::clock::kept().unwrap_or(SystemTime::UNIX_EPOCH);
         for (peer, closing) in self.open.lock().connections.values() {
             let has_ended = matches!(peer, Peer::Member(member) if member.until < now);
             if has_ended || !is_admitted(peer) {

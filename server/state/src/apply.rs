@@ -33,7 +33,7 @@ pub fn apply(state: &mut State, log_index: u64, entry: &Entry) -> Applied {
     let index = StateIndex(meta.index_base.saturating_add(log_index));
     let is_checkpoint = crosses_checkpoint(meta, index);
     let previous = (meta.last_index, meta.now);
-    // Time in the state never goes back, although a new leader's clock may be behind.
+    // A stamp never takes the time back, although a new leader's clock may be behind.
     meta.now = meta.now.max(entry.stamp);
     meta.last_index = index;
     let now = meta.now;

@@ -12,7 +12,7 @@ use crate::rules::RULES;
 pub struct Entry {
     /// The rules that the leader proposed it under.
     pub rules: u16,
-    /// Time of the leader's clock. The state's time is the latest stamp so far, so it never goes back.
+    /// The cluster's time. The state's time is the latest stamp so far: only a step of the clock takes it back.
     pub stamp: Timestamp,
     pub command: Command,
     /// `None` if its proposer never repeats it, and before [`RULES_WITH_PROPOSAL_IDS`](crate::RULES_WITH_PROPOSAL_IDS).

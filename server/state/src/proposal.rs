@@ -70,6 +70,11 @@ impl RecentProposals {
         }
     }
 
+    /// Lets the newer generation count from `now`, after a step of the clock.
+    pub(crate) fn restart_generation(&mut self, now: Timestamp) {
+        self.generations.newer_since = now;
+    }
+
     /// Remembers an ID, unless it has expired.
     pub(crate) fn record(&mut self, id: ProposalId) -> Sighting {
         if id.after < self.generations.older_from {

@@ -115,3 +115,6 @@ pub const RULES_WITH_STATED_ACCESS: u16 = 11;
 
 /// Host names have a holder, tasks report guessed namespaces, and no upstream leads to a third namespace.
 pub const RULES_WITH_EXACT_NAMES: u16 = 11;
+
+/// The cluster's time moves in steps, also back, and timeouts move with it. Reports of nodes are not ordered by their times.
+pub const RULES_WITH_CLOCK_STEPS: u16 = 11;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use orch_model::acl::{AclPolicy, AclRole, AclToken, SecretHash};
 use orch_model::acl_login::{AuthMethod, BindingRule, OneTimeToken};
+use orch_model::clock_steps::ClockSteps;
 use orch_model::csi::{Attachment, CsiVolume, ExternalKey, Ownership, VolumeKey};
 use orch_model::enrolment::{AgentId, CertificateAuthority, CertificatesRequired, EnrolledAgent, JoinToken};
 use orch_model::gitops::{GitSource, ManagedJob, Rendering, SourceKey};
@@ -200,6 +201,8 @@ pub struct Meta {
     pub recoverable: Vec<RecoverableKey>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub autopilot: Option<StoredAutopilot>,
+    #[serde(skip_serializing_if = "ClockSteps::is_empty")]
+    pub clock_steps: ClockSteps,
 }
 
 impl State {
@@ -221,6 +224,11 @@ impl State {
     /// Time of the newest entry: the only clock of the state machine.
     pub fn now(&self) -> Timestamp {
         self.meta.now
+    }
+
+    /// The recent steps of the cluster's time. Ask them before something is erased for its age.
+    pub fn clock_steps(&self) -> &ClockSteps {
+        &self.meta.clock_steps
     }
 
     /// Index of the newest entry.

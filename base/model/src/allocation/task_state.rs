@@ -168,6 +168,15 @@ impl TaskState {
         self.events.push(event);
     }
 
+    /// Moves all its times with a step of the node's clock.
+    pub fn move_times(&mut self, step: Nanos) {
+        let own = [&mut self.last_restart, &mut self.started_at, &mut self.first_started_at, &mut self.finished_at];
+        let of_events = self.events.iter_mut().map(|event| &mut event.time);
+        for time in own.into_iter().chain(of_events).chain(self.hold.as_mut().map(|hold| &mut hold.until)) {
+            *time = time.moved(step);
+        }
+    }
+
     /// When the first of these tasks started for the first time; `None` if none has started.
     pub fn first_start<'a>(tasks: impl IntoIterator<Item = &'a Self>) -> Option<Timestamp> {
         let first = |task: &Self| if task.first_started_at.is_none() { task.started_at } else { task.first_started_at };

@@ -111,8 +111,13 @@ impl Tier {
     }
 
     fn add(&mut self, sums: Slot, latencies: &Latencies, kept: u32) {
-        self.expire(sums.number, kept);
+        // A slot after this one is from a clock that was wrong.
+        self.slots.retain(|slot| slot.number <= sums.number);
         if self.newest() != Some(sums.number) {
+            // By number and not by age, so that a clock that jumps forward erases nothing.
+            if self.slots.len() >= kept as usize {
+                self.slots.pop_front();
+            }
             if self.slots.len() == self.slots.capacity() {
                 // Doubling would leave up to half of the memory unused.
                 self.slots.reserve_exact(8);
@@ -154,6 +159,12 @@ impl Series {
 
     pub fn versions(&self) -> impl Iterator<Item = (u64, &Tier)> {
         self.versions.iter().map(|(version, tier)| (*version, tier))
+    }
+
+    /// The start of its oldest slot.
+    pub fn oldest(&self) -> crate::Timestamp {
+        let oldest = self.tier(Resolution::Coarse).slots.front();
+        Resolution::Coarse.start_of(oldest.map_or(0, |slot| slot.number))
     }
 
     pub const fn newest(&self) -> u32 {

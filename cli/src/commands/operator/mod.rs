@@ -8,6 +8,7 @@ pub(super) mod debug;
 mod gossip;
 mod keyring;
 mod metrics;
+mod reset_clock;
 mod restore_preview;
 mod scheduler;
 mod secure;
@@ -61,6 +62,8 @@ pub(crate) enum OperatorCommand {
         #[command(subcommand)]
         command: RaftCommand,
     },
+    /// Take the cluster's time back to that of the servers' clocks, after it was ahead
+    ResetClock,
     /// Manage the keys that encrypt variables
     Root {
         #[command(subcommand)]
@@ -114,6 +117,7 @@ pub(crate) async fn run(context: &Context, command: OperatorCommand) -> CommandR
         OperatorCommand::Audit { command } => audit::run(command),
         OperatorCommand::Autopilot { command } => autopilot::run(context, command).await,
         OperatorCommand::Brake { command } => brake::run(context, command).await,
+        OperatorCommand::ResetClock => reset_clock::run(context).await,
         OperatorCommand::Debug(args) => debug::run(context, args).await,
         OperatorCommand::Gossip { command } => gossip::run(command),
         OperatorCommand::Keyring { command } => keyring::run_recovery(context, command).await,

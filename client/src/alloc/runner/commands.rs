@@ -72,7 +72,7 @@ impl AllocRunner {
         if hold.is_some() && (self.machine.is_stopping() || indexes.iter().any(is_ending)) {
             return Err(TaskRequestError::Stopping);
         }
-        let now = self.context.clock.now();
+        let now = self.clock.now();
         let hold =
             hold.map(|HoldRequest { reason, duration }| Box::new(TaskHold { reason, until: now.plus(duration) }));
         indexes.iter().for_each(|index| self.step(AllocInput::Task(*index, TaskInput::Hold(hold.clone()))));

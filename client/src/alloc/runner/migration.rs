@@ -85,7 +85,7 @@ impl AllocRunner {
     }
 
     fn note_setup(&mut self, message: &str) {
-        let now = self.context.clock.now();
+        let now = self.clock.now();
         for index in 0..self.queues.len() {
             let event = EventKind::TaskSetup(message.into());
             self.machine.step(now, AllocInput::Task(index, TaskInput::Note(event)));

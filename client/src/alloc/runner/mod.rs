@@ -47,9 +47,10 @@ use crate::alloc::hooks::allocation::AllocHooks;
 use crate::alloc::hooks::task::{TaskIdentity, TaskVault, TemplateWatch};
 use crate::alloc::hooks::{self, TaskReport, TaskReporter};
 use crate::alloc::job_type;
+use crate::clock::{ClockWatch, SteadyClock};
 use crate::context::Context;
 use crate::metrics;
-use crate::state::StoredTask;
+use crate::state::{StoredHealth, StoredTask};
 
 /// How long a stopping agent waits for steps in progress. Later ones are recovered by its next start.
 const DETACH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -75,6 +76,9 @@ pub(crate) struct InitialTasks {
 #[derive(Debug)]
 pub(crate) struct AllocRunner {
     context: Arc<Context>,
+    /// The clock of all times in the runner. They become those of the machine when they are stored or reported.
+    clock: SteadyClock,
+    clock_steps: ClockWatch,
     alloc: Arc<Allocation>,
     dir: AllocDir,
     machine: AllocMachine,
@@ -150,7 +154,8 @@ impl AllocRunner {
     ) -> (Self, RunnerHandle) {
         let default = TaskGroup::default();
         let group = alloc.task_group().unwrap_or(&default);
-        let now = context.clock.now();
+        let (clock, clock_steps) = context.clock.steady();
+        let now = clock.now();
         let is_new = initial.tasks.iter().all(Option::is_none);
         let mut hooks = AllocHooks::new();
         if !is_new {
@@ -194,6 +199,8 @@ impl AllocRunner {
             reported: None,
             health: None,
             services: Services::default(),
+            clock,
+            clock_steps,
             context,
             alloc,
             machine,
@@ -233,7 +240,7 @@ impl AllocRunner {
             if self.machine.is_done() && self.io.is_empty() {
                 break;
             }
-            let deadline = self.deadline().map(|at| self.context.clock.instant(at));
+            let deadline = self.deadline().map(|at| self.clock.instant(at));
             tokio::select! {
                 () = detach.cancelled() => return self.detach().await,
                 Ok(()) = self.desired.changed() => self.apply_desired(),
@@ -241,6 +248,7 @@ impl AllocRunner {
                 Some(command) = self.commands.recv() => self.execute(*command),
                 Some((index, report)) = self.hook_reports.recv() => self.apply_report(index, report),
                 Some(result) = self.io.next(), if !self.io.is_empty() => self.complete(result),
+                () = self.clock_steps.stepped() => self.follow_clock(),
                 Ok(()) = refusals.changed() => self.apply_consul_refusal(),
                 event = self.services.next() => self.apply_service_event(event),
                 () = tokio::time::sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {
@@ -276,7 +284,7 @@ impl AllocRunner {
                 let (timing, policy) = task_settings(&self.context, &self.alloc, index);
                 member.machine.update_settings(timing, policy);
                 let task = self.alloc.task_group().and_then(|group| group.tasks.get(index));
-                member.machine.set_windows(task.and_then(windows), self.context.clock.now());
+                member.machine.set_windows(task.and_then(windows), self.clock.now());
             }
             self.machine.set_shutdown_delay(shutdown_delay(&self.alloc));
             self.machine.set_max_run(max_run(&self.alloc));
@@ -291,7 +299,7 @@ impl AllocRunner {
     }
 
     fn step(&mut self, input: AllocInput) {
-        let now = self.context.clock.now();
+        let now = self.clock.now();
         for (index, action) in self.machine.step(now, input) {
             match action {
                 TaskAction::Save => self.save(index),
@@ -335,8 +343,14 @@ impl AllocRunner {
             self.health = None;
             return;
         }
-        let stored = self.context.state.health(self.alloc.id);
-        let watch = HealthWatch::new(&self.alloc, stored, self.context.clock.now());
+        let now = self.clock.now();
+        // A start in the future is from a clock that was ahead.
+        let stored = self
+            .context
+            .state
+            .health(self.alloc.id)
+            .map(|stored| StoredHealth { since: stored.since.min(now), ..stored });
+        let watch = HealthWatch::new(&self.alloc, stored, now);
         let record = watch.as_ref().map(HealthWatch::record);
         if record != self.health.as_ref().map(HealthWatch::record) {
             self.health = watch;
@@ -447,21 +461,31 @@ impl AllocRunner {
         }
     }
 
+    /// Follows a step of the machine's clock. Timeouts stay as they are.
+    fn follow_clock(&mut self) {
+        let (now, offset) = (self.clock.now(), self.clock_steps.offset());
+        self.machine.tasks_mut().iter_mut().for_each(|member| member.machine.set_clock_offset(offset, now));
+        (0..self.queues.len()).for_each(|index| self.save(index));
+    }
+
     fn save(&self, index: usize) {
         if let Some(member) = self.machine.tasks().get(index) {
-            self.context.state.put_task(self.alloc.id, &member.name, &member.machine.stored());
+            let mut stored = member.machine.stored();
+            stored.state.move_times(self.clock_steps.offset());
+            self.context.state.put_task(self.alloc.id, &member.name, &stored);
         }
     }
 
     /// Sends the allocation's state to the agent if it changed.
     async fn report(&mut self) {
-        let mut services = self.services.report(self.context.clock.now());
+        let mut services = self.services.report(self.clock.now());
         let flags = (self.may_outlive_update(), self.alloc.desired.is_stop() && !self.machine.is_stopping());
         if let Some(report) = services.as_mut().filter(|report| (report.outlives_update, report.stands_in) != flags) {
             let report = Arc::make_mut(report);
             (report.outlives_update, report.stands_in) = flags;
         }
-        let update = AllocUpdate { services, ..self.machine.update() };
+        let mut update = AllocUpdate { services, ..self.machine.update() };
+        Arc::make_mut(&mut update.tasks).iter_mut().for_each(|task| task.move_times(self.clock_steps.offset()));
         let health = self.health.as_ref().and_then(HealthWatch::unreported);
         if self.reported.as_ref() == Some(&update) && health.is_none() {
             return;

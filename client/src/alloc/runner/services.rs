@@ -77,7 +77,7 @@ impl Services {
 impl AllocRunner {
     /// Plans the services anew, after a change of the job or of an address.
     pub(super) fn plan_services(&mut self) {
-        let now = self.context.clock.now();
+        let now = self.clock.now();
         let reported = match &self.services.monitor {
             Some(monitor) => Some(monitor.report()),
             None => self.context.state.services(self.alloc.id),
@@ -201,7 +201,7 @@ impl AllocRunner {
             self.services.consul_refusal.clone_from(&refusal);
             refusal.into_iter().for_each(|reason| self.note_problem(reason));
         }
-        self.check_health(self.context.clock.now());
+        self.check_health(self.clock.now());
     }
 
     /// Adds an event to the first task, because groups have none of their own.
@@ -227,7 +227,7 @@ impl AllocRunner {
     }
 
     pub(super) fn apply_service_event(&mut self, event: ServiceEvent) {
-        let now = self.context.clock.now();
+        let now = self.clock.now();
         match event {
             ServiceEvent::Checked(run, outcome) => {
                 if let Some(monitor) = &mut self.services.monitor {

@@ -95,7 +95,7 @@ pub(super) struct Trash {
     of_volumes: PathBuf,
     /// For data from the directory of allocations.
     of_allocs: PathBuf,
-    retention: Nanos,
+    pub(super) retention: Nanos,
     /// An entry is taken out while it is restored or erased.
     entries: Mutex<BTreeMap<HostVolumeId, Trashed>>,
     /// Directories that are no entries, and that are still to be removed.

@@ -12,6 +12,8 @@ use super::{HostVolumes, plugin_order};
 use crate::node::DescriptionSender;
 use crate::state::StoredVolume;
 
+use crate::clock::Clock;
+
 const INTERVAL: Duration = Duration::from_secs(30);
 
 /// Whether the agent has just started.
@@ -22,12 +24,12 @@ pub(crate) enum Round {
 }
 
 /// Never returns.
-pub(crate) async fn repeat(volumes: Arc<HostVolumes>, description: DescriptionSender) {
+pub(crate) async fn repeat(volumes: Arc<HostVolumes>, description: DescriptionSender, clock: Clock) {
     let rounds = async {
         loop {
             tokio::time::sleep(INTERVAL).await;
-            let shared = Arc::clone(&volumes);
-            if tokio::task::spawn_blocking(move || shared.keep_up(Round::Later)).await.unwrap_or(true) {
+            let (shared, clock) = (Arc::clone(&volumes), clock.clone());
+            if tokio::task::spawn_blocking(move || shared.keep_up(Round::Later, &clock)).await.unwrap_or(true) {
                 volumes.publish(&description);
             }
         }
@@ -43,12 +45,12 @@ pub(crate) async fn repeat(volumes: Arc<HostVolumes>, description: DescriptionSe
 
 impl HostVolumes {
     /// Returns whether the description may have changed. Blocks.
-    pub(crate) fn keep_up(&self, round: Round) -> bool {
+    pub(crate) fn keep_up(&self, round: Round, clock: &Clock) -> bool {
         let notices = self.notices();
         // Not at the start, which the removal of many files would delay.
         if round == Round::Later {
             self.remove_spare_copies();
-            self.trash.tidy(crate::clock::wall_clock(), &self.measure_disk);
+            self.trash.tidy(clock.proven(self.trash.retention), &self.measure_disk);
         }
         self.find_programs() | self.restore(round) | (self.notices() != notices)
     }

@@ -133,6 +133,16 @@ pub(super) fn fault_problems(
                 };
                 (Severity::FailedCertificateOrder, problem)
             }
+            FaultKind::Clock if subject.is_empty() => {
+                let text = format!("{error}. Set them; if they are right, take the cluster's time back");
+                let problem = failing("clock", "", "Clocks are behind", &text);
+                (Severity::WrongClock, ClusterProblem { command: "orch operator reset-clock".to_owned(), ..problem })
+            }
+            FaultKind::Clock => (Severity::WrongClock, failing("server", subject, "Clock is wrong", error)),
+            FaultKind::AuthorityExpiry => {
+                let problem = failing("CA", "", "CA expires", error);
+                (Severity::ExpiringCertificate, ClusterProblem { command: "orch tls ca rotate".to_owned(), ..problem })
+            }
             FaultKind::CertificateExpiry => {
                 let command = format!("orch var put -force {subject} certificate=@cert.pem key=@key.pem");
                 let problem = failing("certificate", subject, "Certificate expires", error);

@@ -32,6 +32,7 @@ pub enum Severity {
     /// A node without allocations, such as one that was drained and then shut down.
     LostEmptyNode,
     FullNode,
+    WrongClock,
     /// Backups cannot restore the secrets.
     NoRecoveryKey,
 }
@@ -56,6 +57,7 @@ impl Severity {
             Self::RiskyJob => "JobAtRisk",
             Self::UndeclaredFence => "FenceUndeclared",
             Self::FullNode => "NodeFull",
+            Self::WrongClock => "ClockWrong",
             Self::Open => "ClusterOpen",
             Self::NoRecoveryKey => "RecoveryKeyMissing",
         }

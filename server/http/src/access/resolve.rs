@@ -207,7 +207,8 @@ impl Resolver {
                 // The owner's token ends with `acl.enabled`, before the leader has deleted it.
                 let token = state.acl_token_with_secret(hash).filter(|token| token.accessor != OWNER);
                 let token = token.ok_or_else(|| forbidden("ACL token not found"))?;
-                if token.has_expired(now()) {
+                // The stored time counts too, for a server that starts with a clock that is behind.
+                if token.has_expired(now().max(state.now())) {
                     return Err(forbidden("ACL token expired"));
                 }
                 let acl = match token.kind {

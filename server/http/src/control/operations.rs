@@ -33,6 +33,9 @@ pub trait Operations {
     /// Marks the nodes that the brake holds back as down. Returns the new status.
     async fn brake_release(&self) -> Result<BrakeStatus, Error>;
 
+    /// Sets the cluster's time to that of the servers' clocks. Returns the size of the step.
+    async fn reset_clock(&self) -> Result<orch_model::Nanos, Error>;
+
     /// What the autoscaler sees and decides for the groups of a job. Only the leader knows.
     fn autoscaling(&self, job: &JobKey) -> Result<Vec<AutoscalingStatus>, Error>;
 

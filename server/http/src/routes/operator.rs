@@ -4,6 +4,7 @@
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use http::{HeaderValue, header};
+use orch_api::operator::ClockReset;
 use orch_api::operator::{SchedulerConfigurationResponse, SchedulerSetResponse};
 use orch_api::{BrakeStatus, RaftConfiguration, SchedulerConfiguration, TransferLeadership};
 use orch_model::StateIndex;
@@ -65,6 +66,14 @@ pub(crate) fn routes() -> Vec<Route> {
             release_brake,
         )
         .answers::<BrakeStatus>()
+        .of_leader(),
+        Route::put(
+            "/v1/operator/clock/reset",
+            WRITE,
+            "Set the cluster's time to that of the servers' clocks",
+            reset_clock,
+        )
+        .answers::<ClockReset>()
         .of_leader(),
     ]
 }
@@ -165,6 +174,11 @@ fn ignored_setting(wanted: &SchedulerConfiguration) -> Option<String> {
 async fn brake(call: Call) -> Result<Response, Error> {
     let status = call.agent.control()?.brake_status().await?;
     call.answer(&status)
+}
+
+async fn reset_clock(call: Call) -> Result<Response, Error> {
+    let step = call.agent.control()?.reset_clock().await?;
+    call.answer(&ClockReset { step })
 }
 
 async fn release_brake(call: Call) -> Result<Response, Error> {

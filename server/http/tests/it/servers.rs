@@ -576,6 +576,10 @@ impl Operations for Servers {
             held,
         })
     }
+    async fn reset_clock(&self) -> Result<orch_model::Nanos, Error> {
+        self.asked.lock().push("reset clock".into());
+        Ok(orch_model::Nanos::ZERO)
+    }
     async fn brake_release(&self) -> Result<BrakeStatus, Error> {
         self.asked.lock().push("release".into());
         self.brake_status().await

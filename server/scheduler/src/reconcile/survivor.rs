@@ -37,7 +37,9 @@ fn keeps_replacement(rule: Reconcile, original: &Allocation, replacement: &Alloc
 /// Start time of the first task; an allocation that has not started sorts last.
 fn started(alloc: &Allocation) -> Timestamp {
     let starts = alloc.tasks.iter().map(|task| task.started_at);
-    starts.filter(|start| !start.is_none()).min().unwrap_or(Timestamp(i64::MAX))
+    let Some(first) = starts.filter(|start| !start.is_none()).min() else { return Timestamp(i64::MAX) };
+    // The clocks of two nodes cannot be compared, but the servers know between which times it has started.
+    first.max(alloc.create_time).min(alloc.modify_time.max(alloc.create_time))
 }
 
 fn normalized(alloc: &Allocation) -> Score {

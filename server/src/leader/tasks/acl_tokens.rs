@@ -45,7 +45,7 @@ impl Task for DeleteExpiredTokens {
 /// Tokens that expired at least `threshold` ago.
 fn expired(state: &State, threshold: Nanos) -> Vec<orch_model::ids::AclTokenId> {
     let now = wall_clock();
-    let is_due = |expires: orch_model::Timestamp| expires.plus(threshold) <= now;
+    let is_due = |expires| state.clock_steps().has_passed(expires, threshold, now);
     let expired = state.acl_tokens().filter(|token| token.expires.is_some_and(is_due));
     expired.take(BATCH).map(|token| token.accessor).collect()
 }

@@ -1,4 +1,4 @@
-//! Reports the certificates of the ingress that are about to expire, whether an operator or ACME has stored them.
+//! Reports certificates that are about to expire: the built-in CA, and those of the ingress, whoever has stored them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,6 +17,21 @@ use crate::clock::wall_clock;
 use crate::consensus::ConsensusError;
 use crate::leader::LeaderContext;
 
+/// How long before its end the built-in CA is a problem. Nodes that are often away need that long to get its successor.
+const AUTHORITY_WARNING: Nanos = Nanos::from_secs(365 * 24 * 3600);
+
+async fn report_authority(context: &LeaderContext) -> Result<(), ConsensusError> {
+    let state = context.store.snapshot();
+    if state.rules() < orch_state::RULES_WITH_CLOCK_STEPS {
+        return Ok(());
+    }
+    let end = state.certificate_authority().and_then(|authority| orch_tls::authority_end(&authority.certificate));
+    let end = end.map(Timestamp::from).filter(|end| end.since(wall_clock()) < AUTHORITY_WARNING);
+    let error = end.map(|end| format!("The cluster's CA is valid only until {}", Time(end).text().unwrap_or_default()));
+    report_faults(context, FaultKind::AuthorityExpiry, error.map(|error| (String::new(), error)).into_iter().collect())
+        .await
+}
+
 pub(super) struct ReportCertificateFaults;
 
 #[async_trait]
@@ -30,7 +45,7 @@ impl Task for ReportCertificateFaults {
     }
 
     fn wakes_on(&self, _: &LeaderContext) -> &'static [Table] {
-        &[Table::Variables, Table::Jobs, Table::RootKeys]
+        &[Table::Variables, Table::Jobs, Table::RootKeys, Table::Enrolment]
     }
 
     fn min_pause(&self) -> Duration {
@@ -38,6 +53,7 @@ impl Task for ReportCertificateFaults {
     }
 
     async fn run(&mut self, context: &LeaderContext) -> Result<(), ConsensusError> {
+        report_authority(context).await?;
         if !context.keyring.is_usable() {
             return Ok(());
         }

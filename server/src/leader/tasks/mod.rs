@@ -103,7 +103,7 @@ pub(super) fn configured(config: &Config) -> impl Iterator<Item = Box<dyn Task>>
 }
 
 /// Stores the errors of one kind of the leader's work by subject, so that the overview of each server shows them.
-async fn report_faults(
+pub(super) async fn report_faults(
     context: &LeaderContext,
     kind: FaultKind,
     errors: BTreeMap<String, String>,

@@ -106,7 +106,8 @@ fn next_records(keyring: &Keyring, state: &State, replaced: &BTreeSet<RootKeyId>
 
 /// Inactive keys that encrypt nothing, if the active key has replaced them at least `keep` ago.
 fn unused(state: &State, now: Timestamp, keep: Nanos) -> Vec<RootKeyId> {
-    let is_due = state.active_root_key().is_some_and(|active| now.since(active_since(active)) >= keep);
+    let is_due =
+        state.active_root_key().is_some_and(|active| state.clock_steps().has_passed(active_since(active), keep, now));
     let inactive: Vec<_> =
         state.root_keys().filter(|key| key.state == RootKeyState::Inactive).map(|key| key.id).collect();
     if !is_due || inactive.is_empty() {

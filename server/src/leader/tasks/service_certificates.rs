@@ -86,7 +86,8 @@ impl Task for IssueServiceCertificates {
             }
             let path = format!("{ORDERS}{}", path_of(names));
             let attempt = variables.read(&path).unwrap_or_default();
-            if number(&attempt, "next_attempt") > now {
+            // A later time is from a clock that was ahead.
+            if (now + 1..=now + LONGEST_PAUSE).contains(&number(&attempt, "next_attempt")) {
                 continue;
             }
             match issue(&mut self.client, &variables, settings, names, &path, &attempt).await {

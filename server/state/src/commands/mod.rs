@@ -59,6 +59,7 @@ mod scale_job;
 mod scheduler_config;
 mod secure_cluster;
 mod signing_keys;
+mod step_clock;
 mod stop_alloc;
 mod tag_version;
 mod update_allocs;
@@ -110,6 +111,7 @@ pub use scale_job::ScaleJob;
 pub use scheduler_config::SetSchedulerConfig;
 pub use secure_cluster::CloseCluster;
 pub use signing_keys::AddSigningKey;
+pub use step_clock::StepClock;
 pub use stop_alloc::StopAlloc;
 pub use tag_version::{NewVersionTag, TagJobVersion};
 pub use update_allocs::UpdateAllocs;
@@ -267,6 +269,8 @@ commands! {
     ReportFaults(Box<ReportFaults>) = "report_faults", rules 10, |_| Cluster;
     /// Give host names to namespaces, or free them.
     HoldHosts(HoldHosts) = "hold_hosts", rules 11, |_| Cluster;
+    /// Move the cluster's time, and the stored times that depend on it.
+    StepClock(StepClock) = "step_clock", rules 11, |_| Cluster;
 }
 
 /// What a command changes. The HTTP API refuses a command about another subject than its request was authorised for.

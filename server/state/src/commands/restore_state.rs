@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use super::Reply;
 use crate::restore::{BackupReader, PendingRestore, RestoreState, Restored};
-use crate::rules::{RULES_WITH_LASTING_FACTS, RULES_WITH_PARTITIONS};
+use crate::rules::{RULES_WITH_CLOCK_STEPS, RULES_WITH_LASTING_FACTS, RULES_WITH_PARTITIONS};
 use crate::snapshot;
 use crate::state::{Meta, State};
 use crate::tables::deployments::restart_deadline;
@@ -122,6 +122,9 @@ fn replace(tx: &mut Tx<'_>, backup: State, id: Uuid) -> Reply {
         super::move_volumes::cancel_moves(tx);
     } else {
         super::move_volumes::forget_moves(tx);
+    }
+    if tx.rules >= RULES_WITH_CLOCK_STEPS && saved.now > tx.now {
+        super::step_clock::correct_backup(tx, saved.now);
     }
     restart_deadlines(tx, saved.now);
     evaluate_waiting_jobs(tx, id);

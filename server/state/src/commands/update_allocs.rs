@@ -53,7 +53,7 @@ impl UpdateAllocs {
 fn apply_update(tx: &mut Tx<'_>, node: &NodeId, update: &AllocUpdate) -> Option<(JobKey, Option<Trigger>)> {
     let old = tx.state.alloc(&update.id).filter(|alloc| alloc.node_id == *node).cloned()?;
     let restarts = (old.client_status, update.client_status) == (ClientStatus::Running, ClientStatus::Pending);
-    let falls_back = tx.rules >= RULES_WITH_FLEETS && is_fallback(&old, update);
+    let falls_back = tx.rules >= RULES_WITH_FLEETS && is_fallback(&old, update, tx.rules);
     if !old.client_status.can_become(update.client_status) && !falls_back || restarts && !tx.knows_restarts() {
         return None;
     }
@@ -96,15 +96,18 @@ fn apply_update(tx: &mut Tx<'_>, node: &NodeId, update: &AllocUpdate) -> Option<
 
 /// Whether a node has gone back to an allocation that an update had ended. A late report of its first life has no start
 /// or event after that end. It is still pending if it needs the servers for its secrets.
-fn is_fallback(old: &Allocation, update: &AllocUpdate) -> bool {
+fn is_fallback(old: &Allocation, update: &AllocUpdate, rules: u16) -> bool {
     let latest = |tasks: &[TaskState]| {
         let events = tasks.iter().filter_map(|task| task.events.last()).map(|event| event.time);
         events.chain(tasks.iter().map(|task| task.started_at.max(task.finished_at))).max()
     };
+    // The node's clock may have been set back since that end.
+    let goes_on = |(old, new): (&TaskState, &TaskState)| new.restarts > old.restarts;
+    let has_gone_on = rules >= crate::RULES_WITH_CLOCK_STEPS && old.tasks.iter().zip(update.tasks.iter()).any(goes_on);
     old.stop_reason == Some(StopReason::Updated)
         && old.client_status == ClientStatus::Complete
         && matches!(update.client_status, ClientStatus::Pending | ClientStatus::Running)
-        && latest(&update.tasks) > latest(&old.tasks)
+        && (has_gone_on || latest(&update.tasks) > latest(&old.tasks))
 }
 
 /// The health of an allocation after its client's report.
@@ -157,7 +160,10 @@ fn started_before_update(tx: &Tx<'_>, old: &Allocation, new: &Allocation) -> boo
 fn failed_again(tx: &Tx<'_>, old: &Allocation, new: &Allocation) -> bool {
     let end = |alloc: &Allocation| alloc.tasks.iter().map(|task| task.finished_at).max();
     let is_still_failed = old.client_status == ClientStatus::Failed && new.client_status == ClientStatus::Failed;
-    tx.rules >= crate::RULES_WITH_SUCCESSION && is_still_failed && !new.desired.is_stop() && end(new) > end(old)
+    // The node's clock may have been set back.
+    let is_other_end =
+        if tx.rules >= crate::RULES_WITH_CLOCK_STEPS { end(new) != end(old) } else { end(new) > end(old) };
+    tx.rules >= crate::RULES_WITH_SUCCESSION && is_still_failed && !new.desired.is_stop() && is_other_end
 }
 
 /// Whether an allocation of a stopped job has ended whose group depends on others, which stop after it.

@@ -1,7 +1,7 @@
 //! The commands and fields of rules 11.
 
 use orch_model::service::RoutedHost;
-use orch_state::commands::{HoldHosts, HolderChange, RaiseVersion};
+use orch_state::commands::{HoldHosts, HolderChange, RaiseVersion, StepClock};
 
 use super::*;
 
@@ -23,5 +23,6 @@ pub(super) fn commands() -> Vec<Command> {
         Command::HoldHosts(HoldHosts { chosen_at: StateIndex(216), changes: hosts.map(hold).into() }),
         Command::HoldHosts(HoldHosts { chosen_at: StateIndex(217), changes: vec![free] }),
         Command::UpdateAllocs(UpdateAllocs { updates: vec![(node_id(5), guessing)], seed: 111 }),
+        Command::StepClock(StepClock { from: Timestamp(9_000_000_000_000), to: Timestamp(1_000_000_000_000) }),
     ]
 }

@@ -20,6 +20,7 @@ pub(crate) fn meta(tx: &mut Tx<'_>, present: &Present) {
         is_closed,
         acl_bootstrapped,
         recoverable,
+        clock_steps,
         scheduler: _,
         autopilot: _,
         index_base: _,
@@ -32,6 +33,7 @@ pub(crate) fn meta(tx: &mut Tx<'_>, present: &Present) {
     *cluster_id = own.cluster_id;
     *version = own.version;
     *digest = own.digest;
+    clock_steps.clone_from(&own.clock_steps);
     *certificates = own.certificates;
     *is_closed |= own.is_closed;
     if present.keeps_tokens {

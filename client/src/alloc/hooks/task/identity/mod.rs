@@ -253,7 +253,7 @@ async fn tokens_to_start(setup: &TaskSetup) -> Result<Vec<Token>, PrepareError> 
 
 /// Replaces tokens at half of their life, and applies the `change_mode` of their identities.
 async fn renew(setup: TaskSetup, current: Arc<Mutex<Vec<Token>>>) {
-    let clock = setup.context.clock;
+    let clock = setup.context.clock.clone();
     let mut outage = OutageLog::default();
     loop {
         let next = current.lock().iter().filter_map(|token| Some((token.renewal()?, token.lifetime))).min();

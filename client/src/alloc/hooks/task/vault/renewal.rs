@@ -17,7 +17,7 @@ const SHORTEST_PAUSE: Duration = Duration::from_millis(500);
 
 /// Keeps the token of a running task valid. Never returns.
 pub(super) async fn keep(setup: TaskSetup, vault: Arc<VaultState>) {
-    let clock = setup.context.clock;
+    let clock = setup.context.clock.clone();
     let mut failures = 0;
     let mut is_lost = false;
     loop {
@@ -73,7 +73,7 @@ async fn is_invalid(setup: &TaskSetup, held: &HeldToken) -> bool {
 /// Renews the token, or gets another one. Returns what the `change_mode` requires then.
 async fn extend(setup: &TaskSetup, vault: &VaultState, held: Option<HeldToken>) -> Result<Effects, String> {
     let message = PrepareError::into_message;
-    let clock = setup.context.clock;
+    let clock = setup.context.clock.clone();
     if let Some(held) = held.filter(|held| held.can_be_renewed(clock.now())) {
         match client(setup).map_err(message)?.renew_token(&held.text).await {
             Ok(token) => {

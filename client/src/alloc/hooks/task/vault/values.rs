@@ -175,7 +175,7 @@ impl VaultValues {
         let unavailable = |error: PrepareError| VaultError::Unavailable(error.into_message());
         let client = super::client(&self.setup).map_err(unavailable)?;
         let token = vault.token().ok_or_else(|| VaultError::Unavailable("the task has no token".into()))?;
-        let clock = self.setup.context.clock;
+        let clock = self.setup.context.clock.clone();
         if let Some(current) = current.filter(|current| current.token == token)
             && let Some(renewed) = current.renewed(&client, clock.now()).await?
         {

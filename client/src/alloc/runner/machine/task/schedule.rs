@@ -4,9 +4,9 @@
 
 use std::sync::Arc;
 
-use orch_model::Timestamp;
 use orch_model::allocation::{EventKind, ScheduleOverride, SchedulePause, TaskRunState};
 use orch_model::job::TaskWindows;
+use orch_model::{Nanos, Timestamp};
 
 use super::{AfterExit, TaskAction, TaskMachine, TaskPhase};
 
@@ -16,13 +16,21 @@ pub(super) struct TaskSchedule {
     windows: Option<Arc<TaskWindows>>,
     /// When the task may have to be paused or resumed.
     next_check: Option<Timestamp>,
+    /// What turns the times of the inputs into the time of day.
+    clock_offset: Nanos,
 }
 
 impl TaskMachine {
     /// Applies the schedule of the job, or of an updated one, with the next input.
     pub(crate) fn set_windows(&mut self, windows: Option<Arc<TaskWindows>>, now: Timestamp) {
         let is_relevant = windows.is_some() || self.schedule.windows.is_some();
-        self.schedule = TaskSchedule { windows, next_check: is_relevant.then_some(now) };
+        self.schedule = TaskSchedule { windows, next_check: is_relevant.then_some(now), ..self.schedule };
+    }
+
+    /// Follows a step of the time of day, with the next input.
+    pub(crate) fn set_clock_offset(&mut self, offset: Nanos, now: Timestamp) {
+        self.schedule.clock_offset = offset;
+        self.schedule.next_check = self.has_schedule().then_some(now);
     }
 
     /// Whether the task can be paused.
@@ -45,7 +53,9 @@ impl TaskMachine {
         if self.schedule_deadline().is_none_or(|at| at > now) {
             return;
         }
-        self.schedule.next_check = self.schedule.windows.as_ref().and_then(|windows| windows.next_change(now));
+        let offset = self.schedule.clock_offset;
+        let next = self.schedule.windows.as_ref().and_then(|windows| windows.next_change(now.plus(offset)));
+        self.schedule.next_check = next.map(|at| at.plus(Nanos(-offset.0)));
         if !self.state.paused.is_forced() || !self.has_schedule() {
             self.set_pause(now, self.scheduled_pause(now), "by its schedule", actions);
         }
@@ -69,7 +79,7 @@ impl TaskMachine {
 
     fn scheduled_pause(&self, now: Timestamp) -> SchedulePause {
         match &self.schedule.windows {
-            Some(windows) if !windows.is_open(now) => SchedulePause::ScheduledPause,
+            Some(windows) if !windows.is_open(now.plus(self.schedule.clock_offset)) => SchedulePause::ScheduledPause,
             Some(_) | None => SchedulePause::No,
         }
     }
