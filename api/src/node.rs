@@ -89,6 +89,9 @@ pub struct Node {
     /// Always false.
     #[json(rename = "GCVolumesOnNodeGC")]
     pub gc_volumes_on_node_gc: bool,
+    /// What is wrong with its machine, the worst first.
+    #[json(omit_empty)]
+    pub conditions: Vec<NodeCondition>,
     /// Index of its registration.
     pub create_index: u64,
     /// Index of its last change.
@@ -489,4 +492,19 @@ pub struct NodeUpdateResponse {
     pub known_leader: bool,
     /// Always empty.
     pub next_token: String,
+}
+
+/// Something that is wrong with the machine of a node.
+#[derive(Debug, Clone, PartialEq, Eq, GoJson)]
+pub struct NodeCondition {
+    /// `disk_full`, `disk_low`, `wrong_clock` or `unenforced`.
+    pub kind: String,
+    /// What is wrong, as a sentence.
+    pub text: String,
+}
+
+impl NodeCondition {
+    pub(crate) fn of(condition: &orch_model::node::NodeCondition) -> Self {
+        Self { kind: condition.kind.as_str().to_owned(), text: condition.text.clone() }
+    }
 }

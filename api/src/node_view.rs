@@ -89,6 +89,7 @@ impl Node {
             node_max_allocs: u64::from(described.max_allocs),
             identity_signing_key_id: String::new(),
             gc_volumes_on_node_gc: false,
+            conditions: described.conditions.iter().map(crate::node::NodeCondition::of).collect(),
             create_index: create_index.0,
             modify_index: modify_index.0,
         }

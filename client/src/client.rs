@@ -30,6 +30,7 @@ use crate::log_archive::LogArchive;
 use crate::loops::Loops;
 use crate::metrics;
 use crate::networks::Networks;
+use crate::node::conditions::Conditions;
 use crate::node::consul::ConsulWorkloads;
 use crate::node::copies::{self, Instance};
 use crate::node::cores::Cores;
@@ -91,6 +92,8 @@ impl Client {
         volumes.describe(&mut node);
         node.csi_plugins = orch_csi::Plugins::built_in();
         fingerprint::add_fast_drivers(&drivers, clock.clone(), &mut node).await;
+        let mut conditions = Conditions::new(&config, clock.clone());
+        conditions.describe(&mut node);
         let devices = Devices::new(config.devices.clone());
         node.resources.devices = devices::first(&devices).await;
         info!(node_id = %identity.node_id, name = node.name, "client initialized");
@@ -188,7 +191,7 @@ impl Client {
         let event_loop = EventLoop::new(Arc::clone(&context), channels, registry.clone(), stored, rebooted);
         let channels = HandleChannels { requests, servers: servers_receiver, discovered_servers, description };
         let handle = Handle::new(Arc::clone(&context), registry.clone(), channels, router, leaving);
-        Ok((handle, Service { context, event_loop, session, registry }))
+        Ok((handle, Service { context, event_loop, session, registry, conditions }))
     }
 }
 
@@ -199,6 +202,7 @@ pub struct Service {
     event_loop: EventLoop,
     session: Session,
     registry: Registry,
+    conditions: Conditions,
 }
 
 impl Service {
@@ -212,13 +216,14 @@ impl Service {
     }
 
     async fn run_parts(self, shutdown: CancellationToken) {
-        let Self { context, event_loop, session, registry } = self;
+        let Self { context, event_loop, session, registry, conditions } = self;
         // Each part stops only after the parts that depend on it: the event loop, then the session and the other loops,
         // then the local state.
         let mut loops = Loops::default();
         alloc::spawn_loops(&mut loops, &context, &registry, Arc::clone(&session.contact));
         loops.spawn_graceful(|stop| session.run(stop));
         context.spawn_loops(&mut loops);
+        loops.spawn(conditions.watch(context.node.description.clone()));
         loops.spawn(retention::enforce(Arc::clone(&context)));
         let stop_sync = CancellationToken::new();
         let sync = JoinSet::from_iter([context.state.clone().keep_synced(stop_sync.clone())]);

@@ -191,6 +191,16 @@ impl Fingerprint {
         }
     }
 
+    /// The attribute that names a directory of this machine in which the driver needs room, such as that of images.
+    pub fn data_dir_attribute(driver: &str) -> String {
+        format!("driver.{driver}.data_dir")
+    }
+
+    /// The attribute that lists the limits of tasks that the host cannot enforce, such as `memory,cpu`.
+    pub fn unenforced_attribute(driver: &str) -> String {
+        format!("driver.{driver}.unenforced")
+    }
+
     /// A driver that this node does not have, because something is missing or it is disabled.
     pub fn undetected(reason: impl Into<String>) -> Self {
         Self { attributes: BTreeMap::new(), health: Health::Undetected, description: reason.into() }

@@ -5,7 +5,7 @@
 //! - [`limits`] has resource limits, [`oom`] the out-of-memory score.
 //! - [`signals`] and [`capabilities`] list names, [`users`] resolves users and groups, and [`confine`] changes to them.
 //! - [`mounts`] lists and unmounts file systems, [`files`] replaces files atomically, and [`checksum`] hashes them.
-//! - [`tree`] removes and measures directory trees without leaving them.
+//! - [`tree`] removes and measures directory trees without leaving them, and [`disk`] says whether a disk is short of room.
 //! - [`local_secret`] finds the secret for a port of this machine, and [`peer_user`] the user of a connection.
 //! - [`udp`] replies from the address that was asked, and [`clock`] keeps a time that the machine's clock cannot move.
 //! - [`memory`] is the allocator of this process, and [`sampler`] finds where it spends CPU time.
@@ -22,6 +22,7 @@ pub mod cgroup;
 pub mod checksum;
 pub mod clock;
 pub mod confine;
+pub mod disk;
 pub mod files;
 pub mod limits;
 pub mod local_secret;

@@ -41,6 +41,17 @@ pub trait DiskFile: Send + Sync + Debug {
     /// Makes all written data and the file's size durable.
     fn sync_data(&self) -> io::Result<()>;
 
+    /// Makes the disk's room for `from..to` the file's own, without changing its size. Fails with `StorageFull` if there is none.
+    fn reserve(&self, from: u64, to: u64) -> io::Result<()> {
+        let _unused = (from, to);
+        Ok(())
+    }
+
+    /// Gives back the room that is reserved beyond the end of the file.
+    fn release_reserve(&self) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Writes zeros to `from..to`. Later writes there change no metadata, which makes their syncs faster.
     fn write_zeros(&self, from: u64, to: u64) -> io::Result<()> {
         static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
@@ -182,6 +193,14 @@ impl DiskFile for RealFile {
     fn sync_data(&self) -> io::Result<()> {
         self.syncs.run(|| self.file.sync_data())
     }
+
+    fn reserve(&self, from: u64, to: u64) -> io::Result<()> {
+        Ok(rustix::fs::fallocate(&self.file, rustix::fs::FallocateFlags::KEEP_SIZE, from, to - from)?)
+    }
+
+    fn release_reserve(&self) -> io::Result<()> {
+        self.file.set_len(self.size()?)
+    }
 }
 
 /// A file with its path, for errors.
@@ -231,6 +250,17 @@ impl NamedFile {
 
     pub(crate) fn sync_data(&self) -> Result<(), Error> {
         self.file.sync_data().map_err(|e| self.failed("sync", e))
+    }
+
+    /// Returns `false` if the disk is full. A file system that cannot reserve, such as ZFS, counts as having room.
+    pub(crate) fn reserve(&self, from: u64, to: u64) -> bool {
+        let is_full =
+            |error: io::Error| matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+        from >= to || !self.file.reserve(from, to).is_err_and(is_full)
+    }
+
+    pub(crate) fn release_reserve(&self) -> Result<(), Error> {
+        self.file.release_reserve().map_err(|e| self.failed("truncate", e))
     }
 
     pub(crate) fn damaged(&self, offset: u64, detail: impl Into<String>) -> Error {

@@ -185,6 +185,11 @@ impl Log {
         self.writer.shared.lock().live_bytes
     }
 
+    /// While the disk is full, how many bytes can still be written. See [`Options::reserve_bytes`].
+    pub fn reserve_left(&self) -> Option<u64> {
+        self.writer.shared.lock().reserve_left
+    }
+
     /// Lowest index from which the records up to the end fit into `max_bytes`. If the last record is larger, the next
     /// index.
     pub fn oldest_within(&self, max_bytes: u64) -> u64 {

@@ -343,6 +343,7 @@ impl Replay {
             position: offset as u64,
             zeroed_to: bytes.len() as u64,
             capacity: segment_bytes.max(bytes.len() as u64),
+            reserved_to: 0,
         };
         Ok(Recovered { table: self.table, active, log_id: self.log_id, seq: self.seq, torn })
     }

@@ -88,8 +88,10 @@ pub(crate) struct ActiveSegment {
     pub(crate) position: u64,
     /// Size of the file. Apart from a flush mark, it is zero from `position` on.
     pub(crate) zeroed_to: u64,
-    /// Maximum size of the file.
+    /// Size of the file at which the next one begins.
     pub(crate) capacity: u64,
+    /// The end of the room that the file is known to own. It may lie beyond `capacity`.
+    pub(crate) reserved_to: u64,
 }
 
 impl ActiveSegment {
@@ -100,13 +102,57 @@ impl ActiveSegment {
         capacity: u64,
         grow: u64,
     ) -> Result<ActiveSegment, Error> {
-        let file = NamedFile::create(disk, &file_name(header.number))?;
+        ActiveSegment::begin(disk, NamedFile::create(disk, &file_name(header.number))?, header, capacity, grow)
+    }
+
+    /// As [`ActiveSegment::create`], for a file that owns `reserve` bytes. `None` if the disk has no room for them.
+    pub(crate) fn create_reserved(
+        disk: &dyn LogDisk,
+        header: &SegmentHeader,
+        capacity: u64,
+        grow: u64,
+        reserve: u64,
+    ) -> Result<Option<ActiveSegment>, Error> {
+        let name = file_name(header.number);
+        let file = match NamedFile::create(disk, &name) {
+            Err(error) if reserve > 0 && error.kind() == std::io::ErrorKind::StorageFull => return Ok(None),
+            created => created?,
+        };
+        if !file.reserve(0, reserve) {
+            // Synced, because recovery would take a file that came back for an unfinished beginning of the next segment.
+            crate::disk::remove(disk, &name)?;
+            return sync_dir(disk).map(|()| None);
+        }
+        ActiveSegment::begin(disk, file, header, capacity, grow).map(Some)
+    }
+
+    fn begin(
+        disk: &dyn LogDisk,
+        file: NamedFile,
+        header: &SegmentHeader,
+        capacity: u64,
+        grow: u64,
+    ) -> Result<ActiveSegment, Error> {
         file.write_at(&header.encode(), 0)?;
         let zeroed_to = capacity.min(SEGMENT_HEADER as u64 + grow);
         file.write_zeros(SEGMENT_HEADER as u64, zeroed_to)?;
         file.sync_data()?;
         sync_dir(disk)?;
-        Ok(ActiveSegment { file, number: header.number, position: SEGMENT_HEADER as u64, zeroed_to, capacity })
+        let position = SEGMENT_HEADER as u64;
+        Ok(ActiveSegment { file, number: header.number, position, zeroed_to, capacity, reserved_to: 0 })
+    }
+
+    /// Owns at least `reserve` bytes after the zeros, by `step`s. If the disk is full, returns how many are left.
+    pub(crate) fn top_up(&mut self, reserve: u64, step: u64) -> Option<u64> {
+        self.reserved_to = self.reserved_to.max(self.zeroed_to);
+        // In steps, because after a restart only trying tells how much of an earlier reserve is left.
+        while reserve > 0 && self.reserved_to < self.zeroed_to + reserve {
+            if !self.file.reserve(self.reserved_to, self.reserved_to + step) {
+                return Some(self.reserved_to - self.position);
+            }
+            self.reserved_to += step;
+        }
+        None
     }
 
     pub(crate) fn fits(&self, bytes: u64) -> bool {

@@ -57,6 +57,8 @@ pub(crate) struct LogState {
     pub(crate) queued_bytes: usize,
     pub(crate) vote: Option<Arc<[u8]>>,
     pub(crate) meta: Option<Arc<[u8]>>,
+    /// Set while the disk is too full to keep the whole reserve.
+    pub(crate) reserve_left: Option<u64>,
     pub(crate) closed: bool,
     pub(crate) failed: Option<(io::ErrorKind, String)>,
 }
@@ -92,6 +94,7 @@ impl LogState {
             tail: VecDeque::new(),
             tail_bytes: 0,
             appended: 0,
+            reserve_left: None,
             queue: VecDeque::new(),
             queued_bytes: 0,
             vote,

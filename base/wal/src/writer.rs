@@ -109,6 +109,7 @@ impl Writer {
 
     pub(crate) fn run(mut self) {
         let guard = PanicGuard { shared: self.shared.clone() };
+        self.top_up();
         while let Some(mut ops) = self.take() {
             let weight: usize = ops.iter().map(Op::weight).sum();
             if let Err(error) = self.process(&mut ops) {
@@ -214,10 +215,16 @@ impl Writer {
             self.publish();
             self.free_segments()?;
         }
+        self.top_up();
         for done in self.batch.done.drain(..) {
             done(Ok(()));
         }
         Ok(())
+    }
+
+    fn top_up(&mut self) {
+        let left = self.active.top_up(self.options.reserve_bytes, self.options.grow_bytes.max(1));
+        self.shared.lock().reserve_left = left;
     }
 
     fn write_batch(&mut self) -> Result<(), Error> {
@@ -251,7 +258,17 @@ impl Writer {
         let number = self.active.number + 1;
         let header = SegmentHeader { log_id: self.log_id, number, first_seq: self.seq, start, next };
         let capacity = self.options.segment_bytes.max(SEGMENT_HEADER as u64 + batch);
-        self.active = ActiveSegment::create(&*self.disk, &header, capacity, self.options.grow_bytes)?;
+        let Options { grow_bytes, reserve_bytes, .. } = self.options;
+        let reserve = if reserve_bytes > 0 { reserve_bytes + grow_bytes + batch } else { 0 };
+        let Some(next) = ActiveSegment::create_reserved(&*self.disk, &header, capacity, grow_bytes, reserve)? else {
+            // On a full disk, the reserve of the present segment is all the room that there is.
+            self.active.capacity = self.active.position + batch + grow_bytes;
+            return Ok(());
+        };
+        let former = std::mem::replace(&mut self.active, next);
+        if reserve > 0 {
+            former.file.release_reserve()?;
+        }
         // Only after the segment is durable, because recovery fails if the newest segment is missing.
         self.newest.write(number.to_le_bytes().into())?;
         self.shared.lock().table.push_segment(number, self.active.file.clone());

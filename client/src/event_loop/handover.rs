@@ -16,6 +16,7 @@ use orch_model::{AllocId, Allocation};
 use tracing::warn;
 
 use super::{AllocEntry, EventLoop};
+use crate::alloc::dir::AllocDir;
 use crate::alloc::hooks::task::{has_downloads, needs_link};
 use crate::alloc::runner::KillReason;
 use crate::state::{StandIn, StoredTask};
@@ -55,7 +56,7 @@ impl EventLoop {
         let may_run_on = |entry: &AllocEntry| {
             entry.runner.as_ref().is_some_and(|runner| !runner.is_stopping())
                 && entry.alloc.stop_reason == Some(StopReason::Updated)
-                && (entry.is_held() || has_downloads(&self.context, new))
+                && (entry.is_held() || has_downloads(&self.context, new) || !self.can_create_directory(new))
         };
         let id = inherited
             .map(|(id, _)| *id)
@@ -63,6 +64,12 @@ impl EventLoop {
         if let Some(id) = id {
             self.set_stand_in(id, Some(StandIn { successor: new.id, is_fallback: false }));
         }
+    }
+
+    /// Creates the directory of a successor before its predecessor stops. If that fails, its staging tries again.
+    fn can_create_directory(&self, new: &Allocation) -> bool {
+        let dir = AllocDir::new(&self.context.config.alloc_dir, new.id);
+        !dir.is_disk_full() && dir.create_shared(false).is_ok()
     }
 
     pub(super) fn set_stand_in(&mut self, id: AllocId, stand_in: Option<StandIn>) {
@@ -161,9 +168,12 @@ impl EventLoop {
         }
         self.fallbacks.insert(healthy.id);
         warn!(alloc_id = %failed, version = healthy.job.version, "new version failed: rolling back on this node");
-        for task in healthy.task_group().into_iter().flat_map(|group| &group.tasks) {
+        let ended = self.allocs.get(&healthy.id).map(|entry| Arc::clone(entry.tasks())).unwrap_or_default();
+        for (index, task) in healthy.task_group().into_iter().flat_map(|group| &group.tasks).enumerate() {
             // As a later run, it begins with the files and the image that it has.
-            let fresh = StoredTask { run: 1, ..StoredTask::default() };
+            let mut fresh = StoredTask { run: 1, ..StoredTask::default() };
+            // By this the servers tell its reports from those of its first life.
+            fresh.state.restarts = ended.get(index).map_or(0, |state| state.restarts).saturating_add(1);
             self.context.state.put_task(healthy.id, &task.name, &fresh);
             self.earlier_tasks.put(healthy.id, &task.name, fresh);
         }

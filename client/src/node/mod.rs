@@ -6,6 +6,7 @@ use std::sync::Arc;
 use orch_model::node::NodeDescription;
 use tokio::sync::watch;
 
+pub(crate) mod conditions;
 pub(crate) mod consul;
 pub(crate) mod copies;
 pub(crate) mod cores;

@@ -63,10 +63,11 @@ fn unanswered(dialect: Dialect, time: Duration) -> Fingerprint {
 pub(crate) async fn collect(engine: &Engine, config: &Config, was_available: bool) -> Fingerprint {
     let (health, description) = match timeout(TIMEOUT, query(engine)).await {
         Ok(Ok((info, bridge))) => {
-            let attributes = match config.dialect {
+            let mut attributes = match config.dialect {
                 Dialect::Docker => attributes(&info, bridge.as_ref(), config),
                 Dialect::Podman => podman_attributes(&info),
             };
+            attributes.extend(host_attributes(&info, config.dialect));
             return Fingerprint { attributes, health: Health::Healthy, description: "Healthy".to_owned() };
         }
         Ok(Err(error)) => {
@@ -109,6 +110,19 @@ fn attributes(info: &SystemInfo, bridge: Option<&NetworkInspect>, config: &Confi
     ];
     let present = attributes.into_iter().filter(|(_, value)| !value.is_empty());
     present.map(|(name, value)| (format!("driver.docker{name}"), value)).collect()
+}
+
+/// What the node's conditions follow from.
+fn host_attributes(info: &SystemInfo, dialect: Dialect) -> Vec<(String, String)> {
+    let driver = dialect.name();
+    let mut attributes = Vec::new();
+    attributes.extend(info.docker_root_dir.clone().map(|dir| (Fingerprint::data_dir_attribute(driver), dir)));
+    let lacks_memory = match dialect {
+        Dialect::Docker => info.memory_limit == Some(false),
+        Dialect::Podman => !orch_host::cgroup::Hierarchies::detect().unwrap_or_default().has_controller("memory"),
+    };
+    attributes.extend(lacks_memory.then(|| (Fingerprint::unenforced_attribute(driver), "memory".to_owned())));
+    attributes
 }
 
 fn podman_attributes(info: &SystemInfo) -> BTreeMap<String, String> {

@@ -32,7 +32,11 @@ impl TaskPlanner for Config {
         } else {
             "Healthy, but tasks can reach the host's abstract sockets: only Linux 6.12 and later can keep them away"
         };
-        Fingerprint::healthy(Self::NAME, description)
+        let mut fingerprint = Fingerprint::healthy(Self::NAME, description);
+        if !host::can_limit_memory() {
+            fingerprint.attributes.insert(Fingerprint::unenforced_attribute(Self::NAME), "memory".to_owned());
+        }
+        fingerprint
     }
 
     fn validate(&self, config: &BTreeMap<String, serde_json::Value>) -> Result<(), Error> {

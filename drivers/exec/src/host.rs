@@ -43,6 +43,10 @@ fn find_obstacles() -> Vec<String> {
     obstacles
 }
 
+pub(crate) fn can_limit_memory() -> bool {
+    orch_host::cgroup::Hierarchies::detect().unwrap_or_default().has_controller("memory")
+}
+
 /// The permitted capabilities of this process, which limit those of its children. Empty if they cannot be read.
 pub(crate) fn held() -> CapabilitySet {
     caps::read(None, CapSet::Permitted).unwrap_or_default().into_iter().collect()

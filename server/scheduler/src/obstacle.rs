@@ -23,6 +23,8 @@ pub(crate) enum Obstacle {
     /// The node's CSI plugin has its maximum of volumes.
     VolumeSlots,
     Exhausted(Misfit),
+    /// A disk of the node is full, whatever is reserved of it.
+    FullDisk,
     /// No port of the dynamic range is free.
     NoDynamicPort,
     /// The node has no address on the requested network.
@@ -34,7 +36,7 @@ impl Obstacle {
     pub(crate) const fn is_filter(self) -> bool {
         match self {
             Self::DistinctHosts | Self::DistinctProperty { .. } | Self::Volumes | Self::CsiVolumes => true,
-            Self::Exhausted(_) | Self::VolumeSlots | Self::NoDynamicPort | Self::NoAddress => false,
+            Self::Exhausted(_) | Self::FullDisk | Self::VolumeSlots | Self::NoDynamicPort | Self::NoAddress => false,
         }
     }
 
@@ -50,6 +52,7 @@ impl Obstacle {
             Self::Volumes => "if they had the requested host volumes, and those were free".to_owned(),
             Self::CsiVolumes => "if they could use the requested CSI volumes".to_owned(),
             Self::VolumeSlots => "if their CSI plugin took more volumes".to_owned(),
+            Self::FullDisk => "if their disks were not full".to_owned(),
             Self::NoDynamicPort => "if more dynamic ports were free".to_owned(),
             Self::NoAddress => "if they had an address on the requested network".to_owned(),
             Self::Exhausted(misfit) => match misfit {
@@ -87,6 +90,7 @@ impl Obstacle {
             Self::CsiVolumes => "missing compatible CSI volumes".to_owned(),
             Self::VolumeSlots => "CSI plugin has the maximum number of volumes".to_owned(),
             Self::Exhausted(misfit) => misfit.dimension(),
+            Self::FullDisk => "disk: a disk of the node is full".to_owned(),
             Self::NoDynamicPort => "network: dynamic port selection failed".to_owned(),
             Self::NoAddress => "network: no addresses available".to_owned(),
         }

@@ -36,6 +36,7 @@ mod propose;
 mod raft_service;
 mod read_barrier;
 mod recent_entries;
+mod reserve;
 mod restart;
 mod snapshots;
 mod state_machine;

@@ -190,6 +190,7 @@ impl RaftNode {
         let encoded =
             entry.encode().map_err(|error| failed(ConsensusError::Internal(ErrorChain(&error).to_string())))?;
         check_size(encoded.len()).map_err(failed)?;
+        self.check_reserve(&entry.command, encoded.len()).map_err(failed)?;
         let stopped = |error: &dyn std::fmt::Display| failed(ConsensusError::Stopped(error.to_string()));
         let (responder, response) = ProgressResponder::complete_only();
         let mut write = self.raft.write(Proposal::new(entry, encoded)).responder(responder);

@@ -39,7 +39,8 @@ impl Storage {
         on_fatal: OnFatal,
     ) -> Result<Self, String> {
         // `RecentEntries` caches the newest entries, so the log needs only a small cache of its own.
-        let options = Options { on_fatal: Some(on_fatal), tail_bytes: 256 << 10, ..Options::default() };
+        let reserve_bytes = super::reserve::RESERVE_BYTES;
+        let options = Options { on_fatal: Some(on_fatal), tail_bytes: 256 << 10, reserve_bytes, ..Options::default() };
         let (log, recovery) = Log::open(Arc::clone(&disk), options).map_err(|error| match error {
             orch_wal::Error::Damaged { .. } | orch_wal::Error::Missing { .. } => {
                 damaged(&ErrorChain(&error).to_string())

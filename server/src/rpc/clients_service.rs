@@ -8,7 +8,6 @@ use axum::Router;
 use futures::Stream;
 use orch_http::Routers;
 use orch_model::node::NodeDescription;
-use orch_model::node::secret::hashed;
 use orch_model::{NodeId, StateIndex, document};
 use orch_proto::v1::clients_server::Clients;
 use orch_proto::v1::server_frame::Frame;
@@ -224,7 +223,7 @@ impl SessionContext {
     }
 
     async fn register(&self, node_id: NodeId, mut description: NodeDescription) -> Result<u64, Close> {
-        description.secret_id = hashed(&description.secret_id);
+        self.prepare_description(&mut description);
         let command = Command::RegisterNode(RegisterNode {
             node_id,
             description: Arc::new(description),

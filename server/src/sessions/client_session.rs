@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use orch_model::allocation::{AllocUpdate, ClientStatus};
 use orch_model::load::LoadReport;
-use orch_model::node::secret::hashed;
 use orch_model::node::{DrainDeadline, NodeDescription, NodeStatus};
 use orch_model::{AllocId, Allocation, JobVersionKey, Nanos, NodeId, StateIndex, document};
 use orch_proto::v1::server_frame::Frame;
@@ -232,7 +231,7 @@ impl ServedSession<'_> {
                 return false;
             }
         };
-        description.secret_id = hashed(&description.secret_id);
+        self.context.prepare_description(&mut description);
         let command = Command::DescribeNode(DescribeNode {
             node_id: self.session.node_id,
             epoch: self.session.epoch,

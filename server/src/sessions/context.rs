@@ -42,3 +42,22 @@ pub struct SessionContext {
     pub tasks: TaskTracker,
     pub shutdown: CancellationToken,
 }
+
+impl SessionContext {
+    /// Makes a client's description of its node fit for the log.
+    pub(crate) fn prepare_description(&self, description: &mut orch_model::node::NodeDescription) {
+        description.secret_id = orch_model::node::secret::hashed(&description.secret_id);
+        if self.store.snapshot().rules() < orch_state::RULES_WITH_CONDITIONS {
+            description.conditions.clear();
+        }
+        // The texts end in messages and on terminals.
+        description.conditions.truncate(MAX_CONDITIONS);
+        for condition in &mut description.conditions {
+            let plain = condition.text.chars().filter(|letter| !letter.is_control());
+            condition.text = plain.take(MAX_CONDITION_CHARS).collect();
+        }
+    }
+}
+
+const MAX_CONDITIONS: usize = 16;
+const MAX_CONDITION_CHARS: usize = 400;

@@ -118,3 +118,6 @@ pub const RULES_WITH_EXACT_NAMES: u16 = 11;
 
 /// The cluster's time moves in steps, also back, and timeouts move with it. Reports of nodes are not ordered by their times.
 pub const RULES_WITH_CLOCK_STEPS: u16 = 11;
+
+/// Nodes report their conditions.
+pub const RULES_WITH_CONDITIONS: u16 = 11;

@@ -41,6 +41,9 @@ pub struct NodeRow {
     pub node: Option<Arc<Node>>,
     /// Whether new allocations may be placed on it.
     pub ready: bool,
+    /// Whether it has a condition.
+    pub is_impaired: bool,
+    pub has_full_disk: bool,
     pub capacity: Usage,
     /// Sum over the allocations that hold resources.
     pub used: Usage,
@@ -105,6 +108,8 @@ impl NodeRow {
         Self {
             node: None,
             ready: false,
+            is_impaired: false,
+            has_full_disk: false,
             capacity: NOTHING,
             used: NOTHING,
             allocs: 0,
@@ -362,6 +367,8 @@ impl UsageView {
         let id = self.claim_row(node.id);
         let Some(row) = self.row_mut(id) else { return };
         row.ready = node.is_ready();
+        row.is_impaired = !node.described.conditions.is_empty();
+        row.has_full_disk = node.described.has_full_disk();
         row.capacity = node.capacity();
         row.max_allocs = node.described.max_allocs;
         row.csi_profile = csi_profile(node);

@@ -75,6 +75,10 @@ impl Hierarchies {
         }
     }
 
+    pub fn has_controller(&self, controller: &str) -> bool {
+        self.v2_controllers.contains(controller) || self.v1.contains_key(controller)
+    }
+
     /// The root of the version 1 hierarchy of `controller`.
     pub fn v1_root(&self, controller: &str) -> Option<&Path> {
         self.v1.get(controller).map(PathBuf::as_path)

@@ -51,6 +51,10 @@ impl ComputedClass {
             }
             hash.text(&group.instances.iter().filter(|device| device.healthy).count().to_string());
         }
+        // The end of a full disk wakes blocked evaluations and system jobs, as any change of the class does.
+        if node.has_full_disk() {
+            hash.text("full disk");
+        }
         Self(hash.value())
     }
 }

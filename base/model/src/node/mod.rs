@@ -15,6 +15,7 @@ use crate::time::{Nanos, Timestamp};
 use crate::units::{MebiBytes, Mhz, Usage};
 
 mod class;
+mod condition;
 pub(crate) mod csi_plugins;
 mod devices;
 mod drain;
@@ -24,6 +25,7 @@ mod ports;
 pub mod secret;
 
 pub use class::ComputedClass;
+pub use condition::{ConditionKind, NodeCondition};
 pub use devices::{DeviceGroup, DeviceInstance, DeviceModel, DeviceUnit, DeviceValue, InvalidDeviceModel};
 pub use drain::{Drain, DrainDeadline, DrainRecord, DrainStatus};
 pub use heartbeat::{HEARTBEAT_INTERVAL_ATTRIBUTE, MAX_HEARTBEAT_INTERVAL, silence_allowance};
@@ -174,6 +176,9 @@ pub struct NodeDescription {
     /// up.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volume_notices: Vec<VolumeNotice>,
+    /// What is wrong with its machine, the worst first. Needs rules 11.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub conditions: Vec<NodeCondition>,
 }
 
 /// The longest `kill_timeout` of tasks, unless a client's configuration says otherwise.
@@ -259,7 +264,7 @@ pub struct NodeResources {
     pub reservable_cores: Vec<u16>,
     /// Physical memory.
     pub memory: MebiBytes,
-    /// Free disk space in the allocation directory at the start of the client.
+    /// Room for allocations: the most free space that their directory has had since the start of the client.
     pub disk: MebiBytes,
     /// Networks for allocations.
     pub networks: Vec<NodeNetwork>,

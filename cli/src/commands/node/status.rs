@@ -185,6 +185,9 @@ fn overview(node: &Node, usage: Option<&HostStats>, verbose: Verbose) -> Pairs {
     if verbose.on {
         pairs.add_some("Status Description", &node.status_description);
     }
+    for condition in &node.conditions {
+        pairs.add("Condition", &condition.text);
+    }
     if let Some(usage) = usage {
         pairs.add("Uptime", duration(i64::try_from(usage.uptime).unwrap_or(0)));
     }

@@ -303,3 +303,11 @@ mod tests {
         }
     }
 }
+
+impl AllocDir {
+    /// Whether a task that began here could write nothing. Blocks.
+    pub(crate) fn is_disk_full(&self) -> bool {
+        let room = self.root.parent().and_then(orch_host::disk::DiskRoom::of);
+        room.and_then(|room| room.shortage(None)).is_some_and(orch_host::disk::Shortage::is_full)
+    }
+}

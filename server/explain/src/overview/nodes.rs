@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use orch_api::overview::{ClusterProblem, ProblemSubject};
 use orch_model::allocation::ClientStatus;
-use orch_model::node::NodeStatus;
+use orch_model::node::{ConditionKind, NodeCondition, NodeStatus};
 use orch_model::units::Usage;
 use orch_model::{Namespace, Node, NodeId};
 use orch_state::State;
@@ -52,6 +52,8 @@ pub(super) fn problems(state: &State, is_visible: &dyn Fn(&Namespace) -> bool) -
     let loads = node_loads(state, is_visible);
     let mut problems: Vec<_> =
         state.nodes().filter_map(|node| problem(node, loads.get(&node.id).copied().unwrap_or_default())).collect();
+    let connected = state.nodes().filter(|node| node.status == NodeStatus::Ready);
+    problems.extend(connected.flat_map(|node| condition_problems(node)));
     problems.sort_by(|(_, one), (_, other)| (one.name.len(), &one.name).cmp(&(other.name.len(), &other.name)));
     problems
 }
@@ -71,7 +73,11 @@ fn problem(node: &Node, load: NodeLoad) -> Option<(Severity, ClusterProblem)> {
         }
         (NodeStatus::Ready | NodeStatus::Initializing, None) => (Severity::FullNode, "full", shortage(node, load)?),
     };
-    let problem = ClusterProblem {
+    Some((severity, node_problem(node, state, text)))
+}
+
+fn node_problem(node: &Node, state: &str, text: String) -> ClusterProblem {
+    ClusterProblem {
         kind: ProblemSubject::Node,
         id: node.id.to_string(),
         name: node.described.name.clone(),
@@ -81,8 +87,27 @@ fn problem(node: &Node, load: NodeLoad) -> Option<(Severity, ClusterProblem)> {
         text,
         command: status_command(node),
         ..ClusterProblem::default()
-    };
-    Some((severity, problem))
+    }
+}
+
+/// One problem for the disks of a node, one for its clock, and one for its limits.
+fn condition_problems(node: &Node) -> Vec<(Severity, ClusterProblem)> {
+    let mut problems: Vec<(Severity, ClusterProblem)> = Vec::new();
+    for NodeCondition { kind, text } in &node.described.conditions {
+        let (severity, title, effect) = match kind {
+            ConditionKind::DiskFull => (Severity::FullDisk, "Disk is full", ", so the node gets no new allocations"),
+            ConditionKind::DiskLow => (Severity::LowDisk, "Disk is nearly full", ""),
+            ConditionKind::WrongClock => (Severity::WrongClock, "Clock is wrong", ""),
+            ConditionKind::Unenforced => (Severity::Unenforced, "Limits are not enforced", ""),
+        };
+        if let Some((_, same)) = problems.iter_mut().find(|(other, _)| other.alert_kind() == severity.alert_kind()) {
+            same.text = format!("{}. {text}", same.text);
+            continue;
+        }
+        let problem = node_problem(node, kind.as_str(), format!("{text}{effect}"));
+        problems.push((severity, ClusterProblem { title: title.to_owned(), ..problem }));
+    }
+    problems
 }
 
 fn lost_node(node: &Node, status: &str, has: &str, allocs: usize) -> (Severity, &'static str, String) {

@@ -33,6 +33,9 @@ pub enum Severity {
     LostEmptyNode,
     FullNode,
     WrongClock,
+    FullDisk,
+    LowDisk,
+    Unenforced,
     /// Backups cannot restore the secrets.
     NoRecoveryKey,
 }
@@ -58,6 +61,8 @@ impl Severity {
             Self::UndeclaredFence => "FenceUndeclared",
             Self::FullNode => "NodeFull",
             Self::WrongClock => "ClockWrong",
+            Self::FullDisk | Self::LowDisk => "DiskFull",
+            Self::Unenforced => "LimitsUnenforced",
             Self::Open => "ClusterOpen",
             Self::NoRecoveryKey => "RecoveryKeyMissing",
         }

@@ -51,7 +51,8 @@ pub(super) fn evaluate(
     let (used, usage) = room(context, candidate, delta, adjustment)?;
     let used = used.saturating_sub(adjustment.handed_over).saturating_add(usage);
     let fit = cache.fit(algorithm, used, row.capacity);
-    let mut scores = Scores::new(fit, collisions(context, delta, adjustment), rules.count, adjustment.is_penalised);
+    let is_penalised = adjustment.is_penalised || row.is_impaired;
+    let mut scores = Scores::new(fit, collisions(context, delta, adjustment), rules.count, is_penalised);
     if !rules.affinities.is_empty() {
         scores.affinity = Some(context.inputs.affinity(candidate.row_id, candidate.class));
     }
@@ -96,6 +97,9 @@ pub(super) fn room(
 ) -> Result<(Usage, Usage), Obstacle> {
     let rules = context.rules;
     let row = candidate.row;
+    if row.has_full_disk {
+        return Err(Obstacle::FullDisk);
+    }
     let (used, allocs) = match delta {
         None => (row.used, row.allocs),
         Some(delta) => (delta.used(row), row.allocs.saturating_add(delta.allocs)),

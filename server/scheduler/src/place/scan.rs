@@ -94,7 +94,7 @@ impl<'a> Placer<'a> {
                 )
             {
                 // Most nodes of a large cluster end here, and are only counted.
-                let room = match &only_space {
+                let room = match only_space.as_ref().filter(|_| !row.has_full_disk) {
                     Some(asked) => fits_space(row, row.used, row.allocs, asked).map_err(Obstacle::Exhausted),
                     None => self.check_room(context, &candidate()),
                 };

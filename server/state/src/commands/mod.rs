@@ -286,6 +286,23 @@ pub enum Subject<'a> {
     Cluster,
 }
 
+impl Command {
+    /// Whether it brings new jobs or data. All others keep the cluster going, or make room.
+    pub fn adds_work(&self) -> bool {
+        if let Self::ChangeVariable(command) = self {
+            return matches!(command.change, VariableChange::Put { .. });
+        }
+        matches!(
+            self,
+            Self::RegisterJob(_)
+                | Self::DispatchJob(_)
+                | Self::LaunchJob(_)
+                | Self::AdvanceSource(_)
+                | Self::RestoreState(_)
+        )
+    }
+}
+
 /// A command that some server of the cluster could not read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(

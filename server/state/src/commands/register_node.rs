@@ -54,6 +54,7 @@ impl RegisterNode {
         let changed = old.as_ref().is_none_or(|old| old.computed_class != class);
         node.described = storable(tx, &self.description);
         node.computed_class = class;
+        note_conditions(tx, &mut node, old.as_deref());
         node.session = SessionRef { server: self.server, epoch };
         if node.status != NodeStatus::Ready {
             node.status = NodeStatus::Ready;
@@ -112,8 +113,21 @@ impl DescribeNode {
         let mut node = (*old).clone();
         node.described = storable(tx, &self.description);
         node.computed_class = ComputedClass::of(&self.description);
+        note_conditions(tx, &mut node, Some(&old));
         tx.put_node(node);
         Reply::Done
+    }
+}
+
+/// Adds an event for each condition that has begun or ended.
+fn note_conditions(tx: &Tx<'_>, node: &mut Node, old: Option<&Node>) {
+    let before = old.map_or(&[][..], |old| &old.described.conditions);
+    let described = Arc::clone(&node.described);
+    for ended in before.iter().filter(|condition| !described.conditions.contains(condition)) {
+        node.note(event(tx, "Host", &format!("No longer: {}", ended.text)));
+    }
+    for begun in described.conditions.iter().filter(|condition| !before.contains(condition)) {
+        node.note(event(tx, "Host", &begun.text));
     }
 }
 

@@ -74,12 +74,15 @@ pub(crate) async fn prefetch(setup: TaskSetup) -> Result<(), EventKind> {
 async fn attempt(setup: &TaskSetup) -> Result<(), PrepareError> {
     let task = setup.task()?;
     let driver = super::driver(&setup.context, task)?;
-    if task.artifacts.is_empty() && !driver.downloads() {
-        return Ok(());
+    if setup.dir.is_disk_full() {
+        return Err(PrepareError::Setup("the node's disk is full".to_owned()));
     }
     check_task_name(&task.name).map_err(|problem| PrepareError::Invalid(problem.to_owned()))?;
     // Of the allocation's hooks only this one runs: the predecessor still has the ports and the volumes.
     allocation::create_directory(setup).await?;
+    if task.artifacts.is_empty() && !driver.downloads() {
+        return Ok(());
+    }
     let mut prepared = PreparedTask::default();
     for hook in [&EnvironmentHook as &dyn TaskHook, &UserHook, &DirectoriesHook] {
         hook.prestart(setup, &mut prepared).await?;
