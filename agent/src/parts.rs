@@ -67,6 +67,9 @@ struct RunningClient {
     upgrade_is_due: CancellationToken,
 }
 
+/// At a shutdown, tasks stop one after the other if they depend on each other. This many may each take the longest time.
+const STOP_ROUNDS: u32 = 10;
+
 impl AgentParts {
     /// Starts all parts. The API is available when this returns.
     pub(super) async fn start(
@@ -266,6 +269,16 @@ impl AgentParts {
             // This may take long, so the API is still available.
             (Some(client), StopMode::Leave) => client.handle.leave().await,
             (Some(_), StopMode::Stay) | (None, _) => {}
+        }
+        if let Some((client, settings)) = client.as_ref().zip(config.client.as_ref())
+            && restart.is_none()
+            && crate::systemd::is_machine_stopping().await
+        {
+            tracing::info!("machine shuts down: stopping the tasks");
+            let limit = settings.max_kill_timeout * STOP_ROUNDS;
+            if !crate::systemd::with_more_time(limit, client.handle.interrupt_all_tasks()).await {
+                tracing::warn!("tasks did not stop in time");
+            }
         }
         if let Some(consul) = consul {
             consul.stop().await;

@@ -78,6 +78,13 @@ impl Client {
         let boot_id = orch_host::process::boot_id().unwrap_or_default().to_owned();
         let rebooted = !stored.meta.boot_id.is_empty() && stored.meta.boot_id != boot_id;
         let clock = stored.resume_clock(rebooted);
+        if rebooted {
+            // Before the new boot is recorded: the agent may start again before these tasks do.
+            for ((alloc, name), task) in stored.tasks.iter_mut().filter(|(_, task)| task.handle.is_some()) {
+                task.is_interrupted = true;
+                state.put_task(*alloc, name, task);
+            }
+        }
         stored.meta.boots += 1;
         stored.meta.boot_id = boot_id;
         state.put_meta(&stored.meta);

@@ -99,6 +99,9 @@ pub(crate) struct StoredTask {
     pub(crate) state: TaskState,
     /// Whether the task was stopped because the client had lost its servers. Its allocation then counts as lost.
     pub(crate) stopped_offline: bool,
+    /// Whether the end of the machine has interrupted the run of `handle`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_interrupted: bool,
 }
 
 /// Progress of an allocation's health check for a deployment.

@@ -61,6 +61,8 @@ pub struct TaskSpec {
     pub network: Option<TaskNetwork>,
     /// Replaces the host's name servers.
     pub dns: Option<DnsConfig>,
+    /// How the task wants to be stopped, for an engine that stops it without the agent.
+    pub stop: StopSpec,
     /// Takes messages about slow preparations.
     pub progress: Progress,
 }
@@ -203,4 +205,12 @@ pub struct LogSpec {
     pub max_file_bytes: u64,
     /// Discards the output.
     pub disabled: bool,
+}
+
+/// The `kill_signal` and `kill_timeout` of a task.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StopSpec {
+    /// `None` is the driver's default.
+    pub signal: Option<String>,
+    pub timeout: Option<std::time::Duration>,
 }

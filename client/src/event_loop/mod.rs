@@ -19,6 +19,7 @@ mod collection;
 mod departure;
 mod desired;
 mod handover;
+mod interruption;
 mod offline;
 mod outbox;
 mod removal;
@@ -51,6 +52,8 @@ use crate::state::{StandIn, StoredAlloc, StoredMeta, StoredState};
 pub(crate) enum LoopRequest {
     /// Stops all tasks, and replies once none is running. No further ones are started.
     StopAll { reply: oneshot::Sender<()> },
+    /// The same when the machine shuts down: in order, and so that they start again after the boot.
+    InterruptAll { reply: oneshot::Sender<()> },
     /// Drains this node, and replies once a server has begun with it.
     Drain { drain: ShutdownDrain, reply: oneshot::Sender<()> },
     /// Replies once all allocations that this drain moves have ended and the servers know it.
@@ -153,6 +156,8 @@ pub(crate) struct EventLoop {
     gauges: GaugeTimer,
     /// Whether no more tasks are started.
     stopped: bool,
+    /// Whether the machine shuts down.
+    is_interrupting: bool,
     stop_reply: Option<oneshot::Sender<()>>,
     departure: Departure,
 }
@@ -193,6 +198,7 @@ impl EventLoop {
             cleanups: JoinSet::new(),
             gauges: GaugeTimer::new(),
             stopped: false,
+            is_interrupting: false,
             stop_reply: None,
             departure: Departure::default(),
         };
@@ -425,6 +431,11 @@ impl EventLoop {
                 for runner in self.allocs.values().filter_map(|entry| entry.runner.as_ref()) {
                     runner.stop(KillReason::Shutdown);
                 }
+            }
+            LoopRequest::InterruptAll { reply } => {
+                (self.stopped, self.is_interrupting) = (true, true);
+                self.stop_reply = Some(reply);
+                self.interrupt_next();
             }
             LoopRequest::Drain { drain, reply } => self.drain(drain, reply),
             LoopRequest::AwaitEmpty { drain, reply } => self.await_empty(drain, reply),

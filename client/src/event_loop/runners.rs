@@ -111,6 +111,10 @@ impl EventLoop {
         while let Ok(update) = self.runners.updates.1.try_recv() {
             self.take_update(update);
         }
+        if self.is_interrupting {
+            self.allocs.get_mut(&id).into_iter().for_each(|entry| entry.runner = None);
+            return self.interrupt_next();
+        }
         if let Some(entry) = self.allocs.get_mut(&id) {
             entry.runner = None;
             let removed = entry.removed;

@@ -162,6 +162,11 @@ impl Handle {
         tokio::time::timeout(timeout, stopped).await.is_ok_and(|reply| reply.is_some())
     }
 
+    /// Stops all tasks in order, because the machine shuts down. They start again when the agent does.
+    pub async fn interrupt_all_tasks(&self) {
+        self.exchange(|reply| LoopRequest::InterruptAll { reply }).await;
+    }
+
     /// Returns when another machine is known to run with this node's identity. The agent must then stop its tasks,
     /// call [`crate::discard_identity`], and start again.
     pub async fn found_to_be_copy(&self) {

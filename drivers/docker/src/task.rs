@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bollard::models::{ContainerInspectResponse, ContainerState, ContainerStateStatusEnum};
-use bollard::query_parameters::WaitContainerOptions;
+use bollard::query_parameters::{EventsOptions, WaitContainerOptions};
 use futures::StreamExt;
 use orch_driver::{ExitStatus, TaskId};
 use orch_failure::Backoff;
@@ -101,12 +101,12 @@ async fn watch_until_exit(
     sender: watch::Sender<Option<ExitStatus>>,
 ) {
     let (has_exited, exited) = watch::channel(false);
-    let TaskContainer { id, label, .. } = container;
+    let TaskContainer { id, label, started_at, .. } = container;
     let output = (!label.logs.disabled).then(|| {
         let collector = LogCollector::new(Arc::clone(&engine), log_watcher, id.clone(), label);
         AbortOnDropHandle::new(tokio::spawn(collector.run(exited, OUTPUT_TIMEOUT)))
     });
-    let status = wait_for_exit(&engine, &id).await;
+    let status = wait_for_exit(&engine, &id, started_at).await;
     has_exited.send_replace(true);
     if let Some(output) = output {
         // The task's next run appends to the same log files, so it may only start when this collector has finished.
@@ -116,16 +116,44 @@ async fn watch_until_exit(
 }
 
 /// Waits until the engine reports that the container has exited or does not exist.
-async fn wait_for_exit(engine: &Engine, container: &str) -> ExitStatus {
+async fn wait_for_exit(engine: &Engine, container: &str, started_at: Timestamp) -> ExitStatus {
     let mut backoff = Backoff::new(RETRY_DELAY, MAX_RETRY_DELAY);
+    let mut was_away = false;
     loop {
         match try_wait_for_exit(engine, container).await {
+            Ok(Some(status)) if status.success() && was_away && !saw_exit(engine, container, started_at).await => {
+                // A program that ends tidily on its signal has not done its work.
+                return ExitStatus { message: "the engine has stopped its container".to_owned(), ..ExitStatus::default() };
+            }
             Ok(Some(status)) => return status,
-            Ok(None) => backoff.reset(),
-            Err(_unreachable) => backoff.double(),
+            Ok(None) => {
+                was_away = false;
+                backoff.reset();
+            }
+            Err(_unreachable) => {
+                was_away = true;
+                backoff.double();
+            }
         }
         sleep(backoff.delay()).await;
     }
+}
+
+/// Whether an engine that was out of reach has run all the while. One that has restarted has forgotten its events.
+async fn saw_exit(engine: &Engine, container: &str, started_at: Timestamp) -> bool {
+    // Podman's containers do not end with its service.
+    let Some(docker) = engine.client().ok().filter(|_| engine.dialect == Dialect::Docker) else { return true };
+    if docker.info().await.is_ok_and(|info| info.live_restore_enabled == Some(true)) {
+        return true;
+    }
+    let seconds = |time: Timestamp| time.0 / 1_000_000_000;
+    let filters = [("container", container), ("event", "die")].map(|(name, value)| (name.to_owned(), vec![value.to_owned()]));
+    let options = EventsOptions {
+        since: Some((seconds(started_at) - 1).to_string()),
+        until: Some((seconds(time::now()) + 1).to_string()),
+        filters: Some(filters.into()),
+    };
+    docker.events(Some(options)).next().await.is_some_and(|event| event.is_ok())
 }
 
 /// Returns `None` if the engine ended the request while the container is running.
@@ -135,6 +163,10 @@ async fn try_wait_for_exit(engine: &Engine, container: &str) -> Result<Option<Ex
     // The result has only an exit code. Inspecting the container also returns the reason, or that it does not exist.
     let _code = docker.wait_container(container, Some(options)).next().await;
     match engine::inspect(&docker, container).await {
+        // What Podman 4 says after a power cut.
+        Ok(found) if found.state.as_ref().and_then(|state| state.status) == Some(ContainerStateStatusEnum::CREATED) => {
+            Ok(Some(unknown_exit("the engine has reset its container")))
+        }
         Ok(found) => Ok(exit_status(&found, engine.dialect)),
         Err(error) if engine::is_missing(&error) => {
             Ok(Some(unknown_exit("its container was removed by another program")))

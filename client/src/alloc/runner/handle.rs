@@ -29,7 +29,9 @@ pub(super) struct DesiredAlloc {
 impl DesiredAlloc {
     /// Records a request to stop. The first one counts, but any other overrides an update, which a hold can put off.
     fn request_stop(&mut self, reason: KillReason) -> bool {
-        let is_new = self.stop.as_ref().is_none_or(|known| *known == KillReason::Replaced && *known != reason);
+        // The end of the machine cuts short a stop that is under way.
+        let overrides = |known: &KillReason| *known == KillReason::Replaced || reason == KillReason::Interrupted;
+        let is_new = self.stop.as_ref().is_none_or(|known| *known != reason && overrides(known));
         if is_new {
             self.stop = Some(reason);
         }

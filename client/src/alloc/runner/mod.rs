@@ -96,6 +96,8 @@ pub(crate) struct AllocRunner {
     hooks: Arc<AllocHooks>,
     /// Whether none of its tasks has ever been started.
     is_new: bool,
+    /// Whether the machine shuts down. From then on, nothing is stored or reported.
+    is_interrupted: bool,
     is_staged: bool,
     is_downloading: Arc<AtomicBool>,
     previous: Option<PreviousAlloc>,
@@ -172,6 +174,9 @@ impl AllocRunner {
                 None => TaskMachine::new(timing, restarts, now),
             };
             machine.set_windows(windows(task), now);
+            if runs_once(&alloc, index) {
+                machine.run_only_once();
+            }
             GroupTask::new(task.name.clone(), kind, task.leader, machine).depending_on(&task.depends_on)
         });
         let mut machine = AllocMachine::new(alloc.id, members.collect(), shutdown_delay(&alloc));
@@ -192,6 +197,7 @@ impl AllocRunner {
             report_sender,
             hooks: Arc::new(hooks),
             is_new,
+            is_interrupted: false,
             is_staged: initial.is_staged,
             is_downloading: Arc::clone(&is_downloading),
             previous: initial.previous,
@@ -292,6 +298,9 @@ impl AllocRunner {
             self.start_health_check();
         }
         if let Some(reason) = stop {
+            if reason == KillReason::Interrupted && !self.is_interrupted {
+                self.record_interruption();
+            }
             // Stopping on request says nothing about the allocation's health.
             self.health.take_if(|_| !matches!(reason, KillReason::Failed(_)));
             self.step(AllocInput::Stop(reason));
@@ -469,15 +478,32 @@ impl AllocRunner {
     }
 
     fn save(&self, index: usize) {
-        if let Some(member) = self.machine.tasks().get(index) {
-            let mut stored = member.machine.stored();
-            stored.state.move_times(self.clock_steps.offset());
-            self.context.state.put_task(self.alloc.id, &member.name, &stored);
+        if let Some(member) = self.machine.tasks().get(index).filter(|_| !self.is_interrupted) {
+            self.store(&member.name, member.machine.stored());
+        }
+    }
+
+    fn store(&self, task: &str, mut stored: StoredTask) {
+        stored.state.move_times(self.clock_steps.offset());
+        self.context.state.put_task(self.alloc.id, task, &stored);
+    }
+
+    /// Stores the tasks as they are before the machine's shutdown stops them.
+    fn record_interruption(&mut self) {
+        self.is_interrupted = true;
+        for member in self.machine.tasks() {
+            let stored = member.machine.stored();
+            if stored.handle.is_some() {
+                self.store(&member.name, StoredTask { is_interrupted: true, ..stored });
+            }
         }
     }
 
     /// Sends the allocation's state to the agent if it changed.
     async fn report(&mut self) {
+        if self.is_interrupted {
+            return;
+        }
         let mut services = self.services.report(self.clock.now());
         let flags = (self.may_outlive_update(), self.alloc.desired.is_stop() && !self.machine.is_stopping());
         if let Some(report) = services.as_mut().filter(|report| (report.outlives_update, report.stands_in) != flags) {
@@ -534,6 +560,15 @@ impl AllocRunner {
         let task = self.task(index).map_or_else(String::new, |task| task.name.clone());
         TaskId { alloc_id: self.alloc.id, task, run }
     }
+}
+
+/// Whether a task is batch work that allows neither a restart nor rescheduling.
+fn runs_once(alloc: &Allocation, index: usize) -> bool {
+    let Some((group, task)) = alloc.task_group().and_then(|group| Some((group, group.tasks.get(index)?))) else { return false };
+    let restart = task.restart_policy.as_ref().or(group.restart_policy.as_ref());
+    matches!(job_type(alloc), JobType::Batch | JobType::Sysbatch)
+        && restart.is_some_and(|policy| policy.attempts() == 0)
+        && !alloc.job.reschedule_policy_of(group).is_some_and(|policy| policy.unlimited() || policy.attempts() > 0)
 }
 
 /// The job's settings for stopping and restarting a task.

@@ -66,6 +66,8 @@ pub(crate) fn container(spec: &TaskSpec, task: &TaskConfig, node: NodeContext<'_
         entrypoint: some_of(task.process.entrypoint.clone()),
         cmd: some_of(task.process.command.iter().chain(&task.process.args).cloned().collect()),
         working_dir: task.process.work_dir.clone(),
+        stop_signal: spec.stop.signal.as_ref().map(|signal| signal.to_uppercase()),
+        stop_timeout: spec.stop.timeout.and_then(|timeout| i64::try_from(timeout.as_millis().div_ceil(1000)).ok()),
         tty: Some(task.process.tty),
         open_stdin: Some(task.process.interactive),
         healthcheck: task

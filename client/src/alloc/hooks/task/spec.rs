@@ -56,6 +56,10 @@ pub(super) fn build(setup: &TaskSetup, prepared: PreparedTask) -> Result<TaskSpe
         network,
         dns,
         env: prepared.variables.env,
+        stop: orch_driver::StopSpec {
+            signal: Some(task.kill_signal.clone()).filter(|signal| !signal.is_empty()),
+            timeout: Some(task.kill_timeout.to_std().min(setup.context.config.max_kill_timeout)),
+        },
         progress: Progress::new(move |text| reporter.event(EventKind::Driver(text.into()))),
     })
 }
@@ -219,6 +223,7 @@ pub(super) fn for_download(
         network: None,
         dns: None,
         env: BTreeMap::new(),
+        stop: orch_driver::StopSpec::default(),
         progress: Progress::new(move |text| reporter.event(EventKind::Driver(text.into()))),
     })
 }

@@ -81,6 +81,8 @@ pub(crate) enum KillReason {
     Disconnected,
     /// All tasks of the node are being stopped.
     Shutdown,
+    /// The machine shuts down. The end is neither stored nor reported, so the task starts again after the boot.
+    Interrupted,
     /// The task cannot go on, for example because a template is broken. It counts as failed, with this event.
     Failed(Box<EventKind>),
 }
@@ -121,5 +123,12 @@ impl StopTiming {
     /// The effective shutdown delay.
     pub(crate) fn delay(&self) -> Nanos {
         if self.no_delay { Nanos::ZERO } else { self.shutdown_delay }
+    }
+}
+
+impl KillReason {
+    /// Whether all tasks of the node stop, so that there is no delay and no poststop task.
+    pub(crate) const fn is_of_whole_node(&self) -> bool {
+        matches!(self, Self::Shutdown | Self::Interrupted)
     }
 }

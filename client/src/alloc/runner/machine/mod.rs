@@ -211,7 +211,10 @@ impl AllocMachine {
             AllocInput::Stop(reason) => {
                 // There is nothing to clean up if no task ever started.
                 let never_started = !self.started && !self.tasks.iter().any(GroupTask::has_started);
-                self.skips_poststop |= never_started || reason == KillReason::Shutdown;
+                self.skips_poststop |= never_started || reason.is_of_whole_node();
+                if reason == KillReason::Interrupted {
+                    self.delay = Some(GroupDelay { since: now, over: true });
+                }
                 self.stopping.get_or_insert(reason);
             }
         }
@@ -311,7 +314,7 @@ impl AllocMachine {
         let is_requested = matches!(reason, KillReason::Requested | KillReason::Replaced);
         let may_run = |task: &TaskMachine| task.running().is_some() || is_requested && task.may_have_survived();
         let has_work = self.tasks.iter().any(|member| !member.is_poststop() && may_run(&member.machine));
-        let delay = self.delay.get_or_insert(GroupDelay { since: now, over: *reason == KillReason::Shutdown });
+        let delay = self.delay.get_or_insert(GroupDelay { since: now, over: reason.is_of_whole_node() });
         delay.over |= !has_work || delay.since.plus(self.shutdown_delay) <= now;
         delay.over
     }

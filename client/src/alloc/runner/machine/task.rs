@@ -19,6 +19,7 @@ use super::restart::{RestartDecision, RestartTracker, RunOutcome};
 use crate::state::StoredTask;
 
 mod hold;
+mod interruption;
 mod phase;
 mod schedule;
 
@@ -76,9 +77,9 @@ pub(crate) struct TaskMachine {
     run: u32,
     handle: Option<TaskHandle>,
     state: TaskState,
-    /// Whether the machine was rebooted since the task last ran. A task lost that way is restarted regardless of its
-    /// policy.
+    /// Whether the machine has ended since the task last started: see [`interruption`].
     rebooted: bool,
+    runs_once: bool,
     /// See [`StoredTask::stopped_offline`].
     stopped_offline: bool,
     schedule: schedule::TaskSchedule,
@@ -100,7 +101,7 @@ impl TaskMachine {
     }
 
     fn with(timing: StopTiming, restarts: RestartTracker, stored: StoredTask, rebooted: bool) -> Self {
-        let StoredTask { run, handle, state, stopped_offline } = stored;
+        let StoredTask { run, handle, state, stopped_offline, is_interrupted } = stored;
         let phase = if state.state == TaskRunState::Dead { TaskPhase::Dead } else { TaskPhase::Waiting };
         Self {
             timing,
@@ -111,7 +112,8 @@ impl TaskMachine {
             run,
             handle,
             state,
-            rebooted,
+            rebooted: rebooted || is_interrupted,
+            runs_once: false,
             stopped_offline,
             schedule: schedule::TaskSchedule::default(),
             held_reload: None,
@@ -135,6 +137,7 @@ impl TaskMachine {
             handle: self.handle.clone(),
             state: self.state.clone(),
             stopped_offline: self.stopped_offline,
+            is_interrupted: self.rebooted && self.handle.is_some(),
         }
     }
 
@@ -337,21 +340,14 @@ impl TaskMachine {
         self.ended(now, RunOutcome::Exit { success: false }, actions);
     }
 
-    fn restart_after_reboot(&mut self, now: Timestamp, actions: &mut Vec<TaskAction>) {
-        self.note(now, EventKind::FailedRestoring("The machine was rebooted".into()));
-        actions.push(TaskAction::Destroy { run: self.run });
-        self.schedule_restart(now, Nanos::ZERO, "", actions);
-    }
-
     fn exited(&mut self, now: Timestamp, status: ExitStatus, actions: &mut Vec<TaskAction>) {
         let stopping = matches!(&self.phase, TaskPhase::Stopping(stopping) if !stopping.exited);
         if self.running().is_none() && !stopping {
             return;
         }
         let success = status.success();
-        // A driver may still know a task that has ended with the machine.
-        if self.rebooted && !success && !stopping && self.after_exit == AfterExit::ByPolicy {
-            self.handle = None;
+        // A driver may still know a task that has ended with the machine, and may even report a success.
+        if self.rebooted && !stopping && self.after_exit == AfterExit::ByPolicy {
             return self.restart_after_reboot(now, actions);
         }
         let ExitStatus { code, signal, oom_killed, message } = status;
@@ -422,14 +418,15 @@ impl TaskMachine {
         if self.phase == TaskPhase::Dead || self.after_exit == AfterExit::Dead {
             return;
         }
-        let at_once = reason == KillReason::Shutdown;
+        let at_once = reason.is_of_whole_node();
         self.stopped_offline |= reason == KillReason::Disconnected;
         match reason {
             KillReason::Requested
             | KillReason::Replaced
             | KillReason::Overdue
             | KillReason::Disconnected
-            | KillReason::Shutdown => {}
+            | KillReason::Shutdown
+            | KillReason::Interrupted => {}
             KillReason::SiblingFailed { task } => self.note(now, EventKind::SiblingFailed { task: task.into() }),
             KillReason::LeaderDead => self.note(now, EventKind::LeaderDead),
             KillReason::MainDead => self.note(now, EventKind::MainDead),
