@@ -94,8 +94,11 @@ pub(crate) fn check(
     let url = orch_http_client::parse_url(url).map_err(|_| malformed())?;
     guard.check(&url).map_err(|refusal| format!("the URL is refused: {refusal}"))?;
     let format = format.unwrap_or_else(|| likely_format(&url));
-    if format == NotifierFormat::Ntfy && topic(&url).is_empty() {
-        return Err("the URL of ntfy must end in a topic, such as https://ntfy.sh/my-topic".to_owned());
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+    let is_topic = |topic: &str| (1..=64).contains(&topic.len()) && topic.bytes().all(is_plain);
+    if format == NotifierFormat::Ntfy && !is_topic(topic(&url)) {
+        let rule = "of up to 64 letters, digits, `-` and `_`";
+        return Err(format!("the URL of ntfy must end in a topic {rule}, such as https://ntfy.sh/my-topic"));
     }
     Ok(CheckedReceiver { origin: url.origin().ascii_serialization(), url: url.into(), format })
 }

@@ -229,8 +229,11 @@ impl Client {
             dns_hook::run(hook, "set", &order.challenges).await?;
         }
         let issued = within(2 * CHECK_TIMEOUT + REQUESTS_TIMEOUT, Box::pin(self.check_and_sign(order))).await;
-        if let ChallengeKind::Dns { hook } = &self.challenge {
-            dns_hook::run(hook, "delete", &order.challenges).await?;
+        // An authority issues few certificates a week, so none is given up for a record that stays.
+        if let ChallengeKind::Dns { hook } = &self.challenge
+            && let Err(error) = dns_hook::run(hook, "delete", &order.challenges).await
+        {
+            tracing::warn!(names = ?order.names, %error, "cannot delete the DNS records of a challenge");
         }
         issued
     }

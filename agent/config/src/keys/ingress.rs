@@ -12,7 +12,11 @@ pub(super) const SECTIONS: &[Section] = &[
                 "The certificate authority for [services](ingress.md#certificates), the URL of its directory; default Let's \
                  Encrypt. The block itself has the leader get certificates",
             ),
-            supported("email", Kind::Text, "Where the authority writes about certificates that are about to end"),
+            supported(
+                "email",
+                Kind::Text,
+                "The contact of the account. Let's Encrypt sends no mail about expiry: add a notifier for that",
+            ),
             supported("ca_file", Kind::Text, "Certificate of a private authority, a PEM file"),
             supported(
                 "eab_key_id",
