@@ -103,7 +103,9 @@ impl Telemetry {
             let shows_jobs = is_scraped && (may_name_jobs || is_public);
             // First, because it also records samples.
             let readings = sources.read(if shows_jobs { summaries } else { JobSummaries::None });
-            recorded.render() + &readings.to_prometheus(host.as_deref())
+            recorded.render()
+                + &orch_telemetry::TRAFFIC.to_prometheus(host.as_deref())
+                + &readings.to_prometheus(host.as_deref())
         })
     }
 

@@ -165,6 +165,7 @@ pub(crate) const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "orch-catalog",
             // `forwardauth` can name a service as DNS does.
             "orch-dns",
+            "orch-telemetry",
             "orch-model",
             "orch-ingress-tags",
             "orch-proxy",

@@ -176,7 +176,6 @@ fn exposed(instances: &Instances) -> Vec<ServiceRegistration> {
 impl Keeper {
     /// Runs until the future is dropped. The proxy runs on then.
     pub async fn run(mut self) {
-        metrics::describe();
         let mut followed = BTreeMap::new();
         let mut reported = BTreeSet::new();
         let mut changes = self.catalog.changes();
@@ -224,6 +223,7 @@ impl Keeper {
                 Ok(()) = self.secrets.changed() => certificates.secrets = self.secrets.borrow_and_update().clone(),
                 () = tokio::time::sleep_until(next_reading) => {
                     next_reading = Instant::now() + CERTIFICATE_INTERVAL;
+                    metrics::forget_ended(&self.catalog);
                     certificates = self.certificates().await;
                 }
                 report = receive_if_linked(proxy.as_mut().map(|proxy| &mut proxy.link)) => match report {

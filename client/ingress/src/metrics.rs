@@ -23,7 +23,8 @@ const LINGER: Duration = Duration::from_secs(60);
 pub(crate) fn record(series: &Series) {
     let Series { namespace, service, route, group: _, version, status, durations } = series;
     let version = version.map(|version| version.to_string()).unwrap_or_default();
-    let labels = Labels::new([("namespace", &**namespace), ("service", service), ("route", route), ("version", &version)]);
+    let labels =
+        Labels::new([("namespace", &**namespace), ("service", service), ("route", route), ("version", &version)]);
     let mut total = 0;
     for (seconds, count) in durations {
         TRAFFIC.observe(DURATION, &labels, *seconds, *count as u64);
@@ -41,6 +42,8 @@ pub(crate) fn forget_ended(catalog: &Catalog) {
             return service.is_empty() || (catalog.look_up(&service).is_some() && !catalog.is_withdrawn(&service));
         };
         let instances = catalog.look_up(&service).unwrap_or_default();
-        instances.iter().any(|instance| instance.job_version == version && instance.namespace.as_str() == labels.get("namespace"))
+        instances
+            .iter()
+            .any(|instance| instance.job_version == version && instance.namespace.as_str() == labels.get("namespace"))
     });
 }

@@ -8,8 +8,10 @@
 
 pub mod push;
 pub mod traces;
+mod traffic;
 
 mod losses;
 mod readings;
 
 pub use self::readings::{Labels, Readings};
+pub use self::traffic::{TRAFFIC, TrafficMetric, TrafficSeries};

@@ -8,7 +8,7 @@ use metrics::Unit;
 use orch_model::Job;
 
 /// The labels of a series; cheap to clone. Their order is Nomad's, because statsd joins the values into the name.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Labels(Arc<[(&'static str, String)]>);
 
 impl Labels {
@@ -29,6 +29,11 @@ impl Labels {
     #[must_use]
     pub fn and(&self, name: &'static str, value: &str) -> Self {
         Self::new(self.iter().chain([(name, value)]))
+    }
+
+    /// The value of a label; empty if it is missing.
+    pub fn get(&self, name: &str) -> &str {
+        self.iter().find(|(own, _)| *own == name).map_or("", |(_, value)| value)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&'static str, &str)> {
@@ -84,7 +89,7 @@ impl Readings {
     }
 }
 
-fn push_labels(text: &mut String, labels: &[(&str, &str)]) {
+pub(crate) fn push_labels(text: &mut String, labels: &[(&str, &str)]) {
     for (position, (name, value)) in labels.iter().enumerate() {
         text.extend([if position == 0 { "{" } else { "," }, name, "=\""]);
         for character in value.chars() {

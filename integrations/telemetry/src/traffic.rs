@@ -63,7 +63,12 @@ impl TrafficSeries {
 
     pub fn observe(&self, metric: TrafficMetric, labels: &Labels, seconds: f64, times: u64) {
         self.update(metric, labels, times, &mut |series| {
-            let new = || Summary { sum: 0.0, period_began: Instant::now(), recent: Default::default(), unpushed: Values::new() };
+            let new = || Summary {
+                sum: 0.0,
+                period_began: Instant::now(),
+                recent: Default::default(),
+                unpushed: Values::new(),
+            };
             let summary = series.summary.get_or_insert_with(new);
             summary.expire();
             summary.sum += seconds * float(times);
@@ -115,7 +120,8 @@ impl TrafficSeries {
             let _written = write!(text, "# HELP {name} {}\n# TYPE {name} {kind}\n", metric.help);
             for (labels, series) in family {
                 let mut line = |suffix: &str, quantile: Option<&str>, value: f64| {
-                    let more = host.map(|host| ("host", host)).into_iter().chain(quantile.map(|text| ("quantile", text)));
+                    let more =
+                        host.map(|host| ("host", host)).into_iter().chain(quantile.map(|text| ("quantile", text)));
                     text.extend([&name, suffix]);
                     push_labels(&mut text, &labels.iter().chain(more).collect::<Vec<_>>());
                     let _written = writeln!(text, " {value}");
@@ -184,7 +190,9 @@ mod tests {
         table.retain(Duration::ZERO, &|labels| labels.get("version") == "2");
         let text = table.to_prometheus(None);
         assert!(!text.contains("version=\"1\""), "{text}");
-        for line in ["quantile=\"0.9\"} 0.25", "quantile=\"0.95\"} 2", "_sum{version=\"2\"} 4.25", "_count{version=\"2\"} 10"] {
+        for line in
+            ["quantile=\"0.9\"} 0.25", "quantile=\"0.95\"} 2", "_sum{version=\"2\"} 4.25", "_count{version=\"2\"} 10"]
+        {
             assert!(text.contains(line), "{line} in {text}");
         }
     }

@@ -16,6 +16,8 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
+use crate::traffic::{Gain, TRAFFIC, float};
+
 pub use self::filter::PrefixFilter;
 use self::recorder::Aggregates;
 pub use self::recorder::PushRecorder;
@@ -113,6 +115,13 @@ impl Pusher {
             }
         };
         self.aggregates.drain(&mut write);
+        TRAFFIC.take_gains(&mut |name, labels, gain| {
+            let value = match gain {
+                Gain::Count(count) => Value::Count(count),
+                Gain::Seconds { value, times } => Value::Timer { value: value * 1000.0, rate: 1.0 / float(times) },
+            };
+            write(Point { name, labels: &labels.iter().collect::<Vec<_>>(), value });
+        });
         for (name, labels, value) in readings.iter() {
             write(Point { name, labels: &labels.iter().collect::<Vec<_>>(), value: Value::Gauge(value) });
         }
