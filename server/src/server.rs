@@ -387,6 +387,7 @@ impl Server {
         .max_decoding_message_size(MAX_MESSAGE)
         .max_encoding_message_size(MAX_MESSAGE);
         let peers = PeersServer::new(PeersService {
+            channels: Arc::clone(&self.channels),
             identity: Arc::clone(&self.identity),
             node: Arc::clone(&self.node),
             discovery: Arc::clone(&self.control_plane.discovery),

@@ -261,7 +261,7 @@ impl ClusterMembership {
         }
     }
 
-    async fn request_join(&self, leader: &str) -> Result<ClusterId, String> {
+    pub(super) async fn request_join(&self, leader: &str) -> Result<ClusterId, String> {
         let own = self.discovery.own();
         let request = JoinRequest {
             raft_id: self.identity.raft_id().0,
@@ -272,6 +272,9 @@ impl ClusterMembership {
         let mut client = self.client(leader).ok_or("its address is not valid")?;
         let response = tokio::time::timeout(JOIN_TIMEOUT, client.join(request)).await;
         let reply = response.map_err(|_| "it did not respond in time".to_owned())?;
+        if let Some(copy) = reply.as_ref().err().filter(|status| status.code() == tonic::Code::AlreadyExists) {
+            self.discovery.set_problem(Some(copy.message().to_owned()));
+        }
         let reply = reply.map_err(|status| status.message().to_owned())?.into_inner();
         reply.cluster_id.parse().map_err(|_| "it responded without a cluster id".to_owned())
     }

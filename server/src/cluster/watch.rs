@@ -36,6 +36,11 @@ impl ClusterMembership {
             } else {
                 other_clusters(&replies, &own_cluster, &self.discovery.own().region)
             };
+            // While this server was away, a copy of it may have given the leader another address.
+            let lists_self = |reply: &&StatusReply| reply.member_ids.contains(&self.identity.raft_id().0);
+            if let Some(leader) = replies.iter().find(lists_self).filter(|_| !self.node.has_leader_contact()) {
+                drop(self.request_join(&leader.rpc_addr).await);
+            }
             let has_leader = leadership.borrow_and_update().leader.is_some();
             if has_leader {
                 leader_seen = Instant::now();

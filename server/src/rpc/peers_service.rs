@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use orch_model::ids::ClusterId;
 use orch_model::{Nanos, NodeId, RaftId, Timestamp, document};
+use orch_proto::v1::peers_client::PeersClient;
 use orch_proto::v1::peers_server::Peers;
 use orch_proto::v1::{
     Bytes, Empty, Envelope, JoinReply, JoinRequest, KeyEncryptionKeysMessage, LeaveRequest, PromiseReply,
@@ -19,17 +20,22 @@ use uuid::Uuid;
 
 use super::clients_service::{ByteStream, tunnel};
 use crate::cluster::Discovery;
-use crate::consensus::{Consensus, ConsensusError, Member, RaftNode, to_forwarded_result};
+use crate::consensus::{Consensus, ConsensusError, Member, MemberStatus, RaftNode, to_forwarded_result};
 use crate::data_dir::{Formation, Identity};
 use crate::keyring::{KeyEncryptionKey, Keyring};
 use crate::leader::timekeeping::Timekeeping;
 use crate::sessions::SessionContext;
 use crate::sessions::SilentSession;
 use crate::sessions::reports::SilenceReports;
+use crate::transport::channels::{Channels, Purpose};
 use crate::transport::envelope;
+
+/// How long the old address of a server has to answer.
+const COPY_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]
 pub struct PeersService {
+    pub channels: Arc<Channels>,
     pub identity: Arc<Identity>,
     pub node: Arc<RaftNode>,
     pub discovery: Arc<Discovery>,
@@ -37,6 +43,26 @@ pub struct PeersService {
     pub timekeeping: Arc<Timekeeping>,
     pub keyring: Arc<Keyring>,
     pub context: Arc<SessionContext>,
+}
+
+impl PeersService {
+    /// Refuses a member's new address while that member still answers at its old one: the caller is a copy of its disk.
+    async fn refuse_copy(&self, known: &MemberStatus, caller: &Member) -> Result<(), Status> {
+        let old = &known.member.rpc_addr;
+        if *old == caller.rpc_addr {
+            return Ok(());
+        }
+        let Ok(channel) = self.channels.to(old, Purpose::General) else { return Ok(()) };
+        let reply =
+            tokio::time::timeout(COPY_TIMEOUT, PeersClient::new(channel).status(StatusRequest::default())).await;
+        let Ok(Ok(reply)) = reply else { return Ok(()) };
+        if reply.get_ref().raft_id != known.id.0 || reply.get_ref().rpc_addr == caller.rpc_addr {
+            return Ok(());
+        }
+        Err(Status::already_exists(format!(
+            "this server is a copy of the one that runs at {old}: stop it, empty its data directory, and let it join as a new server"
+        )))
+    }
 }
 
 fn to_status(error: ConsensusError) -> Status {
@@ -141,6 +167,9 @@ impl Peers for PeersService {
         // A member with the same address but another id has lost its log. It must not count as a voter that holds
         // committed entries. But if the asking server is a member, the two may have swapped their addresses.
         let members = self.node.members();
+        if let Some(known) = members.iter().find(|known| known.id.0 == request.raft_id) {
+            self.refuse_copy(known, &member).await?;
+        }
         let is_new = members.iter().all(|known| known.id.0 != request.raft_id);
         let replaced: Vec<_> = members.iter().filter(|old| is_new && old.member.rpc_addr == member.rpc_addr).collect();
         for old in replaced {

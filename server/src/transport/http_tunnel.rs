@@ -37,10 +37,8 @@ pub async fn send(connection: Box<dyn Connection>, request: Request) -> Result<R
 /// Serves `router` on `connection` until the other side closes it.
 pub async fn serve(connection: Box<dyn Connection>, router: Router) {
     let service = TowerToHyperService::new(router);
-    let serving = hyper::server::conn::http1::Builder::new()
-        .half_close(true)
-        .serve_connection(TokioIo::new(connection), service)
-        .with_upgrades();
+    let serving =
+        hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(connection), service).with_upgrades();
     if let Err(error) = serving.await {
         debug!(%error, "tunnel connection failed");
     }
