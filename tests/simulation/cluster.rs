@@ -41,6 +41,7 @@ mod backups;
 mod controllers;
 mod csi;
 mod deployments;
+mod endurance;
 mod events;
 mod faults;
 mod host_volumes;
@@ -109,6 +110,8 @@ pub(crate) struct Cluster {
     injects_faults: bool,
     /// Until then, most proposals fail.
     no_quorum_until: u64,
+    /// How far the clocks of the servers are ahead.
+    clock_offset: Nanos,
     /// Until then, the failure detector does not run.
     detector_paused_until: u64,
     /// Until then, the other region is out of reach.
@@ -189,6 +192,7 @@ impl Cluster {
             session_reports: BTreeMap::new(),
             injects_faults: false,
             no_quorum_until: 0,
+            clock_offset: Nanos::ZERO,
             detector_paused_until: 0,
             cut_off_until: 0,
             polled_at: 0,
@@ -287,8 +291,15 @@ impl Cluster {
     }
 
     pub(crate) fn now(&self) -> Now {
-        let wall = Timestamp(START_TIME + i64::try_from(self.now_ms).unwrap() * 1_000_000);
-        Now { instant: self.start + Duration::from_millis(self.now_ms), wall }
+        Now {
+            instant: self.start + Duration::from_millis(self.now_ms),
+            wall: self.client_time().plus(self.clock_offset),
+        }
+    }
+
+    /// The right time, which the nodes have.
+    fn client_time(&self) -> Timestamp {
+        Timestamp(START_TIME + i64::try_from(self.now_ms).unwrap() * 1_000_000)
     }
 
     fn after(&mut self, ms: u64, event: Event) {

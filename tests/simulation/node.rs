@@ -30,6 +30,7 @@ pub(crate) struct Client {
     pub(crate) is_lost: bool,
     /// Whether the client cannot reach the servers.
     pub(crate) is_partitioned: bool,
+    pub(crate) has_full_disk: bool,
     /// Server and epoch of the current session.
     pub(crate) session: Option<(usize, u64)>,
     /// Whether a request for a session is in flight.
@@ -196,6 +197,9 @@ impl Client {
         let (class, cpu) = if self.number.is_multiple_of(3) { ("large", 6000) } else { ("small", 3000) };
         let mut description = testing::node(self.number).size(cpu, 4096).csi_plugin().description();
         description.node_class = class.into();
+        let full =
+            orch_model::node::NodeCondition { kind: orch_model::node::ConditionKind::DiskFull, text: "full".into() };
+        description.conditions.extend(self.has_full_disk.then_some(full));
         description.attributes.insert("orch.version".into(), env!("CARGO_PKG_VERSION").into());
         // Admission, which the jobs of sources pass, asks for it.
         description.attributes.insert("orch.features".into(), "depends_on".into());

@@ -67,6 +67,8 @@ pub(crate) enum Feature {
     Notifiers,
     /// Jobs have routes for a few host names.
     Routes,
+    /// Clocks are set, disks fill, and all servers restart at once.
+    Endurance,
 }
 
 /// With the percentage of seeds that has each.
@@ -134,6 +136,12 @@ pub(crate) enum Fault {
     SlowDetector,
     /// The servers are overloaded: everything but heartbeats takes seconds.
     Overload,
+    /// The clocks of all servers jump forward, or are corrected.
+    ClockStep,
+    /// The disk of a node is full for a while.
+    FullDisk,
+    /// All servers restart, and have no quorum for a while.
+    Blackout,
 }
 
 /// An API request of a user.
@@ -309,6 +317,7 @@ impl Scenario {
             .chain(mesh)
             .chain(gitops)
             .chain(notifiers)
+            .chain((45..60).contains(&(number % 100)).then_some(Feature::Endurance))
             .chain(routes.into_iter().flatten())
             .collect();
         let menu = random_menu(&features, seed);
@@ -355,6 +364,12 @@ fn random_menu(features: &BTreeSet<Feature>, seed: &mut Seed) -> Vec<(Action, u6
     }
     if features.contains(&Feature::GitOps) {
         menu.extend(SOURCES);
+    }
+    if features.contains(&Feature::Endurance) {
+        menu.extend(
+            [(Fault::ClockStep, 3), (Fault::FullDisk, 2), (Fault::Blackout, 1)]
+                .map(|(it, weight)| (Action::Fault(it), weight)),
+        );
     }
     if features.contains(&Feature::Notifiers) {
         menu.extend(NOTIFIERS);

@@ -91,6 +91,7 @@ pub(super) enum Damage {
     ClientDown(usize),
     Partition(usize),
     ServerDown(usize),
+    FullDisk(usize),
 }
 
 /// Sender of a proposal, which receives the result.

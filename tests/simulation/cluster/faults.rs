@@ -49,6 +49,13 @@ impl Cluster {
                 }
                 self.after(duration, Event::Repair(Damage::ServerDown(server)));
             }
+            Fault::ClockStep => return self.step_clock(),
+            Fault::FullDisk => {
+                let client = self.random_reachable_client()?;
+                victim = format!(" of node-{}", self.clients[client].number);
+                self.fill_disk(client, duration);
+            }
+            Fault::Blackout => self.black_out(until)?,
             Fault::NoQuorum => self.no_quorum_until = until,
             Fault::ServerPause => {
                 let server = self.spare_server()?;
@@ -78,7 +85,7 @@ impl Cluster {
     }
 
     /// A server without which the others still have a quorum.
-    fn spare_server(&mut self) -> Option<usize> {
+    pub(super) fn spare_server(&mut self) -> Option<usize> {
         self.random_item(&[0, 1, 2]).filter(|_| self.servers.iter().all(|server| server.is_running(self.now_ms)))
     }
 
@@ -112,10 +119,11 @@ impl Cluster {
     }
 
     pub(super) fn repair(&mut self, damage: Damage) {
-        let now = self.now().wall;
+        let now = self.client_time();
         match damage {
             Damage::ClientDown(client) => self.clients[client].boot(now),
             Damage::Partition(client) => self.clients[client].is_partitioned = false,
+            Damage::FullDisk(client) => self.set_disk_full(client, false),
             Damage::ServerDown(server) => self.servers[server].is_up = true,
         }
     }

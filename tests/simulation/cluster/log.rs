@@ -145,7 +145,7 @@ impl Cluster {
 
 impl Proposer {
     /// The term of the leader that it is a part of.
-    const fn term(self) -> Option<u64> {
+    pub(super) const fn term(self) -> Option<u64> {
         match self {
             Self::Worker { term, .. }
             | Self::Task { term, .. }

@@ -25,13 +25,13 @@ impl Cluster {
                 self.advance_run(client, id);
             }
         }
-        let now = self.now().wall;
+        let now = self.client_time();
         self.clients[client].clean_up(now);
         self.send_updates(client);
     }
 
     fn advance_run(&mut self, client: usize, id: AllocId) {
-        let now = self.now().wall;
+        let now = self.client_time();
         let node = &mut self.clients[client];
         let run = &node.runs[&id];
         let alloc = Arc::clone(&run.alloc);
@@ -104,7 +104,7 @@ impl Cluster {
     }
 
     fn begin(&mut self, client: usize, id: AllocId, disk: Content) {
-        let now = self.now().wall;
+        let now = self.client_time();
         let run = self.clients[client].run(id);
         run.disk = disk;
         run.note(now, EventKind::BuildingTaskDir);
@@ -173,7 +173,7 @@ impl Cluster {
 
     /// Starts the tasks of an allocation, and schedules their exit.
     fn start_tasks(&mut self, client: usize, id: AllocId) {
-        let now = self.now().wall;
+        let now = self.client_time();
         let run = self.clients[client].run(id);
         let alloc = Arc::clone(&run.alloc);
         let turn = run.enter(Phase::Running);
@@ -199,7 +199,7 @@ impl Cluster {
     }
 
     fn stop_tasks(&mut self, client: usize, id: AllocId) {
-        let now = self.now().wall;
+        let now = self.client_time();
         let run = self.clients[client].run(id);
         run.note(now, EventKind::Killed("".into()));
         let is_wanted = !run.removed && !run.alloc.is_terminal();
@@ -217,7 +217,7 @@ impl Cluster {
         if self.clients[client].runs[&id].has_process() {
             self.write(client, id);
         }
-        let now = self.now().wall;
+        let now = self.client_time();
         let run = self.clients[client].run(id);
         let has_failed = status == ClientStatus::Failed;
         let has_migrated = run.phase == Phase::Running && is_migration(&run.alloc);

@@ -124,19 +124,21 @@ impl Cluster {
         if !self.has_session(&self.clients[client]) {
             return;
         }
-        let now = self.now().wall;
+        let now = self.client_time();
         self.clients[client].last_contact = now;
         self.clients[client].receive(&self.state, now);
         self.describe_node(client);
         self.advance_client(client);
     }
 
-    /// Tells the servers of the volumes that a connected client has got or lost.
+    /// Tells the servers of the volumes that a connected client has got or lost, and of its disk.
     pub(super) fn describe_node(&mut self, position: usize) {
         let client = &mut self.clients[position];
         let node = self.state.node(&client.node_id).unwrap();
         let listed: BTreeSet<_> = node.described.dynamic_volumes().collect();
-        if !listed.iter().eq(client.volumes.keys()) && !std::mem::replace(&mut client.is_describing, true) {
+        let has_changed =
+            !listed.iter().eq(client.volumes.keys()) || node.described.has_full_disk() != client.has_full_disk;
+        if has_changed && !std::mem::replace(&mut client.is_describing, true) {
             let description = Arc::new(client.description());
             let command = DescribeNode { node_id: node.id, epoch: node.session.epoch, description };
             self.propose(Command::DescribeNode(command), Proposer::Client { client: position });

@@ -24,7 +24,7 @@ impl Cluster {
         self.detector_paused_until = 0;
         self.overloaded_until = 0;
         self.cut_off_until = 0;
-        let now = self.now().wall;
+        let now = self.client_time();
         for client in &mut self.clients {
             client.is_partitioned = false;
             client.boot(now);

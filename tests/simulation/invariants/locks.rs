@@ -19,6 +19,10 @@ impl Locks {
         self.0.get(namespace).into_iter().flatten().rev().take(2).map(|lock| lock.id).collect()
     }
 
+    pub(super) fn step_clock(&mut self, by: orch_model::Nanos) {
+        self.0.values_mut().flatten().for_each(|lock| lock.renewed = lock.renewed.moved(by));
+    }
+
     pub(super) fn check(&mut self, change: &Change<'_>) {
         let Command::ChangeVariable(command) = change.command else { return };
         let now = change.after.now();

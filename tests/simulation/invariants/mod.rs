@@ -9,6 +9,7 @@ use crate::cluster::Cluster;
 use crate::node::Content;
 use crate::scenario::Feature;
 
+mod clock_steps;
 pub(crate) mod consistent_state;
 mod deletions;
 mod deployments_end;
@@ -109,6 +110,11 @@ pub(crate) fn after_entry(cluster: &mut Cluster, before: &State, entry: &Entry, 
         readers::check(&change, None);
         linked_disks::check(before, after);
         ledger.steps.check(before, after);
+    }
+    if let Command::StepClock(step) = entry.command {
+        clock_steps::check(before, after, step);
+        ledger.locks.step_clock(step.to.since(step.from));
+        ledger.stops.step_clock(step.to.since(step.from));
     }
     ledger.writes.check(entry);
     scaling_bounds::check(after);

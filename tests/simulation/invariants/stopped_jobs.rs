@@ -13,6 +13,10 @@ use super::Change;
 pub(super) struct Stops(BTreeMap<JobKey, (Timestamp, bool)>);
 
 impl Stops {
+    pub(super) fn step_clock(&mut self, by: orch_model::Nanos) {
+        self.0.values_mut().for_each(|(time, _)| *time = time.moved(by));
+    }
+
     pub(super) fn check(&mut self, change: &Change<'_>) {
         let Change { before, after, command, .. } = change;
         let runs = |key: &JobKey| after.job(key).is_some_and(|job| !job.stop);

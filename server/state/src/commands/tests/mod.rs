@@ -21,6 +21,7 @@ use crate::{Applied, Entry, ProposalId, RULES, State, apply, invariants};
 mod acl;
 mod allocs;
 mod autoscaling;
+mod clock_steps;
 mod cluster;
 mod csi;
 mod deployments;
