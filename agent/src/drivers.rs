@@ -54,9 +54,14 @@ impl Drivers {
             drivers.add(MockDriver::new());
         }
         for engine in docker_config(config)?.into_iter().chain(unless_invalid(podman_config(config))) {
+            let dirs = Some(orch_driver_docker::NodeDirs {
+                state: client.state_dir.clone(),
+                allocs: client.alloc_dir.clone(),
+                volumes: client.host_volumes_dir.clone(),
+            });
             drivers.add(DockerDriver::new(
                 engine,
-                NodeIdentity { node_id: node_id.clone(), node_name: client.name.clone() },
+                NodeIdentity { node_id: node_id.clone(), node_name: client.name.clone(), dirs },
             ));
         }
         if let Some(upgrade) = upgrade_config(config)? {

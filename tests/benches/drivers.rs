@@ -56,7 +56,7 @@ async fn measure(limits: OriginalLimits) -> Result<()> {
     };
     let (supervisor, service) = Handle::connect(options).await?;
     let service = tokio::spawn(service.run());
-    let identity = NodeIdentity { node_id: Uuid::new_v4().to_string(), node_name: "bench".to_owned() };
+    let identity = NodeIdentity { node_id: Uuid::new_v4().to_string(), node_name: "bench".to_owned(), dirs: None };
     let docker = orch_driver_docker::Config { endpoint: engine.endpoint(), ..orch_driver_docker::Config::default() };
     let raw_exec = orch_driver_raw_exec::Config { enabled: true, ..orch_driver_raw_exec::Config::default() };
     let wasm = orch_driver_wasm::Config::default();

@@ -18,7 +18,8 @@ pub(crate) const TASKS: [(&str, Parser); 9] = [
     ("agent_upgrade", |options| ConfigReader::new(options, orch_driver_upgrade::OPTIONS).finish(())),
     ("docker", |options| {
         let config = orch_driver_docker::Config { endpoint: "unix:///nowhere".into(), ..Default::default() };
-        DockerDriver::new(config, NodeIdentity { node_id: String::new(), node_name: String::new() }).validate(options)
+        DockerDriver::new(config, NodeIdentity { node_id: String::new(), node_name: String::new(), dirs: None })
+            .validate(options)
     }),
     ("exec", |options| orch_driver_exec::Config::default().validate(options)),
     ("mock_driver", |options| orch_driver_mock::MockDriver::new().validate(options)),

@@ -1,4 +1,6 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+mod dangling;
+
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,8 +20,8 @@ use orch_driver::{
     Health, TaskHandle, TaskId, TaskSpec, TaskStats,
 };
 use orch_host::cgroup::{Quota, TaskCgroup};
+use orch_model::AllocId;
 use orch_model::driver::Permission;
-use orch_model::{AllocId, Nanos, Timestamp};
 use orch_thread_safe::ThreadSafe;
 use tokio::task::spawn_blocking;
 use tokio_util::task::AbortOnDropHandle;
@@ -34,10 +36,11 @@ use crate::listing::{FORGOTTEN_PREFIX, ListedContainer};
 use crate::logs::LogFileWatcher;
 use crate::plan::{self, NODE_ID_LABEL, NodeContext};
 use crate::planning::plan_container;
+use crate::selinux;
 use crate::table::TaskTable;
 use crate::task::{Task, TaskContainer};
 use crate::task_config::TaskConfig;
-use crate::{NodeIdentity, copy_image, exec, fingerprint, image_volumes, libpod, network, pin, podman, stats, time};
+use crate::{NodeIdentity, copy_image, exec, fingerprint, image_volumes, libpod, network, pin, podman, stats};
 
 /// Stop signal if neither the request nor the image specifies one.
 const DEFAULT_STOP_SIGNAL: &str = "SIGTERM";
@@ -73,7 +76,8 @@ impl DockerDriver {
     pub fn new(config: Config, identity: NodeIdentity) -> Self {
         let engine = Arc::new(Engine::new(&config));
         let config = Arc::new(config);
-        let images = Images::new(Arc::clone(&engine), Arc::clone(&config));
+        let images =
+            Images::new(Arc::clone(&engine), Arc::clone(&config), identity.dirs.as_ref().map(|dirs| &*dirs.state));
         Self(Arc::new(DriverCore {
             owner: config.dialect.owner(&identity.node_id),
             config,
@@ -162,42 +166,6 @@ impl DriverCore {
         }
     }
 
-    /// Finds containers of this node that belong to no task of this driver and are older than the grace period.
-    ///
-    /// `started` includes containers that were started. Before the agent has recovered its tasks, these may still be
-    /// needed.
-    async fn dangling(&self, started: bool) -> Result<Vec<ListedContainer>, Error> {
-        let newest = time::now().since(Timestamp(Nanos::from(self.config.gc.dangling_grace).0));
-        let mut found = self.containers(None).await?;
-        found.retain(|found| {
-            let TaskContainer { label, started_at: created, .. } = &found.container;
-            (started || found.is_unstarted()) && created.0 <= newest.0 && !self.tasks.contains(&label.id)
-        });
-        Ok(found)
-    }
-
-    /// Removes dangling containers and volumes, and returns their descriptions.
-    async fn remove_dangling(&self, started: bool) -> Result<Vec<String>, Error> {
-        if self.has_no_engine() {
-            return Ok(Vec::new());
-        }
-        let mut removed = Vec::new();
-        for ListedContainer { name, container: TaskContainer { id, label, .. }, .. } in self.dangling(started).await? {
-            if self.config.gc.dangling_dry_run {
-                removed.push(format!("container {name} of task {} (dry run: would be removed)", label.id));
-                continue;
-            }
-            match self.docker("removing a container")?.remove_container(&id, Some(force_removal())).await {
-                Ok(()) => removed.push(format!("container {name} of task {}", label.id)),
-                Err(error) if engine::is_missing(&error) || engine::is_conflict(&error) => {}
-                Err(error) => return Err(engine::failed(format_args!("removing container {name}"), &error)),
-            }
-        }
-        let docker = self.docker("removing volumes")?;
-        removed.extend(image_volumes::sweep(&docker, &self.owner, self.config.gc.dangling_dry_run).await?);
-        Ok(removed)
-    }
-
     /// Pulls the image, then creates and starts the container.
     async fn launch(&self, spec: TaskSpec) -> Result<TaskHandle, Error> {
         let mut task = self.read_task(&spec.config)?;
@@ -233,9 +201,14 @@ impl DriverCore {
         // Checked again, because the other tasks of the group have run while the image was pulled.
         let dirs = spec.dirs.clone();
         let volumes = spec.mounts.clone();
+        let own_dirs = self.identity.dirs.clone().map(|dirs| [dirs.allocs, dirs.volumes]);
         let pinned = spawn_blocking(move || {
             let container = plan.body.host_config.get_or_insert_default();
-            pin::pin_sources(container, &plan.confined_sources, &volumes, &dirs).map(|pinned| (plan, pinned))
+            // Before the sources are pinned, which hides whose they are.
+            let own = own_dirs.filter(|_| selinux::is_enabled()).map(|dirs| selinux::own_targets(container, &dirs));
+            let pinned = pin::pin_sources(container, &plan.confined_sources, &volumes, &dirs);
+            own.into_iter().for_each(|targets| selinux::label(container, &targets));
+            pinned.map(|pinned| (plan, pinned))
         });
         let pinned = pinned.await.map_err(|error| Error::failed("checking the task's mounts failed", error))?;
         let (plan, pinned) = pinned.map_err(Error::permanent)?;
@@ -518,6 +491,7 @@ impl Driver for DockerDriver {
     }
 
     async fn sweep(&self) -> Result<Vec<String>, Error> {
+        self.0.images.release_unused();
         if !self.0.config.gc.dangling {
             return Ok(Vec::new());
         }
@@ -528,23 +502,9 @@ impl Driver for DockerDriver {
             // Weak, because the driver owns this task: a strong reference would keep both alive for ever.
             let driver = Arc::downgrade(&self.0);
             let period = self.0.config.gc.dangling_period;
-            AbortOnDropHandle::new(tokio::spawn(sweep_periodically(driver, period)))
+            AbortOnDropHandle::new(tokio::spawn(dangling::sweep_periodically(driver, period)))
         });
         Ok(removed)
-    }
-}
-
-async fn sweep_periodically(driver: std::sync::Weak<DriverCore>, period: Duration) {
-    loop {
-        tokio::time::sleep(period).await;
-        let Some(driver) = driver.upgrade() else { return };
-        let name = driver.config.dialect.name();
-        match driver.remove_dangling(true).await {
-            Ok(removed) => removed
-                .into_iter()
-                .for_each(|what| warn!(driver = name, what, "removed a dangling container or volume")),
-            Err(error) => warn!(driver = name, %error, "cannot remove dangling containers"),
-        }
     }
 }
 

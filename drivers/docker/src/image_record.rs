@@ -49,7 +49,7 @@ impl ImageRecord {
     fn save(&self, images: &BTreeMap<String, bool>) {
         let Some(path) = &self.path else { return };
         let text = serde_json::to_vec(images).unwrap_or_default();
-        if let Err(error) = files::write_atomic(path, &text, Mode::PRIVATE, Durability::Unsynced) {
+        if let Err(error) = files::replace(path, &text, Mode::Ordinary, Durability::Unsynced) {
             debug!(path = %path.display(), %error, "cannot record the images of tasks");
         }
     }

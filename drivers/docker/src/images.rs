@@ -19,10 +19,12 @@ use crate::auth;
 use crate::config::Config;
 use crate::dialect::Dialect;
 use crate::engine::{self, Engine};
+use crate::image_record::ImageRecord;
 use crate::platform::Platform;
 use crate::pull::{PullSpec, PullTimeouts, Pulls};
 use crate::reference::Reference;
 use crate::task_config::TaskConfig;
+use orch_model::driver::image::ImageIdentity;
 
 /// The images of this node's tasks. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -34,8 +36,7 @@ struct ImageStore {
     config: Arc<Config>,
     pulls: Pulls,
     uses: Mutex<BTreeMap<String, ImageUse>>,
-    /// Images that this agent has pulled, or loaded from a task's archive. They can be fetched again, so they may be removed.
-    fetched: Mutex<BTreeSet<String>>,
+    record: ImageRecord,
     /// Whether the node has no server. Its registries are then taken to be out of reach, too.
     is_cut_off: watch::Sender<bool>,
 }
@@ -67,13 +68,14 @@ impl Drop for ImageGuard {
 }
 
 impl Images {
-    pub(crate) fn new(engine: Arc<Engine>, config: Arc<Config>) -> Self {
+    pub(crate) fn new(engine: Arc<Engine>, config: Arc<Config>, state_dir: Option<&Path>) -> Self {
+        let record = ImageRecord::open(state_dir.map(|dir| dir.join(format!("{}-images.json", config.dialect.name()))));
         Self(Arc::new(ImageStore {
             engine,
             config,
             pulls: Pulls::default(),
             uses: Mutex::default(),
-            fetched: Mutex::default(),
+            record,
             is_cut_off: watch::Sender::new(false),
         }))
     }
@@ -152,13 +154,16 @@ impl Images {
         })?;
         // An image that existed before may have been built on this node, so it is not marked as fetched.
         if task.load.is_some() && existing.as_ref() != Some(&image) {
-            self.0.fetched().insert(image.clone());
+            self.0.record.add(&image, true);
         }
         Ok(self.acquire(image, &spec.id))
     }
 
     /// Registers `task` as a user of the image with the ID `image`.
     pub(crate) fn acquire(&self, image: String, task: &TaskId) -> ImageGuard {
+        if self.0.config.gc.image {
+            self.0.record.add(&image, false);
+        }
         let mut uses = self.lock();
         match uses.entry(image.clone()).or_insert_with(|| ImageUse::Tasks(BTreeSet::new())) {
             ImageUse::Tasks(tasks) => drop(tasks.insert(task.clone())),
@@ -166,6 +171,17 @@ impl Images {
             unused @ ImageUse::Unused { .. } => *unused = ImageUse::Tasks(BTreeSet::from([task.clone()])),
         }
         ImageGuard { images: self.clone(), image, task: task.clone() }
+    }
+
+    /// Begins the delay of the images that an earlier agent has left. Call it once the tasks are recovered.
+    pub(crate) fn release_unused(&self) {
+        let mut uses = self.lock();
+        for image in self.0.record.ids().into_iter().filter(|_| self.0.config.gc.image) {
+            uses.entry(image.clone()).or_insert_with(|| {
+                let removal = tokio::spawn(remove_later(Arc::downgrade(&self.0), image));
+                ImageUse::Unused { _removal: AbortOnDropHandle::new(removal) }
+            });
+        }
     }
 
     fn release(&self, image: &str, task: &TaskId) {
@@ -225,7 +241,7 @@ impl Images {
         let pulled = self.0.pulls.pull(&self.0.engine, image, timeouts, &spec.progress).await;
         let local = self.find(reference, "").await.ok().flatten();
         let Err(mut message) = pulled else {
-            self.0.fetched().extend(local);
+            local.iter().for_each(|image| self.0.record.add(image, true));
             return Ok(());
         };
         // A restart continues with the local image.
@@ -275,24 +291,22 @@ async fn within(directory: &Path, path: PathBuf) -> Result<PathBuf, String> {
 }
 
 impl ImageStore {
-    fn fetched(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.fetched.lock()
-    }
-
     /// Removes an unused image, unless it was built on this node and could not be pulled again.
     async fn remove(&self, image: &str) {
         let Ok(docker) = self.engine.client() else { return };
         let has_registry = match docker.inspect_image(image).await {
             Ok(found) => is_from_registry(&found),
+            Err(error) if engine::is_missing(&error) => return self.record.remove(image),
             Err(error) => return debug!(image, error = engine::describe(&error), "keeping an unused image"),
         };
-        if !has_registry && !self.fetched().contains(image) {
+        if !has_registry && !self.record.is_fetched(image) {
+            self.record.remove(image);
             return debug!(image, "keeping an unused image that is in no registry");
         }
         // By ID and without force, the engine refuses to remove an image with several names or other containers.
         match docker.remove_image(image, None::<RemoveImageOptions>, None).await {
             Ok(_) => {
-                self.fetched().remove(image);
+                self.record.remove(image);
                 info!(image, "removed an unused image");
             }
             Err(error) => debug!(image, error = engine::describe(&error), "keeping an unused image"),
@@ -302,12 +316,8 @@ impl ImageStore {
 
 /// Whether the engine's description proves that a registry has had the image.
 fn is_from_registry(image: &ImageInspect) -> bool {
-    let mut pulls = image.identity.iter().flat_map(|identity| identity.pull.iter().flatten());
-    // Images that were built here have digests too: their own ID in containerd's store, and below `localhost/` in Podman.
-    let is_proof = |digest: &String| {
-        !digest.starts_with("localhost/") && image.id.as_ref().is_some_and(|id| !digest.ends_with(id))
-    };
-    pulls.next().is_some() || image.repo_digests.iter().flatten().any(is_proof)
+    let identity = serde_json::to_value(image).ok().and_then(|image| ImageIdentity::of(&image));
+    identity.is_some_and(|identity| !identity.published.is_empty())
 }
 
 /// Removes an unused image after the configured delay.

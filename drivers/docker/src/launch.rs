@@ -44,7 +44,12 @@ pub(crate) async fn launch(
     let mut warnings = Vec::new();
     for _ in 0..=MAX_LOWERED_LIMITS {
         let name = match create(docker, id, node_id, &plan, attempts).await? {
-            Created::New(container) => container,
+            Created::New(created) => {
+                // Such as a limit that the kernel cannot enforce. Each attempt has the same.
+                let new: Vec<_> = created.warnings.into_iter().filter(|warning| !warnings.contains(warning)).collect();
+                warnings.extend(new);
+                created.id
+            }
             Created::Running(container) => return Ok(Launched { container: *container, warnings }),
         };
         let guard = RemoveUnlessStarted { docker, name: Some(name.clone()) };
@@ -72,8 +77,8 @@ pub(crate) async fn launch(
 }
 
 enum Created {
-    /// ID of a new container, which is not started yet.
-    New(String),
+    /// A new container, which is not started yet.
+    New(bollard::models::ContainerCreateResponse),
     /// The container was started earlier.
     Running(Box<ContainerInspectResponse>),
 }
@@ -91,7 +96,7 @@ async fn create(
     loop {
         let options = CreateContainerOptions { name: Some(plan.name.clone()), platform: plan.platform.clone() };
         match docker.create_container(Some(options), plan.body.clone()).await {
-            Ok(created) => return Ok(Created::New(created.id)),
+            Ok(created) => return Ok(Created::New(created)),
             Err(error) if engine::is_conflict(&error) && attempt <= attempts => {
                 if let Some(running) = free_name(docker, id, node_id, &plan.name).await? {
                     return Ok(Created::Running(Box::new(running)));

@@ -19,6 +19,7 @@ mod driver;
 mod engine;
 mod exec;
 mod fingerprint;
+mod image_record;
 mod image_volumes;
 mod images;
 mod launch;
@@ -34,6 +35,7 @@ mod podman;
 mod prepare;
 mod pull;
 mod reference;
+mod selinux;
 mod size;
 mod stats;
 mod table;
@@ -55,4 +57,15 @@ pub struct NodeIdentity {
     pub node_id: String,
     /// Name of the node, for labels.
     pub node_name: String,
+    /// Its directories; `None` if it has none that outlast the driver.
+    pub dirs: Option<NodeDirs>,
+}
+
+/// The directories that belong to a node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NodeDirs {
+    pub state: std::path::PathBuf,
+    pub allocs: std::path::PathBuf,
+    /// That of the volumes which the node creates.
+    pub volumes: std::path::PathBuf,
 }

@@ -70,14 +70,18 @@ mod tests {
             read_only: Some(read_only),
             ..Mount::default()
         };
-        let binds = ["/o/alloc/a/local:/local", "/o/alloc/a/logs:/alloc/logs:ro", "/o/alloc/a/x:/x:Z", "/etc/ssl:/ssl:ro"];
+        let binds =
+            ["/o/alloc/a/local:/local", "/o/alloc/a/logs:/alloc/logs:ro", "/o/alloc/a/x:/x:Z", "/etc/ssl:/ssl:ro"];
         let mounts = [
             mount("/o/volumes/db", "/data", false),
             mount("/o/alloc/a/resolv.conf", "/etc/resolv.conf", true),
             mount("/srv/media", "/media", false),
         ];
-        let mut container =
-            HostConfig { binds: Some(binds.map(str::to_owned).into()), mounts: Some(mounts.into()), ..HostConfig::default() };
+        let mut container = HostConfig {
+            binds: Some(binds.map(str::to_owned).into()),
+            mounts: Some(mounts.into()),
+            ..HostConfig::default()
+        };
         let targets = own_targets(&container, &["/o/alloc".into(), "/o/volumes".into()]);
         label(&mut container, &targets);
         let expected = [

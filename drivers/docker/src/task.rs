@@ -123,7 +123,10 @@ async fn wait_for_exit(engine: &Engine, container: &str, started_at: Timestamp) 
         match try_wait_for_exit(engine, container).await {
             Ok(Some(status)) if status.success() && was_away && !saw_exit(engine, container, started_at).await => {
                 // A program that ends tidily on its signal has not done its work.
-                return ExitStatus { message: "the engine has stopped its container".to_owned(), ..ExitStatus::default() };
+                return ExitStatus {
+                    message: "the engine has stopped its container".to_owned(),
+                    ..ExitStatus::default()
+                };
             }
             Ok(Some(status)) => return status,
             Ok(None) => {
@@ -147,7 +150,8 @@ async fn saw_exit(engine: &Engine, container: &str, started_at: Timestamp) -> bo
         return true;
     }
     let seconds = |time: Timestamp| time.0 / 1_000_000_000;
-    let filters = [("container", container), ("event", "die")].map(|(name, value)| (name.to_owned(), vec![value.to_owned()]));
+    let filters =
+        [("container", container), ("event", "die")].map(|(name, value)| (name.to_owned(), vec![value.to_owned()]));
     let options = EventsOptions {
         since: Some((seconds(started_at) - 1).to_string()),
         until: Some((seconds(time::now()) + 1).to_string()),

@@ -48,7 +48,8 @@ mod tests {
 
     fn built(id: &str, layer: &str) -> ImageIdentity {
         let digests = [format!("shop@sha256:{id}")];
-        ImageIdentity::of(&json!({"Id": format!("sha256:{id}"), "RepoDigests": digests, "RootFS": {"Layers": [layer]}})).unwrap()
+        ImageIdentity::of(&json!({"Id": format!("sha256:{id}"), "RepoDigests": digests, "RootFS": {"Layers": [layer]}}))
+            .unwrap()
     }
 
     #[test]

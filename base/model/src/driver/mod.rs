@@ -4,6 +4,7 @@
 //! these properties and never compares a driver's name, which `tests/architecture.rs` checks.
 
 mod built_in;
+pub mod image;
 mod permission;
 mod requests;
 

@@ -8,6 +8,7 @@ use futures::future::join_all;
 use orch_compose::{Build, CheckTiming, ConvertOptions, ImageFacts, Project};
 use orch_import::Engine;
 use orch_model::Nanos;
+use orch_model::driver::image::ImageIdentity;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
@@ -62,10 +63,11 @@ pub(super) struct BuildArgs {
     pull: bool,
 }
 
+const REGISTRY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(15);
+
 struct LocalImage {
     facts: ImageFacts,
-    /// `REPOSITORY@DIGEST`, if a registry has it.
-    digest: Option<String>,
+    identity: ImageIdentity,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -88,7 +90,8 @@ impl LocalEngine {
 
     /// The output of a command; `None` if it fails.
     async fn ask(self, arguments: &[&str]) -> Option<String> {
-        let output = Command::new(self.0.name()).args(arguments).stdin(Stdio::null()).output().await.ok()?;
+        let output =
+            Command::new(self.0.name()).args(arguments).stdin(Stdio::null()).kill_on_drop(true).output().await.ok()?;
         output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
     }
 
@@ -108,10 +111,10 @@ impl LocalEngine {
     }
 
     async fn image(self, name: &str) -> Option<LocalImage> {
-        let format = "--format={{.Id}}{{range .RepoDigests}} {{.}}{{end}}|{{json .Config}}";
-        let answer = self.ask(&["image", "inspect", format, "--", name]).await?;
-        let (names, config) = answer.split_once('|')?;
-        let config: serde_json::Value = serde_json::from_str(config).ok()?;
+        let answer: serde_json::Value =
+            serde_json::from_str(&self.ask(&["image", "inspect", "--", name]).await?).ok()?;
+        let identity = ImageIdentity::of(&answer[0])?;
+        let config = &answer[0]["Config"];
         // The driver `podman` cannot run it.
         let test = config["Healthcheck"]["Test"][0].as_str().filter(|_| self.0 == Engine::Docker);
         let setting = |key: &str| config["Healthcheck"][key].as_i64().unwrap_or(0);
@@ -121,24 +124,37 @@ impl LocalEngine {
             retries: setting("Retries"),
             start_period: Nanos(setting("StartPeriod")),
         });
-        let mut words = names.split(' ');
-        let id = words.next()?.trim_start_matches("sha256:").chars().take(12).collect();
+        let id = identity.content.chars().take(12).collect();
         let volumes = config["Volumes"].as_object().into_iter().flat_map(|paths| paths.keys().cloned()).collect();
-        let is_own = |digest: &&str| repository(digest) == repository(name) && !digest.starts_with("localhost/");
-        let facts = ImageFacts { id, fixed_name: None, check, volumes };
-        Some(LocalImage { facts, digest: words.find(is_own).map(str::to_owned) })
+        Some(LocalImage { facts: ImageFacts { id, fixed_name: None, check, volumes }, identity })
+    }
+
+    /// `REPOSITORY@DIGEST`, if the registry of `name` has the image.
+    async fn published(self, name: &str, image: &ImageIdentity, is_built: bool) -> Option<String> {
+        let is_own = |digest: &&String| repository(digest) == repository(name);
+        if let Some(digest) = image.published.iter().find(is_own) {
+            return Some(digest.clone());
+        }
+        let digest = image.unproven.iter().find(is_own)?;
+        // What the project does not build has come from a registry. For a build, only the registry knows.
+        let arguments = ["buildx", "imagetools", "inspect", "--raw", "--", digest];
+        let is_there = !is_built
+            || tokio::time::timeout(REGISTRY_TIMEOUT, self.ask(&arguments)).await.is_ok_and(|found| found.is_some());
+        is_there.then(|| digest.clone())
     }
 
     /// Gives an image a tag that the next build does not move, and removes those tags of old builds.
-    async fn fix_name(self, name: &str, id: &str) -> anyhow::Result<String> {
+    async fn fix_name(self, name: &str, image: &LocalImage) -> anyhow::Result<String> {
         const PREFIX: &str = "orch-";
         /// Enough for a rollback past some builds that have failed.
         const KEPT_BUILDS: usize = 10;
-        let repository = without_version(name);
+        let (repository, id) = (without_version(name), image.facts.id.as_str());
         let fixed = format!("{repository}:{PREFIX}{id}");
         let tags = self.ask(&["images", "--format={{.Tag}}", "--", repository]).await.unwrap_or_default();
         if !tags.lines().any(|tag| tag.strip_prefix(PREFIX) == Some(id)) {
-            self.ask(&["tag", id, &fixed]).await.with_context(|| format!("cannot tag the image {name:?}"))?;
+            self.ask(&["tag", &image.identity.id, &fixed])
+                .await
+                .with_context(|| format!("cannot tag the image {name:?}"))?;
             // The newest come first. The engine keeps an image that a container uses.
             for tag in tags
                 .lines()
@@ -215,13 +231,16 @@ impl LocalEngine {
         options.local_images.clear();
         for service in services {
             let Some(image) = &images[&project.image(&service)] else { continue };
-            let digest = image.digest.clone().filter(|_| project.names_image(&service));
+            let digest = match project.names_image(&service) {
+                true => self.published(&project.image(&service), &image.identity, project.is_built(&service)).await,
+                false => None,
+            };
             options.local_images.extend(digest.is_none().then(|| service.clone()));
             // The tag of a build moves: other nodes would keep what they have pulled, and a rollback would get the new code.
             let fixed_name = match digest {
                 _ if !project.is_built(&service) => None,
                 Some(digest) => Some(digest),
-                None => Some(self.fix_name(&project.image(&service), &image.facts.id).await?),
+                None => Some(self.fix_name(&project.image(&service), image).await?),
             };
             options.images.insert(service, ImageFacts { fixed_name, ..image.facts.clone() });
         }

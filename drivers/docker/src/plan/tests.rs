@@ -35,7 +35,7 @@ fn spec() -> TaskSpec {
 }
 
 fn identity() -> NodeIdentity {
-    NodeIdentity { node_id: "node-1".to_owned(), node_name: "rack7".to_owned() }
+    NodeIdentity { node_id: "node-1".to_owned(), node_name: "rack7".to_owned(), dirs: None }
 }
 
 fn plan_on(node: &Config, spec: &TaskSpec, config: Value) -> Result<ContainerPlan, Error> {

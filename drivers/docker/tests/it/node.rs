@@ -25,7 +25,7 @@ pub(crate) struct Node<'e> {
 
 impl<'e> Node<'e> {
     pub(crate) fn new(engine: &'e Engine) -> Self {
-        let identity = NodeIdentity { node_id: Uuid::new_v4().to_string(), node_name: "test".to_owned() };
+        let identity = NodeIdentity { node_id: Uuid::new_v4().to_string(), node_name: "test".to_owned(), dirs: None };
         Self { engine, root: tempfile::tempdir().unwrap(), identity, progress: Arc::default() }
     }
 
