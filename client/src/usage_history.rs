@@ -155,8 +155,8 @@ pub(crate) async fn keep_saved(history: Arc<UsageHistory>, clock: Clock, shutdow
         if !history.is_unsaved.swap(false, Ordering::Relaxed) {
             continue;
         }
-        let shared = Arc::clone(&history);
-        let saved = tokio::task::spawn_blocking(move || shared.save(clock.now()));
+        let (shared, now) = (Arc::clone(&history), clock.now());
+        let saved = tokio::task::spawn_blocking(move || shared.save(now));
         let saved = saved.await.unwrap_or_else(|error| Err(error.into()));
         outage.record(&saved, |error| warn!(%error, "cannot save the usage history"));
         history.is_unsaved.fetch_or(saved.is_err(), Ordering::Relaxed);

@@ -3,10 +3,10 @@
 //! A machine's time of day can be wrong, and can jump. So a server [keeps](keep) the time on which the servers have
 //! agreed, and counts on from it with a clock that nobody can set. A process has one time, so that is global.
 
-use std::sync::{PoisonError, RwLock};
 use std::time::{Duration, SystemTime};
 
 use nix::time::{ClockId, clock_gettime};
+use parking_lot::RwLock;
 
 /// How long the cluster's time holds without confirmation. After that, the machine's clock is the better guess.
 const HOLD: Duration = Duration::from_secs(30);
@@ -51,12 +51,12 @@ pub fn is_plausible(time: SystemTime) -> bool {
 
 /// Sets the cluster's time. A server does so every second.
 pub fn keep(time: SystemTime) {
-    *KEPT.write().unwrap_or_else(PoisonError::into_inner) = Some(Anchor::at(time));
+    *KEPT.write() = Some(Anchor::at(time));
 }
 
 /// The cluster's time; `None` on a client, and on a server that has had no leader for a while.
 pub fn kept() -> Option<SystemTime> {
-    let anchor = (*KEPT.read().unwrap_or_else(PoisonError::into_inner))?;
+    let anchor = (*KEPT.read())?;
     let age = anchor.age();
     (age < HOLD).then(|| anchor.time + age)
 }

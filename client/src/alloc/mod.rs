@@ -13,6 +13,7 @@ pub(crate) mod dir;
 mod disk_watch;
 pub(crate) mod hooks;
 mod load;
+mod moved_address;
 mod pacing;
 pub(crate) mod ports;
 pub(crate) mod registry;
@@ -35,6 +36,7 @@ pub(crate) fn spawn_loops(loops: &mut Loops, context: &Arc<Context>, registry: &
     let config = &context.config;
     loops.spawn(writer_leases::renew(Watchdog::new(&config.state_dir), registry.clone(), contact));
     loops.spawn(load::report_usage(Arc::clone(context), registry.clone()));
+    loops.spawn(moved_address::watch(Arc::clone(context), registry.clone()));
     loops.spawn(sampler::run(Arc::clone(context), registry.clone()));
     loops.spawn_graceful(|stop| disk_watch::watch(Arc::clone(context), registry.clone(), stop));
     if config.telemetry.allocations {

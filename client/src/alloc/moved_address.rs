@@ -5,8 +5,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use orch_model::Allocation;
+use orch_model::job::TaskGroup;
 use orch_model::node::NodeDescription;
-use orch_model::{Allocation, TaskGroup};
 use tracing::warn;
 
 use super::registry::Registry;
@@ -34,7 +35,8 @@ pub(super) async fn watch(context: Arc<Context>, registry: Registry) {
             suspects.insert(view.alloc.id);
             if let Some(runner) = view.runner.as_ref().filter(|_| before.contains(&view.alloc.id)) {
                 warn!(alloc_id = %view.alloc.id, %address, "node has another address: giving up an allocation");
-                runner.note_problem(format!("The node no longer has the address {address}, at which the services were"));
+                runner
+                    .note_problem(format!("The node no longer has the address {address}, at which the services were"));
                 runner.stop(KillReason::Disconnected);
             }
         }

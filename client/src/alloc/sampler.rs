@@ -59,11 +59,12 @@ struct Baseline {
     time: Timestamp,
     cpu_nanos: u64,
     oom_kills: u64,
+    log_bytes_dropped: u64,
 }
 
 impl Baseline {
     const fn at_start(time: Timestamp) -> Self {
-        Self { time, cpu_nanos: 0, oom_kills: 0 }
+        Self { time, cpu_nanos: 0, oom_kills: 0, log_bytes_dropped: 0 }
     }
 
     /// Returns the sample, and the CPU usage in kHz.
@@ -71,7 +72,7 @@ impl Baseline {
     fn advance(&mut self, now: Timestamp, stats: &TaskStats, mhz_per_core: f64) -> (Sample, u64) {
         let period = now.since(self.time).max(Nanos::from_secs(1));
         let cores = float(stats.cpu_nanos.saturating_sub(self.cpu_nanos)) / float(period.0.unsigned_abs());
-        *self = Self { time: now, cpu_nanos: stats.cpu_nanos, oom_kills: stats.oom_kills };
+        *self = Self { time: now, cpu_nanos: stats.cpu_nanos, oom_kills: stats.oom_kills, ..*self };
         let mhz = cores * mhz_per_core;
         let sample = Sample {
             period,
@@ -222,6 +223,15 @@ async fn sample_all(
             if let Ok(Ok(stats)) = tokio::time::timeout(DRIVER_TIMEOUT, driver.stats(&id)).await
                 && peak_mb(&stats) > 0
             {
+                // Told again only when it has doubled, or it would push all other events out.
+                if stats.log_bytes_dropped > 2 * baseline.log_bytes_dropped {
+                    baseline.log_bytes_dropped = stats.log_bytes_dropped;
+                    let lost = format!(
+                        "Task {:?} has lost {} bytes of its logs: they could not be written",
+                        id.task, stats.log_bytes_dropped
+                    );
+                    view.runner.iter().for_each(|runner| runner.note_problem(lost.clone()));
+                }
                 // The task itself may survive the kill of one of its processes.
                 let has_lost_process = stats.oom_kills > baseline.oom_kills;
                 let (sample, khz) = baseline.advance(context.clock.now(), &stats, mhz_per_core);

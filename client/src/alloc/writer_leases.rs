@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use orch_driver::TaskId;
 use orch_model::job::{LifecycleKind, TaskGroup};
-use orch_model::{AllocId, Allocation, Timestamp};
+use orch_model::{AllocId, Allocation};
 use tracing::warn;
 
 use super::registry::{AllocView, Registry};
-use crate::session::ServerContact;
+use crate::session::{SentAt, ServerContact};
 use crate::watchdog::{Action, Watchdog};
 
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
@@ -21,7 +21,7 @@ const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
 const MARGIN: Duration = Duration::from_secs(5);
 
 /// The terms of an order to the watchdog: the last contact, the time that it allows, and the running tasks.
-type WriterLease = (Timestamp, Duration, Vec<TaskId>);
+type WriterLease = (SentAt, Duration, Vec<TaskId>);
 
 /// Never returns.
 pub(crate) async fn renew(watchdog: Watchdog, registry: Registry, contact: Arc<ServerContact>) {
@@ -60,7 +60,7 @@ async fn renew_one(
     if view.alloc.csi_volumes().next().is_none() {
         tasks.retain(|running| !is_poststop(&view.alloc, &running.id.task));
     }
-    let lease = (contact.last(), limit, tasks.iter().map(|task| task.id.clone()).collect());
+    let lease = (contact.last_sent(), limit, tasks.iter().map(|task| task.id.clone()).collect());
     if former == Some(&lease) {
         return Some(lease);
     }

@@ -36,7 +36,7 @@ impl ClientNode {
         let interval = config.devices.nvidia.fingerprint_period;
         loops.spawn(devices::watch(self.devices.clone(), interval, self.description.clone()));
         loops.spawn(self.foreign_ports.clone().publish(self.description.clone()));
-        loops.spawn(fingerprint::await_address(config.clone(), self.description.clone()));
+        loops.spawn(fingerprint::follow_address(config.clone(), self.description.clone()));
         loops.spawn(fingerprint::watch_drivers(self.drivers.clone(), clock, self.description.clone()));
         let drivers = self.drivers.clone();
         let mut connected = servers.connected.clone();

@@ -8,7 +8,8 @@ use crate::alloc::runner::KillReason;
 impl EventLoop {
     /// Interrupts the allocations that no other one here still needs. Called again whenever one has ended.
     pub(super) fn interrupt_next(&mut self) {
-        let running: Vec<_> = self.allocs.values().filter_map(|entry| Some((&*entry.alloc, entry.runner.as_ref()?))).collect();
+        let running: Vec<_> =
+            self.allocs.values().filter_map(|entry| Some((&*entry.alloc, entry.runner.as_ref()?))).collect();
         let is_needed = |alloc: &Allocation| running.iter().any(|(other, _)| needs(other, alloc));
         // Jobs may depend on each other in a circle.
         let is_stuck = running.iter().all(|(alloc, _)| is_needed(alloc));

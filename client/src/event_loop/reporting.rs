@@ -51,7 +51,7 @@ impl EventLoop {
     pub(super) fn take_update(&mut self, update: AllocUpdate) {
         let id = update.id;
         let Some(entry) = self.allocs.get_mut(&id) else { return };
-        traces::record_starts(entry, &update, self.context.clock);
+        traces::record_starts(entry, &update, &self.context.clock);
         if entry.status() != update.client_status || entry.update.is_none() {
             debug!(alloc_id = %id, status = %update.client_status, "allocation status changed");
             metrics::alloc_became(update.client_status);

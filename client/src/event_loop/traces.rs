@@ -9,7 +9,7 @@ use super::AllocEntry;
 use crate::clock::Clock;
 
 /// Records the starts that have succeeded or failed with `update`, which `entry` does not have yet.
-pub(super) fn record_starts(entry: &AllocEntry, update: &AllocUpdate, clock: Clock) {
+pub(super) fn record_starts(entry: &AllocEntry, update: &AllocUpdate, clock: &Clock) {
     let alloc = &entry.alloc;
     let Some(tracer) = tracer_for(alloc.placing_eval()) else { return };
     let now = clock.now();

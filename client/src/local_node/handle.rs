@@ -72,7 +72,11 @@ impl Handle {
             job_logs: NodeLogs::new(alloc_dir.clone(), registry.clone(), Arc::clone(&context.log_archive)),
             task_meter: Arc::new(meter()),
             usage: Arc::new(UsageReporter::new(meter(), registry.clone())),
-            host_meter: Arc::new(HostMeter::new(context.clock, alloc_dir, context.node.description.subscribe())),
+            host_meter: Arc::new(HostMeter::new(
+                context.clock.clone(),
+                alloc_dir,
+                context.node.description.subscribe(),
+            )),
             dir_watches: Arc::new(Semaphore::new(MAX_WATCHES)),
             context,
             registry,

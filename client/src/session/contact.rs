@@ -57,6 +57,11 @@ impl ServerContact {
         }
     }
 
+    /// When the last answered heartbeat was sent.
+    pub(crate) fn last_sent(&self) -> SentAt {
+        *self.last.lock()
+    }
+
     /// The time of the last contact by a clock that shows `now`, for the local state.
     pub(crate) fn last(&self, now: Timestamp) -> Timestamp {
         now.plus(Nanos(-Nanos::from(self.time_since_last()).0))

@@ -233,7 +233,6 @@ fn connect(address: &str, timeout: Duration) -> io::Result<TcpStream> {
 
 #[cfg(test)]
 mod tests {
-    use orch_model::Timestamp;
     use orch_proto::heartbeat::{MAGIC_BYTES, PREAMBLE_BYTES};
     use orch_tls::testing::TestAuthority;
     use orch_tls::{Accepted, AgentStream, Role};
@@ -293,12 +292,12 @@ mod tests {
         assert_eq!(heartbeat.state(), None);
         drop(accept().await);
         let mut stream = accept().await;
-        assert_eq!(contact.last(), Timestamp(1), "no heartbeat was answered");
+        assert!(contact.time_since_last() >= Duration::from_secs(3600), "no heartbeat was answered");
         stream.write_u8(1).await.unwrap();
         // The next heartbeat is sent only after this response.
         stream.read_u8().await.unwrap();
         assert_eq!(heartbeat.state().unwrap().unanswered, 1);
-        assert!(contact.last() > Timestamp(1));
+        assert!(contact.time_since_last() < Duration::from_secs(3600));
         drop(heartbeat);
         stream.write_u8(1).await.unwrap();
         assert!(stream.read_u8().await.is_err(), "heartbeats end with their session");

@@ -42,7 +42,7 @@ mod streams;
 mod traffic;
 mod transport;
 
-pub(crate) use self::contact::ServerContact;
+pub(crate) use self::contact::{SentAt, ServerContact};
 pub(crate) use self::frames::{AllocDelta, ClientMessage, SessionEvent, UpdateBatch};
 pub(crate) use self::link::{ServerError, ServerLink};
 pub(crate) use self::local_addresses::LocalAddressFilter;
@@ -50,7 +50,6 @@ pub(crate) use self::streams::{TunnelError, tunnel};
 pub(crate) use self::transport::Transport;
 
 use self::beats::{Beats, Due};
-use self::contact::SentAt;
 use self::heartbeat::{Heartbeat, HeartbeatServer};
 use self::mesh::CertificateRequests;
 use self::services::Subscription;

@@ -63,7 +63,7 @@ impl Operations for ServerControlPlane {
             return Err(to_http_error(orch_state::commands::TooNew.into()));
         }
         if !orch_host::clock::is_plausible(std::time::SystemTime::now()) {
-            return Err(Error::new(Kind::BadRequest, "the leader's clock shows a year before 2026: set it first"));
+            return Err(Error::new(Kind::Invalid, "the leader's clock shows a year before 2026: set it first"));
         }
         let answer = tokio::time::timeout(RESET_TIMEOUT, self.timekeeping.reset()).await;
         answer.ok().and_then(Result::ok).ok_or_else(Error::no_leader)

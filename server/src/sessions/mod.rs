@@ -377,10 +377,10 @@ impl Session {
         if beat.next_ms > 0 {
             self.allow_interval(Duration::from_millis(beat.next_ms.into()));
         }
-        if let Some(frames) = self.frames.upgrade() {
-            if let Ok(room) = frames.try_reserve() {
-                room.send(ServerFrame { frame: Some(Frame::Beat(BeatReply { time_ns: self.time_to_tell().0 })) });
-            }
+        if let Some(frames) = self.frames.upgrade()
+            && let Ok(room) = frames.try_reserve()
+        {
+            room.send(ServerFrame { frame: Some(Frame::Beat(BeatReply { time_ns: self.time_to_tell().0 })) });
         }
     }
 

@@ -16,7 +16,13 @@ use orch_wal::testing::FaultDisk;
 use orch_wal::{Done, Error, Log, Options, Recovery};
 
 fn tiny() -> Options {
-    Options { segment_bytes: 8 << 10, grow_bytes: 2 << 10, tail_bytes: 1 << 10, queue_bytes: 64 << 10, on_fatal: None }
+    Options {
+        segment_bytes: 8 << 10,
+        grow_bytes: 2 << 10,
+        tail_bytes: 1 << 10,
+        queue_bytes: 64 << 10,
+        ..Options::small()
+    }
 }
 
 fn open(disk: &FaultDisk) -> Result<(Log, Recovery), Error> {

@@ -65,6 +65,12 @@ impl AllocDir {
         TaskDirs { local: root.join("local"), secrets: root.join("secrets"), shared: self.shared(), task: root }
     }
 
+    /// Whether a task that began here could write nothing. Blocks.
+    pub(crate) fn is_disk_full(&self) -> bool {
+        let room = self.root.parent().and_then(orch_host::disk::DiskRoom::of);
+        room.and_then(|room| room.shortage(None)).is_some_and(orch_host::disk::Shortage::is_full)
+    }
+
     /// Creates the shared directories. `searchable` lets users other than root access the directories of their tasks.
     pub(crate) fn create_shared(&self, searchable: bool) -> Result<(), Error> {
         create(&self.root, if searchable { 0o711 } else { 0o710 })?;
@@ -301,13 +307,5 @@ mod tests {
             assert!(dir.remount_secrets("web", 1));
             nix::mount::umount(&dir.task("web").secrets).unwrap();
         }
-    }
-}
-
-impl AllocDir {
-    /// Whether a task that began here could write nothing. Blocks.
-    pub(crate) fn is_disk_full(&self) -> bool {
-        let room = self.root.parent().and_then(orch_host::disk::DiskRoom::of);
-        room.and_then(|room| room.shortage(None)).is_some_and(orch_host::disk::Shortage::is_full)
     }
 }

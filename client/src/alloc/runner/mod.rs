@@ -11,19 +11,19 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use orch_client_rules::succession::PreviousAlloc;
 use orch_driver::{TaskId, TaskSpec};
 use orch_model::allocation::{AllocUpdate, EventKind};
-use orch_model::job::{RestartPolicy, Task, TaskGroup, TaskWindows};
+use orch_model::job::{Task, TaskGroup};
 use orch_model::seed::Seed;
-use orch_model::{Allocation, Nanos, Timestamp};
+use orch_model::{Allocation, Timestamp};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tracing::error;
 
 mod commands;
 mod handle;
 pub(crate) mod machine;
 mod migration;
 mod services;
+mod settings;
 mod staging;
 mod steps;
 #[cfg(test)]
@@ -39,8 +39,9 @@ use self::handle::{DesiredAlloc, StartGate};
 use self::machine::health::{HealthWatch, TaskHealth};
 use self::machine::restart::RestartTracker;
 use self::machine::task::TaskMachine;
-use self::machine::{AllocInput, AllocMachine, GroupTask, StopTiming, TaskAction, lifecycle};
+use self::machine::{AllocInput, AllocMachine, GroupTask, TaskAction, lifecycle};
 use self::services::Services;
+use self::settings::{max_run, runs_once, shutdown_delay, task_settings, windows};
 use self::staging::Staged;
 use crate::alloc::dir::AllocDir;
 use crate::alloc::hooks::allocation::AllocHooks;
@@ -54,8 +55,7 @@ use crate::state::{StoredHealth, StoredTask};
 
 /// How long a stopping agent waits for steps in progress. Later ones are recovered by its next start.
 const DETACH_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time for others to stop using the services of an allocation. They learn of its end much faster.
-const LEAVE_TIME: Nanos = Nanos::from_secs(1);
+
 /// Capacity of the queues of commands and of hook reports.
 const QUEUE: usize = 8;
 
@@ -560,58 +560,4 @@ impl AllocRunner {
         let task = self.task(index).map_or_else(String::new, |task| task.name.clone());
         TaskId { alloc_id: self.alloc.id, task, run }
     }
-}
-
-/// Whether a task is batch work that allows neither a restart nor rescheduling.
-fn runs_once(alloc: &Allocation, index: usize) -> bool {
-    let Some((group, task)) = alloc.task_group().and_then(|group| Some((group, group.tasks.get(index)?))) else { return false };
-    let restart = task.restart_policy.as_ref().or(group.restart_policy.as_ref());
-    matches!(job_type(alloc), JobType::Batch | JobType::Sysbatch)
-        && restart.is_some_and(|policy| policy.attempts() == 0)
-        && !alloc.job.reschedule_policy_of(group).is_some_and(|policy| policy.unlimited() || policy.attempts() > 0)
-}
-
-/// The job's settings for stopping and restarting a task.
-fn task_settings(context: &Context, alloc: &Allocation, index: usize) -> (StopTiming, RestartPolicy) {
-    let group = alloc.task_group();
-    let Some((group, task)) = group.and_then(|group| Some((group, group.tasks.get(index)?))) else {
-        return (StopTiming::default(), RestartPolicy::default());
-    };
-    let max_kill_timeout = Nanos::from(context.config.max_kill_timeout);
-    let timing = StopTiming {
-        kill_timeout: task.kill_timeout.clamp(Nanos::ZERO, max_kill_timeout),
-        shutdown_delay: task.shutdown_delay,
-        no_delay: alloc.transition.no_shutdown_delay,
-    };
-    (timing, task.restart_policy.clone().or_else(|| group.restart_policy.clone()).unwrap_or_default())
-}
-
-/// How long open requests can keep an instance that the autoscaler has stopped. A WebSocket may never end.
-const MAX_FINISHING_TIME: Nanos = Nanos::from_secs(300);
-
-/// Time between the decision to stop the allocation and the end of its first task.
-fn shutdown_delay(alloc: &Allocation) -> Nanos {
-    let Some(group) = alloc.task_group().filter(|_| !alloc.transition.no_shutdown_delay) else { return Nanos::ZERO };
-    // The leader clears the mark when the requests have ended, which shortens the delay in progress.
-    let least = if alloc.transition.finishes_requests {
-        MAX_FINISHING_TIME
-    } else if group.has_services() {
-        LEAVE_TIME
-    } else {
-        Nanos::ZERO
-    };
-    group.shutdown_delay.unwrap_or_default().max(least)
-}
-
-/// How long the group may run.
-fn max_run(alloc: &Allocation) -> Option<Nanos> {
-    alloc.task_group()?.max_run_duration
-}
-
-/// The time windows of a task with a `schedule`.
-fn windows(task: &Task) -> Option<Arc<TaskWindows>> {
-    let cron = task.schedule.as_ref()?.cron.as_ref()?;
-    // The servers have validated it.
-    let parsed = TaskWindows::parse(cron).inspect_err(|error| error!(task = task.name, %error, "invalid schedule"));
-    parsed.ok().map(Arc::new)
 }

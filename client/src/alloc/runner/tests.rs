@@ -93,7 +93,7 @@ impl Machine {
         let networks = Arc::new(Networks::open(&config, drivers.clone(), state.clone(), &stored, description, false));
         let consul = ConsulWorkloads::new(state.clone(), std::mem::take(&mut stored.consul_tokens));
         let context = Arc::new(Context {
-            clock: self.clock,
+            clock: self.clock.clone(),
             node: ClientNode {
                 id: identity.node_id,
                 instance: crate::node::copies::Instance::default(),

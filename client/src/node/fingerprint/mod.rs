@@ -95,21 +95,26 @@ pub(crate) fn describe(config: &Config, identity: &Identity) -> NodeDescription 
     node
 }
 
-/// Describes the network again when an address appears, if the agent started without one, as after a boot without a link.
-pub(crate) async fn await_address(config: Config, description: DescriptionSender) {
-    const INTERVAL: Duration = Duration::from_secs(2);
-    if network::has_address(&config) {
-        return;
+/// Describes the network again when the machine gets another address, or its first one after a boot without a link.
+pub(crate) async fn follow_address(config: Config, description: DescriptionSender) {
+    const WITHOUT_ADDRESS: Duration = Duration::from_secs(2);
+    const WITH_ADDRESS: Duration = Duration::from_secs(15);
+    let mut is_described = network::has_address(&config);
+    loop {
+        tokio::time::sleep(if is_described { WITH_ADDRESS } else { WITHOUT_ADDRESS }).await;
+        let is_current = is_described && network::has_described_address(&config, &description.borrow());
+        // While the link is down, the last address stays.
+        if is_current || !network::has_address(&config) {
+            continue;
+        }
+        is_described = true;
+        description.send_modify(|node| {
+            let node = Arc::make_mut(node);
+            let others: Vec<_> = node.resources.networks.extract_if(.., |network| network.mode != "host").collect();
+            network::describe(&config, node);
+            node.resources.networks.extend(others);
+        });
     }
-    while !network::has_address(&config) {
-        tokio::time::sleep(INTERVAL).await;
-    }
-    description.send_modify(|node| {
-        let node = Arc::make_mut(node);
-        let others: Vec<_> = node.resources.networks.extract_if(.., |network| network.mode != "host").collect();
-        network::describe(&config, node);
-        node.resources.networks.extend(others);
-    });
 }
 
 fn describe_agent(config: &Config, node: &mut NodeDescription) {

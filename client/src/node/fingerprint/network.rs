@@ -26,6 +26,12 @@ pub(super) fn has_address(config: &Config) -> bool {
     config.network_address.is_some() || addresses().iter().any(|(name, ip)| *name == device && !is_link_local(*ip))
 }
 
+/// Whether the machine still has the address that the node offers. One from the configuration always counts.
+pub(super) fn has_described_address(config: &Config, node: &NodeDescription) -> bool {
+    let described = node.attributes.get("unique.network.ip-address");
+    config.network_address.is_some() || addresses().iter().any(|(_, ip)| Some(&ip.to_string()) == described)
+}
+
 /// Describes a machine that has `all` these addresses, each with its interface.
 fn describe_addresses(config: &Config, all: &[(String, IpAddr)], node: &mut NodeDescription) {
     let device = config.network_interface.clone().unwrap_or_else(|| choose_device(config.network_address, all));

@@ -166,10 +166,10 @@ fn a_partial_copy_is_kept_while_it_is_filled_and_removed_after_a_restart() {
     let [first, second] = nodes.each_ref().map(Node::volumes);
     first.create(&request(1, "data"), Use::Idle).unwrap();
     let partial = copy(&first, &second, 10, false);
-    second.keep_up(upkeep::Round::Later);
+    second.keep_up(upkeep::Round::Later, &crate::clock::Clock::start());
     assert!(partial.exists());
     drop(second);
-    nodes[1].volumes().keep_up(upkeep::Round::Later);
+    nodes[1].volumes().keep_up(upkeep::Round::Later, &crate::clock::Clock::start());
     assert!(!partial.exists());
 }
 

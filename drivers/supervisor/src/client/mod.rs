@@ -1,5 +1,6 @@
 //! The agent's side: a cheap handle, and the service that carries its requests and replaces a lost supervisor.
 
+mod former;
 mod init;
 mod launch;
 mod pipes;
@@ -72,6 +73,10 @@ impl Handle {
     ///
     /// The caller must run the returned [`Service`], which carries out all calls.
     pub async fn connect(options: Options) -> Result<(Self, Service), Error> {
+        if !options.socket.exists() {
+            let (socket, node_mark) = (options.socket.clone(), options.node_mark.clone());
+            let _cannot_fail = tokio::task::spawn_blocking(move || former::end_former(&socket, &node_mark)).await;
+        }
         // A small queue is enough: replies take milliseconds, and callers wait while it is full.
         let (commands, queue) = mpsc::channel(64);
         let program = Arc::new(enter::HelperProgram { exe: options.exe.clone(), limits: options.limits.clone() });

@@ -3,7 +3,7 @@
 use orch_model::{Nanos, Timestamp};
 
 /// Clocks that differ by no more than this agree. The cluster's time follows smaller changes without a step.
-pub const TOLERANCE: Nanos = Nanos::from_secs(5);
+const TOLERANCE: Nanos = Nanos::from_secs(5);
 
 pub fn agree(one: Timestamp, other: Timestamp) -> bool {
     one.since(other).0.saturating_abs() <= TOLERANCE.0
@@ -12,7 +12,7 @@ pub fn agree(one: Timestamp, other: Timestamp) -> bool {
 /// The time with which most clocks agree: `own` if that is one of them.
 ///
 /// Of two that have as much support, the one wins that is closer to `counted`, the cluster's time so far.
-pub fn elect(counted: Timestamp, own: Timestamp, others: &[Timestamp]) -> Timestamp {
+pub(super) fn elect(counted: Timestamp, own: Timestamp, others: &[Timestamp]) -> Timestamp {
     let clocks = || others.iter().copied().chain([own]);
     let support = |time: Timestamp| clocks().filter(|clock| agree(*clock, time)).count();
     let closeness = |time: Timestamp| -time.since(counted).0.saturating_abs();
