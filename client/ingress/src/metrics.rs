@@ -2,19 +2,23 @@
 
 use std::time::Duration;
 
+use metrics::Unit;
 use orch_catalog::Catalog;
 use orch_telemetry::{Labels, TRAFFIC, TrafficMetric};
 
 use crate::messages::Series;
 
-const REQUESTS: TrafficMetric = TrafficMetric {
-    name: "nomad.client.ingress.requests",
-    help: "Requests, by namespace, service, route, version and status",
-};
-const DURATION: TrafficMetric = TrafficMetric {
-    name: "nomad.client.ingress.request_duration",
-    help: "Time from a request to the last byte of its response, by namespace, service, route and version",
-};
+const REQUESTS: &str = "nomad.client.ingress.requests";
+const DURATION: &str = "nomad.client.ingress.request_duration";
+
+const COUNTERS: &[(&str, Unit, &str)] =
+    &[(REQUESTS, Unit::Count, "Requests, by namespace, service, route, version and status")];
+
+const HISTOGRAMS: &[(&str, Unit, &str)] = &[(
+    DURATION,
+    Unit::Seconds,
+    "Time from a request to the last byte of its response, by namespace, service, route and version",
+)];
 
 /// Time for a scraper to get the last requests of a version.
 const LINGER: Duration = Duration::from_secs(60);
@@ -27,10 +31,10 @@ pub(crate) fn record(series: &Series) {
         Labels::new([("namespace", &**namespace), ("service", service), ("route", route), ("version", &version)]);
     let mut total = 0;
     for (seconds, count) in durations {
-        TRAFFIC.observe(DURATION, &labels, *seconds, *count as u64);
+        TRAFFIC.observe(TrafficMetric::of(HISTOGRAMS, DURATION), &labels, *seconds, *count as u64);
         total += *count as u64;
     }
-    TRAFFIC.count(REQUESTS, &labels.and("status", &status.to_string()), total);
+    TRAFFIC.count(TrafficMetric::of(COUNTERS, REQUESTS), &labels.and("status", &status.to_string()), total);
 }
 
 /// Drops the series of versions that have no instance, and of services that no job has.

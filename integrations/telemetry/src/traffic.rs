@@ -22,8 +22,15 @@ pub static TRAFFIC: TrafficSeries = TrafficSeries(Mutex::new(BTreeMap::new()));
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TrafficMetric {
     /// With dots.
-    pub name: &'static str,
-    pub help: &'static str,
+    name: &'static str,
+    help: &'static str,
+}
+
+impl TrafficMetric {
+    /// The metric `name` in a table of name, unit and meaning.
+    pub fn of(table: &[(&'static str, metrics::Unit, &'static str)], name: &'static str) -> Self {
+        Self { name, help: table.iter().find(|(own, ..)| *own == name).map_or("", |(.., help)| help) }
+    }
 }
 
 #[derive(Debug, Default)]
