@@ -199,21 +199,28 @@ impl OwnerToken {
 fn read_or_create(file: &Path) -> io::Result<Secret<String>> {
     let found = fs::read_to_string(file).ok().and_then(|text| Uuid::try_parse(text.trim()).ok());
     let token = Secret::new(found.unwrap_or_else(Uuid::new_v4).to_string());
-    // Also if it is there, because the group may be new.
-    write(file, &token)?;
+    if found.is_some() {
+        // The group may be new. In place, because the disk may be full.
+        set_readers(&fs::File::open(file)?)?;
+    } else {
+        write(file, &token)?;
+    }
     Ok(token)
 }
 
 fn write(file: &Path, token: &Secret<String>) -> io::Result<()> {
-    let group = orch_host::users::group_id(GROUP);
     let mut content = |file: &mut fs::File| {
-        // An agent that is neither root nor in the group keeps the file to itself.
-        if group.is_some() && fchown(&*file, None, group).is_ok() {
-            file.set_permissions(fs::Permissions::from_mode(0o640))?;
-        }
+        set_readers(file)?;
         io::Write::write_all(file, format!("{}\n", token.reveal()).as_bytes())
     };
     files::replace_with(file, &mut content, Mode::OwnerOnly, Durability::Synced)
+}
+
+fn set_readers(file: &fs::File) -> io::Result<()> {
+    let group = orch_host::users::group_id(GROUP);
+    // An agent that is neither root nor in the group keeps the file to itself.
+    let is_shared = group.is_some() && fchown(file, None, group).is_ok();
+    file.set_permissions(fs::Permissions::from_mode(if is_shared { 0o640 } else { 0o600 }))
 }
 
 fn remove(file: &Path) -> io::Result<()> {

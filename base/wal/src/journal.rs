@@ -34,12 +34,14 @@ pub struct JournalOptions {
     pub garbage_bytes: u64,
     /// Zeros written ahead of the records in one step, in bytes.
     pub grow_bytes: u64,
+    /// Room on the disk that the file owns ahead of its records, in bytes: between half of this and all of it.
+    pub reserve_bytes: u64,
 }
 
 impl JournalOptions {
     /// Sizes for a few thousand small values.
     pub fn new(name: impl Into<String>) -> JournalOptions {
-        JournalOptions { name: name.into(), garbage_bytes: 1 << 20, grow_bytes: 64 << 10 }
+        JournalOptions { name: name.into(), garbage_bytes: 1 << 20, grow_bytes: 64 << 10, reserve_bytes: 4 << 20 }
     }
 }
 
@@ -77,6 +79,8 @@ struct JournalState {
     /// Offset of the next record.
     position: u64,
     zeroed_to: u64,
+    /// The end of the room that the file is known to own.
+    reserved_to: u64,
     live_bytes: u64,
     /// Size of superseded records above which the file is rewritten. Doubled after a failed rewrite.
     rewrite_at: u64,
@@ -239,6 +243,7 @@ impl Journal {
         if garbage > state.rewrite_at.max(self.options.garbage_bytes) && garbage > state.live_bytes {
             self.rewrite_if_possible(&mut state);
         }
+        state.top_up(self.options.reserve_bytes);
         Ok(())
     }
 
@@ -301,6 +306,14 @@ impl JournalState {
         Ok(())
     }
 
+    /// Changes can then be stored for a while, even if others fill the disk.
+    fn top_up(&mut self, reserve: u64) {
+        let end = self.position + reserve;
+        if self.reserved_to < self.position + reserve / 2 && self.file.reserve(self.position, end) {
+            self.reserved_to = end;
+        }
+    }
+
     fn update_index(&mut self, key: &[u8], location: Option<EntryLocation>) {
         let old = match location {
             Some(location) => {
@@ -337,6 +350,7 @@ impl JournalState {
             keys: BTreeMap::new(),
             position,
             zeroed_to,
+            reserved_to: 0,
             live_bytes: 0,
             rewrite_at: 0,
             changes: 0,

@@ -9,6 +9,7 @@ use orch_tests::{Agent, Cluster, Role, address, jobs, wait_for};
 use serde_json::json;
 
 use crate::SOON;
+use crate::private::owner_token;
 
 /// Too small for all jobs of the test. The log fills two segments before.
 const SMALL: &str = "size=40m";
@@ -17,7 +18,7 @@ const LARGE: &str = "size=512m";
 const METADATA_BYTES: usize = 256 * 1024;
 
 #[test]
-fn a_full_disk_is_logged_and_loses_no_acknowledged_write() {
+fn on_a_full_disk_a_server_refuses_new_jobs_but_restarts_stops_jobs_and_loses_no_write() {
     let cluster = Cluster::empty();
     let mut server = cluster.agent("s1", address::claim(), Role::Server { expect: 1, join: Vec::new() }, "");
     fs::create_dir_all(server.data_dir()).unwrap();
@@ -39,9 +40,15 @@ fn a_full_disk_is_logged_and_loses_no_acknowledged_write() {
         }
     });
     let error = error.expect("the disk becomes full");
-    wait_for("the log reports the full disk", SOON, || {
-        let log = server.log();
-        ensure!(log.contains("No space left on device"), "{error}\n{log}");
+    assert!(error.contains("disk is full"), "{error}");
+    // As a task would, take whatever is left.
+    drop(fs::write(server.data_dir().join("ballast"), vec![1; 40 << 20]));
+    server.kill();
+    server.start();
+    let stopped = acknowledged.remove(1);
+    wait_for("a job is stopped", SOON, || {
+        let answer = server.api().send("DELETE", &format!("/v1/job/{stopped}?purge=true"), &json!(null))?;
+        ensure!(answer.status == 200);
         Ok(())
     });
     assert!(!server.log().contains("panicked"), "{}", server.log());
@@ -51,6 +58,43 @@ fn a_full_disk_is_logged_and_loses_no_acknowledged_write() {
     server.start();
     wait_for("all acknowledged jobs exist", SOON, || check_jobs_exist(&server, &acknowledged));
     wait_for("the server accepts jobs again", SOON, || server.api().register(&jobs::unplaceable("last")));
+}
+
+#[test]
+fn a_node_with_its_server_restarts_on_a_full_disk_and_keeps_the_version_that_runs() {
+    let cluster = Cluster::empty();
+    let mut agent = cluster.agent("both", address::claim(), Role::Both, "");
+    fs::create_dir_all(agent.data_dir()).unwrap();
+    tmpfs(&agent.data_dir(), MsFlags::empty(), "size=200m,nr_inodes=2000");
+    agent.use_default_access();
+    agent.start();
+    let api = agent.api().with_token(owner_token(&agent));
+    api.wait_nodes(1, SOON);
+    api.register(&jobs::sleeper("web")).unwrap();
+    let old = api.wait_running("web", 1, SOON).remove(0).id;
+
+    drop(fs::write(agent.data_dir().join("ballast"), vec![1; 200 << 20]));
+    (0..).take_while(|number| fs::write(agent.data_dir().join(format!("empty{number}")), "").is_ok()).for_each(drop);
+    let mut update = jobs::sleeper("web");
+    update["TaskGroups"][0]["Tasks"][0]["Env"] = json!({ "BALLAST": random_text(0)[..100_000] });
+    api.register(&update).unwrap();
+    let wait_full = || {
+        wait_for("the node is named", SOON, || {
+            ensure!(api.get("/v1/orch/overview")?["Problems"].to_string().contains("The disk of"));
+            Ok(())
+        });
+    };
+    wait_full();
+    agent.kill();
+    agent.start();
+    wait_full();
+    // The agent has applied the servers' state once it passes on a command.
+    wait_for("the old version answers", SOON, || {
+        api.put(&format!("/v1/client/allocation/{old}/signal"), &json!({"Signal": "SIGCONT"}))
+    });
+    assert!(!agent.log().contains("cannot write to the local state"), "{}", agent.log());
+    assert_eq!(api.get(&format!("/v1/allocation/{old}")).unwrap()["ClientStatus"], "running");
+    assert_eq!(api.send("DELETE", "/v1/job/web?purge=true", &json!(null)).unwrap().status, 200);
 }
 
 fn check_jobs_exist(server: &Agent, ids: &[String]) -> Result<()> {
