@@ -197,3 +197,16 @@ async fn an_orphaned_supervisor_does_not_remove_the_socket_of_its_successor() {
     assert_eq!(second.supervisor_pid(), Some(pid));
     second.end().await;
 }
+
+#[tokio::test]
+async fn the_tasks_of_a_node_that_lost_its_directory_end_when_the_next_node_starts_there() {
+    let mut former = Fixture::with(|options| options.lifetime = Lifetime::Outlives).await;
+    let started = former.handle.start(former.task("left", "sleep", &["1000"])).await.unwrap();
+    former.stop_agent().await;
+    let socket = former.options.socket.clone();
+    std::fs::remove_file(&socket).unwrap();
+    let next = Fixture::with(|options| options.socket = socket).await;
+    until("the end of the task", || !started.process.is_running()).await;
+    assert_eq!(next.handle.list().await.unwrap(), []);
+    next.end().await;
+}
