@@ -46,7 +46,12 @@ pub fn uptime() -> Duration {
 
 /// Whether a clock may be right. A board without a battery starts in 1970, or at the date of its image.
 pub fn is_plausible(time: SystemTime) -> bool {
-    time >= SystemTime::UNIX_EPOCH + EARLIEST
+    time >= earliest()
+}
+
+/// A time that has passed for certain.
+pub fn earliest() -> SystemTime {
+    SystemTime::UNIX_EPOCH + EARLIEST
 }
 
 /// Sets the cluster's time. A server does so every second.

@@ -318,6 +318,11 @@ impl AgentTls {
         self.clock.set(time);
     }
 
+    /// Records the raft ids of the cluster's servers, whose certificates this server accepts after their end, too.
+    pub fn set_members(&self, ids: std::collections::BTreeSet<String>) {
+        self.clock.set_members(ids);
+    }
+
     /// A time that the cluster has reached, whatever this machine's clock says.
     pub fn time(&self) -> SystemTime {
         self.clock.now()
@@ -369,7 +374,7 @@ fn formation_credentials(secret: &[u8], key: &AgentKey, role: Role, region: &str
         key.private_key(),
         certificates(authority.root())?,
         &[FORMATION, SECRET_ENROLMENT],
-        &Arc::default(),
+        &Arc::new(AgentClock::timeless()),
     )
 }
 

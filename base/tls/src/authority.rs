@@ -132,8 +132,9 @@ fn authority_params(common_name: &str) -> Result<CertificateParams, AuthorityErr
     params.distinguished_name.push(DnType::CommonName, common_name);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(1));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign, KeyUsagePurpose::DigitalSignature];
-    params.not_before = (now - BACKDATED).into();
-    params.not_after = (now + ROOT_LIFETIME).into();
+    // Whatever this clock shows, the CA must be valid for the certificates that it issues after a correction.
+    params.not_before = SystemTime::UNIX_EPOCH.into();
+    params.not_after = (now.max(orch_host::clock::earliest()) + ROOT_LIFETIME).into();
     Ok(params)
 }
 
@@ -152,6 +153,7 @@ pub(crate) fn set_leaf_usage(params: &mut CertificateParams, now: SystemTime) {
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     params.use_authority_key_identifier_extension = true;
-    params.not_before = (now - BACKDATED).into();
+    // A board without a battery starts at the beginning of 1970, and no certificate can begin before that.
+    params.not_before = (now - BACKDATED).max(SystemTime::UNIX_EPOCH).into();
     params.not_after = (now + LEAF_LIFETIME).into();
 }

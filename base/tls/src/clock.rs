@@ -3,11 +3,13 @@
 //! - A certificate has expired only if the cluster's time is known to have passed its end. Until the servers have said
 //!   what time it is, an agent only knows that it is later than when its own certificate was made.
 //! - A certificate that begins in the future is valid: the cluster's CA has signed it, by a clock that was wrong.
+//! - The servers of a cluster accept each other at any time: they need each other to find out what time it is.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use arc_swap::ArcSwapOption;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use orch_host::clock::{self, Anchor};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerifier as _};
@@ -17,15 +19,28 @@ use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
 use crate::authority::BACKDATED;
 use crate::der::validity;
+use crate::name::{AgentName, Role};
 use crate::verifier::CheckServer;
 
 /// A time that the cluster has reached.
 #[derive(Debug, Default)]
 pub(crate) struct AgentClock {
     known: ArcSwapOption<Anchor>,
+    /// The raft ids of the members, if this agent is one.
+    members: ArcSwap<BTreeSet<String>>,
+    is_timeless: bool,
 }
 
 impl AgentClock {
+    /// For certificates that prove a shared secret. Whoever has that can make one with any date.
+    pub(crate) fn timeless() -> Self {
+        Self { is_timeless: true, ..Self::default() }
+    }
+
+    pub(crate) fn set_members(&self, ids: BTreeSet<String>) {
+        self.members.store(Arc::new(ids));
+    }
+
     /// Starts from the agent's first certificate, unless the time is known.
     pub(crate) fn start_from(&self, leaf: &CertificateDer<'_>) {
         let Some((begin, _)) = validity(leaf).filter(|_| self.known.load().is_none()) else { return };
@@ -46,7 +61,9 @@ impl AgentClock {
     fn time_to_check(&self, leaf: &CertificateDer<'_>, others: &[CertificateDer<'_>]) -> UnixTime {
         let begins =
             others.iter().chain([leaf]).filter_map(|certificate| validity(certificate)).map(|(begin, _)| begin);
-        let time = begins.fold(self.now(), SystemTime::max);
+        let server = AgentName::of(leaf).filter(|name| name.role == Role::Server).and_then(|name| name.id);
+        let never_expires = self.is_timeless || server.is_some_and(|id| self.members.load().contains(&id));
+        let time = begins.fold(if never_expires { SystemTime::UNIX_EPOCH } else { self.now() }, SystemTime::max);
         UnixTime::since_unix_epoch(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default())
     }
 }

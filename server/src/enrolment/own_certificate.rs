@@ -110,6 +110,7 @@ impl OwnCertificate {
         }
         loop {
             let seen = self.node.store().snapshot().highest_scope_index();
+            self.tls.set_members(self.node.members().iter().map(|member| member.id.to_string()).collect());
             let is_due = self.is_due();
             if self.node.has_leader_contact() {
                 last_contact = Instant::now();
