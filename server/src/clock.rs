@@ -9,6 +9,13 @@ use parking_lot::Mutex;
 /// A server that starts believes its clock if the stored time is this close to it.
 const BELIEVED_GAP: Nanos = Nanos::from_secs(60);
 
+/// Clocks that differ by no more than this agree. The cluster's time follows smaller changes without a step.
+const TOLERANCE: Nanos = Nanos::from_secs(5);
+
+pub(crate) fn agree(one: Timestamp, other: Timestamp) -> bool {
+    one.since(other).0.saturating_abs() <= TOLERANCE.0
+}
+
 /// The cluster's time, on which the servers agree; this machine's while there is no leader. `apply` never reads it.
 pub fn wall_clock() -> Timestamp {
     orch_host::clock::now().into()
@@ -16,7 +23,7 @@ pub fn wall_clock() -> Timestamp {
 
 /// The time that follows from the stored time without a step.
 pub(crate) fn counted_time(state: &State) -> Timestamp {
-    stamp(state).max(state.now())
+    state.resumed_time(stamp(state))
 }
 
 /// The stamp of a new entry. It stands still until the leader has compared the clocks, if its own may have jumped.

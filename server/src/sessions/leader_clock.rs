@@ -8,7 +8,7 @@ use orch_host::clock::{self, Anchor};
 use orch_model::{Nanos, Timestamp};
 use orch_proto::v1::{ClockReading, SessionDigestReply};
 
-use crate::leader::timekeeping::agree;
+use crate::clock::agree;
 
 /// An answer that took longer says too little about the time.
 const MAX_ROUND_TRIP: Duration = Duration::from_secs(2);

@@ -105,7 +105,7 @@ pub struct Session {
     /// The client's traffic as of its last heartbeat frame: bytes, and the seconds in which it has counted them.
     traffic: Mutex<(u64, u32)>,
     /// The cluster's time as the client was last told.
-    told_time: Mutex<Anchor>,
+    told_time: Mutex<Option<Anchor>>,
     restarting: AtomicBool,
     dropped: AtomicBool,
     unsent: Mutex<UnsentChanges>,
@@ -157,7 +157,7 @@ impl Sessions {
             frame_ms: AtomicU64::new(millis(self.frame_clock.now())),
             allowance_ms: AtomicU64::new(0),
             traffic: Mutex::default(),
-            told_time: Mutex::new(Anchor::at(orch_host::clock::now())),
+            told_time: Mutex::default(),
             restarting: AtomicBool::new(false),
             dropped: AtomicBool::new(false),
             unsent: Mutex::default(),
@@ -384,14 +384,22 @@ impl Session {
         }
     }
 
+    /// Nothing while this machine's clock disputes the cluster's time: after a restart, that is about to catch up.
+    pub fn time_for_welcome(&self) -> Timestamp {
+        let is_settled = crate::clock::agree(crate::clock::wall_clock(), std::time::SystemTime::now().into());
+        if is_settled { self.time_to_tell() } else { Timestamp::NONE }
+    }
+
     /// The cluster's time if the client's idea of it may be outdated. Each byte counts on a metered link.
     fn time_to_tell(&self) -> Timestamp {
         let now = crate::clock::wall_clock();
         let mut told = self.told_time.lock();
-        if told.age() < Duration::from_secs(3600) && crate::leader::timekeeping::agree(told.now().into(), now) {
+        if told
+            .is_some_and(|told| told.age() < Duration::from_secs(3600) && crate::clock::agree(told.now().into(), now))
+        {
             return Timestamp::NONE;
         }
-        *told = Anchor::at(now.into());
+        *told = Some(Anchor::at(now.into()));
         now
     }
 

@@ -65,7 +65,7 @@ pub use proposal::{PROPOSAL_LIFETIME, ProposalId};
 pub use row::{GroupSummary, JobRow, RecommendationRow, Submission, Submitter};
 pub use rules::*;
 pub use scope::{Scope, Scopes, Table};
-pub use state::{Meta, State};
+pub use state::{Meta, State, UNSTORED_TIME};
 pub use tables::Garbage;
 pub use tables::nodes::must_register_again;
 pub use tables::services::by_namespace;

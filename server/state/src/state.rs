@@ -23,7 +23,7 @@ use orch_model::variable::{NamedItems, Variable};
 use orch_model::volume::VolumeClaim;
 use orch_model::{
     AllocId, Allocation, Deployment, DeploymentId, EvalId, Evaluation, HostVolume, HostVolumeId, Job, JobKey,
-    JobVersionKey, Namespace, Node, NodeId, RootKeyId, StateIndex, Timestamp,
+    JobVersionKey, Namespace, Nanos, Node, NodeId, RootKeyId, StateIndex, Timestamp,
 };
 use orch_thread_safe::ThreadSafe;
 use serde::{Deserialize, Serialize};
@@ -39,6 +39,10 @@ use crate::row::{JobRow, RecommendationRow, ServiceRow, Submission};
 use crate::rules::{OLDEST_RULES, RULES};
 use crate::scope::{Scope, Table};
 use crate::usage::UsageView;
+
+/// From this long before a token expires, the leader stores the time. So a token that has expired before a crash has done so
+/// at most this long after the stored time.
+pub const UNSTORED_TIME: Nanos = Nanos::from_secs(6);
 
 /// The replicated state after some entry of the log.
 ///
@@ -224,6 +228,11 @@ impl State {
     /// Time of the newest entry: the only clock of the state machine.
     pub fn now(&self) -> Timestamp {
         self.meta.now
+    }
+
+    /// The time to go on from when a clock shows `time`: never before the stored time, nor before what may have followed it.
+    pub fn resumed_time(&self, time: Timestamp) -> Timestamp {
+        if self.now().since(time) > UNSTORED_TIME { self.now().plus(UNSTORED_TIME) } else { time.max(self.now()) }
     }
 
     /// The recent steps of the cluster's time. Ask them before something is erased for its age.

@@ -25,7 +25,7 @@ use super::remote::RemoteCallers;
 use super::workload::TaskIdentity;
 use super::{Access, denied};
 use crate::agent::Agent;
-use crate::clock::now;
+use crate::clock::token_time;
 use crate::control::Consistency;
 use crate::error::{Error, Kind};
 
@@ -207,8 +207,7 @@ impl Resolver {
                 // The owner's token ends with `acl.enabled`, before the leader has deleted it.
                 let token = state.acl_token_with_secret(hash).filter(|token| token.accessor != OWNER);
                 let token = token.ok_or_else(|| forbidden("ACL token not found"))?;
-                // The stored time counts too, for a server that starts with a clock that is behind.
-                if token.has_expired(now().max(state.now())) {
+                if token.has_expired(token_time(state)) {
                     return Err(forbidden("ACL token expired"));
                 }
                 let acl = match token.kind {

@@ -18,7 +18,7 @@ use super::job_policies::{self, JobPolicies};
 use crate::Response;
 use crate::access::{denied, hash_of};
 use crate::call::{Call, query};
-use crate::clock::now;
+use crate::clock::{now, token_time};
 use crate::control::{AclBootstrapFiles, Consistency, ControlPlane, Scope, Table, View};
 use crate::error::{Error, Kind};
 use crate::forward::other_region::authority;
@@ -204,7 +204,7 @@ async fn create(mut call: Call) -> Result<Response, Error> {
 }
 
 async fn write_new(call: &Call, view: &View, id: AclTokenId, given: &AclToken) -> Result<Response, Error> {
-    let created = now();
+    let created = token_time(view);
     let expires = expiry(call, given, created)?;
     let token = NewToken { id, secret: id_or_new(given.secret_id.reveal(), "SecretID")?, created, expires };
     write(call, commands::ChangeAcl::CreateToken(token.seal(call, definition(view, given)?)?), id).await
@@ -349,7 +349,7 @@ impl NewToken {
 
 /// Creates a token for a login, and answers with it.
 pub(super) async fn issue(call: &Call, definition: Definition, ttl: Nanos) -> Result<Response, Error> {
-    let created = now();
+    let created = token_time(&*call.agent.control()?.view(Consistency::Linearizable).await?);
     let new = NewToken {
         id: AclTokenId::from_uuid(Uuid::new_v4()),
         secret: Uuid::new_v4(),

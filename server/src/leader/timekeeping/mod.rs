@@ -12,15 +12,14 @@ use orch_host::clock::{self, Anchor};
 use orch_model::notify::FaultKind;
 use orch_model::{Nanos, RaftId, StateIndex, Timestamp};
 use orch_state::commands::{Reap, StepClock};
-use orch_state::{Command, RULES_WITH_CLOCK_STEPS, State, Table};
+use orch_state::{Command, RULES_WITH_CLOCK_STEPS, State, Table, UNSTORED_TIME};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tracing::{debug, warn};
 
-pub use self::vote::agree;
 use super::LeaderContext;
 use super::tasks::report_faults;
-use crate::clock::counted_time;
+use crate::clock::{agree, counted_time};
 use crate::consensus::ConsensusError;
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -200,14 +199,14 @@ pub(super) async fn watch(context: &LeaderContext, term: u64) {
     }
 }
 
-/// Stores the faults of clocks, and that a token has expired.
+/// Stores the faults of clocks, and the time while a token expires.
 async fn record(context: &LeaderContext, term: u64, next_expiry: &mut NextExpiry) -> Result<(), ConsensusError> {
     let state = context.store.snapshot();
     if state.rules() < RULES_WITH_CLOCK_STEPS {
         return Ok(());
     }
     let comparison = Comparison::new(context, &state);
-    if next_expiry.of(&state).is_some_and(|expires| expires <= comparison.step.from) {
+    if next_expiry.of(&state).is_some_and(|expires| expires <= comparison.step.from.plus(UNSTORED_TIME)) {
         // The entry only advances the stored time, behind which no server goes back after a restart.
         context.consensus.propose_in_term(term, Command::Reap(Reap::default())).await?;
     }

@@ -1,13 +1,8 @@
 //! Decides the cluster's time from the clocks of the servers. No I/O.
 
-use orch_model::{Nanos, Timestamp};
+use orch_model::Timestamp;
 
-/// Clocks that differ by no more than this agree. The cluster's time follows smaller changes without a step.
-const TOLERANCE: Nanos = Nanos::from_secs(5);
-
-pub fn agree(one: Timestamp, other: Timestamp) -> bool {
-    one.since(other).0.saturating_abs() <= TOLERANCE.0
-}
+use crate::clock::agree;
 
 /// The time with which most clocks agree: `own` if that is one of them.
 ///
@@ -22,6 +17,8 @@ pub(super) fn elect(counted: Timestamp, own: Timestamp, others: &[Timestamp]) ->
 
 #[cfg(test)]
 mod tests {
+    use orch_model::Nanos;
+
     use super::*;
 
     fn elected(counted: i64, own: i64, others: &[i64]) -> i64 {

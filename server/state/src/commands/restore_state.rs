@@ -108,6 +108,10 @@ fn replace(tx: &mut Tx<'_>, backup: State, id: Uuid) -> Reply {
         ..saved.clone()
     };
     *tx.state = State { meta: Arc::new(meta), restore: None, ..backup.clone() };
+    // First, because the times of what the present adds are right.
+    if tx.rules >= RULES_WITH_CLOCK_STEPS && saved.now > tx.now {
+        super::step_clock::correct_backup(tx, saved.now);
+    }
     tables::merge(tx, &present);
     if tx.state.meta.version >= RULES_WITH_PARTITIONS {
         // The backup may be older than these rules.
@@ -122,9 +126,6 @@ fn replace(tx: &mut Tx<'_>, backup: State, id: Uuid) -> Reply {
         super::move_volumes::cancel_moves(tx);
     } else {
         super::move_volumes::forget_moves(tx);
-    }
-    if tx.rules >= RULES_WITH_CLOCK_STEPS && saved.now > tx.now {
-        super::step_clock::correct_backup(tx, saved.now);
     }
     restart_deadlines(tx, saved.now);
     evaluate_waiting_jobs(tx, id);

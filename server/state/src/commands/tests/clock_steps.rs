@@ -130,3 +130,24 @@ fn the_leader_goes_far_back_by_itself_only_to_undo_a_recent_jump() {
     log.now += 48 * HOUR;
     assert!(!is_credible(&log, -YEAR));
 }
+
+#[test]
+fn a_backup_from_a_wrong_year_changes_no_present_token() {
+    let mut log = log();
+    log.apply(Command::RaiseVersion(RaiseVersion { version: RULES }));
+    Arc::make_mut(&mut log.state.meta).acl_bootstrapped = Some(StateIndex(1));
+    log.issue_token(1, HOUR);
+    log.step_clock(YEAR);
+    let saved = log.state.clone();
+    log.step_clock(-YEAR);
+    log.restore(&saved);
+    assert!(log.is_valid(1));
+}
+
+#[test]
+fn a_clock_that_is_behind_goes_on_after_what_may_have_expired_before_a_crash() {
+    let log = log();
+    let resumed =
+        |seconds| log.state.resumed_time(log.state.now().plus(Nanos::from_secs(seconds))).since(log.state.now());
+    assert_eq!([HOUR, -1, -HOUR].map(resumed), [Nanos::from_secs(HOUR), Nanos::ZERO, crate::UNSTORED_TIME]);
+}
