@@ -74,6 +74,9 @@ const EXPECTED: &[&str] = &[
     "host name handed over",
     "reused mesh address",
     "mesh address that only its node knows",
+    "full disk",
+    "restart without a quorum",
+    "step of the clock",
 ];
 
 /// How often a simulation reached each of the expected situations.

@@ -14,8 +14,8 @@ use super::registry::Registry;
 use super::runner::KillReason;
 use crate::context::Context;
 
-/// An address must be missing at two checks in a row.
-const INTERVAL: Duration = Duration::from_secs(15);
+/// An address must be missing at two checks in a row. They take less than the default delay of a restart.
+const INTERVAL: Duration = Duration::from_secs(3);
 
 /// Never returns.
 pub(super) async fn watch(context: Arc<Context>, registry: Registry) {

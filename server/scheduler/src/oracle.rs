@@ -280,6 +280,9 @@ impl<'a> Cluster<'a> {
             Some(DistinctScope::Group) if collisions > 0 => return None,
             Some(DistinctScope::Job | DistinctScope::Group) | None => {}
         }
+        if node.described.has_full_disk() {
+            return None;
+        }
         if self.is_at_limit(query, node) || self.free_cores(query, node).len() < rules.ask.cores as usize {
             return None;
         }
@@ -301,7 +304,8 @@ impl<'a> Cluster<'a> {
         {
             return None;
         }
-        let is_penalised = previous.is_some_and(|previous| failed_on(previous, node.id));
+        let is_penalised =
+            previous.is_some_and(|previous| failed_on(previous, node.id)) || !node.described.conditions.is_empty();
         let pool = self.state.job(&query.plan.job.job).map_or("", |job| &job.node_pool);
         let fit = fit(self.state.algorithm_of(pool), used, node.capacity());
         let collisions = u32::try_from(collisions).unwrap_or(u32::MAX);

@@ -8,6 +8,7 @@ mod heartbeats;
 mod holds;
 mod needs_root;
 mod rollouts;
+mod shutdowns;
 mod upgrades;
 
 use anyhow::ensure;

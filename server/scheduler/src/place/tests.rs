@@ -341,6 +341,36 @@ fn the_lowest_free_cores_are_assigned_and_count_as_cpu() {
 }
 
 #[test]
+fn a_node_with_a_condition_is_taken_last_and_one_with_a_full_disk_never() {
+    use orch_model::node::{ConditionKind, NodeCondition};
+    let mut world = World::new(&[]);
+    let id = |number: u32| NodeId::from_uuid(Uuid::from_u128(number.into()));
+    // Bin-packing alone would prefer the small nodes.
+    for (number, size, kind) in
+        [(1, 1, Some(ConditionKind::DiskFull)), (2, 1, Some(ConditionKind::WrongClock)), (3, 8, None)]
+    {
+        let mut description = Machine { size, rack: 0, datacenter: 1, reserves: false }.description(number);
+        description.conditions.extend(kind.map(|kind| NodeCondition { kind, text: String::new() }));
+        let description = Arc::new(description);
+        world.apply(Command::RegisterNode(RegisterNode {
+            node_id: id(number),
+            description,
+            server: RaftId(1),
+            seed: 1,
+        }));
+    }
+    let mut job = job("web", 3);
+    job.constraints.push(Constraint { operand: "distinct_hosts".into(), ..Constraint::default() });
+    let eval = world.register(job);
+    let decision = world.process(&eval);
+    assert!(decision.plan.placements.iter().map(|placement| placement.node_id).eq([id(3), id(2)]));
+    assert_eq!(
+        decision.eval.outcome.unwrap().failed["web"].dimension_exhausted.get("disk: a disk of the node is full"),
+        Some(&1)
+    );
+}
+
+#[test]
 fn a_node_without_enough_cores_is_reported_as_exhausted() {
     let mut world = World::new(&[Machine { size: 2, rack: 1, datacenter: 1, reserves: true }]);
     let mut job = job("cores", 1);

@@ -143,6 +143,8 @@ fn the_reconcile_rule_keeps_the_original_or_its_replacement() {
         replacement.previous = Some(original.id);
         replacement.scores = score(replacement_score);
         replacement.tasks = started(replacement_start);
+        // A start counts only if the servers have heard of it since.
+        (original.modify_time, replacement.modify_time) = (Timestamp(10), Timestamp(10));
         if !replacement_runs {
             replacement.client_status = ClientStatus::Pending;
         }

@@ -178,6 +178,23 @@ fn a_task_that_its_driver_reports_as_killed_by_the_reboot_restarts_at_once() {
 }
 
 #[test]
+fn an_interrupted_task_has_not_succeeded_even_if_the_agent_has_restarted_twice_since_the_boot() {
+    for runs_once in [false, true] {
+        let batch = || tracker(0, JobType::Batch, LifecycleKind::Main);
+        let stored = TaskMachine::restore(timing(), batch(), running(0, JobType::Batch).stored(), true).stored();
+        let mut task = TaskMachine::restore(timing(), batch(), stored, false);
+        if runs_once {
+            task.run_only_once();
+        }
+        for input in [TaskInput::Restore, TaskInput::Recovered, exit(0, 0)] {
+            task.step(START, input);
+        }
+        let next = task.step(START, TaskInput::PermitStart);
+        assert_eq!((next == [TaskAction::Prepare { run: 1 }], task.state().failed), (!runs_once, runs_once));
+    }
+}
+
+#[test]
 fn recovery_is_retried_if_the_driver_fails() {
     let mut task = restored(1, false);
     task.step(START, TaskInput::RecoverFailed { gone: false, message: "busy".into() });
