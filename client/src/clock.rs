@@ -98,10 +98,14 @@ impl Clock {
         *self.0.of_servers.lock() = Some(Anchor::at(time.into()));
     }
 
+    /// The cluster's time, if the servers have told it.
+    pub(crate) fn of_cluster(&self) -> Option<Timestamp> {
+        self.0.of_servers.lock().map(|anchor| anchor.now().into())
+    }
+
     /// How far the machine's clock is ahead of the servers', if they have told their time.
     pub(crate) fn skew(&self) -> Option<Nanos> {
-        let of_servers = (*self.0.of_servers.lock())?;
-        Some(wall_clock().since(of_servers.now().into()))
+        Some(wall_clock().since(self.of_cluster()?))
     }
 
     /// Follows the machine's clock. Never returns.

@@ -279,6 +279,7 @@ impl Node {
             | ServerMessage::Servers(_)
             | ServerMessage::Metered(_)
             | ServerMessage::Mesh(_)
+            | ServerMessage::TimeNs(_)
             | ServerMessage::Beat(_) => Ok(Some(Vec::new())),
         }
     }

@@ -51,7 +51,9 @@ impl MeshCertificates {
             return true;
         };
         server.is_some_and(|(authority, now)| {
-            issued.authority != authority || now.since(issued.issued_at).to_std() >= LEAF_LIFETIME / 2
+            // One from the future is from a wrong clock, and would live too long.
+            let distance = now.since(issued.issued_at).max(issued.issued_at.since(now));
+            issued.authority != authority || distance.to_std() >= LEAF_LIFETIME / 2
         })
     }
 
@@ -107,13 +109,14 @@ mod tests {
         let alloc = AllocId::default();
         let identity = MeshIdentity::default();
         assert!(certificates.is_due(alloc, &identity, None));
-        let issued_at = Timestamp(1);
+        let issued_at = Timestamp(1).plus(LEAF_LIFETIME.into());
         let issued =
             IssuedCertificate { chain: "".into(), authority: "a".into(), identity: identity.clone(), issued_at };
         certificates.update(MeshTrust::default(), vec![(alloc, issued)], |_| true);
         let after_days = |days: u64| issued_at.plus(Duration::from_hours(24 * days).into());
         assert!(!certificates.is_due(alloc, &identity, None));
         assert!(certificates.is_due(alloc, &MeshIdentity::ingress(), None));
+        assert!(certificates.is_due(alloc, &identity, Some(("a", Timestamp(1)))), "it is from the future");
         for (authority, days, is_due) in [("a", 14, false), ("a", 15, true), ("b", 0, true)] {
             assert_eq!(
                 certificates.is_due(alloc, &identity, Some((authority, after_days(days)))),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orch_model::mesh::MeshIdentity;
-use orch_model::{AllocId, Timestamp};
+use orch_model::{AllocId, Nanos, Timestamp};
 use orch_proto::v1;
 use orch_proto::v1::client_frame::Frame;
 use orch_relay::{Duties, IssuedCertificate};
@@ -65,6 +65,14 @@ impl CertificateRequests {
                 () = tokio::time::sleep_until(self.next_check) => self.begin_check(),
             }
             self.may_be_due = true;
+        }
+    }
+
+    /// Asks again if the cluster's time has stepped to `now`: the certificates of other nodes expire by the last answer.
+    pub(super) fn follow_time(&mut self, now: Timestamp) {
+        let Some(answer) = &self.last_answer else { return };
+        if now.since(answer.server_time_now()).0.saturating_abs() > Nanos::from_secs(3600).0 {
+            (self.asked, self.last_answer, self.may_be_due) = (None, None, true);
         }
     }
 

@@ -412,8 +412,7 @@ impl Session {
                 frame = connection.incoming.message(), if events.is_empty() => {
                     beats.heard();
                     match frame {
-                        Ok(Some(v1::ServerFrame { frame: Some(ServerFrame::Beat(reply)) })) => {
-                            self.compare_clocks(reply.time_ns);
+                        Ok(Some(v1::ServerFrame { frame: Some(ServerFrame::Beat(_)) })) => {
                             if let Some(sent) = beat_sent.take() {
                                 self.contact.answered(sent);
                                 beats.answered(sent.elapsed());
@@ -522,6 +521,11 @@ impl Session {
             }
             ServerFrame::Metered(list) => {
                 frames::decode(&list).into_iter().for_each(|services| self.catalog.set_metered(services));
+                None
+            }
+            ServerFrame::TimeNs(time_ns) => {
+                self.compare_clocks(time_ns);
+                certificates.follow_time(orch_model::Timestamp(time_ns));
                 None
             }
             ServerFrame::Mesh(credentials) => {

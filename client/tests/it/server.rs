@@ -279,7 +279,7 @@ impl Server {
                     self.change(|state| state.description = document::decode(&bytes).unwrap());
                 }
                 client_frame::Frame::Beat(_) => {
-                    send(server_frame::Frame::Beat(orch_proto::v1::BeatReply::default())).await;
+                    send(server_frame::Frame::Beat(Empty {})).await;
                 }
                 client_frame::Frame::Restarting(_) => self.change(|state| state.restarting += 1),
                 client_frame::Frame::Leaving(_)

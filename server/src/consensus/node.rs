@@ -74,6 +74,7 @@ pub struct RaftNode {
     /// Cancelled when the log or the Raft core has failed and the process must end.
     pub(super) failed: CancellationToken,
     pending_proposals: AtomicUsize,
+    pub(crate) follower_reserves: super::reserve::FollowerReserves,
 }
 
 /// Refuses commands that are too large for one log entry.
@@ -152,6 +153,7 @@ impl RaftNode {
             leader_heard: Mutex::default(),
             failed,
             pending_proposals: AtomicUsize::new(0),
+            follower_reserves: Default::default(),
         }))
     }
 

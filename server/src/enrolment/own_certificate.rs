@@ -31,6 +31,8 @@ const ENROLMENT: &[Scope] = &[Scope::Table(Table::Enrolment)];
 const RETRY: Duration = Duration::from_millis(50);
 /// Pause between requests for a certificate while this server knows no cluster.
 const RETRY_EARLY: Duration = Duration::from_secs(1);
+/// Pause after a certificate could not be stored, as on a full disk.
+const STORE_RETRY: Duration = Duration::from_secs(10);
 /// Pauses between requests for missing key-encryption keys.
 const KEY_RETRIES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(5));
 /// Pause between checks whether the certificate must be renewed.
@@ -125,9 +127,13 @@ impl OwnCertificate {
             } else {
                 None
             };
-            if let Some(enrolled) = enrolled
-                && self.install(enrolled).await
-            {
+            if let Some(enrolled) = enrolled {
+                if !self.install(enrolled).await {
+                    shutdown.run_until_cancelled(tokio::time::sleep(STORE_RETRY)).await;
+                }
+                if shutdown.is_cancelled() {
+                    return;
+                }
                 continue;
             }
             tokio::select! {

@@ -197,7 +197,7 @@ impl SessionContext {
             heartbeat_token: session.token.as_bytes().to_vec(),
             requires_tokens,
             is_private,
-            time_ns: session.time_for_welcome().0,
+            time_ns: crate::clock::wall_clock().0,
         };
         let state = self.store.snapshot();
         session.send(Frame::Welcome(welcome)).await;

@@ -235,6 +235,7 @@ impl Peers for PeersService {
             })
             .collect();
         self.silence_reports.put(RaftId(request.from), silent);
+        self.node.follower_reserves.put(RaftId(request.from), request.reserve_left);
         let uptime = Nanos::from(orch_host::clock::uptime());
         if let Some(clock) = request.clock.filter(|clock| clock.term == self.node.leadership().borrow().term) {
             self.timekeeping.put_reading(RaftId(request.from), Timestamp(clock.leader_boot_ns).plus(uptime));

@@ -14,12 +14,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use orch_api::fleet::NodeContact;
-use orch_host::clock::Anchor;
 use orch_model::Timestamp;
 use orch_model::node::{MAX_HEARTBEAT_INTERVAL, silence_allowance};
 use orch_model::{AllocId, NodeId};
 use orch_proto::heartbeat::Preamble;
-use orch_proto::v1::{Beat, BeatReply, ServerFrame, server_frame::Frame};
+use orch_proto::v1::{Beat, Empty, ServerFrame, server_frame::Frame};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, broadcast, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -104,8 +103,6 @@ pub struct Session {
     allowance_ms: AtomicU64,
     /// The client's traffic as of its last heartbeat frame: bytes, and the seconds in which it has counted them.
     traffic: Mutex<(u64, u32)>,
-    /// The cluster's time as the client was last told.
-    told_time: Mutex<Option<Anchor>>,
     restarting: AtomicBool,
     dropped: AtomicBool,
     unsent: Mutex<UnsentChanges>,
@@ -157,7 +154,6 @@ impl Sessions {
             frame_ms: AtomicU64::new(millis(self.frame_clock.now())),
             allowance_ms: AtomicU64::new(0),
             traffic: Mutex::default(),
-            told_time: Mutex::default(),
             restarting: AtomicBool::new(false),
             dropped: AtomicBool::new(false),
             unsent: Mutex::default(),
@@ -260,6 +256,15 @@ impl Sessions {
     pub fn close_all(&self) {
         for session in self.sessions.lock().values() {
             session.ended.cancel();
+        }
+    }
+
+    /// Tells all clients the cluster's time.
+    fn tell_time(&self, now: Timestamp) {
+        for session in self.sessions.lock().values() {
+            let session = Arc::clone(session);
+            // Its queue may be full.
+            tokio::spawn(async move { session.send(Frame::TimeNs(now.0)).await });
         }
     }
 
@@ -380,27 +385,8 @@ impl Session {
         if let Some(frames) = self.frames.upgrade()
             && let Ok(room) = frames.try_reserve()
         {
-            room.send(ServerFrame { frame: Some(Frame::Beat(BeatReply { time_ns: self.time_to_tell().0 })) });
+            room.send(ServerFrame { frame: Some(Frame::Beat(Empty {})) });
         }
-    }
-
-    /// Nothing while this machine's clock disputes the cluster's time: after a restart, that is about to catch up.
-    pub fn time_for_welcome(&self) -> Timestamp {
-        let is_settled = crate::clock::agree(crate::clock::wall_clock(), std::time::SystemTime::now().into());
-        if is_settled { self.time_to_tell() } else { Timestamp::NONE }
-    }
-
-    /// The cluster's time if the client's idea of it may be outdated. Each byte counts on a metered link.
-    fn time_to_tell(&self) -> Timestamp {
-        let now = crate::clock::wall_clock();
-        let mut told = self.told_time.lock();
-        if told
-            .is_some_and(|told| told.age() < Duration::from_secs(3600) && crate::clock::agree(told.now().into(), now))
-        {
-            return Timestamp::NONE;
-        }
-        *told = Some(Anchor::at(now.into()));
-        now
     }
 
     /// Sends a frame. Returns `false` if the connection is closed.

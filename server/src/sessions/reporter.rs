@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use orch_host::clock::Anchor;
 use orch_model::NodeId;
 use orch_model::node::NodeStatus;
 use orch_proto::v1::peers_client::PeersClient;
@@ -15,6 +16,7 @@ use tracing::warn;
 
 use super::reports::SilenceReports;
 use super::{Sessions, SilentSession};
+use crate::clock::{agree, wall_clock};
 use crate::consensus::{Consensus, Leadership, RaftNode};
 use crate::data_dir::Identity;
 use crate::metrics;
@@ -29,6 +31,9 @@ const TOLERANCE: Duration = Duration::from_millis(500);
 /// Time without contact with the leader after which this server closes its sessions. The clients then connect to other
 /// servers.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How often clients are told the time if it does not step. Each byte counts on a metered link.
+const TIME_INTERVAL: Duration = Duration::from_hours(24);
 
 /// Reports silent sessions to the leader every second.
 ///
@@ -74,6 +79,7 @@ impl SilenceReporter {
         let mut leadership = self.node.leadership();
         let mut previous = leadership.borrow_and_update().clone();
         let mut last_contact = self.sessions.heartbeat_clock.now();
+        let mut told_time = Anchor::at(wall_clock().into());
         loop {
             tokio::select! {
                 () = self.shutdown.cancelled() => return,
@@ -92,6 +98,11 @@ impl SilenceReporter {
                 _ = ticks.tick() => {}
             }
             self.sessions.heartbeat_clock.tick();
+            let now = wall_clock();
+            if told_time.age() >= TIME_INTERVAL || !agree(told_time.now().into(), now) {
+                told_time = Anchor::at(now.into());
+                self.sessions.tell_time(now);
+            }
             let silent = self.silent_sessions();
             metrics::blocking_queries(self.node.store().waiting());
             metrics::apply_lag(self.node.apply_lag());
@@ -181,6 +192,7 @@ impl SilenceReporter {
             from: self.identity.raft_id().0,
             sessions,
             clock: self.leader_clock.lock().reading(leadership.term),
+            reserve_left: self.node.reserve_left(),
         };
         let sent = std::time::Instant::now();
         let response = tokio::time::timeout(CONTACT_TIMEOUT, PeersClient::new(channel).session_digest(request)).await;

@@ -287,8 +287,28 @@ pub enum Subject<'a> {
 }
 
 impl Command {
-    /// Whether it brings new jobs or data. All others keep the cluster going, or make room.
-    pub fn adds_work(&self) -> bool {
+    /// Whether it brings new jobs or data, if it is encoded in `bytes`. All others keep the cluster going, or make room.
+    pub fn adds_work(&self, bytes: usize) -> bool {
+        let is_setting = matches!(
+            self,
+            Self::ChangeAcl(_)
+                | Self::ChangeLogin(_)
+                | Self::ChangeQuota(_)
+                | Self::ChangeIntentions(_)
+                | Self::ChangeSource(_)
+                | Self::ChangeNotifier(_)
+                | Self::ChangeCsiVolume(_)
+                | Self::PutHostVolume(_)
+                | Self::PutNamespace(_)
+                | Self::PutNodePool(_)
+                | Self::Replicate(_)
+                | Self::ScaleJob(_)
+                | Self::TagJobVersion(_)
+        );
+        if is_setting {
+            // An operator may need a small one to make room, such as a login.
+            return bytes > 2048;
+        }
         if let Self::ChangeVariable(command) = self {
             return matches!(command.change, VariableChange::Put { .. });
         }

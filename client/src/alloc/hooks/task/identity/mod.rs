@@ -8,6 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use orch_driver::start_step;
 use orch_failure::OutageLog;
+use orch_model::Nanos;
 use orch_model::allocation::EventKind;
 use orch_model::ids::Secret;
 use orch_model::job::{Task, WorkloadIdentity};
@@ -33,6 +34,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 const RENEWAL_RETRY_DELAY: Duration = Duration::from_secs(15);
 /// Shortest time between two renewals, for tokens with a tiny `ttl`.
 const SHORTEST_PAUSE: Duration = Duration::from_secs(1);
+/// Longest time until a step of a clock is noticed.
+const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 /// How long a task that has a valid token waits for a newer one before it starts.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -102,7 +105,7 @@ impl TaskIdentity {
     /// Takes over tokens, and renews them before they expire.
     fn use_tokens(&self, setup: &TaskSetup, tokens: Vec<Token>, secrets_dir: &str) -> Result<(), PrepareError> {
         *self.env.lock() = token_variables(setup.task()?, &tokens, secrets_dir);
-        let must_renew = tokens.iter().any(|token| token.renewal().is_some());
+        let must_renew = tokens.iter().any(|token| token.lifetime > Nanos::ZERO);
         *self.tokens.lock() = tokens;
         *self.renewal.lock() = must_renew
             .then(|| AbortOnDropHandle::new(tokio::spawn(renew(setup.for_background(), Arc::clone(&self.tokens)))));
@@ -224,7 +227,7 @@ async fn tokens_to_start(setup: &TaskSetup) -> Result<Vec<Token>, PrepareError> 
     let are_valid = names.iter().all(|name| kept.iter().any(|token| token.name == *name && token.is_valid(now)));
     // Work on the node must not wait for a token that only a server could check. It is renewed with the next session.
     let must_do = setup.is_cut_off() && names.iter().all(|name| kept.iter().any(|token| token.name == *name));
-    if must_do || are_valid && kept.iter().all(|token| token.renewal().is_none_or(|due| now < due)) {
+    if must_do || are_valid && !kept.iter().any(|token| token.is_due(0.5, &setup.context.clock)) {
         return Ok(kept);
     }
     let mut outage = OutageLog::default();
@@ -255,15 +258,17 @@ async fn tokens_to_start(setup: &TaskSetup) -> Result<Vec<Token>, PrepareError> 
 async fn renew(setup: TaskSetup, current: Arc<Mutex<Vec<Token>>>) {
     let clock = setup.context.clock.clone();
     let mut outage = OutageLog::default();
+    // Tasks that were started together do not renew together.
+    let share = rand::rng().random_range(0.5..0.6);
     loop {
-        let next = current.lock().iter().filter_map(|token| Some((token.renewal()?, token.lifetime))).min();
-        let Some((due, lifetime)) = next else { return };
-        // Tasks that were started together do not renew together.
-        let spread = lifetime.to_std().mul_f64(rand::rng().random_range(0.0..0.1));
-        tokio::time::sleep((due.since(clock.now()).to_std() + spread).max(SHORTEST_PAUSE)).await;
-        let now = clock.now();
-        let is_due = |token: &&Token| token.renewal().is_some_and(|at| at <= now);
+        let next = current.lock().iter().filter_map(|token| token.time_until(share, &clock)).min();
+        let Some(pause) = next else { return };
+        tokio::time::sleep(pause.clamp(SHORTEST_PAUSE, LONGEST_PAUSE)).await;
+        let is_due = |token: &&Token| token.is_due(share, &clock);
         let names: Vec<_> = current.lock().iter().filter(is_due).map(|token| token.name.clone()).collect();
+        if names.is_empty() {
+            continue;
+        }
         match replace(&setup, &current, &names).await {
             Ok(effects) => {
                 outage.succeeded();
