@@ -83,8 +83,8 @@ fn attributes(api: &Api) -> String {
         ensure!(DRIVERS.iter().all(|name| node["Drivers"][name]["Healthy"] == true), "{}", node["Drivers"]);
         let all: BTreeMap<String, String> = serde_json::from_value(node["Attributes"].clone())?;
         let own = all.iter().filter(|(key, _)| DRIVERS.iter().any(|name| key.starts_with(&format!("driver.{name}"))));
-        // Nomad reports no permissions.
-        let own = own.filter(|(key, _)| !key.ends_with(".permits"));
+        // Nomad reports no permissions, and measures neither the disk of an engine nor what it enforces.
+        let own = own.filter(|(key, _)| ![".permits", ".data_dir", ".unenforced"].iter().any(|end| key.ends_with(end)));
         // These depend on the machine.
         let varying = ["podman.version", "podman.cgroupVersion"];
         let line = |(key, value): (&String, &String)| match key.strip_prefix("driver.") {
