@@ -13,7 +13,7 @@ DEBUG_BIN := $(CARGO_TARGET_DIR)/debug/orch
 RELEASE_BIN := $(CARGO_TARGET_DIR)/release/orch
 PACKAGES ?= $(CARGO_TARGET_DIR)/packages
 
-.PHONY: help setup setup-tests setup-system check advisories doc test test-system cost test-wasm-toolchains test-guest test-reboot test-kms test-upgrade test-limits compare fuzz dist test-dist weight bench bench-mesh bench-nomad bench-ui ui-long simulate test-mutants chaos churn density edge demo demo-stop clean
+.PHONY: help setup setup-tests setup-system check advisories doc test test-system cost test-wasm-toolchains test-guest test-reboot test-engines soak test-kms test-upgrade test-limits compare fuzz dist test-dist weight bench bench-mesh bench-nomad bench-ui ui-long simulate test-mutants chaos churn density edge demo demo-stop clean
 
 define HELP
 Try it
@@ -30,7 +30,8 @@ Further checks (CONTRIBUTING.md says which change needs which)
   make doc                   the documentation of all crates; fails at a broken link
   make test-wasm-toolchains  components built by the toolchains of Python and JavaScript
   make test-guest            sandboxes and limits with only cgroups v2, and mounts of NFS and SMB, in an emulated machine
-  make test-reboot           cuts the power of a node in that machine, and boots it without a server in the year 1970
+  make test-reboot           reboots and power cuts in that machine: without a server in 1970, and with systemd, Docker and Podman
+  make test-engines          the tests of containers on the newest Docker, with both image stores, and Podman of Debian; needs root
   make test-kms              keys of OpenBao and of moto's AWS KMS, and tasks that read secrets of OpenBao
   make test-upgrade          upgrades a cluster of the last release agent by agent, under writes; needs root
   make test-limits           each limit of docs/limits.md, on an agent with 1 GiB; LIMIT=HCL for the cases with that in their name
@@ -41,6 +42,7 @@ Search for faults
   make simulate              200 seeds of the simulation, and shrinks the first that fails; SEEDS=200..5000 for others
   make test-mutants          puts the faults in tests/simulation/mutants back, and prints the seed that finds each
   make chaos                 kills, pauses, cuts off and replaces real agents 200 times in a row; FAULTS=50 for fewer
+  make soak                  works a secured cluster for an hour, and fails if anything grows; MINUTES=10 for less; needs root
 
 Measure
   make weight                CPU time of a cold build and size of the code, by crate; PROFILE=release for that profile
@@ -140,6 +142,19 @@ test-guest: setup-system
 test-reboot: setup
 	cargo build --locked
 	tests/guest/reboot $(DEBUG_BIN)
+	tests/guest/systemd $(DEBUG_BIN)
+
+# The tests are built first, because the engines bring a C library that the linker would use.
+test-engines: setup-system
+	cargo build --locked
+	cargo nextest run --workspace --locked --no-run
+	for store in classic containerd; do STORE=$$store ORCH_BIN=$(DEBUG_BIN) tests/engines/run \
+	    cargo nextest run --workspace --locked --ignore-default-filter -E 'test(/(^|::)needs_docker::/)' || exit; done
+
+MINUTES ?= 60
+soak: setup
+	cargo build --locked
+	tests/soak/run $(DEBUG_BIN) $(MINUTES)
 
 # ORCH_OLD=path names the binary of the last release. Without it, that is built.
 test-upgrade: setup

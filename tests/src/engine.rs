@@ -38,10 +38,14 @@ const INIT: &str = r#"
 dir=$1 group=$2
 ip link set lo up
 docker-registry serve "$dir/registry.yml" >"$dir/registry.log" 2>&1 &
+case ${ORCH_TEST_IMAGE_STORE:-} in
+    containerd) store=--feature=containerd-snapshotter ;;
+    *) store=--storage-driver=overlay2 ;;
+esac
 engine() {
     rm -f "$dir/engine.pid"
     dockerd -H "unix://$dir/docker.sock" --data-root "$dir/data" --exec-root "$dir/exec" --pidfile "$dir/engine.pid" \
-        --cgroup-parent "/$group" --live-restore --storage-driver overlay2 >>"$dir/engine.log" 2>&1 &
+        --cgroup-parent "/$group" --live-restore $store >>"$dir/engine.log" 2>&1 &
     engine=$!
 }
 engine
