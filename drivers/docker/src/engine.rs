@@ -111,7 +111,8 @@ pub(crate) async fn inspect(docker: &Docker, container: &str) -> Result<Containe
 }
 
 /// Repeats a request whose answer has a state that Docker's API does not know: for a moment, a container of Podman is
-/// `initialized` before it runs, and `stopped` before it has `exited`.
+/// `initialized` before it runs, and `stopped` before it has `exited`. Podman also fails if the process ends while it
+/// reads its control group.
 pub(crate) async fn settled<T, F>(request: impl Fn() -> F) -> Result<T, EngineError>
 where
     F: Future<Output = Result<T, EngineError>>,
@@ -119,6 +120,7 @@ where
     for _ in 1..SETTLE_ATTEMPTS {
         match request().await {
             Err(EngineError::JsonDataError { message, .. }) if message.contains("unknown variant") => {}
+            Err(error) if describe(&error).ends_with("/cgroup: no such process") => {}
             answer => return answer,
         }
         tokio::time::sleep(SETTLE_DELAY).await;
@@ -167,4 +169,19 @@ pub(crate) fn describe(error: &EngineError) -> String {
 /// Converts an error that occurred during `operation`.
 pub(crate) fn failed(operation: impl std::fmt::Display, error: &EngineError) -> Error {
     Error::Failed { message: format!("{operation} failed: {}", describe(error)), source: None }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_process_that_ends_while_podman_inspects_it_is_no_failure() {
+        for (message, is_repeated) in [("read /proc/27/cgroup: no such process", true), ("out of memory", false)] {
+            let error = EngineError::DockerResponseServerError { status_code: 500, message: message.into() };
+            let first = std::cell::Cell::new(Some(error));
+            let answer = settled(|| std::future::ready(first.take().map_or(Ok(()), Err))).await;
+            assert_eq!(answer.is_ok(), is_repeated, "{message}");
+        }
+    }
 }
