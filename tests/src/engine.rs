@@ -86,8 +86,7 @@ cgroup_manager = "cgroupfs"
 events_logger = "none"
 runtime = "runc"
 [network]
-network_backend = "cni"
-network_config_dir = "/run/cni"
+network_config_dir = "/run/networks"
 END
 docker-registry serve "$dir/registry.yml" >"$dir/registry.log" 2>&1 &
 registry=$!

@@ -36,7 +36,7 @@ async fn images_are_pulled_by_tag_and_digest_with_credentials_of_the_task() {
     let (message, recoverable) = failure(driver.start(node.spec(image("by/task:1"))).await);
     assert!(message.contains("no basic auth credentials") && recoverable, "{message}");
     let (message, _) = failure(driver.start(node.spec(with_auth(image("by/task:1"), "wrong"))).await);
-    assert!(message.contains("unauthorized") && !message.contains("wrong"), "{message}");
+    assert!(message.to_lowercase().contains("unauthorized") && !message.contains("wrong"), "{message}");
     for name in ["by/task:1".to_owned(), format!("by/task@{digest}")] {
         let (_, status, _) = node.run(&driver, node.spec(with_auth(image(&name), PASSWORD))).await;
         assert!(status.success(), "{name}: {status:?}");
