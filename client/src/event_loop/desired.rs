@@ -21,7 +21,7 @@ pub(super) struct DesiredAllocs {
     seen: StateIndex,
     /// Allocations that were requested in this session and have not arrived; `None` before its inventory.
     missing: Option<BTreeSet<AllocId>>,
-    /// Job versions by key. A server sends each version once per session, before the first allocation that needs it.
+    /// Job versions by key. A server sends a version before the first allocation that needs it, and releases it later.
     jobs: BTreeMap<JobVersionKey, Arc<Job>>,
 }
 
@@ -89,7 +89,10 @@ impl DesiredAllocs {
 
     /// Applies a delta. Outdated changes are ignored.
     pub(super) fn apply(&mut self, delta: AllocDelta) -> AllocChanges {
-        let AllocDelta { index, allocs, jobs, removed } = delta;
+        let AllocDelta { index, allocs, jobs, removed, released_jobs } = delta;
+        for version in &released_jobs {
+            self.jobs.remove(version);
+        }
         for job in jobs {
             self.shared_job(&job);
         }
@@ -163,7 +166,12 @@ mod tests {
         let job = Arc::new(orch_model::testing::job("web", 1));
         let mut alloc = crate::testing::alloc(number, &job);
         alloc.alloc_modify_index = StateIndex(index);
-        AllocDelta { index: StateIndex(index), allocs: vec![alloc.to_record()], jobs: vec![job], removed: Vec::new() }
+        AllocDelta {
+            index: StateIndex(index),
+            allocs: vec![alloc.to_record()],
+            jobs: vec![job],
+            ..AllocDelta::default()
+        }
     }
 
     #[test]
@@ -202,6 +210,15 @@ mod tests {
         let mut delta = change(2, 9);
         delta.jobs = vec![Arc::new(Job { job_modify_index: StateIndex(8), ..(*discarded[0].job).clone() })];
         assert_eq!(desired.apply(delta).changed[0].job.job_modify_index, StateIndex(8));
+    }
+
+    #[test]
+    fn a_released_job_version_is_freed_with_its_last_allocation() {
+        let mut desired = desired(&[], 0);
+        let job = Arc::clone(&desired.apply(change(1, 5)).changed[0].job);
+        assert_eq!(Arc::strong_count(&job), 2);
+        desired.apply(AllocDelta { released_jobs: vec![job.version_key()], ..AllocDelta::default() });
+        assert_eq!(Arc::strong_count(&job), 1);
     }
 
     #[test]

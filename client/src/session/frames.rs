@@ -47,6 +47,8 @@ pub(crate) struct AllocDelta {
     /// Job versions that were not sent in this session before.
     pub(crate) jobs: Vec<Arc<Job>>,
     pub(crate) removed: Vec<AllocId>,
+    /// Job versions that the server sends again if an allocation needs them.
+    pub(crate) released_jobs: Vec<JobVersionKey>,
 }
 
 /// A message of the agent to the server. Lost if the connection changes before it is sent.
@@ -102,12 +104,13 @@ pub(super) fn inventory(frame: &v1::Inventory) -> SessionEvent {
 }
 
 pub(super) fn delta(frame: &v1::Allocs) -> SessionEvent {
-    let v1::Allocs { index, allocs, jobs, removed } = frame;
+    let v1::Allocs { index, allocs, jobs, removed, released_jobs } = frame;
     SessionEvent::Delta(AllocDelta {
         index: StateIndex(*index),
         allocs: allocs.iter().filter_map(|bytes| decode(bytes)).collect(),
         jobs: jobs.iter().filter_map(|bytes| decode(bytes).map(Arc::new)).collect(),
         removed: removed.iter().filter_map(|bytes| alloc_id(bytes)).collect(),
+        released_jobs: released_jobs.iter().filter_map(|bytes| decode(bytes)).collect(),
     })
 }
 

@@ -233,6 +233,7 @@ impl Server {
             allocs: allocs.iter().map(|alloc| document::encode(&alloc.to_record()).unwrap()).collect(),
             jobs: allocs.iter().map(|alloc| document::encode(&*alloc.job).unwrap().into()).collect(),
             removed: removed.into_iter().map(|id| id.as_uuid().as_bytes().to_vec()).collect(),
+            released_jobs: Vec::new(),
         };
         ServerFrame { frame: Some(server_frame::Frame::Allocs(frame)) }
     }

@@ -14,6 +14,9 @@ use crate::feasible::{ClassVerdict, GroupRules, NodeTable, RankingInputs, judge}
 /// Number of cached groups at which the cache is cleared.
 const MAX_GROUPS: usize = 4096;
 
+/// Cached groups that may be outdated before any is dropped.
+const SLACK: usize = 16;
+
 /// A cache of compiled constraints and of the node classes that satisfy them.
 ///
 /// It belongs to one worker, which uses it with the states of one server in the order of their indexes. An empty cache
@@ -22,6 +25,8 @@ const MAX_GROUPS: usize = 4096;
 pub struct Memo {
     table: Option<(StateIndex, Arc<NodeTable>)>,
     groups: BTreeMap<(JobVersionKey, u16), CachedGroup>,
+    /// Number of groups that the last search for outdated ones has left.
+    current: usize,
 }
 
 #[derive(Debug)]
@@ -69,9 +74,7 @@ impl Memo {
             return Err(AskError::Overflow { group: format!("number {position}") });
         };
         if self.groups.get(&key).is_none_or(|cached| cached.count != group.count) {
-            if self.groups.len() >= MAX_GROUPS {
-                self.groups.clear();
-            }
+            self.make_room(state);
             let rules = Arc::new(GroupRules::compile(job, group)?);
             self.groups
                 .insert(key.clone(), CachedGroup { count: group.count, rules, classes: BTreeMap::new(), judged: None });
@@ -87,5 +90,33 @@ impl Memo {
             }
         };
         Ok(Feasibility { rules: Arc::clone(&cached.rules), verdicts, inputs })
+    }
+
+    /// Drops the groups of replaced versions and removed jobs, whenever the cache has doubled.
+    fn make_room(&mut self, state: &State) {
+        if self.groups.len() >= MAX_GROUPS {
+            self.groups.clear();
+            self.current = 0;
+        } else if self.groups.len() >= 2 * self.current + SLACK {
+            self.groups
+                .retain(|(version, _), _| state.job(&version.job).is_some_and(|job| job.version_key() == *version));
+            self.current = self.groups.len();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use orch_model::testing;
+
+    use super::*;
+
+    #[test]
+    fn the_groups_of_removed_jobs_are_dropped() {
+        let mut memo = Memo::new();
+        for number in 0..200 {
+            memo.feasibility(&State::default(), &testing::job(&format!("job-{number}"), 1), 0).unwrap();
+        }
+        assert!(memo.groups.len() <= SLACK, "{}", memo.groups.len());
     }
 }

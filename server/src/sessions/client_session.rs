@@ -7,7 +7,7 @@ use std::time::Duration;
 use orch_model::allocation::{AllocUpdate, ClientStatus};
 use orch_model::load::LoadReport;
 use orch_model::node::{DrainDeadline, NodeDescription, NodeStatus};
-use orch_model::{AllocId, Allocation, JobVersionKey, Nanos, NodeId, StateIndex, document};
+use orch_model::{AllocId, Allocation, Nanos, NodeId, StateIndex, document};
 use orch_proto::v1::server_frame::Frame;
 use orch_proto::v1::{
     Allocs, ClientFrame, Close, Drain, Empty, Inventory, InventoryItem, Need, Security, Updates, client_frame,
@@ -22,6 +22,7 @@ use uuid::Uuid;
 
 use super::mesh::CertificateRequests;
 use super::reporter::is_given_up;
+use super::sent_jobs::SentJobs;
 use super::services::Subscription;
 use super::{Session, SessionContext, UnsentChanges, withheld};
 
@@ -39,8 +40,7 @@ pub(crate) struct ServedSession<'a> {
     session: Arc<Session>,
     /// Index of the last inventory. The client requests the changes until then itself.
     inventory_index: StateIndex,
-    /// Job versions that were sent in this session.
-    jobs: BTreeSet<JobVersionKey>,
+    jobs: SentJobs,
     frames: mpsc::Receiver<client_frame::Frame>,
     /// A frame that was taken from `frames` but not processed yet.
     next: Option<client_frame::Frame>,
@@ -65,7 +65,7 @@ impl ServedSession<'_> {
             context,
             session: Arc::clone(session),
             inventory_index,
-            jobs: BTreeSet::new(),
+            jobs: SentJobs::default(),
             frames,
             next: None,
             withheld_until: 0,
@@ -297,6 +297,8 @@ impl ServedSession<'_> {
         }
         let mut frame = Allocs { index: state.last_index().0, ..Allocs::default() };
         frame.removed.extend(removed.iter().map(|id| id.as_uuid().as_bytes().to_vec()));
+        let released = self.jobs.release_unused(state, &self.session.node_id);
+        frame.released_jobs.extend(released.iter().filter_map(|version| document::encode(version).ok()));
         let mut size = 0;
         for alloc in allocs {
             let key = alloc.job.version_key();

@@ -1,7 +1,7 @@
 //! Cache of encoded jobs for clients. A job is encoded once, however many nodes run it.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use orch_model::{Job, JobVersionKey, document};
@@ -10,7 +10,10 @@ use parking_lot::Mutex;
 /// Size limit of the cache.
 const MAX_BYTES: usize = 16 << 20;
 
-/// Encoded jobs by version. The oldest are evicted beyond the size limit.
+/// Number of documents in the cache. A rollout needs its job for a short time, on all nodes at once.
+const MAX_DOCUMENTS: usize = 128;
+
+/// Encoded jobs by version. The oldest are evicted beyond the limits.
 #[derive(Debug, Default)]
 pub struct JobDocuments {
     cache: Mutex<Cache>,
@@ -25,7 +28,8 @@ struct Cache {
 
 #[derive(Debug)]
 struct Document {
-    job: Arc<Job>,
+    /// Weak, so that the cache does not keep a job that the state has dropped.
+    job: Weak<Job>,
     encoded: Bytes,
 }
 
@@ -33,11 +37,11 @@ impl JobDocuments {
     pub fn get(&self, key: &JobVersionKey, job: &Arc<Job>) -> Result<Bytes, document::Error> {
         let mut cache = self.cache.lock();
         // A version can still change: it is marked as stable after a successful deployment.
-        if let Some(known) = cache.documents.get(key).filter(|known| Arc::ptr_eq(&known.job, job)) {
+        if let Some(known) = cache.documents.get(key).filter(|known| known.job.as_ptr() == Arc::as_ptr(job)) {
             return Ok(known.encoded.clone());
         }
         let encoded = Bytes::from(document::encode(&**job)?);
-        cache.insert(key, Document { job: Arc::clone(job), encoded: encoded.clone() });
+        cache.insert(key, Document { job: Arc::downgrade(job), encoded: encoded.clone() });
         Ok(encoded)
     }
 }
@@ -49,7 +53,7 @@ impl Cache {
             Some(replaced) => self.bytes -= replaced.encoded.len(),
             None => self.order.push_back(key.clone()),
         }
-        while self.bytes > MAX_BYTES
+        while (self.bytes > MAX_BYTES || self.order.len() > MAX_DOCUMENTS)
             && let Some(oldest) = self.order.pop_front()
         {
             self.bytes -= self.documents.remove(&oldest).map_or(0, |document| document.encoded.len());
@@ -79,5 +83,6 @@ mod tests {
         let cache = documents.cache.lock();
         assert!(cache.bytes <= MAX_BYTES && !cache.documents.contains_key(&job.version_key()), "{}", cache.bytes);
         assert_eq!(cache.documents.len(), cache.order.len());
+        assert_eq!(Arc::strong_count(&stable), 1);
     }
 }

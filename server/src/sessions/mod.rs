@@ -41,6 +41,7 @@ mod mesh;
 pub mod metered;
 pub mod reporter;
 pub mod reports;
+mod sent_jobs;
 pub mod services;
 mod withheld;
 

@@ -94,9 +94,11 @@ impl<'a> Placer<'a> {
                 )
             {
                 // Most nodes of a large cluster end here, and are only counted.
-                let room = match only_space.as_ref().filter(|_| !row.has_full_disk) {
-                    Some(asked) => fits_space(row, row.used, row.allocs, asked).map_err(Obstacle::Exhausted),
-                    None => self.check_room(context, &candidate()),
+                let room = match &only_space {
+                    Some(asked) if !row.has_full_disk => {
+                        fits_space(row, row.used, row.allocs, asked).map_err(Obstacle::Exhausted)
+                    }
+                    Some(_) | None => self.check_room(context, &candidate()),
                 };
                 if let Err(obstacle) = room {
                     stats.obstruct(*class, obstacle);
