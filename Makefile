@@ -152,9 +152,9 @@ test-engines: setup-system
 	    cargo nextest run --workspace --locked --ignore-default-filter -E 'test(/(^|::)needs_docker::/)' || exit; done
 
 MINUTES ?= 60
-soak: setup
+soak: setup-system
 	cargo build --locked
-	tests/soak/run $(DEBUG_BIN) $(MINUTES)
+	PATH=$(TOOLS)/python/bin:$$PATH tests/soak/run $(DEBUG_BIN) $(MINUTES)
 
 # ORCH_OLD=path names the binary of the last release. Without it, that is built.
 test-upgrade: setup

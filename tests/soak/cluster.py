@@ -1,4 +1,4 @@
-"""A secured cluster of three servers, of which the first is also a node with an ingress."""
+"""A secured cluster of three servers, of which the first is also a node with an ingress. A fourth server is another region."""
 
 import base64
 import json
@@ -31,6 +31,14 @@ server {{
   acl_token_gc_threshold  = "10s"
   server_join {{ retry_join = ["127.0.0.1", "127.0.0.2", "127.0.0.3"] }}
 }}
+"""
+
+EAST = """
+region = "east"
+server {
+  enabled          = true
+  bootstrap_expect = 1
+}
 """
 
 NODE = """
@@ -73,13 +81,28 @@ class Cluster:
         self.token = ""
         self.start_engine()
         server = SERVER.format(secret=base64.b64encode(os.urandom(32)).decode())
-        for number in 1, 2, 3:
-            config = self.write(f"agent{number}.hcl", server + (NODE.format(cgroup=directory.name) if number == 1 else ""))
-            flags = [f"-config={config}", f"-data-dir={directory}/agent{number}", f"-bind=127.0.0.{number}", f"-node=agent{number}"]
-            with open(directory / f"agent{number}.log", "w") as log:
-                subprocess.Popen([directory / "orch", "agent", *flags], stdout=log, stderr=log)
+        self.start_agent(1, server + NODE.format(cgroup=directory.name))
+        self.start_agent(2, server)
+        self.start_agent(3, server)
         self.token = json.loads(eventually("the cluster has formed", lambda: self.orch("acl", "bootstrap", "-json")))["SecretID"]
         eventually("the node is ready", lambda: [node for node in self.api("nodes") if node["Status"] == "ready"])
+        self.join_region()
+
+    def start_agent(self, number: int, config: str) -> None:
+        name = f"agent{number}"
+        flags = [f"-config={self.write(f'{name}.hcl', config)}", f"-data-dir={self.dir}/{name}", f"-bind=127.0.0.{number}", f"-node={name}"]
+        with open(self.dir / f"{name}.log", "w") as log:
+            subprocess.Popen([self.dir / "orch", "agent", *flags], stdout=log, stderr=log)
+
+    def join_region(self) -> None:
+        self.start_agent(4, EAST)
+        invitation = self.orch("region", "join-token", "east").strip()
+
+        def join() -> str:
+            owner = (self.dir / "agent4/owner-token").read_text().strip()
+            return self.orch("server", "join", "-address=http://127.0.0.4:4646", f"-token={owner}", f"-region-token={invitation}", "127.0.0.1:4647")
+
+        eventually("the east has joined", join)
 
     def start_engine(self) -> None:
         flags = [f"--data-root={self.dir}/docker", f"--cgroup-parent=/{self.dir.name}-docker", "--bridge=none", "--iptables=false"]

@@ -7,8 +7,8 @@ from pathlib import Path
 
 from cluster import Cluster
 
-# Their number follows the size of the log, which snapshots bound, or the history of the repository.
-BOUNDED_FILES = re.compile(r"/raft/log-|/snapshots/|/gitops/")
+# Their number follows the size of the log, which snapshots bound, the history of the repository, or `cache_max_mib`.
+BOUNDED_FILES = re.compile(r"/raft/log-|/snapshots/|/gitops/|/wasm/cache/")
 
 
 def lines(command: str) -> int:

@@ -2,6 +2,7 @@
 
 import http.server
 import subprocess
+import sys
 import threading
 import urllib.request
 from pathlib import Path
@@ -9,8 +10,12 @@ from typing import Any
 
 from cluster import IMAGE, INGRESS, Cluster, eventually
 
+REPOSITORY = Path(__file__).parents[2]
+
 # Job histories keep a limited number of versions, so a job is purged after so many.
 VERSIONS = 20
+
+MOUNT = 'volume_mount {\n volume = "data"\n destination = "/data"\n}'
 
 
 def task(script: str, driver: str = "raw_exec", more: str = "") -> str:
@@ -115,7 +120,6 @@ def call_in_mesh(cluster: Cluster, number: int) -> None:
 
 def use_volume(cluster: Cluster, number: int) -> None:
     name = f"data{number}"
-    mount = 'volume_mount {\n volume = "data"\n destination = "/data"\n}'
     capability = 'capability {\n access_mode = "single-node-writer"\n attachment_mode = "file-system"\n}\n'
     cluster.orch("volume", "create", "-", text=f'type = "host"\nname = "{name}"\nplugin_id = "mkdir"\n{capability}')
     run(cluster, f"""job "{name}" {{
@@ -126,13 +130,74 @@ def use_volume(cluster: Cluster, number: int) -> None:
           type   = "host"
           source = "{name}"
         }}
-        {task("echo written", "exec", mount)}
+        {task("echo written", "exec", MOUNT)}
       }}
     }}""")
     allocation(cluster, name, "complete")
     purge(cluster, name)
     volume = next(volume["ID"] for volume in cluster.api("volumes?type=host") if volume["Name"] == name)
     eventually("the volume is deleted", lambda: [cluster.orch("volume", "delete", "-type=host", volume)])
+
+
+def use_csi_volume(cluster: Cluster, number: int) -> None:
+    name = f"disk{number}"
+    cluster.orch("volume", "create", "-", text=(REPOSITORY / "examples/csi/volume.hcl").read_text().replace("pgdata", name))
+    run(cluster, f"""job "{name}" {{
+      type = "batch"
+      group "writer" {{
+        volume "data" {{
+          type            = "csi"
+          source          = "{name}"
+          access_mode     = "single-node-writer"
+          attachment_mode = "file-system"
+        }}
+        {task("true", "exec", MOUNT)}
+      }}
+    }}""")
+    allocation(cluster, name, "complete")
+    purge(cluster, name)
+    eventually("the volume is deleted", lambda: [cluster.orch("volume", "delete", "-now", name)])
+
+
+def wake(cluster: Cluster, number: int) -> None:
+    """A request makes the autoscaler start the first instance of a service."""
+    name = f"shop{number}"
+    run(cluster, f"""job "{name}" {{
+      group "web" {{
+        count = 0
+        scaling {{
+          min = 0
+          max = 2
+          policy {{
+            check "load" {{
+              source = "orch"
+              query  = "avg_concurrency"
+              strategy "target-value" {{ target = 50 }}
+            }}
+          }}
+        }}
+        network {{
+          port "http" {{}}
+        }}
+        service {{
+          name = "{name}"
+          port = "http"
+          tags = ["traefik.http.routers.{name}.rule=Host(`{name}.test`)"]
+        }}
+        {task(serve("$NOMAD_PORT_http", "awake"))}
+      }}
+    }}""")
+    request = urllib.request.Request(INGRESS, headers={"Host": f"{name}.test"})
+    eventually(f"{name} wakes", lambda: urllib.request.urlopen(request, timeout=60).read() == b"awake\n")
+    purge(cluster, name)
+
+
+def ask_other_region(cluster: Cluster, number: int) -> None:
+    path = f"var/round{number}?region=east"
+    cluster.api(path, {"Items": {"a": "b"}}, "PUT", agent=1 + number % 3)
+    assert cluster.api(path)["Items"] == {"a": "b"}
+    cluster.open("event/stream?region=east").close()
+    cluster.api(path, method="DELETE")
 
 
 def run_container(cluster: Cluster, number: int) -> None:
@@ -156,7 +221,7 @@ def run_container(cluster: Cluster, number: int) -> None:
 
 def run_wasm(cluster: Cluster, number: int) -> None:
     """Each round has another module."""
-    example = (Path(__file__).parents[2] / "examples/wasm.hcl").read_text()
+    example = (REPOSITORY / "examples/wasm.hcl").read_text()
     run(cluster, example.replace("hello from WebAssembly", f"{number:22}"))
     allocation(cluster, "wasm", "complete")
     purge(cluster, "wasm")
@@ -206,6 +271,9 @@ def prepare(cluster: Cluster) -> None:
     """What stays for the whole time."""
     run(cluster, f'job "work" {{\n type = "batch"\n parameterized {{ payload = "required" }}\n group "g" {{ {task("true")}\n }}\n}}')
     run(cluster, f'job "tick" {{\n type = "batch"\n periodic {{ crons = ["@yearly"] }}\n group "g" {{ {task("true")}\n }}\n}}')
+    variables = f"repository={REPOSITORY}", f"python={sys.executable}", f"store={cluster.dir}/csi"
+    cluster.orch("job", "run", "-detach", *(f"-var={variable}" for variable in variables), REPOSITORY / "examples/csi/plugin.hcl")
+    eventually("the plugin is healthy", lambda: cluster.api("plugin/csi/strict")["ControllersHealthy"])
     threading.Thread(target=http.server.HTTPServer(("127.0.0.1", 9000), Receiver).serve_forever, daemon=True).start()
     cluster.orch("notify", "add", "-url=http://127.0.0.1:9000", "soak")
     first = "git init -qb main git/deploy && git -C git/deploy -c user.name=soak -c user.email=soak@test commit -qm first --allow-empty"
@@ -215,4 +283,4 @@ def prepare(cluster: Cluster) -> None:
     cluster.orch("gitops", "apply", "-policy=deploy", "deploy", "git://127.0.0.1/deploy")
 
 
-OTHER_WORK = [call_in_mesh, use_volume, run_container, run_wasm, dispatch, administer, commit]
+OTHER_WORK = [call_in_mesh, use_volume, use_csi_volume, wake, ask_other_region, run_container, run_wasm, dispatch, administer, commit]
