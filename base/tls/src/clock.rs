@@ -43,7 +43,10 @@ impl AgentClock {
 
     /// Starts from the agent's first certificate, unless the time is known.
     pub(crate) fn start_from(&self, leaf: &CertificateDer<'_>) {
-        let Some((begin, _)) = validity(leaf).filter(|_| self.known.load().is_none()) else { return };
+        if self.known.load().is_some() {
+            return;
+        }
+        let Some((begin, _)) = validity(leaf) else { return };
         let (made, machine) = (begin + BACKDATED, SystemTime::now());
         // The certificate may be from a clock that was ahead.
         self.set(if clock::is_plausible(machine) { made.min(machine) } else { made });

@@ -33,7 +33,9 @@ pub(super) async fn watch(context: Arc<Context>, registry: Registry) {
                 continue;
             };
             suspects.insert(view.alloc.id);
-            if let Some(runner) = view.runner.as_ref().filter(|_| before.contains(&view.alloc.id)) {
+            if before.contains(&view.alloc.id)
+                && let Some(runner) = &view.runner
+            {
                 warn!(alloc_id = %view.alloc.id, %address, "node has another address: giving up an allocation");
                 runner
                     .note_problem(format!("The node no longer has the address {address}, at which the services were"));

@@ -21,9 +21,10 @@ impl EventLoop {
 
 /// Whether `alloc` has to stop before `other`: it depends on that, or that may serve its CSI volumes.
 fn needs(alloc: &Allocation, other: &Allocation) -> bool {
-    let Some((group, other_group)) = alloc.task_group().zip(other.task_group()).filter(|_| alloc.id != other.id) else {
+    if alloc.id == other.id {
         return false;
-    };
+    }
+    let (Some(group), Some(other_group)) = (alloc.task_group(), other.task_group()) else { return false };
     if alloc.csi_volumes().next().is_some() && other_group.tasks.iter().any(|task| task.csi_plugin_config.is_some()) {
         return true;
     }

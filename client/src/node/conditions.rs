@@ -91,9 +91,12 @@ impl Conditions {
             }
         }
         conditions.sort();
-        let free =
-            DiskRoom::of(&self.dirs[0]).filter(|_| self.measures_capacity).map(|room| MebiBytes(room.free >> 20));
-        (conditions, free.map_or(node.resources.disk, |free| grown(node.resources.disk, free)))
+        if self.measures_capacity
+            && let Some(room) = DiskRoom::of(&self.dirs[0])
+        {
+            return (conditions, grown(node.resources.disk, MebiBytes(room.free >> 20)));
+        }
+        (conditions, node.resources.disk)
     }
 
     fn disks(&mut self, node: &NodeDescription) -> Vec<NodeCondition> {

@@ -205,9 +205,14 @@ impl DriverCore {
         let pinned = spawn_blocking(move || {
             let container = plan.body.host_config.get_or_insert_default();
             // Before the sources are pinned, which hides whose they are.
-            let own = own_dirs.filter(|_| selinux::is_enabled()).map(|dirs| selinux::own_targets(container, &dirs));
+            let own = match own_dirs {
+                Some(dirs) if selinux::is_enabled() => Some(selinux::own_targets(container, &dirs)),
+                Some(_) | None => None,
+            };
             let pinned = pin::pin_sources(container, &plan.confined_sources, &volumes, &dirs);
-            own.into_iter().for_each(|targets| selinux::label(container, &targets));
+            if let Some(targets) = own {
+                selinux::label(container, &targets);
+            }
             pinned.map(|pinned| (plan, pinned))
         });
         let pinned = pinned.await.map_err(|error| Error::failed("checking the task's mounts failed", error))?;

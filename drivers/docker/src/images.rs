@@ -175,8 +175,11 @@ impl Images {
 
     /// Begins the delay of the images that an earlier agent has left. Call it once the tasks are recovered.
     pub(crate) fn release_unused(&self) {
+        if !self.0.config.gc.image {
+            return;
+        }
         let mut uses = self.lock();
-        for image in self.0.record.ids().into_iter().filter(|_| self.0.config.gc.image) {
+        for image in self.0.record.ids() {
             uses.entry(image.clone()).or_insert_with(|| {
                 let removal = tokio::spawn(remove_later(Arc::downgrade(&self.0), image));
                 ImageUse::Unused { _removal: AbortOnDropHandle::new(removal) }

@@ -27,10 +27,12 @@ pub(crate) fn label(container: &mut HostConfig, targets: &[String]) {
     let binds = container.binds.get_or_insert_default();
     let is_own = |target: &str| targets.iter().any(|own| own == target);
     container.mounts.get_or_insert_default().retain(|mount| {
-        let bind = short_form(mount).filter(|_| mount.target.as_deref().is_some_and(is_own));
-        let stays = bind.is_none();
-        binds.extend(bind);
-        stays
+        if !mount.target.as_deref().is_some_and(is_own) {
+            return true;
+        }
+        let Some(bind) = short_form(mount) else { return true };
+        binds.push(bind);
+        false
     });
     for bind in binds.iter_mut().filter(|bind| source_and_target(bind).is_some_and(|(_, target)| is_own(target))) {
         match bind.splitn(3, ':').nth(2) {

@@ -145,7 +145,10 @@ async fn wait_for_exit(engine: &Engine, container: &str, started_at: Timestamp) 
 /// Whether an engine that was out of reach has run all the while. One that has restarted has forgotten its events.
 async fn saw_exit(engine: &Engine, container: &str, started_at: Timestamp) -> bool {
     // Podman's containers do not end with its service.
-    let Some(docker) = engine.client().ok().filter(|_| engine.dialect == Dialect::Docker) else { return true };
+    if engine.dialect != Dialect::Docker {
+        return true;
+    }
+    let Ok(docker) = engine.client() else { return true };
     if docker.info().await.is_ok_and(|info| info.live_restore_enabled == Some(true)) {
         return true;
     }

@@ -38,7 +38,9 @@ impl ClusterMembership {
             };
             // While this server was away, a copy of it may have given the leader another address.
             let lists_self = |reply: &&StatusReply| reply.member_ids.contains(&self.identity.raft_id().0);
-            if let Some(leader) = replies.iter().find(lists_self).filter(|_| !self.node.has_leader_contact()) {
+            if !self.node.has_leader_contact()
+                && let Some(leader) = replies.iter().find(lists_self)
+            {
                 drop(self.request_join(&leader.rpc_addr).await);
             }
             let has_leader = leadership.borrow_and_update().leader.is_some();

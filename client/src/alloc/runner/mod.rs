@@ -478,7 +478,10 @@ impl AllocRunner {
     }
 
     fn save(&self, index: usize) {
-        if let Some(member) = self.machine.tasks().get(index).filter(|_| !self.is_interrupted) {
+        if self.is_interrupted {
+            return;
+        }
+        if let Some(member) = self.machine.tasks().get(index) {
             self.store(&member.name, member.machine.stored());
         }
     }

@@ -44,7 +44,10 @@ const MAX_FINISHING_TIME: Nanos = Nanos::from_secs(300);
 
 /// Time between the decision to stop the allocation and the end of its first task.
 pub(super) fn shutdown_delay(alloc: &Allocation) -> Nanos {
-    let Some(group) = alloc.task_group().filter(|_| !alloc.transition.no_shutdown_delay) else { return Nanos::ZERO };
+    if alloc.transition.no_shutdown_delay {
+        return Nanos::ZERO;
+    }
+    let Some(group) = alloc.task_group() else { return Nanos::ZERO };
     // The leader clears the mark when the requests have ended, which shortens the delay in progress.
     let least = if alloc.transition.finishes_requests {
         MAX_FINISHING_TIME

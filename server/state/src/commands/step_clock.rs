@@ -165,7 +165,10 @@ impl StoredTimes {
                 });
             }
             for (position, old) in state.recommendations.get(&key).iter().flat_map(|rows| rows.iter()).enumerate() {
-                let rows = tx.state.recommendations.get_mut(&key).filter(|_| old.recommendation.submit_time > to);
+                if old.recommendation.submit_time <= to {
+                    continue;
+                }
+                let rows = tx.state.recommendations.get_mut(&key);
                 if let Some(row) = rows.and_then(|rows| Arc::make_mut(rows).get_mut(position)) {
                     self.event(&mut row.recommendation.submit_time);
                 }

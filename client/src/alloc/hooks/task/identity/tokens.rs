@@ -48,7 +48,10 @@ impl Token {
             return None;
         }
         let own_age = clock.now().since(self.received);
-        let age = clock.of_cluster().filter(|_| !self.issued.is_none()).map_or(own_age, |now| now.since(self.issued));
+        let age = match clock.of_cluster() {
+            Some(now) if !self.issued.is_none() => now.since(self.issued),
+            Some(_) | None => own_age,
+        };
         // The claims have whole seconds, so only a step makes the servers' time the better one.
         let age = if (age.0 - own_age.0).abs() > SMALLEST_STEP.0 { age } else { own_age };
         if age.0 < -SMALLEST_STEP.0 {
