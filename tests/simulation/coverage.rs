@@ -36,6 +36,8 @@ const EXPECTED: &[&str] = &[
     "paused deployment",
     "canary",
     "replacement by an older version",
+    "replacement by the serving version",
+    "failing checks",
     "allocation on every node",
     "preempted allocation",
     "completed drain",

@@ -3,7 +3,7 @@
 use orch_model::csi::CsiAccess;
 use orch_model::job::{
     DisconnectStrategy, JobType, NetworkResource, ParameterizedJobConfig, PeriodicConfig, Port, ReschedulePolicy,
-    TaskGroup, UpdateStrategy, VolumeRequest,
+    Service, TaskGroup, UpdateStrategy, VolumeRequest,
 };
 use orch_model::seed::Seed;
 use orch_model::volume::AccessMode;
@@ -131,7 +131,10 @@ fn random_update_strategy(seed: &mut Seed) -> UpdateStrategy {
 pub(crate) fn random_job(kind: JobKind, seed: &mut Seed) -> Job {
     let mut job = plain_job(kind, seed);
     match kind {
-        JobKind::Service | JobKind::Batch | JobKind::System | JobKind::Sysbatch => {}
+        JobKind::Batch | JobKind::Sysbatch => {}
+        JobKind::Service | JobKind::System => {
+            job.task_groups[0].services.push(Service { name: job.id.to_string(), ..Service::default() });
+        }
         JobKind::StaticPort => {
             let port = Port { label: "http".into(), value: 8080, host_network: "default".into(), ..Port::default() };
             let network = NetworkResource { reserved_ports: vec![port], ..NetworkResource::default() };

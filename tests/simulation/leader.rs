@@ -20,7 +20,7 @@ use orch_state::commands::{NodeTransitions, PutEvals};
 use orch_state::{Changes, Command, State};
 
 use crate::cluster::Controllers;
-use crate::invariants::{home_nodes, judged_canaries, priorities, rolling_limits};
+use crate::invariants::{availability, home_nodes, judged_canaries, priorities, rolling_limits};
 
 /// Number of evaluations that are processed concurrently.
 const MAX_WORKERS: usize = 4;
@@ -222,6 +222,7 @@ impl Leader {
         }
         judged_canaries::check(state, &decision.plan);
         rolling_limits::check(state, &decision.plan);
+        availability::check_order(state, &decision.plan);
         if self.workers.len() == 1 {
             home_nodes::check(state, &decision.plan);
         }

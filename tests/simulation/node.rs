@@ -8,7 +8,10 @@ use std::time::Duration;
 
 use orch_client_rules::succession::{self, KEPT_FOR};
 use orch_client_rules::{LocalAlloc, LocalAllocs, offline, reports};
-use orch_model::allocation::{AllocUpdate, ClientStatus, EventKind, TaskEvent, TaskRunState, TaskState};
+use orch_model::allocation::{
+    AllocServices, AllocUpdate, ClientStatus, EventKind, ServiceKey, ServiceReport, ServiceStatus, TaskEvent,
+    TaskRunState, TaskState,
+};
 use orch_model::csi::VolumeKey;
 use orch_model::node::{NodeDescription, NodeVolume};
 use orch_model::{AllocId, Allocation, DeploymentId, HostVolume, HostVolumeId, NodeId, StateIndex, Timestamp, testing};
@@ -94,6 +97,7 @@ pub(crate) struct AllocRun {
     pub(crate) removed: bool,
     pub(crate) collected: bool,
     kept_until: Option<Timestamp>,
+    pub(crate) fails_checks: bool,
     /// The deployment for which its health is being checked.
     pub(crate) checked_for: Option<DeploymentId>,
     /// The deployment that has got its health.
@@ -101,10 +105,23 @@ pub(crate) struct AllocRun {
 }
 
 impl AllocRun {
+    /// The status of its services; `None` if it has none.
+    fn services(&self) -> Option<Arc<AllocServices>> {
+        let group = self.alloc.task_group().filter(|group| group.has_services())?;
+        let status = if self.fails_checks { ServiceStatus::Critical } else { ServiceStatus::Passing };
+        let reports = group.services.iter().map(|service| ServiceReport {
+            key: ServiceKey::of(None, service),
+            status,
+            ..ServiceReport::default()
+        });
+        Some(Arc::new(AllocServices { services: reports.collect(), ..AllocServices::default() }))
+    }
+
     fn new(alloc: Arc<Allocation>) -> Self {
         Self {
             phase: if alloc.is_client_terminal() { Phase::Ended } else { Phase::Waiting },
             turn: 0,
+            fails_checks: false,
             status: if alloc.is_client_terminal() { alloc.client_status } else { ClientStatus::Pending },
             tasks: if alloc.is_client_terminal() {
                 Arc::clone(&alloc.tasks)
@@ -302,7 +319,8 @@ impl Client {
     fn repeat_update(&mut self, id: AllocId) {
         let run = &self.runs[&id];
         let client_status = reports::repeated_status(run.local());
-        let update = AllocUpdate { id, client_status, tasks: Arc::clone(&run.tasks), health: None, services: None };
+        let update =
+            AllocUpdate { id, client_status, tasks: Arc::clone(&run.tasks), health: None, services: run.services() };
         self.unacked.entry(id).or_insert(update);
     }
 
@@ -317,8 +335,8 @@ impl Client {
         }
         if !run.removed {
             let tasks = Arc::clone(&run.tasks);
-            self.unacked
-                .insert(id, AllocUpdate { id, client_status, tasks, health: health.or(queued), services: None });
+            let services = run.services();
+            self.unacked.insert(id, AllocUpdate { id, client_status, tasks, health: health.or(queued), services });
         }
     }
 

@@ -55,6 +55,7 @@ pub mod quota;
 pub mod region;
 pub mod scaling;
 pub mod service;
+pub mod serving;
 pub mod sizing;
 pub mod timeline;
 pub mod variable;

@@ -29,6 +29,7 @@ pub struct Plan {
     /// Whether to make no placement unless all of them fit.
     pub all_at_once: bool,
     pub placements: Vec<Placement>,
+    /// An allocation that stops for its replacement runs on if that placement is refused.
     pub stops: Vec<Stop>,
     /// Allocations that are updated to the new job version without a restart.
     pub in_place: Vec<InPlaceUpdate>,
@@ -115,6 +116,9 @@ pub struct Placement {
     /// An allocation whose job version it runs, if that is not the plan's; `group` is then an index of that version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version_of: Option<AllocId>,
+    /// Like `version_of`, by the number of a version in the job's history. Since rules 11.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub serving_version: Option<u64>,
     /// Earlier failures that led to this replacement, oldest first.
     #[serde(default)]
     pub reschedules: Arc<[RescheduleEvent]>,
@@ -124,6 +128,13 @@ pub struct Placement {
     /// Scores of the node.
     #[serde(default)]
     pub scores: Arc<[ScoreEntry]>,
+}
+
+impl Placement {
+    /// Whether it runs the version of its plan, and not an older one.
+    pub const fn has_current_version(&self) -> bool {
+        self.version_of.is_none() && self.serving_version.is_none()
+    }
 }
 
 /// An allocation to stop.
@@ -218,7 +229,7 @@ pub enum Misfit {
     Quota,
     /// Another allocation has this id.
     IdTaken,
-    /// The allocation that it copies the job version from was deleted.
+    /// Its older version of the job was deleted.
     VersionGone,
 }
 

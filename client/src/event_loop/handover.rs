@@ -198,10 +198,12 @@ fn may_miss_revert(failed: &Allocation) -> bool {
     failed.keeps_node() && failed.update_strategy().is_some_and(may_be_kept)
 }
 
-/// A sticky disk has moved to the new version, which may have changed its data.
 fn may_fall_back(failed: &Allocation) -> bool {
-    let may_run_again = |group: &orch_model::job::TaskGroup| {
-        group.offline_limit().is_none() && !group.ends_on_success() && !group.has_sticky_disk()
-    };
-    !failed.desired.is_stop() && failed.task_group().is_some_and(may_run_again)
+    let Some(group) = failed.task_group() else { return false };
+    // The new version may have migrated the data. A sticky disk has also moved to it.
+    let is_asked_to = failed.update_strategy().is_some_and(|update| update.auto_revert == Some(true));
+    if group.has_sticky_disk() || (group.writes_data() && !is_asked_to) {
+        return false;
+    }
+    !failed.desired.is_stop() && group.offline_limit().is_none() && !group.ends_on_success()
 }

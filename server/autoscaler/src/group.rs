@@ -127,10 +127,11 @@ impl Rollout {
             return Self::Settled;
         };
         let has_canaries = deployment.groups.get(&group.name).is_some_and(|rollout| rollout.needs_promotion());
+        let can_return = row.serving.of_group(&group.name).is_some();
         match deployment.status {
-            status if deployment.halts(group, gate) => Self::Halted(status),
+            status if row.is_halted_by(deployment, group) => Self::Halted(status),
             DeploymentStatus::Running | DeploymentStatus::Paused => Self::Running,
-            DeploymentStatus::Failed if has_canaries && gate.is_open() => Self::Rejected,
+            DeploymentStatus::Failed if has_canaries && gate.is_open() && !can_return => Self::Rejected,
             DeploymentStatus::Failed | DeploymentStatus::Successful | DeploymentStatus::Cancelled => Self::Settled,
         }
     }

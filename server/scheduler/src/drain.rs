@@ -44,7 +44,8 @@ impl DrainStep {
     pub fn releases(state: &State, users: &[Arc<Allocation>], now: Timestamp) -> bool {
         let is_drained = |user: &&Arc<Allocation>| state.node(&user.node_id).is_some_and(|node| node.drain.is_some());
         let running = || users.iter().filter(is_drained).filter(|user| !user.is_terminal());
-        let mut services = running().filter(|user| !runs_on_every_node(user) && !user.transition.migrate).peekable();
+        let mut services =
+            running().filter(|user| !user.job.runs_on_every_node() && !user.transition.migrate).peekable();
         let due = Self::with_followers(state, now).migrate;
         running().all(|user| !user.job.is_batch())
             && (services.peek().is_none() || services.any(|user| due.contains(&user.id)))
@@ -70,7 +71,7 @@ impl DrainStep {
         groups: &mut BTreeMap<(JobKey, String), Vec<Arc<Allocation>>>,
     ) {
         let Some(drain) = node.drain else { return };
-        let stays = |alloc: &Allocation| drain.ignore_system_jobs && runs_on_every_node(alloc);
+        let stays = |alloc: &Allocation| drain.ignore_system_jobs && alloc.job.runs_on_every_node();
         let running = state.allocs_of_node(&node.id).filter(|alloc| !alloc.is_client_terminal());
         let left: Vec<_> = running.filter(|alloc| !stays(alloc)).collect();
         let is_due = |volume: &Arc<HostVolume>| leaves_in_drain(volume) && volume.state == VolumeState::Ready;
@@ -152,10 +153,6 @@ pub fn serves_volumes(state: &State, alloc: &Allocation) -> bool {
     })
 }
 
-fn runs_on_every_node(alloc: &Allocation) -> bool {
-    crate::every_node::runs_on_every_node(&alloc.job)
-}
-
 /// Selects the candidates that may leave their draining nodes now.
 ///
 /// The group keeps `count - max_parallel` instances that are healthy, or that the drain has given up waiting for.
@@ -177,7 +174,11 @@ fn may_migrate(
     let health = MigrationHealth { migrate: &migrate, drain_started: started, now };
     let (running, idle): (Vec<_>, Vec<_>) =
         candidates.iter().partition(|alloc| alloc.client_status == ClientStatus::Running);
-    let (healthy, unhealthy): (Vec<_>, Vec<_>) = running.into_iter().partition(|alloc| health.is_healthy(alloc));
+    let (mut healthy, mut unhealthy): (Vec<_>, Vec<_>) =
+        running.into_iter().partition(|alloc| health.is_healthy(alloc));
+    // With `task_states`, an allocation whose checks fail is healthy.
+    healthy.sort_by_key(|alloc| alloc.readiness());
+    unhealthy.sort_by_key(|alloc| alloc.readiness());
     // An unhealthy candidate will not recover by waiting. It counts as kept, so that no more than `max_parallel` move
     // when all fail their checks: they may still get requests.
     let leaving: BTreeSet<AllocId> = unhealthy.iter().map(|alloc| alloc.id).collect();

@@ -26,7 +26,7 @@ impl NodeFitness {
     /// The fitness of all nodes for `job`; without groups unless its type runs on every node.
     pub(crate) fn of(state: &State, job: Option<&Job>, trigger: Trigger, memo: &mut Memo) -> Result<Self, AskError> {
         let mut nodes = Self { table: memo.table(state), groups: Vec::new(), turns: Vec::new() };
-        let Some(job) = job.filter(|job| !job.is_stopped() && runs_on_every_node(job)) else { return Ok(nodes) };
+        let Some(job) = job.filter(|job| !job.is_stopped() && job.runs_on_every_node()) else { return Ok(nodes) };
         let newest = newest_allowed(state, job, trigger);
         for (group, position) in job.task_groups.iter().zip(0_u16..) {
             let feasibility = memo.feasibility(state, job, position)?;
@@ -51,14 +51,6 @@ fn turns(state: &State, group: &TaskGroup) -> Result<Vec<NodeTurn>, AskError> {
         has_room: row.used.saturating_add(asked).fits_in(row.capacity),
     };
     Ok(state.usage().chunks().iter().flat_map(|chunk| chunk.iter()).map(turn).collect())
-}
-
-/// Whether a job runs one instance on each eligible node, instead of a fixed count.
-pub(crate) fn runs_on_every_node(job: &Job) -> bool {
-    match job.kind() {
-        Some(JobType::System | JobType::Sysbatch) => true,
-        Some(JobType::Service | JobType::Batch) | None => false,
-    }
 }
 
 /// Whether a node may get an instance, by the time at which it became eligible.

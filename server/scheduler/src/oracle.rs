@@ -16,7 +16,6 @@ use orch_model::volume::VolumeAsk;
 use orch_model::{AllocId, Allocation, Job, Node, NodeId};
 use orch_state::State;
 
-use crate::every_node::runs_on_every_node;
 use crate::feasible::{DeviceChoice, DistinctScope, GroupRules, SpreadRule, Target, affinity_of};
 use crate::overlay::Overlay;
 use crate::points::{Points, Total};
@@ -62,13 +61,12 @@ pub fn check(state: &State, overlay: &Overlay, seed: Seed, plan: &Plan) -> Resul
     let Some(job) = state.job(&plan.job.job) else { return Ok(()) };
     let mut cluster = Cluster::new(state, overlay, seed, job, plan);
     for placement in &plan.placements {
-        let older = placement.version_of.and_then(|id| state.alloc(&id));
-        let job = older.map_or(job, |older| &older.job);
+        let job = state.placed_version(job, placement).ok_or("there is no such version")?;
         let group = job.task_groups.get(usize::from(placement.group)).ok_or("there is no such group")?;
         let rules = GroupRules::compile(job, group).map_err(|error| error.to_string())?;
         let previous = placement.previous.and_then(|id| state.alloc(&id));
         let volumes = state.volume_asks(&job.key(), group, placement.index);
-        let pinned_to = runs_on_every_node(job).then_some(placement.node_id);
+        let pinned_to = job.runs_on_every_node().then_some(placement.node_id);
         let csi: Vec<_> = group.csi_volumes(&job.namespace, placement.index).collect();
         let query = PlacementQuery {
             rules: &rules,
@@ -358,7 +356,7 @@ impl<'a> Cluster<'a> {
         for old in stopped.filter(|old| !old.is_terminal()) {
             used.subtract(&QuotaUsage::of(&old.job.task_groups[usize::from(old.group)]));
         }
-        for placed in plan.placements.iter().filter(|placed| placed.version_of.is_none()) {
+        for placed in plan.placements.iter().filter(|placed| placed.has_current_version()) {
             used.add(&QuotaUsage::of(&job.task_groups[usize::from(placed.group)]));
         }
         !quota.exceeded_by(&used, &QuotaUsage::of(group)).is_empty()
@@ -394,7 +392,7 @@ impl<'a> Cluster<'a> {
                     csi: &csi,
                     pinned_to: None,
                 };
-                let may_take = node.is_ready() && !(runs_on_every_node(job) && has_instance(node));
+                let may_take = node.is_ready() && !(job.runs_on_every_node() && has_instance(node));
                 may_take && rules.accepts(node) && self.score(&query, node).is_some()
             });
             if let Some(node) = room.filter(|_| rules.distinct.is_none() && rules.properties.is_empty()) {

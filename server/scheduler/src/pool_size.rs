@@ -10,7 +10,6 @@ use orch_model::seed::Seed;
 use orch_model::{Allocation, Node, NodeId};
 use orch_state::State;
 
-use crate::every_node::runs_on_every_node;
 use crate::simulation::{Scenario, Simulation, simulate, simulate_shrinking};
 
 /// The most drains that one search for spare nodes simulates.
@@ -41,7 +40,7 @@ pub fn lacking_nodes(state: &State, model: &Arc<NodeDescription>, limit: u32, se
 /// Waiting allocations that have got a node, except allocations of system and sysbatch jobs, which would use any number
 /// of nodes.
 fn placed(outcome: &Simulation) -> u32 {
-    let is_counted = |job| outcome.state.job(job).is_some_and(|job| !runs_on_every_node(job));
+    let is_counted = |job| outcome.state.job(job).is_some_and(|job| !job.runs_on_every_node());
     let groups = outcome.groups.iter().filter(|((job, _), _)| is_counted(job));
     groups.map(|(_, effect)| effect.no_room_before.saturating_sub(effect.no_room)).sum()
 }
@@ -117,7 +116,7 @@ pub fn spare_nodes<'n>(
 /// The allocations of a node that would have to move or finish.
 fn work<'s>(state: &'s State, node: &Node) -> impl Iterator<Item = &'s Arc<Allocation>> {
     let allocs = state.allocs_of_node(&node.id).filter(|alloc| !alloc.is_client_terminal());
-    allocs.filter(|alloc| alloc.job.is_batch() || !runs_on_every_node(&alloc.job))
+    allocs.filter(|alloc| alloc.job.is_batch() || !alloc.job.runs_on_every_node())
 }
 
 /// The data or work of a node that a move would harm.

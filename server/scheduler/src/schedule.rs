@@ -13,18 +13,19 @@ use orch_model::node::NodeStatus;
 use orch_model::plan::{FollowUp, InPlaceUpdate, Plan};
 use orch_model::progress::JobProgress;
 use orch_model::seed::Seed;
+use orch_model::serving::ServingVersions;
 use orch_model::time::Timestamp;
 use orch_model::{AllocId, Allocation, DeploymentId, EvalId, Job, NodeId};
 use orch_state::State;
 
-use crate::every_node::{NodeFitness, runs_on_every_node};
+use crate::every_node::NodeFitness;
 use crate::feasible::{ClassVerdict, NodeTable};
 use crate::memo::Feasibility;
 use crate::overlay::Overlay;
 use crate::place::{GroupPlacements, GroupVersions, Placer};
 use crate::reconcile::{
     GroupDecisions, GroupNodes, PlacedVersion, PlacementRequest, RESCHEDULE_WINDOW, ReconcileInput, Reconciled,
-    is_serving, reconcile,
+    reconcile,
 };
 use crate::request::{Decision, Request};
 
@@ -71,9 +72,13 @@ pub(crate) fn decide(request: Request<'_>, diagnoses: Option<&mut Diagnoses>) ->
         Some((node.status_updated_at, node.given_up))
     };
     let no_progress = JobProgress::default();
+    let none_serving = ServingVersions::default();
     let input = ReconcileInput {
         job,
         progress: state.job_row(&key).map_or(&no_progress, |row| &row.progress),
+        serving: state.job_row(&key).map_or(&none_serving, |row| &row.serving),
+        earlier_version: &|version| state.earlier_version(job?, version).map(Arc::as_ref),
+        has_stand_in: &|ended| state.stand_in_for(ended).is_some(),
         allocs: &allocs,
         deployment,
         nodes: &nodes,
@@ -117,7 +122,7 @@ pub fn give_up(eval: &Evaluation, snapshot_index: StateIndex, mut seed: Seed) ->
 
 /// Whether the job runs only if all of its allocations have a node. On every node, each instance stands for itself.
 fn is_all_at_once(job: &Job) -> bool {
-    job.all_at_once && !runs_on_every_node(job)
+    job.all_at_once && !job.runs_on_every_node()
 }
 
 /// By group: its near misses, and examples of its excluded nodes.
@@ -280,7 +285,7 @@ impl<'a> DecisionBuilder<'a> {
             let is_accepted = placer.still_accepts(&feasibility.rules, &feasibility.verdicts, alloc);
             let has_budget = decisions.budget > 0;
             // An update in place takes nothing down, so a serving allocation on a feasible node uses no budget.
-            if !is_accepted || !is_serving(alloc) {
+            if !is_accepted || !alloc.is_serving() {
                 decisions.budget = decisions.budget.saturating_sub(1);
             }
             if is_accepted {
@@ -353,7 +358,7 @@ impl<'a> DecisionBuilder<'a> {
             |group: u16| job.task_groups.get(usize::from(group)).is_some_and(|group| groups.contains_key(&group.name));
         let mut parts = 0_usize;
         // A replacement that runs an older version is no part of the new version's deployment.
-        let placed = self.plan.placements.iter_mut().filter(|placement| placement.version_of.is_none());
+        let placed = self.plan.placements.iter_mut().filter(|placement| placement.has_current_version());
         let placed = placed.map(|placement| (placement.group, &mut placement.deployment));
         let changed = self.plan.in_place.iter_mut().map(|update| (update.group, &mut update.deployment));
         for (_, part) in placed.chain(changed).filter(|(group, _)| is_part(*group)) {
@@ -361,7 +366,7 @@ impl<'a> DecisionBuilder<'a> {
             parts += 1;
         }
         let lacks_room = parts == 0
-            && !runs_on_every_node(job)
+            && !job.runs_on_every_node()
             && rollouts.iter().all(|(name, group)| group.gate.is_open() && self.outcome.failed.contains_key(name));
         if active.is_none() && (parts > 0 || lacks_room || rollouts.values().all(|group| !group.gate.is_open())) {
             let priority = u16::try_from(job.priority.max(0)).unwrap_or(u16::MAX);

@@ -12,7 +12,6 @@ use orch_model::{Allocation, HostVolume, Node, NodeId};
 use orch_state::commands::{ApplyPlans, DescribeNode, MoveStep, MoveVolumes, UpdateAllocs, volume_obstacle};
 use orch_state::{Command, Reply, State};
 
-use crate::every_node::runs_on_every_node;
 use crate::memo::Memo;
 use crate::volume_node::{VolumeRequirements, rejection_of};
 use crate::what_if::{commit, evaluate};
@@ -121,7 +120,7 @@ fn users(state: &State, volumes: &[Arc<HostVolume>]) -> Vec<Arc<Allocation>> {
 /// While the volume is closed, the replacement of a user could take another volume of that name, with other data.
 fn rival(state: &State, volume: &HostVolume, users: &[Arc<Allocation>]) -> Option<String> {
     let is_loose = |ask: VolumeAsk| ask.source == volume.name && !ask.sticky;
-    let user = users.iter().find(|user| !runs_on_every_node(&user.job) && user.host_volumes().any(is_loose))?;
+    let user = users.iter().find(|user| !user.job.runs_on_every_node() && user.host_volumes().any(is_loose))?;
     let is_rival = |listed: &NodeVolume| {
         listed.id.is_none_or(|id| {
             id != volume.id && state.host_volume(&id).is_some_and(|other| other.namespace == volume.namespace)
@@ -163,7 +162,7 @@ fn try_node(
         let has_failed = |user: &Allocation| {
             decision.eval.outcome.iter().any(|outcome| outcome.failed.contains_key(user.group_name()))
         };
-        let mut own = users.iter().filter(|user| user.job_key() == *key && !runs_on_every_node(&user.job));
+        let mut own = users.iter().filter(|user| user.job_key() == *key && !user.job.runs_on_every_node());
         if own.any(|user| has_failed(user) && !is_placed(user)) {
             return Err(format!("job {:?} has no room there, or its constraints exclude it", key.job_id.as_str()));
         }

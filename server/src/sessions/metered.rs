@@ -140,7 +140,7 @@ fn start_failure(state: &State, row: &JobRow, group: &TaskGroup, autoscaler: &Au
     let is_queued = group.count > 0 && row.summary.get(&group.name).is_some_and(|summary| summary.queued > 0);
     let deployment = state.latest_deployment(&key).filter(|latest| latest.job == row.job.version_key());
     let gate = row.progress.gate(&group.name);
-    let halt = match deployment.filter(|deployment| deployment.halts(group, gate)) {
+    let halt = match deployment.filter(|deployment| row.is_halted_by(deployment, group)) {
         Some(paused) if paused.status == DeploymentStatus::Paused => Some("its deployment is paused"),
         Some(_) => Some("its deployment has failed"),
         None if gate.skip().is_some() && state.last_served(&row.job, &group.name).is_none() => {

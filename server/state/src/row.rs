@@ -10,6 +10,7 @@ use orch_model::job::{JobStatus, JobType};
 use orch_model::plan::PlanResult;
 use orch_model::progress::JobProgress;
 use orch_model::scaling::ScalingEvents;
+use orch_model::serving::ServingVersions;
 use orch_model::sizing::Recommendation;
 use orch_model::{AllocId, DeploymentId, Job, StateIndex, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -69,6 +70,7 @@ pub struct JobRow {
     /// Time of the last launch of a periodic job.
     pub last_launch: Timestamp,
     pub progress: Arc<JobProgress>,
+    pub serving: Arc<ServingVersions>,
 }
 
 impl JobRow {

@@ -121,3 +121,9 @@ pub const RULES_WITH_CLOCK_STEPS: u16 = 11;
 
 /// Nodes report their conditions.
 pub const RULES_WITH_CONDITIONS: u16 = 11;
+
+/// Groups have serving versions, a rollout follows present readiness, and scaling does not retry a failed deployment.
+pub const RULES_WITH_SERVING_VERSIONS: u16 = 11;
+
+/// An allocation stops for its replacement only if that placement is accepted.
+pub(crate) const RULES_WITH_CONDITIONAL_STOPS: u16 = 11;

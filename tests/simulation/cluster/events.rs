@@ -79,6 +79,10 @@ pub(super) enum TaskChange {
     Start,
     /// The tasks finish, crash or are stopped.
     Exit(ClientStatus),
+    /// The checks of its services begin to fail, or pass again.
+    Checks {
+        are_passing: bool,
+    },
     Health {
         deployment: DeploymentId,
         is_healthy: bool,

@@ -167,6 +167,11 @@ impl Cluster {
                 self.clients[client].report(id, ClientStatus::Running, Some(is_healthy));
             }
             TaskChange::Health { .. } => {}
+            TaskChange::Checks { are_passing } => {
+                self.clients[client].run(id).fails_checks = !are_passing;
+                self.clients[client].report(id, ClientStatus::Running, None);
+                self.coverage.add("failing checks", (!are_passing).into());
+            }
         }
         self.advance_client(client);
     }
@@ -180,6 +185,7 @@ impl Cluster {
         run.task().state = TaskRunState::Running;
         run.task().started_at = now;
         run.checked_for = None;
+        run.fails_checks = false;
         self.clients[client].report(id, ClientStatus::Running, None);
         self.note(format!("{} starts {} {}", node_name(alloc.node_id), id.short(), alloc.name()));
         invariants::tasks_start(self, client, id);
@@ -195,6 +201,13 @@ impl Cluster {
             let status = if fails || crashes { ClientStatus::Failed } else { ClientStatus::Complete };
             let duration = if crashes { self.between(200, 1500) } else { self.between(500, 40_000) };
             self.after(duration, Event::Task { client, alloc: id, turn, change: TaskChange::Exit(status) });
+        }
+        if alloc.task_group().is_some_and(TaskGroup::has_services) && self.strikes(Feature::FailingTasks, 30) {
+            let begin = self.between(5000, 60_000);
+            let end = begin + self.between(1000, 60_000);
+            for (delay, are_passing) in [(begin, false), (end, true)] {
+                self.after(delay, Event::Task { client, alloc: id, turn, change: TaskChange::Checks { are_passing } });
+            }
         }
     }
 

@@ -107,7 +107,8 @@ fn check_each_node(state: &State, job: &Job) {
     }
 }
 
-/// Whether a failed deployment of the current job version prevents new allocations of the group.
+/// Whether a failed deployment of the current job version prevents new allocations of the group. Those of its serving version
+/// may need other resources, which is left to the evaluation above.
 fn is_halted(state: &State, job: &Job, group: &TaskGroup) -> bool {
     let has_deployments = group.update.as_ref().is_some_and(|update| update.max_parallel() > 0);
     let latest = state.latest_deployment(&job.key());

@@ -9,7 +9,7 @@ use crate::trace::plan_summary;
 pub(crate) fn check(state: &State, plan: &Plan) {
     let [placement] = &plan.placements[..] else { return };
     let Some(old) = placement.previous.and_then(|id| state.alloc(&id)) else { return };
-    let Some(job) = state.job(&plan.job.job).filter(|_| placement.version_of.is_none()) else { return };
+    let Some(job) = state.job(&plan.job.job).and_then(|job| state.placed_version(job, placement)) else { return };
     let asks = state.volume_asks(&job.key(), &job.task_groups[usize::from(placement.group)], placement.index);
     let has_data = old.has_sticky_disk() || !asks.is_empty();
     let has_volumes = asks

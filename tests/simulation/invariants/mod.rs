@@ -9,6 +9,7 @@ use crate::cluster::Cluster;
 use crate::node::Content;
 use crate::scenario::Feature;
 
+pub(crate) mod availability;
 mod clock_steps;
 pub(crate) mod consistent_state;
 mod deletions;
@@ -35,6 +36,7 @@ mod reasons;
 mod registrations;
 pub(crate) mod rolling_limits;
 mod scaling_bounds;
+mod serving_versions;
 mod sources;
 mod steps;
 mod sticky_disks;
@@ -63,6 +65,7 @@ pub(crate) struct Ledger {
     launches: launches_once::Launches,
     owners: tenants::DiskOwners,
     registrations: registrations::Registrations,
+    served: serving_versions::ServedVersions,
     steps: steps::SucceededSteps,
     stops: stopped_jobs::Stops,
     terminal_allocs: terminal_allocs::TerminalAllocs,
@@ -118,6 +121,8 @@ pub(crate) fn after_entry(cluster: &mut Cluster, before: &State, entry: &Entry, 
     }
     ledger.writes.check(entry);
     scaling_bounds::check(after);
+    availability::check_replacements(&change);
+    ledger.served.check(&change, coverage);
     launch_overlap::check(before, after, &entry.command);
     tenants::check_records(&change);
     sources::check(&change, repository);

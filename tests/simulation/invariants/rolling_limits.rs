@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use orch_model::allocation::{ClientStatus, StopReason};
 use orch_model::job::{JobType, TaskGroup};
-use orch_model::node::NodeStatus;
 use orch_model::plan::Plan;
 use orch_model::{AllocId, Allocation, Job};
 use orch_state::State;
 
+use super::availability::is_ready;
 use crate::cluster::is_away;
 use crate::trace::plan_summary;
 
@@ -55,9 +55,8 @@ fn check_group(state: &State, plan: &Plan, job: &Job, group: &TaskGroup) {
     );
 }
 
-/// Whether an allocation runs on a ready node and, if it belongs to a deployment, is healthy.
+/// Whether an allocation is ready and, if it belongs to a deployment, is healthy.
 fn is_serving(state: &State, alloc: &Allocation) -> bool {
-    let is_node_ready = state.node(&alloc.node_id).is_some_and(|node| node.status == NodeStatus::Ready);
     let is_healthy = alloc.deployment_id.is_none() || alloc.is_healthy();
-    is_node_ready && is_healthy && alloc.client_status == ClientStatus::Running && !alloc.desired.is_stop()
+    is_ready(state, alloc) && is_healthy && !alloc.desired.is_stop()
 }

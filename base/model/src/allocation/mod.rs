@@ -23,7 +23,7 @@ mod task_state;
 
 pub use event::{EventKind, TaskEvent, Termination};
 pub use explain::{Score, ScoreEntry, Scorer};
-pub use service::{AllocServices, MeshAddress, ServiceInstance, ServiceKey, ServiceReport, ServiceStatus};
+pub use service::{AllocServices, MeshAddress, Readiness, ServiceInstance, ServiceKey, ServiceReport, ServiceStatus};
 pub use status::{ClientStatus, DesiredStatus, StopReason};
 pub use task_state::{ScheduleOverride, SchedulePause, TaskHold, TaskRunState, TaskState};
 

@@ -54,6 +54,17 @@ impl fmt::Display for ServiceStatus {
     }
 }
 
+/// The present state of an allocation, from the least to the most useful.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Readiness {
+    Ended,
+    /// A task does not run, or a check does not pass.
+    Unready,
+    /// Its checks pass, but its deployment has not found it healthy.
+    Unproven,
+    Ready,
+}
+
 /// Identifies a service within its group, in every version of the job: a hash of its task, name and port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -268,6 +279,10 @@ impl Allocation {
 
     /// Whether it [is up](Self::is_up), and the services of its group and of its running tasks are ready.
     pub fn is_ready(&self) -> bool {
+        // The scheduler asks this of each allocation of a job, and nearly all pass their checks.
+        if self.services.iter().flat_map(|reported| &reported.services).all(|report| report.status.is_ready()) {
+            return self.is_up();
+        }
         let runs = |task: &Task| {
             let mut tasks = self.task_group().into_iter().flat_map(|group| &group.tasks).zip(&*self.tasks);
             tasks.any(|(known, state)| known.name == task.name && state.state == TaskRunState::Running)
@@ -275,6 +290,24 @@ impl Allocation {
         let mut instances = self.instances_in(self.services.as_deref());
         self.is_up()
             && instances.all(|instance| instance.status().is_ready() || instance.task.is_some_and(|task| !runs(task)))
+    }
+
+    /// How much its group loses if it stops now. Whatever must choose among instances stops the lowest first.
+    pub fn readiness(&self) -> Readiness {
+        if self.is_client_terminal() {
+            Readiness::Ended
+        } else if !self.is_ready() {
+            Readiness::Unready
+        } else if self.deployment_id.is_some() && !self.is_healthy() {
+            Readiness::Unproven
+        } else {
+            Readiness::Ready
+        }
+    }
+
+    /// Whether it does what it should now: it is [ready](Readiness::Ready), or its schedule pauses it.
+    pub fn is_serving(&self) -> bool {
+        (self.is_ready() || self.is_paused()) && (self.deployment_id.is_none() || self.is_healthy())
     }
 
     /// The instances that a report of its client describes.

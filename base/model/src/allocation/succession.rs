@@ -1,7 +1,7 @@
 //! The allocations that follow each other as one instance of a group, and the data that they pass on.
 
 use super::{Allocation, EventKind, TaskState};
-use crate::job::TaskGroup;
+use crate::job::{Task, TaskGroup, VolumeRequest};
 
 impl TaskState {
     /// Whether the task has been set up or started. Its allocation takes over its predecessor's disk before that.
@@ -16,6 +16,26 @@ impl TaskGroup {
     /// Whether a replacement takes over the ephemeral disk of its predecessor. `migrate` implies `sticky`.
     pub fn has_sticky_disk(&self) -> bool {
         self.ephemeral_disk.as_ref().is_some_and(|disk| disk.sticky || disk.migrate)
+    }
+
+    /// Whether its tasks may write data that outlasts their allocation.
+    pub fn writes_data(&self) -> bool {
+        let writes = |(label, volume): (&String, &VolumeRequest)| match volume.csi_use() {
+            Some(usage) => usage.writes,
+            None => self.writes_to_host_volume(label),
+        };
+        self.has_sticky_disk() || self.volumes.iter().any(writes) || self.tasks.iter().any(Task::writes_through_engine)
+    }
+
+    /// Whether each instance has data of its own.
+    pub fn has_data_by_instance(&self) -> bool {
+        self.has_sticky_disk() || self.volumes.values().any(|volume| volume.per_alloc || volume.sticky)
+    }
+
+    /// Whether the job gives its instances roles by their numbers, as in `member-${NOMAD_ALLOC_INDEX}`.
+    pub fn names_instances(&self) -> bool {
+        let text = serde_json::to_string(self).unwrap_or_default();
+        text.contains("NOMAD_ALLOC_INDEX") || text.contains("NOMAD_ALLOC_NAME")
     }
 
     /// Whether a replacement on another node copies the ephemeral disk of its predecessor.

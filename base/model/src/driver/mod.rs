@@ -10,7 +10,7 @@ mod requests;
 
 pub use built_in::{AGENT_UPGRADE, BUILT_IN, DOCKER, EXEC, JAVA, MOCK, PODMAN, QEMU, RAW_EXEC, WASM};
 pub use permission::{Permission, Request, USUAL_CAPABILITIES};
-pub(crate) use requests::Settings;
+pub(crate) use requests::{Settings, has_writable_mount};
 
 /// A built-in driver.
 #[derive(Debug, Clone, Copy)]

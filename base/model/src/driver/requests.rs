@@ -168,6 +168,24 @@ fn of_any_container(task: Settings<'_>) -> Vec<Request> {
     requests
 }
 
+/// Whether the settings of a container mount anything writable that outlasts the allocation.
+pub(crate) fn has_writable_mount(config: &BTreeMap<String, Value>) -> bool {
+    let task = Settings { config, user: "" };
+    // With a driver, the source in the short form is the name of a volume.
+    let has_driver = !task.texts("volume_driver").is_empty();
+    let is_writable_entry = |entry: &String| {
+        let options = entry.splitn(3, ':').nth(2).unwrap_or_default();
+        (has_driver || leaves_allocation(source_of(entry))) && options.split(',').all(|option| option != "ro")
+    };
+    let is_writable_mount = |mount: &Value| {
+        let Some(source) = text(&mount["source"]) else { return false };
+        let is_lasting = if mount["type"] == "bind" { leaves_allocation(&source) } else { mount["type"] != "tmpfs" };
+        is_lasting && text(&mount["readonly"]).is_none_or(|flag| flag != "true")
+    };
+    task.texts("volumes").iter().any(is_writable_entry)
+        || task.items("mount").iter().chain(task.items("mounts")).any(is_writable_mount)
+}
+
 fn security_option(option: &str) -> (&str, &str) {
     option.split_once(['=', ':']).unwrap_or((option, ""))
 }
@@ -223,6 +241,20 @@ mod tests {
     fn needed(find: fn(Settings<'_>) -> Vec<Request>, config: &Value, user: &str) -> String {
         let requests = find(Settings { config: &from_value(config.clone()).unwrap(), user });
         requests.iter().map(|request| request.permission.name()).collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn only_writable_mounts_beyond_the_allocation_hold_lasting_data() {
+        for (config, expected) in [
+            (json!({"volumes": ["/srv/db:/data"]}), true),
+            (json!({"volumes": ["/srv/db:/data:ro,z", "local/conf:/etc/conf"]}), false),
+            (json!({"volumes": ["db:/data"], "volume_driver": "local"}), true),
+            (json!({"mount": [{"source": "db", "target": "/data"}]}), true),
+            (json!({"mount": [{"type": "bind", "source": "/srv", "readonly": true}, {"type": "tmpfs"}]}), false),
+            (json!({"mounts": [{"type": "bind", "source": "local"}]}), false),
+        ] {
+            assert_eq!(has_writable_mount(&from_value(config.clone()).unwrap()), expected, "{config}");
+        }
     }
 
     #[test]

@@ -24,6 +24,11 @@ impl Task {
         self.isolation() == Some(Isolation::Container)
     }
 
+    /// Whether its `config` mounts a path of the node or a volume of the engine, and not only for reading.
+    pub fn writes_through_engine(&self) -> bool {
+        self.is_container() && crate::driver::has_writable_mount(&self.config)
+    }
+
     /// Whether it has `memory_hard_limit = -1`.
     pub fn has_unlimited_memory(&self) -> bool {
         let is_unlimited = |limit: &Value| limit.as_f64() == Some(-1.0) || limit.as_str().map(str::trim) == Some("-1");

@@ -1,14 +1,20 @@
 //! How far the deployment of a group has come, and what it waits for.
 
+use std::collections::BTreeMap;
+
 use orch_api::why::Reason;
 use orch_model::allocation::ClientStatus;
 use orch_model::deployment::{AnalysisProgress, DeploymentStatus, GroupRollout, Rollback};
 use orch_model::job::HealthCheck;
-use orch_model::{Allocation, Deployment, Nanos};
+use orch_model::serving::InstanceId;
+use orch_model::{Allocation, Deployment, Nanos, Timestamp};
 
 use super::group::Group;
 use crate::command::{command, short_id};
 use crate::reasons::{Reasons, Weight};
+
+/// Instances that one reason names.
+const MAX_NAMED: usize = 10;
 
 impl Group<'_> {
     pub(super) fn add_rollout(&self, reasons: &mut Reasons) {
@@ -56,6 +62,47 @@ impl Group<'_> {
                 reasons.push(Weight::Stuck, promotion_reason(deployment));
             }
             DeploymentStatus::Running | DeploymentStatus::Successful | DeploymentStatus::Cancelled => {}
+        }
+    }
+
+    /// The versions that new allocations run after a failed deployment.
+    pub(super) fn add_serving_version(&self, reasons: &mut Reasons) {
+        if self.deployment.is_none_or(|deployment| deployment.status != DeploymentStatus::Failed) {
+            return;
+        }
+        let Some(row) = self.state.job_row(&self.job.key()) else { return };
+        let Some(serving) = row.serving.of_group(&self.spec.name) else { return };
+        if serving.version == self.job.version {
+            return;
+        }
+        let text = format!("New allocations run version {}, the last that was deployed successfully", serving.version);
+        reasons.add(Weight::Normal, text, Timestamp::NONE);
+        let mut by_version: BTreeMap<u64, Vec<String>> = BTreeMap::new();
+        for (instance, version) in serving.instances_ahead() {
+            by_version.entry(version).or_default().push(self.name_of(instance));
+        }
+        for (version, mut names) in by_version {
+            if names.len() > MAX_NAMED {
+                let more = names.split_off(MAX_NAMED).len();
+                names.push(format!("{more} more"));
+            }
+            let text = format!(
+                "Version {version} may have changed the data of these instances, so they keep it until you revert: {}",
+                names.join(", ")
+            );
+            let target = serving.version.to_string();
+            let command = command("job revert", &self.job.namespace, &[self.job.id.as_str(), &target]);
+            reasons.push(Weight::Stuck, Reason { text, command, ..Reason::default() });
+        }
+    }
+
+    fn name_of(&self, instance: InstanceId) -> String {
+        match instance {
+            InstanceId::Index(index) => format!("{}[{index}]", self.spec.name),
+            InstanceId::Node(id) => {
+                let name = self.state.node(&id).map_or_else(|| short_id(&id), |node| node.described.name.clone());
+                format!("{} on {name}", self.spec.name)
+            }
         }
     }
 

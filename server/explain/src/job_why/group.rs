@@ -189,7 +189,7 @@ impl Group<'_> {
     }
 
     pub(super) fn runs_on_every_node(&self) -> bool {
-        runs_on_every_node(self.job)
+        self.job.runs_on_every_node()
     }
 
     /// Number of allocations that the group should have.
@@ -216,6 +216,7 @@ impl Group<'_> {
         self.add_evicted(reasons);
         self.add_stand_ins(reasons);
         self.add_rollout(reasons);
+        self.add_serving_version(reasons);
         self.add_disconnected(reasons);
         let paused = self.tally.paused;
         if paused > 0 {
@@ -295,8 +296,4 @@ impl Group<'_> {
         };
         reasons.add(Weight::Normal, text, Timestamp::NONE);
     }
-}
-
-pub(super) fn runs_on_every_node(job: &Job) -> bool {
-    matches!(job.kind(), Some(JobType::System | JobType::Sysbatch))
 }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use orch_api::why::{NearMiss, Reason};
 use orch_model::allocation::StopReason;
-use orch_model::progress::Gate;
 use orch_model::{Allocation, Timestamp};
 
 use super::attributes::unknown_attribute;
@@ -62,7 +61,9 @@ impl Group<'_> {
             reasons.add(Weight::Waiting, text.to_owned(), Timestamp::NONE);
         }
         let of_others = self.deployment.filter(|deployment| !deployment.groups.contains_key(&self.spec.name));
-        if let Some(deployment) = of_others.filter(|deployment| deployment.halts(self.spec, &Gate::Open)) {
+        if let Some(deployment) = of_others
+            && self.state.job_row(&self.job.key()).is_some_and(|row| row.is_halted_by(deployment, self.spec))
+        {
             let text = format!("No allocation is added, because deployment {} is {}", deployment.id, deployment.status);
             reasons.add(Weight::Waiting, text, Timestamp::NONE);
         }

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use orch_model::allocation::{ClientStatus, ServiceStatus};
 use orch_model::{Allocation, Job};
 
-use super::group::runs_on_every_node;
 use crate::alloc_why::cause::running_prestart;
 
 /// Numbers of allocations that should run. Canaries that run beside the others count in `overdue` and `by_version` only.
@@ -32,7 +31,7 @@ pub(super) struct Tally {
 impl Tally {
     pub(super) fn count(job: &Job, allocs: &[&Arc<Allocation>]) -> Self {
         let mut tally = Self::default();
-        let counts_canaries = runs_on_every_node(job);
+        let counts_canaries = job.runs_on_every_node();
         for alloc in allocs.iter().filter(|alloc| !alloc.desired.is_stop()) {
             let is_overdue = alloc.client_status == ClientStatus::Complete && alloc.exceeded_max_run();
             tally.overdue += usize::from(is_overdue && alloc.job.version == job.version);

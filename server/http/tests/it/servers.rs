@@ -247,6 +247,7 @@ pub fn placement(number: u32) -> Placement {
         preempts: Vec::new(),
         canary: false,
         version_of: None,
+        serving_version: None,
         reschedules: Arc::default(),
         oversubscribed: false,
         scores: Arc::default(),

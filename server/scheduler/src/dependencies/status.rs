@@ -10,7 +10,6 @@ use orch_model::progress::{Gate, Skip};
 use orch_model::{Allocation, Job, JobKey};
 use orch_state::{JobRow, State};
 
-use crate::every_node::runs_on_every_node;
 use crate::reconcile::reschedule_due;
 
 /// The state of the newest version of a group. The first four are ordered by progress.
@@ -162,7 +161,7 @@ impl<'s> Targets<'s> {
             }
         }
         // Such a job has no count, so only the scheduler knows whether nodes still lack an instance.
-        let is_growing = runs_on_every_node(job)
+        let is_growing = job.runs_on_every_node()
             && self.state.live_evals_of_job(&key).any(|eval| match eval.status {
                 EvalStatus::Pending => eval.wait_until.is_none(),
                 EvalStatus::Blocked => job.is_batch(),
@@ -199,7 +198,7 @@ type InstanceId = u128;
 impl Instances {
     fn add(&mut self, row: &JobRow, group: &TaskGroup, alloc: &Allocation) {
         let job = &row.job;
-        let id = if runs_on_every_node(job) { alloc.node_id.as_uuid().as_u128() } else { alloc.index.into() };
+        let id = if job.runs_on_every_node() { alloc.node_id.as_uuid().as_u128() } else { alloc.index.into() };
         let is_current = alloc.job.version == job.version;
         if is_current || !alloc.is_client_terminal() {
             self.existing.insert(id);
@@ -235,7 +234,7 @@ impl Instances {
 
     fn status(&self, job: &Job, group: &TaskGroup, has_failed_deployment: bool) -> GroupStatus {
         let count = usize::try_from(group.count).unwrap_or_default();
-        let desired = if runs_on_every_node(job) { self.existing.len().max(1) } else { count };
+        let desired = if job.runs_on_every_node() { self.existing.len().max(1) } else { count };
         let has_failed = if job.is_batch() {
             // A clean-up must not run beside the remaining instances.
             !self.failed.is_empty() && self.failed.union(&self.completed).count() >= desired

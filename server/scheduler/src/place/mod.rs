@@ -451,9 +451,10 @@ impl<'a> Placer<'a> {
             self.remove_alloc(context, previous, ranking, number);
         }
         self.rescore(context, ranking, number);
+        let older = request.version.older();
         let placement = Placement {
             alloc_id: AllocId::from_uuid(self.draw_seed.uuid()),
-            group: request.version.older().map_or(context.group, |older| older.group),
+            group: older.map_or(context.group, |older| older.group),
             index: request.index,
             node_id: self.table.ids.get(node_ref.row_id as usize).copied().unwrap_or_default(),
             usage,
@@ -465,7 +466,8 @@ impl<'a> Placer<'a> {
             preempts: Vec::new(),
             deployment: None,
             canary: matches!(request.version, PlacedVersion::Canary),
-            version_of: request.version.older().map(|older| older.id),
+            version_of: older.and_then(|older| older.model),
+            serving_version: older.filter(|older| older.model.is_none()).map(|older| older.job.version),
             reschedules: Arc::clone(&request.reschedules),
             scores: self.score_entries(scores),
         };

@@ -1,5 +1,4 @@
-//! The versions of a group that new allocations run. Until a new version is promoted, an old allocation is replaced by
-//! one of the same old version.
+//! The versions of a group that new allocations run: the current one, and the older ones that the reconciler asks for.
 
 use orch_model::Job;
 use orch_model::evaluation::Explanation;
@@ -40,7 +39,6 @@ pub(super) struct GroupVersion<'a> {
 #[derive(Debug)]
 pub(crate) struct GroupVersions<'a> {
     current: GroupVersion<'a>,
-    /// The versions of allocations that are replaced before the current version is promoted.
     older: Vec<GroupVersion<'a>>,
 }
 
@@ -53,10 +51,10 @@ impl<'a> GroupVersions<'a> {
         requests: &[PlacementRequest<'a>],
     ) -> Result<Self, AskError> {
         let mut versions = Self { current: GroupVersion { job, position, feasibility }, older: Vec::new() };
-        for alloc in requests.iter().filter_map(|request| request.version.older()) {
-            if !versions.older.iter().any(|known| known.job.version == alloc.job.version) {
-                let feasibility = memo.feasibility(state, &alloc.job, alloc.group)?;
-                versions.older.push(GroupVersion { job: &alloc.job, position: alloc.group, feasibility });
+        for older in requests.iter().filter_map(|request| request.version.older()) {
+            if !versions.older.iter().any(|known| known.job.version == older.job.version) {
+                let feasibility = memo.feasibility(state, older.job, older.group)?;
+                versions.older.push(GroupVersion { job: older.job, position: older.group, feasibility });
             }
         }
         Ok(versions)
@@ -105,7 +103,7 @@ impl<'a> GroupVersions<'a> {
     ) {
         for older in &self.older {
             let runs = |request: &mut PlacementRequest<'_>| {
-                request.version.older().is_some_and(|alloc| alloc.job.version == older.job.version)
+                request.version.older().is_some_and(|wanted| wanted.job.version == older.job.version)
             };
             place(older, requests.extract_if(.., runs).collect());
         }

@@ -5,6 +5,7 @@
 //!
 //! A group behind a closed gate is in the same phase, before its first canary.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use orch_model::Allocation;
@@ -24,8 +25,8 @@ use super::{GroupDecisions, PlacedVersion, PlacementRequest, stop};
 pub(super) struct CanaryPhase<'a> {
     /// Number of canaries to run.
     pub(super) wanted: usize,
-    /// The newest allocation of an older version, which new instances copy.
-    older: Option<&'a Arc<Allocation>>,
+    /// The newest allocation of an older version. New instances copy it, unless the group has a serving version.
+    pub(super) older: Option<&'a Arc<Allocation>>,
 }
 
 impl<'s, 'a> GroupReconciler<'s, 'a> {
@@ -96,29 +97,6 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
         was_rolled_back || slots.iter().any(is_proven)
     }
 
-    /// The version for an instance without a predecessor; `None` if it has to wait for the promotion.
-    pub(super) fn version_of_fresh(&self, instance: u32) -> Option<PlacedVersion<'a>> {
-        let Some(phase) = self.canaries else { return Some(PlacedVersion::Current) };
-        let older = phase.older?;
-        let count = older.task_group().and_then(|group| u32::try_from(group.count).ok()).unwrap_or_default();
-        // An autoscaler adds instances for the load, which does not wait for a promotion.
-        let is_needed = self.strategy.count().is_none() || instance < count || self.group.is_autoscaled();
-        // Nor does a user who scales a group whose new version was given up.
-        let is_needed = is_needed || self.gate().skip().is_some();
-        is_needed.then_some(PlacedVersion::Like(older))
-    }
-
-    /// The version for the successor of an allocation.
-    pub(super) fn version_after(&self, previous: &'a Arc<Allocation>) -> PlacedVersion<'a> {
-        match self.canaries {
-            Some(_) if self.pace.is_member(previous) && previous.canary => PlacedVersion::Canary,
-            Some(phase) if previous.job.version != self.job.version => {
-                PlacedVersion::Like(phase.older.unwrap_or(previous))
-            }
-            Some(_) | None => PlacedVersion::Current,
-        }
-    }
-
     /// Decides about canaries that run beside the allocations they may replace: `members` are the existing ones.
     ///
     /// Canaries of other deployments stop, and so do all canaries when the deployment fails.
@@ -180,17 +158,20 @@ const fn is_outdated(holder: &SlotHolder<'_>) -> bool {
     }
 }
 
-/// Instance numbers for new canaries: first the numbers of outdated allocations, which they will replace, then the
-/// others.
+/// Instance numbers for new canaries: first the numbers of outdated allocations, which they will replace, with the unready
+/// ones in front. Then the others.
 fn canary_numbers(slots: &[Slot<'_>], canaries: &[Slot<'_>]) -> impl Iterator<Item = u32> {
-    let taken: Vec<u32> = canaries.iter().map(|slot| slot.instance).collect();
-    let outdated = slots.iter().filter(|slot| slot.holder.as_ref().is_some_and(is_outdated));
-    let outdated: Vec<u32> = outdated.map(|slot| slot.instance).collect();
-    let others = (0..).filter({
-        let outdated = outdated.clone();
-        move |instance| outdated.binary_search(instance).is_err()
-    });
-    outdated.into_iter().chain(others).filter(move |instance| taken.binary_search(instance).is_err())
+    let taken: BTreeSet<u32> = canaries.iter().map(|slot| slot.instance).collect();
+    let mut outdated = Vec::new();
+    for slot in slots {
+        if let Some(holder) = slot.holder.filter(is_outdated) {
+            outdated.push((holder.alloc().readiness(), slot.instance));
+        }
+    }
+    outdated.sort_unstable();
+    let listed: BTreeSet<u32> = outdated.iter().map(|(_, instance)| *instance).collect();
+    let others = (0..).filter(move |instance| !listed.contains(instance));
+    outdated.into_iter().map(|(_, instance)| instance).chain(others).filter(move |instance| !taken.contains(instance))
 }
 
 /// The number of canaries for a job that runs on every node, where `canary` is a percentage.

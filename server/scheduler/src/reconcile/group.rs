@@ -13,7 +13,7 @@ use orch_model::{Allocation, Job};
 
 use super::canaries::CanaryPhase;
 use super::reschedule;
-use super::rollout::{Rollout, RolloutPace, is_serving, replacement_order};
+use super::rollout::{Rollout, RolloutPace};
 use super::slots::{Slot, SlotHolder, slots_of};
 use super::strategy::Strategy;
 use super::versions::{GroupAlloc, RequiredUpdate};
@@ -91,7 +91,7 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
             job,
             group,
             strategy,
-            pace: RolloutPace::of(group, takes_steps, rollout),
+            pace: RolloutPace::of(group, takes_steps, rollout, input.serving),
             is_batch: job.is_batch(),
             keeps_nodes: job.keeps_nodes(group),
             canaries: None,
@@ -215,11 +215,8 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
     }
 
     /// A new allocation for a vacant instance; `slot` holds its previous allocations, if there were any.
-    ///
-    /// While the deployment is paused or has failed, only allocations that were lost, moved or stopped by a user are
-    /// replaced, unless the new allocation runs an older version.
     pub(super) fn fill(&self, instance: u32, slot: Option<&Slot<'a>>) -> Option<PlacementRequest<'a>> {
-        if self.pace.is_held() && self.canaries.is_none() && !slot.is_some_and(Slot::was_displaced) {
+        if self.holds_back(slot) {
             return None;
         }
         // Behind a gate, the new allocation would repeat the work of an older version.
@@ -258,9 +255,9 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
     }
 
     /// The reschedule history for the successor of an allocation: the same if it only moves, one event more if it is
-    /// rescheduled after a failure, and none under a new version or after a user stopped it.
+    /// rescheduled after a failure, and none under another version or after a user stopped it.
     fn reschedule_history(&self, previous: &'a Arc<Allocation>) -> Arc<[RescheduleEvent]> {
-        if previous.job.version != self.job.version && self.version_after(previous).older().is_none() {
+        if previous.job.version != self.number_of(self.version_after(previous)) {
             return Arc::default();
         }
         match (previous.stop_reason, self.policy()) {
@@ -336,14 +333,14 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
                 if member.update == RequiredUpdate::InPlace && !is_frozen {
                     decisions.in_place.push(alloc);
                 } else {
-                    counts.down += usize::from(!is_serving(alloc));
+                    counts.down += usize::from(!alloc.is_serving());
                     decisions.updates.ignore += 1;
                 }
             }
             SlotHolder::Migrating(_) => {
                 decisions.occupants.push(alloc);
                 counts.has_failed |= is_member && alloc.is_unhealthy();
-                counts.down += usize::from(!is_serving(alloc));
+                counts.down += usize::from(!alloc.is_serving());
                 decisions.updates.migrate += 1;
                 decisions.placements.push(PlacementRequest {
                     version: self.version_after(alloc),
@@ -389,12 +386,24 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
     /// Decides when a failed allocation is replaced, if ever. Returns whether that is now.
     ///
     /// In an active deployment, the watcher marks failed allocations as long as the deployment may continue. After a
-    /// failed deployment, they wait for another version.
+    /// failed deployment, they return to the serving version. Without one, they wait for another version, unless they have
+    /// been healthy.
     fn reschedule(&self, failed: &'a Arc<Allocation>, decisions: &mut GroupDecisions<'a>) -> bool {
+        if self.returns_to_serving(failed) {
+            self.replace_failed(failed, Arc::default(), decisions);
+            return true;
+        }
         let is_member = self.pace.is_member(failed);
         let is_marked = failed.transition.reschedule;
-        let may = !is_member || (is_marked && !self.pace.is_held());
-        let due = self.policy().filter(|_| may).and_then(|policy| reschedule::due(policy, failed));
+        let may = match (is_member, self.pace.is_held()) {
+            (false, _) => true,
+            (true, false) => is_marked,
+            (true, true) => self.pace.has_failed() && failed.is_healthy(),
+        };
+        let due = match self.policy() {
+            Some(policy) if may => reschedule::due(policy, failed),
+            Some(_) | None => None,
+        };
         let is_forced = is_marked && !is_member;
         let is_now = is_forced
             || due.is_some_and(|due| {
@@ -402,14 +411,8 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
                     || self.input.reschedule_eval.is_some_and(|eval| failed.followup_eval == Some(eval))
             });
         if is_now {
-            decisions.updates.place += 1;
-            decisions.updates.stop += 1;
-            let now = self.input.now;
-            decisions.placements.push(PlacementRequest {
-                version: self.version_after(failed),
-                reschedules: self.policy().map_or_else(Arc::default, |policy| reschedule::history(policy, failed, now)),
-                ..self.strategy.replacement(failed, StopReason::Rescheduled)
-            });
+            let history = self.policy().map(|policy| reschedule::history(policy, failed, self.input.now));
+            self.replace_failed(failed, history.unwrap_or_default(), decisions);
             return true;
         }
         decisions.updates.ignore += 1;
@@ -417,6 +420,18 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
             due.filter(|due| !self.has_follow_up(failed, Trigger::AllocReschedule, *due)).map(|due| (due, failed.id)),
         );
         false
+    }
+
+    fn replace_failed(
+        &self,
+        failed: &'a Arc<Allocation>,
+        reschedules: Arc<[RescheduleEvent]>,
+        decisions: &mut GroupDecisions<'a>,
+    ) {
+        decisions.updates.place += 1;
+        decisions.updates.stop += 1;
+        let replacement = self.strategy.replacement(failed, StopReason::Rescheduled);
+        decisions.placements.push(PlacementRequest { version: self.version_after(failed), reschedules, ..replacement });
     }
 
     /// Whether another evaluation will look at an allocation for this reason, at about the time `due`.
@@ -437,9 +452,9 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
     ) -> bool {
         let canaries = self.canaries.map(|phase| self.canary_budget(phase, &counts));
         let RolloutCounts { mut outdated, down, has_failed, .. } = counts;
-        outdated.sort_by_cached_key(|alloc| (self.stage_of(&alloc.node_id), replacement_order(alloc), alloc.index));
-        decisions.in_place.sort_by_key(|alloc| (replacement_order(alloc), alloc.index));
-        let silent = decisions.in_place.iter().filter(|alloc| !is_serving(alloc)).count();
+        outdated.sort_by_cached_key(|alloc| (self.stage_of(&alloc.node_id), alloc.readiness(), alloc.index));
+        decisions.in_place.sort_by_key(|alloc| (alloc.readiness(), alloc.index));
+        let silent = decisions.in_place.iter().filter(|alloc| !alloc.is_serving()).count();
         // Only new instances count here: migrations take nothing down, and failed allocations are in `down` already.
         // Placements of system jobs do not count: a full node would take up a step for ever.
         let new =

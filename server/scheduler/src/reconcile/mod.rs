@@ -2,7 +2,8 @@
 //! deployment and the status of their nodes to what should be placed, stopped and updated.
 //!
 //! Each instance of a group (`web[3]`) is a slot, held by one allocation or vacant. `slots` finds the holders, `group`
-//! decides about each of them, `rollout` sets the pace of a new version, and `reschedule` the delay after a failure.
+//! decides about each of them, `rollout` sets the pace of a new version, `serving` the version of a new allocation, and
+//! `reschedule` the delay after a failure.
 //! Whether a placement finds room is decided later, in `place`.
 //!
 //! Job types differ only in their `Strategy`, which says what instances should exist.
@@ -22,6 +23,7 @@ use orch_model::evaluation::{DesiredUpdates, Trigger};
 use orch_model::node::NodeStatus;
 use orch_model::plan::{DeploymentUpdate, Stop};
 use orch_model::progress::JobProgress;
+use orch_model::serving::ServingVersions;
 use orch_model::{AllocId, Allocation, EvalId, Job, NodeId, Timestamp};
 
 mod canaries;
@@ -30,6 +32,7 @@ mod per_node;
 mod replicated;
 mod reschedule;
 mod rollout;
+mod serving;
 mod slots;
 mod stages;
 mod stop_order;
@@ -42,8 +45,7 @@ mod tests;
 
 pub use per_node::{Fitness, GroupNodes, NodeTurn};
 pub use reschedule::{RESCHEDULE_WINDOW, due as reschedule_due};
-
-pub(crate) use rollout::is_serving;
+pub use serving::{OlderVersion, PlacedVersion};
 
 use group::GroupReconciler;
 use rollout::Rollout;
@@ -55,6 +57,9 @@ pub struct ReconcileInput<'s, 'a> {
     pub job: Option<&'a Job>,
     /// Which groups wait for their dependencies, and which have completed.
     pub progress: &'s JobProgress,
+    pub serving: &'s ServingVersions,
+    /// A version in the history of the job, by its number.
+    pub earlier_version: &'s dyn Fn(u64) -> Option<&'a Job>,
     /// All allocations of the job's key, those of earlier incarnations included, sorted by id.
     pub allocs: &'a [&'a Arc<Allocation>],
     /// The job's active deployment, else its latest.
@@ -67,6 +72,8 @@ pub struct ReconcileInput<'s, 'a> {
     pub disconnected: &'s dyn Fn(&NodeId) -> Option<(Timestamp, bool)>,
     /// Whether a migrating allocation runs on beside its replacement, until its drain stops it.
     pub moves_with_overlap: &'s dyn Fn(&Allocation) -> bool,
+    /// Whether the node of an ended allocation runs an older one in its place.
+    pub has_stand_in: &'s dyn Fn(&Allocation) -> bool,
     /// When another pending evaluation with this trigger will run; `None` if it does not wait.
     pub waits_until: &'s dyn Fn(&EvalId, Trigger) -> Option<Timestamp>,
     /// The current evaluation, if failed allocations have waited for it.
@@ -89,7 +96,7 @@ impl ReconcileInput<'_, '_> {
         alloc.client_status == ClientStatus::Running
             && !alloc.desired.is_stop()
             && !alloc.transition.migrate
-            && is_serving(alloc)
+            && alloc.is_serving()
             && unfinished.is_none_or(|deployment| alloc.deployment_id != Some(deployment.id))
             && (self.node_status)(&alloc.node_id) == Some(NodeStatus::Ready)
     }
@@ -144,27 +151,6 @@ pub struct GroupDecisions<'a> {
     pub rollout_total: Option<usize>,
     /// Whether the group has no instance because no node is eligible. Only for jobs that run on every node.
     pub has_no_node: bool,
-}
-
-/// The version of the job that a new allocation runs.
-#[derive(Debug, Clone, Copy)]
-pub enum PlacedVersion<'a> {
-    /// The current one.
-    Current,
-    /// The current one, before its promotion.
-    Canary,
-    /// The version of this allocation, because the current version was not promoted yet.
-    Like(&'a Arc<Allocation>),
-}
-
-impl<'a> PlacedVersion<'a> {
-    /// The allocation whose version it copies.
-    pub const fn older(self) -> Option<&'a Arc<Allocation>> {
-        match self {
-            Self::Current | Self::Canary => None,
-            Self::Like(alloc) => Some(alloc),
-        }
-    }
 }
 
 /// An allocation to place.

@@ -4,10 +4,10 @@
 //! healthy. Other groups, and those of batch jobs, change all at once. `update.stagger` has no effect: in a deployment,
 //! health sets the pace, and without one nothing is paced.
 
-use orch_model::allocation::ClientStatus;
 use orch_model::deployment::{Deployment, DeploymentReason, DeploymentStatus, GroupRollout};
 use orch_model::job::{TaskGroup, UpdateStrategy};
 use orch_model::plan::DeploymentUpdate;
+use orch_model::serving::ServingVersions;
 use orch_model::{Allocation, Job};
 
 /// The state of the deployment of the job's current version.
@@ -69,13 +69,13 @@ pub(super) enum RolloutPace<'a> {
     AtOnce,
     /// At most `max_parallel` at a time.
     Stepwise { max_parallel: usize, deployment: Option<&'a Deployment> },
-    /// None: only allocations that were lost, moved or stopped by a user are replaced.
+    /// None: new allocations run the serving version.
     Held(&'a Deployment),
 }
 
 impl<'a> RolloutPace<'a> {
     /// The pace of a group; `takes_steps` is set if its type of job has deployments.
-    pub(super) fn of(group: &TaskGroup, takes_steps: bool, rollout: Rollout<'a>) -> Self {
+    pub(super) fn of(group: &TaskGroup, takes_steps: bool, rollout: Rollout<'a>, serving: &ServingVersions) -> Self {
         let max_parallel = group.update.as_ref().map_or(0, UpdateStrategy::max_parallel);
         let max_parallel = usize::try_from(max_parallel).unwrap_or(0);
         if max_parallel == 0 || !takes_steps {
@@ -84,7 +84,9 @@ impl<'a> RolloutPace<'a> {
         match rollout {
             Rollout::Free => Self::Stepwise { max_parallel, deployment: None },
             Rollout::Running(deployment) => Self::Stepwise { max_parallel, deployment: Some(deployment) },
-            Rollout::Held(deployment) if deployment.exempts(group) => Self::AtOnce,
+            Rollout::Held(deployment) if deployment.exempts(group) && serving.of_group(&group.name).is_none() => {
+                Self::AtOnce
+            }
             Rollout::Held(deployment) => Self::Held(deployment),
         }
     }
@@ -147,24 +149,4 @@ impl<'a> RolloutPace<'a> {
             }
         }
     }
-}
-
-/// The order in which outdated allocations are replaced: 0 if it has ended, 1 if it is not serving, 2 if it is.
-///
-/// A step thus takes down as few serving allocations as possible.
-pub(super) fn replacement_order(alloc: &Allocation) -> u8 {
-    if alloc.is_client_terminal() {
-        0
-    } else if is_serving(alloc) {
-        2
-    } else {
-        1
-    }
-}
-
-/// Whether an allocation does what it should now: it runs, or its schedule pauses it; and if it belongs to a deployment, it
-/// is healthy.
-pub(crate) fn is_serving(alloc: &Allocation) -> bool {
-    let is_up = alloc.client_status == ClientStatus::Running || alloc.is_paused();
-    is_up && (alloc.deployment_id.is_none() || alloc.is_healthy())
 }

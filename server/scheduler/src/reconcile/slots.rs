@@ -60,21 +60,6 @@ impl<'a> SlotHolder<'a> {
             Self::Disconnected(_) | Self::Failed(_) | Self::Finished(_) => false,
         }
     }
-
-    /// The order in which surplus allocations of `group` stop; `None` if it never stops.
-    pub(super) fn stop_order(&self, group: &TaskGroup) -> Option<u8> {
-        // Other groups keep their lowest numbers, which may stand for data or a role.
-        let is_interchangeable = group.is_autoscaled()
-            && !group.has_sticky_disk()
-            && !group.volumes.values().any(|volume| volume.per_alloc || volume.sticky);
-        match self {
-            Self::Migrating(_) => Some(0),
-            Self::Failed(_) => Some(1),
-            Self::Live(_) | Self::Disconnected(_) if is_interchangeable && !self.alloc().is_ready() => Some(2),
-            Self::Live(_) | Self::Disconnected(_) => Some(3),
-            Self::Finished(_) => None,
-        }
-    }
 }
 
 impl<'a> Slot<'a> {

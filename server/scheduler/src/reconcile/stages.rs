@@ -3,7 +3,6 @@
 use orch_model::NodeId;
 
 use super::group::GroupReconciler;
-use super::rollout::is_serving;
 use super::slots::{Slot, SlotHolder};
 use super::versions::RequiredUpdate;
 use super::{GroupDecisions, PlacementRequest};
@@ -50,7 +49,7 @@ impl<'a> GroupReconciler<'_, 'a> {
                 {
                     true
                 }
-                SlotHolder::Live(_) => self.pace.is_member(alloc) && !is_serving(alloc) && !alloc.is_unhealthy(),
+                SlotHolder::Live(_) => self.pace.is_member(alloc) && !alloc.is_serving() && !alloc.is_unhealthy(),
                 SlotHolder::Failed(_)
                 | SlotHolder::Migrating(_)
                 | SlotHolder::Disconnected(_)

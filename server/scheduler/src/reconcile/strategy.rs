@@ -6,6 +6,7 @@ use std::sync::Arc;
 use orch_model::allocation::StopReason;
 use orch_model::job::{TaskGroup, UpdateStrategy};
 use orch_model::plan::Stop;
+use orch_model::serving::InstanceId;
 use orch_model::{Allocation, NodeId};
 
 use super::group::GroupReconciler;
@@ -21,6 +22,9 @@ use super::{GroupDecisions, PlacementRequest};
 pub(super) trait Strategy {
     /// The number of the instance that an allocation belongs to. Live allocations of one number are duplicates.
     fn instance_of(&self, alloc: &Allocation) -> u32;
+
+    /// The ID of the instance with this number; `None` if its node is gone.
+    fn id_of(&self, instance: u32) -> Option<InstanceId>;
 
     /// How many instances should exist; `None` if the nodes of the cluster decide it.
     fn count(&self) -> Option<usize>;

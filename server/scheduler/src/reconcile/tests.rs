@@ -40,6 +40,9 @@ fn reconcile_with<'a>(
     reconcile(&ReconcileInput {
         job: Some(job),
         progress: &orch_model::progress::JobProgress::default(),
+        serving: &orch_model::serving::ServingVersions::default(),
+        earlier_version: &|_| None,
+        has_stand_in: &|_| false,
         allocs,
         deployment,
         nodes: &[],

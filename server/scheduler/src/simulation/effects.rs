@@ -59,7 +59,7 @@ impl<'s> Effects<'s> {
         let reasons: BTreeMap<_, _> = plan.stops.iter().map(|stop| (stop.alloc_id, stop.reason)).collect();
         let mut stopped: Vec<_> = reasons.keys().copied().collect();
         for placement in &plan.placements {
-            let job = placement.version_of.and_then(|id| state.alloc(&id)).map(|older| &older.job).or(state.job(&key));
+            let job = state.job(&key).and_then(|current| state.placed_version(current, placement));
             let Some(group) = job.and_then(|job| job.task_groups.get(usize::from(placement.group))) else { continue };
             let previous =
                 placement.previous.filter(|id| self.before.alloc(id).is_some_and(|alloc| !alloc.is_terminal()));

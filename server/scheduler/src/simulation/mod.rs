@@ -19,7 +19,6 @@ use orch_state::commands::{
 };
 use orch_state::{Command, Rejection, Reply, State};
 
-use crate::every_node::runs_on_every_node;
 use crate::memo::Memo;
 use crate::what_if::{commit, evaluate, open_gates};
 
@@ -160,7 +159,7 @@ impl SimulationRun<'_> {
             let evaluated = due.filter_map(|eval| self.state.job(&eval.job_key()));
             let waiting = has_more_room.then(|| waiting_jobs(&self.state)).into_iter().flatten();
             // On a new node, system jobs are placed first.
-            let order = |job: &Arc<Job>| (!runs_on_every_node(job), Reverse(job.priority), job.key());
+            let order = |job: &Arc<Job>| (!job.runs_on_every_node(), Reverse(job.priority), job.key());
             let jobs: BTreeSet<_> = evaluated.chain(waiting).map(order).collect();
             if jobs.is_empty() {
                 return;

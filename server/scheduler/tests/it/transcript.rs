@@ -115,11 +115,10 @@ pub(crate) fn processed(world: &mut World, eval: &Arc<Evaluation>) -> Vec<String
     let mut canaries: Vec<String> = Vec::new();
     let mut preempted: Vec<String> = Vec::new();
     for placement in &decision.plan.placements {
-        let older = placement.version_of.and_then(|id| before.alloc(&id)).map(|alloc| &alloc.job);
-        let job = older.or(current.as_ref()).unwrap();
+        let job = before.placed_version(current.as_ref().unwrap(), placement).unwrap();
         let group = &job.task_groups[usize::from(placement.group)].name;
         let mut name = label(job, group, placement.index, &placement.node_id);
-        if older.is_some() {
+        if !placement.has_current_version() {
             write!(name, " by version {}", job.version).unwrap();
         }
         let elsewhere = placement

@@ -184,6 +184,7 @@ fn world_with_running_alloc(job: orch_model::Job) -> (World, Placement) {
         preempts: Vec::new(),
         canary: false,
         version_of: None,
+        serving_version: None,
         reschedules: like.reschedules,
         oversubscribed: false,
         scores: like.scores,

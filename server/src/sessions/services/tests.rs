@@ -75,6 +75,7 @@ impl World {
             preempts: Vec::new(),
             canary: false,
             version_of: None,
+            serving_version: None,
             reschedules: Arc::default(),
             oversubscribed: false,
             scores: Arc::default(),

@@ -122,8 +122,7 @@ impl RetryJob {
 
     fn refusal(&self, tx: &Tx<'_>, row: &JobRow, has_failed_allocs: bool) -> Option<&'static str> {
         let has_skipped = row.progress.gates.values().any(|gate| gate.skip().is_some_and(|skip| skip.is_failure));
-        let latest = tx.state.latest_deployment(&self.key).filter(|latest| latest.job == row.job.version_key());
-        let has_failed_deployment = latest.is_some_and(|latest| latest.status == DeploymentStatus::Failed);
+        let has_failed_deployment = tx.state.failed_deployment(&row.job).is_some();
         if row.job.stop {
             Some("is stopped: start it with `orch job start`")
         } else if row.job.is_template() {

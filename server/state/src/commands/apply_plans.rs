@@ -1,22 +1,22 @@
 //! Committing plans of the scheduler. Placements are checked against the present state, because plans are made from
 //! older states.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use orch_model::allocation::{ClientStatus, DesiredStatus, PreemptionLinks, StopReason, Transition};
 use orch_model::deployment::DeploymentStatus;
 use orch_model::evaluation::Trigger;
 use orch_model::job::TaskGroup;
-use orch_model::plan::{Misfit, Placement, Plan, PlanResult, Refusal};
-use orch_model::quota::QuotaUsage;
+use orch_model::plan::{Misfit, Placement, Plan, PlanResult, Refusal, Stop};
 use orch_model::seed::Seed;
 use orch_model::{AllocId, Allocation, DeploymentId, Job, StateIndex};
 use serde::{Deserialize, Serialize};
 
 use super::Reply;
 use crate::fits::{Demand, TakenOver, fits};
-use crate::rules::RULES_WITH_MESH;
+use crate::rules::{RULES_WITH_CONDITIONAL_STOPS, RULES_WITH_MESH};
+use crate::state::State;
 use crate::tables::nodes::is_connected;
 use crate::tx::Tx;
 
@@ -70,7 +70,7 @@ fn commit(tx: &mut Tx<'_>, plan: &Plan) -> PlanResult {
         Some(job) => commit_fitting(tx, plan, job),
         None => {
             update_deployments(tx, plan);
-            stop_allocs(tx, plan);
+            stop_allocs(tx, plan, &BTreeMap::new());
             Vec::new()
         }
     };
@@ -127,12 +127,14 @@ fn commit_fitting(tx: &mut Tx<'_>, plan: &Plan, job: &Arc<Job>) -> Vec<Refusal> 
     if let Some(deployment) = plan.deployment.as_ref().filter(|deployment| deployment.job == plan.job) {
         tx.create_deployment(deployment.clone());
     }
-    // Stops come before placements: a placement takes over the resources only of a predecessor that is stopping.
-    stop_allocs(tx, plan);
+    let conditional = conditional_stops(tx, plan);
+    // The other stops come first, because they free quota and volumes.
+    stop_allocs(tx, plan, &conditional);
     update_in_place(tx, plan, job);
     let mut refused = Vec::new();
     for (position, placement) in (0_u32..).zip(&plan.placements) {
-        if let Err(reason) = place(tx, plan, job, placement) {
+        let stop = placement.previous.and_then(|previous| conditional.get(&previous).copied());
+        if let Err(reason) = place(tx, plan, job, placement, stop) {
             refused.push(Refusal { placement: position, reason });
         }
     }
@@ -202,35 +204,54 @@ fn active_deployment(tx: &Tx<'_>, plan: &Plan, named: Option<DeploymentId>) -> O
     named.filter(|id| active == Some(*id))
 }
 
-fn stop_allocs(tx: &mut Tx<'_>, plan: &Plan) {
+/// The stops of allocations that make way for a placement. Another plan may have taken its room.
+fn conditional_stops<'p>(tx: &Tx<'_>, plan: &'p Plan) -> BTreeMap<AllocId, &'p Stop> {
+    if tx.rules < RULES_WITH_CONDITIONAL_STOPS || plan.stops.is_empty() {
+        return BTreeMap::new();
+    }
+    let replaced: BTreeSet<_> = plan.placements.iter().filter_map(|placement| placement.previous).collect();
+    let makes_way = |stop: &&Stop| {
+        matches!(stop.reason, StopReason::Updated | StopReason::Migrating | StopReason::Rescheduled)
+            && stop.client_status.is_none()
+            && replaced.contains(&stop.alloc_id)
+    };
+    plan.stops.iter().filter(makes_way).map(|stop| (stop.alloc_id, stop)).collect()
+}
+
+/// Carries out the stops of a plan, except for the `conditional` ones.
+fn stop_allocs(tx: &mut Tx<'_>, plan: &Plan, conditional: &BTreeMap<AllocId, &Stop>) {
     for stop in &plan.stops {
-        let Some(old) = alloc_of_job(tx, plan, &stop.alloc_id) else { continue };
-        let mut alloc = (*old).clone();
-        if !alloc.desired.is_stop() {
-            alloc.desired = DesiredStatus::Stop;
-            alloc.stop_reason = Some(stop.reason);
-            alloc.transition.finishes_requests = super::release_allocs::finishes_requests(tx, &alloc);
-        }
-        // The client of a connected node reports the status itself.
-        let has_client = || tx.state.node(&old.node_id).is_some_and(|node| is_connected(node));
-        if let Some(status) = stop.client_status
-            && alloc.client_status != status
-            && alloc.client_status.can_become(status)
-            && !alloc.is_client_terminal()
-            && !has_client()
-        {
-            alloc.client_status = status;
-        }
-        if alloc.desired != old.desired || alloc.client_status != old.client_status {
-            tx.put_alloc_and_notify(alloc);
+        if !conditional.contains_key(&stop.alloc_id) {
+            stop_alloc(tx, plan, stop);
         }
     }
-    for stop in plan
-        .stops
-        .iter()
-        .filter(|stop| matches!(stop.reason, StopReason::Reconnected | StopReason::NotNeeded | StopReason::Lost))
+    for stop in &plan.stops {
+        if matches!(stop.reason, StopReason::Reconnected | StopReason::NotNeeded | StopReason::Lost) {
+            tx.unlink_survivor(&stop.alloc_id);
+        }
+    }
+}
+
+fn stop_alloc(tx: &mut Tx<'_>, plan: &Plan, stop: &Stop) {
+    let Some(old) = alloc_of_job(tx, plan, &stop.alloc_id) else { return };
+    let mut alloc = (*old).clone();
+    if !alloc.desired.is_stop() {
+        alloc.desired = DesiredStatus::Stop;
+        alloc.stop_reason = Some(stop.reason);
+        alloc.transition.finishes_requests = super::release_allocs::finishes_requests(tx, &alloc);
+    }
+    // The client of a connected node reports the status itself.
+    let has_client = || tx.state.node(&old.node_id).is_some_and(|node| is_connected(node));
+    if let Some(status) = stop.client_status
+        && alloc.client_status != status
+        && alloc.client_status.can_become(status)
+        && !alloc.is_client_terminal()
+        && !has_client()
     {
-        tx.unlink_survivor(&stop.alloc_id);
+        alloc.client_status = status;
+    }
+    if alloc.desired != old.desired || alloc.client_status != old.client_status {
+        tx.put_alloc_and_notify(alloc);
     }
 }
 
@@ -264,21 +285,39 @@ fn update_in_place(tx: &mut Tx<'_>, plan: &Plan, job: &Arc<Job>) {
     }
 }
 
-fn place(tx: &mut Tx<'_>, plan: &Plan, job: &Arc<Job>, placement: &Placement) -> Result<(), Misfit> {
+impl State {
+    /// The version that a placement runs, in a plan for the version `current`; `None` if it is gone.
+    pub fn placed_version<'a>(&'a self, current: &'a Arc<Job>, placement: &Placement) -> Option<&'a Arc<Job>> {
+        match (placement.serving_version, placement.version_of) {
+            (Some(version), _) => self.earlier_version(current, version),
+            (None, Some(model)) => self.alloc(&model).map(|model| &model.job),
+            (None, None) => Some(current),
+        }
+    }
+}
+
+/// Makes a placement if it fits, and then also the `stop` of its predecessor.
+fn place(
+    tx: &mut Tx<'_>,
+    plan: &Plan,
+    job: &Arc<Job>,
+    placement: &Placement,
+    stop: Option<&Stop>,
+) -> Result<(), Misfit> {
     if tx.state.alloc(&placement.alloc_id).is_some() {
         return Err(Misfit::IdTaken);
     }
-    let job = &match placement.version_of {
-        None => Arc::clone(job),
-        Some(id) => tx.state.alloc(&id).map(|older| Arc::clone(&older.job)).ok_or(Misfit::VersionGone)?,
-    };
+    let job = &tx.state.placed_version(job, placement).cloned().ok_or(Misfit::VersionGone)?;
     let previous = placement.previous.and_then(|id| tx.state.alloc(&id).cloned());
+    let leaving = stop.and_then(|stop| alloc_of_job(tx, plan, &stop.alloc_id));
+    let stops =
+        |old: &Allocation| old.desired.is_stop() || leaving.as_ref().is_some_and(|leaving| leaving.id == old.id);
     // If an older allocation still stands in for the predecessor, the stand-in is the one with resources to hand over.
     let stand_in = previous.as_ref().and_then(|previous| tx.state.stand_in_for(previous)).cloned();
     let handing_over = stand_in
         .as_ref()
         .or(previous.as_ref())
-        .filter(|old| old.node_id == placement.node_id && old.desired.is_stop() && old.holds_resources());
+        .filter(|old| old.node_id == placement.node_id && stops(old) && old.holds_resources());
     let victims = victims(tx, placement);
     let group = job.task_groups.get(usize::from(placement.group));
     let volumes = group.map(|group| tx.state.volume_asks(&plan.job.job, group, placement.index)).unwrap_or_default();
@@ -292,16 +331,18 @@ fn place(tx: &mut Tx<'_>, plan: &Plan, job: &Arc<Job>, placement: &Placement) ->
             return Err(Misfit::Volume);
         }
     }
-    let asked = || group.map(QuotaUsage::of).unwrap_or_default();
-    if !tx.state.quota_excess(&plan.job.job.namespace, asked).is_empty() {
+    if group.is_some_and(|group| !tx.state.quota_allows(&job.namespace, group, leaving.as_deref())) {
         return Err(Misfit::Quota);
     }
     // All checks come before the first write, so that a refused placement changes nothing.
     let hands_over = handing_over.is_some();
+    if let Some(stop) = stop {
+        stop_alloc(tx, plan, stop);
+    }
     if let Some(stand_in) = stand_in.as_ref().filter(|_| hands_over) {
         tx.put_alloc(Allocation { handed_over: true, ..(**stand_in).clone() });
     }
-    if let Some(previous) = &previous {
+    if let Some(previous) = placement.previous.and_then(|id| tx.state.alloc(&id)) {
         let mut old = (**previous).clone();
         // A preempted allocation has handed its resources to another job, and still needs a successor of its own.
         let lacks_successor = old.next.is_none() && tx.rules >= crate::RULES_WITH_SUCCESSION;

@@ -6,7 +6,7 @@ use orch_model::ids::ClusterId;
 use serde::{Deserialize, Serialize};
 
 use super::Reply;
-use crate::rules::{RULES_WITH_MESH, RULES_WITH_PARTITIONS};
+use crate::rules::{RULES_WITH_MESH, RULES_WITH_PARTITIONS, RULES_WITH_SERVING_VERSIONS};
 use crate::tx::Tx;
 
 /// Create the cluster. Rejected if it already exists with another ID.
@@ -47,8 +47,12 @@ impl RaiseVersion {
     pub(crate) fn apply(&self, tx: &mut Tx<'_>) -> Reply {
         let meta = Arc::make_mut(&mut tx.state.meta);
         let lacked_mesh = meta.version < RULES_WITH_MESH;
+        let lacked_serving_versions = meta.version < RULES_WITH_SERVING_VERSIONS;
         meta.version = meta.version.max(self.version);
         create_namespaces_and_pools(tx);
+        if lacked_serving_versions && self.version >= RULES_WITH_SERVING_VERSIONS {
+            tx.derive_serving_versions();
+        }
         if lacked_mesh {
             // Stored jobs may have sidecars.
             tx.settle_mesh_services();

@@ -12,7 +12,9 @@ use uuid::Uuid;
 
 use super::Reply;
 use crate::restore::{BackupReader, PendingRestore, RestoreState, Restored};
-use crate::rules::{RULES_WITH_CLOCK_STEPS, RULES_WITH_LASTING_FACTS, RULES_WITH_PARTITIONS};
+use crate::rules::{
+    RULES_WITH_CLOCK_STEPS, RULES_WITH_LASTING_FACTS, RULES_WITH_PARTITIONS, RULES_WITH_SERVING_VERSIONS,
+};
 use crate::snapshot;
 use crate::state::{Meta, State};
 use crate::tables::deployments::restart_deadline;
@@ -116,6 +118,9 @@ fn replace(tx: &mut Tx<'_>, backup: State, id: Uuid) -> Reply {
     if tx.state.meta.version >= RULES_WITH_PARTITIONS {
         // The backup may be older than these rules.
         tx.create_named_namespaces_and_pools();
+    }
+    if tx.rules >= RULES_WITH_SERVING_VERSIONS && saved.version < RULES_WITH_SERVING_VERSIONS {
+        tx.derive_serving_versions();
     }
     if present.is_other_cluster {
         tx.add_predecessors(backup.certificate_authorities().flat_map(|authority| former_authorities(authority)));

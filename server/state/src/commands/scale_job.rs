@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use orch_model::evaluation::Trigger;
-use orch_model::job::JobType;
 use orch_model::scaling::ScalingEvent;
 use orch_model::{EvalId, Job, JobKey, StateIndex};
 use serde::{Deserialize, Serialize};
@@ -12,6 +11,7 @@ use serde_json::Value;
 
 use super::{MAX_GROUP_COUNT, Reply, index_conflict, requested_eval, resubmission, write_version};
 use crate::row::Submitter;
+use crate::rules::RULES_WITH_SERVING_VERSIONS;
 use crate::tx::Tx;
 
 /// Change the count of a group, which writes a new version of its job, or only record a scaling event.
@@ -96,11 +96,7 @@ impl ScaleJob {
         if count > MAX_GROUP_COUNT {
             return Err(Reply::invalid(format!("group count {count} is more than {MAX_GROUP_COUNT}")));
         }
-        let is_per_node = match job.kind() {
-            Some(JobType::System | JobType::Sysbatch) => true,
-            Some(JobType::Service | JobType::Batch) | None => false,
-        };
-        if is_per_node && count > 1 {
+        if job.runs_on_every_node() && count > 1 {
             return Err(Reply::invalid("the count of a group of a system job is 0 or 1"));
         }
         if let Some(policy) = &group.scaling {
@@ -128,7 +124,10 @@ impl ScaleJob {
         };
         tx.cancel_waiting_deployment(&self.key);
         // A new version would wait for its dependencies, and repeat a failed migration or the steps of a batch job.
-        if tx.state.job_row(&self.key).is_some_and(|row| !row.progress.is_empty()) {
+        let has_progress = tx.state.job_row(&self.key).is_some_and(|row| !row.progress.is_empty());
+        // It would also roll out again what has just failed, at the cost of the instances that work.
+        let has_failed = tx.rules >= RULES_WITH_SERVING_VERSIONS && tx.state.failed_deployment(current).is_some();
+        if has_progress || has_failed {
             tx.change_version(&current.version_key(), u64::from(count), scale);
             tx.invalidate_plans(&self.key);
             return tx.state.job(&self.key).cloned().expect("the job was changed a line above");

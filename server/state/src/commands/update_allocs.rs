@@ -4,14 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use orch_model::allocation::{AllocUpdate, ClientStatus, StopReason, TaskState};
+use orch_model::deployment::DeploymentStatus;
 use orch_model::evaluation::Trigger;
-use orch_model::job::JobType;
+use orch_model::job::{JobType, UpdateStrategy};
 use orch_model::{Allocation, JobKey, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::Reply;
 use super::alloc_health::set_health;
-use crate::rules::RULES_WITH_FLEETS;
+use crate::rules::{RULES_WITH_FLEETS, RULES_WITH_SERVING_VERSIONS};
 use crate::tx::Tx;
 
 /// Update allocations with the reports of their clients.
@@ -78,10 +79,12 @@ fn apply_update(tx: &mut Tx<'_>, node: &NodeId, update: &AllocUpdate) -> Option<
         ended_for_newer(tx, &old, &alloc)
             || ended_before_dependencies(tx, &old, &alloc)
             || ended_while_away(tx, &old, &alloc)
+            || ended_as_stand_in(tx, &old, &alloc)
     };
     let trigger = eval_trigger(&old, &alloc).or_else(|| was_awaited().then_some(Trigger::AllocStop));
     let trigger = trigger.or_else(|| started_before_update(tx, &old, &alloc).then_some(Trigger::NodeUpdate));
     let trigger = trigger.or_else(|| failed_again(tx, &old, &alloc).then_some(Trigger::AllocFailure));
+    let trigger = trigger.or_else(|| frees_step(tx, &old, &alloc).then_some(Trigger::DeploymentWatcher));
     let key = alloc.job_key();
     // The rollout can take its next step, so the job's blocked evaluation may need other room than before.
     if begins_to_serve(&old, &alloc) && tx.state.job_row(&key).is_some_and(|row| row.active_deployment.is_some()) {
@@ -154,6 +157,33 @@ fn started_before_update(tx: &Tx<'_>, old: &Allocation, new: &Allocation) -> boo
     };
     row.summary.get(new.group_name()).is_some_and(|counts| counts.starting == u32::from(has_started))
         && tx.state.allocs_of_job(&key).any(is_outdated)
+}
+
+/// Whether an allocation has become ready while outdated ones wait: an unready allocation takes up a step of their update.
+fn frees_step(tx: &Tx<'_>, old: &Allocation, new: &Allocation) -> bool {
+    if tx.rules < RULES_WITH_SERVING_VERSIONS || new.desired.is_stop() || old.is_serving() || !new.is_serving() {
+        return false;
+    }
+    // The leader's watcher reacts to a first verdict on its health.
+    if old.is_healthy() != new.is_healthy() || !new.update_strategy().is_some_and(UpdateStrategy::is_rolling) {
+        return false;
+    }
+    let key = new.job_key();
+    if let Some(deployment) = tx.state.active_deployment(&key) {
+        return deployment.status == DeploymentStatus::Running;
+    }
+    let Some(job) = tx.state.job(&key) else { return false };
+    let is_waiting = |other: &Arc<Allocation>| other.job.version != job.version && !other.desired.is_stop();
+    tx.state.failed_deployment(job).is_none() && tx.state.allocs_of_job(&key).any(is_waiting)
+}
+
+/// Whether an allocation has ended that ran in place of a failed version. The serving version replaces that now.
+fn ended_as_stand_in(tx: &Tx<'_>, old: &Allocation, new: &Allocation) -> bool {
+    if tx.rules < RULES_WITH_SERVING_VERSIONS || !old.may_stand_in() || !new.is_client_terminal() {
+        return false;
+    }
+    let Some(row) = tx.state.job_row(&new.job_key()) else { return false };
+    row.active_deployment.is_none() && tx.state.failed_deployment(&row.job).is_some()
 }
 
 /// Whether a node has run a failed allocation again without a link, and in vain. Its replacement is due at another time.

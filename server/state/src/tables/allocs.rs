@@ -126,6 +126,7 @@ impl Tx<'_> {
         fold_alloc(&mut self.digest, &alloc);
         let alloc = Arc::new(alloc);
         let key = alloc.job_key();
+        self.note_mounted_data(&key, &alloc);
         self.state.allocs.insert(alloc.id, Arc::clone(&alloc));
         self.state.allocs_by_job.entry(key.clone()).or_default().insert(alloc.id, Arc::clone(&alloc));
         let of_node = self.state.allocs_by_node.entry(alloc.node_id).or_default();

@@ -179,6 +179,9 @@ impl Tx<'_> {
             }
             false
         });
+        if status.is_terminal() {
+            self.serve_deployed_version(&id);
+        }
         if status == DeploymentStatus::Successful
             && !self.state.job_version(&old.job).is_some_and(|job| has_only_migrated(&old, job))
         {

@@ -8,6 +8,7 @@ use orch_model::job::{JobStatus, JobType, JobVersionTag, Task};
 use orch_model::plan::PlanResult;
 use orch_model::progress::JobProgress;
 use orch_model::scaling::ScalingEvents;
+use orch_model::serving::ServingVersions;
 use orch_model::volume::VolumeClaim;
 use orch_model::{Job, JobKey, JobVersionKey, StateIndex, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -131,6 +132,7 @@ impl Tx<'_> {
             None => self.new_row(&key, Arc::clone(&job)),
         };
         row.progress = progress;
+        Arc::make_mut(&mut row.serving).follow_version(&job);
         let mut summary = (*row.summary).clone();
         for group in &job.task_groups {
             summary.entry(group.name.clone()).or_default();
@@ -182,6 +184,7 @@ impl Tx<'_> {
             scaling_index: StateIndex::default(),
             last_launch: Timestamp::NONE,
             progress: Arc::default(),
+            serving: Arc::default(),
         }
     }
 
@@ -310,7 +313,8 @@ impl Tx<'_> {
         self.remove_old_versions(&version.job);
     }
 
-    /// Removes old versions, except for the newest stable one, to which a failed deployment may revert, and tagged ones.
+    /// Removes old versions, except for serving ones, tagged ones, and the newest stable one, to which a failed deployment
+    /// may revert.
     pub(crate) fn remove_old_versions(&mut self, key: &JobKey) {
         let versions: Vec<_> = self.versions_of(key).collect();
         if versions.len() <= TRACKED_VERSIONS {
@@ -322,8 +326,11 @@ impl Tx<'_> {
             |version: &JobVersionKey| self.state.versions.get(version).is_some_and(|job| job.version_tag.is_some());
         let mut untagged: Vec<_> = versions.into_iter().filter(|version| !is_tagged(version)).collect();
         untagged.truncate(untagged.len().saturating_sub(TRACKED_VERSIONS));
-        for version in untagged.into_iter().filter(|version| Some(version) != stable.as_ref()) {
-            self.remove_version(&version);
+        for version in untagged {
+            let is_serving = self.state.job_row(key).is_some_and(|row| row.serving.needs(version.version));
+            if !is_serving && Some(&version) != stable.as_ref() {
+                self.remove_version(&version);
+            }
         }
     }
 }
@@ -482,6 +489,8 @@ pub(crate) struct JobRecord {
     last_launch: Timestamp,
     #[serde(default, skip_serializing_if = "JobProgress::is_empty")]
     progress: JobProgress,
+    #[serde(default, skip_serializing_if = "ServingVersions::is_empty")]
+    serving: ServingVersions,
 }
 
 fn is_unset(time: &Timestamp) -> bool {
@@ -510,6 +519,7 @@ fn job_record(row: &JobRow) -> JobRecord {
         scaling_index,
         last_launch,
         progress,
+        serving,
     } = row;
     JobRecord {
         job: row.to_job(),
@@ -525,6 +535,7 @@ fn job_record(row: &JobRow) -> JobRecord {
         scaling_index: *scaling_index,
         last_launch: *last_launch,
         progress: (**progress).clone(),
+        serving: (**serving).clone(),
     }
 }
 
@@ -571,6 +582,7 @@ pub(crate) fn load(loader: &mut SnapshotLoader, record: JobRecord) {
         scaling_index: record.scaling_index,
         last_launch: record.last_launch,
         progress: Arc::new(record.progress),
+        serving: Arc::new(record.serving),
     };
     index_by_kind(&mut loader.state, &key, &row.job);
     loader.state.routes.put(&key, &row.job);

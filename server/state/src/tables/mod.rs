@@ -49,6 +49,7 @@ pub(crate) mod regions;
 mod retention;
 pub(crate) mod root_keys;
 pub(crate) mod services;
+mod serving;
 pub(crate) mod signing_keys;
 pub(crate) mod sources;
 pub(crate) mod variables;

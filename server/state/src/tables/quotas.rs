@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use orch_model::job::TaskGroup;
 use orch_model::quota::{Quota, QuotaUsage};
 use orch_model::variable::Variable;
 use orch_model::{Allocation, HostVolume, JobKey, Namespace};
@@ -43,6 +44,16 @@ impl State {
             Some(quota) => quota.exceeded_by(&self.quota_usage(&quota.name), &asked()),
             None => Vec::new(),
         }
+    }
+
+    /// Whether the quota of a namespace allows an allocation of `group`, once `leaving` is stopped.
+    pub(crate) fn quota_allows(&self, namespace: &Namespace, group: &TaskGroup, leaving: Option<&Allocation>) -> bool {
+        let Some(quota) = self.quota_of(namespace) else { return true };
+        let mut used = QuotaUsage::clone(&self.quota_usage(&quota.name));
+        if let Some(freed) = leaving.and_then(usage_of_alloc) {
+            used.subtract(&freed);
+        }
+        quota.exceeded_by(&used, &QuotaUsage::of(group)).is_empty()
     }
 
     /// The usage of a namespace, computed from its records.

@@ -113,6 +113,7 @@ pub(crate) fn placement(id: u128, node: u32) -> Placement {
         preempts: Vec::new(),
         canary: false,
         version_of: None,
+        serving_version: None,
         reschedules: Arc::default(),
         oversubscribed: false,
         previous: (id == 3).then(|| AllocId::from_uuid(uuid(2))),

@@ -126,6 +126,7 @@ fn placement() -> impl Strategy<Value = Placement> {
             preempts: previous.filter(|_| index % 7 == 0).into_iter().collect(),
             canary: index % 3 == 0,
             version_of: previous.filter(|_| index % 5 == 0),
+            serving_version: (index % 7 == 0).then_some(0),
             reschedules: Arc::default(),
             oversubscribed: index % 2 == 0,
             scores: Arc::default(),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use orch_model::allocation::StopReason;
 use orch_model::job::UpdateStrategy;
 use orch_model::plan::Stop;
+use orch_model::serving::InstanceId;
 use orch_model::{Allocation, NodeId};
 
 use super::canaries::percentage;
@@ -105,6 +106,10 @@ impl Strategy for PerNode<'_> {
         (self.nodes.row_of)(&alloc.node_id).unwrap_or(u32::MAX)
     }
 
+    fn id_of(&self, instance: u32) -> Option<InstanceId> {
+        self.nodes.ids.get(instance as usize).copied().map(InstanceId::Node)
+    }
+
     fn count(&self) -> Option<usize> {
         None
     }
@@ -167,12 +172,13 @@ impl Strategy for PerNode<'_> {
             if slot.is_none_or(|slot| slot.holder.is_none()) {
                 let previous = slot.and_then(|slot| slot.replaces);
                 let had_current = previous.is_some_and(|previous| previous.job.version == group.job.version);
-                decisions.placements.extend(match proven.filter(|_| !had_current) {
-                    Some(like) => {
+                decisions.placements.extend(match proven {
+                    Some(like) if !had_current => {
+                        let version = group.serving_version(instance).unwrap_or_else(|| PlacedVersion::like(like));
                         let previous = previous.or(slot.and_then(|slot| slot.left_data));
-                        Some(PlacementRequest { version: PlacedVersion::Like(like), previous, ..self.fresh(instance) })
+                        Some(PlacementRequest { version, previous, ..self.fresh(instance) })
                     }
-                    None => group.fill(instance, slot),
+                    Some(_) | None => group.fill(instance, slot),
                 });
             }
         }

@@ -1,12 +1,15 @@
 //! Jobs that run `count` instances of a group on the best nodes: `service` and `batch`.
 
+use std::cmp::Reverse;
+
 use orch_model::Allocation;
-use orch_model::allocation::StopReason;
-use orch_model::job::UpdateStrategy;
+use orch_model::allocation::{Readiness, StopReason};
+use orch_model::job::{TaskGroup, UpdateStrategy};
 use orch_model::plan::Stop;
+use orch_model::serving::InstanceId;
 
 use super::group::GroupReconciler;
-use super::slots::Slot;
+use super::slots::{Slot, SlotHolder};
 use super::strategy::Strategy;
 use super::{GroupDecisions, PlacementRequest, stop};
 
@@ -22,9 +25,18 @@ impl Replicated {
     }
 }
 
+/// Whether a lower count removes the highest numbers, ready or not, because a number stands for data or a role.
+fn keeps_lowest_numbers(group: &TaskGroup) -> bool {
+    group.has_data_by_instance() || (!group.is_autoscaled() && group.names_instances())
+}
+
 impl Strategy for Replicated {
     fn instance_of(&self, alloc: &Allocation) -> u32 {
         alloc.index
+    }
+
+    fn id_of(&self, instance: u32) -> Option<InstanceId> {
+        Some(InstanceId::Index(instance))
     }
 
     fn count(&self) -> Option<usize> {
@@ -43,17 +55,27 @@ impl Strategy for Replicated {
         PlacementRequest::new(instance)
     }
 
-    /// Stops the allocations beyond the count: migrating ones first, then failed ones, then the unready ones of an
-    /// autoscaled group, then those with the highest numbers.
+    /// Stops the allocations beyond the count: failed ones first, then unready ones, then migrating ones, then those with
+    /// the highest numbers.
     fn stop_surplus(&self, group: &GroupReconciler<'_, '_>, slots: &mut [Slot<'_>], stops: &mut Vec<Stop>) {
         let held = slots.iter().filter(|slot| slot.holder.is_some()).count();
         let surplus = held.saturating_sub(self.count);
         if surplus == 0 {
             return;
         }
-        let mut victims: Vec<_> =
-            slots.iter_mut().filter_map(|slot| Some((slot.holder.as_ref()?.stop_order(group.group)?, slot))).collect();
-        victims.sort_by(|(a, x), (b, y)| a.cmp(b).then(y.instance.cmp(&x.instance)));
+        let keeps_numbers = keeps_lowest_numbers(group.group);
+        let mut victims = Vec::new();
+        for slot in slots {
+            let (readiness, stays) = match slot.holder {
+                None | Some(SlotHolder::Finished(_)) => continue,
+                Some(SlotHolder::Failed(_)) => (Readiness::Ended, true),
+                Some(SlotHolder::Migrating(member)) => (member.alloc.readiness(), false),
+                Some(SlotHolder::Live(_) | SlotHolder::Disconnected(_)) if keeps_numbers => (Readiness::Ready, true),
+                Some(holder) => (holder.alloc().readiness(), true),
+            };
+            victims.push(((readiness, stays, Reverse(slot.instance)), slot));
+        }
+        victims.sort_by_key(|(order, _)| *order);
         for (_, slot) in victims.into_iter().take(surplus) {
             stops.extend(slot.vacate().map(|alloc| stop(group.input, alloc, StopReason::NotNeeded)));
         }

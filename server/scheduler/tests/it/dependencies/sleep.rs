@@ -43,7 +43,7 @@ impl World {
 
     fn is_halted(&self) -> bool {
         let row = self.state.job_row(&key("app")).unwrap();
-        self.state.latest_deployment(&key("app")).unwrap().halts(&row.job.task_groups[1], row.progress.gate("web"))
+        row.is_halted_by(self.state.latest_deployment(&key("app")).unwrap(), &row.job.task_groups[1])
     }
 }
 
@@ -101,14 +101,15 @@ fn the_old_version_wakes_after_a_failed_migration() {
 }
 
 #[test]
-fn a_failed_deployment_at_a_wake_halts_the_group_only_if_a_user_has_failed_it() {
-    for (failure, is_halted) in [(DeploymentFailure::UnhealthyAllocs, false), (DeploymentFailure::ByUser, true)] {
+fn after_a_failed_deployment_at_a_wake_the_group_grows_in_its_serving_version() {
+    for failure in [DeploymentFailure::UnhealthyAllocs, DeploymentFailure::ByUser] {
         let mut world = World::asleep();
         world.run(sleepy("a", "2"));
         assert_eq!(world.autoscale(1), ["web:2"]);
         world.report_health(&world.alive()[0], false);
         world.change_deployment(&key("app"), DeploymentChange::Fail(failure));
         assert_eq!(world.deployment("app").0, DeploymentStatus::Failed);
-        assert_eq!((world.is_halted(), world.autoscale(2).is_empty()), (is_halted, is_halted));
+        assert!(!world.is_halted());
+        assert_eq!(world.autoscale(2), ["web:1"]);
     }
 }

@@ -228,6 +228,7 @@ fn placement(id: u128, index: u32, node: u32) -> Placement {
         preempts: Vec::new(),
         canary: false,
         version_of: None,
+        serving_version: None,
         reschedules: Arc::default(),
         oversubscribed: false,
         scores: Arc::default(),

@@ -23,6 +23,27 @@ fn a_plan_is_committed_except_for_placements_that_do_not_fit() {
 }
 
 #[test]
+fn an_allocation_runs_on_if_another_plan_has_taken_the_room_of_its_replacement() {
+    let mut log = Log::with_nodes(2);
+    for (number, name) in [(1, "alpha"), (2, "beta")] {
+        log.register(testing::job(name, 1), number);
+        log.place(name, number, &[(number, 1)]);
+    }
+    let plans = [(1, "alpha"), (2, "beta")].map(|(number, name)| {
+        let mut replacement = Placement { previous: Some(alloc_id(number)), ..placement(10 + number, 0, 2) };
+        replacement.usage.cpu = Mhz(3000);
+        Plan {
+            placements: vec![replacement],
+            stops: vec![stop(number, StopReason::Migrating)],
+            ..log.plan(name, 10 + number)
+        }
+    });
+    let results = log.commit_all(plans.into());
+    assert_eq!(results.iter().map(refused).collect::<Vec<_>>(), [vec![], vec![(0, Misfit::Cpu)]]);
+    assert_eq!([1, 2].map(|id| log.alloc(id).desired), [DesiredStatus::Stop, DesiredStatus::Run]);
+}
+
+#[test]
 fn a_refused_placement_has_its_reason() {
     let mut log = Log::with_nodes(3);
     let mut few = testing::node(4).description();
