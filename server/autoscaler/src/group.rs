@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use orch_model::allocation::ClientStatus;
+use orch_model::allocation::{ServiceInstance, ServiceStatus};
 use orch_model::deployment::DeploymentStatus;
 use orch_model::job::TaskGroup;
 use orch_model::progress::Gate;
@@ -32,6 +33,8 @@ pub(crate) struct GroupStatus<'s> {
     /// Allocations that run, or whose node is cut off.
     pub(crate) allocs: Vec<&'s Allocation>,
     pub(crate) ready: u32,
+    /// Instances of the count that run and have been ready, but whose checks fail now.
+    pub(crate) failing: u32,
     /// Instances of the count that have no node. They have no load either.
     pub(crate) unplaced: u32,
     /// The `ready` instances that run beside the count: canaries, and instances that wait for their replacement in a
@@ -95,6 +98,8 @@ impl<'s> GroupStatus<'s> {
             unplaced: count_of(group).saturating_sub(placed),
             limit: limit.unwrap_or(u32::MAX),
             ready: u32::try_from(allocs.iter().filter(|alloc| alloc.is_ready()).count()).unwrap_or(u32::MAX),
+            failing: u32::try_from(allocs.iter().filter(|alloc| !is_extra(alloc) && fails_checks(alloc)).count())
+                .unwrap_or(u32::MAX),
             extra: u32::try_from(allocs.iter().filter(|alloc| is_extra(alloc) && alloc.is_ready()).count())
                 .unwrap_or(u32::MAX),
             allocs,
@@ -106,6 +111,12 @@ impl<'s> GroupStatus<'s> {
             foreign_event: events.iter().find(is_foreign).map(|event| event.time),
         }
     }
+}
+
+fn fails_checks(alloc: &Allocation) -> bool {
+    let is_critical =
+        |instance: ServiceInstance<'_>| instance.status() == ServiceStatus::Critical && instance.is_proven();
+    alloc.is_up() && !alloc.is_ready() && alloc.service_instances().any(is_critical)
 }
 
 fn start_time(state: &State, row: &JobRow, group: &TaskGroup) -> Option<Nanos> {

@@ -25,18 +25,21 @@ pub(crate) struct Reading {
     pub(crate) instances: u32,
     /// Placed instances that the value leaves out.
     pub(crate) missing: u32,
+    /// Those of the `missing` that carry the load too, although their checks fail.
+    pub(crate) failing: u32,
 }
 
 impl Reading {
     /// A value that describes the ready instances of a group.
     pub(crate) const fn of_ready(time: Timestamp, value: f64, group: &GroupStatus<'_>) -> Self {
-        Self::of(time, value, group.ready, group)
+        Self { failing: group.failing, ..Self::of(time, value, group.ready, group) }
     }
 
     /// A value that describes so many instances. Counting canaries would add their number to the count at each evaluation.
     const fn of(time: Timestamp, value: f64, measured: u32, group: &GroupStatus<'_>) -> Self {
         let instances = measured.saturating_sub(group.extra);
-        Self { time, value, instances, missing: group.count.saturating_sub(group.unplaced).saturating_sub(instances) }
+        let missing = group.count.saturating_sub(group.unplaced).saturating_sub(instances);
+        Self { time, value, instances, missing, failing: 0 }
     }
 }
 
@@ -97,7 +100,13 @@ impl Sample<'_> {
             // The total includes all requests, however many instances are ready.
             Query::Traffic { metric, per_instance: true } => {
                 let instances = group.ready.saturating_sub(group.extra).max(1);
-                Reading { time: now, value: self.totals.of(metric) / f64::from(instances), instances, missing: 0 }
+                Reading {
+                    time: now,
+                    value: self.totals.of(metric) / f64::from(instances),
+                    instances,
+                    missing: 0,
+                    failing: 0,
+                }
             }
         };
         let cut_off = group.allocs.iter().filter(|alloc| alloc.client_status == ClientStatus::Unknown).count();

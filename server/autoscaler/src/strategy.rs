@@ -25,14 +25,18 @@ pub(crate) fn recommend(strategy: Strategy, readings: &[Reading], count: u32, de
     }
 }
 
-/// Instances without a reading count as idle for an increase, and as fully used for a decrease.
+/// Instances without a reading count as idle for an increase, unless their checks fail, and as fully used for a decrease.
 fn for_target(reading: &Reading, target: f64, tolerance: f64, count: u32) -> u32 {
     let factor = if target == 0.0 { reading.value } else { reading.value / target };
     if count == 0 {
         return round_up(factor);
     }
-    let measured = factor * f64::from(reading.instances.max(1));
-    let needed = if factor > 1.0 { measured } else { measured + f64::from(reading.missing) };
+    let needed = if factor > 1.0 {
+        // Overload is a common cause of failing checks.
+        factor * f64::from((reading.instances + reading.failing).max(1))
+    } else {
+        factor * f64::from(reading.instances.max(1)) + f64::from(reading.missing)
+    };
     let is_within = |ratio: f64| (ratio - 1.0).abs() <= tolerance;
     if is_within(needed / f64::from(count)) {
         count

@@ -35,6 +35,7 @@ impl Bench {
                 limit: u32::MAX,
                 allocs,
                 ready: count,
+                failing: 0,
                 unplaced: 0,
                 extra: 0,
                 start_time: None,
@@ -419,5 +420,16 @@ fn instances_without_a_node_do_not_hold_up_a_decrease_but_unready_ones_do() {
         bench.group.ready = 1;
         bench.group.unplaced = unplaced;
         assert_eq!(bench.answer(600, &[Ok(vec![1.0])]), expected);
+    }
+}
+
+#[test]
+fn an_overloaded_group_grows_although_its_checks_fail_but_a_starting_one_waits() {
+    for (failing, expected) in [(3, 7), (0, 3)] {
+        let mut bench =
+            Bench::new(1, 9, 3, json!({"check": {"load": external("target-value", json!({"target": 100}))}}));
+        bench.group.ready = 0;
+        bench.group.failing = failing;
+        assert_eq!(bench.answer(600, &[Ok(vec![300.0])]), expected);
     }
 }
