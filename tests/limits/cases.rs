@@ -188,7 +188,17 @@ pub(crate) const TABLE: &[Row] = table! {
             })
             .on(Setup::Node),
         ],
-        "Selectors and jobs of a [simulation](simulate.md); nodes that it adds": "100; 10,000" => [
+        "Selectors and jobs of a [simulation](simulate.md); nodes that it adds; allocations that it adds, also those of system jobs on added nodes": "100; 10,000; 250,000" => [
+            exact("allocations of a simulation", 250_000, "the limit is 250000", |target, n| {
+                let task = json!({ "Name": "t", "Driver": "raw_exec", "Config": { "command": "true" } });
+                let job = |first: usize| {
+                    let group = json!({ "Name": "g", "Count": (n - first).min(50_000), "Tasks": [task] });
+                    json!({ "ID": format!("from-{first}"), "TaskGroups": [group] })
+                };
+                let jobs: Vec<_> = (0..n).step_by(50_000).take(100).map(job).collect();
+                target.put("/v1/orch/simulate", &json!({ "Jobs": jobs }))
+            })
+            .on(Setup::Node),
             exact("selectors of a simulation", 100, "the limit is 100", |target, n| {
                 target.put("/v1/orch/simulate", &json!({ "Lose": vec!["pool=default"; n] }))
             })

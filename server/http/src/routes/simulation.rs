@@ -20,6 +20,7 @@ use crate::route::{Access, Capability, Level, Route};
 /// The most selectors and jobs of one request, together.
 const MAX_CHANGES: usize = 100;
 const MAX_ADDED_NODES: u64 = 10_000;
+const MAX_ALLOCATIONS: u64 = 250_000;
 /// Names of nodes that are listed for a group.
 const MAX_NAMES: usize = 20;
 
@@ -44,6 +45,7 @@ async fn simulate(mut call: Call) -> Result<Response, Error> {
     }
     let before = control.view(Consistency::Linearizable).await?.state;
     admitted.iter_mut().for_each(|job| job.pin_variables(|namespace, path| before.items_index(namespace, path)));
+    check_allocations(&before, &admitted, request.add.iter().map(|added| added.count).sum())?;
     let lost = select_all(&before, &request.lose)?;
     let drained = &select_all(&before, &request.drain)? - &lost;
     let added = request.add.iter().map(|added| model_of(&before, added)).collect::<Result<_, _>>()?;
@@ -65,6 +67,25 @@ async fn simulate(mut call: Call) -> Result<Response, Error> {
         after: load(&outcome.state),
         index: before.last_index().0,
     })
+}
+
+/// Limits the allocations of `jobs`, and those that system jobs get on `added` nodes.
+fn check_allocations(state: &State, jobs: &[Job], added: u64) -> Result<(), Error> {
+    let instances = |job: &Job| job.task_groups.iter().map(|group| group.count.unsigned_abs()).sum::<u64>();
+    let nodes = state.nodes().count() as u64 + added;
+    let mut total = 0;
+    for job in jobs {
+        total += instances(job) * if job.runs_on_every_node() { nodes } else { 1 };
+    }
+    for row in state.jobs().filter(|row| row.job.runs_on_every_node() && !row.job.stop) {
+        total += instances(&row.job) * added;
+    }
+    if total > MAX_ALLOCATIONS {
+        return Err(Error::invalid(format!(
+            "the simulation may add {total} allocations; the limit is {MAX_ALLOCATIONS}"
+        )));
+    }
+    Ok(())
 }
 
 fn check_size(request: &SimulationRequest) -> Result<(), Error> {
