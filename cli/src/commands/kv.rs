@@ -16,6 +16,7 @@ use serde::Deserialize;
 use super::spec_file;
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
+use crate::output::printable;
 use crate::terminal;
 
 #[derive(Debug, Subcommand)]
@@ -66,7 +67,7 @@ pub(crate) async fn run(context: &Context, command: KvCommand) -> CommandResult 
             for (key, variable) in args.find(context).await? {
                 let value = variable.items.get(kv::VALUE).cloned().unwrap_or_default();
                 if args.recurse {
-                    terminal::line(format!("{key}:{value}"));
+                    terminal::line(format!("{}:{value}", printable(key)));
                 } else {
                     terminal::raw(value + "\n");
                 }
@@ -76,7 +77,7 @@ pub(crate) async fn run(context: &Context, command: KvCommand) -> CommandResult 
             for (key, variable) in args.find(context).await? {
                 let conflict = context.client.delete_variable(&variable.path, Some(variable.modify_index)).await?;
                 ensure!(conflict.is_none(), "key {key:?} is locked, or has just changed");
-                terminal::line(format!("Deleted {key}"));
+                terminal::line(format!("Deleted {}", printable(key)));
             }
         }
     }

@@ -12,7 +12,7 @@ pub(crate) struct Table {
 impl Table {
     /// An empty table with these column titles.
     pub(crate) fn new<S: AsRef<str>>(heading: impl IntoIterator<Item = S>) -> Self {
-        Self { rows: vec![heading.into_iter().map(|cell| cell.as_ref().to_owned()).collect()] }
+        Self { rows: vec![heading.into_iter().map(|cell| printable(cell.as_ref().to_owned())).collect()] }
     }
 
     /// Adds a row. Empty cells are shown as `<none>`.
