@@ -275,6 +275,8 @@ pub struct HostVolumeRequest {
     pub constraints: Vec<Constraint>,
     /// Whether a drain of its node moves it to another.
     pub migrate: bool,
+    /// Whether a new volume is withheld from jobs until an import has filled it.
+    pub awaits_import: bool,
 }
 
 /// A volume as its client knows it.
@@ -294,6 +296,8 @@ pub struct HostVolumeInfo {
     pub path: String,
     /// Size in bytes; 0 if it is not limited.
     pub capacity_bytes: u64,
+    /// Whether it is withheld from jobs until an import has filled it.
+    pub awaits_import: bool,
 }
 
 impl HostVolume {
@@ -375,6 +379,7 @@ impl HostVolumeRequest {
             capabilities: volume.capabilities.iter().map(HostVolumeCapability::new).collect(),
             constraints: volume.constraints.clone(),
             migrate: volume.mobility.migrate,
+            awaits_import: false,
         }
     }
 }
@@ -402,8 +407,18 @@ impl HostVolumeStub {
 impl TaskGroupHostVolumeClaim {
     /// Converts a claim.
     pub fn new(claim: &VolumeClaim) -> Self {
-        let VolumeClaim { id, job, group, index: _, alloc_id, volume_id, volume_name, create_index, modify_index } =
-            claim;
+        let VolumeClaim {
+            id,
+            job,
+            group,
+            index: _,
+            alloc_id,
+            volume_id,
+            volume_name,
+            configured_on: _,
+            create_index,
+            modify_index,
+        } = claim;
         Self {
             id: id.to_string(),
             namespace: job.namespace.to_string(),

@@ -130,6 +130,8 @@ pub(crate) struct StoredVolume {
     pub(crate) order: Option<orch_volumes::plugins::VolumeOrder>,
     /// Whether an import has begun and not ended, so that it may have only a part of its files.
     pub(crate) is_partial: bool,
+    /// Whether it was created for an import, and none has succeeded yet.
+    pub(crate) awaits_import: bool,
     /// ID of the move that has brought it here; 0 if it was created here.
     pub(crate) move_id: StateIndex,
     /// The servers' last request, for a report or a restore from the trash. Older agents stored none.

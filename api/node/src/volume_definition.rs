@@ -19,6 +19,8 @@ pub struct PutHostVolume {
     pub exists: bool,
     /// Whether the node takes the data from the entry of its trash that has the volume's ID.
     pub is_from_trash: bool,
+    /// Whether a new volume stays pending until an import has filled it.
+    pub awaits_import: bool,
 }
 
 /// How a volume comes into being.
@@ -69,7 +71,7 @@ pub fn validate(requested: HostVolumeShape, origin: VolumeOrigin) -> Result<PutH
     };
     let errors = validate_host_volume(&volume, is_registered);
     if errors.is_empty() {
-        return Ok(PutHostVolume { volume, node, exists: id.is_some(), is_from_trash: false });
+        return Ok(PutHostVolume { volume, node, exists: id.is_some(), is_from_trash: false, awaits_import: false });
     }
     let messages: Vec<_> = errors.iter().map(ToString::to_string).collect();
     Err(Error::invalid(format!("volume validation failed: {}", messages.join("; "))))

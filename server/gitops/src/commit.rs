@@ -246,8 +246,7 @@ pub(crate) fn has_volume(state: &State, job: &Job, name: &str) -> bool {
             && volume.namespace == job.namespace
             && volume.state != orch_model::volume::VolumeState::Pending
     };
-    nodes.any(|node| node.described.host_volumes.get(name).is_some_and(|volume| volume.id.is_none()))
-        || state.host_volumes().any(is_created)
+    nodes.any(|node| node.described.configured_volume(name).is_some()) || state.host_volumes().any(is_created)
 }
 
 fn limited(mut warnings: Vec<String>) -> Vec<String> {

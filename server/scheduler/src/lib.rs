@@ -27,6 +27,7 @@ pub mod schedule;
 pub mod simulation;
 pub mod volume_moves;
 pub mod volume_node;
+mod volume_users;
 pub mod what_if;
 
 mod drain_preview;

@@ -314,9 +314,9 @@ impl<'a> Cluster<'a> {
 
     /// Whether a node has a host volume that allows the requested access, also beside the allocations in `theirs`.
     fn has_volume(&self, node: &Node, ask: &VolumeAsk, theirs: &[&ResourceHolder]) -> bool {
-        let configured = node.described.host_volumes.get(&ask.source).filter(|volume| volume.id.is_none());
+        let configured = node.described.configured_volume(&ask.source);
         if let Some(configured) = configured {
-            return ask.read_only >= configured.read_only && ask.claimed.is_none();
+            return ask.read_only >= configured.read_only && ask.accepts_configured(node.id);
         }
         let mut dynamic = self.state.host_volumes_of_node(&node.id);
         let is_there = dynamic.any(|volume| volume.name == ask.source && volume.allows(ask));

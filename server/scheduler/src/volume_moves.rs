@@ -9,11 +9,14 @@ use orch_model::node::{NodeDescription, NodeVolume};
 use orch_model::seed::Seed;
 use orch_model::volume::VolumeAsk;
 use orch_model::{Allocation, HostVolume, Node, NodeId};
-use orch_state::commands::{ApplyPlans, DescribeNode, MoveStep, MoveVolumes, UpdateAllocs, volume_obstacle};
+use orch_state::commands::{
+    ApplyPlans, DescribeNode, MoveStep, MoveVolumes, UpdateAllocs, must_finish, volume_obstacle,
+};
 use orch_state::{Command, Reply, State};
 
 use crate::memo::Memo;
 use crate::volume_node::{VolumeRequirements, rejection_of};
+use crate::volume_users::idle_users;
 use crate::what_if::{commit, evaluate};
 
 /// Maximum number of nodes that a refusal names.
@@ -27,13 +30,16 @@ pub struct PlannedMove {
     pub state: State,
 }
 
-/// A volume, followed by the volumes that have to move with it because an allocation uses them together.
+/// A volume, followed by the volumes that have to move with it because a group uses them together, running or not.
 pub fn companions(state: &State, volume: &Arc<HostVolume>) -> Vec<Arc<HostVolume>> {
     let mut all = vec![Arc::clone(volume)];
     loop {
         let users = users(state, &all);
-        let mut used = users.iter().flat_map(|user| state.volumes_of_alloc(user));
-        match used.find(|other| all.iter().all(|known| known.id != other.id)) {
+        let idle = idle_users(state, &all);
+        let used = users.iter().flat_map(|user| state.volumes_of_alloc(user));
+        let named =
+            state.host_volumes_of_node(&volume.node_id).filter(|other| idle.iter().any(|user| user.needs(other)));
+        match used.chain(named).find(|other| all.iter().all(|known| known.id != other.id)) {
             Some(other) => all.push(Arc::clone(other)),
             None => return all,
         }
@@ -168,6 +174,14 @@ fn try_node(
         }
         commit(&mut copy, Command::ApplyPlans(ApplyPlans { plans: vec![decision.plan] }));
     }
+    for idle in idle_users(state, volumes) {
+        if idle.prospect(&copy) < idle.prospect(state) {
+            let job = idle.job.id.as_str();
+            return Err(format!(
+                "job {job:?} would have no room there at its next start, or its constraints exclude it"
+            ));
+        }
+    }
     Ok(copy)
 }
 
@@ -184,7 +198,10 @@ fn relocate(state: &mut State, volumes: &[Arc<HostVolume>], node: &Node, seed: &
         let tasks = Arc::clone(&user.tasks);
         (user.node_id, AllocUpdate { id, client_status: ClientStatus::Complete, tasks, health: None, services: None })
     };
-    let updates = state.users_of_volumes(volumes).into_iter().map(end).collect();
+    let users = state.users_of_volumes(volumes);
+    // The move waits for these.
+    let awaited = users.iter().filter(|user| must_finish(user)).cloned().map(end).collect();
+    let updates = users.into_iter().map(end).collect();
     let mut description = NodeDescription::clone(&node.described);
     let listed = |volume: &Arc<HostVolume>| {
         (volume.name.clone(), NodeVolume { path: String::new(), read_only: false, id: Some(volume.id) })
@@ -192,6 +209,7 @@ fn relocate(state: &mut State, volumes: &[Arc<HostVolume>], node: &Node, seed: &
     description.host_volumes.extend(volumes.iter().map(listed));
     let advance = |step| Command::MoveVolumes(MoveVolumes::Advance { id, step });
     for command in [
+        Command::UpdateAllocs(UpdateAllocs { updates: awaited, seed: seed.next_u64() }),
         advance(MoveStep::Stop { seed: seed.next_u64() }),
         Command::UpdateAllocs(UpdateAllocs { updates, seed: seed.next_u64() }),
         Command::DescribeNode(DescribeNode {

@@ -37,13 +37,15 @@ impl VolumeManagement for ServerControlPlane {
         let state = self.node.store().snapshot();
         let route = if request.is_from_trash { "/restore" } else { "" };
         let wanted_path = request.volume.host_path.clone();
+        let awaits_import = request.awaits_import;
         let volume = resolve(&state, request)?;
         let is_new = state.host_volume(&volume.id).is_none();
         drop(state);
         if is_new {
             self.store_volume(volume.clone()).await?;
         }
-        let info = match self.create_on_node(&volume, route).await {
+        let definition = HostVolumeRequest { awaits_import, ..HostVolumeRequest::new(&volume) };
+        let info = match self.create_on_node(volume.node_id, &definition, route).await {
             Ok(info) => info,
             Err(error) => {
                 if is_new && !matches!(error.kind(), Kind::Unavailable) {
@@ -58,7 +60,8 @@ impl VolumeManagement for ServerControlPlane {
             return Err(Error::new(Kind::Conflict, message));
         }
         let capacity = if info.capacity_bytes > 0 { info.capacity_bytes } else { volume.capacity };
-        let created = HostVolume { host_path: info.path, capacity, state: VolumeState::Ready, ..volume };
+        let state = if info.awaits_import { VolumeState::Pending } else { VolumeState::Ready };
+        let created = HostVolume { host_path: info.path, capacity, state, ..volume };
         let index = match self.store_volume(created.clone()).await {
             Ok(index) => index,
             Err(error) => {
@@ -136,20 +139,30 @@ impl ServerControlPlane {
         self.propose(Command::DeleteHostVolume(command)).await.map(|committed| committed.index)
     }
 
-    async fn create_on_node(&self, volume: &HostVolume, route: &str) -> HttpResult<HostVolumeInfo> {
-        let target = format!("{route}?node_id={}", volume.node_id);
-        let response = self.request_node(volume.node_id, Method::PUT, volume, &target).await?;
+    async fn create_on_node(
+        &self,
+        node: NodeId,
+        volume: &HostVolumeRequest,
+        route: &str,
+    ) -> HttpResult<HostVolumeInfo> {
+        let response = self.request_node(node, Method::PUT, volume, &format!("{route}?node_id={node}")).await?;
         serde_json::from_slice(&response).map_err(|error| Error::internal(error.to_string()))
     }
 
     async fn delete_on_node(&self, node: NodeId, volume: &HostVolume, disposal: Disposal) -> HttpResult<Bytes> {
         let now = if disposal == Disposal::Erase { "&now=true" } else { "" };
-        self.request_node(node, Method::DELETE, volume, &format!("?node_id={node}{now}")).await
+        self.request_node(node, Method::DELETE, &HostVolumeRequest::new(volume), &format!("?node_id={node}{now}")).await
     }
 
     /// Sends the definition of a volume to a node, and returns the response body. `target` follows the volume's path.
-    async fn request_node(&self, node: NodeId, method: Method, volume: &HostVolume, target: &str) -> HttpResult<Bytes> {
-        let definition = serde_json::to_vec(&HostVolumeRequest::new(volume));
+    async fn request_node(
+        &self,
+        node: NodeId,
+        method: Method,
+        volume: &HostVolumeRequest,
+        target: &str,
+    ) -> HttpResult<Bytes> {
+        let definition = serde_json::to_vec(volume);
         let body = Body::from(definition.map_err(|error| Error::internal(error.to_string()))?);
         let request = calls::request(method, &format!("/v1/client/host-volume/{}{target}", volume.id), body)?;
         let response = async {
@@ -168,7 +181,7 @@ impl ServerControlPlane {
 /// The volume that a request describes. For a new one, a node is chosen; for an existing one, fixed properties are
 /// kept.
 fn resolve(state: &State, request: PutHostVolume) -> HttpResult<HostVolume> {
-    let PutHostVolume { volume, node, exists, is_from_trash } = request;
+    let PutHostVolume { volume, node, exists, is_from_trash, awaits_import: _ } = request;
     if let Some(old) = state.host_volume(&volume.id) {
         if old.mobility.moving.is_some() {
             return Err(Error::new(Kind::Conflict, format!("volume {} is moving: update it afterwards", old.name)));

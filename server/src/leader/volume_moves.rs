@@ -16,7 +16,7 @@ use orch_node_api::calls::NodeTransport;
 use orch_node_api::calls::volume::VolumeOnNode;
 use orch_node_api::local::CopyRound;
 use orch_scheduler::DrainStep;
-use orch_state::commands::{MoveStep, MoveVolumes};
+use orch_state::commands::{MoveStep, MoveVolumes, must_finish};
 use orch_state::{Command, Scope, State, Table};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -127,7 +127,9 @@ impl Mover {
             }
             let may_stop = |state: &State| {
                 let now = wall_clock().max(state.now());
-                (!moving.is_of_drain || DrainStep::releases(state, &state.users_of_volumes(volumes), now)).then_some(())
+                let users = state.users_of_volumes(volumes);
+                let is_released = !moving.is_of_drain || DrainStep::releases(state, &users, now);
+                (is_released && !users.iter().any(|user| must_finish(user))).then_some(())
             };
             if may_stop(&self.context.store.snapshot()).is_some() {
                 return stop().await;

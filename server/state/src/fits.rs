@@ -209,10 +209,10 @@ pub fn fits_volumes<'v>(
 
 /// Checks that the node has a volume that allows this use, regardless of other users. Returns it if it is dynamic.
 pub fn has_volume<'r>(row: &'r NodeRow, ask: &VolumeAsk) -> Result<Option<&'r HostVolume>, Misfit> {
-    let configured = row.node.as_ref().and_then(|node| node.described.host_volumes.get(&ask.source));
-    if let Some(configured) = configured.filter(|volume| volume.id.is_none()) {
-        // A claim names a dynamic volume. A configured volume of the same name has other data.
-        let is_allowed = (ask.read_only || !configured.read_only) && ask.claimed.is_none();
+    if let Some(node) = &row.node
+        && let Some(configured) = node.described.configured_volume(&ask.source)
+    {
+        let is_allowed = (ask.read_only || !configured.read_only) && ask.accepts_configured(node.id);
         return if is_allowed { Ok(None) } else { Err(Misfit::Volume) };
     }
     let dynamic = row.dynamic_volume(&ask.source).filter(|volume| volume.allows(ask));

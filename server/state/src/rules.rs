@@ -125,5 +125,8 @@ pub const RULES_WITH_CONDITIONS: u16 = 11;
 /// Groups have serving versions, a rollout follows present readiness, and scaling does not retry a failed deployment.
 pub const RULES_WITH_SERVING_VERSIONS: u16 = 11;
 
+/// A move waits for batch work that must not run twice. Claims bind to configured volumes too, and follow a renamed group.
+pub const RULES_WITH_VOLUME_USERS: u16 = 11;
+
 /// An allocation stops for its replacement only if that placement is accepted.
 pub(crate) const RULES_WITH_CONDITIONAL_STOPS: u16 = 11;

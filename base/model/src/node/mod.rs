@@ -188,6 +188,11 @@ pub const DEFAULT_MAX_KILL_TIMEOUT: Nanos = Nanos::from_secs(30);
 pub const MAX_KILL_TIMEOUT_ATTRIBUTE: &str = "orch.max_kill_timeout";
 
 impl NodeDescription {
+    /// The host volume with this name, if it is in the agent's configuration.
+    pub fn configured_volume(&self, name: &str) -> Option<&NodeVolume> {
+        self.host_volumes.get(name).filter(|volume| volume.id.is_none())
+    }
+
     /// The longest `kill_timeout` that its tasks get.
     pub fn max_kill_timeout(&self) -> Nanos {
         let stated = self.attributes.get(MAX_KILL_TIMEOUT_ATTRIBUTE).and_then(|text| text.parse().ok());

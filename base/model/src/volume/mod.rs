@@ -9,8 +9,10 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::hash::Fnv;
 use crate::ids::{AllocId, HostVolumeId, JobKey, Namespace, NodeId, StateIndex, VolumeClaimId};
 use crate::job::{Constraint, TaskGroup, VolumeRequest};
+use crate::seed::Seed;
 use crate::time::Timestamp;
 
 mod mobility;
@@ -240,6 +242,11 @@ pub struct VolumeAsk {
 }
 
 impl VolumeAsk {
+    /// Whether its claim, if it has one, is on the volume in the configuration of `node`.
+    pub fn accepts_configured(&self, node: NodeId) -> bool {
+        self.claimed.is_none_or(|claimed| claimed == HostVolumeId::of_configured(node, &self.source))
+    }
+
     /// Whether the allocation needs exclusive write access.
     pub fn is_single_writer(&self) -> bool {
         self.capability.access == AccessMode::SingleNodeSingleWriter && !self.read_only
@@ -288,6 +295,15 @@ impl TaskGroup {
     }
 }
 
+impl HostVolumeId {
+    /// Stands for a volume of a node's configuration, which has no ID.
+    pub fn of_configured(node: NodeId, name: &str) -> Self {
+        let mut hash = Fnv::new();
+        hash.text(name);
+        Self::from_uuid(Seed::of(node.as_uuid(), hash.value()).uuid())
+    }
+}
+
 /// The claim of a group instance on a volume. Replacements of its allocation must use the same volume.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeClaim {
@@ -298,8 +314,12 @@ pub struct VolumeClaim {
     pub index: u32,
     /// The allocation that uses the volume, or used it last.
     pub alloc_id: AllocId,
+    /// For a volume of an agent's configuration, it is [derived](HostVolumeId::of_configured).
     pub volume_id: HostVolumeId,
     pub volume_name: String,
+    /// The node, if the volume is in its configuration. Since rules 11.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub configured_on: Option<NodeId>,
     /// Index of the creation.
     #[serde(default)]
     pub create_index: StateIndex,

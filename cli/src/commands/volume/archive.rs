@@ -67,24 +67,33 @@ pub(super) async fn export(context: &Context, args: VolumeExportArgs) -> Command
 
 pub(super) async fn import(context: &Context, VolumeImportArgs { volume, source }: VolumeImportArgs) -> CommandResult {
     let (context, found) = lookup::host(context, &volume).await?;
-    let archive = if let Some(object) = Object::at(&source)? {
-        object.read().await?
-    } else if source == Path::new("-") {
-        ReaderStream::with_capacity(tokio::io::stdin(), CHUNK_BYTES).boxed()
-    } else {
-        ensure!(
-            !source.is_dir(),
-            "{} is a directory: use `tar -C DIRECTORY -c . | orch volume import VOLUME -`",
-            source.display()
-        );
-        let file = tokio::fs::File::open(&source).await.with_context(|| format!("cannot read {}", source.display()))?;
-        ReaderStream::with_capacity(file, CHUNK_BYTES).boxed()
-    };
-    let done = context.client.import_host_volume(&found.id, archive).await?;
+    fill(&context, &found.id, &found.name, open(&source).await?).await?;
+    Ok(SUCCESS)
+}
+
+/// Opens a file, standard input, or an object in S3.
+pub(super) async fn open(source: &Path) -> anyhow::Result<Archive<io::Error>> {
+    if let Some(object) = Object::at(source)? {
+        return object.read().await;
+    }
+    if source == Path::new("-") {
+        return Ok(ReaderStream::with_capacity(tokio::io::stdin(), CHUNK_BYTES).boxed());
+    }
+    let path = source.display();
+    ensure!(
+        !source.is_dir(),
+        "{path} is a directory: pipe `tar -C DIRECTORY -c .` into the command, with - as the archive"
+    );
+    let file = tokio::fs::File::open(source).await.with_context(|| format!("cannot read {path}"))?;
+    Ok(ReaderStream::with_capacity(file, CHUNK_BYTES).boxed())
+}
+
+pub(super) async fn fill(context: &Context, id: &str, name: &str, archive: Archive<io::Error>) -> anyhow::Result<()> {
+    let done = context.client.import_host_volume(id, archive).await?;
     done.warnings.iter().for_each(|warning| terminal::err(format!("Warning: {warning}")));
     let files = if done.files == 1 { "1 file".to_owned() } else { format!("{} files", done.files) };
-    terminal::line(format!("Imported {files} ({}) into volume {}", size(done.bytes), found.name));
-    Ok(SUCCESS)
+    terminal::line(format!("Imported {files} ({}) into volume {name}", size(done.bytes)));
+    Ok(())
 }
 
 /// An older file is replaced only by a complete archive.

@@ -27,7 +27,7 @@ use crate::exit::CommandResult;
 #[command(defer = true, disable_help_subcommand = true)]
 pub(crate) enum VolumeCommand {
     /// Create a volume, or update and expand one
-    Create(write::VolumeWriteArgs),
+    Create(write::VolumeCreateArgs),
     /// Register an existing directory of a node, or an existing volume of a CSI plugin
     Register(write::VolumeWriteArgs),
     /// List volumes, or show one

@@ -1,15 +1,24 @@
 //! `orch volume create` and `orch volume register`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
+use orch_api::client::QueryOptions;
 use orch_api::volume::HostVolumeWriteResponse;
+use orch_model::volume::VolumeState;
 
+use super::archive;
 use super::spec::{self, VolumeSpec};
 use crate::commands::spec_file;
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::terminal;
+
+const PENDING: &str = VolumeState::Pending.as_str();
+
+/// Time for a node to report a volume that has just been filled.
+const REPORT_TIME: Duration = Duration::from_secs(60);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct VolumeWriteArgs {
@@ -20,8 +29,20 @@ pub(crate) struct VolumeWriteArgs {
     id: Option<String>,
 }
 
-pub(super) async fn create(context: &Context, args: VolumeWriteArgs) -> CommandResult {
-    match read_volume(context, &args)? {
+#[derive(Debug, clap::Args)]
+pub(crate) struct VolumeCreateArgs {
+    #[command(flatten)]
+    spec: VolumeWriteArgs,
+    /// Fill the new host volume before any job can use it: from a file, - for standard input, or s3://BUCKET/KEY
+    #[arg(long, value_name = "ARCHIVE", conflicts_with = "id")]
+    from: Option<PathBuf>,
+}
+
+pub(super) async fn create(context: &Context, VolumeCreateArgs { spec, from }: VolumeCreateArgs) -> CommandResult {
+    if let Some(source) = from {
+        return create_filled(context, &spec, &source).await;
+    }
+    match read_volume(context, &spec)? {
         (context, VolumeSpec::Host(volume)) => {
             print_result(context.client.create_host_volume(*volume).await?, "Created")
         }
@@ -35,6 +56,40 @@ pub(super) async fn create(context: &Context, args: VolumeWriteArgs) -> CommandR
             }
             Ok(SUCCESS)
         }
+    }
+}
+
+/// Creates a host volume with the files of an archive. After a failure, the volume is removed again.
+async fn create_filled(context: &Context, spec: &VolumeWriteArgs, source: &Path) -> CommandResult {
+    let stdin = Path::new("-");
+    ensure!(spec.path != stdin || source != stdin, "the specification and the archive cannot both be standard input");
+    let (context, VolumeSpec::Host(volume)) = read_volume(context, spec)? else {
+        bail!("-from fills host volumes: a CSI volume begins with `snapshot_id` or `clone_id`");
+    };
+    let files = archive::open(source).await?;
+    let response = context.client.create_host_volume_for_import(*volume).await?;
+    let created = response.volume.as_ref().context("the response contains no volume")?;
+    let filled = async {
+        ensure!(created.state == PENDING, "an agent is too old for -from: upgrade the servers and the volume's node");
+        archive::fill(&context, &created.id, &created.name, files).await
+    };
+    if let Err(error) = filled.await {
+        let outcome = match context.client.erase_host_volume(&created.id, false).await {
+            Ok(_) => "no volume was created".to_owned(),
+            Err(_) => {
+                format!("volume {} remains: repeat the import with `orch volume import`, or delete it", created.id)
+            }
+        };
+        return Err(error.context(outcome));
+    }
+    let mut options = QueryOptions::default();
+    loop {
+        let (volume, meta) = context.client.host_volume(&created.id, &options).await?;
+        if volume.state != PENDING {
+            return print_result(HostVolumeWriteResponse { volume: Some(volume), ..response }, "Created");
+        }
+        ensure!(meta.index > options.index, "volume {} is filled, but its node has not reported that", created.id);
+        options = QueryOptions { index: meta.index, wait: Some(REPORT_TIME), ..options };
     }
 }
 
@@ -66,7 +121,7 @@ fn read_volume(context: &Context, args: &VolumeWriteArgs) -> anyhow::Result<(Con
     }
     let context = if namespace.is_empty() { context.clone() } else { context.in_namespace(namespace) };
     if let VolumeSpec::Csi(volume) = &spec {
-        anyhow::ensure!(!volume.id.is_empty(), "a CSI volume needs an `id`");
+        ensure!(!volume.id.is_empty(), "a CSI volume needs an `id`");
         // The ID is a part of the request's path.
         orch_model::csi::check_id(&volume.id).map_err(|why| anyhow::anyhow!("the `id` of a CSI volume {why}"))?;
     }

@@ -168,7 +168,7 @@ impl HostVolumes {
             return arrived();
         }
         // A volume with a size has got its room already.
-        let make_room = |bytes| self.make_room(if copy.volume.bytes == 0 { bytes } else { 0 });
+        let make_room = |bytes| self.make_room(if copy.volume.bytes == 0 { bytes } else { 0 }, &copy.volume.namespace);
         let done = archive::apply_changes(&copy.volume.path, &mut manifest, changes, &make_room)?;
         info!(volume_id = %id, files = done.files, bytes = done.bytes, is_last = round.is_last, "changes of a host volume copied");
         if round.is_last {

@@ -129,8 +129,17 @@ impl HostVolumes {
         }
     }
 
-    /// Finds a volume by the name that jobs of `namespace` use. Configured volumes come first.
+    /// Whether a configured and a dynamic volume have this name. Nothing tells which of them has a job's data, so neither is
+    /// used.
+    pub(crate) fn is_ambiguous(&self, name: &str) -> bool {
+        self.configured.contains_key(name) && self.dynamic.lock().values().any(|volume| volume.name == name)
+    }
+
+    /// Finds a volume by the name that jobs of `namespace` use.
     pub(crate) fn find(&self, name: &str, namespace: &str) -> Option<MountableVolume> {
+        if self.is_ambiguous(name) {
+            return None;
+        }
         if let Some(HostVolume { path, read_only }) = self.configured.get(name) {
             return Some(MountableVolume { path: path.clone(), read_only: *read_only, is_partial: false });
         }
@@ -168,7 +177,10 @@ impl HostVolumes {
         }
         let mark = |is_partial| {
             let _turn = self.changing.lock();
-            self.record(id, &StoredVolume { is_partial, ..self.get(id)? })
+            self.record(
+                id,
+                &StoredVolume { is_partial, awaits_import: volume.awaits_import && is_partial, ..self.get(id)? },
+            )
         };
         mark(true)?;
         let imported = archive::import(&volume.path, input);
@@ -193,16 +205,25 @@ impl HostVolumes {
         let configured = self.configured.iter();
         let configured = configured.map(|(name, volume)| (name.clone(), &volume.path, volume.read_only, None));
         let usable = self.usable();
-        let is_offered =
-            |volume: &StoredVolume| !volume.is_partial || self.gate.work_on(&volume.name) == Some(VolumeWork::Import);
+        let is_offered = |volume: &StoredVolume| {
+            let is_refilled = !volume.awaits_import && self.gate.work_on(&volume.name) == Some(VolumeWork::Import);
+            !volume.is_partial || is_refilled
+        };
         let offered = usable.iter().filter(|(_, volume)| is_offered(volume));
         let dynamic = offered.map(|(id, volume)| (volume.name.clone(), &volume.path, false, Some(*id)));
-        node.host_volumes.clear();
+        let is_first = self.free_disk.get().is_none();
+        let listed = std::mem::take(&mut node.host_volumes);
         for (name, path, read_only, id) in dynamic.chain(configured) {
-            if path.exists() {
-                node.host_volumes.insert(name, NodeVolume { path: path.to_string_lossy().into(), read_only, id });
+            let obstacle = if self.is_ambiguous(&name) {
+                "a configured and a created volume have its name"
+            } else if !path.exists() {
+                "its directory does not exist"
             } else {
-                warn!(volume = name, path = %path.display(), "host volume unavailable: its directory does not exist");
+                node.host_volumes.insert(name, NodeVolume { path: path.to_string_lossy().into(), read_only, id });
+                continue;
+            };
+            if is_first || listed.contains_key(&name) {
+                warn!(volume = name, path = %path.display(), obstacle, "host volume unavailable");
             }
         }
         node.volume_notices = self.notices();
@@ -256,7 +277,8 @@ impl HostVolumes {
             Some(_) | None => {
                 self.check_name(id, &request.name)?;
                 if request.host_path.is_empty() {
-                    self.made(order_for(request, id.to_string()), usage, 0)?
+                    let made = self.made(order_for(request, id.to_string()), usage, 0)?;
+                    StoredVolume { is_partial: request.awaits_import, awaits_import: request.awaits_import, ..made }
                 } else {
                     self.registered(request)?
                 }
@@ -295,8 +317,8 @@ impl HostVolumes {
         Ok(StoredVolume { name, namespace, path, ..StoredVolume::default() })
     }
 
-    fn make_room(&self, bytes: u64) {
-        self.trash.make_room(bytes, &self.measure_disk);
+    fn make_room(&self, bytes: u64, namespace: &str) {
+        self.trash.make_room(bytes, namespace, &self.measure_disk);
     }
 
     fn check_name(&self, id: HostVolumeId, name: &str) -> Result<(), HostVolumeError> {
@@ -309,7 +331,15 @@ impl HostVolumes {
     fn made(&self, order: VolumeOrder, usage: Use, present_bytes: u64) -> Result<StoredVolume, HostVolumeError> {
         if let Some(bytes) = order.image_bytes()?.filter(|bytes| *bytes > present_bytes) {
             // The file system needs blocks for the file's map.
-            self.make_room((bytes - present_bytes).saturating_add(2 << 20));
+            let needed = (bytes - present_bytes).saturating_add(2 << 20);
+            if self.trash.would_displace_others(needed, &order.namespace, &self.measure_disk) {
+                let message = format!(
+                    "the node's disk has no room for volume {} while other namespaces have data in the trash",
+                    order.name
+                );
+                return Err(HostVolumeError::Conflict(message));
+            }
+            self.make_room(needed, &order.namespace);
         }
         let Created { path, bytes } = self.plugins.create(&order, usage)?;
         let name = order.name.clone();
@@ -351,7 +381,11 @@ fn plugin_order(id: HostVolumeId, volume: &StoredVolume) -> Option<VolumeOrder> 
 }
 
 fn volume_info(volume: &StoredVolume) -> HostVolumeInfo {
-    HostVolumeInfo { path: volume.path.to_string_lossy().into(), capacity_bytes: volume.bytes }
+    HostVolumeInfo {
+        path: volume.path.to_string_lossy().into(),
+        capacity_bytes: volume.bytes,
+        awaits_import: volume.awaits_import,
+    }
 }
 
 fn allocated_bytes(volumes: &BTreeMap<HostVolumeId, StoredVolume>) -> u64 {

@@ -22,9 +22,13 @@ impl HostVolumes {
         if let Some(error) = self.unrestored.lock().get(&id) {
             return Some(format!("its plugin cannot restore it, and tries every 30 seconds: {error}"));
         }
+        if self.configured.contains_key(&volume.name) {
+            return Some("a `host_volume` in its node's configuration has the same name: remove one of the two".into());
+        }
         match self.gate.work_on(&volume.name) {
             Some(VolumeWork::PausingExport) => Some("an export is under way, and has paused its users".into()),
             Some(work @ (VolumeWork::Export | VolumeWork::Import)) => Some(format!("{work} is under way")),
+            _ if volume.awaits_import => Some("it waits for its data: run `orch volume import`".into()),
             _ if volume.is_partial => Some("an import has failed or was interrupted, and has to be repeated".into()),
             _ => (!volume.path.exists()).then(|| format!("its directory {} does not exist", volume.path.display())),
         }

@@ -103,7 +103,7 @@ impl HostVolumes {
                 let draft = VolumeOrder { dir_name: format!("{}.part", order.dir_name), ..order.clone() };
                 let draft_dir = self.plugins.home(&draft);
                 self.copies.list_partial(&draft)?;
-                self.make_room(entry.record.bytes);
+                self.make_room(entry.record.bytes, &order.namespace);
                 tree::remove(&draft_dir).and_then(|()| fs::create_dir(&draft_dir)).map_err(failed)?;
                 archive::copy(&entry.data(), &draft_dir)?;
                 fs::rename(&draft_dir, storage).map_err(failed)?;

@@ -63,6 +63,11 @@ pub(super) struct Trashed {
 }
 
 impl Trashed {
+    /// Whether it is on a file system, and of a namespace if one is given.
+    fn is_of(&self, namespace: Option<&str>, device: u64) -> bool {
+        self.device == device && namespace.is_none_or(|name| self.record.volume.namespace == name)
+    }
+
     /// The directory or file with its data.
     pub(super) fn data(&self) -> PathBuf {
         self.dir.join(DATA)
@@ -84,7 +89,11 @@ impl DiskSpace {
     }
 
     fn is_almost_full(self) -> bool {
-        self.free < (self.total / 100 * MIN_FREE_PERCENT).min(MIN_FREE_BYTES)
+        self.free < self.min_free()
+    }
+
+    fn min_free(self) -> u64 {
+        (self.total / 100 * MIN_FREE_PERCENT).min(MIN_FREE_BYTES)
     }
 }
 
@@ -137,8 +146,18 @@ impl Trash {
 
     /// The space that the entries on the file system of `path` take.
     pub(super) fn bytes_beside(&self, path: &Path) -> u64 {
-        let device = FileId::at(path).map(|id| id.device);
-        self.entries.lock().values().filter(|entry| Some(entry.device) == device).map(|entry| entry.record.bytes).sum()
+        self.bytes_of(None, path)
+    }
+
+    /// Like [`Self::bytes_beside`], for one namespace or for all.
+    fn bytes_of(&self, namespace: Option<&str>, path: &Path) -> u64 {
+        let Some(FileId { device, .. }) = FileId::at(path) else { return 0 };
+        self.entries
+            .lock()
+            .values()
+            .filter(|entry| entry.is_of(namespace, device))
+            .map(|entry| entry.record.bytes)
+            .sum()
     }
 
     pub(super) fn is_taken(&self, id: HostVolumeId) -> bool {
@@ -206,7 +225,7 @@ impl Trash {
         self.erase_all(|entry| self.expiry(entry) <= now, "expired");
         for home in [&self.of_volumes, &self.of_allocs] {
             let is_full = || space(home).is_some_and(DiskSpace::is_almost_full);
-            self.evict_while(home, &is_full, "the disk is almost full");
+            self.evict_while(home, None, &is_full, "the disk is almost full");
         }
     }
 
@@ -215,20 +234,43 @@ impl Trash {
         self.is_enabled() && self.of_volumes.parent().and_then(space).is_some_and(DiskSpace::is_almost_full)
     }
 
-    /// Erases entries until the disk of the volumes has `bytes` free; none if that cannot be reached.
-    pub(super) fn make_room(&self, bytes: u64, space: &dyn Fn(&Path) -> Option<DiskSpace>) {
-        // The first volume creates the directory of volumes.
-        let Some(dir) = self.of_volumes.ancestors().find(|dir| dir.exists()) else { return };
-        let lacking = || space(dir).map_or(0, |disk| bytes.saturating_sub(disk.free));
-        if lacking() <= self.bytes_beside(dir) {
-            self.evict_while(dir, &|| lacking() > 0, "a volume needs the room");
-        }
+    /// The directory of volumes, or its nearest ancestor: the first volume creates it.
+    fn volumes_disk(&self) -> Option<&Path> {
+        self.of_volumes.ancestors().find(|dir| dir.exists())
     }
 
-    fn evict_while(&self, dir: &Path, is_short: &dyn Fn() -> bool, reason: &str) {
+    /// Whether `bytes` more for a namespace would leave the disk almost full, even without its own entries. The next round
+    /// would then erase those of other namespaces.
+    pub(super) fn would_displace_others(
+        &self,
+        bytes: u64,
+        namespace: &str,
+        space: &dyn Fn(&Path) -> Option<DiskSpace>,
+    ) -> bool {
+        let Some(dir) = self.volumes_disk() else { return false };
+        let Some(disk) = space(dir) else { return false };
+        let own = self.bytes_of(Some(namespace), dir);
+        self.bytes_beside(dir) > own && disk.free + own < bytes.saturating_add(disk.min_free())
+    }
+
+    /// Erases entries of a namespace until the disk of the volumes has `bytes` free; none if that cannot be reached.
+    pub(super) fn make_room(&self, bytes: u64, namespace: &str, space: &dyn Fn(&Path) -> Option<DiskSpace>) {
+        let Some(dir) = self.volumes_disk() else { return };
+        let Some(disk) = space(dir) else { return };
+        let own = self.bytes_of(Some(namespace), dir);
+        if disk.free + own < bytes {
+            return;
+        }
+        // On an almost full disk, the next round might choose the entries of others.
+        let wanted = if self.bytes_beside(dir) > own { bytes.saturating_add(disk.min_free()) } else { bytes };
+        let is_short = || space(dir).is_some_and(|disk| disk.free < wanted);
+        self.evict_while(dir, Some(namespace), &is_short, "a volume needs the room");
+    }
+
+    fn evict_while(&self, dir: &Path, namespace: Option<&str>, is_short: &dyn Fn() -> bool, reason: &str) {
         let Some(FileId { device, .. }) = FileId::at(dir) else { return };
         while is_short() {
-            let Some(entry) = take_victim(&mut self.entries.lock(), device) else { return };
+            let Some(entry) = take_victim(&mut self.entries.lock(), namespace, device) else { return };
             self.erase(&entry, reason);
             // XFS and Btrfs free the space later. Without this wait, the next entry would go needlessly.
             let _only_delays = File::open(dir).map(rustix::fs::syncfs);
@@ -245,8 +287,8 @@ impl Trash {
 }
 
 /// Takes the oldest entry of the namespace that has the most on a file system, so that one tenant cannot push out another's.
-fn take_victim(entries: &mut BTreeMap<HostVolumeId, Trashed>, device: u64) -> Option<Trashed> {
-    let on_disk = || entries.values().filter(|entry| entry.device == device);
+fn take_victim(entries: &mut BTreeMap<HostVolumeId, Trashed>, namespace: Option<&str>, device: u64) -> Option<Trashed> {
+    let on_disk = || entries.values().filter(|entry| entry.is_of(namespace, device));
     let mut by_namespace: BTreeMap<&str, u64> = BTreeMap::new();
     for Trashed { record, .. } in on_disk() {
         *by_namespace.entry(&record.volume.namespace).or_default() += record.bytes;
@@ -319,12 +361,23 @@ mod tests {
     }
 
     #[test]
-    fn a_new_volume_takes_the_room_that_it_needs_and_none_if_it_cannot_fit() {
+    fn a_new_volume_takes_the_room_that_it_needs_from_its_own_namespace_alone() {
         let (_dir, config, trash) = filled();
-        for (needed, expected) in [(45, "1234"), (51, "1234"), (46, "134")] {
-            trash.make_room(needed * MIB, &disk(&trash, 50));
+        // 45 MiB are free, of which 10 must stay so.
+        for (needed, displaces) in [(37, false), (38, true)] {
+            assert_eq!(
+                trash.would_displace_others(needed * MIB, "small", &disk(&trash, 50)),
+                displaces,
+                "{needed} MiB"
+            );
+        }
+        for (needed, expected) in [(35, "1234"), (48, "1234"), (36, "234")] {
+            trash.make_room(needed * MIB, "small", &disk(&trash, 50));
             assert_eq!(names(&config), expected, "{needed} MiB");
         }
+        assert!(!trash.would_displace_others(50 * MIB, "large", &disk(&trash, 50)));
+        trash.make_room(48 * MIB, "large", &disk(&trash, 50));
+        assert_eq!(names(&config), "34");
     }
 
     #[test]

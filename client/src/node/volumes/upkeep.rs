@@ -28,9 +28,14 @@ pub(crate) async fn repeat(volumes: Arc<HostVolumes>, description: DescriptionSe
     let rounds = async {
         loop {
             tokio::time::sleep(INTERVAL).await;
-            let (shared, clock) = (Arc::clone(&volumes), clock.clone());
-            if tokio::task::spawn_blocking(move || shared.keep_up(Round::Later, &clock)).await.unwrap_or(true) {
-                volumes.publish(&description);
+            let (shared, clock, description) = (Arc::clone(&volumes), clock.clone(), description.clone());
+            let round = move || {
+                shared.keep_up(Round::Later, &clock);
+                // In every round, because a disk may be mounted or lost at any time.
+                shared.publish(&description);
+            };
+            if let Err(error) = tokio::task::spawn_blocking(round).await {
+                warn!(%error, "upkeep of host volumes panicked");
             }
         }
     };
@@ -44,19 +49,19 @@ pub(crate) async fn repeat(volumes: Arc<HostVolumes>, description: DescriptionSe
 }
 
 impl HostVolumes {
-    /// Returns whether the description may have changed. Blocks.
-    pub(crate) fn keep_up(&self, round: Round, clock: &Clock) -> bool {
-        let notices = self.notices();
+    /// Blocks.
+    pub(crate) fn keep_up(&self, round: Round, clock: &Clock) {
         // Not at the start, which the removal of many files would delay.
         if round == Round::Later {
             self.remove_spare_copies();
             self.trash.tidy(clock.proven(self.trash.retention), &self.measure_disk);
         }
-        self.find_programs() | self.restore(round) | (self.notices() != notices)
+        self.find_programs();
+        self.restore(round);
     }
 
     /// Asks new and changed programs for their versions.
-    fn find_programs(&self) -> bool {
+    fn find_programs(&self) {
         let known = self.programs.lock().clone();
         let found = self.plugins.programs().into_iter().map(|(name, changed)| {
             let same = known.get(&name).filter(|(time, _)| *time == changed);
@@ -72,12 +77,10 @@ impl HostVolumes {
             (name, (changed, version))
         });
         let found = found.collect();
-        let has_changed = found != known;
         *self.programs.lock() = found;
-        has_changed
     }
 
-    fn restore(&self, round: Round) -> bool {
+    fn restore(&self, round: Round) {
         let waiting = self.unrestored.lock().clone();
         for &id in waiting.keys() {
             let _turn = self.changing.lock();
@@ -99,6 +102,5 @@ impl HostVolumes {
                 }
             }
         }
-        *self.unrestored.lock() != waiting
     }
 }

@@ -45,6 +45,7 @@ pub(super) fn warnings(&Inputs { state, .. }: &Inputs<'_>, job: &Job) -> Vec<Str
                 namesakes(state, job, group, &ask),
                 second_writer(state, job, group, &ask),
                 blocked_migration(job, group, &ask),
+                blocked_canary(state, job, group, &ask),
             ];
             let place = |text| format!("group {:?} > volume {:?}: {text}", group.name, ask.source);
             warnings.extend(found.into_iter().flatten().map(place));
@@ -104,10 +105,23 @@ fn blocked_migration(job: &Job, group: &TaskGroup, ask: &VolumeAsk) -> Option<St
     ))
 }
 
+/// A canary runs beside the old version, which keeps the only place for a writer.
+fn blocked_canary(state: &State, job: &Job, group: &TaskGroup, ask: &VolumeAsk) -> Option<String> {
+    let has_canaries = group.update.as_ref().is_some_and(|update| update.canary() > 0);
+    if job.kind() != Some(JobType::Service) || !has_canaries || !ask.is_single_writer() {
+        return None;
+    }
+    let volumes = nodes_with(state, &ask.source).flat_map(|node| state.host_volumes_of_node(&node.id));
+    let count = volumes.filter(|volume| volume.name == ask.source && volume.namespace == ask.namespace).count();
+    let has_spare = !ask.sticky && i64::try_from(count).unwrap_or(i64::MAX) > group.count;
+    (count > 0 && !has_spare).then(|| {
+        "a canary is never placed, because the old version remains the single writer: remove `canary`".to_owned()
+    })
+}
+
 /// Warns of a second writer on a volume of an agent's configuration. The servers count writers only for dynamic volumes.
 fn second_writer(state: &State, job: &Job, group: &TaskGroup, ask: &VolumeAsk) -> Option<String> {
-    let is_configured =
-        |node: &&Node| node.described.host_volumes.get(&ask.source).is_some_and(|volume| volume.id.is_none());
+    let is_configured = |node: &&Node| node.described.configured_volume(&ask.source).is_some();
     let mut nodes = nodes_with(state, &ask.source).filter(is_configured).peekable();
     nodes.peek()?;
     let is_rival = |alloc: &Allocation| {

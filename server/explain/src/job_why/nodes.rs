@@ -29,10 +29,31 @@ impl Group<'_> {
         // A canary, and a system job on its next node, repeat an index that is placed.
         let has_canaries = self.spec.update.as_ref().is_some_and(|update| update.canary() > 0);
         let vacant = vacant.chain((has_canaries || self.runs_on_every_node()).then_some(0));
+        if let Some(reason) = vacant.clone().find_map(|index| self.lost_claim(index)) {
+            return Some(reason);
+        }
         let mut asks = vacant.clone().flat_map(|index| self.state.volume_asks(&key, self.spec, index));
         let mut csi = vacant.flat_map(|index| self.spec.csi_volumes(&key.namespace, index));
         asks.find_map(|ask| self.unreachable(&ask))
             .or_else(|| csi.find_map(|ask| crate::volumes::csi::unavailable(self.state, &ask, &key)))
+    }
+
+    /// The claim of an instance on a configured volume that its node no longer has.
+    fn lost_claim(&self, index: u32) -> Option<Reason> {
+        let key = self.job.key();
+        for ask in self.spec.host_volumes(&key.namespace, index).filter(|ask| ask.sticky) {
+            let Some(claim) = self.state.claim_of(&key, &self.spec.name, index, &ask.source) else { continue };
+            let Some(node) = claim.configured_on else { continue };
+            if self.state.node(&node).is_none_or(|node| node.described.configured_volume(&ask.source).is_none()) {
+                let (name, node) = (&ask.source, short_id(&node));
+                let text = format!(
+                    "its data is on the sticky volume {name} of node {node}, which is gone: to start on another, delete the claim"
+                );
+                let command = command("volume claim delete", &key.namespace, &[&claim.id.to_string()]);
+                return Some(Reason { text, command, ..Reason::default() });
+            }
+        }
+        None
     }
 
     fn unreachable(&self, ask: &VolumeAsk) -> Option<Reason> {
@@ -101,12 +122,14 @@ impl Group<'_> {
 
     fn has_volume(&self, node: &Node, ask: &VolumeAsk) -> bool {
         let mut dynamic = self.state.host_volumes_of_node(&node.id);
-        if let Some(claimed) = ask.claimed {
-            return dynamic.any(|volume| volume.id == claimed);
+        if node.described.configured_volume(&ask.source).is_some() && ask.accepts_configured(node.id) {
+            return true;
         }
-        // Nodes list the dynamic volumes of all namespaces.
-        node.described.host_volumes.get(&ask.source).is_some_and(|volume| volume.id.is_none())
-            || dynamic.any(|volume| volume.name == ask.source && volume.namespace == ask.namespace)
+        match ask.claimed {
+            Some(claimed) => dynamic.any(|volume| volume.id == claimed),
+            // Nodes list the dynamic volumes of all namespaces.
+            None => dynamic.any(|volume| volume.name == ask.source && volume.namespace == ask.namespace),
+        }
     }
 
     /// Adds the notice of a running allocation's volume, such as a paused export.

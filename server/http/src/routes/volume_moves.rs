@@ -4,7 +4,7 @@ use orch_api::volume::{HostVolumeInfo, HostVolumeMoveRequest, HostVolumeMoveResp
 use orch_model::seed::Seed;
 use orch_model::{HostVolumeId, NodeId, StateIndex};
 use orch_scheduler::volume_moves::{companions, plan_move};
-use orch_state::commands::{MoveStep, MoveVolumes};
+use orch_state::commands::{MoveStep, MoveVolumes, must_finish};
 use orch_state::{Command, State};
 
 use super::allocations::node_name;
@@ -64,8 +64,16 @@ async fn begin(mut call: Call, id: String) -> Result<Response, Error> {
     let volumes = companions(&view, &volume);
     // It stops their allocations.
     let may_stop = || call.acl().allows(volume.namespace.as_str(), &[Capability::AllocLifecycle]);
-    if !view.users_of_volumes(&volumes).is_empty() && !may_stop() {
+    let users = view.users_of_volumes(&volumes);
+    if !users.is_empty() && !may_stop() {
         return Err(crate::access::denied());
+    }
+    if let Some(user) = users.iter().find(|user| must_finish(user)) {
+        let (name, job) = (&volume.name, user.job.id.as_str());
+        let message = format!(
+            "cannot move volume {name}: job {job:?} works on it and must not run twice: wait for its end, or stop it"
+        );
+        return Err(Error::new(Kind::Conflict, message));
     }
     let state = State::clone(&view);
     let all = volumes.clone();

@@ -31,6 +31,7 @@ use crate::route::{Access, Capability, Object, Param, Route, flag, text};
 const MAX_DEFINITION_BYTES: usize = 64 << 10;
 
 const NOW: Param = flag("now", "Erase the data at once, with the copies that moves have left");
+const AWAITS_IMPORT: Param = flag("awaits_import", "Keep the new volume pending until an import has filled it");
 
 fn missing() -> Error {
     Error::not_found("host volume not found")
@@ -47,6 +48,7 @@ pub(crate) fn routes() -> Vec<Route> {
     const DELETE_CLAIM: Access = Access::Object(Object::VolumeClaim, &[Capability::HostVolumeDelete]);
     let create = |path| {
         Route::put(path, CREATE, "Create a host volume on a node", |call| put(call, VolumeOrigin::Created))
+            .params(&[AWAITS_IMPORT])
             .takes::<HostVolumeWriteRequest>()
             .answers::<HostVolumeWriteResponse>()
     };
@@ -221,7 +223,11 @@ pub(super) fn full(view: &View, volume: &HostVolume) -> HostVolumeShape {
 async fn put(mut call: Call, origin: VolumeOrigin) -> Result<Response, Error> {
     let request: HostVolumeWriteRequest = call.json().await?;
     let requested = request.volume.ok_or_else(|| Error::invalid("missing volume definition: set Volume"))?;
-    let request = checked(&call, requested, origin)?;
+    let mut request = checked(&call, requested, origin)?;
+    request.awaits_import = origin == VolumeOrigin::Created && call.params.flag("awaits_import")?.unwrap_or(false);
+    if request.awaits_import && request.exists {
+        return Err(Error::invalid("only a new volume can wait for an import: omit the ID"));
+    }
     let warnings = warnings(&request.volume, origin);
     let control = call.agent.control()?;
     // The update of a volume must not take it from a namespace that the caller may not write.

@@ -425,7 +425,7 @@ impl JobPlanning for Servers {
 #[async_trait]
 impl VolumeManagement for Servers {
     async fn put_host_volume(&self, request: PutHostVolume) -> Result<HostVolumeWritten, Error> {
-        let PutHostVolume { mut volume, node, exists: _, is_from_trash: _ } = request;
+        let PutHostVolume { mut volume, node, exists: _, is_from_trash: _, awaits_import: _ } = request;
         volume.node_id = node.unwrap_or(testing::node(1).build().id);
         volume.host_path = format!("/volumes/{}", volume.id);
         let id = volume.id;

@@ -10,7 +10,7 @@ use orch_model::seed::Seed;
 use orch_model::testing::{self, node};
 use orch_model::{Allocation, Job, JobKey, Nanos, StateIndex};
 use orch_scheduler::dependencies::DependencyStep;
-use orch_state::commands::{DeploymentChange, DeploymentFailure, Reap, RegisterJob, RetryJob, ScaleJob};
+use orch_state::commands::{DeploymentChange, DeploymentFailure, Reap, RegisterJob, RetryJob};
 use orch_state::{Command, Reply};
 use proptest::prelude::*;
 
@@ -133,15 +133,7 @@ impl World {
     }
 
     fn scale(&mut self, job: &str, group: &str, count: u32) -> Vec<String> {
-        let key = key(job);
-        let group = group.into();
-        let count = Some(count);
-        let eval_id = self.eval_id();
-        let message = String::new();
-        let meta = BTreeMap::new();
-        let scale =
-            ScaleJob { key, group, count, message, error: false, meta, eval_id, enforce_index: None, submitter: None };
-        assert!(matches!(self.apply(Command::ScaleJob(scale)).reply, Reply::Job { .. }));
+        self.set_count(key(job), group, count);
         self.advance()
     }
 

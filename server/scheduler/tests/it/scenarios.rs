@@ -120,6 +120,9 @@ impl Script {
             ("staging", [name]) => world.report_staging(&named(world, name)),
             ("complete", names) => report(world, names, ClientStatus::Complete),
             ("fail", names) => report(world, names, ClientStatus::Failed),
+            ("fail-setup", [name]) => world.report_failed_setup(&named(world, name)),
+            ("scale", [id, count]) => world.set_count(key(id), "web", count.parse().unwrap()),
+            ("collect", []) => world.collect_allocs(),
             ("alive", names) => report(world, names, ClientStatus::Running),
             ("healthy", names) => health(world, names, true),
             ("unhealthy", names) => health(world, names, false),
@@ -301,6 +304,7 @@ fn set(mut job: Job, setting: &str) -> Job {
             other.update = None;
             job.task_groups.push(other);
         }
+        "group" => group.name = value.into(),
         "alone" => job.task_groups.truncate(1),
         "delay" | "max_delay" | "function" => {
             let policy = group.reschedule_policy.as_mut().unwrap();

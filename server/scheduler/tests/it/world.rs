@@ -1,5 +1,6 @@
 //! A cluster in memory: commands applied to the real state, evaluations processed, plans committed.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use orch_model::allocation::{
@@ -21,8 +22,9 @@ use orch_model::{AllocId, Allocation, EvalId, HostVolume, HostVolumeId, Job, Job
 use orch_scheduler::{Decision, DrainStep, Memo, Overlay, Request, oracle, schedule};
 use orch_state::commands::{
     ApplyPlans, ChangeDeployment, ChangeQuota, CompleteDrain, DeploymentChange, DeregisterJob, DrainRequest,
-    FormCluster, MigrateAllocs, NodeTransition, NodeTransitions, PutEvals, PutHostVolume, PutNamespace, RegisterJob,
-    RegisterNode, RescheduleAllocs, SetDrain, SetEligibility, SetSchedulerConfig, StopAlloc, UpdateAllocs,
+    FormCluster, MigrateAllocs, NodeTransition, NodeTransitions, PutEvals, PutHostVolume, PutNamespace, Reap,
+    RegisterJob, RegisterNode, RescheduleAllocs, ScaleJob, SetDrain, SetEligibility, SetSchedulerConfig, StopAlloc,
+    UpdateAllocs,
 };
 use orch_state::{Applied, Command, Entry, RULES, Reply, State, apply, invariants};
 use uuid::Uuid;
@@ -207,6 +209,33 @@ impl World {
             AllocUpdate { id: alloc.id, client_status: status, tasks: Arc::from([task]), health: None, services: None };
         let seed = self.seed();
         self.apply(Command::UpdateAllocs(UpdateAllocs { updates: vec![(alloc.node_id, update)], seed }));
+    }
+
+    /// Reports that an allocation has failed before any task started.
+    pub(crate) fn report_failed_setup(&mut self, alloc: &Allocation) {
+        let tasks = Arc::from([TaskState { finished_at: self.now, ..TaskState::default() }]);
+        let update =
+            AllocUpdate { id: alloc.id, client_status: ClientStatus::Failed, tasks, health: None, services: None };
+        let seed = self.seed();
+        self.apply(Command::UpdateAllocs(UpdateAllocs { updates: vec![(alloc.node_id, update)], seed }));
+    }
+
+    /// As `job scale` does.
+    pub(crate) fn set_count(&mut self, key: JobKey, group: &str, count: u32) {
+        let group = group.into();
+        let count = Some(count);
+        let eval_id = self.eval_id();
+        let message = String::new();
+        let meta = BTreeMap::new();
+        let scale =
+            ScaleJob { key, group, count, message, error: false, meta, eval_id, enforce_index: None, submitter: None };
+        assert!(matches!(self.apply(Command::ScaleJob(scale)).reply, Reply::Job { .. }));
+    }
+
+    /// Removes all allocations that the state lets go.
+    pub(crate) fn collect_allocs(&mut self) {
+        let allocs = self.state.allocs().map(|alloc| alloc.id).collect();
+        self.apply(Command::Reap(Reap { allocs, ..Reap::default() }));
     }
 
     /// Reports that an allocation runs, with this status of its group's service.

@@ -52,6 +52,7 @@ impl RaiseVersion {
         create_namespaces_and_pools(tx);
         if lacked_serving_versions && self.version >= RULES_WITH_SERVING_VERSIONS {
             tx.derive_serving_versions();
+            tx.claim_configured_volumes();
         }
         if lacked_mesh {
             // Stored jobs may have sidecars.

@@ -91,7 +91,7 @@ pub use host_volumes::{DeleteHostVolume, DeleteStep, DeleteVolumeClaim, PutHostV
 pub use job_versions::{RevertJob, SetJobStability};
 pub use launch_job::LaunchJob;
 pub use mesh::{ChangeIntentions, IntentionChange, MaintainMesh};
-pub use move_volumes::{MoveStep, MoveVolumes, volume_obstacle};
+pub use move_volumes::{MoveStep, MoveVolumes, must_finish, volume_obstacle};
 pub use namespaces::{DeleteNamespace, PutNamespace, no_namespace};
 pub use node_pools::{DeleteNodePool, PutNodePool, no_node_pool};
 pub use nodes::{EvaluateNode, NodeTransition, NodeTransitions, PurgeNode, SetEligibility};

@@ -34,7 +34,7 @@ pub enum MoveVolumes {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MoveStep {
-    /// Stop the users, and place no new ones. May be repeated.
+    /// Stop the users, and place no new ones. May be repeated. Rejected while a user [`must_finish`].
     Stop {
         seed: u64,
     },
@@ -186,6 +186,9 @@ fn advance(tx: &mut Tx<'_>, id: StateIndex, step: &MoveStep) -> Reply {
     let users = tx.state.users_of_volumes(&volumes);
     match step {
         MoveStep::Stop { seed } => {
+            if tx.rules >= crate::RULES_WITH_VOLUME_USERS && users.iter().any(|user| must_finish(user)) {
+                return Reply::conflict("batch work that must not run twice is using the volume");
+            }
             for volume in volumes.iter().filter(|_| moving.phase != MovePhase::Switching) {
                 let switching = VolumeMove { phase: MovePhase::Switching, since: tx.now, ..moving };
                 edit(tx, &volume.id, |volume| volume.mobility.moving = Some(switching));
@@ -211,6 +214,12 @@ fn advance(tx: &mut Tx<'_>, id: StateIndex, step: &MoveStep) -> Reply {
         MoveStep::Fail { message } => fail(tx, &volumes, moving.target, message),
     }
     Reply::Done
+}
+
+/// Whether a move must wait for a user, because it is batch work whose group allows no second attempt.
+pub fn must_finish(user: &Allocation) -> bool {
+    let policy = user.task_group().and_then(|group| user.job.reschedule_policy_of(group));
+    user.job.is_batch() && !user.is_terminal() && !policy.is_some_and(|policy| policy.is_enabled())
 }
 
 /// The failed services that their node would run again without a link, and then on the outdated copies.

@@ -121,6 +121,7 @@ fn replace(tx: &mut Tx<'_>, backup: State, id: Uuid) -> Reply {
     }
     if tx.rules >= RULES_WITH_SERVING_VERSIONS && saved.version < RULES_WITH_SERVING_VERSIONS {
         tx.derive_serving_versions();
+        tx.claim_configured_volumes();
     }
     if present.is_other_cluster {
         tx.add_predecessors(backup.certificate_authorities().flat_map(|authority| former_authorities(authority)));

@@ -16,12 +16,12 @@ use orch_model::{Allocation, HostVolume, HostVolumeId, Job, JobKey, Node, NodeId
 use super::SnapshotLoader;
 use super::allocs::regained_resources;
 use super::nodes::is_connected;
-use crate::RULES_WITH_VOLUME_MOVES;
 use crate::digest::DigestTag;
 use crate::records::{RecordTag, RecordWriter, SnapshotError};
 use crate::scope::{Scope, Table};
 use crate::state::{ClaimKey, State};
 use crate::tx::Tx;
+use crate::{RULES_WITH_VOLUME_MOVES, RULES_WITH_VOLUME_USERS};
 
 pub(crate) fn claim_key(claim: &VolumeClaim) -> ClaimKey {
     (claim.job.clone(), claim.group.clone(), claim.index, claim.volume_name.clone())
@@ -102,10 +102,37 @@ impl State {
     pub fn volume_asks(&self, key: &JobKey, group: &TaskGroup, index: u32) -> Vec<VolumeAsk> {
         let mut asks: Vec<_> = group.host_volumes(&key.namespace, index).collect();
         for ask in asks.iter_mut().filter(|ask| ask.sticky) {
-            let claim = self.volume_claims.get(&(key.clone(), group.name.clone(), index, ask.source.clone()));
-            ask.claimed = claim.map(|claim| claim.volume_id);
+            ask.claimed = self.claim_of(key, &group.name, index, &ask.source).map(|claim| claim.volume_id);
         }
         asks
+    }
+
+    /// The claim of an instance on the volume with this name: its own, or else one that it had under a former name of its group.
+    pub fn claim_of(&self, key: &JobKey, group: &str, index: u32, name: &str) -> Option<&Arc<VolumeClaim>> {
+        let own = self.volume_claims.get(&(key.clone(), group.to_owned(), index, name.to_owned()));
+        if own.is_some() || self.rules() < RULES_WITH_VOLUME_USERS {
+            return own;
+        }
+        let job = self.job(key)?;
+        let from_job = self.volume_claims.range((key.clone(), String::new(), 0, String::new())..);
+        let of_job = from_job.map(|(_, claim)| claim).take_while(|claim| claim.job == *key);
+        let orphans = of_job
+            .filter(|claim| claim.index == index && claim.volume_name == name && job.group(&claim.group).is_none());
+        orphans.max_by_key(|claim| claim.modify_index)
+    }
+
+    /// The ID of the volume that a new allocation finds under a name, and its node if the volume is configured.
+    fn claimable_volume(&self, alloc: &Allocation, name: &str) -> Option<(HostVolumeId, Option<NodeId>)> {
+        let row = self.usage.row(&alloc.node_id)?;
+        let is_configured = row.node.as_ref().is_some_and(|node| node.described.configured_volume(name).is_some());
+        if !is_configured || self.rules() < RULES_WITH_VOLUME_USERS {
+            return row.dynamic_volume(name).map(|volume| (volume.id, None));
+        }
+        // The instances on all nodes share one index, and never leave their nodes.
+        if alloc.job.runs_on_every_node() {
+            return None;
+        }
+        Some((HostVolumeId::of_configured(alloc.node_id, name), Some(alloc.node_id)))
     }
 }
 
@@ -218,23 +245,27 @@ impl Tx<'_> {
     /// Claims the sticky volumes of a new allocation, so that its replacements get the same ones.
     pub(crate) fn claim_volumes(&mut self, alloc: &Allocation, asks: &[VolumeAsk]) {
         for ask in asks.iter().filter(|ask| ask.sticky) {
-            let row = self.state.usage.row(&alloc.node_id);
-            let Some(volume) = row.and_then(|row| row.dynamic_volume(&ask.source)).cloned() else { continue };
+            let Some((volume_id, configured_on)) = self.state.claimable_volume(alloc, &ask.source) else { continue };
             let key = (alloc.job_key(), alloc.group_name().to_owned(), alloc.index, ask.source.clone());
-            let mut claim = match self.state.volume_claims.get(&key) {
+            let mut claim = match self.state.claim_of(&key.0, &key.1, alloc.index, &ask.source) {
                 Some(claim) => (**claim).clone(),
                 None => VolumeClaim {
-                    id: claim_id(alloc, &volume),
+                    id: claim_id(alloc, volume_id),
                     job: key.0.clone(),
                     group: key.1.clone(),
                     index: alloc.index,
                     alloc_id: alloc.id,
-                    volume_id: volume.id,
+                    volume_id,
                     volume_name: ask.source.clone(),
+                    configured_on,
                     create_index: self.index,
                     modify_index: self.index,
                 },
             };
+            if claim.group != key.1 {
+                self.state.volume_claims.remove(&claim_key(&claim));
+                claim.group.clone_from(&key.1);
+            }
             claim.alloc_id = alloc.id;
             claim.modify_index = self.index;
             let bits = |id: uuid::Uuid| id.as_u64_pair().1;
@@ -242,6 +273,23 @@ impl Tx<'_> {
             self.digest.id(DigestTag::Claim, claim.id.as_uuid(), &fields);
             self.touch(Table::VolumeClaims, Some(&key.0.namespace));
             self.state.volume_claims.insert(key, Arc::new(claim));
+        }
+    }
+
+    /// Binds the running instances of an upgraded cluster, or of an older backup, to their configured volumes.
+    pub(crate) fn claim_configured_volumes(&mut self) {
+        let is_sticky = |alloc: &&Arc<Allocation>| !alloc.is_terminal() && alloc.host_volumes().any(|ask| ask.sticky);
+        for alloc in self.state.allocs().filter(is_sticky).cloned().collect::<Vec<_>>() {
+            let is_unclaimed = |ask: &VolumeAsk| {
+                let is_configured =
+                    self.state.claimable_volume(&alloc, &ask.source).is_some_and(|(_, node)| node.is_some());
+                is_configured
+                    && self.state.claim_of(&alloc.job_key(), alloc.group_name(), alloc.index, &ask.source).is_none()
+            };
+            let asks: Vec<_> = alloc.host_volumes().filter(is_unclaimed).collect();
+            if !alloc.canary {
+                self.claim_volumes(&alloc, &asks);
+            }
         }
     }
 
@@ -256,8 +304,8 @@ impl Tx<'_> {
 }
 
 /// The ID of a new claim: derived, because all servers must compute the same.
-fn claim_id(alloc: &Allocation, volume: &HostVolume) -> VolumeClaimId {
-    let (high, low) = volume.id.as_uuid().as_u64_pair();
+fn claim_id(alloc: &Allocation, volume: HostVolumeId) -> VolumeClaimId {
+    let (high, low) = volume.as_uuid().as_u64_pair();
     VolumeClaimId::from_uuid(Seed::of(alloc.id.as_uuid(), high ^ low).uuid())
 }
 
@@ -312,7 +360,7 @@ pub(crate) fn check_volumes(state: &State, breaches: &mut Vec<String>) {
         }
     }
     for claim in state.volume_claims() {
-        if state.host_volume(&claim.volume_id).is_none() {
+        if claim.configured_on.is_none() && state.host_volume(&claim.volume_id).is_none() {
             breaches.push(format!("the volume of claim {} is missing", claim.id));
         }
     }

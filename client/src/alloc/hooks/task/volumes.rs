@@ -65,6 +65,10 @@ async fn host_volume(setup: &TaskSetup, volume: &str, source: &str) -> Result<Mo
         setup.reporter.event(EventKind::TaskSetup(format!("Waiting for volume {source}: {work} is under way").into()));
         volumes.gate.opened(source).await;
     }
+    if volumes.is_ambiguous(source) {
+        let message = format!("this node has a configured and a created host volume {source:?}: remove one of the two");
+        return Err(PrepareError::Unplaceable(message));
+    }
     let found = volumes.find(source, setup.alloc.job.namespace.as_str()).ok_or_else(|| {
         PrepareError::Setup(format!("this node has no host volume {source:?}, the source of volume {volume:?}"))
     })?;

@@ -46,6 +46,7 @@ mod regions;
 mod restore;
 mod rollouts;
 mod root_keys;
+mod serving;
 mod signing_keys;
 mod succession;
 mod variables;
