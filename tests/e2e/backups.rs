@@ -90,8 +90,8 @@ fn a_scheduled_backup_is_restored_as_the_dry_run_says() {
     api.wait_running("gone", 0, SOON);
     let expected = [
         "Namespace Job Now Restored Start Stop Keep",
-        "default gone version 1, stopped version 0 1 0 0",
-        "default new version 0 <none> 0 1 0",
+        "default gone version 1, stopped version 2 1 0 0",
+        "default new version 0 version 1, stopped 0 1 0",
         "",
         "Allocations: 1 would start, 1 would stop, 1 would keep running. Nothing was changed.",
     ];

@@ -75,7 +75,6 @@ const EXPECTED: &[&str] = &[
     "failed delivery",
     "host name handed over",
     "reused mesh address",
-    "mesh address that only its node knows",
     "full disk",
     "restart without a quorum",
     "step of the clock",

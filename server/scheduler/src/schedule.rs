@@ -77,6 +77,7 @@ pub(crate) fn decide(request: Request<'_>, diagnoses: Option<&mut Diagnoses>) ->
         job,
         progress: state.job_row(&key).map_or(&no_progress, |row| &row.progress),
         serving: state.job_row(&key).map_or(&none_serving, |row| &row.serving),
+        is_restored: state.job_row(&key).is_some_and(|row| row.is_restored),
         earlier_version: &|version| state.earlier_version(job?, version).map(Arc::as_ref),
         has_stand_in: &|ended| state.stand_in_for(ended).is_some(),
         allocs: &allocs,

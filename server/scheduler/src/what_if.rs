@@ -23,7 +23,7 @@ pub fn commit(state: &mut State, command: Command) -> Reply {
 }
 
 /// Schedules a job; `None` if it does not exist.
-pub(crate) fn evaluate(state: &State, key: &JobKey, mut seed: Seed, memo: &mut Memo) -> Option<Decision> {
+pub fn evaluate(state: &State, key: &JobKey, mut seed: Seed, memo: &mut Memo) -> Option<Decision> {
     let job = state.job(key)?;
     let id = EvalId::from_uuid(seed.uuid());
     let priority = job.priority.try_into().unwrap_or_default();

@@ -2,8 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use orch_model::allocation::ClientStatus;
+use orch_model::allocation::{ClientStatus, StopReason};
+use orch_model::diff::{UpdateKind, update_kind};
+use orch_model::seed::Seed;
 use orch_model::{Allocation, JobKey, Timestamp};
+use orch_scheduler::Memo;
+use orch_scheduler::what_if::evaluate;
 use orch_state::commands::RestoreState;
 use orch_state::{Command, Entry, Reply, State, apply, snapshot};
 use uuid::Uuid;
@@ -33,11 +37,11 @@ pub struct JobEffect {
     pub now: Option<JobRevision>,
     /// `None` if the restore removes the job.
     pub restored: Option<JobRevision>,
-    /// Allocations that run in the backup, but not now. They are started again or replaced.
+    /// Allocations that are added, or replace others.
     pub start: u32,
-    /// Allocations that run now, but not in the backup.
+    /// Allocations that are removed or replaced.
     pub stop: u32,
-    /// Allocations that run in both.
+    /// Allocations that run on.
     pub keep: u32,
 }
 
@@ -58,13 +62,21 @@ pub fn preview(current: &State, backup: &State, now: Timestamp) -> Result<Restor
     if let Reply::Rejected(rejection) = applied.reply {
         return Err(BackupError::Refused(rejection));
     }
-    Ok(RestorePreview {
-        jobs: job_effects(current, &restored),
-        consequences: consequences::find(current, backup, &restored),
-    })
+    let mut jobs = revisions(current, &restored);
+    if is_replaced(current, &restored) {
+        count_replaced(current, &restored, &mut jobs);
+    } else {
+        count_planned(&restored, &mut jobs);
+    }
+    Ok(RestorePreview { jobs, consequences: consequences::find(current, backup, &restored) })
 }
 
-fn job_effects(current: &State, restored: &State) -> BTreeMap<JobKey, JobEffect> {
+/// Whether the backup has replaced the whole state, instead of restoring only its intent.
+pub(super) fn is_replaced(current: &State, restored: &State) -> bool {
+    current.meta().index_base != restored.meta().index_base
+}
+
+fn revisions(current: &State, restored: &State) -> BTreeMap<JobKey, JobEffect> {
     let mut jobs: BTreeMap<JobKey, JobEffect> = BTreeMap::new();
     let revision = |job: &orch_model::Job| Some(JobRevision { version: job.version, is_stopped: job.stop });
     for row in current.jobs() {
@@ -73,6 +85,37 @@ fn job_effects(current: &State, restored: &State) -> BTreeMap<JobKey, JobEffect>
     for row in restored.jobs() {
         jobs.entry(row.job.key()).or_default().restored = revision(&row.job);
     }
+    jobs
+}
+
+/// Counts what the scheduler makes of the new versions, until their deployments have ended.
+fn count_planned(restored: &State, jobs: &mut BTreeMap<JobKey, JobEffect>) {
+    let mut memo = Memo::new();
+    for (key, effect) in jobs {
+        let live: Vec<_> = restored.allocs_of_job(key).filter(|alloc| !alloc.is_terminal()).collect();
+        effect.keep = u32::try_from(live.len()).unwrap_or(u32::MAX);
+        let Some(job) = restored.job(key).filter(|job| job.job_modify_index == restored.last_index()) else { continue };
+        let Some(decision) = evaluate(restored, key, Seed::new(1), &mut memo) else { continue };
+        let stops: BTreeMap<_, _> = decision.plan.stops.iter().map(|stop| (stop.alloc_id, stop.reason)).collect();
+        let mut first_step = 0;
+        for alloc in live {
+            let stop = stops.get(&alloc.id);
+            let is_removed = job.stop || stop.is_some_and(|reason| *reason != StopReason::Updated);
+            // A plan has only the first step of a rolling update.
+            let is_updated = !is_removed
+                && (stop.is_some() || update_kind(&alloc.job, job, alloc.group_name()) == UpdateKind::Destructive);
+            effect.stop += u32::from(is_removed || is_updated);
+            effect.start += u32::from(is_updated);
+            first_step += u32::from(is_updated && stop.is_some());
+        }
+        effect.keep -= effect.stop;
+        let updates = decision.eval.outcome.iter().flat_map(|outcome| outcome.updates.values());
+        effect.start += updates.map(|group| group.place + group.destructive).sum::<u32>().saturating_sub(first_step);
+    }
+}
+
+/// Compares the allocations of two states.
+fn count_replaced(current: &State, restored: &State, jobs: &mut BTreeMap<JobKey, JobEffect>) {
     for alloc in current.allocs().filter(|alloc| !alloc.is_terminal()) {
         let effect = jobs.entry(alloc.job_key()).or_default();
         if restored.alloc(&alloc.id).is_some_and(|saved| !saved.is_terminal() || is_reclaimed(restored, saved)) {
@@ -86,7 +129,6 @@ fn job_effects(current: &State, restored: &State) -> BTreeMap<JobKey, JobEffect>
             jobs.entry(saved.job_key()).or_default().start += 1;
         }
     }
-    jobs
 }
 
 /// Whether an allocation that is lost in the backup goes on when its node registers again.

@@ -58,8 +58,13 @@ impl Backups for ServerControlPlane {
             )));
         }
         info!(raft.index = manifest.index.0, cluster_id = ?manifest.cluster_id, "restoring a backup");
+        let index_base = self.node.store().snapshot().meta().index_base;
         self.send(state).await?;
-        warn!("restored a backup: nodes have 5 minutes to reconnect before they are given up");
+        if self.node.store().snapshot().meta().index_base == index_base {
+            info!("restored a backup");
+        } else {
+            warn!("restored a backup: nodes have 5 minutes to reconnect before they are given up");
+        }
         Ok(())
     }
 }

@@ -57,7 +57,9 @@ macro_rules! commands {
 /// - `save` (optional): the position in a snapshot of the records that its function `save` writes;
 /// - `check` (optional): the functions that check its invariants;
 /// - `sealed` (optional): the function that lists its encrypted data;
-/// - `restore`: the rows that a restore leaves: the rows of the `backup`, the `present(field)` of `State`, or a
+/// - `restore`: whether it holds only `fact`s, which the restore of the cluster's own backup leaves alone, or `intent`, which a
+///   function of its name in `commands/restore/intent` writes again. They run in the order of the entries;
+/// - `load`: its rows in a new cluster that has loaded a backup: those of the `backup`, the `present(field)` of `State`, or a
 ///   `merge(function)` of both, by a function in `tables/merges`. Merges run in the order of the entries;
 /// - `gc`: the records that garbage collection must leave for it: `nothing`, or `keep(function)`, by a function in
 ///   `tables/retention.rs`.
@@ -69,7 +71,8 @@ macro_rules! tables {
         $(save: $position:literal,)?
         $(check: [$($check:ident),+],)?
         $(sealed: $sealed:ident,)?
-        restore: $restore:ident $(($restored:ident))?,
+        restore: $restore:ident,
+        load: $loading:ident $(($loaded:ident))?,
         gc: $gc:ident $(($keeps:ident))?,
     })*) => {
         /// A table that the API lists.
@@ -150,9 +153,9 @@ macro_rules! tables {
                     $($($($module::$check(state, breaches);)+)?)*
                 }
 
-                /// Applies the `restore` rule of each table. The state of `tx` is the backup's.
+                /// Applies the `load` rule of each table. The state of `tx` is the backup's.
                 pub(crate) fn merge(tx: &mut Tx<'_>, present: &Present) {
-                    $(restore_rule!(tx, present, $restore $($restored)?);)*
+                    $(load_rule!(tx, present, $loading $($loaded)?);)*
                 }
 
                 /// Whether the `gc` rule of any table keeps a record.
@@ -167,10 +170,25 @@ macro_rules! tables {
             };
         }
         pub(crate) use table_functions;
+
+        /// Applies the `restore` rule of each table, where the functions of `commands/restore/intent` are in scope.
+        macro_rules! restore_tables {
+            ($tx:ident, $backup:ident) => {
+                $(restore_rule!($tx, $backup, $restore $module);)*
+            };
+        }
+        pub(crate) use restore_tables;
     };
 }
 
 macro_rules! restore_rule {
+    ($tx:ident, $backup:ident, fact $module:ident) => {};
+    ($tx:ident, $backup:ident, intent $module:ident) => {
+        $module($tx, $backup)
+    };
+}
+
+macro_rules! load_rule {
     ($tx:ident, $present:ident, backup) => {};
     ($tx:ident, $present:ident, present $field:ident) => {
         $tx.state.$field = $present.state.$field.clone()

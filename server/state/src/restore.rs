@@ -1,4 +1,4 @@
-//! Data about restoring a backup: its parts while they arrive, and the record of past restores.
+//! The parts of a backup while they arrive, and the record of past restores.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
@@ -13,9 +13,9 @@ use uuid::Uuid;
 /// Size of a part in bytes; only the last part is smaller.
 pub const PART_BYTES: usize = 1 << 20;
 
-/// One part of a backup's `state.bin`. The last part replaces the state of the cluster by the backup's.
+/// One part of a backup's `state.bin`. The last part restores the backup.
 ///
-/// Other commands still apply between the parts, but what they write is lost with the last part.
+/// Other commands still apply between the parts, but the last part takes back what they have asked for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreState {
     /// ID of the restore.
@@ -37,7 +37,7 @@ pub(crate) struct PendingRestore {
     pub(crate) parts: Vec<RestoreState>,
 }
 
-/// Record of the backups that were restored in a cluster.
+/// Record of the backups that have replaced the state of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restored {
     /// ID of the last completed restore.

@@ -71,6 +71,8 @@ pub struct JobRow {
     pub last_launch: Timestamp,
     pub progress: Arc<JobProgress>,
     pub serving: Arc<ServingVersions>,
+    /// Whether a restore has written the current version. It is deployed without canaries, and never reverted.
+    pub is_restored: bool,
 }
 
 impl JobRow {

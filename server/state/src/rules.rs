@@ -128,5 +128,8 @@ pub const RULES_WITH_SERVING_VERSIONS: u16 = 11;
 /// A move waits for batch work that must not run twice. Claims bind to configured volumes too, and follow a renamed group.
 pub const RULES_WITH_VOLUME_USERS: u16 = 11;
 
+/// The restore of a backup from the cluster's own past writes only intent.
+pub(crate) const RULES_WITH_RESTORED_INTENT: u16 = 11;
+
 /// An allocation stops for its replacement only if that placement is accepted.
 pub(crate) const RULES_WITH_CONDITIONAL_STOPS: u16 = 11;

@@ -188,7 +188,10 @@ pub struct Meta {
     pub digest: u64,
     /// Index and digest of the last checkpoint.
     pub checkpoint: Option<(StateIndex, u64)>,
-    /// Backups that were restored in this cluster.
+    /// ID and index of the last restore that has written only intent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restored_intent: Option<(uuid::Uuid, StateIndex)>,
+    /// Backups that have replaced the state of this cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restored: Option<Restored>,
     /// The agents that must have a certificate.

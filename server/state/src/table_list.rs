@@ -1,7 +1,7 @@
 //! The list of tables. Each entry names a file in `tables/`; `macros.rs` explains its fields.
 //!
-//! A restore must not take back what has happened in the world. So each table declares whether the backup wins, the
-//! present wins, or both are merged.
+//! A restore must not take back what has happened in the world. So each table declares whether it holds intent, which
+//! a restore writes again, or facts, which it leaves alone.
 
 // All numbers are stored. So is the order of the entries, which is the order of the index records: add new entries at
 // the end. Jobs are saved first, because allocations refer to their versions.
@@ -21,7 +21,8 @@ tables! {
         ],
         save: 1,
         check: [check_rows, check_routes, check_declared_services],
-        restore: merge(jobs),
+        restore: intent,
+        load: merge(jobs),
         gc: keep(for_jobs),
     }
     evals {
@@ -29,7 +30,8 @@ tables! {
         digest: [Eval = 4],
         records: [Eval = 7 => load],
         save: 4,
-        restore: backup,
+        restore: fact,
+        load: backup,
         gc: keep(for_evals),
     }
     allocs {
@@ -38,7 +40,8 @@ tables! {
         records: [Alloc = 6 => load, NodeAllocsIndex = 10 => load_index],
         save: 3,
         check: [check_nodes, check_indexes],
-        restore: merge(allocs),
+        restore: fact,
+        load: backup,
         gc: keep(for_allocs),
     }
     nodes {
@@ -46,7 +49,8 @@ tables! {
         digest: [Node = 6],
         records: [Node = 5 => load],
         save: 2,
-        restore: merge(nodes),
+        restore: fact,
+        load: backup,
         gc: keep(for_nodes),
     }
     meta {
@@ -59,7 +63,8 @@ tables! {
             /// A received part of a backup that is being restored.
             RestorePart = 15 => load_restore_part,
         ],
-        restore: merge(meta),
+        restore: intent,
+        load: merge(meta),
         gc: nothing,
     }
     deployments {
@@ -68,7 +73,8 @@ tables! {
         records: [Deployment = 12 => load],
         save: 5,
         check: [check_deployments],
-        restore: backup,
+        restore: fact,
+        load: backup,
         gc: keep(for_deployments),
     }
     host_volumes {
@@ -82,7 +88,8 @@ tables! {
         records: [HostVolume = 13 => load, VolumeClaim = 14 => load_claim],
         save: 6,
         check: [check_volumes],
-        restore: merge(host_volumes),
+        restore: fact,
+        load: backup,
         gc: keep(for_host_volumes),
     }
     namespaces {
@@ -91,7 +98,8 @@ tables! {
         records: [Namespace = 16 => load],
         save: 7,
         check: [check],
-        restore: merge(namespaces),
+        restore: intent,
+        load: backup,
         gc: nothing,
     }
     node_pools {
@@ -100,7 +108,8 @@ tables! {
         records: [NodePool = 17 => load],
         save: 8,
         check: [check],
-        restore: backup,
+        restore: intent,
+        load: backup,
         gc: nothing,
     }
     quotas {
@@ -112,7 +121,8 @@ tables! {
         records: [Quota = 50 => load],
         save: 9,
         check: [check],
-        restore: backup,
+        restore: intent,
+        load: backup,
         gc: nothing,
     }
     enrolment {
@@ -128,7 +138,8 @@ tables! {
         ],
         save: 10,
         sealed: sealed,
-        restore: merge(enrolment),
+        restore: fact,
+        load: merge(enrolment),
         gc: nothing,
     }
     root_keys {
@@ -137,7 +148,8 @@ tables! {
         records: [RootKey = 18 => load],
         save: 11,
         check: [check],
-        restore: merge(root_keys),
+        restore: intent,
+        load: merge(root_keys),
         gc: nothing,
     }
     signing_keys {
@@ -149,7 +161,8 @@ tables! {
         records: [SigningKey = 40 => load],
         save: 12,
         sealed: sealed,
-        restore: merge(signing_keys),
+        restore: fact,
+        load: merge(signing_keys),
         gc: nothing,
     }
     acl {
@@ -159,7 +172,8 @@ tables! {
         save: 15,
         check: [check],
         sealed: sealed,
-        restore: merge(acl),
+        restore: intent,
+        load: merge(acl),
         gc: nothing,
     }
     logins {
@@ -176,7 +190,8 @@ tables! {
         ],
         save: 16,
         sealed: sealed,
-        restore: merge(logins),
+        restore: intent,
+        load: merge(logins),
         gc: nothing,
     }
     variables {
@@ -185,7 +200,8 @@ tables! {
         records: [Variable = 19 => load],
         save: 13,
         sealed: sealed,
-        restore: merge(variables),
+        restore: intent,
+        load: backup,
         gc: nothing,
     }
     named_items {
@@ -195,7 +211,8 @@ tables! {
         save: 14,
         check: [check],
         sealed: sealed,
-        restore: backup,
+        restore: intent,
+        load: backup,
         gc: nothing,
     }
     services {
@@ -206,7 +223,8 @@ tables! {
         digest: [Service = 60],
         records: [ServiceIndex = 60 => load_index],
         check: [check],
-        restore: backup,
+        restore: fact,
+        load: backup,
         gc: nothing,
     }
     purges {
@@ -214,7 +232,8 @@ tables! {
         digest: [Purge = 42],
         records: [Purge = 42 => load],
         save: 17,
-        restore: merge(purges),
+        restore: fact,
+        load: backup,
         gc: nothing,
     }
     recommendations {
@@ -223,7 +242,8 @@ tables! {
         records: [Recommendation = 43 => load],
         save: 18,
         check: [check],
-        restore: backup,
+        restore: fact,
+        load: backup,
         gc: nothing,
     }
     regions {
@@ -235,7 +255,8 @@ tables! {
         digest: [Region = 70, RegionRollout = 71],
         records: [Region = 70 => load, RegionToken = 72 => load_token, RegionRollout = 71 => load_rollout],
         save: 19,
-        restore: merge(regions),
+        restore: intent,
+        load: merge(regions),
         gc: nothing,
     }
     csi_volumes {
@@ -250,7 +271,8 @@ tables! {
         save: 20,
         check: [check],
         sealed: sealed,
-        restore: merge(csi_volumes),
+        restore: intent,
+        load: backup,
         gc: nothing,
     }
     attachments {
@@ -259,7 +281,8 @@ tables! {
         records: [Attachment = 81 => load],
         save: 21,
         check: [check],
-        restore: merge(attachments),
+        restore: fact,
+        load: backup,
         gc: nothing,
     }
     proposals {
@@ -267,7 +290,8 @@ tables! {
         digest: [],
         records: [ProposalGenerations = 90 => load_generations, ProposalIds = 91 => load_ids],
         save: 22,
-        restore: present(proposals),
+        restore: fact,
+        load: present(proposals),
         gc: nothing,
     }
     csi_owners {
@@ -275,7 +299,8 @@ tables! {
         digest: [CsiOwner = 82],
         records: [CsiOwner = 82 => load],
         save: 23,
-        restore: merge(csi_owners),
+        restore: fact,
+        load: merge(csi_owners),
         gc: nothing,
     }
     abandoned_volumes {
@@ -283,7 +308,8 @@ tables! {
         digest: [AbandonedVolume = 83],
         records: [AbandonedVolume = 83 => load],
         save: 24,
-        restore: merge(abandoned_volumes),
+        restore: fact,
+        load: merge(abandoned_volumes),
         gc: nothing,
     }
     intentions {
@@ -291,7 +317,8 @@ tables! {
         digest: [Intention = 100],
         records: [Intention = 100 => load],
         save: 25,
-        restore: backup,
+        restore: intent,
+        load: backup,
         gc: nothing,
     }
     mesh {
@@ -305,7 +332,8 @@ tables! {
         records: [MeshCounter = 101 => load_counter, MeshService = 102 => load_service],
         save: 26,
         check: [check],
-        restore: merge(mesh),
+        restore: fact,
+        load: merge(mesh),
         gc: nothing,
     }
     sources {
@@ -317,7 +345,8 @@ tables! {
         records: [Source = 110 => load, ManagedJob = 111 => load_managed_job, StagedRendering = 112 => load_staged],
         save: 27,
         check: [check],
-        restore: merge(sources),
+        restore: intent,
+        load: merge(sources),
         gc: keep(for_sources),
     }
     notifiers {
@@ -329,7 +358,8 @@ tables! {
         records: [Notifier = 120 => load, Fault = 121 => load_fault],
         save: 28,
         sealed: sealed,
-        restore: merge(notifiers),
+        restore: intent,
+        load: backup,
         gc: nothing,
     }
     held_hosts {
@@ -341,7 +371,8 @@ tables! {
         records: [HeldHost = 130 => load],
         save: 29,
         check: [check],
-        restore: backup,
+        restore: intent,
+        load: backup,
         gc: nothing,
     }
 }

@@ -43,7 +43,7 @@ async fn a_running_cluster_can_restore_its_backup() {
     let members = servers(3).await;
     let plane = members[0].plane();
     wait_for_leader(&plane).await;
-    let node = TestNode::start(1, &members[0].config.rpc_advertise, |_| ReportedStatus::Running).await;
+    let _node = TestNode::start(1, &members[0].config.rpc_advertise, |_| ReportedStatus::Running).await;
     for job in ["kept", "steady"] {
         register(&plane, job, 1).await.unwrap();
     }
@@ -75,13 +75,10 @@ async fn a_running_cluster_can_restore_its_backup() {
     tokio::time::timeout(Duration::from_secs(10), waiter).await.expect("blocking queries are woken").unwrap();
     assert!(stale(&plane).await.scope_index(&jobs) > seen);
     wait_for("all servers have the backup's state", || async {
-        members.iter().all(|member| has_job(member, "kept") && !has_job(member, "later"))
+        let is_stopped = |member| state(member).job(&key("later")).is_some_and(|job| job.stop);
+        members.iter().all(|member| has_job(member, "kept") && is_stopped(member))
     })
     .await;
-    // Restoring a backup ends all sessions.
-    assert!(node.leave().await.is_some());
-    let _node = TestNode::start(1, &members[1].config.rpc_advertise, |_| ReportedStatus::Running).await;
-    // The node may have stopped the allocation of the deleted job before. It is replaced then.
     wait_for("the restored jobs run", || async { counts("steady").await == (1, 1) && counts("kept").await.1 == 1 })
         .await;
     let leader = leader_of(&members).await;

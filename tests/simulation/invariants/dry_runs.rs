@@ -1,6 +1,4 @@
 //! A dry run says what then happens. Checked in a settled cluster, where nothing else interferes.
-//!
-//! What a restore says about launches and disks is checked by the invariants of those, also amid faults.
 
 use orch_model::allocation::StopReason;
 use orch_model::seed::Seed;
@@ -25,12 +23,10 @@ impl Forecast {
             if effect.restored.is_none_or(|job| job.is_stopped) {
                 forecast.ended_jobs.push(key.clone());
             }
-            // A rollout or an evaluation that the backup has caught midway goes on.
-            let is_at_rest =
-                backup.job_row(&key).is_some_and(|row| row.live_evals == 0 && row.active_deployment.is_none());
             let running = state.allocs_of_job(&key).filter(|alloc| !alloc.is_terminal());
-            if effect.keep == 0 || !effect.is_change() && is_at_rest {
-                forecast.allocs.extend(running.map(|alloc| (alloc.id, effect.keep > 0)));
+            // An update may fail, or find no room, and then leaves some of its allocations.
+            if effect.stop == 0 || effect.start + effect.keep == 0 {
+                forecast.allocs.extend(running.map(|alloc| (alloc.id, effect.stop == 0)));
             }
         }
         forecast

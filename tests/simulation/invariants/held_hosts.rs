@@ -17,7 +17,7 @@ impl AbandonedHosts {
     pub(super) fn check(&mut self, change: &Change<'_>, coverage: &mut Coverage) {
         for former in change.before.held_hosts() {
             let next = change.after.held_host(&former.host);
-            if change.restore.is_none() && next != Some(former) {
+            if !change.is_restore() && next != Some(former) {
                 assert!(self.0.remove(&former.host), "{former:?} is taken away, although its job is stored");
                 coverage.add("host name handed over", usize::from(next.is_some()));
             }
@@ -29,7 +29,9 @@ impl AbandonedHosts {
 
 pub(super) fn check_restore(change: &Change<'_>, backup: &State) {
     let expected = if change.is_accepted() { backup } else { change.before };
-    assert!(change.after.held_hosts().eq(expected.held_hosts()), "a restore has left other holders of host names");
+    for held in expected.held_hosts() {
+        assert_eq!(change.after.held_host(&held.host), Some(held), "a restore has left another holder");
+    }
 }
 
 /// In a settled cluster, each host name of a job has a holder.

@@ -1,5 +1,5 @@
 //! A periodic job is launched at most once for a time. An instance of a launch or a dispatch that is known to have
-//! succeeded does not start again, unless a user asks for that or the dry run of a restore says so.
+//! succeeded does not start again, unless a user asks for that.
 
 use std::collections::BTreeSet;
 
@@ -38,7 +38,6 @@ impl Launches {
                 let stopped = before.alloc(&stop.alloc_id).map(|alloc| (alloc.job_key(), alloc.index));
                 self.succeeded.retain(|instance| Some(instance) != stopped.as_ref());
             }
-            Command::RestoreState(_) => self.succeeded.retain(|(job, _)| !change.warns(&job.to_string(), " again")),
             // Without an ID, a repeated dispatch is recognised only while its child exists.
             Command::DispatchJob(dispatch) => self.succeeded.retain(|(job, _)| job.job_id != dispatch.child_id),
             _ => {}

@@ -1,6 +1,6 @@
 //! An address in the mesh has one holder, which keeps it.
 //!
-//! A node may still run an allocation that a restore or garbage collection has removed. So an address is assigned again only
+//! A node may still run an allocation that garbage collection has removed. So an address is assigned again only
 //! after all other addresses have been in use.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +13,6 @@ use orch_state::State;
 
 use super::Change;
 use crate::coverage::Coverage;
-use crate::node::Client;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Holder {
@@ -26,15 +25,13 @@ pub(super) struct MeshAddresses {
     /// All services that jobs have declared. No run lasts for the day after which their addresses expire.
     services: BTreeSet<ServiceName>,
     holders: BTreeMap<Ipv4Addr, Holder>,
-    /// All assignments so far. A restore may bring one back.
-    assignments: BTreeSet<(Ipv4Addr, Holder)>,
     /// The latest assignment of each address, since the range was set.
     assigned_at: BTreeMap<Ipv4Addr, StateIndex>,
     last_held: BTreeMap<Ipv4Addr, StateIndex>,
 }
 
 impl MeshAddresses {
-    pub(super) fn check(&mut self, change: &Change<'_>, clients: &[Client], coverage: &mut Coverage) {
+    pub(super) fn check(&mut self, change: &Change<'_>, coverage: &mut Coverage) {
         let state = change.after;
         let holders = self.holders_in(state);
         let is_same_range = change.before.mesh_settings().range == state.mesh_settings().range;
@@ -48,18 +45,12 @@ impl MeshAddresses {
             };
             assert!(may_lose_it || holders.get(ip) == Some(former), "{former:?} lost {ip} to {:?}", holders.get(ip));
         }
-        // A restore assigns addresses before it frees those of the allocations that it removes.
         let held = self.holders.keys().chain(holders.keys());
         self.last_held.extend(held.map(|ip| (*ip, state.last_index())));
         for (ip, holder) in &holders {
-            if self.holders.get(ip) != Some(holder) && self.assignments.insert((*ip, holder.clone())) {
+            if self.holders.get(ip) != Some(holder) {
                 self.check_assignment(*ip, state, coverage);
             }
-        }
-        if change.restore.is_some() {
-            let running = clients.iter().flat_map(|client| client.runs.values()).filter(|run| run.has_process());
-            let forgotten = running.filter_map(|run| run.alloc.mesh_ip).filter(|ip| !holders.contains_key(&ip.addr()));
-            coverage.add("mesh address that only its node knows", forgotten.count());
         }
         self.holders = holders;
     }

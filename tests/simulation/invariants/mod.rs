@@ -2,7 +2,6 @@
 
 use orch_model::csi::CsiVolume;
 use orch_model::{AllocId, HostVolumeId};
-use orch_server::backup::{RestorePreview, preview};
 use orch_state::{Command, Entry, Reply, State, snapshot};
 
 use crate::cluster::Cluster;
@@ -34,6 +33,7 @@ mod reachable_nodes;
 pub(crate) mod readers;
 mod reasons;
 mod registrations;
+mod restored_facts;
 pub(crate) mod rolling_limits;
 mod scaling_bounds;
 mod serving_versions;
@@ -79,41 +79,35 @@ struct Change<'a> {
     after: &'a State,
     command: &'a Command,
     reply: &'a Reply,
-    /// If it is a restore: what its dry run says.
-    restore: Option<RestorePreview>,
 }
 
 impl Change<'_> {
-    const fn is_accepted(&self) -> bool {
-        !matches!(self.reply, Reply::Rejected(_))
+    const fn is_restore(&self) -> bool {
+        matches!(self.command, Command::RestoreState(_))
     }
 
-    /// Whether it is a restore whose dry run says these words about `name`.
-    fn warns(&self, name: &str, words: &str) -> bool {
-        let mut consequences = self.restore.iter().flat_map(|preview| &preview.consequences);
-        consequences.any(|consequence| consequence.name == name && consequence.effect.contains(words))
+    const fn is_accepted(&self) -> bool {
+        !matches!(self.reply, Reply::Rejected(_))
     }
 }
 
 pub(crate) fn after_entry(cluster: &mut Cluster, before: &State, entry: &Entry, reply: &Reply) {
     let has_mesh = cluster.has(Feature::Mesh);
-    let Cluster { state: after, ledger, clients, coverage, repository, .. } = cluster;
-    let mut change = Change { before, after, command: &entry.command, reply, restore: None };
+    let Cluster { state: after, ledger, coverage, repository, .. } = cluster;
+    let change = Change { before, after, command: &entry.command, reply };
     if let Command::RestoreState(restore) = &entry.command {
         let backup = snapshot::read(&mut &restore.data[..]).unwrap();
-        change.restore = Some(preview(before, &backup, entry.stamp).unwrap());
         // Taking these back is the purpose of a restore.
         ledger.registrations = Default::default();
-        ledger.terminal_allocs = Default::default();
-        ledger.steps = Default::default();
+        restored_facts::check(&change);
         ledger.intentions.restore(backup.last_index(), after.last_index());
         readers::check(&change, Some(&backup));
         held_hosts::check_restore(&change, &backup);
     } else {
         readers::check(&change, None);
-        linked_disks::check(before, after);
-        ledger.steps.check(before, after);
     }
+    linked_disks::check(before, after);
+    ledger.steps.check(before, after);
     if let Command::StepClock(step) = entry.command {
         clock_steps::check(before, after, step);
         ledger.locks.step_clock(step.to.since(step.from));
@@ -134,7 +128,7 @@ pub(crate) fn after_entry(cluster: &mut Cluster, before: &State, entry: &Entry, 
     ledger.stops.check(&change);
     ledger.hosts.check(&change, coverage);
     if has_mesh {
-        ledger.addresses.check(&change, clients, coverage);
+        ledger.addresses.check(&change, coverage);
         ledger.intentions.check(&change);
     }
     ledger.messages.follow(&change);

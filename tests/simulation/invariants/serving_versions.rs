@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use orch_model::deployment::DeploymentStatus;
 use orch_model::serving::InstanceId;
 use orch_model::{Allocation, JobKey, JobVersionKey, StateIndex};
-use orch_state::Command;
 
 use super::Change;
 use crate::coverage::Coverage;
@@ -30,12 +29,6 @@ fn group_key(version: &JobVersionKey, group: &str) -> GroupKey {
 
 impl ServedVersions {
     pub(super) fn check(&mut self, change: &Change<'_>, coverage: &mut Coverage) {
-        if matches!(change.command, Command::RestoreState(_)) {
-            // A restore gives the numbers of discarded versions to others.
-            *self = Self::default();
-            change.after.allocs().for_each(|alloc| self.record(alloc));
-            return;
-        }
         for difference in change.after.changed_allocs(change.before) {
             let Some(alloc) = difference.new else { continue };
             if difference.old.is_none() {

@@ -19,15 +19,7 @@ impl SucceededSteps {
             if before.alloc(&alloc.id).is_none() {
                 assert!(!self.0.contains(&step), "{name} runs again in {version:?}");
                 let row = after.job_row(&version.job).filter(|row| row.job.version_key() == version);
-                // A restore may close a gate again behind instances that it keeps.
-                let has_passed = after.meta().restored.is_some()
-                    && before.allocs_of_job(&version.job).any(|other_alloc| {
-                        other_alloc.job.version_key() == version && other_alloc.group == alloc.group
-                    });
-                assert!(
-                    has_passed || row.is_none_or(|row| row.progress.gate(&step.1).is_open()),
-                    "{name} starts behind its gate"
-                );
+                assert!(row.is_none_or(|row| row.progress.gate(&step.1).is_open()), "{name} starts behind its gate");
             }
             if alloc.has_finished() || (alloc.job.is_batch() && alloc.has_succeeded()) {
                 self.0.insert(step);

@@ -1,18 +1,17 @@
 //! A task with a sticky disk finds what its predecessor wrote: on the same node, and with `migrate` on any.
 //!
-//! The exceptions are those of the manual: the old node is away, an instance without `migrate` was placed elsewhere, the
-//! stopped job is collected, or a restore lies between the two and its dry run has named the disk.
+//! The exceptions are those of the manual: the old node is away, an instance without `migrate` was placed elsewhere, or the
+//! stopped job is collected.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use orch_client_rules::succession::KEPT_FOR;
-use orch_model::{Allocation, JobKey, StateIndex, Timestamp};
+use orch_model::{Allocation, JobKey, StateIndex};
 use orch_state::State;
 
 use super::Change;
 use crate::cluster::is_away;
-use crate::node::{AllocRun, Client, Content, Phase};
+use crate::node::{AllocRun, Client, Content};
 
 /// A job, the index of its creation, and the index of an instance.
 type Instance = (JobKey, StateIndex, u32);
@@ -25,8 +24,6 @@ pub(super) struct StickyDisks(BTreeMap<Instance, OwedDisk>);
 struct OwedDisk {
     holder: Arc<Allocation>,
     content: Content,
-    /// After a restore, it is owed only on its node, and until then.
-    kept_until: Option<Timestamp>,
 }
 
 fn instance(alloc: &Allocation) -> Instance {
@@ -44,12 +41,8 @@ impl StickyDisks {
         if is_away(state, alloc.node_id) || state.alloc(&alloc.id).is_none_or(|alloc| alloc.is_client_terminal()) {
             return;
         }
-        if let Some(OwedDisk { holder, content, kept_until }) = owed {
-            let is_owed = match kept_until {
-                // A restored instance that has migrated since follows the older copy.
-                Some(_) => holder.node_id == alloc.node_id && !matches!(run.phase, Phase::Downloading(_)),
-                None => holder.node_id == alloc.node_id || alloc.has_migrating_disk(),
-            };
+        if let Some(OwedDisk { holder, content }) = owed {
+            let is_owed = holder.node_id == alloc.node_id || alloc.has_migrating_disk();
             assert!(
                 !is_owed || content == 0 || run.disk == content,
                 "allocation {} of {} lacks what {} wrote",
@@ -65,7 +58,7 @@ impl StickyDisks {
         let is_twin =
             |other: &Arc<Allocation>| other.id != alloc.id && other.index == alloc.index && !other.is_terminal();
         if !state.allocs_of_job(&alloc.job_key()).any(is_twin) {
-            self.0.insert(instance(alloc), OwedDisk { holder: Arc::clone(alloc), content: run.disk, kept_until: None });
+            self.0.insert(instance(alloc), OwedDisk { holder: Arc::clone(alloc), content: run.disk });
         }
     }
 
@@ -77,11 +70,7 @@ impl StickyDisks {
 
     pub(super) fn follow(&mut self, change: &Change<'_>) {
         let state = change.after;
-        self.0.retain(|(key, created, _), OwedDisk { holder, kept_until, .. }| {
-            let name = format!("{}/{}", key.namespace, holder.name());
-            if change.warns(&name, "unless the instance starts there") {
-                kept_until.get_or_insert(state.now().plus(KEPT_FOR.into()));
-            }
+        self.0.retain(|(key, created, _), OwedDisk { holder, .. }| {
             let is_over = state.job(key).is_none_or(|job| job.stop || job.create_index != *created);
             let is_gone = |alloc: &Arc<Allocation>| {
                 alloc.index == holder.index
@@ -95,11 +84,7 @@ impl StickyDisks {
                     && other.node_id != holder.node_id
             };
             let is_left_behind = !holder.has_migrating_disk() && state.allocs_of_job(key).any(is_elsewhere);
-            !is_away(state, holder.node_id)
-                && !is_left_behind
-                && !is_collected
-                && !change.warns(&name, "may start empty")
-                && kept_until.is_none_or(|end| state.now() < end)
+            !is_away(state, holder.node_id) && !is_left_behind && !is_collected
         });
     }
 }

@@ -66,6 +66,7 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
                 let rollout = deployment.groups.get(&self.group.name).filter(|rollout| rollout.needs_promotion())?;
                 usize::try_from(rollout.desired_canaries).ok()
             }
+            RolloutPace::Stepwise { deployment: None, .. } if self.input.is_restored => None,
             RolloutPace::Stepwise { deployment: None, .. } => {
                 // The canary of a migration would run beside the allocation that it replaces.
                 let is_migration = || self.job.awaits_end_of(&self.group.name);

@@ -58,6 +58,8 @@ pub struct ReconcileInput<'s, 'a> {
     /// Which groups wait for their dependencies, and which have completed.
     pub progress: &'s JobProgress,
     pub serving: &'s ServingVersions,
+    /// Whether a restore has written the current version, which then needs no canaries.
+    pub is_restored: bool,
     /// A version in the history of the job, by its number.
     pub earlier_version: &'s dyn Fn(u64) -> Option<&'a Job>,
     /// All allocations of the job's key, those of earlier incarnations included, sorted by id.

@@ -41,6 +41,7 @@ fn reconcile_with<'a>(
         job: Some(job),
         progress: &orch_model::progress::JobProgress::default(),
         serving: &orch_model::serving::ServingVersions::default(),
+        is_restored: false,
         earlier_version: &|_| None,
         has_stand_in: &|_| false,
         allocs,

@@ -20,9 +20,13 @@ use crate::backup::preview;
 const HOUR: i64 = 3600 * 1_000_000_000;
 
 fn cluster(number: u128) -> State {
+    cluster_under(RULES, number)
+}
+
+fn cluster_under(version: u16, number: u128) -> State {
     let mut state = State::default();
     let cluster_id = ClusterId::from_uuid(Uuid::from_u128(number));
-    commit(&mut state, Command::FormCluster(FormCluster { cluster_id, version: RULES }));
+    commit(&mut state, Command::FormCluster(FormCluster { cluster_id, version }));
     state
 }
 
@@ -70,7 +74,7 @@ fn a_launch_is_named_only_where_it_would_run_or_is_interrupted() {
     let periodic = PeriodicConfig { specs: vec!["@hourly".into()], ..PeriodicConfig::default() };
     let job = Job { r#type: "batch".into(), periodic: Some(periodic), ..testing::job("report", 1) };
     let key = job.key();
-    let mut backup = cluster(1);
+    let mut backup = cluster_under(10, 1);
     commit(&mut backup, Command::RegisterJob(Box::new(RegisterJob::new(job, eval_id()))));
     let mut current = backup.clone();
     let launch = LaunchJob { job: key.clone(), at: Timestamp(HOUR), force: false, eval_id: eval_id() };
@@ -81,7 +85,7 @@ fn a_launch_is_named_only_where_it_would_run_or_is_interrupted() {
 
 #[test]
 fn a_sticky_disk_is_named_if_it_was_collected_or_its_node_is_old_or_silent() {
-    let mut current = cluster(1);
+    let mut current = cluster_under(10, 1);
     let description = testing::node(1).description().into();
     commit(
         &mut current,

@@ -1,8 +1,9 @@
-use orch_model::testing;
+use orch_model::{EvalId, testing};
 use orch_proto::v1::clients_client::ClientsClient;
 use orch_proto::v1::clients_server::ClientsServer;
 use orch_proto::v1::{Beat, Hello, ServerFrame};
-use orch_state::commands::RestoreState;
+use orch_scheduler::what_if::commit;
+use orch_state::commands::{RegisterJob, RestoreState};
 use tokio::net::TcpListener;
 use tokio::sync::OnceCell;
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
@@ -101,8 +102,13 @@ async fn a_session_from_before_a_restore_sends_an_inventory_instead_of_single_ch
     let consensus = Arc::new(SoleServer::new(1, None));
     let (addr, sessions) = start_server(Arc::clone(&consensus), dir.path()).await;
     let (_frames, mut incoming) = connect(addr).await;
+    // The server is behind the backup, so it loads all of it.
+    let mut backup = orch_state::State::clone(&consensus.store.snapshot());
+    for name in ["one", "two"] {
+        commit(&mut backup, Command::RegisterJob(Box::new(RegisterJob::new(testing::job(name, 1), EvalId::default()))));
+    }
     let mut data = Vec::new();
-    orch_state::snapshot::write(&consensus.store.snapshot(), &mut data).unwrap();
+    orch_state::snapshot::write(&backup, &mut data).unwrap();
     let restore = RestoreState { id: Uuid::nil(), part: 0, parts: 1, data: data.into() };
     consensus.propose(Command::RestoreState(restore)).await.unwrap();
     let node = testing::node(1).build().id;

@@ -41,7 +41,8 @@ impl HoldHosts {
     }
 
     pub(crate) fn apply(&self, tx: &mut Tx<'_>) -> Reply {
-        if self.chosen_at.0 < tx.state.meta.index_base {
+        let meta = tx.state.meta();
+        if self.chosen_at.0 < meta.index_base || meta.restored_intent.is_some_and(|(_, index)| self.chosen_at < index) {
             // A restore has replaced the jobs that the holders were chosen by.
             return Reply::Done;
         }

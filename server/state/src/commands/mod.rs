@@ -52,7 +52,7 @@ mod register_job;
 mod register_node;
 mod release_allocs;
 mod replicate;
-mod restore_state;
+mod restore;
 mod roll_out_variables;
 mod root_keys;
 mod scale_job;
@@ -104,7 +104,7 @@ pub use regions::ChangeRegion;
 pub use register_node::{DescribeNode, RegisterNode};
 pub use release_allocs::ReleaseAllocs;
 pub use replicate::{Replicate, ReplicatedChange};
-pub(crate) use restore_state::discard_stalled_restore;
+pub(crate) use restore::discard_stalled_restore;
 pub use roll_out_variables::RollOutVariables;
 pub use root_keys::{ChangeRootKeys, FormerKey, Resealed};
 pub use scale_job::ScaleJob;
@@ -468,7 +468,7 @@ fn index_conflict(wanted: StateIndex, current: Option<&Job>) -> Option<String> {
 }
 
 /// Writes `job` as the next version of the stored job, or as the first one.
-fn write_version(tx: &mut Tx<'_>, mut job: Job, submission: Option<Arc<Submission>>) -> Arc<Job> {
+pub(crate) fn write_version(tx: &mut Tx<'_>, mut job: Job, submission: Option<Arc<Submission>>) -> Arc<Job> {
     let key = job.key();
     job.job_modify_index = tx.index;
     job.submit_time = tx.now;

@@ -106,6 +106,7 @@ impl Tx<'_> {
             group.desired_total = group.desired_total.min(count);
             group.desired_canaries = group.desired_canaries.min(count);
             group.gate = row.progress.gate(name).clone();
+            group.auto_revert &= !row.is_restored;
             group.from_zero = self.rules >= RULES_WITH_AUTOSCALING
                 && spec.is_some_and(TaskGroup::may_sleep)
                 && group.gate.is_open()

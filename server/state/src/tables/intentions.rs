@@ -137,7 +137,7 @@ impl Tx<'_> {
     }
 
     /// Keeps the upstreams between namespaces working when access control begins.
-    pub(super) fn allow_present_upstreams(&mut self) {
+    pub(crate) fn allow_present_upstreams(&mut self) {
         let state = self.state.clone();
         for job in state.jobs().map(|row| &row.job).filter(|job| !job.stop) {
             for group in job.task_groups.iter().filter(|group| group.is_in_mesh()) {

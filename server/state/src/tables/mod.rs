@@ -32,7 +32,7 @@ pub(crate) mod host_volumes;
 pub(crate) mod intentions;
 pub(crate) mod jobs;
 pub(crate) mod logins;
-mod merges;
+pub(crate) mod merges;
 pub(crate) mod mesh;
 pub(crate) mod meta;
 pub(crate) mod named_items;

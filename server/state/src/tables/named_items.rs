@@ -86,7 +86,7 @@ impl Tx<'_> {
         }
     }
 
-    fn put_named(&mut self, key: Key, named: NamedItems) {
+    pub(crate) fn put_named(&mut self, key: Key, named: NamedItems) {
         let fields = [named.index.0, u64::from(named.users), u64::from(named.items.is_some())];
         self.digest.name(DigestTag::NamedItems, &named.path, &fields);
         self.state.named_items.insert(key, Arc::new(named));

@@ -42,7 +42,7 @@ impl State {
         })
     }
 
-    pub(super) fn insert_purge(&mut self, job: JobKey, index: StateIndex) {
+    pub(crate) fn insert_purge(&mut self, job: JobKey, index: StateIndex) {
         if let Some(earlier) = self.purges.insert(job.clone(), index) {
             self.purges_by_index.remove(&earlier);
         }

@@ -59,6 +59,12 @@ impl State {
 }
 
 impl Tx<'_> {
+    /// Writes a source of a backup. It is paused, or it would undo the restore at once.
+    pub(crate) fn put_restored_source(&mut self, saved: &GitSource) {
+        // The stored renderings may be a mix of two commits now.
+        self.put_source(GitSource { is_paused: true, sync: None, configured: self.index, ..saved.clone() });
+    }
+
     pub(crate) fn put_source(&mut self, mut source: GitSource) {
         source.modify_index = self.index;
         let indexes = [source.configured, source.accepted, source.requested, source.fetched, source.settled];

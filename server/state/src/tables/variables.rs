@@ -55,14 +55,19 @@ impl Tx<'_> {
     ///
     /// If its `items_index` equals the stored variable's, the items are the same, though they may be encrypted anew.
     pub(crate) fn put_variable(&mut self, mut variable: Variable) {
-        variable.modify_index = self.index;
-        let former = self.state.variable(&variable.namespace, &variable.path).cloned();
-        variable.items_index = match &former {
+        variable.items_index = match self.state.variable(&variable.namespace, &variable.path) {
             Some(former) if former.items == variable.items || former.items_index == variable.items_index => {
                 former.items_index
             }
             Some(_) | None => self.index,
         };
+        self.write_variable(variable);
+    }
+
+    /// Like [`Self::put_variable`], for a variable that has its `items_index`.
+    pub(crate) fn write_variable(&mut self, mut variable: Variable) {
+        variable.modify_index = self.index;
+        let former = self.state.variable(&variable.namespace, &variable.path).cloned();
         if let Some(former) = former.filter(|former| former.items_index != variable.items_index) {
             self.keep_items(&former);
         }

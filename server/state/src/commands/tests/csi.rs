@@ -377,8 +377,7 @@ fn after_a_restore_only_a_plugin_that_fences_keeps_unknown_writers_away() {
         let mut log = Log::with_writer();
         log.register(plugin_job(fences), 2);
         log.step(1);
-        let parts = restore::backup(&log.state, 5, 1);
-        assert_eq!(log.apply(parts[0].clone()).reply, Reply::Done);
+        log.restore_under_rules_10(&log.state.clone());
         let writer = log.state.possible_writer(&log.attachment(1)).map(|node| node.id);
         assert_eq!(writer, fences.is_none().then(|| node_id(2)));
     }
@@ -412,7 +411,7 @@ fn a_restore_replaces_a_user_whose_attachment_is_being_released() {
     log.step(1);
     let saved = log.state.clone();
     log.report(11, ClientStatus::Lost);
-    log.restore(&saved);
+    log.restore_under_rules_10(&saved);
     assert_eq!(log.states(), [Some(Releasing), None]);
     assert!(log.alloc(11).desired.is_stop());
 }

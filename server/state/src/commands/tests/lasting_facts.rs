@@ -31,6 +31,12 @@ impl Log {
         assert_eq!(self.apply_under(self.state.rules(), part).reply, Reply::Done);
     }
 
+    /// Restores as a cluster does that still has a server of rules 10: it replaces the state.
+    pub(super) fn restore_under_rules_10(&mut self, saved: &State) {
+        Arc::make_mut(&mut self.state.meta).version = 10;
+        self.restore(saved);
+    }
+
     fn activate_key(&mut self, number: u128, former: Option<u128>) {
         let key = testing::root_key(key_id(number), RootKeyState::Active);
         let former = FormerKey { id: former.map(key_id), rekey: false };
@@ -89,7 +95,7 @@ fn a_launch_is_not_due_again_even_if_its_job_was_purged() {
 
     log.apply(deregister("report", true, 3));
     log.register(Job::clone(saved.job(&key("report")).unwrap()), 4);
-    log.restore(&saved);
+    log.restore_under_rules_10(&saved);
     assert_eq!(log.row("report").last_launch, log.state.now(), "a new job of its name has not launched yet");
 }
 
@@ -103,10 +109,10 @@ fn a_launch_that_was_waiting_in_the_backup_and_has_run_since_does_not_run_again(
         if is_collected {
             log.apply(Command::Reap(Reap { jobs: vec![key("report/periodic-100")], ..Reap::default() }));
         }
-        log.restore(&saved);
+        log.restore_under_rules_10(&saved);
         assert!(log.row("report/periodic-100").job.stop);
         // Its evaluation is pending again.
-        log.restore(&saved);
+        log.restore_under_rules_10(&saved);
         assert!(log.row("report/periodic-100").job.stop, "nor at a second restore");
         let mut new_cluster = Log::of_cluster(2, RULES);
         new_cluster.restore(&saved);
@@ -266,7 +272,7 @@ fn the_user_of_a_volume_that_has_left_its_node_does_not_return_there() {
     for step in [DeleteStep::Begin { force: false }, DeleteStep::Finish] {
         log.apply(Command::DeleteHostVolume(DeleteHostVolume { id: volume.id, step }));
     }
-    log.restore(&saved);
+    log.restore_under_rules_10(&saved);
     assert!(log.alloc(1).desired.is_stop());
     assert!(log.row("db").live_evals > 0);
 }
@@ -320,7 +326,7 @@ fn an_instance_that_has_moved_stays_if_it_has_a_sticky_disk_or_must_run_once() {
         log.register_node(2);
         log.place("db", 2, &[(2, 2)]);
         log.report(2, ClientStatus::Running);
-        log.restore(&saved);
+        log.restore_under_rules_10(&saved);
         assert_eq!([log.state.alloc(&alloc_id(2)).is_some(), log.state.node(&node_id(2)).is_some()], [stays; 2]);
         assert_eq!(log.alloc(1).desired.is_stop(), stays);
     }
@@ -332,7 +338,8 @@ fn a_launch_that_arrives_again_after_a_restore_does_not_run() {
     let saved = log.state.clone();
     let due = log.state.now().0 / SECOND + 3600;
     log.launch_report(due);
-    assert_eq!(log.state.children_of(&key("report")).count(), 1);
+    let child = log.state.children_of(&key("report")).next().unwrap().job.id.to_string();
+    log.apply(deregister(&child, true, 2));
     log.restore(&saved);
     log.launch_report(due);
     assert_eq!(log.state.children_of(&key("report")).count(), 0);

@@ -216,7 +216,7 @@ fn a_restore_takes_back_no_address() {
     let saved = log.state.clone();
     log.run_job(mesh_job("later", &["later"]));
     assert_eq!(log.place_in_mesh(2), Some(6));
-    log.restore(&saved);
+    log.restore_under_rules_10(&saved);
     log.register_node(1);
     assert_eq!([log.service_host("db"), log.alloc_host(1), log.service_host("later")], [3, 4, 5].map(Some));
     assert_eq!((log.place_in_mesh(3), log.host_record(6)), (Some(7), MeshRecord::Missing));
@@ -233,7 +233,7 @@ fn a_restored_allocation_whose_address_was_reused_gets_another_and_keeps_that() 
     }
     assert_eq!(log.alloc_host(4), Some(4));
     for _ in 0..2 {
-        log.restore(&saved);
+        log.restore_under_rules_10(&saved);
         assert_eq!(log.alloc_host(1), Some(5));
     }
 }

@@ -44,6 +44,7 @@ mod reap;
 mod recommendations;
 mod regions;
 mod restore;
+mod restored_intent;
 mod rollouts;
 mod root_keys;
 mod serving;

@@ -35,10 +35,18 @@ fn running(cluster: u128) -> Log {
     log
 }
 
+/// The same cluster, far ahead. A server that has only the state of [`running`] is behind its backups.
+fn ahead() -> State {
+    let mut log = running(1);
+    log.index += 100;
+    log.register_node(1);
+    log.state
+}
+
 #[test]
 fn the_last_part_replaces_the_state_and_indexes_continue_above_all_earlier_ones() {
     let mut log = running(1);
-    let parts = backup(&log.state, 5, 3);
+    let parts = backup(&ahead(), 5, 3);
     log.register(testing::job("later", 1), 2);
     log.register_node(2);
     let seen = log.state.last_index();
@@ -62,7 +70,7 @@ fn the_last_part_replaces_the_state_and_indexes_continue_above_all_earlier_ones(
 #[test]
 fn nodes_must_register_again_and_their_allocations_are_unknown_until_then() {
     let mut log = running(1);
-    let parts = backup(&log.state, 5, 1);
+    let parts = backup(&ahead(), 5, 1);
     // Sessions that were opened after the backup are invalid, too.
     let epoch = log.register_node(1);
     let index = log.apply(parts[0].clone()).index;
@@ -123,7 +131,7 @@ fn a_damaged_backup_changes_nothing() {
 #[test]
 fn a_snapshot_contains_the_parts_received_so_far() {
     let mut log = running(1);
-    let parts = backup(&log.state, 5, 3);
+    let parts = backup(&ahead(), 5, 3);
     log.apply(parts[0].clone());
     log.apply(parts[1].clone());
     let mut bytes = Vec::new();

@@ -78,7 +78,7 @@ fn a_restored_lost_allocation_is_newer_than_any_record_that_its_node_has() {
     let saved = log.state.clone();
     log.register_node(1);
     let seen = log.state.last_index();
-    log.restore(&saved);
+    log.restore_under_rules_10(&saved);
     assert!(log.alloc(1).is_terminal() && log.alloc(1).alloc_modify_index > seen);
 }
 
@@ -154,7 +154,7 @@ fn a_restore_stops_work_whose_replacement_has_succeeded() {
 fn a_waiting_job_outlasts_a_cancellation_from_before_the_restore() {
     let mut log = running(testing::job("web", 2));
     let late = Evaluation { status: EvalStatus::Canceled, ..Evaluation::clone(log.eval(eval_id(1))) };
-    log.restore(&log.state.clone());
+    log.restore_under_rules_10(&log.state.clone());
     log.apply(Command::PutEvals(PutEvals { evals: vec![late] }));
     assert_eq!(log.row("web").live_evals, 1);
 }
@@ -208,7 +208,7 @@ fn an_instance_that_outlasts_a_restore_is_not_on_a_node_that_is_down() {
     lose_first_node(&mut log);
     follow(&mut log);
     log.report(2, ClientStatus::Running);
-    log.restore(&saved);
+    log.restore_under_rules_10(&saved);
     assert_eq!(log.state.node(&log.alloc(2).node_id).unwrap().status, NodeStatus::Initializing);
 }
 

@@ -263,7 +263,7 @@ fn a_failed_move_opens_the_volume_where_it_was_and_ignores_late_steps() {
 fn a_restore_cancels_a_move_and_remembers_its_copy() {
     let (mut log, data, _) = moving();
     log.apply(Command::RaiseVersion(RaiseVersion { version: RULES }));
-    log.restore(&log.state.clone());
+    log.restore_under_rules_10(&log.state.clone());
     let mobility = &log.state.host_volume(&data).unwrap().mobility;
     assert_eq!((mobility.moving, &mobility.leftovers), (None, &[node_id(2)].into()));
 }

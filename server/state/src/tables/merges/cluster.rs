@@ -2,10 +2,7 @@
 
 use std::sync::Arc;
 
-use orch_model::notify::Notifier;
-
 use super::Present;
-use crate::region_rollout::RegionRollout;
 use crate::state::Meta;
 use crate::tx::Tx;
 
@@ -29,6 +26,7 @@ pub(crate) fn meta(tx: &mut Tx<'_>, present: &Present) {
         purged_epoch: _,
         checkpoint: _,
         restored: _,
+        restored_intent: _,
     } = Arc::make_mut(&mut tx.state.meta);
     *cluster_id = own.cluster_id;
     *version = own.version;
@@ -40,52 +38,19 @@ pub(crate) fn meta(tx: &mut Tx<'_>, present: &Present) {
         *acl_bootstrapped = own.acl_bootstrapped;
     }
     for key in &own.recoverable {
-        match recoverable.iter_mut().find(|saved| saved.id == key.id) {
-            // The recovery key may have been replaced since.
-            Some(saved) if present.is_later => saved.clone_from(key),
-            Some(_) => {}
-            None => recoverable.push(key.clone()),
+        if recoverable.iter().all(|saved| saved.id != key.id) {
+            recoverable.push(key.clone());
         }
     }
 }
 
-/// A region that was removed since the backup is not trusted again, and the present CAs of the other regions stay.
+/// The present CAs of the other regions stay. Only a new cluster takes the regions of the backup.
 pub(crate) fn regions(tx: &mut Tx<'_>, present: &Present) {
     let saved = std::mem::replace(&mut tx.state.regions, present.state.regions.clone());
-    let is_new_cluster = present.is_other_cluster && !present.is_later;
-    for (name, region) in saved.into_iter().filter(|_| is_new_cluster) {
-        tx.state.regions.entry(name).or_insert(region);
+    if present.is_other_cluster {
+        for (name, region) in saved {
+            tx.state.regions.entry(name).or_insert(region);
+        }
     }
     tx.state.region_tokens = present.state.region_tokens.clone();
-    let Some(later) = present.later() else { return };
-    // A restore counts as the operator's latest change in this region. If this region forgot a rollout, the other
-    // regions would send it again.
-    for rollout in later.region_rollouts() {
-        let saved = tx.state.region_rollout(&rollout.order.job);
-        let is_current = |saved: &&Arc<RegionRollout>| {
-            let has_had_its_turn = saved.pending.is_some() && rollout.pending.is_none();
-            saved.order.id > rollout.order.id || saved.order.id == rollout.order.id && !has_had_its_turn
-        };
-        let current = saved.filter(is_current);
-        let mut restored = RegionRollout::clone(current.unwrap_or(rollout));
-        if current.is_none() {
-            restored.supersede();
-        }
-        // The restore also wins against an order that has not arrived yet.
-        restored.overridden_at = Some(tx.now);
-        tx.put_region_rollout(restored);
-    }
-}
-
-/// Messages that were sent since the backup stay sent, so their problems are not announced again, and get their end.
-///
-/// A notifier that was replaced since stays replaced: its former URL may have leaked.
-pub(crate) fn notifiers(tx: &mut Tx<'_>, present: &Present) {
-    let Some(later) = present.later() else { return };
-    tx.state.faults = later.faults.clone();
-    for notifier in later.notifiers() {
-        if tx.state.notifier(&notifier.key).is_some() {
-            tx.put_notifier(Notifier::clone(notifier));
-        }
-    }
 }

@@ -1,10 +1,12 @@
-//! Restoring a backup: its state replaces the present one.
+//! Restoring a backup. A cluster that knows what has happened since restores only [`intent`]; a new one loads the backup whole.
 
 use std::sync::Arc;
 
 use orch_model::allocation::ClientStatus;
+use orch_model::csi::CsiVolume;
 use orch_model::enrolment::{CertificateAuthority, FormerAuthority};
 use orch_model::evaluation::Trigger;
+use orch_model::gitops::ManagedJob;
 use orch_model::node::{NodeStatus, SessionRef};
 use orch_model::seed::Seed;
 use orch_model::{Allocation, Nanos, Node, StateIndex, Timestamp};
@@ -13,13 +15,17 @@ use uuid::Uuid;
 use super::Reply;
 use crate::restore::{BackupReader, PendingRestore, RestoreState, Restored};
 use crate::rules::{
-    RULES_WITH_CLOCK_STEPS, RULES_WITH_LASTING_FACTS, RULES_WITH_PARTITIONS, RULES_WITH_SERVING_VERSIONS,
+    RULES_WITH_CLOCK_STEPS, RULES_WITH_LASTING_FACTS, RULES_WITH_PARTITIONS, RULES_WITH_RESTORED_INTENT,
+    RULES_WITH_SERVING_VERSIONS,
 };
 use crate::snapshot;
 use crate::state::{Meta, State};
 use crate::tables::deployments::restart_deadline;
 use crate::tables::{self, Present};
 use crate::tx::Tx;
+
+mod intent;
+mod rules_10;
 
 /// Maximum time between two parts, after which a restore is discarded.
 const PART_TIMEOUT: Nanos = Nanos::from_secs(300);
@@ -31,7 +37,10 @@ const FOREIGN_INDEX_GAP: u64 = 10_000_000_000;
 
 impl RestoreState {
     pub(crate) fn apply(&self, tx: &mut Tx<'_>) -> Reply {
-        if tx.state.meta.restored.as_ref().is_some_and(|restored| restored.id == self.id) {
+        let Meta { restored, restored_intent, .. } = &*tx.state.meta;
+        if restored_intent.is_some_and(|(id, _)| id == self.id)
+            || restored.as_ref().is_some_and(|restored| restored.id == self.id)
+        {
             return Reply::Done;
         }
         let is_own =
@@ -49,6 +58,11 @@ impl RestoreState {
         }
         if parts.len() == self.parts as usize {
             return match snapshot::read(&mut BackupReader::of(&parts)) {
+                Ok(backup) if tx.rules >= RULES_WITH_RESTORED_INTENT && tx.state.is_later_than(&backup) => {
+                    intent::restore(tx, &backup);
+                    Arc::make_mut(&mut tx.state.meta).restored_intent = Some((self.id, tx.index));
+                    Reply::Done
+                }
                 Ok(backup) => replace(tx, backup, self.id),
                 Err(error) => Reply::invalid(format!("cannot read the backup: {error}")),
             };
@@ -70,7 +84,7 @@ pub(crate) fn discard_stalled_restore(state: &mut State, now: Timestamp) {
     }
 }
 
-/// Replaces the state by `backup`, as far as the `restore` rule of each table says.
+/// Replaces the state by `backup`, as far as the `load` rule of each table says.
 ///
 /// Indexes continue above all that clients have seen, and nodes must register again.
 fn replace(tx: &mut Tx<'_>, backup: State, id: Uuid) -> Reply {
@@ -80,6 +94,8 @@ fn replace(tx: &mut Tx<'_>, backup: State, id: Uuid) -> Reply {
         ));
     }
     let present = Present::new(tx.state.clone(), &backup, tx.rules);
+    // Only under rules 10: newer ones restore the intent of such a backup, and older ones kept no facts.
+    let is_own_past = tx.rules >= RULES_WITH_LASTING_FACTS && present.state.is_later_than(&backup);
     let own = present.state.meta();
     let saved = backup.meta();
     let log_index = tx.index.0.saturating_sub(own.index_base);
@@ -114,7 +130,11 @@ fn replace(tx: &mut Tx<'_>, backup: State, id: Uuid) -> Reply {
     if tx.rules >= RULES_WITH_CLOCK_STEPS && saved.now > tx.now {
         super::step_clock::correct_backup(tx, saved.now);
     }
-    tables::merge(tx, &present);
+    if is_own_past {
+        rules_10::merge(tx, &present, !present.is_other_cluster && saved.index_base == own.index_base);
+    } else {
+        tables::merge(tx, &present);
+    }
     if tx.state.meta.version >= RULES_WITH_PARTITIONS {
         // The backup may be older than these rules.
         tx.create_named_namespaces_and_pools();
@@ -128,7 +148,7 @@ fn replace(tx: &mut Tx<'_>, backup: State, id: Uuid) -> Reply {
     }
     reset_nodes(tx, epoch);
     announce_ended_allocs(tx, &present.state);
-    if present.later().is_some() {
+    if is_own_past {
         super::move_volumes::cancel_moves(tx);
     } else {
         super::move_volumes::forget_moves(tx);
@@ -220,5 +240,30 @@ fn restart_deadlines(tx: &mut Tx<'_>, made: Timestamp) {
                 restart_deadline(group, now);
             }
         });
+    }
+}
+
+impl State {
+    /// Whether a deregistered volume of a backup can return: its disk is not deleted, and has no other ID or owner by now.
+    fn may_register_again(&self, saved: &CsiVolume) -> bool {
+        let disk = saved.external_key();
+        let is_renamed =
+            self.csi_volumes().any(|own| own.plugin_id == saved.plugin_id && own.external_id == saved.external_id);
+        let is_foreign = self.csi_owners.get(&disk).is_some_and(|owner| owner.namespace != saved.key.namespace);
+        !is_renamed && !is_foreign && !self.is_csi_deleted(&disk)
+    }
+}
+
+impl Tx<'_> {
+    /// Keeps the record of a source's batch job that has completed since the backup, so that it does not run again.
+    fn keep_if_completed(&mut self, managed: &ManagedJob) {
+        if !managed.current().is_some_and(|applied| applied.is_completed) {
+            return;
+        }
+        // The job may have moved here from another source.
+        if let Some(former) = self.state.ownership(&managed.key()).map(|owned| owned.source.clone()) {
+            self.remove_managed_job(&former, &managed.key());
+        }
+        self.put_managed_job(managed.clone());
     }
 }

@@ -1,0 +1,203 @@
+//! Jobs, and the records that follow them: sources, rollouts over regions, and host names.
+
+use std::sync::Arc;
+
+use orch_model::admission::check_change;
+use orch_model::diff::same_spec;
+use orch_model::evaluation::Trigger;
+use orch_model::gitops::ManagedJob;
+use orch_model::job::JobStatus;
+use orch_model::seed::Seed;
+use orch_model::{Allocation, Job, JobKey};
+
+use crate::commands::write_version;
+use crate::region_rollout::RegionRollout;
+use crate::row::JobRow;
+use crate::state::State;
+use crate::tx::Tx;
+
+/// Writes a new version of each job that differs from the backup, and stops the jobs that the backup lacks.
+pub(super) fn jobs(tx: &mut Tx<'_>, backup: &State) {
+    let mut changed = Vec::new();
+    for row in tx.state.clone().jobs() {
+        if is_newer_than(backup, tx.state, row) {
+            // Not a purge: its disks stay, and `job start` or a later backup brings it back.
+            let stopped = Job { stop: true, version_tag: None, ..Job::clone(&row.job) };
+            let submission = tx.state.submission(&row.job.version_key()).cloned();
+            changed.push(write_version(tx, stopped, submission));
+        }
+    }
+    for saved in backup.jobs().filter(|saved| !is_launch(&saved.job)) {
+        changed.extend(restore_job(tx, backup, saved));
+    }
+    let evaluated = changed.iter().filter(|job| !job.is_template());
+    let triggers =
+        evaluated.map(|job| (job.key(), if job.stop { Trigger::JobDeregister } else { Trigger::JobRegister }));
+    tx.add_evals(triggers, None, Seed::new(tx.index.0).next_u64());
+}
+
+/// A launched or dispatched run is a fact.
+fn is_launch(job: &Job) -> bool {
+    !job.parent_id.is_empty() && !job.is_template()
+}
+
+/// Whether a job runs that the backup lacks, or a launch of such a job.
+fn is_newer_than(backup: &State, present: &State, row: &JobRow) -> bool {
+    let job = &row.job;
+    if job.stop {
+        return false;
+    }
+    if !is_launch(job) {
+        return backup.job(&job.key()).is_none();
+    }
+    let parent = JobKey::new(&job.namespace, &job.parent_id.as_str().into());
+    row.status != JobStatus::Dead && present.job(&parent).is_some() && backup.job(&parent).is_none()
+}
+
+/// Returns the new version, unless the job is as it should be.
+fn restore_job(tx: &mut Tx<'_>, backup: &State, saved: &JobRow) -> Option<Arc<Job>> {
+    let key = saved.job.key();
+    let present = tx.state.job(&key).cloned();
+    if present.as_ref().is_some_and(|present| same_spec(present, &wanted_spec(&saved.job, saved, Some(present)))) {
+        return None;
+    }
+    let source = working_version(backup, saved);
+    let mut wanted = wanted_spec(source, saved, present.as_deref());
+    wanted.stop |= has_done_work(tx.state, backup, saved);
+    match present {
+        Some(present) if same_spec(&present, &wanted) => return None,
+        Some(present) if check_change(&present, &wanted).is_accepted() => {}
+        // Another kind of job has got the name, or none has it.
+        Some(_) | None => {
+            tx.collect_job(&key);
+            restore_history(tx, backup, saved, source);
+        }
+    }
+    let written = write_version(tx, wanted, backup.submission(&source.version_key()).cloned());
+    let now = tx.now;
+    tx.update_row(&key, |row, _| {
+        row.is_restored = true;
+        if row.job.is_periodic() && row.last_launch.is_none() {
+            // A purge has taken the time of its last launch, which must not be repeated.
+            row.last_launch = now;
+        }
+        false
+    });
+    skip_completed_groups(tx, saved, source, &written);
+    Some(written)
+}
+
+/// The specification of `source` with the counts of the backup. Autoscaled groups keep theirs, because the load stays.
+fn wanted_spec(source: &Job, saved: &JobRow, present: Option<&Job>) -> Job {
+    let mut wanted = Job { version_tag: None, ..source.clone() };
+    for group in &mut wanted.task_groups {
+        if let Some(scaled) = saved.job.group(&group.name) {
+            group.count = scaled.count;
+        }
+    }
+    if let Some(present) = present {
+        wanted.keep_autoscaled_counts(present, |scaling| scaling.enabled);
+    }
+    wanted
+}
+
+/// The version that has served when the backup was made. A version whose deployment had failed is not deployed again.
+fn working_version<'a>(backup: &'a State, saved: &'a JobRow) -> &'a Job {
+    if backup.failed_deployment(&saved.job).is_none() {
+        return &saved.job;
+    }
+    let mut oldest = saved.job.version;
+    for group in saved.job.task_groups.iter().filter_map(|group| saved.serving.of_group(&group.name)) {
+        // An older program must not meet data that the failed version may have migrated.
+        if group.instances_ahead().next().is_some() {
+            return &saved.job;
+        }
+        oldest = oldest.min(group.version);
+    }
+    backup.earlier_version(&saved.job, oldest).unwrap_or(&saved.job)
+}
+
+/// Whether it is a batch job that had ended in the backup, or of which an instance has succeeded. A new version would
+/// repeat that work.
+fn has_done_work(present: &State, backup: &State, saved: &JobRow) -> bool {
+    if !saved.job.is_batch() || saved.job.is_template() {
+        return false;
+    }
+    let key = saved.job.key();
+    let is_done =
+        |alloc: &Arc<Allocation>| alloc.job.job_modify_index == saved.job.job_modify_index && alloc.has_succeeded();
+    saved.status == JobStatus::Dead || backup.allocs_of_job(&key).chain(present.allocs_of_job(&key)).any(is_done)
+}
+
+/// Gives a job that is created again its earlier versions, so that users can revert to them.
+fn restore_history(tx: &mut Tx<'_>, backup: &State, saved: &JobRow, source: &Job) {
+    let key = saved.job.key();
+    for version in backup.job_versions(&key) {
+        // The caller writes that one.
+        if version.version == saved.job.version && version.version == source.version {
+            continue;
+        }
+        // Nodes and caches know versions by their keys, so those of the removed job are not used again.
+        let copy = Job { create_index: tx.index, ..Job::clone(version) };
+        let copy_key = copy.version_key();
+        tx.put_job(copy);
+        if let Some(submission) = backup.submission(&version.version_key()) {
+            tx.state.submissions.insert(copy_key, Arc::clone(submission));
+        }
+    }
+}
+
+/// A migration that had completed for the restored version does not run again, perhaps after a newer one.
+fn skip_completed_groups(tx: &mut Tx<'_>, saved: &JobRow, source: &Job, written: &Job) {
+    if saved.progress.runs.is_empty() {
+        return;
+    }
+    tx.update_progress(&written.key(), |progress| {
+        for (name, runs) in &mut progress.runs {
+            if saved.progress.is_complete(source, name) {
+                runs.completed_in.insert(written.version);
+            }
+        }
+    });
+}
+
+/// The sources of the backup return, paused. Their batch jobs that have completed since stay complete.
+pub(super) fn sources(tx: &mut Tx<'_>, backup: &State) {
+    let present = tx.state.clone();
+    for source in present.sources() {
+        tx.remove_source(&source.key);
+    }
+    for source in backup.sources() {
+        tx.put_restored_source(source);
+        for managed in backup.managed_jobs(&source.key) {
+            tx.put_managed_job(ManagedJob::clone(managed));
+        }
+    }
+    for managed in backup.sources().flat_map(|source| present.managed_jobs(&source.key)) {
+        tx.keep_if_completed(managed);
+    }
+}
+
+/// A restore counts as the operator's latest change in this region, also against an order that has not arrived yet.
+pub(super) fn regions(tx: &mut Tx<'_>, backup: &State) {
+    for rollout in tx.state.clone().region_rollouts() {
+        let key = &rollout.order.job;
+        let is_rewritten = tx.state.job(key).is_some_and(|job| job.job_modify_index == tx.index);
+        let is_newer = backup.region_rollout(key).is_none_or(|saved| saved.order.id != rollout.order.id);
+        let mut rollout = RegionRollout::clone(rollout);
+        if is_rewritten || is_newer {
+            rollout.supersede();
+        }
+        rollout.overridden_at = Some(tx.now);
+        tx.put_region_rollout(rollout);
+    }
+}
+
+/// Host names return to their holders. A newer job of another namespace is stopped, but still names its hosts.
+pub(super) fn held_hosts(tx: &mut Tx<'_>, backup: &State) {
+    for saved in backup.held_hosts() {
+        if tx.state.held_host(&saved.host) != Some(saved) {
+            tx.set_host_holder(&saved.host, Some(saved.clone()));
+        }
+    }
+}
