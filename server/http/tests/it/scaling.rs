@@ -40,10 +40,11 @@ async fn the_scale_of_a_job_shows_its_groups_and_scaling_events() {
     assert_eq!(eval_id.as_str().unwrap().len(), 36);
     let noted = put(&router, "/v1/job/web/scale", r#"{"Target":{"Group":"web"},"Message":"no","Error":true}"#).await;
     assert_eq!((noted.status.as_u16(), &noted.json()["EvalID"]), (200, &json!("")));
+    // The deployment has failed, so the count changes without a new version.
     assert_eq!(
         get(&router, "/v1/job/web/scale").await.json(),
         json!({
-            "JobID": "web", "Namespace": "default", "JobCreateIndex": 3, "JobModifyIndex": 10, "JobStopped": false,
+            "JobID": "web", "Namespace": "default", "JobCreateIndex": 3, "JobModifyIndex": 3, "JobStopped": false,
             "TaskGroups": { "web": {
                 "Desired": 3, "Placed": 4, "Running": 2, "Healthy": 1, "Unhealthy": 1,
                 "Events": [
