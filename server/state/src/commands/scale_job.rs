@@ -130,7 +130,10 @@ impl ScaleJob {
         if has_progress || has_failed {
             tx.change_version(&current.version_key(), u64::from(count), scale);
             tx.invalidate_plans(&self.key);
-            return tx.state.job(&self.key).cloned().expect("the job was changed a line above");
+            let scaled = tx.state.job(&self.key).cloned().expect("the job was changed above");
+            // A group without instances claims no routes.
+            tx.state.routes.put(&self.key, &scaled);
+            return scaled;
         }
         let mut job = Job { version_tag: None, ..current.clone() };
         scale(&mut job);

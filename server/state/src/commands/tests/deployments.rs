@@ -214,6 +214,20 @@ fn a_plan_made_before_a_deployment_was_paused_is_stale() {
 }
 
 #[test]
+fn a_group_that_is_scaled_to_zero_after_a_failed_deployment_claims_no_route() {
+    let mut log = Log::of_cluster(1, RULES);
+    let mut job = rolling(1, 0);
+    let tags = vec!["traefik.http.routers.a.rule=Host(`shop`)".to_owned()];
+    job.task_groups[0].services = vec![orch_model::job::Service { name: "shop".into(), tags, ..Default::default() }];
+    log.register(job, 1);
+    log.commit(deploying(&log, 1, &[("web", rollout(1))]));
+    change(&mut log, 1, DeploymentChange::Fail(DeploymentFailure::ByUser), 2);
+    assert!(log.state.routes().has_claims(&key("web")));
+    super::versions::scale(&mut log, Some(0), 3);
+    assert_eq!((log.row("web").job.version, log.state.routes().has_claims(&key("web"))), (0, false));
+}
+
+#[test]
 fn a_failed_deployment_reverts_its_job_to_the_newest_stable_version() {
     let mut log = deployed(1);
     second_version(&mut log);

@@ -70,7 +70,7 @@ fn reverting_a_job_writes_the_earlier_specification_as_a_new_version() {
     assert_eq!((again.reply, log.row("web").job.version), (applied.reply, 4));
 }
 
-fn scale(log: &mut Log, count: Option<u32>, eval: u128) -> Applied {
+pub(super) fn scale(log: &mut Log, count: Option<u32>, eval: u128) -> Applied {
     log.apply(Command::ScaleJob(ScaleJob {
         key: key("web"),
         group: "web".into(),
