@@ -47,7 +47,10 @@ impl HoldHosts {
             return Reply::Done;
         }
         for HolderChange { host, from, to } in &self.changes {
-            if tx.state.held_host(host).map(|held| &held.namespace) == from.as_ref() {
+            let present = tx.state.held_host(host);
+            // The same namespace may have lost the host and got it again, while this command was on its way.
+            let is_newer = present.is_some_and(|held| held.since > self.chosen_at);
+            if !is_newer && present.map(|held| &held.namespace) == from.as_ref() {
                 let held = to.clone().map(|(namespace, since)| HeldHost { host: host.clone(), namespace, since });
                 tx.set_host_holder(host, held);
             }

@@ -108,6 +108,20 @@ fn a_restore_brings_the_holders_of_the_backup_back_and_a_late_change_leaves_them
 }
 
 #[test]
+fn a_late_release_leaves_a_host_that_its_namespace_has_got_again() {
+    let mut log = Log::default();
+    log.run(routed("a", "shop", "shop.b"));
+    log.settled_holder(&shop());
+    log.stop_web("a", true);
+    let late = HoldHosts::due(&log.state).unwrap();
+    assert_eq!(log.settled_holder(&shop()), None);
+    log.run(routed("a", "shop", "shop.b"));
+    log.settled_holder(&shop());
+    log.apply(Command::HoldHosts(late));
+    assert!(log.state.held_host(&shop()).is_some());
+}
+
+#[test]
 fn a_name_means_default_only_while_no_stored_job_of_the_namespace_declares_it() {
     let meant = |log: &Log, name| log.state.namespace_of_service(&Namespace::new("staging"), name).to_string();
     for (declared, name) in [("DB", "db"), ("${NOMAD_JOB_ID}-db", "web-db"), ("db-${NOMAD_ALLOC_INDEX}", "db-3")] {
