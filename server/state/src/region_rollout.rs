@@ -38,6 +38,9 @@ pub struct RegionRollout {
     /// When a user last changed the job in this region alone. An older order that arrives later does not start here.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overridden_at: Option<Timestamp>,
+    /// The time from which the record's age counts, because the order's stamp may be of another region's clock. Since rules 11.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept_since: Option<Timestamp>,
 }
 
 /// The change of a job in one region.
@@ -83,6 +86,7 @@ impl RegionRollout {
             inherited: None,
             stopped: None,
             overridden_at: None,
+            kept_since: None,
         }
     }
 

@@ -70,7 +70,7 @@ impl RegionRollout {
             | RegionPhase::Refused(_)
             | RegionPhase::Superseded => {}
         }
-        let is_old = state.now().since(self.order.id.stamp) > FORGET_AGE;
+        let is_old = state.now().since(self.kept_since.unwrap_or(self.order.id.stamp)) > FORGET_AGE;
         (is_old && state.job(&self.order.job).is_none()).then_some(RolloutStep::Forget)
     }
 

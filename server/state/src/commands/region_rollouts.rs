@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::change_deployment::{fail, revert};
 use super::{Reply, index_conflict, requested_eval};
 use crate::region_rollout::{RegionRollout, RegionalChange, RolloutStep};
-use crate::rules::RULES_WITH_LOCAL_OVERRIDES;
+use crate::rules::{RULES_WITH_CLOCK_STEPS, RULES_WITH_LOCAL_OVERRIDES};
 use crate::tx::Tx;
 
 /// Change the rollout of a job over regions.
@@ -107,6 +107,9 @@ fn begin(tx: &mut Tx<'_>, rollout: &RegionRollout, enforce_index: Option<StateIn
         if rollout.overridden_at > Some(id.stamp) {
             rollout.supersede();
         }
+    }
+    if tx.rules >= RULES_WITH_CLOCK_STEPS {
+        rollout.kept_since = Some(tx.now.max(id.stamp));
     }
     let has_turn = rollout.next_step(tx.state) == Some(RolloutStep::Start);
     let reply = if has_turn { start(tx, &mut rollout) } else { unchanged };

@@ -14,6 +14,7 @@ use orch_model::{Allocation, Deployment, Nanos, Node, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::Reply;
+use crate::region_rollout::RegionRollout;
 use crate::state::State;
 use crate::tx::Tx;
 
@@ -107,6 +108,7 @@ impl StoredTimes {
         self.update_jobs(tx, &state);
         self.update_allocs(tx, &state);
         self.update_evals_and_deployments(tx, &state);
+        self.update_region_rollouts(tx, &state);
         self.update_volumes(tx, &state);
         self.update_tokens(tx, &state);
         self.update_secrets(tx, &state);
@@ -173,6 +175,18 @@ impl StoredTimes {
                     self.event(&mut row.recommendation.submit_time);
                 }
             }
+        }
+    }
+
+    /// The stamps of orders stay: they are their IDs in all regions.
+    fn update_region_rollouts(self, tx: &mut Tx<'_>, state: &State) {
+        for old in state.region_rollouts() {
+            let mut rollout = RegionRollout::clone(old);
+            self.timer(rollout.kept_since.get_or_insert(old.order.id.stamp));
+            if let Some(overridden_at) = &mut rollout.overridden_at {
+                self.event(overridden_at);
+            }
+            tx.put_region_rollout(rollout);
         }
     }
 

@@ -217,6 +217,39 @@ fn a_withdrawn_rollout_never_starts_and_is_forgotten_long_after_its_job() {
     assert_eq!(log.state.region_rollouts().count(), 0);
 }
 
+const YEAR: i64 = 365 * 24 * 3600;
+
+fn step_clock(log: &mut Log, seconds: i64) {
+    let from = log.state.now();
+    log.apply(Command::StepClock(StepClock { from, to: from.moved(orch_model::Nanos::from_secs(seconds)) }));
+    log.now += seconds;
+}
+
+#[test]
+fn a_clock_that_is_ahead_makes_no_rollout_old() {
+    for (before, after) in [(YEAR, 0), (0, YEAR)] {
+        let mut log = federated();
+        step_clock(&mut log, before);
+        begin(&mut log, 1, "a own", 1, OnFailure::FailLater);
+        log.apply(Command::ChangeRollout(ChangeRollout::Withdraw { job: key("web") }));
+        log.apply(deregister("web", true, 50));
+        step_clock(&mut log, after);
+        assert_eq!(stored(&log).next_step(&log.state), None);
+    }
+}
+
+#[test]
+fn a_change_under_a_wrong_clock_overrides_no_order_after_the_correction() {
+    let mut log = federated();
+    begin(&mut log, 100, "own a", 0, OnFailure::FailLocal);
+    step_clock(&mut log, YEAR);
+    log.apply(deregister("web", false, 7));
+    log.apply(Command::ChangeRollout(ChangeRollout::Withdraw { job: key("web") }));
+    step_clock(&mut log, -YEAR);
+    begin(&mut log, 400, "own a", 0, OnFailure::FailLocal);
+    assert!(!log.row("web").job.stop);
+}
+
 #[test]
 fn an_order_that_arrives_after_a_later_change_in_this_region_does_not_start() {
     let mut log = federated();
