@@ -15,7 +15,7 @@ pub(crate) fn check(state: &State, plan: &Plan) {
     let has_volumes = asks
         .iter()
         .all(|ask| state.volumes_of_alloc(old).any(|volume| volume.name == ask.source && volume.allows(ask)));
-    let is_free = state.node(&old.node_id).is_some_and(|node| node.is_ready())
+    let is_free = state.node(&old.node_id).is_some_and(|node| node.is_ready() && !node.described.has_full_disk())
         && state.allocs_of_node(&old.node_id).all(|other| other.id == old.id || other.is_client_terminal());
     if has_data && has_volumes && is_free && !old.transition.migrate {
         assert!(placement.node_id == old.node_id, "{} leaves its data behind", plan_summary(plan));
