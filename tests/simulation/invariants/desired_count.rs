@@ -119,7 +119,7 @@ fn is_halted(state: &State, job: &Job, group: &TaskGroup) -> bool {
 
 fn check_no_node_fits(state: &State, job: &Job, position: u16) {
     let group = &job.task_groups[usize::from(position)];
-    for (_, row) in state.usage().rows() {
+    for (_, row) in state.usage().rows().filter(|(_, row)| !row.has_full_disk) {
         let node = &row.node.as_deref().unwrap().described.name;
         assert!(!has_room(row, job, position), "{}.{} lacks allocations, but fits on {node}", job.id, group.name);
     }

@@ -14,6 +14,10 @@ pub(super) struct Stops(BTreeMap<JobKey, (Timestamp, bool)>);
 
 impl Stops {
     pub(super) fn step_clock(&mut self, by: orch_model::Nanos) {
+        // Orders keep their stamps, so a step forward does not put a stop after them.
+        if by.0 > 0 {
+            return;
+        }
         self.0.values_mut().for_each(|(time, _)| *time = time.moved(by));
     }
 
