@@ -69,7 +69,7 @@ async fn simulate(mut call: Call) -> Result<Response, Error> {
     })
 }
 
-/// Limits the allocations of `jobs`, and those that system jobs get on `added` nodes.
+/// Refuses a simulation that may add too many allocations: for `jobs`, and for system jobs on `added` nodes.
 fn check_allocations(state: &State, jobs: &[Job], added: u64) -> Result<(), Error> {
     let instances = |job: &Job| job.task_groups.iter().map(|group| group.count.unsigned_abs()).sum::<u64>();
     let nodes = state.nodes().count() as u64 + added;

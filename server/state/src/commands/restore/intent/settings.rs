@@ -66,7 +66,7 @@ pub(super) fn notifiers(tx: &mut Tx<'_>, backup: &State) {
     }
 }
 
-/// The present volumes stay, because their disks exist. Those that were deregistered since return.
+/// Registers again the CSI volumes that were deregistered since the backup. Present ones stay, because their disks exist.
 pub(super) fn csi_volumes(tx: &mut Tx<'_>, backup: &State) {
     let present = tx.state.clone();
     for saved in backup.csi_volumes() {
