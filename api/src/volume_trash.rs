@@ -76,3 +76,8 @@ pub struct NodeTrashQuery {
     /// Only entries with this name, or whose ID begins with it; empty for all.
     pub volume: String,
 }
+
+impl NodeTrashQuery {
+    /// Among `namespaces`, this stands for all, also those that were deleted.
+    pub const ALL_NAMESPACES: &str = "*";
+}

@@ -11,7 +11,7 @@ use orch_host::mounts;
 use orch_host::tree::FileId;
 use orch_model::{AllocId, Allocation, HostVolume, HostVolumeId};
 use orch_node_api::local::Disposal;
-use orch_volumes::plugins::{LOOP, MKDIR, VolumeOrder};
+use orch_volumes::plugins::{LOOP, MKDIR, Plugins, VolumeOrder};
 use tracing::{info, warn};
 use uuid::Uuid;
 
@@ -73,21 +73,31 @@ impl HostVolumes {
         disposal: Disposal,
     ) -> Result<bool, HostVolumeError> {
         let Some(order) = plugin_order(id, volume) else { return Ok(false) };
-        if order.is_built_in() && !self.plugins.is_at_home(&order, &volume.path) || self.has_twin(id, volume) {
+        let plugins = self.plugins_of(&order, volume);
+        if (order.is_built_in() && !plugins.is_at_home(&order, &volume.path)) || self.has_twin(id, volume) {
             return Ok(false);
         }
         self.require_sole_owner(id, volume)?;
         if disposal == Disposal::Trash && order.is_built_in() && self.trash.is_enabled() {
             self.move_to_trash(id, volume, &order, origin)?;
         }
-        self.plugins.delete(&order, &volume.path)?;
+        plugins.delete(&order, &volume.path)?;
         Ok(true)
+    }
+
+    /// The plugins as they were when they made a volume: `host_volumes_dir` may have changed since.
+    fn plugins_of(&self, order: &VolumeOrder, volume: &StoredVolume) -> Plugins {
+        match self.plugins.at_place_of(order, &volume.path) {
+            Some(former) if order.is_built_in() => former,
+            Some(_) | None => self.plugins.clone(),
+        }
     }
 
     /// Fails if something else needs the volume's directory where it is: another volume, or a mount in it.
     pub(crate) fn require_sole_owner(&self, id: HostVolumeId, volume: &StoredVolume) -> Result<(), HostVolumeError> {
         let order = plugin_order(id, volume).filter(VolumeOrder::is_built_in);
-        let home = order.as_ref().map_or_else(|| volume.path.clone(), |order| self.plugins.home(order));
+        let home =
+            order.as_ref().map_or_else(|| volume.path.clone(), |order| self.plugins_of(order, volume).home(order));
         let name = &volume.name;
         let dynamic = self.dynamic.lock().clone();
         let dynamic = dynamic.iter().filter(|(other, _)| **other != id).map(|(_, other)| (&other.name, &other.path));
@@ -124,16 +134,17 @@ impl HostVolumes {
         order: &VolumeOrder,
         origin: Origin,
     ) -> Result<(), HostVolumeError> {
-        let storage = self.plugins.storage(order);
+        let plugins = self.plugins_of(order, volume);
+        let storage = plugins.storage(order);
         if std::fs::symlink_metadata(&storage).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
             return Ok(());
         }
-        self.plugins.close(order)?;
+        plugins.close(order)?;
         // A volume that has moved keeps its ID on the other node.
         let entry_id = if origin == Origin::Deleted { id } else { HostVolumeId::from_uuid(Uuid::new_v4()) };
         let kept = StoredVolume { order: Some(order.clone()), ..volume.clone() };
         self.trash.put(entry_id, &storage, kept, origin).map(drop).map_err(|error| {
-            if let Err(error) = self.plugins.restore(order, &volume.path) {
+            if let Err(error) = plugins.restore(order, &volume.path) {
                 warn!(volume_id = %id, error = %ErrorChain(&error), "cannot mount a host volume again");
             }
             HostVolumeError::Conflict(format!(

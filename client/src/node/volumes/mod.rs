@@ -102,7 +102,7 @@ impl HostVolumes {
         let needs_plugin = |volume: &StoredVolume| volume.order.as_ref().is_some_and(|order| order.plugin != MKDIR);
         let trash = Trash::open(config);
         let reclaimable_bytes = if config.disk_free.is_some() { 0 } else { trash.bytes_beside(&config.alloc_dir) };
-        Self {
+        let volumes = Self {
             trash,
             measure_disk: DiskSpace::measure,
             free_disk: OnceLock::new(),
@@ -126,7 +126,9 @@ impl HostVolumes {
             reserved_disk: config.reserved.disk,
             discounted_bytes: if config.disk_free.is_some() { 0 } else { allocated_bytes(&stored) },
             dynamic: Mutex::new(stored),
-        }
+        };
+        volumes.follow_moved_directory();
+        volumes
     }
 
     /// Whether a configured and a dynamic volume have this name. Nothing tells which of them has a job's data, so neither is

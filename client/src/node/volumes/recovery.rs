@@ -11,7 +11,7 @@ use orch_model::volume::{AccessMode, VolumeCapability};
 use orch_model::{HostVolumeId, StateIndex};
 use orch_volumes::archive;
 use orch_volumes::plugins::{Created, MKDIR, VolumeOrder};
-use tracing::info;
+use tracing::{info, warn};
 use uuid::Uuid;
 
 use super::trash::{Origin, Trashed, sync_directory};
@@ -25,6 +25,27 @@ impl HostVolumes {
         let _turn = self.changing.lock();
         let volume = self.get(id)?;
         Ok(HostVolumeReport { volume: self.definition(id, &volume), move_id: volume.move_id.0 })
+    }
+
+    /// Finds the volumes that were moved into a new `host_volumes_dir` while the agent was stopped.
+    pub(super) fn follow_moved_directory(&self) {
+        let known = self.dynamic.lock().clone();
+        for (id, volume) in known {
+            let Some(order) = plugin_order(id, &volume).filter(VolumeOrder::is_built_in) else { continue };
+            let Some(former) = self.plugins.at_place_of(&order, &volume.path) else { continue };
+            // While both are there, the one that tasks have used stays in force.
+            if former.storage(&order).exists() || !self.plugins.storage(&order).exists() {
+                continue;
+            }
+            let moved = StoredVolume { path: self.plugins.path(&order), ..volume };
+            // Recorded first, so that the old directory cannot return once a task has written to the new one.
+            if let Err(error) = self.state.put_volume(id, &moved) {
+                warn!(volume_id = %id, error, "cannot record the new path of a host volume");
+                continue;
+            }
+            info!(volume_id = %id, path = %moved.path.display(), "host volume found in the new directory of volumes");
+            self.dynamic.lock().insert(id, moved);
+        }
     }
 
     pub(crate) fn list_trash(&self, query: &NodeTrashQuery) -> TrashListing {
@@ -178,5 +199,7 @@ fn is_asked_for(query: &NodeTrashQuery, entry: &Trashed) -> bool {
     let StoredVolume { name, namespace, .. } = &entry.record.volume;
     // A complete ID means that entry alone, also if another has it as its name.
     let is_named = *name == query.volume && query.volume.parse::<HostVolumeId>().is_err();
-    query.namespaces.contains(namespace) && (is_named || entry.id.to_string().starts_with(&query.volume))
+    let is_in_scope =
+        query.namespaces.iter().any(|asked| asked == namespace || asked == NodeTrashQuery::ALL_NAMESPACES);
+    is_in_scope && (is_named || entry.id.to_string().starts_with(&query.volume))
 }

@@ -225,6 +225,28 @@ fn the_scheduler_counts_the_trash_as_free_disk_after_a_restart() {
 }
 
 #[test]
+fn a_new_directory_of_volumes_loses_neither_those_that_were_moved_nor_the_trash_of_the_others() {
+    let mut node = Node::new();
+    let volumes = node.volumes();
+    let [moved, left] = [(1, "moved"), (2, "left")]
+        .map(|(number, name)| PathBuf::from(volumes.create(&request(number, name), Use::Idle).unwrap().path));
+    drop(volumes);
+    node.config.host_volumes_dir = node.dir.path().join("larger");
+    let new_path = node.config.host_volumes_dir.join(moved.file_name().unwrap());
+    fs::create_dir(&node.config.host_volumes_dir).unwrap();
+    fs::rename(&moved, &new_path).unwrap();
+    node.config.host_volumes.clear();
+
+    let volumes = node.volumes();
+    assert!(volumes.delete(id(2), None, Disposal::Trash).unwrap().trashed.is_some());
+    assert!(!left.exists());
+    assert_eq!(trash(&volumes, NodeTrashQuery::ALL_NAMESPACES).len(), 1);
+    drop(volumes);
+    fs::create_dir(&moved).unwrap();
+    assert_eq!(node.volumes().find("moved", "default").unwrap().path, new_path);
+}
+
+#[test]
 fn a_retention_of_zero_keeps_no_trash() {
     let mut node = Node::new();
     node.config.trash_retention = std::time::Duration::ZERO;

@@ -146,6 +146,14 @@ impl Plugins {
         !order.dir_name.is_empty() && path.starts_with(self.home(order))
     }
 
+    /// The plugins with the directory of volumes in which a built-in one has made the volume at `path`. The node may have
+    /// another by now. `None` if the path is not one that the plugin makes.
+    pub fn at_place_of(&self, order: &VolumeOrder, path: &Path) -> Option<Self> {
+        let home = path.ancestors().find(|dir| dir.file_name().is_some_and(|name| *name == *order.dir_name))?;
+        let former = Self { volumes_dir: home.parent()?.to_owned(), ..self.clone() };
+        (former.path(order) == path).then_some(former)
+    }
+
     /// Where a built-in plugin keeps a volume.
     pub fn home(&self, order: &VolumeOrder) -> PathBuf {
         self.volumes_dir.join(&order.dir_name)

@@ -75,6 +75,10 @@ async fn list(call: Call) -> Result<Response, Error> {
     if wanted.as_str() == "*" {
         let all = view.namespaces().map(|namespace| namespace.name.to_string());
         namespaces = all.filter(|name| call.acl().allows(name, READ)).collect();
+        if call.acl().is_management() {
+            // The entries of a namespace outlast it.
+            namespaces.push(NodeTrashQuery::ALL_NAMESPACES.to_owned());
+        }
     }
     namespaces.extend(unowned(&call));
     let query = NodeTrashQuery { namespaces, volume: call.params.get("volume").to_owned() };
