@@ -174,6 +174,11 @@ pub(crate) const TABLE: &[Row] = table! {
         "`every` of the event stream": "30 seconds" => [
             exact("every of events", 30, "up to 30s", |target, n| connections::streams(target, &format!("/v1/event/stream?every={n}s"), 1)),
         ],
+        "Name of the agent or node pool in a join token": "256 bytes" => [
+            exact("name in a join token", 256, "256", |target, n| {
+                target.put("/v1/acl/identity/client-introduction-token", &json!({ "NodeName": letters(n) }))
+            }),
+        ],
         "Scheduler workers of a server": "1,024" => [
             exact("scheduler workers", 1024, "1024", |target, n| {
                 target.put("/v1/agent/schedulers/config", &json!({ "num_schedulers": n }))

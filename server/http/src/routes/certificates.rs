@@ -27,6 +27,9 @@ const MAX_TTL: i64 = 30 * 24 * 3_600_000_000_000;
 
 const MAX_USES: u32 = 100_000;
 
+/// The longest name of an agent or a node pool in a join token, in bytes.
+const MAX_NAME: usize = 256;
+
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::get(
@@ -203,6 +206,9 @@ async fn introduce(mut call: Call) -> Result<Response, Error> {
 
 /// Makes a join token. Returns its text, its end, and the index of its creation.
 async fn issue(call: &Call, request: JoinTokenRequest, ttl: Nanos) -> Result<(String, Timestamp, StateIndex), Error> {
+    if request.agent_name.len().max(request.node_pool.len()) > MAX_NAME {
+        return Err(Error::invalid(format!("the name of an agent or a node pool has at most {MAX_NAME} bytes")));
+    }
     let view = call.agent.control()?.view(Consistency::Linearizable).await?;
     let authority = view.certificate_authority().ok_or_else(|| {
         Error::new(Kind::Unavailable, "the cluster has no certificate authority yet: try again in a few seconds")
