@@ -41,6 +41,13 @@ impl Backups for ServerControlPlane {
     async fn restore_snapshot(&self, body: Body) -> HttpResult<()> {
         // Fail now without a leader, not after minutes of retrying the first part.
         self.node.read_barrier().await.map_err(to_http_error)?;
+        // Until then its rules are the oldest, and the backup would seem too new for it.
+        if self.node.store().snapshot().meta().cluster_id.is_none() {
+            return Err(orch_http::Error::new(
+                Kind::Unavailable,
+                "the cluster is still forming: try again in a moment",
+            ));
+        }
         let archive = self.receive(body).await?;
         let dir = self.config.data_dir.clone();
         let rules = self.node.store().snapshot().rules();
