@@ -152,6 +152,10 @@ impl StoredTimes {
             for job in state.job_versions(&key).filter(|job| job.submit_time > to) {
                 tx.change_version(&job.version_key(), to.0.cast_unsigned(), |job| self.event(&mut job.submit_time));
             }
+            // A plan in flight has computed its timers by the clock before the step.
+            if row.live_evals > 0 {
+                tx.invalidate_plans(&key);
+            }
             if row.last_launch > to {
                 tx.set_last_launch(&key, to);
             }
