@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use orch_api::Allocation;
 use orch_api::client::QueryOptions;
+use orch_api::volume::HostVolumeStub;
 use orch_api::why::JobReasons;
 use orch_model::node::NodeStatus;
 
@@ -20,8 +21,14 @@ const MAX_EXPLAINED_VOLUMES: usize = 100;
 
 /// Prints what happens to the allocations of a node until its drain has ended and they have stopped.
 ///
-/// `was_started` is set if this command has started the drain, which may have ended before the first request.
-pub(crate) async fn drain(context: &Context, node: &str, was_started: bool) -> CommandResult {
+/// `was_started` is set if this command has started the drain, which may have ended before the first request. `volumes` were
+/// on the node before that.
+pub(crate) async fn drain(
+    context: &Context,
+    node: &str,
+    was_started: bool,
+    volumes: &[HostVolumeStub],
+) -> CommandResult {
     let say = |text: String| terminal::line(format!("{}: {text}", now()));
     let mut options = QueryOptions { wait: Some(WAIT), ..QueryOptions::default() };
     let mut node_options = options.clone();
@@ -45,6 +52,7 @@ pub(crate) async fn drain(context: &Context, node: &str, was_started: bool) -> C
                 return Ok(SUCCESS);
             }
             report(&mut seen, &allocs, &say);
+            report_moved_volumes(context, volumes, &say).await;
             say(format!("Drain complete for node {node}"));
             let system_stays = allocs.iter().any(|alloc| !alloc.client_status.is_terminal());
             if found.status == NodeStatus::Down {
@@ -92,13 +100,28 @@ async fn explain(
     }
 }
 
+/// The created and registered volumes of a node; none if the token may not read them.
+pub(crate) async fn volumes_of_node(context: &Context, node: &str) -> Vec<HostVolumeStub> {
+    let listed = context.in_namespace("*").client.host_volumes(&QueryOptions::default(), &[("node_id", node)]).await;
+    listed.map(|(volumes, _)| volumes).unwrap_or_default()
+}
+
+/// Prints where the volumes are that have left their node.
+async fn report_moved_volumes(context: &Context, before: &[HostVolumeStub], say: &impl Fn(String)) {
+    let everywhere = context.in_namespace("*");
+    for stub in before.iter().take(MAX_EXPLAINED_VOLUMES) {
+        let Ok((volume, _)) = everywhere.client.host_volume(&stub.id, &QueryOptions::default()).await else { continue };
+        if volume.node_id != stub.node_id {
+            say(format!("Volume {:?} has moved to node {}", stub.name, volume.node_id));
+        }
+    }
+}
+
 /// Prints why volumes without users have not left the node. `unmoved` has the last such sentence of each.
 async fn explain_volumes(context: &Context, node: &str, unmoved: &mut BTreeMap<String, String>, say: &impl Fn(String)) {
     let everywhere = context.in_namespace("*");
     let options = QueryOptions::default();
-    // The token may not read volumes.
-    let Ok((volumes, _)) = everywhere.client.host_volumes(&options, &[("node_id", node)]).await else { return };
-    for stub in volumes.into_iter().take(MAX_EXPLAINED_VOLUMES) {
+    for stub in volumes_of_node(context, node).await.into_iter().take(MAX_EXPLAINED_VOLUMES) {
         let Ok((volume, _)) = everywhere.client.host_volume(&stub.id, &options).await else { continue };
         let text = match volume.moving {
             _ if !volume.migrate || !volume.allocations.is_empty() => continue,

@@ -14,7 +14,7 @@ use crate::output::time_nanos;
 use crate::terminal;
 
 pub(crate) use deployment::deployment;
-pub(crate) use drain::drain;
+pub(crate) use drain::{drain, volumes_of_node};
 pub(crate) use evaluation::{evaluation, rollout};
 pub(crate) use problem::Problem;
 pub(crate) use regions::{present_rollout, region_changes, regions};

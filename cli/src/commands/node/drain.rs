@@ -83,6 +83,8 @@ pub(crate) async fn run(context: &Context, args: NodeDrainArgs) -> CommandResult
     if args.dry_run {
         return preview(context, &id, args.spec()).await;
     }
+    // Before the drain: a small volume has left before the monitor looks.
+    let volumes = monitor::volumes_of_node(context, &id).await;
     if args.enable {
         let meta = args.meta("message")?;
         retry::idempotent_write(async || context.client.drain_node(&id, args.spec(), meta.clone()).await).await?;
@@ -91,7 +93,7 @@ pub(crate) async fn run(context: &Context, args: NodeDrainArgs) -> CommandResult
             return Ok(SUCCESS);
         }
     }
-    monitor::drain(context, &id, args.enable).await
+    monitor::drain(context, &id, args.enable, &volumes).await
 }
 
 async fn preview(context: &Context, id: &str, spec: DrainSpec) -> CommandResult {
