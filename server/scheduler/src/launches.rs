@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use orch_model::{JobKey, JobVersionKey, StateIndex, Timestamp};
-use orch_state::{State, Table};
+use orch_model::{EvalId, JobKey, JobVersionKey, StateIndex, Timestamp};
+use orch_state::commands::LaunchJob;
+use orch_state::{RULES_WITH_DUE_LAUNCHES, State, Table};
 
 const SECOND: i64 = 1_000_000_000;
 
@@ -37,6 +38,15 @@ impl LaunchCalendar {
         }
         let due = self.jobs.iter().filter_map(|(key, next)| Some((key, next.at.filter(|at| *at <= now)?)));
         due.map(|(key, at)| (key.clone(), made_up_for(state, key, at, now))).collect()
+    }
+
+    /// The command for a launch that is [due](Self::due).
+    pub fn command(&self, state: &State, job: JobKey, at: Timestamp, eval_id: EvalId) -> LaunchJob {
+        let mut due = self.jobs.get(&job).and_then(|next| next.at);
+        if due == Some(at) || state.rules() < RULES_WITH_DUE_LAUNCHES {
+            due = None;
+        }
+        LaunchJob { job, at, due, force: false, eval_id }
     }
 
     /// The time of the next launch.

@@ -133,3 +133,9 @@ pub(crate) const RULES_WITH_RESTORED_INTENT: u16 = 11;
 
 /// An allocation stops for its replacement only if that placement is accepted.
 pub(crate) const RULES_WITH_CONDITIONAL_STOPS: u16 = 11;
+
+/// Instances are records, and a new allocation says where its data is.
+pub(crate) const RULES_WITH_INSTANCES: u16 = 11;
+
+/// A launch that makes up for an outage names the time that was due.
+pub const RULES_WITH_DUE_LAUNCHES: u16 = 11;

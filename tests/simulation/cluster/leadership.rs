@@ -137,7 +137,8 @@ impl Cluster {
     fn launch_jobs(&mut self) {
         for (job, at) in self.leader.launches.due(&self.state, self.now().wall) {
             let eval_id = self.eval_id();
-            self.propose_for(LeaderTask::Launches, Command::LaunchJob(LaunchJob { job, at, force: false, eval_id }));
+            let launch = self.leader.launches.command(&self.state, job, at, eval_id);
+            self.propose_for(LeaderTask::Launches, Command::LaunchJob(launch));
         }
     }
 

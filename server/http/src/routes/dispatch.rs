@@ -50,7 +50,7 @@ async fn launch(call: Call, id: String) -> Result<Response, Error> {
         return Err(Error::invalid(risk.error.to_string()));
     }
     drop(view);
-    let command = commands::LaunchJob { job: key, at: now(), force: true, eval_id: new_eval_id() };
+    let command = commands::LaunchJob { job: key, at: now(), due: None, force: true, eval_id: new_eval_id() };
     let written = call.write_job(Command::LaunchJob(command)).await?;
     let response = PeriodicForceResponse {
         eval_create_index: written.eval_id.map_or(0, |_| written.index.0),

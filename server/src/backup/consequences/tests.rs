@@ -77,7 +77,7 @@ fn a_launch_is_named_only_where_it_would_run_or_is_interrupted() {
     let mut backup = cluster_under(10, 1);
     commit(&mut backup, Command::RegisterJob(Box::new(RegisterJob::new(job, eval_id()))));
     let mut current = backup.clone();
-    let launch = LaunchJob { job: key.clone(), at: Timestamp(HOUR), force: false, eval_id: eval_id() };
+    let launch = LaunchJob { job: key.clone(), at: Timestamp(HOUR), due: None, force: false, eval_id: eval_id() };
     commit(&mut current, Command::LaunchJob(launch));
     assert_eq!(named(&current, &backup), ["launch report/periodic-3600@default"]);
     assert_eq!(named(&cluster(2), &backup), [format!("launch {key}")]);

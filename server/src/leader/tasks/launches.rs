@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::StreamExt as _;
-use orch_model::{EvalId, JobKey, Timestamp};
+use orch_model::EvalId;
 use orch_scheduler::LaunchCalendar;
 use orch_state::commands::LaunchJob;
 use orch_state::{Command, Table};
@@ -49,9 +49,13 @@ impl Task for LaunchJobs {
         let state = context.store.snapshot();
         // Not the replicated clock: after an entry with a wrong stamp, that stands still.
         let due = self.calendar.due(&state, wall_clock());
+        let mut commands = Vec::new();
+        for (job, at) in due {
+            commands.push(self.calendar.command(&state, job, at, EvalId::from_uuid(Uuid::new_v4())));
+        }
         drop(state);
         let mut launches =
-            futures::stream::iter(due).map(|(job, at)| launch(context, job, at)).buffer_unordered(MAX_IN_FLIGHT);
+            futures::stream::iter(commands).map(|command| launch(context, command)).buffer_unordered(MAX_IN_FLIGHT);
         self.has_failed = true;
         while let Some(result) = launches.next().await {
             result?;
@@ -61,9 +65,8 @@ impl Task for LaunchJobs {
     }
 }
 
-async fn launch(context: &LeaderContext, job: JobKey, at: Timestamp) -> Result<(), ConsensusError> {
-    let eval_id = EvalId::from_uuid(Uuid::new_v4());
-    let command = LaunchJob { job: job.clone(), at, force: false, eval_id };
+async fn launch(context: &LeaderContext, command: LaunchJob) -> Result<(), ConsensusError> {
+    let job = command.job.clone();
     match context.consensus.propose(Command::LaunchJob(command)).await {
         Ok(_) => Ok(()),
         // The job was stopped or deleted in the meantime.

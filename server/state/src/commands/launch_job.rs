@@ -15,6 +15,9 @@ pub struct LaunchJob {
     pub job: JobKey,
     /// Time of the launch, which is part of the child's ID: the schedule launches a job once at the same time.
     pub at: Timestamp,
+    /// The first of the missed times that this launch makes up for. Needs rules 11.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub due: Option<Timestamp>,
     /// Whether a user requested it. Then it also runs beside earlier children that the job forbids to overlap.
     pub force: bool,
     /// ID of the new evaluation.
@@ -40,6 +43,10 @@ impl LaunchJob {
         let last = tx.state.job_row(&self.job).map_or(Timestamp::NONE, |row| row.last_launch);
         // A restore or a purge may have removed its child.
         let is_past = tx.rules >= crate::RULES_WITH_SUCCESSION && self.at <= last;
+        // Two leaders may make up for the same outage, each at its own time.
+        if self.due.is_some_and(|due| due <= last) {
+            return Reply::Job { eval_id: None, job_modify_index: parent.job_modify_index };
+        }
         if self.force {
             // The schedule may have launched the job in the same second.
             child_id = (seconds..).map(id_at).find(|id| !is_taken(id)).unwrap_or(child_id);

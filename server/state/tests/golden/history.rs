@@ -452,6 +452,7 @@ fn commands_of_rules_7() -> Vec<Command> {
         Command::ApplyPlans(ApplyPlans { plans: vec![Plan { placements: vec![placing], ..plan }] }),
         register(nightly, 44),
         Command::LaunchJob(LaunchJob {
+            due: None,
             job: key("nightly"),
             at: Timestamp(1_800_000_000_000_000_000),
             force: true,

@@ -313,7 +313,7 @@ fn of_drains_and_dispatches() -> impl Strategy<Value = Command> {
         }))
     });
     let launch = (key(), 0..4_i64, any::<bool>(), eval_id()).prop_map(|(job, at, force, eval_id)| {
-        Command::LaunchJob(LaunchJob { job, at: Timestamp(at * 1_000_000_000), force, eval_id })
+        Command::LaunchJob(LaunchJob { job, at: Timestamp(at * 1_000_000_000), due: None, force, eval_id })
     });
     let tag = (key(), prop::option::of(0..3_u64), any::<bool>(), 0..2_u8).prop_map(|(key, version, sets, name)| {
         let tag = sets.then(|| NewVersionTag { version, description: String::new() });

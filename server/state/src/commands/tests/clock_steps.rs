@@ -47,6 +47,7 @@ fn what_was_done_in_a_wrong_year_is_not_in_the_future_afterwards() {
     log.register(Job { r#type: "batch".into(), periodic, ..testing::job("report", 1) }, 1);
     let launch = |log: &mut Log, eval| {
         log.apply(Command::LaunchJob(LaunchJob {
+            due: None,
             job: key("report"),
             at: at(log.now),
             force: false,

@@ -58,7 +58,8 @@ impl Log {
 
     fn launch_report(&mut self, seconds: i64) {
         let eval_id = eval_id(seconds.unsigned_abs().into());
-        let launch = LaunchJob { job: key("report"), at: Timestamp(seconds * SECOND), force: false, eval_id };
+        let launch =
+            LaunchJob { job: key("report"), at: Timestamp(seconds * SECOND), due: None, force: false, eval_id };
         self.apply(Command::LaunchJob(launch));
     }
 }

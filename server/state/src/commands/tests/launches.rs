@@ -13,7 +13,7 @@ fn periodic(prohibit_overlap: bool) -> Job {
 
 fn launch(log: &mut Log, seconds: i64, force: bool, eval: u128) -> Applied {
     let at = Timestamp(seconds * SECOND);
-    log.apply(Command::LaunchJob(LaunchJob { job: key("report"), at, force, eval_id: eval_id(eval) }))
+    log.apply(Command::LaunchJob(LaunchJob { job: key("report"), at, due: None, force, eval_id: eval_id(eval) }))
 }
 
 fn children(log: &Log) -> Vec<String> {
@@ -70,4 +70,17 @@ fn the_deprecated_cron_is_one_more_expression() {
         job.next_launch(Timestamp(SECOND))
     };
     assert_eq!((next(""), next("5 * * * *")), (Some(Timestamp(3600 * SECOND)), Some(Timestamp(300 * SECOND))));
+}
+
+#[test]
+fn two_leaders_make_up_for_an_outage_once() {
+    let mut log = Log::default();
+    let periodic = orch_model::job::PeriodicConfig { spec: "* * * * *".into(), ..Default::default() };
+    log.register(Job { periodic: Some(periodic), ..testing::job("report", 1) }, 1);
+    for (eval, second) in [(2, 185), (3, 187)] {
+        let [at, due] = [second, 60].map(|seconds: i64| Timestamp(seconds * 1_000_000_000));
+        let launch = LaunchJob { job: key("report"), at, due: Some(due), force: false, eval_id: eval_id(eval) };
+        log.apply(Command::LaunchJob(launch));
+    }
+    assert_eq!(log.state.children_of(&key("report")).count(), 1);
 }
