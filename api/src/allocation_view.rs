@@ -80,6 +80,7 @@ impl Allocation {
             mesh_ip: _,
             previous,
             next,
+            inherits: _,
             preemption: _,
             deployment_id,
             canary: _,

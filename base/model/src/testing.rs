@@ -119,6 +119,7 @@ pub fn alloc(number: u128, job: &Arc<Job>) -> Allocation {
         services_index: StateIndex(0),
         previous: None,
         next: None,
+        inherits: None,
         preemption: None,
         deployment_id: None,
         canary: false,

@@ -2,9 +2,10 @@
 //!
 //! They are pure functions, so the nodes of the simulation decide with the same code as the client agent.
 
-pub mod lineage;
+pub mod disks;
 pub mod offline;
 pub mod reports;
+pub mod rules_10;
 pub mod succession;
 pub mod writers;
 
@@ -12,6 +13,16 @@ use std::sync::Arc;
 
 use orch_model::allocation::{ClientStatus, TaskState};
 use orch_model::{AllocId, Allocation};
+
+/// Where the sticky disk of an instance is.
+#[derive(Debug, Clone)]
+pub enum DiskHolder {
+    Local(Arc<Allocation>),
+    /// This node does not have the allocation.
+    Unknown(AllocId),
+    /// No allocation of the instance has begun.
+    Nobody,
+}
 
 /// An allocation as its node knows it.
 #[derive(Debug, Clone, Copy)]

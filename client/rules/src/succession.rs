@@ -1,16 +1,15 @@
 //! What a new allocation waits for on its node, and whose sticky disk it takes over.
 //!
-//! The servers link an allocation to one predecessor, which may never have run, and after a purge or a restore to none.
+//! The servers link an allocation to one predecessor, which may never have run, and after a purge to none.
 //! So the node goes by the instance: no allocation starts while another of its name still stops.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use orch_model::allocation::{AllocPort, TaskState};
+use orch_model::allocation::AllocPort;
 use orch_model::{AllocId, Allocation};
 
-use crate::lineage::{DiskHolder, disk_holder};
-use crate::{LocalAlloc, LocalAllocs};
+use crate::disks::holder_for;
+use crate::{DiskHolder, LocalAlloc, LocalAllocs};
 
 /// How long the sticky disk of an allocation that the servers have forgotten waits for a successor.
 pub const KEPT_FOR: Duration = Duration::from_secs(10 * 60);
@@ -31,7 +30,7 @@ pub enum PreviousAlloc {
 /// Whether an allocation must wait for another that still stops.
 pub fn waits_for_previous(node: &impl LocalAllocs, alloc: &Allocation) -> bool {
     let is_replaced = |previous: &Allocation| previous.desired.is_stop() || previous.handed_over;
-    let mut linked = linked_predecessors(node, alloc).filter_map(|id| node.get(id));
+    let mut linked = linked_predecessors(node, alloc).into_iter().filter_map(|id| node.get(id));
     let is_in_the_way = |other: LocalAlloc<'_>| {
         let id = other.alloc.id;
         // After a reconnect, the replacement can arrive before the stop of the lost allocation.
@@ -52,19 +51,24 @@ pub fn waits_for_previous(node: &impl LocalAllocs, alloc: &Allocation) -> bool {
 
 /// Whether `alloc` may have been waiting for `previous`.
 pub fn follows(node: &impl LocalAllocs, alloc: &Allocation, previous: AllocId) -> bool {
-    linked_predecessors(node, alloc).any(|id| id == previous)
+    linked_predecessors(node, alloc).contains(&previous)
         || node.get(previous).is_some_and(|ended| alloc.is_same_instance(ended.alloc) || share_port(alloc, ended.alloc))
 }
 
-/// The allocation that `alloc` replaces, and the allocations that were preempted for `alloc` or for a predecessor that
-/// never began.
-fn linked_predecessors<'a>(node: &'a impl LocalAllocs, alloc: &'a Allocation) -> impl Iterator<Item = AllocId> + 'a {
-    let skipped = |alloc: &Allocation| {
-        let previous = node.get(alloc.previous?)?;
-        (!previous.has_begun()).then_some(&**previous.alloc)
-    };
-    let chain = std::iter::successors(skipped(alloc), move |alloc| skipped(alloc)).take(node.all().len());
-    alloc.predecessors().chain(chain.flat_map(|alloc| alloc.victims().iter().copied()))
+/// The allocation that `alloc` replaces, and those that were preempted for it, or for an earlier allocation of its instance
+/// that never began and so has not waited for them.
+fn linked_predecessors(node: &impl LocalAllocs, alloc: &Allocation) -> Vec<AllocId> {
+    let mut linked: Vec<_> = alloc.predecessors().collect();
+    if alloc.previous.and_then(|id| node.get(id)).is_none_or(|previous| previous.has_begun()) {
+        return linked;
+    }
+    for other in node.all() {
+        let is_earlier = other.alloc.create_index < alloc.create_index && other.alloc.is_same_instance(alloc);
+        if is_earlier && !other.has_begun() {
+            linked.extend(other.alloc.victims());
+        }
+    }
+    linked
 }
 
 fn share_port(alloc: &Allocation, other: &Allocation) -> bool {
@@ -90,47 +94,17 @@ pub fn previous_data(node: &impl LocalAllocs, alloc: &Allocation) -> Option<Prev
                 PreviousAlloc::Unavailable(holder.id)
             })
         }
-        DiskHolder::Unknown(id) if alloc.has_migrating_disk() => Some(PreviousAlloc::Remote(id)),
+        DiskHolder::Unknown(_) if was_here(alloc) && node.has_trashed_disk(alloc) => Some(PreviousAlloc::Trashed),
+        DiskHolder::Unknown(id) if alloc.has_migrating_disk() && !was_here(alloc) => Some(PreviousAlloc::Remote(id)),
         DiskHolder::Unknown(id) => Some(PreviousAlloc::Unavailable(id)),
         DiskHolder::Nobody => node.has_trashed_disk(alloc).then_some(PreviousAlloc::Trashed),
     }
 }
 
-/// The allocation that has the data of `alloc`'s instance.
-fn holder_for(node: &impl LocalAllocs, alloc: &Allocation) -> DiskHolder {
-    let has_data = |alloc: &Allocation| node.has_data(alloc);
-    let find = |id| node.get(id).map(|local| (Arc::clone(local.alloc), Arc::clone(local.tasks)));
-    let linked = disk_holder(alloc.previous, &has_data, &find);
-    // After a restore, the servers link to an allocation of the backup, which has passed its data on since.
-    let is_newer = |other: LocalAlloc<'_>| match &linked {
-        DiskHolder::Local(holder) => {
-            let holder = node.get(holder.id).filter(|local| !local.collected && has_data(local.alloc));
-            holder.is_none_or(|holder| recency(other) > recency(holder))
-        }
-        DiskHolder::Unknown(_) if alloc.has_migrating_disk() => other.alloc.create_index > alloc.create_index,
-        DiskHolder::Unknown(_) | DiskHolder::Nobody => true,
-    };
-    // One restore can run an old allocation again, and the next restore can record it as ended long ago.
-    let has_run_again = |other: LocalAlloc<'_>| {
-        let DiskHolder::Local(holder) = &linked else { return false };
-        let is_over = other.alloc.is_terminal() && !other.alloc.canary && !other.collected;
-        is_over && other.has_begun() && node.get(holder.id).is_some_and(|holder| recency(other) > recency(holder))
-    };
-    let is_later_holder = |other: &LocalAlloc<'_>| {
-        other.alloc.is_same_instance(alloc)
-            && if other.removed { node.is_kept(other.alloc.id) } else { has_run_again(*other) }
-            && other.alloc.job.create_index == alloc.job.create_index
-            && has_data(other.alloc)
-            && is_newer(*other)
-    };
-    let latest = node.all().filter(is_later_holder).max_by_key(|other| recency(*other));
-    latest.filter(|_| !alloc.canary).map_or(linked, |holder| DiskHolder::Local(Arc::clone(holder.alloc)))
-}
-
-/// Orders allocations by their last use of their disks. Indexes cannot: a restore starts old allocations after newer ones.
-fn recency(local: LocalAlloc<'_>) -> impl Ord + use<> {
-    let last_use = |task: &TaskState| if task.started_at.is_none() { task.finished_at } else { task.started_at };
-    (local.tasks.iter().map(last_use).max(), local.alloc.create_index)
+/// Whether the servers know of no data of the instance on another node.
+fn was_here(alloc: &Allocation) -> bool {
+    let Some(inheritance) = &alloc.inherits else { return false };
+    inheritance.data.candidates().all(|candidate| candidate.node == alloc.node_id)
 }
 
 /// Whether an allocation of the node that has not begun will take over the sticky disk of `alloc`.
@@ -154,7 +128,9 @@ pub fn is_worth_keeping(forgotten: LocalAlloc<'_>) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use orch_model::allocation::ClientStatus;
+    use std::sync::Arc;
+
+    use orch_model::allocation::{ClientStatus, TaskState};
     use orch_model::{StateIndex, testing};
 
     use super::*;

@@ -5,8 +5,9 @@ use std::io;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
-use orch_client_rules::lineage::{DiskHolder, disk_holder};
-use orch_model::AllocId;
+use orch_client_rules::disks::sender_of_disk;
+use orch_client_rules::{DiskHolder, rules_10};
+use orch_model::{AllocId, Allocation};
 use orch_node_api::local::ByteStream;
 
 use super::Handle;
@@ -19,18 +20,19 @@ use crate::event_loop::LoopRequest;
 type Archive = BoxStream<'static, io::Result<Bytes>>;
 
 impl Handle {
-    /// Archives the data that a terminal allocation leaves. If it never began, that is the data of its predecessor.
+    /// Archives the data that a terminal allocation leaves.
     pub(super) async fn pack_data(&self, alloc: AllocId) -> Result<ByteStream, RequestError> {
         let view = self.view(alloc)?;
         if view.runner.is_some() {
             return Err(RequestError::AllocNotEnded);
         }
-        let find = |id| self.registry.get(id).map(|view| (view.alloc, view.tasks));
-        let holder = disk_holder(Some(alloc), &|alloc| has_data(&self.context.config.alloc_dir, alloc), &find);
-        let archive = match holder {
-            DiskHolder::Local(holder) => self.pack_own(holder.id)?,
-            DiskHolder::Unknown(id) if view.alloc.has_migrating_disk() => self.relay(id).await?,
-            DiskHolder::Unknown(_) | DiskHolder::Nobody => self.pack_own(alloc)?,
+        let archive = if view.alloc.inherits.is_some() {
+            let views = self.registry.all();
+            let others = views.iter().map(|other| &*other.alloc);
+            let sender = sender_of_disk(&view.alloc, others, &|alloc| has_data(&self.context.config.alloc_dir, alloc));
+            self.pack_own(sender.id)?
+        } else {
+            self.pack_under_rules_10(&view.alloc).await?
         };
         let requests = self.channels.requests.clone();
         let sent = async move {
@@ -39,6 +41,16 @@ impl Handle {
         };
         let archive = archive.chain(stream::once(sent).filter_map(std::future::ready));
         Ok(Box::pin(archive.map_err(|source| unreadable(source).into())))
+    }
+
+    /// Servers of rules 10 may ask for an allocation that never began, and expect the data of its predecessor.
+    async fn pack_under_rules_10(&self, asked: &Allocation) -> Result<Archive, RequestError> {
+        let find = |id| self.registry.get(id).map(|view| (view.alloc, view.tasks));
+        match rules_10::disk_holder(Some(asked.id), &|alloc| has_data(&self.context.config.alloc_dir, alloc), &find) {
+            DiskHolder::Local(holder) => self.pack_own(holder.id),
+            DiskHolder::Unknown(id) if asked.has_migrating_disk() => self.relay(id).await,
+            DiskHolder::Unknown(_) | DiskHolder::Nobody => self.pack_own(asked.id),
+        }
     }
 
     fn pack_own(&self, alloc: AllocId) -> Result<Archive, RequestError> {

@@ -123,15 +123,18 @@ fn is_relieved(state: &State, alloc: &Allocation, drain_started: Timestamp, now:
 
 /// Whether a replacement on another node has yet to copy an ephemeral disk from this node.
 fn has_disks_to_copy(state: &State, node: &NodeId) -> bool {
-    let is_connected = state.node(node).is_some_and(|node| node.status == NodeStatus::Ready);
-    // An heir that was lost with its node counts while its replacement waits for room.
-    let awaits_replacement = |heir: &&Allocation| {
-        heir.client_status == ClientStatus::Lost && state.job_row(&heir.job_key()).is_some_and(|row| row.live_evals > 0)
-    };
-    let mut heirs = state.allocs_of_node(node).filter_map(|alloc| {
-        state.heir_of_disk(alloc).map(Arc::as_ref).or_else(|| state.end_of_succession(alloc).filter(awaits_replacement))
-    });
-    is_connected && heirs.any(|heir| heir.has_migrating_disk() && heir.node_id != *node)
+    if state.node(node).is_none_or(|node| node.status != NodeStatus::Ready) {
+        return false;
+    }
+    for heir in state.allocs_of_node(node).filter_map(|alloc| state.heir_of_disk(alloc)) {
+        // An heir that was lost with its node counts while its replacement waits for room.
+        let is_being_replaced = heir.client_status == ClientStatus::Lost
+            && state.job_row(&heir.job_key()).is_some_and(|row| row.live_evals > 0);
+        if heir.has_migrating_disk() && heir.node_id != *node && (!heir.is_terminal() || is_being_replaced) {
+            return true;
+        }
+    }
+    false
 }
 
 fn leaves_in_drain(volume: &HostVolume) -> bool {

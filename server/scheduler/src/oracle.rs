@@ -174,9 +174,12 @@ impl<'a> Cluster<'a> {
         let is_updated = |old: &Allocation| {
             query.plan.stops.iter().any(|stop| stop.alloc_id == old.id && stop.reason == StopReason::Updated)
         };
-        let has_data = |old: &Allocation| query.rules.is_sticky || self.state.has_data_on_node(old);
-        let staying = query.previous.filter(|old| has_data(old) || old.keeps_node() && is_updated(old));
-        let sticks = |id: &NodeId| staying.is_some_and(|old| old.node_id == *id);
+        let home = match query.previous {
+            Some(old) if old.keeps_node() && is_updated(old) => Some(old.node_id),
+            Some(old) if query.rules.is_sticky || self.state.has_data_on_node(old) => Some(self.state.home_after(old)),
+            Some(_) | None => None,
+        };
+        let sticks = |id: &NodeId| home == Some(*id);
         let stuck = scored.iter().find(|(.., node)| sticks(node));
         let (total, _, node) = stuck.or_else(|| scored.iter().max())?;
         Some((total.to_f64(), *node))

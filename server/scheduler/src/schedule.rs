@@ -80,6 +80,8 @@ pub(crate) fn decide(request: Request<'_>, diagnoses: Option<&mut Diagnoses>) ->
         is_restored: state.job_row(&key).is_some_and(|row| row.is_restored),
         earlier_version: &|version| state.earlier_version(job?, version).map(Arc::as_ref),
         has_stand_in: &|ended| state.stand_in_for(ended).is_some(),
+        is_latest: &|alloc| state.is_latest(alloc),
+        has_done_work: &|alloc| state.has_done_work(alloc),
         allocs: &allocs,
         deployment,
         nodes: &nodes,

@@ -113,7 +113,7 @@ pub fn plan_move(
 /// The allocations that need the volumes, including those that a drain or a failed move has stopped without a replacement.
 fn users(state: &State, volumes: &[Arc<HostVolume>]) -> Vec<Arc<Allocation>> {
     let is_wanted = |alloc: &Allocation| {
-        let waits = alloc.stop_reason == Some(StopReason::Migrating) && alloc.next.is_none();
+        let waits = alloc.stop_reason == Some(StopReason::Migrating) && state.is_latest(alloc);
         !alloc.is_terminal() || waits && state.job(&alloc.job_key()).is_some_and(|job| !job.is_stopped())
     };
     let uses = |alloc: &Allocation| {

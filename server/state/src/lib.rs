@@ -4,7 +4,7 @@
 //! they replay the log. Clocks, randomness, files, locks and async code don't belong here. A command that the state
 //! cannot honour gets the reply [`Reply::Rejected`]. Side effects are returned as data, in [`Changes`].
 //!
-//! Modules in the order of their dependence, which is also a good order to read them: [`rules`], `table_list`, [`scope`], [`row`],
+//! Modules in the order of their dependence, which is also a good order to read them: [`rules`], `table_list`, [`scope`], [`row`], [`instance`],
 //! `job_change`, `proposal`, [`region_rollout`], `restore`, [`usage`], [`route_index`], `host_index`, [`declared_services`], [`fits`](mod@fits), [`state`], [`digest`], `tx`, `records`, `tables`, [`csi_fit`], [`csi_duties`], [`differences`], [`snapshot`],
 //! `region_steps`, [`commands`], [`entry`], [`forwarded`], [`apply`](mod@apply), [`invariants`].
 //!
@@ -32,6 +32,7 @@ pub mod digest;
 pub mod entry;
 pub mod fits;
 pub mod forwarded;
+pub mod instance;
 pub mod invariants;
 pub mod region_rollout;
 pub mod route_index;
@@ -50,6 +51,7 @@ mod proposal;
 mod records;
 mod region_steps;
 mod restore;
+mod rules_10;
 mod succession;
 mod system_jobs;
 mod table_list;
@@ -66,8 +68,8 @@ pub use row::{GroupSummary, JobRow, RecommendationRow, Submission, Submitter};
 pub use rules::*;
 pub use scope::{Scope, Scopes, Table};
 pub use state::{Meta, State, UNSTORED_TIME};
-pub use tables::Garbage;
 pub use tables::nodes::must_register_again;
 pub use tables::services::by_namespace;
+pub use tables::{Garbage, GracePeriods};
 pub use tx::Changes;
 pub use usage::{NodeRow, RowId, UsageView};

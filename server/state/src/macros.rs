@@ -61,8 +61,8 @@ macro_rules! commands {
 ///   function of its name in `commands/restore/intent` writes again. They run in the order of the entries;
 /// - `load`: its rows in a new cluster that has loaded a backup: those of the `backup`, the `present(field)` of `State`, or a
 ///   `merge(function)` of both, by a function in `tables/merges`. Merges run in the order of the entries;
-/// - `gc`: the records that garbage collection must leave for it: `nothing`, or `keep(function)`, by a function in
-///   `tables/retention.rs`.
+/// - `gc`: its reasons to keep a record from garbage collection, each as the kind of record and a function in
+///   `tables/retention`. With `since`, entries of older rules are applied without that reason.
 macro_rules! tables {
     ($($module:ident {
         tables: [$($(#[$table_doc:meta])* $table:ident = $code:literal),* $(,)?],
@@ -73,7 +73,7 @@ macro_rules! tables {
         $(sealed: $sealed:ident,)?
         restore: $restore:ident,
         load: $loading:ident $(($loaded:ident))?,
-        gc: $gc:ident $(($keeps:ident))?,
+        gc: [$($garbage:ident: $reason:ident $(since $since:literal)?),* $(,)?],
     })*) => {
         /// A table that the API lists.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -158,9 +158,17 @@ macro_rules! tables {
                     $(load_rule!(tx, present, $loading $($loaded)?);)*
                 }
 
-                /// Whether the `gc` rule of any table keeps a record.
-                fn is_kept(state: &State, garbage: Garbage<'_>) -> bool {
-                    [$(gc_rule!($gc $($keeps)?)),*].into_iter().flatten().any(|keeps| keeps(state, garbage))
+                /// Whether a reason that `rules` know keeps a record.
+                fn is_kept(retention: &retention::Retention<'_>, garbage: Garbage<'_>, rules: u16) -> bool {
+                    $($(
+                        if let Garbage::$garbage(record) = garbage
+                            $(&& rules >= $since)?
+                            && retention::$reason(retention, record)
+                        {
+                            return true;
+                        }
+                    )*)*
+                    false
                 }
 
                 /// The encrypted data of all tables.
@@ -195,14 +203,5 @@ macro_rules! load_rule {
     };
     ($tx:ident, $present:ident, merge $function:ident) => {
         merges::$function($tx, $present)
-    };
-}
-
-macro_rules! gc_rule {
-    (nothing) => {
-        None
-    };
-    (keep $function:ident) => {
-        Some(retention::$function as fn(&State, Garbage<'_>) -> bool)
     };
 }

@@ -90,9 +90,6 @@ pub const RULES_WITH_LASTING_CLAIMS: u16 = 10;
 /// A revert updates an allocation in place that still runs for its successor, and a stop can obey `reschedule`.
 pub const RULES_WITH_SUCCESSION: u16 = 10;
 
-/// Garbage collection removes a job only if it is still dead.
-pub(crate) const RULES_WITH_DEAD_JOB_CHECK: u16 = 10;
-
 /// External volumes and snapshots belong to a namespace, and a plugin's job says whether a detach is a fence.
 pub const RULES_WITH_CSI_OWNERS: u16 = 10;
 

@@ -30,6 +30,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::declared_services::DeclaredServices;
 use crate::host_index::HostIndex;
+use crate::instance::InstanceTable;
 use crate::mesh_addresses::MeshAddresses;
 use crate::proposal::RecentProposals;
 use crate::region_rollout::RegionRollout;
@@ -83,6 +84,7 @@ pub struct State {
     pub(crate) allocs_by_job: OrdMap<JobKey, OrdMap<AllocId, Arc<Allocation>>>,
     pub(crate) allocs_by_node: OrdMap<NodeId, NodeAllocs>,
     pub(crate) allocs_by_creation: ByCreation<AllocId>,
+    pub(crate) instances: InstanceTable,
     /// The services with instances, by namespace and name; derived from the allocations.
     pub(crate) services: OrdMap<(Namespace, String), Arc<ServiceRow>>,
     pub(crate) nodes: OrdMap<NodeId, Arc<Node>>,

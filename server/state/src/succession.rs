@@ -1,92 +1,17 @@
-//! What an allocation leaves on its node for its successor, and old allocations that keep running after a revert.
+//! Old allocations that keep running after a revert.
 
 use std::sync::Arc;
 
+use orch_model::Allocation;
 use orch_model::allocation::{ClientStatus, DesiredStatus, EventKind, StopReason, TaskState};
-use orch_model::job::JobType;
-use orch_model::node::NodeStatus;
 use orch_model::quota::QuotaUsage;
-use orch_model::{AllocId, Allocation, Job};
 
 use crate::fits::{Demand, TakenOver, fits};
 use crate::rules::RULES_WITH_SUCCESSION;
 use crate::state::State;
 use crate::tx::Tx;
 
-/// Maximum number of successors that are followed. A longer chain of allocations that never began has left its data
-/// behind.
-const MAX_SUCCESSORS: usize = 100;
-
 impl State {
-    /// Whether an allocation has written data to its node that its replacement should find: on a sticky disk, or on a
-    /// volume other than a directory that every node may have, such as a socket's directory.
-    pub fn has_data_on_node(&self, alloc: &Allocation) -> bool {
-        let is_dynamic = |name: &str| self.volumes_of_alloc(alloc).any(|volume| volume.name == name);
-        let mut written = alloc.host_volumes().filter(|ask| !ask.read_only);
-        alloc.has_sticky_disk() || written.any(|ask| ask.sticky || ask.is_single_writer() || is_dynamic(&ask.source))
-    }
-
-    /// The job whose next allocation of the same instance would follow `alloc` to its data. It may be stopped.
-    pub fn job_that_needs_data(&self, alloc: &Allocation) -> Option<&Arc<Job>> {
-        if alloc.canary || !self.has_data_on_node(alloc) {
-            return None;
-        }
-        let key = alloc.job_key();
-        let job = self.job(&key).filter(|job| !job.is_batch() && job.create_index == alloc.job.create_index)?;
-        let last = self.end_of_succession(alloc)?;
-        let node = self.node(&self.source_of_disk(alloc).node_id)?;
-        let is_newer = |other: &Arc<Allocation>| {
-            let is_here = other.node_id == alloc.node_id || alloc.job.kind() != Some(JobType::System);
-            is_here && !other.canary && other.is_same_instance(alloc) && other.create_index > last.create_index
-        };
-        let is_needed = job.group(alloc.group_name()).is_some()
-            && matches!(node.status, NodeStatus::Ready | NodeStatus::Initializing)
-            && !self.allocs_of_job(&key).any(is_newer);
-        is_needed.then_some(job)
-    }
-
-    /// The successor that has yet to take over the sticky disk of an allocation. The allocations between them never
-    /// began.
-    pub fn heir_of_disk(&self, alloc: &Allocation) -> Option<&Arc<Allocation>> {
-        self.successors_without_disk(alloc).find(|next| !next.is_terminal())
-    }
-
-    /// The allocation that the next allocation of the instance will follow, unless a successor of `alloc` has begun.
-    pub fn end_of_succession<'a>(&'a self, alloc: &'a Allocation) -> Option<&'a Allocation> {
-        Some(self.successors_without_disk(alloc).last().map_or(alloc, Arc::as_ref)).filter(|last| last.next.is_none())
-    }
-
-    fn successors_without_disk<'s>(
-        &'s self,
-        alloc: &Allocation,
-    ) -> impl Iterator<Item = &'s Arc<Allocation>> + use<'s> {
-        let next = |alloc: &Allocation| self.alloc(&alloc.next?).filter(|next| next.has_sticky_disk());
-        let successors = std::iter::successors(next(alloc), move |alloc| next(alloc)).take(MAX_SUCCESSORS);
-        successors.take_while(|next| !next.has_begun())
-    }
-
-    /// The allocation whose node can hand out the disk that `alloc` has, or should have got.
-    pub fn source_of_disk<'a>(&'a self, alloc: &'a Allocation) -> &'a Allocation {
-        let previous = |alloc: &&Allocation| {
-            self.alloc(&alloc.previous.filter(|_| self.is_lost_in_handover(alloc))?).map(Arc::as_ref)
-        };
-        std::iter::successors(Some(alloc), previous).take(MAX_SUCCESSORS).last().unwrap_or(alloc)
-    }
-
-    /// The successor whose node may ask for the disk of `alloc`.
-    pub fn receiver_of_disk(&self, alloc: &Allocation) -> Option<&Arc<Allocation>> {
-        let next = |alloc: &&Arc<Allocation>| self.alloc(&alloc.next.filter(|_| self.is_lost_in_handover(alloc))?);
-        std::iter::successors(self.alloc(&alloc.next?), next).take(MAX_SUCCESSORS).last()
-    }
-
-    /// Whether the node of an allocation went away while the allocation waited for its disk.
-    fn is_lost_in_handover(&self, alloc: &Allocation) -> bool {
-        let is_away = self
-            .node(&alloc.node_id)
-            .is_none_or(|node| matches!(node.status, NodeStatus::Disconnected | NodeStatus::Down));
-        is_away && alloc.has_migrating_disk() && !alloc.has_begun()
-    }
-
     /// The allocation that an update has stopped for `successor`, if it still runs and could continue in its place.
     pub fn resumable_for(&self, successor: &Allocation) -> Option<&Arc<Allocation>> {
         let is_replaceable = successor.is_staging() || successor.client_status == ClientStatus::Failed;
@@ -134,33 +59,6 @@ fn is_being_killed(task: &TaskState) -> bool {
 }
 
 impl Tx<'_> {
-    /// Makes an allocation the last of its instance again, if it has returned with its node and its replacement is `stopped`.
-    /// While `next` is set, dependencies ignore it, and no new allocation takes over its data.
-    pub(crate) fn unlink_survivor(&mut self, stopped: &AllocId) {
-        let state = &*self.state;
-        let may_be_twin = |alloc: &&Arc<Allocation>| {
-            let has_disconnect = || alloc.task_group().is_some_and(|group| group.disconnect.is_some());
-            alloc.next.is_none() && (alloc.stop_reason == Some(StopReason::Reconnected) || has_disconnect())
-        };
-        let last = state.alloc(stopped).filter(|_| self.rules >= RULES_WITH_SUCCESSION).filter(may_be_twin);
-        let mut line = std::iter::successors(last, |alloc| state.alloc(&alloc.previous?)).take(MAX_SUCCESSORS);
-        let holds_instance = |alloc: &&Arc<Allocation>| {
-            let is_back = !alloc.is_terminal() && alloc.client_status != ClientStatus::Unknown;
-            is_back || alloc.has_finished() || alloc.job.is_batch() && alloc.has_succeeded()
-        };
-        if let Some(survivor) = line.find(holds_instance).cloned() {
-            self.put_alloc(Allocation { next: None, ..Allocation::clone(&survivor) });
-        }
-    }
-
-    /// Like [`Self::unlink_survivor`], for an allocation that returns only after its last replacement was stopped.
-    pub(crate) fn unlink_returned(&mut self, returned: &Allocation) {
-        let line = std::iter::successors(returned.next, |id| self.state.alloc(id)?.next).take(MAX_SUCCESSORS);
-        if let Some(last) = line.last().filter(|id| self.state.alloc(id).is_some_and(|alloc| alloc.desired.is_stop())) {
-            self.unlink_survivor(&last);
-        }
-    }
-
     /// Stops the successor of a stand-in, and returns the stand-in as wanted again; `None` if it cannot continue.
     ///
     /// If its node has just stopped the stand-in, it ends like a service that completes, and is replaced.

@@ -1,7 +1,7 @@
 //! The list of tables. Each entry names a file in `tables/`; `macros.rs` explains its fields.
 //!
 //! A restore must not take back what has happened in the world. So each table declares whether it holds intent, which
-//! a restore writes again, or facts, which it leaves alone.
+//! a restore writes again, or facts, which it leaves alone. Under `gc`, it lists its reasons to keep a record.
 
 // All numbers are stored. So is the order of the entries, which is the order of the index records: add new entries at
 // the end. Jobs are saved first, because allocations refer to their versions.
@@ -23,7 +23,22 @@ tables! {
         check: [check_rows, check_routes, check_declared_services],
         restore: intent,
         load: merge(jobs),
-        gc: keep(for_jobs),
+        gc: [
+            Alloc: is_in_active_deployment,
+            Alloc: is_attempt_of_present_batch,
+            Alloc: is_last_model,
+            Alloc: outlasts_sleep,
+            Alloc: blocks_its_instance,
+            Alloc: explains_failed_deployment since 11,
+            Deployment: halts_present_version,
+            Job: is_alive since 10,
+            Job: waits_for_dependencies,
+            Job: has_dependents,
+            Job: is_wanted_again since 11,
+            Job: has_tagged_version since 11,
+            Job: guards_name since 11,
+            Job: is_last_failed_launch since 11,
+        ],
     }
     evals {
         tables: [Evals = 2],
@@ -32,7 +47,7 @@ tables! {
         save: 4,
         restore: fact,
         load: backup,
-        gc: keep(for_evals),
+        gc: [Eval: is_open, Job: has_open_evals],
     }
     allocs {
         tables: [Allocs = 3],
@@ -42,7 +57,17 @@ tables! {
         check: [check_nodes, check_indexes],
         restore: fact,
         load: backup,
-        gc: keep(for_allocs),
+        gc: [
+            Alloc: has_not_ended,
+            Alloc: may_be_reclaimed since 11,
+            Alloc: may_stand_in since 11,
+            Alloc: has_stand_in since 11,
+            Alloc: leads_to_data_under_rules_10,
+            Deployment: has_live_members,
+            Deployment: has_reclaimable_members since 11,
+            Job: has_live_allocs,
+            Node: runs_allocs,
+        ],
     }
     nodes {
         tables: [Nodes = 4],
@@ -51,7 +76,7 @@ tables! {
         save: 2,
         restore: fact,
         load: backup,
-        gc: keep(for_nodes),
+        gc: [Node: is_not_down, Node: has_unreplaced_work since 11],
     }
     meta {
         tables: [SchedulerConfig = 5],
@@ -65,7 +90,7 @@ tables! {
         ],
         restore: intent,
         load: merge(meta),
-        gc: nothing,
+        gc: [],
     }
     deployments {
         tables: [Deployments = 6],
@@ -75,7 +100,7 @@ tables! {
         check: [check_deployments],
         restore: fact,
         load: backup,
-        gc: keep(for_deployments),
+        gc: [Deployment: is_active, Job: is_being_deployed],
     }
     host_volumes {
         tables: [
@@ -90,7 +115,7 @@ tables! {
         check: [check_volumes],
         restore: fact,
         load: backup,
-        gc: keep(for_host_volumes),
+        gc: [Node: has_copy_of_volume since 10],
     }
     namespaces {
         tables: [Namespaces = 9],
@@ -100,7 +125,7 @@ tables! {
         check: [check],
         restore: intent,
         load: backup,
-        gc: nothing,
+        gc: [],
     }
     node_pools {
         tables: [NodePools = 10],
@@ -110,7 +135,7 @@ tables! {
         check: [check],
         restore: intent,
         load: backup,
-        gc: nothing,
+        gc: [],
     }
     quotas {
         tables: [
@@ -123,7 +148,7 @@ tables! {
         check: [check],
         restore: intent,
         load: backup,
-        gc: nothing,
+        gc: [],
     }
     enrolment {
         tables: [
@@ -140,7 +165,7 @@ tables! {
         sealed: sealed,
         restore: fact,
         load: merge(enrolment),
-        gc: nothing,
+        gc: [],
     }
     root_keys {
         tables: [RootKeys = 11],
@@ -150,7 +175,7 @@ tables! {
         check: [check],
         restore: intent,
         load: merge(root_keys),
-        gc: nothing,
+        gc: [],
     }
     signing_keys {
         tables: [
@@ -163,7 +188,7 @@ tables! {
         sealed: sealed,
         restore: fact,
         load: merge(signing_keys),
-        gc: nothing,
+        gc: [],
     }
     acl {
         tables: [AclPolicies = 30, AclRoles = 31, AclTokens = 32],
@@ -174,7 +199,7 @@ tables! {
         sealed: sealed,
         restore: intent,
         load: merge(acl),
-        gc: nothing,
+        gc: [],
     }
     logins {
         tables: [
@@ -192,7 +217,7 @@ tables! {
         sealed: sealed,
         restore: intent,
         load: merge(logins),
-        gc: nothing,
+        gc: [],
     }
     variables {
         tables: [Variables = 12],
@@ -202,7 +227,7 @@ tables! {
         sealed: sealed,
         restore: intent,
         load: backup,
-        gc: nothing,
+        gc: [],
     }
     named_items {
         tables: [],
@@ -213,7 +238,7 @@ tables! {
         sealed: sealed,
         restore: intent,
         load: backup,
-        gc: nothing,
+        gc: [],
     }
     services {
         tables: [
@@ -225,7 +250,7 @@ tables! {
         check: [check],
         restore: fact,
         load: backup,
-        gc: nothing,
+        gc: [],
     }
     purges {
         tables: [],
@@ -234,7 +259,7 @@ tables! {
         save: 17,
         restore: fact,
         load: backup,
-        gc: nothing,
+        gc: [],
     }
     recommendations {
         tables: [Recommendations = 43],
@@ -244,7 +269,7 @@ tables! {
         check: [check],
         restore: fact,
         load: backup,
-        gc: nothing,
+        gc: [],
     }
     regions {
         tables: [
@@ -257,7 +282,7 @@ tables! {
         save: 19,
         restore: intent,
         load: merge(regions),
-        gc: nothing,
+        gc: [],
     }
     csi_volumes {
         tables: [
@@ -273,7 +298,7 @@ tables! {
         sealed: sealed,
         restore: intent,
         load: backup,
-        gc: nothing,
+        gc: [],
     }
     attachments {
         tables: [],
@@ -283,7 +308,7 @@ tables! {
         check: [check],
         restore: fact,
         load: backup,
-        gc: nothing,
+        gc: [],
     }
     proposals {
         tables: [],
@@ -292,7 +317,7 @@ tables! {
         save: 22,
         restore: fact,
         load: present(proposals),
-        gc: nothing,
+        gc: [],
     }
     csi_owners {
         tables: [],
@@ -301,7 +326,7 @@ tables! {
         save: 23,
         restore: fact,
         load: merge(csi_owners),
-        gc: nothing,
+        gc: [],
     }
     abandoned_volumes {
         tables: [],
@@ -310,7 +335,7 @@ tables! {
         save: 24,
         restore: fact,
         load: merge(abandoned_volumes),
-        gc: nothing,
+        gc: [],
     }
     intentions {
         tables: [Intentions = 100],
@@ -319,7 +344,7 @@ tables! {
         save: 25,
         restore: intent,
         load: backup,
-        gc: nothing,
+        gc: [],
     }
     mesh {
         tables: [
@@ -334,7 +359,7 @@ tables! {
         check: [check],
         restore: fact,
         load: merge(mesh),
-        gc: nothing,
+        gc: [],
     }
     sources {
         tables: [
@@ -347,7 +372,7 @@ tables! {
         check: [check],
         restore: intent,
         load: merge(sources),
-        gc: keep(for_sources),
+        gc: [Job: has_unread_result, Job: is_managed],
     }
     notifiers {
         tables: [
@@ -360,7 +385,7 @@ tables! {
         sealed: sealed,
         restore: intent,
         load: backup,
-        gc: nothing,
+        gc: [],
     }
     held_hosts {
         tables: [
@@ -373,6 +398,16 @@ tables! {
         check: [check],
         restore: intent,
         load: backup,
-        gc: nothing,
+        gc: [],
+    }
+    instances {
+        tables: [],
+        digest: [Instance = 140],
+        records: [Instances = 140 => load],
+        save: 30,
+        check: [check],
+        restore: fact,
+        load: backup,
+        gc: [Alloc: has_done_work, Alloc: has_wanted_data since 11],
     }
 }

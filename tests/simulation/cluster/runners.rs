@@ -1,6 +1,6 @@
 //! The life of an allocation on its node: it waits, takes over a disk, mounts volumes, writes, and ends.
 
-use orch_client_rules::lineage::{DiskHolder, disk_holder};
+use orch_client_rules::disks::sender_of_disk;
 use orch_client_rules::succession::{self, PreviousAlloc};
 use orch_client_rules::writers::{Holder, WrittenVolume};
 use orch_client_rules::{LocalAllocs, offline};
@@ -76,31 +76,19 @@ impl Cluster {
     /// The disk that an allocation of another node has left; `None` if the download is tried again.
     fn download(&self, client: usize, asked: AllocId) -> Option<Content> {
         self.connected(self.clients[client].node_id)?;
-        let Some(source) = self.state.alloc(&asked).map(|asked| self.state.source_of_disk(asked)) else {
-            return Some(0);
-        };
+        let Some(asked) = self.state.alloc(&asked) else { return Some(0) };
+        let source = self.state.source_of_disk(asked)?;
         if is_away(&self.state, source.node_id) {
             return Some(0);
         }
-        let sender = self.connected(source.node_id)?;
-        if source.desired.is_stop() && !source.is_client_terminal() && source.tasks.is_empty() {
-            return None;
-        }
-        let node = &self.clients[sender];
+        let node = &self.clients[self.connected(source.node_id)?];
         let Some(run) = node.runs.get(&source.id) else { return Some(0) };
-        if run.has_runner() {
+        let others = node.runs.values().map(|other| &*other.alloc);
+        let sender = &node.runs[&sender_of_disk(&run.alloc, others, &|alloc| node.has_data(alloc)).id];
+        if run.has_runner() || sender.has_runner() {
             return None;
         }
-        let find = |id| {
-            node.get(id).filter(|local| !local.removed).map(|local| (Arc::clone(local.alloc), Arc::clone(local.tasks)))
-        };
-        match disk_holder(Some(source.id), &|alloc| node.has_data(alloc), &find) {
-            DiskHolder::Local(holder) => {
-                Some(&node.runs[&holder.id]).filter(|run| !run.has_runner()).map(|run| run.disk)
-            }
-            DiskHolder::Unknown(earlier) if earlier != source.id => self.download(sender, earlier),
-            DiskHolder::Unknown(_) | DiskHolder::Nobody => Some(0),
-        }
+        Some(sender.disk)
     }
 
     fn begin(&mut self, client: usize, id: AllocId, disk: Content) {

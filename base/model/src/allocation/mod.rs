@@ -15,6 +15,7 @@ use crate::volume::VolumeAsk;
 
 mod event;
 mod explain;
+mod inheritance;
 mod reschedule;
 mod service;
 mod status;
@@ -23,6 +24,7 @@ mod task_state;
 
 pub use event::{EventKind, TaskEvent, Termination};
 pub use explain::{Score, ScoreEntry, Scorer};
+pub use inheritance::{DataLocation, Inheritance, InstanceData};
 pub use service::{AllocServices, MeshAddress, Readiness, ServiceInstance, ServiceKey, ServiceReport, ServiceStatus};
 pub use status::{ClientStatus, DesiredStatus, StopReason};
 pub use task_state::{ScheduleOverride, SchedulePause, TaskHold, TaskRunState, TaskState};
@@ -91,6 +93,9 @@ pub struct Allocation<J = Arc<Job>> {
     /// The allocation that replaced it.
     #[serde(default)]
     pub next: Option<AllocId>,
+    /// Where its data was when it was placed. `None` if it [leaves none](Self::leaves_data), and under rules 10.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inherits: Option<Arc<Inheritance>>,
     /// The allocations that it preempted, and the one that preempted it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub preemption: Option<Box<PreemptionLinks>>,
@@ -152,6 +157,7 @@ impl<J> Allocation<J> {
             services_index,
             previous,
             next,
+            inherits,
             preemption,
             deployment_id,
             canary,
@@ -189,6 +195,7 @@ impl<J> Allocation<J> {
             services_index,
             previous,
             next,
+            inherits,
             preemption,
             deployment_id,
             canary,

@@ -1,6 +1,6 @@
 //! The allocations that follow each other as one instance of a group, and the data that they pass on.
 
-use super::{Allocation, EventKind, TaskState};
+use super::{Allocation, ClientStatus, EventKind, TaskState};
 use crate::job::{Task, TaskGroup, VolumeRequest};
 
 impl TaskState {
@@ -60,6 +60,24 @@ impl Allocation {
         self.task_group().is_some_and(|group| !group.has_sticky_disk() && group.offline_limit().is_none())
             && self.host_volumes().all(|ask| ask.read_only)
             && self.csi_volumes().all(|ask| !ask.usage.is_exclusive())
+    }
+
+    /// Whether it is a canary that runs beside the holder of its instance. In a system job, a canary replaces the holder.
+    pub fn runs_beside_instance(&self) -> bool {
+        self.canary && !self.job.runs_on_every_node()
+    }
+
+    /// Whether it leaves data on its node: on a sticky disk, or on a host volume.
+    pub fn leaves_data(&self) -> bool {
+        self.has_sticky_disk() || self.host_volumes().any(|ask| !ask.read_only)
+    }
+
+    /// Whether it has succeeded in work that ends: in a batch job, or in a group that ends on success.
+    pub fn has_done_its_part(&self) -> bool {
+        if self.client_status != ClientStatus::Complete {
+            return false;
+        }
+        if self.job.is_batch() { self.has_succeeded() } else { self.has_finished() }
     }
 
     /// Whether a task [has begun](TaskState::has_begun), as last reported.

@@ -84,6 +84,19 @@ impl AllocRunner {
         true
     }
 
+    /// Tells the tasks' events of each volume that has only the name of the one that the instance has written to.
+    pub(super) fn note_other_volumes(&mut self) {
+        let Some(inheritance) = self.alloc.inherits.clone() else { return };
+        let Some(former) = inheritance.data.location else { return };
+        for name in &inheritance.other_volumes {
+            self.note_setup(&format!(
+                "Starting on another volume {name:?}: it lacks what allocation {} wrote on node {}",
+                former.alloc.short(),
+                former.node.short()
+            ));
+        }
+    }
+
     fn note_setup(&mut self, message: &str) {
         let now = self.clock.now();
         for index in 0..self.queues.len() {

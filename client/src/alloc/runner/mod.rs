@@ -233,6 +233,9 @@ impl AllocRunner {
         if !self.migrate_data(&detach).await {
             return;
         }
+        if self.is_new {
+            self.note_other_volumes();
+        }
         // A stop may have come meanwhile.
         self.apply_desired();
         self.step(AllocInput::Start);

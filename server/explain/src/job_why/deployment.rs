@@ -129,7 +129,7 @@ impl Group<'_> {
     /// An allocation that should run, and that the running deployment has found unhealthy.
     pub(super) fn unhealthy_in_deployment(&self) -> Option<&Allocation> {
         let deployment = self.deployment.filter(|deployment| deployment.status == DeploymentStatus::Running)?;
-        let mut current = self.allocs.iter().filter(|alloc| alloc.next.is_none() && !alloc.desired.is_stop());
+        let mut current = self.allocs.iter().filter(|alloc| self.state.is_latest(alloc) && !alloc.desired.is_stop());
         let is_unhealthy = |alloc: &Allocation| alloc.is_unhealthy() || alloc.client_status == ClientStatus::Failed;
         current.find(|alloc| alloc.deployment_id == Some(deployment.id) && is_unhealthy(alloc)).map(|alloc| &***alloc)
     }

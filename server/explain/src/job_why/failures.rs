@@ -53,8 +53,10 @@ impl Group<'_> {
         let is_past = |alloc: &Allocation| {
             self.job.is_batch() && alloc.job.version < self.job.version && alloc.is_client_terminal()
         };
-        for alloc in
-            self.allocs.iter().filter(|alloc| alloc.next.is_none() && !alloc.desired.is_stop() && !is_past(alloc))
+        for alloc in self
+            .allocs
+            .iter()
+            .filter(|alloc| self.state.is_latest(alloc) && !alloc.desired.is_stop() && !is_past(alloc))
         {
             let problem = problem_of(alloc, self.now).map(|problem| problem.with_volume_command(self.state, alloc));
             let problem =

@@ -94,7 +94,8 @@ impl Group<'_> {
 
     /// The title of a problem that no task has reported.
     fn title(&self) -> &'static str {
-        let is_lost = |alloc: &&Arc<Allocation>| alloc.client_status == ClientStatus::Lost && alloc.next.is_none();
+        let is_lost =
+            |alloc: &&Arc<Allocation>| alloc.client_status == ClientStatus::Lost && self.state.is_latest(alloc);
         if self.tally.unknown > 0 || self.allocs.iter().any(is_lost) {
             "Its node is away"
         } else if self.unplaced.is_some() {
@@ -121,7 +122,8 @@ impl Group<'_> {
             || self.has_collected_failures()
             || self.tally.overdue > 0
             || rollout.is_some_and(|deployment| deployment.status == DeploymentStatus::Failed);
-        let is_away = |alloc: &&Arc<Allocation>| alloc.client_status == ClientStatus::Lost && alloc.next.is_none();
+        let is_away =
+            |alloc: &&Arc<Allocation>| alloc.client_status == ClientStatus::Lost && self.state.is_latest(alloc);
         let are_all_away = self.runs_on_every_node() && self.desired() == 0 && self.allocs.iter().any(is_away);
         let ready = self.tally.ready;
         let desired = self.desired();

@@ -70,7 +70,7 @@ pub fn explain_job<'s>(
         });
         let allocs = allocs.remove(spec.name.as_str()).unwrap_or_default();
         let deployment = deployment.map(Arc::as_ref);
-        let tally = Tally::count(job, &allocs);
+        let tally = Tally::count(state, job, &allocs);
         let excluded = excluded.unwrap_or_default();
         Group {
             state,
@@ -123,7 +123,7 @@ fn has_recovered(state: &State, deployment: &Deployment) -> bool {
     }
     let own = state.allocs_of_job(deployment.job_key()).filter(|alloc| alloc.deployment_id == Some(deployment.id));
     let mut wanted =
-        own.filter(|alloc| alloc.next.is_none() && !alloc.desired.is_stop() && !alloc.has_succeeded()).peekable();
+        own.filter(|alloc| state.is_latest(alloc) && !alloc.desired.is_stop() && !alloc.has_succeeded()).peekable();
     wanted.peek().is_some() && wanted.all(|alloc| alloc.is_ready())
 }
 

@@ -158,7 +158,8 @@ impl Group<'_> {
         if self.unplaced.is_none() && !self.runs_on_every_node() {
             return;
         }
-        let lost = self.allocs.iter().filter(|alloc| alloc.client_status == ClientStatus::Lost && alloc.next.is_none());
+        let lost =
+            self.allocs.iter().filter(|alloc| alloc.client_status == ClientStatus::Lost && self.state.is_latest(alloc));
         let down: Vec<_> = lost
             .filter_map(|alloc| self.state.node(&alloc.node_id))
             .filter(|node| node.status == NodeStatus::Down)
@@ -184,8 +185,10 @@ impl Group<'_> {
             return;
         }
         let mut text = format!("{} {} on disconnected nodes", count(unknown, "allocation"), verb(unknown, "is", "are"));
-        let mut silent =
-            self.allocs.iter().filter(|alloc| alloc.client_status == ClientStatus::Unknown && alloc.next.is_none());
+        let mut silent = self
+            .allocs
+            .iter()
+            .filter(|alloc| alloc.client_status == ClientStatus::Unknown && self.state.is_latest(alloc));
         if let Some((node, limit)) =
             silent.find_map(|alloc| Some((alloc.node_id, alloc.task_group()?.stopped_after_loss()?)))
         {

@@ -75,7 +75,7 @@ impl Group<'_> {
             return;
         }
         let is_waiting =
-            |alloc: &&&Arc<Allocation>| alloc.stop_reason == Some(StopReason::Preempted) && alloc.next.is_none();
+            |alloc: &&&Arc<Allocation>| alloc.stop_reason == Some(StopReason::Preempted) && self.state.is_latest(alloc);
         let mut evicted: BTreeMap<String, usize> = BTreeMap::new();
         for alloc in self.allocs.iter().filter(is_waiting) {
             *evicted.entry(job_name(self.state, alloc.preempted_by())).or_default() += 1;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use orch_model::allocation::{ClientStatus, ServiceStatus};
 use orch_model::{Allocation, Job};
+use orch_state::State;
 
 use crate::alloc_why::cause::running_prestart;
 
@@ -29,13 +30,13 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    pub(super) fn count(job: &Job, allocs: &[&Arc<Allocation>]) -> Self {
+    pub(super) fn count(state: &State, job: &Job, allocs: &[&Arc<Allocation>]) -> Self {
         let mut tally = Self::default();
         let counts_canaries = job.runs_on_every_node();
         for alloc in allocs.iter().filter(|alloc| !alloc.desired.is_stop()) {
             let is_overdue = alloc.client_status == ClientStatus::Complete && alloc.exceeded_max_run();
             tally.overdue += usize::from(is_overdue && alloc.job.version == job.version);
-            if alloc.next.is_none() {
+            if state.is_latest(alloc) {
                 *tally.by_version.entry((Reverse(alloc.job.version), alloc.client_status)).or_default() += 1;
             }
             if alloc.canary && !counts_canaries {
@@ -45,7 +46,7 @@ impl Tally {
                 ClientStatus::Pending => tally.pending += 1,
                 ClientStatus::Running => tally.running += 1,
                 // A service that has only ended, as after a restore, is not done: it gets a replacement.
-                ClientStatus::Complete => tally.complete += usize::from(job.is_batch() || alloc.has_finished()),
+                ClientStatus::Complete => tally.complete += usize::from(job.is_batch() || state.has_done_work(alloc)),
                 ClientStatus::Unknown => tally.unknown += 1,
                 ClientStatus::Failed | ClientStatus::Lost => {}
             }

@@ -127,7 +127,8 @@ fn garbage_collection_leaves_a_job_until_its_source_has_seen_its_end() {
     let mut leader = healing();
     leader.push([Job { r#type: "batch".into(), ..testing::job("once", 1) }]);
     leader.schedule("once");
-    let may_collect = |leader: &Leader| leader.state.may_collect(orch_state::Garbage::Job(&job_key("once")));
+    let may_collect =
+        |leader: &Leader| leader.state.may_collect(orch_state::Garbage::Job(&job_key("once")), Default::default());
     assert!(!may_collect(&leader));
     leader.take(SHOP, vec![SourceStep::Complete { job: job_key("once") }]);
     assert!(may_collect(&leader));

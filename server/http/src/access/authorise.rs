@@ -85,5 +85,5 @@ fn record(kind: Object, id: &str, state: &State) -> Target {
 
 fn successor(id: &str, state: &State) -> Option<NodeId> {
     let alloc = state.alloc(&ids::parse::<AllocId>(id, "").ok()?)?;
-    state.receiver_of_disk(alloc).map(|next| next.node_id)
+    state.receiver_of_disk(alloc)
 }

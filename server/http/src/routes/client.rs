@@ -214,20 +214,15 @@ async fn snapshot(mut call: Call, id: String) -> Result<Response, Error> {
     let control = call.agent.control.clone();
     if let Some(control) = &control {
         let view = control.view(Consistency::Stale).await?;
-        if let Some(source) =
-            view.alloc(&alloc).map(|asked| view.source_of_disk(asked).id).filter(|source| *source != alloc)
-        {
-            alloc = source;
-            let uri = http::Uri::try_from(format!("/v1/client/allocation/{source}/snapshot"));
-            *call.request_mut().uri_mut() = uri.map_err(|error| Error::internal(error.to_string()))?;
-        }
-        // Its node would answer 404, after which the successor starts without the data.
-        let is_unheard_of = view.alloc(&alloc).is_some_and(|source| {
-            let is_connected = view.node(&source.node_id).is_some_and(|node| node.status == NodeStatus::Ready);
-            is_connected && source.desired.is_stop() && !source.is_client_terminal() && source.tasks.is_empty()
-        });
-        if is_unheard_of {
-            return Err(Error::new(Kind::Conflict, "the allocation's node has not reported it yet"));
+        if let Some(asked) = view.alloc(&alloc) {
+            let Some(source) = view.source_of_disk(asked) else {
+                return Err(Error::new(Kind::Conflict, "the allocation's node has not reported its end yet"));
+            };
+            if source.id != alloc {
+                alloc = source.id;
+                let uri = http::Uri::try_from(format!("/v1/client/allocation/{alloc}/snapshot"));
+                *call.request_mut().uri_mut() = uri.map_err(|error| Error::internal(error.to_string()))?;
+            }
         }
     }
     match (for_alloc(call, alloc).await, control) {

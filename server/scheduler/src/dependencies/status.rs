@@ -153,7 +153,7 @@ impl<'s> Targets<'s> {
         let groups = job.task_groups.iter().map(|group| (group.name.as_str(), (group, Instances::default())));
         let mut groups: BTreeMap<_, _> = groups.collect();
         let is_wanted = |alloc: &Allocation| {
-            alloc.job.create_index == job.create_index && !alloc.desired.is_stop() && alloc.next.is_none()
+            alloc.job.create_index == job.create_index && !alloc.desired.is_stop() && self.state.is_latest(alloc)
         };
         for alloc in self.state.allocs_of_job(&key).filter(|alloc| is_wanted(alloc)) {
             if let Some((group, instances)) = groups.get_mut(alloc.group_name()) {

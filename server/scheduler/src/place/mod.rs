@@ -301,13 +301,17 @@ impl<'a> Placer<'a> {
         }
     }
 
-    /// The node of the predecessor, if the new allocation goes there whenever it fits.
+    /// The node to which the new allocation goes whenever it fits.
     fn home_of(&self, rules: &GroupRules, request: &PlacementRequest<'a>) -> Option<NodeId> {
+        let previous = request.previous?;
         // Only on its own node can the old version run during the downloads, or again after a failure.
-        let is_update = request.stop_previous == Some(StopReason::Updated);
-        let stays =
-            |old: &Allocation| rules.is_sticky || is_update && old.keeps_node() || self.state.has_data_on_node(old);
-        request.previous.filter(|old| stays(old)).map(|old| old.node_id)
+        if request.stop_previous == Some(StopReason::Updated) && previous.keeps_node() {
+            return Some(previous.node_id);
+        }
+        if rules.is_sticky || self.state.has_data_on_node(previous) {
+            return Some(self.state.home_after(previous));
+        }
+        None
     }
 
     /// Index of the candidate on a node.
@@ -326,7 +330,7 @@ impl<'a> Placer<'a> {
         self.table.class_of.get(row_id as usize).copied().unwrap_or(NO_CLASS)
     }
 
-    /// The nodes of the predecessor and of earlier failures, with their adjustments.
+    /// The nodes of the predecessor, of its data and of earlier failures, with their adjustments.
     fn adjusted_nodes(
         &self,
         rules: &GroupRules,
@@ -350,9 +354,14 @@ impl<'a> Placer<'a> {
                 adjustment.handed_over_devices = &previous.devices;
                 adjustment.predecessor = Some(previous);
             }
-            if hands_over || leaves || self.home_of(rules, request).is_some() {
+            if hands_over || leaves {
                 adjusted.push((number, adjustment));
             }
+        }
+        if let Some(home) = self.home_of(rules, request).and_then(|node| self.candidate_on(ranking, &node))
+            && !adjusted.iter().any(|(number, _)| *number == home)
+        {
+            adjusted.push((home, NodeAdjustment::default()));
         }
         for number in request.penalised.iter().filter_map(|node| self.candidate_on(ranking, node)) {
             match adjusted.iter_mut().find(|(other, _)| *other == number) {

@@ -76,6 +76,10 @@ pub struct ReconcileInput<'s, 'a> {
     pub moves_with_overlap: &'s dyn Fn(&Allocation) -> bool,
     /// Whether the node of an ended allocation runs an older one in its place.
     pub has_stand_in: &'s dyn Fn(&Allocation) -> bool,
+    /// Whether no other allocation has taken over the instance of this one.
+    pub is_latest: &'s dyn Fn(&Allocation) -> bool,
+    /// Whether an allocation has done the work of its instance.
+    pub has_done_work: &'s dyn Fn(&Allocation) -> bool,
     /// When another pending evaluation with this trigger will run; `None` if it does not wait.
     pub waits_until: &'s dyn Fn(&EvalId, Trigger) -> Option<Timestamp>,
     /// The current evaluation, if failed allocations have waited for it.

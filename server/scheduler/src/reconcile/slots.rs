@@ -151,7 +151,7 @@ impl<'a> GroupReconciler<'_, 'a> {
 
     /// Whether an allocation of a service has finished since its group last changed.
     fn has_done_its_work(&self, alloc: &Allocation) -> bool {
-        self.input.progress.counts_version(self.group, alloc.job.version) && alloc.has_finished()
+        self.input.progress.counts_version(self.group, alloc.job.version) && (self.input.has_done_work)(alloc)
     }
 
     /// Terminal allocations of older versions of a batch job do not count for the current one.
@@ -210,14 +210,14 @@ impl<'a> GroupReconciler<'_, 'a> {
             | None => false,
         };
         is_interrupted
-            && alloc.next.is_none()
+            && (self.input.is_latest)(alloc)
             && alloc.job.version == self.job.version
             && self.policy().is_some_and(|policy| !policy.is_enabled())
     }
 
-    /// Whether a new allocation of the same instance counts as the successor of an allocation that has ended.
+    /// Whether a new allocation counts as the successor of its instance's last allocation, which has ended.
     fn allows_successor(&self, alloc: &Allocation) -> bool {
-        if alloc.next.is_some() || (self.is_batch && alloc.job.version != self.job.version) {
+        if self.is_batch && alloc.job.version != self.job.version {
             return false;
         }
         match alloc.stop_reason {
@@ -234,13 +234,6 @@ impl<'a> GroupReconciler<'_, 'a> {
             }
         }
     }
-}
-
-/// Whether an allocation that has ended has data on its node that no successor has followed.
-fn may_have_left_data(alloc: &Allocation) -> bool {
-    alloc.next.is_none()
-        && alloc.stop_reason != Some(StopReason::Reconnected)
-        && (alloc.has_sticky_disk() || alloc.host_volumes().any(|ask| !ask.read_only))
 }
 
 /// Finds the holder of each instance, and stops lost and surplus allocations. Slots are sorted by instance.
@@ -293,13 +286,9 @@ impl<'a> SlotCandidates<'a> {
     ) {
         let alloc = member.alloc;
         match group.condition(alloc) {
-            AllocCondition::Ended if self.has_better_disk_than(alloc) => {}
+            AllocCondition::Ended if !(group.input.is_latest)(alloc) => {}
             AllocCondition::Ended if group.allows_successor(alloc) => self.ended = Some(alloc),
-            AllocCondition::Ended if !group.is_batch && may_have_left_data(alloc) => {
-                // An older allocation would lead the successor to an outdated disk.
-                self.ended.take_if(|_| alloc.has_sticky_disk());
-                self.left_data = Some(alloc);
-            }
+            AllocCondition::Ended if !group.is_batch && alloc.leaves_data() => self.left_data = Some(alloc),
             AllocCondition::Ended => {}
             AllocCondition::Finished => self.finished = Some(alloc),
             AllocCondition::Failed => self.failed.push(member),
@@ -321,13 +310,6 @@ impl<'a> SlotCandidates<'a> {
             }
             AllocCondition::Migrating | AllocCondition::Live => self.live.push(member),
         }
-    }
-
-    /// Whether `alloc` was lost beside an older allocation, which has run on and has left its sticky disk.
-    fn has_better_disk_than(&self, alloc: &Allocation) -> bool {
-        let is_lost = |alloc: &Allocation| alloc.client_status == ClientStatus::Lost;
-        let has_run_on = |older: &Arc<Allocation>| !is_lost(older) && older.modify_index > alloc.create_index;
-        alloc.has_sticky_disk() && is_lost(alloc) && self.ended.or(self.left_data).is_some_and(has_run_on)
     }
 
     /// Takes out the migrating allocations that keep running beside a later allocation. Without such a successor, a

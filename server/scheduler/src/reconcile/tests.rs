@@ -44,6 +44,8 @@ fn reconcile_with<'a>(
         is_restored: false,
         earlier_version: &|_| None,
         has_stand_in: &|_| false,
+        is_latest: &|alloc| alloc.next.is_none(),
+        has_done_work: &Allocation::has_done_its_part,
         allocs,
         deployment,
         nodes: &[],

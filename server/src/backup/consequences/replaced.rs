@@ -102,7 +102,7 @@ impl Findings<'_> {
         let is_left = |alloc: &Allocation| match restored.alloc(&alloc.id) {
             Some(saved) => saved.is_terminal() && !alloc.is_terminal(),
             // The last allocation of a stopped or failed instance has data, too.
-            None => !alloc.is_terminal() || current.end_of_succession(alloc).is_some(),
+            None => !alloc.is_terminal() || current.holder_with_data_of(alloc).is_some(),
         };
         // An earlier restore has run it again, but the backup takes its disk for outdated.
         let is_revived = |alloc: &Allocation| {

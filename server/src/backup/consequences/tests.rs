@@ -111,8 +111,8 @@ fn a_sticky_disk_is_named_if_it_was_collected_or_its_node_is_old_or_silent() {
 
     let mut failed = backup.clone();
     let id = failed.allocs().next().unwrap().id;
-    let update =
-        AllocUpdate { id, client_status: ClientStatus::Failed, tasks: [].into(), health: None, services: None };
+    let tasks = [orch_model::allocation::TaskState { started_at: Timestamp(1), ..Default::default() }].into();
+    let update = AllocUpdate { id, client_status: ClientStatus::Failed, tasks, health: None, services: None };
     commit(&mut failed, Command::UpdateAllocs(UpdateAllocs { updates: vec![(node_id(), update)], seed: 3 }));
     assert_eq!(named(&failed, &current), ["disk default/db.web[0]"], "an allocation that has ended has data, too");
 

@@ -1,4 +1,6 @@
 use super::*;
+use orch_model::Nanos;
+use orch_model::allocation::ClientStatus;
 use orch_model::allocation::{AllocUpdate, StopReason, TaskState};
 use orch_model::evaluation::{EvalOutcome, Trigger};
 use orch_model::ids::PlanId;

@@ -358,6 +358,7 @@ fn place(
     if tx.state.rules() >= RULES_WITH_MESH && group.is_some_and(TaskGroup::has_mesh_address) {
         alloc.mesh_ip = tx.assign_mesh_ip(alloc.id);
     }
+    alloc.inherits = tx.state.inheritance_of(&alloc);
     tx.claim_volumes(&alloc, &volumes);
     tx.put_alloc_and_notify(alloc);
     tx.changes.placed_priorities.insert(job.priority);
@@ -432,6 +433,7 @@ fn new_alloc(plan: &Plan, job: &Arc<Job>, placement: &Placement) -> Allocation {
         services_index: StateIndex::default(),
         previous: placement.previous,
         next: None,
+        inherits: None,
         preemption: (!placement.preempts.is_empty())
             .then(|| Box::new(PreemptionLinks { victims: placement.preempts.clone(), by: None })),
         deployment_id: None,

@@ -28,6 +28,9 @@ impl FormCluster {
                 // An upgraded cluster keeps these ports, because callers outside the mesh may use them.
                 tx.state.mesh.settings.closes_sidecar_ports = self.version >= RULES_WITH_MESH;
                 tx.settle_mesh_services();
+                if tx.state.stores_instances() {
+                    tx.derive_instances();
+                }
                 Reply::Done
             }
             Some(id) if id == self.cluster_id => Reply::Done,
@@ -45,11 +48,15 @@ pub struct RaiseVersion {
 
 impl RaiseVersion {
     pub(crate) fn apply(&self, tx: &mut Tx<'_>) -> Reply {
+        let lacked_instances = !tx.state.stores_instances();
         let meta = Arc::make_mut(&mut tx.state.meta);
         let lacked_mesh = meta.version < RULES_WITH_MESH;
         let lacked_serving_versions = meta.version < RULES_WITH_SERVING_VERSIONS;
         meta.version = meta.version.max(self.version);
         create_namespaces_and_pools(tx);
+        if lacked_instances && tx.state.stores_instances() {
+            tx.derive_instances();
+        }
         if lacked_serving_versions && self.version >= RULES_WITH_SERVING_VERSIONS {
             tx.derive_serving_versions();
             tx.claim_configured_volumes();

@@ -136,6 +136,7 @@ impl Tx<'_> {
         }
         of_node.index = self.index;
         self.touch_alloc(&key, alloc.node_id, alloc.id);
+        self.follow_in_instance(&key, old.as_deref(), &alloc);
         if self.knows_deployments() && alloc.is_client_terminal() && !old.is_some_and(|old| old.is_client_terminal()) {
             self.return_resources(&alloc);
         }
@@ -184,6 +185,7 @@ impl Tx<'_> {
             of_node.ids.remove(id);
             of_node.index = self.index;
         }
+        self.forget_in_instance(&key, &alloc);
         self.remove_empty_node_allocs(&alloc.node_id);
         self.changes.allocs_to_send.push((alloc.node_id, *id));
         self.touch_alloc(&key, alloc.node_id, *id);

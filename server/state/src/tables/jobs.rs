@@ -251,6 +251,7 @@ impl Tx<'_> {
         let Some(removed) = self.state.jobs.remove(key) else { return };
         self.index_mesh_services(Some(&removed.job), None);
         self.digest.job(DigestTag::Gone, key, &[]);
+        self.state.instances.remove_job(key);
         self.state.system_jobs.remove(key);
         self.state.periodic_jobs.remove(key);
         self.state.metered_jobs.remove(key);

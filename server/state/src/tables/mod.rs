@@ -29,6 +29,7 @@ pub(crate) mod enrolment;
 pub(crate) mod evals;
 pub(crate) mod held_hosts;
 pub(crate) mod host_volumes;
+pub(crate) mod instances;
 pub(crate) mod intentions;
 pub(crate) mod jobs;
 pub(crate) mod logins;
@@ -55,7 +56,7 @@ pub(crate) mod sources;
 pub(crate) mod variables;
 
 pub(crate) use merges::Present;
-pub use retention::Garbage;
+pub use retention::{Garbage, GracePeriods};
 
 crate::table_list::table_functions!();
 

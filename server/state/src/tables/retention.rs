@@ -1,15 +1,19 @@
-//! The records that garbage collection must leave for each table. `table_list.rs` names these functions.
+//! The reasons for garbage collection to keep a record. `table_list.rs` lists them all.
+//!
+//! The leader asks them when it selects records that are old enough, and `apply` asks again before it removes them.
 
 use orch_model::allocation::ClientStatus;
 use orch_model::deployment::DeploymentStatus;
 use orch_model::job::{JobStatus, JobType};
 use orch_model::node::NodeStatus;
-use orch_model::volume::VolumeMove;
-use orch_model::{Allocation, Deployment, Evaluation, HostVolume, Job, JobKey, Node};
+use orch_model::{Allocation, Deployment, Evaluation, JobKey, Nanos, Node, Timestamp};
 
-use crate::row::JobRow;
-use crate::rules::{RULES_WITH_AUTOSCALING, RULES_WITH_DEAD_JOB_CHECK};
+use crate::rules::RULES;
 use crate::state::State;
+
+mod allocs;
+
+pub(super) use allocs::*;
 
 /// A record that garbage collection would remove.
 #[derive(Debug, Clone, Copy)]
@@ -21,171 +25,178 @@ pub enum Garbage<'a> {
     Node(&'a Node),
 }
 
-pub(super) fn for_jobs(state: &State, garbage: Garbage<'_>) -> bool {
-    match garbage {
-        Garbage::Alloc(alloc) => !state.may_forget_alloc(alloc),
-        Garbage::Job(key) => {
-            // A periodic or parameterized job has no evaluation to show that it was run again since it was selected.
-            let is_alive = |row: &JobRow| state.rules() >= RULES_WITH_DEAD_JOB_CHECK && row.status != JobStatus::Dead;
-            // A source that has yet to see how its job has ended would take it for purged, and run it again.
-            let is_unread = |row: &JobRow| {
-                let written = state.ownership(key).and_then(|owned| owned.current());
-                !row.job.stop && written.is_some_and(|written| !written.is_completed)
-            };
-            state.job_row(key).is_some_and(|row| row.progress.is_waiting() || is_alive(row) || is_unread(row))
-                || state.has_dependents(key)
-        }
-        // Without the job's failed deployment, the scheduler would deploy the current version again.
-        Garbage::Deployment(deployment) => {
-            let is_current = state.job(deployment.job_key()).is_some_and(|job| job.version_key() == deployment.job);
-            is_current && deployment.status == DeploymentStatus::Failed
-        }
-        Garbage::Eval(_) | Garbage::Node(_) => false,
-    }
+/// How long jobs and nodes may still come back. Their allocations are kept for that time.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct GracePeriods {
+    pub now: Timestamp,
+    /// For a job that is stopped.
+    pub jobs: Nanos,
+    /// For a node that is down, unless its pool has a threshold.
+    pub nodes: Nanos,
+    /// Whether a user has asked to collect records of any age.
+    pub is_forced: bool,
 }
 
-pub(super) fn for_evals(state: &State, garbage: Garbage<'_>) -> bool {
-    match garbage {
-        Garbage::Eval(eval) => !eval.status.is_terminal(),
-        Garbage::Job(key) => state.live_evals_of_job(key).next().is_some(),
-        Garbage::Alloc(_) | Garbage::Deployment(_) | Garbage::Node(_) => false,
-    }
-}
-
-pub(super) fn for_allocs(state: &State, garbage: Garbage<'_>) -> bool {
-    match garbage {
-        Garbage::Alloc(alloc) => {
-            // Its job may have been run again since the leader has selected it.
-            let has_needed_data =
-                || state.heir_of_disk(alloc).is_some() || state.job_that_needs_data(alloc).is_some_and(|job| !job.stop);
-            !alloc.is_client_terminal() || state.rules() >= crate::RULES_WITH_SUCCESSION && has_needed_data()
-        }
-        Garbage::Deployment(deployment) => state.allocs_of_deployment(&deployment.id).any(|alloc| !alloc.is_terminal()),
-        Garbage::Job(key) => state.allocs_of_job(key).any(|alloc| !alloc.is_terminal()),
-        Garbage::Node(node) => state.allocs_of_node(&node.id).any(|alloc| !alloc.is_client_terminal()),
-        Garbage::Eval(_) => false,
-    }
-}
-
-pub(super) fn for_nodes(_: &State, garbage: Garbage<'_>) -> bool {
-    matches!(garbage, Garbage::Node(node) if node.status != NodeStatus::Down)
-}
-
-/// A node stays while a move has left a copy there, or is making one. If it were forgotten and returned, it would offer that
-/// copy for ever.
-pub(super) fn for_host_volumes(state: &State, garbage: Garbage<'_>) -> bool {
-    let Garbage::Node(node) = garbage else { return false };
-    let has_copy = |volume: &HostVolume| {
-        let is_involved = |moving: VolumeMove| [volume.node_id, moving.target].contains(&node.id);
-        volume.mobility.leftovers.contains(&node.id) || volume.mobility.moving.is_some_and(is_involved)
-    };
-    state.rules() >= crate::RULES_WITH_SUCCESSION && state.host_volumes().any(|volume| has_copy(volume))
-}
-
-pub(super) fn for_deployments(state: &State, garbage: Garbage<'_>) -> bool {
-    match garbage {
-        Garbage::Deployment(deployment) => deployment.is_active(),
-        Garbage::Job(key) => state.active_deployment(key).is_some(),
-        Garbage::Alloc(_) | Garbage::Eval(_) | Garbage::Node(_) => false,
-    }
-}
-
-/// A source would take a collected job for a purged one, and run it again. It remembers only that a batch job has completed.
-pub(super) fn for_sources(state: &State, garbage: Garbage<'_>) -> bool {
-    let Garbage::Job(key) = garbage else { return false };
-    let applied =
-        state.ownership(key).filter(|managed| managed.is_wanted()).and_then(|managed| managed.applied.as_ref());
-    applied
-        .is_some_and(|applied| !applied.is_completed && state.job(key).is_some_and(|job| job.stop == applied.job.stop))
+/// What a reason may look at.
+pub(crate) struct Retention<'a> {
+    state: &'a State,
+    grace: GracePeriods,
 }
 
 impl State {
-    /// Whether no table needs a record any more.
-    pub fn may_collect(&self, garbage: Garbage<'_>) -> bool {
-        !super::is_kept(self, garbage)
+    /// Whether no reason keeps a record.
+    pub fn may_collect(&self, garbage: Garbage<'_>, grace: GracePeriods) -> bool {
+        !super::is_kept(&Retention { state: self, grace }, garbage, RULES)
     }
 
-    /// Whether an allocation can be removed: it has ended, and the scheduler no longer depends on it.
-    ///
-    /// Ended allocations of a batch job are kept while their version is current, or the scheduler would run them again.
-    /// A failed service allocation is kept until it is replaced, or until it no longer counts towards the limit of its
-    /// reschedule policy. A finished service allocation is kept until its whole group has finished.
-    fn may_forget_alloc(&self, alloc: &Allocation) -> bool {
-        if !alloc.is_client_terminal() {
-            return false;
-        }
-        let Some(row) = self.job_row(&alloc.job_key()) else { return true };
-        // A purged or stopped job places nothing, so the scheduler needs no record of its earlier work.
-        if row.job.create_index != alloc.job.create_index || row.job.stop {
-            return true;
-        }
-        if alloc.deployment_id.is_some() && alloc.deployment_id == row.active_deployment {
-            return false;
-        }
-        match alloc.job.kind() {
-            Some(JobType::Batch | JobType::Sysbatch) => alloc.job.version != row.job.version,
-            Some(JobType::Service | JobType::System) | None if alloc.has_finished() => {
-                let group = row.job.group(alloc.group_name());
-                !group.is_some_and(|group| row.progress.counts_version(group, alloc.job.version))
-                    || row.progress.is_complete(&row.job, alloc.group_name())
-            }
-            Some(JobType::Service | JobType::System) | None
-                if is_last_model(row, alloc) || self.outlasts_sleep(row, alloc) =>
-            {
-                false
-            }
-            Some(JobType::Service | JobType::System) | None => {
-                let is_dead = row.status == JobStatus::Dead && row.live_evals == 0;
-                is_dead || alloc.desired.is_stop() || alloc.next.is_some() || !self.stands_for_an_instance(alloc)
-            }
-        }
+    /// Like [`Self::may_collect`], for `apply`. Servers may be configured with other periods, so all count as over.
+    pub(crate) fn may_remove(&self, garbage: Garbage<'_>) -> bool {
+        let grace = GracePeriods { now: self.now(), is_forced: true, ..GracePeriods::default() };
+        !super::is_kept(&Retention { state: self, grace }, garbage, self.rules())
     }
 
-    /// The newest allocation of a group that [has served](Allocation::has_served).
-    pub fn last_served(&self, job: &Job, group: &str) -> Option<&Allocation> {
-        let key = job.key();
-        let allocs = self.allocs_of_job(&key).map(|alloc| &**alloc);
-        allocs.filter(|alloc| has_served_in(alloc, job, group)).max_by_key(|alloc| recency(alloc))
-    }
-
-    /// Whether an allocation is the [last that served](Self::last_served) in a group with count 0, which may have to
-    /// return in this version behind a later gate.
-    fn outlasts_sleep(&self, row: &JobRow, alloc: &Allocation) -> bool {
-        let group = row.job.group(alloc.group_name()).filter(|group| group.count == 0);
-        let is_newer =
-            |other: &Allocation| has_served_in(other, &row.job, alloc.group_name()) && recency(other) > recency(alloc);
-        self.rules() >= RULES_WITH_AUTOSCALING
-            && group.is_some_and(|group| group.may_sleep() || row.progress.gates.contains_key(&group.name))
-            && alloc.has_served()
-            && !self.allocs_of_job(&alloc.job_key()).any(|other| is_newer(other))
-    }
-
-    /// Whether a failed service allocation still prevents another allocation from being placed for its instance.
-    fn stands_for_an_instance(&self, alloc: &Allocation) -> bool {
-        if alloc.client_status != ClientStatus::Failed {
-            return false;
+    /// Whether a node's status is old enough for its removal. The threshold of a pool also holds against a user.
+    pub fn is_node_old(&self, node: &Node, grace: GracePeriods) -> bool {
+        let retention = Retention { state: self, grace };
+        match retention.pool_threshold(node) {
+            Some(threshold) => retention.has_passed(node.status_updated_at, threshold),
+            None => grace.is_forced || retention.has_passed(node.status_updated_at, grace.nodes),
         }
-        let policy = alloc.task_group().and_then(|group| group.reschedule_policy.as_ref());
-        let counts_anew = policy.is_some_and(|policy| {
-            !policy.unlimited() && policy.attempts() > 0 && self.now().since(alloc.modify_time) > policy.interval()
-        });
-        !counts_anew
     }
 }
 
-/// Whether new instances of a group behind its gate would copy the version of a stopped allocation, because none runs.
-fn is_last_model(row: &JobRow, alloc: &Allocation) -> bool {
-    let group = alloc.group_name();
-    alloc.client_status == ClientStatus::Complete
-        && !row.progress.gate(group).is_open()
-        && row.summary.get(group).is_none_or(|counts| counts.running == 0 && counts.starting == 0)
+impl Retention<'_> {
+    fn has_passed(&self, since: Timestamp, period: Nanos) -> bool {
+        period == Nanos::ZERO || self.state.clock_steps().has_passed(since, period, self.grace.now)
+    }
+
+    fn pool_threshold(&self, node: &Node) -> Option<Nanos> {
+        self.state.node_pool(&node.described.node_pool)?.node_gc_threshold
+    }
 }
 
-fn has_served_in(alloc: &Allocation, job: &Job, group: &str) -> bool {
-    alloc.has_served() && alloc.job.create_index == job.create_index && alloc.group_name() == group
+pub(super) fn is_open(_: &Retention<'_>, eval: &Evaluation) -> bool {
+    !eval.status.is_terminal()
 }
 
-fn recency(alloc: &Allocation) -> impl Ord + use<> {
-    // Reversed, so that a search in the order of IDs ends early.
-    (alloc.job.version, alloc.create_index, std::cmp::Reverse(alloc.id))
+pub(super) fn is_active(_: &Retention<'_>, deployment: &Deployment) -> bool {
+    deployment.is_active()
+}
+
+/// Without the job's failed deployment, the scheduler would deploy the current version again.
+pub(super) fn halts_present_version(retention: &Retention<'_>, deployment: &Deployment) -> bool {
+    let job = retention.state.job(deployment.job_key());
+    deployment.status == DeploymentStatus::Failed && job.is_some_and(|job| job.version_key() == deployment.job)
+}
+
+pub(super) fn has_live_members(retention: &Retention<'_>, deployment: &Deployment) -> bool {
+    retention.state.allocs_of_deployment(&deployment.id).any(|alloc| !alloc.is_terminal())
+}
+
+pub(super) fn has_reclaimable_members(retention: &Retention<'_>, deployment: &Deployment) -> bool {
+    retention.state.allocs_of_deployment(&deployment.id).any(|alloc| may_be_reclaimed(retention, alloc))
+}
+
+/// A periodic or parameterized job has no evaluation to show that it was run again since it was selected.
+pub(super) fn is_alive(retention: &Retention<'_>, key: &JobKey) -> bool {
+    retention.state.job_row(key).is_some_and(|row| row.status != JobStatus::Dead)
+}
+
+pub(super) fn has_open_evals(retention: &Retention<'_>, key: &JobKey) -> bool {
+    retention.state.live_evals_of_job(key).next().is_some()
+}
+
+pub(super) fn has_live_allocs(retention: &Retention<'_>, key: &JobKey) -> bool {
+    retention.state.allocs_of_job(key).any(|alloc| !alloc.is_terminal())
+}
+
+pub(super) fn is_being_deployed(retention: &Retention<'_>, key: &JobKey) -> bool {
+    retention.state.active_deployment(key).is_some()
+}
+
+pub(super) fn waits_for_dependencies(retention: &Retention<'_>, key: &JobKey) -> bool {
+    retention.state.job_row(key).is_some_and(|row| row.progress.is_waiting())
+}
+
+pub(super) fn has_dependents(retention: &Retention<'_>, key: &JobKey) -> bool {
+    retention.state.has_dependents(key)
+}
+
+/// A service without allocations has failed or is scaled to 0. A batch job at 0 may be scaled up by its policy.
+pub(super) fn is_wanted_again(retention: &Retention<'_>, key: &JobKey) -> bool {
+    let Some(job) = retention.state.job(key) else { return false };
+    let is_at_zero = job.task_groups.iter().any(|group| group.is_autoscaled() && group.count == 0);
+    !job.stop && (!job.is_batch() || is_at_zero)
+}
+
+pub(super) fn has_tagged_version(retention: &Retention<'_>, key: &JobKey) -> bool {
+    retention.state.job_versions(key).any(|job| job.version_tag.is_some())
+}
+
+/// Without the job, callers or visitors would reach another namespace. For a launch, its parent prevents that.
+pub(super) fn guards_name(retention: &Retention<'_>, key: &JobKey) -> bool {
+    let state = retention.state;
+    let Some(job) = state.job(key) else { return false };
+    job.parent_id.is_empty() && (state.declared_services().hides_default(job) || state.holds_contested_host(job))
+}
+
+/// The health of a periodic job follows its last ended launch.
+pub(super) fn is_last_failed_launch(retention: &Retention<'_>, key: &JobKey) -> bool {
+    let state = retention.state;
+    let Some(job) = state.job(key) else { return false };
+    let parent = JobKey::new(&key.namespace, &job.parent_id.as_str().into());
+    if !state.job_row(&parent).is_some_and(|parent| parent.follows_launches()) {
+        return false;
+    }
+    if !state.allocs_of_job(key).any(|alloc| alloc.client_status == ClientStatus::Failed && state.is_latest(alloc)) {
+        return false;
+    }
+    !state
+        .children_of(&parent)
+        .any(|other| other.status == JobStatus::Dead && other.job.create_index > job.create_index)
+}
+
+/// A source that has yet to see how its job has ended would take it for purged, and run it again.
+pub(super) fn has_unread_result(retention: &Retention<'_>, key: &JobKey) -> bool {
+    let state = retention.state;
+    let written = state.ownership(key).and_then(|owned| owned.current());
+    state.job(key).is_some_and(|job| !job.stop) && written.is_some_and(|written| !written.is_completed)
+}
+
+/// A source would take a collected job for a purged one, and run it again. It remembers only that a batch job has completed.
+pub(super) fn is_managed(retention: &Retention<'_>, key: &JobKey) -> bool {
+    let state = retention.state;
+    let Some(managed) = state.ownership(key).filter(|managed| managed.is_wanted()) else { return false };
+    let Some(applied) = &managed.applied else { return false };
+    !applied.is_completed && state.job(key).is_some_and(|job| job.stop == applied.job.stop)
+}
+
+pub(super) fn is_not_down(_: &Retention<'_>, node: &Node) -> bool {
+    node.status != NodeStatus::Down
+}
+
+pub(super) fn runs_allocs(retention: &Retention<'_>, node: &Node) -> bool {
+    retention.state.allocs_of_node(&node.id).any(|alloc| !alloc.is_client_terminal())
+}
+
+/// A node that is down with work that has found no other node gets its full time, also against a user.
+pub(super) fn has_unreplaced_work(retention: &Retention<'_>, node: &Node) -> bool {
+    let period = retention.pool_threshold(node).unwrap_or(retention.grace.nodes);
+    if node.status != NodeStatus::Down || retention.has_passed(node.status_updated_at, period) {
+        return false;
+    }
+    retention.state.allocs_of_node(&node.id).any(|alloc| {
+        // Jobs that run on every node are never replaced, and would keep every node that is gone.
+        let is_replaceable = !matches!(alloc.job.kind(), Some(JobType::System | JobType::Sysbatch));
+        is_replaceable && retention.state.may_reclaim(alloc, node)
+    })
+}
+
+/// A move has left a copy of a volume on the node, or is making one. If the node were forgotten and returned, it would offer
+/// that copy for ever.
+pub(super) fn has_copy_of_volume(retention: &Retention<'_>, node: &Node) -> bool {
+    retention.state.host_volumes().any(|volume| {
+        let is_moving = volume.mobility.moving.is_some_and(|moving| [volume.node_id, moving.target].contains(&node.id));
+        is_moving || volume.mobility.leftovers.contains(&node.id)
+    })
 }

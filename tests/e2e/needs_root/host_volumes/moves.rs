@@ -111,6 +111,22 @@ fn a_drain_names_an_unused_volume_that_cannot_move() {
 }
 
 #[test]
+fn a_drain_says_where_a_volume_has_gone_and_a_task_that_it_has_another() {
+    let site = Site::start(2);
+    let [first, second] = [0, 1].map(|client| site.cluster.clients[client].node_id(&site.cluster.api()));
+    site.create("data", "");
+    site.create("unused", "migrate = true");
+    site.cluster.run_job(&user(WRITE, ""));
+    site.writer_on(&site.cluster.clients[0]);
+    site.cli().ok(["volume", "create", &site.file(&super::volume_file("data", &format!("node_id = {second:?}")))]);
+
+    let drain = site.cli().ok(["node", "drain", "-enable", "-yes", &first]);
+    assert!(drain.contains(&format!("Volume \"unused\" has moved to node {second}")), "{drain}");
+    let replacement = site.cluster.api().allocs("db").unwrap().into_iter().find(|alloc| alloc.node_id == second);
+    site.cli().wait_shown(&["alloc", "status", &replacement.unwrap().id], &["Starting on another volume \"data\""]);
+}
+
+#[test]
 fn a_volume_stays_if_its_user_could_take_another_of_its_name() {
     let site = Site::start(3);
     site.create("data", "");

@@ -139,6 +139,9 @@ fn replace(tx: &mut Tx<'_>, backup: State, id: Uuid) -> Reply {
         // The backup may be older than these rules.
         tx.create_named_namespaces_and_pools();
     }
+    if tx.state.stores_instances() && !backup.stores_instances() {
+        tx.derive_instances();
+    }
     if tx.rules >= RULES_WITH_SERVING_VERSIONS && saved.version < RULES_WITH_SERVING_VERSIONS {
         tx.derive_serving_versions();
         tx.claim_configured_volumes();

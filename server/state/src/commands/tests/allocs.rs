@@ -125,25 +125,3 @@ fn stopping_an_allocation_notifies_its_node_once() {
     assert_eq!(evals_of(log.apply(stop(1, 7))), [eval_id(7)]);
     assert_eq!(log.alloc(1).modify_index, written, "it was stopped already");
 }
-
-#[test]
-fn a_migrating_disk_passes_by_a_successor_whose_node_is_lost_before_it_has_begun() {
-    let mut log = Log::with_nodes(3);
-    let mut job = testing::job("db", 1);
-    job.task_groups[0].ephemeral_disk.get_or_insert_default().migrate = true;
-    log.register(job, 1);
-    log.place("db", 1, &[(1, 1)]);
-    for number in [2, 3] {
-        let id = u128::from(number);
-        log.report(id - 1, ClientStatus::Complete);
-        let mut plan = log.plan("db", id);
-        plan.placements = vec![Placement { previous: Some(alloc_id(id - 1)), ..placement(id, 0, number) }];
-        log.commit(plan);
-    }
-    let source_and_receiver =
-        |log: &Log| [log.state.source_of_disk(log.alloc(2)).id, log.state.receiver_of_disk(log.alloc(1)).unwrap().id];
-    assert_eq!(source_and_receiver(&log), [2, 2].map(alloc_id));
-    log.silence(2, log.state.node(&node_id(2)).unwrap().session.epoch, NodeStatus::Down);
-    assert_eq!(source_and_receiver(&log), [1, 3].map(alloc_id));
-    assert_eq!(log.state.end_of_succession(log.alloc(1)).unwrap().id, alloc_id(3));
-}

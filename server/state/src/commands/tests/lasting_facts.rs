@@ -33,8 +33,12 @@ impl Log {
 
     /// Restores as a cluster does that still has a server of rules 10: it replaces the state.
     pub(super) fn restore_under_rules_10(&mut self, saved: &State) {
-        Arc::make_mut(&mut self.state.meta).version = 10;
-        self.restore(saved);
+        let mut saved = saved.clone();
+        for state in [&mut self.state, &mut saved] {
+            Arc::make_mut(&mut state.meta).version = 10;
+            state.instances = Default::default();
+        }
+        self.restore(&saved);
     }
 
     fn activate_key(&mut self, number: u128, former: Option<u128>) {

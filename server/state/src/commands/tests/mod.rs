@@ -28,6 +28,7 @@ mod deployments;
 mod digest;
 mod enrolment;
 mod held_hosts;
+mod instances;
 mod intentions;
 mod jobs;
 mod lasting_facts;
@@ -133,6 +134,14 @@ impl Log {
     fn report(&mut self, alloc: u128, status: ClientStatus) -> Vec<EvalId> {
         let node = self.alloc(alloc).node_id;
         evals_of(self.apply(report(alloc, node, status)))
+    }
+
+    /// Reports an allocation whose task has started.
+    fn begin(&mut self, alloc: u128, status: ClientStatus) {
+        let mut command = report(alloc, self.alloc(alloc).node_id, status);
+        let Command::UpdateAllocs(report) = &mut command else { unreachable!() };
+        Arc::make_mut(&mut report.updates[0].1.tasks)[0].started_at = Timestamp(1);
+        self.apply(command);
     }
 
     fn reports(&mut self, alloc: u128, client_status: ClientStatus, healthy: bool) -> Applied {

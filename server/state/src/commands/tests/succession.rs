@@ -65,7 +65,7 @@ fn a_late_collection_leaves_the_disk_that_a_successor_waits_for() {
     job.task_groups[0].ephemeral_disk.get_or_insert_default().migrate = true;
     let mut log = running(job);
     stop(&mut log, 1, StopReason::NotNeeded);
-    log.report(1, ClientStatus::Complete);
+    log.begin(1, ClientStatus::Complete);
     follow(&mut log);
     log.apply(Command::Reap(Reap { allocs: vec![alloc_id(1)], ..Reap::default() }));
     assert!(log.state.alloc(&alloc_id(1)).is_some());
@@ -182,7 +182,7 @@ fn a_late_collection_leaves_the_disk_of_a_job_that_runs_again() {
     for (job, is_kept) in [(sticky(testing::job("web", 1)), true), (testing::job("web", 1), false)] {
         let mut log = running(job);
         stop(&mut log, 1, StopReason::NotNeeded);
-        log.report(1, ClientStatus::Complete);
+        log.begin(1, ClientStatus::Complete);
         log.apply(Command::Reap(Reap { allocs: vec![alloc_id(1)], ..Reap::default() }));
         assert_eq!(log.state.alloc(&alloc_id(1)).is_some(), is_kept);
     }
