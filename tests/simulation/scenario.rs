@@ -374,8 +374,7 @@ fn random_menu(features: &BTreeSet<Feature>, seed: &mut Seed) -> Vec<(Action, u6
     if features.contains(&Feature::Notifiers) {
         menu.extend(NOTIFIERS);
     }
-    // A restore would also take back the records by which commands without an ID recognise a repetition.
-    if (seed.below(5) < 2 || has_mesh) && !features.contains(&Feature::OldServers) {
+    if seed.below(5) < 2 || has_mesh {
         menu.extend([(Action::SaveBackup, 3), (Action::RestoreBackup, 1)]);
     }
     let percent = 20 + seed.below(60);

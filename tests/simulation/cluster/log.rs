@@ -136,9 +136,6 @@ impl Cluster {
             self.coverage.sample(&self.state);
             invariants::consistent_state::check(&self.state);
         }
-        if matches!(entry.command, Command::RestoreState(_)) {
-            self.restart_leader();
-        }
         reply
     }
 }

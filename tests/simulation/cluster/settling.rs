@@ -5,6 +5,8 @@ use super::*;
 impl Cluster {
     pub(crate) fn begin_faults(&mut self, round: u32) {
         self.injects_faults = true;
+        // The cluster has settled, so no message of an earlier round is late any more.
+        self.leader.is_prompt = true;
         // So that the dice of this round stay the same when shrinking shortens the one before.
         let salt = Seed::new(self.origin ^ u64::from(round)).next_u64();
         for (event, dice) in self.events.values_mut().filter(|(event, _)| event.interval_ms().is_some()) {
@@ -28,6 +30,11 @@ impl Cluster {
         for client in &mut self.clients {
             client.is_partitioned = false;
             client.boot(now);
+        }
+        for client in 0..self.clients.len() {
+            if self.clients[client].has_full_disk {
+                self.set_disk_full(client, false);
+            }
         }
     }
 
@@ -103,6 +110,9 @@ impl Cluster {
         }
         if !self.is_in_contact(client) || !client.unacked.is_empty() {
             return Some(format!("{name} is {status:?}, with {} updates to send", client.unacked.len()));
+        }
+        if self.state.node(&client.node_id).is_some_and(|node| node.described.has_full_disk()) {
+            return Some(format!("{name} has a full disk"));
         }
         let run = client.runs.values().find(|run| !matches!(run.phase, Phase::Running | Phase::Ended))?;
         Some(format!("allocation {} {} on {name} is {:?}", run.alloc.id, run.alloc.name(), run.phase))

@@ -3,7 +3,7 @@
 use orch_model::volume::{MovePhase, VolumeMove, VolumeState};
 use orch_model::{HostVolume, HostVolumeId};
 use orch_scheduler::DrainStep;
-use orch_scheduler::volume_moves::{companions, drained_volumes, plan_drain, plan_move};
+use orch_scheduler::volume_moves::{PlannedMove, companions, drained_volumes, plan_drain, plan_move};
 use orch_server::leader::volume_moves::{Setback, interference};
 
 use super::*;
@@ -22,7 +22,9 @@ impl Cluster {
     /// Returns the target.
     pub(super) fn begin_move(&mut self, volume: &Arc<HostVolume>) -> Option<NodeId> {
         let volumes = companions(&self.state, volume);
-        let target = plan_move(&self.state, &volumes, None, Seed::new(self.seed.next_u64())).ok()?.target;
+        let PlannedMove { target, state } =
+            plan_move(&self.state, &volumes, None, Seed::new(self.seed.next_u64())).ok()?;
+        invariants::moved_volumes::check(&self.state, &state);
         let begin = MoveVolumes::Begin { volumes: ids(&volumes), target, is_of_drain: false };
         self.propose(Command::MoveVolumes(begin), Proposer::User);
         Some(target)
@@ -38,8 +40,11 @@ impl Cluster {
                 continue;
             }
             sought.insert(volumes[0].id, now);
-            match plan_drain(&self.state, &volumes, Seed::new(self.seed.next_u64())).map(|planned| planned.target) {
-                Ok(target) => return Some(MoveVolumes::Begin { volumes: ids(&volumes), target, is_of_drain: true }),
+            match plan_drain(&self.state, &volumes, Seed::new(self.seed.next_u64())) {
+                Ok(PlannedMove { target, state }) => {
+                    invariants::moved_volumes::check(&self.state, &state);
+                    return Some(MoveVolumes::Begin { volumes: ids(&volumes), target, is_of_drain: true });
+                }
                 Err(message)
                     if volumes[0].mobility.failure.as_ref().is_none_or(|failure| failure.message != message) =>
                 {

@@ -47,13 +47,15 @@ fn check_group(state: &State, plan: &Plan, job: &Job, group: &TaskGroup) {
     let has_own_data = group.has_sticky_disk() || group.volumes.values().any(|volume| volume.sticky);
     for stopped in holders.iter().filter(|alloc| is_ready(state, alloc) && is_alone(alloc)) {
         let reason = stop_of(stopped);
+        let is_replaced = plan.placements.iter().any(|new| new.previous == Some(stopped.id));
+        assert!(reason != Some(StopReason::Updated) || is_replaced, "{} stops for nothing", stopped.name());
         let mut spared = holders.iter().filter(|alloc| stop_of(alloc).is_none() && is_alone(alloc));
         let unready = spared.find(|other| {
             let was_a_choice = match reason {
                 // The users expect the lowest numbers to keep their data.
                 Some(StopReason::NotNeeded) => !has_own_data,
                 // Its replacement may have found no room.
-                Some(StopReason::Updated) => other.job.version == stopped.job.version && !has_unplaced(plan),
+                Some(StopReason::Updated) => other.job.version == stopped.job.version && !has_unplaced(plan, group),
                 _ => false,
             };
             was_a_choice && is_connected(other) && !is_ready(state, other) && !other.transition.migrate
@@ -69,8 +71,9 @@ fn check_group(state: &State, plan: &Plan, job: &Job, group: &TaskGroup) {
     }
 }
 
-fn has_unplaced(plan: &Plan) -> bool {
-    plan.when_whole.iter().filter_map(|eval| eval.outcome.as_ref()).any(|outcome| !outcome.failed.is_empty())
+fn has_unplaced(plan: &Plan, group: &TaskGroup) -> bool {
+    let mut outcomes = plan.when_whole.iter().filter_map(|eval| eval.outcome.as_ref());
+    outcomes.any(|outcome| outcome.failed.contains_key(&group.name))
 }
 
 /// Checks what an entry has made of its plans, which may have raced with others.

@@ -79,8 +79,12 @@ fn check_counts(state: &State, job: &Job) {
         let is_step = job.is_batch() && !progress.is_empty();
         assert!(count <= desired || is_step, "{}.{} has {count} allocations instead of {desired}", job.id, group.name);
         // Whether volumes are free is left to the evaluation above.
-        if count < desired && group.volumes.is_empty() && !job.all_at_once && !is_halted(state, job, group) {
-            check_no_node_fits(state, job, position);
+        if count < desired
+            && group.volumes.is_empty()
+            && !job.all_at_once
+            && let Some((placed, position)) = placed_version(state, job, position)
+        {
+            check_no_node_fits(state, placed, position);
         }
     }
 }
@@ -93,22 +97,35 @@ fn check_each_node(state: &State, job: &Job) {
             let of_group = |alloc: &&Arc<Allocation>| alloc.group_name() == group.name && alloc.job_key() == job.key();
             let live = state.allocs_of_node(&node.id).filter(of_group).filter(|alloc| !alloc.is_terminal()).count();
             assert!(live <= 1, "{}.{} runs {live} times on a node", job.id, group.name);
-            let must_run = job.kind() == Some(JobType::System) && !is_halted(state, job, group);
-            if live == 0 && must_run && group.count > 0 {
-                assert!(
-                    !has_room(row, job, position),
-                    "{}.{} is missing on {}",
-                    job.id,
-                    group.name,
-                    node.described.name
-                );
+            if live == 0
+                && job.kind() == Some(JobType::System)
+                && group.count > 0
+                && let Some((placed, position)) = placed_version(state, job, position)
+            {
+                let name = &node.described.name;
+                assert!(!has_room(row, placed, position), "{}.{} is missing on {name}", job.id, group.name);
             }
         }
     }
 }
 
-/// Whether a failed deployment of the current job version prevents new allocations of the group. Those of its serving version
-/// may need other resources, which is left to the evaluation above.
+/// The version that a lacking instance gets, with the position of its group. `None` if no version has worked, or if the data
+/// of the instance decides.
+fn placed_version<'a>(state: &'a State, job: &'a Job, position: u16) -> Option<(&'a Job, u16)> {
+    let group = &job.task_groups[usize::from(position)];
+    if !is_halted(state, job, group) {
+        return Some((job, position));
+    }
+    if group.has_sticky_disk() {
+        return None;
+    }
+    let serving = state.job_row(&job.key())?.serving.of_group(&group.name)?;
+    let served = state.earlier_version(job, serving.version)?;
+    let position = served.task_groups.iter().position(|other| other.name == group.name)?;
+    Some((served, u16::try_from(position).unwrap()))
+}
+
+/// Whether the deployment of the current job version has failed, so that it reaches no further instance.
 fn is_halted(state: &State, job: &Job, group: &TaskGroup) -> bool {
     let has_deployments = group.update.as_ref().is_some_and(|update| update.max_parallel() > 0);
     let latest = state.latest_deployment(&job.key());
@@ -119,13 +136,13 @@ fn is_halted(state: &State, job: &Job, group: &TaskGroup) -> bool {
 
 fn check_no_node_fits(state: &State, job: &Job, position: u16) {
     let group = &job.task_groups[usize::from(position)];
-    for (_, row) in state.usage().rows().filter(|(_, row)| !row.has_full_disk) {
+    for (_, row) in state.usage().rows() {
         let node = &row.node.as_deref().unwrap().described.name;
         assert!(!has_room(row, job, position), "{}.{} lacks allocations, but fits on {node}", job.id, group.name);
     }
 }
 
-fn has_room(row: &NodeRow, job: &Job, position: u16) -> bool {
+pub(super) fn has_room(row: &NodeRow, job: &Job, position: u16) -> bool {
     let ask = job.task_groups[usize::from(position)].ask().unwrap();
     let node = row.node.as_deref().unwrap();
     let address = node.described.resources.networks[0].addresses[0].address.parse().unwrap();

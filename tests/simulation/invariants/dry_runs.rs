@@ -14,6 +14,7 @@ pub(crate) struct Forecast {
     allocs: Vec<(AllocId, bool)>,
     /// Jobs that do not run afterwards.
     ended_jobs: Vec<JobKey>,
+    drained: Option<NodeId>,
 }
 
 impl Forecast {
@@ -34,9 +35,8 @@ impl Forecast {
 
     pub(crate) fn of_drain(state: &State, node: NodeId, drain: DrainRequest) -> Self {
         let effects = simulate_drain(state, node, drain, Seed::new(1)).allocs.into_iter();
-        let allocs =
-            effects.map(|(alloc, effect)| (alloc.id, matches!(effect, DrainEffect::Stays | DrainEffect::Held)));
-        Self { allocs: allocs.collect(), ended_jobs: Vec::new() }
+        let allocs = effects.map(|(alloc, effect)| (alloc.id, effect == DrainEffect::Stays));
+        Self { allocs: allocs.collect(), ended_jobs: Vec::new(), drained: Some(node) }
     }
 
     pub(super) fn check(self, state: &State) {
@@ -44,10 +44,12 @@ impl Forecast {
             let runs = state.allocs_of_job(&key).any(|alloc| !alloc.is_terminal());
             assert!(!runs, "by the dry run, {key} does not run");
         }
-        // Controllers and more important jobs have their own reasons.
-        let is_excused = |alloc: &Allocation| {
-            matches!(alloc.stop_reason, Some(StopReason::Preempted | StopReason::Migrating))
-                || alloc.task_group().is_some_and(|group| group.is_autoscaled())
+        // Controllers and more important jobs have their own reasons to stop a task.
+        let is_excused = |alloc: &Allocation| match alloc.stop_reason {
+            Some(StopReason::Preempted) => true,
+            Some(StopReason::Migrating) => self.drained != Some(alloc.node_id),
+            Some(StopReason::NotNeeded) => alloc.task_group().is_some_and(|group| group.is_autoscaled()),
+            _ => false,
         };
         for (id, goes_on) in self.allocs {
             let Some(alloc) = state.alloc(&id).filter(|alloc| !is_excused(alloc)) else { continue };

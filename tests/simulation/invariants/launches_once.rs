@@ -1,9 +1,9 @@
 //! A periodic job is launched at most once for a time. An instance of a launch or a dispatch that is known to have
 //! succeeded does not start again, unless a user asks for that.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use orch_model::{Allocation, JobKey};
+use orch_model::{Allocation, JobKey, StateIndex, Timestamp};
 use orch_state::{Command, State};
 
 use super::Change;
@@ -11,6 +11,8 @@ use super::Change;
 #[derive(Debug, Default)]
 pub(super) struct Launches {
     launched: BTreeSet<JobKey>,
+    /// The time of the latest launch of each periodic job, by its key and the index of its creation.
+    latest: BTreeMap<(JobKey, StateIndex), Timestamp>,
     /// Children with the indexes of their instances.
     succeeded: BTreeSet<(JobKey, u32)>,
 }
@@ -23,8 +25,15 @@ impl Launches {
                 let children = after.children_of(&launch.job).map(|child| child.job.key());
                 for key in children.filter(|key| before.job(key).is_none()) {
                     assert!(self.launched.insert(key.clone()), "{key} is launched a second time");
+                    // A launch that makes up for an outage has a name of its own.
+                    let parent = before.job(&launch.job).unwrap();
+                    if let Some(last) = self.latest.insert((launch.job.clone(), parent.create_index), launch.at) {
+                        let is_due = parent.next_launch(last).is_some_and(|next| next <= launch.at);
+                        assert!(is_due, "{key} is launched, although no time has come since the last launch");
+                    }
                 }
             }
+            Command::StepClock(step) => self.latest.values_mut().for_each(|last| *last = step.to.min(*last)),
             Command::UpdateAllocs(command) => {
                 let was_open = |id| before.alloc(&id).is_some_and(|alloc| !alloc.is_terminal());
                 let reported = command.updates.iter().filter(|(_, update)| was_open(update.id));
@@ -39,7 +48,10 @@ impl Launches {
                 self.succeeded.retain(|instance| Some(instance) != stopped.as_ref());
             }
             // Without an ID, a repeated dispatch is recognised only while its child exists.
-            Command::DispatchJob(dispatch) => self.succeeded.retain(|(job, _)| job.job_id != dispatch.child_id),
+            Command::DispatchJob(dispatch) => {
+                let child = JobKey::new(&dispatch.job.namespace, &dispatch.child_id);
+                self.succeeded.retain(|(job, _)| *job != child || before.job(&child).is_some());
+            }
             _ => {}
         }
     }

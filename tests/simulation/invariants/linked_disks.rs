@@ -12,7 +12,7 @@ pub(crate) fn check(before: &State, after: &State) {
             old.is_same_instance(new)
                 && old.job.create_index == new.job.create_index
                 && old.stop_reason.is_some_and(|reason| reason != StopReason::Reconnected)
-                && old.next.is_none()
+                && before.is_latest(old)
                 && !old.canary
         };
         let key = new.job_key();

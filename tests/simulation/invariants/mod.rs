@@ -1,7 +1,9 @@
 //! Invariants of the simulation, one per file. This one says when each is checked.
 
 use orch_model::csi::CsiVolume;
-use orch_model::{AllocId, HostVolumeId};
+use orch_model::{AllocId, HostVolumeId, JobKey};
+use orch_state::commands::ChangeRollout;
+use orch_state::region_rollout::RegionalChange;
 use orch_state::{Command, Entry, Reply, State, snapshot};
 
 use crate::cluster::Cluster;
@@ -26,6 +28,7 @@ mod linked_disks;
 mod locks;
 mod mesh_addresses;
 mod messages;
+pub(crate) mod moved_volumes;
 mod nodes_run_desired_allocs;
 mod one_writer;
 pub(crate) mod priorities;
@@ -86,6 +89,19 @@ impl Change<'_> {
         matches!(self.command, Command::RestoreState(_))
     }
 
+    /// Whether a user has asked for the purge of a job, in this region or in several.
+    fn purges(&self, key: &JobKey) -> bool {
+        let pending = match self.command {
+            Command::DeregisterJob(stop) => return stop.purge && stop.job == *key,
+            Command::ChangeRollout(ChangeRollout::Begin { rollout, .. }) => rollout.pending.as_ref(),
+            Command::ChangeRollout(ChangeRollout::Advance { job, .. }) => {
+                self.before.region_rollout(job).and_then(|rollout| rollout.pending.as_ref())
+            }
+            _ => None,
+        };
+        matches!(pending, Some(RegionalChange::Stop(stop)) if stop.purge && stop.job == *key)
+    }
+
     const fn is_accepted(&self) -> bool {
         !matches!(self.reply, Reply::Rejected(_))
     }
@@ -97,8 +113,7 @@ pub(crate) fn after_entry(cluster: &mut Cluster, before: &State, entry: &Entry, 
     let change = Change { before, after, command: &entry.command, reply };
     if let Command::RestoreState(restore) = &entry.command {
         let backup = snapshot::read(&mut &restore.data[..]).unwrap();
-        // Taking these back is the purpose of a restore.
-        ledger.registrations = Default::default();
+        ledger.stops.restore(&backup);
         restored_facts::check(&change);
         ledger.intentions.restore(backup.last_index(), after.last_index());
         readers::check(&change, Some(&backup));
@@ -107,11 +122,11 @@ pub(crate) fn after_entry(cluster: &mut Cluster, before: &State, entry: &Entry, 
         readers::check(&change, None);
     }
     linked_disks::check(before, after);
-    ledger.steps.check(before, after);
+    ledger.steps.check(&change);
     if let Command::StepClock(step) = entry.command {
         clock_steps::check(before, after, step);
         ledger.locks.step_clock(step.to.since(step.from));
-        ledger.stops.step_clock(step.to.since(step.from));
+        ledger.stops.step_clock(step.to);
     }
     ledger.writes.check(entry);
     scaling_bounds::check(after);

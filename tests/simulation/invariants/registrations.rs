@@ -16,7 +16,7 @@ pub(crate) struct Registrations {
 
 impl Registrations {
     pub(super) fn check(&mut self, change: &Change<'_>) {
-        self.forget_removed(change.command, change.before);
+        self.check_removed(change);
         let job = match change.command {
             Command::RegisterJob(command) => Some(command.job.key()),
             Command::RevertJob(command) => Some(command.key.clone()),
@@ -33,22 +33,15 @@ impl Registrations {
         self.check_stored(change.after);
     }
 
-    /// Forgets the jobs that `command` may remove from `state`.
-    fn forget_removed(&mut self, command: &Command, state: &State) {
-        if let Command::ChangeRollout(command) = command {
-            self.written.retain(|job, _| Some(job) != command.job_key());
-        }
-        if let Command::DeregisterJob(command) = command
-            && command.purge
-        {
-            self.written.remove(&command.job);
-        }
-        if let Command::Reap(command) = command {
-            for job in &command.jobs {
-                if state.job_row(job).is_none_or(|row| row.status == JobStatus::Dead) {
-                    self.written.remove(job);
-                }
+    fn check_removed(&mut self, change: &Change<'_>) {
+        for row in change.before.jobs() {
+            let key = row.job.key();
+            if change.after.job(&key).is_some() {
+                continue;
             }
+            let is_collected = matches!(change.command, Command::Reap(_)) && row.status == JobStatus::Dead;
+            assert!(is_collected || change.purges(&key), "{} removes {key}", change.command.name());
+            self.written.remove(&key);
         }
     }
 

@@ -63,13 +63,13 @@ impl ServedVersions {
     fn check_placement(&self, change: &Change<'_>, alloc: &Allocation, coverage: &mut Coverage) {
         let version = alloc.job.version_key();
         let group = group_key(&version, alloc.group_name());
+        let name = alloc.name();
+        let newest = self.mounted.get(&(group.clone(), alloc.instance_id())).copied().unwrap_or_default();
+        assert!(version.version >= newest, "{name} starts in {version:?} on data of version {newest}");
         // Without a version that has worked, there is nothing better to run.
         if !self.proven.contains(&group) {
             return;
         }
-        let name = alloc.name();
-        let newest = self.mounted.get(&(group.clone(), alloc.instance_id())).copied().unwrap_or_default();
-        assert!(version.version >= newest, "{name} starts in {version:?} on data of version {newest}");
         let Some(latest) = change.before.latest_deployment(&version.job) else { return };
         if latest.status != DeploymentStatus::Failed {
             return;

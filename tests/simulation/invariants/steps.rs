@@ -3,15 +3,16 @@
 use std::collections::BTreeSet;
 
 use orch_model::JobVersionKey;
-use orch_state::State;
+use orch_state::Command;
+
+use super::Change;
 
 /// The instances that have succeeded, garbage collected ones included.
 #[derive(Debug, Default)]
 pub(crate) struct SucceededSteps(BTreeSet<(JobVersionKey, String, u32)>);
 
 impl SucceededSteps {
-    /// Compares the states before and after a log entry.
-    pub(crate) fn check(&mut self, before: &State, after: &State) {
+    pub(super) fn check(&mut self, &Change { before, after, command, .. }: &Change<'_>) {
         for alloc in after.allocs().filter(|alloc| alloc.job.dependencies().next().is_some()) {
             let version = alloc.job.version_key();
             let name = alloc.name();
@@ -23,7 +24,7 @@ impl SucceededSteps {
             }
             if alloc.has_finished() || (alloc.job.is_batch() && alloc.has_succeeded()) {
                 self.0.insert(step);
-            } else if before.alloc(&alloc.id).is_some_and(|old| old.has_succeeded()) {
+            } else if matches!(command, Command::StopAlloc(stop) if stop.alloc_id == alloc.id) {
                 // A user has stopped it, which asks for another run.
                 self.0.remove(&step);
             }

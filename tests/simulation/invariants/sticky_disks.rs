@@ -1,7 +1,7 @@
 //! A task with a sticky disk finds what its predecessor wrote: on the same node, and with `migrate` on any.
 //!
-//! The exceptions are those of the manual: the old node is away, an instance without `migrate` was placed elsewhere, or the
-//! stopped job is collected.
+//! The exceptions are those of the manual: the instance was placed elsewhere without `migrate` or while the old node was away,
+//! or the stopped job is collected.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,6 +24,8 @@ pub(super) struct StickyDisks(BTreeMap<Instance, OwedDisk>);
 struct OwedDisk {
     holder: Arc<Allocation>,
     content: Content,
+    /// Whether the holder's node has been away since, so that no other node could copy the disk.
+    was_away: bool,
 }
 
 fn instance(alloc: &Allocation) -> Instance {
@@ -41,7 +43,7 @@ impl StickyDisks {
         if is_away(state, alloc.node_id) || state.alloc(&alloc.id).is_none_or(|alloc| alloc.is_client_terminal()) {
             return;
         }
-        if let Some(OwedDisk { holder, content }) = owed {
+        if let Some(OwedDisk { holder, content, .. }) = owed {
             let is_owed = holder.node_id == alloc.node_id || alloc.has_migrating_disk();
             assert!(
                 !is_owed || content == 0 || run.disk == content,
@@ -58,7 +60,7 @@ impl StickyDisks {
         let is_twin =
             |other: &Arc<Allocation>| other.id != alloc.id && other.index == alloc.index && !other.is_terminal();
         if !state.allocs_of_job(&alloc.job_key()).any(is_twin) {
-            self.0.insert(instance(alloc), OwedDisk { holder: Arc::clone(alloc), content: run.disk });
+            self.0.insert(instance(alloc), OwedDisk { holder: Arc::clone(alloc), content: run.disk, was_away: false });
         }
     }
 
@@ -70,7 +72,7 @@ impl StickyDisks {
 
     pub(super) fn follow(&mut self, change: &Change<'_>) {
         let state = change.after;
-        self.0.retain(|(key, created, _), OwedDisk { holder, .. }| {
+        self.0.retain(|(key, created, _), OwedDisk { holder, was_away, .. }| {
             let is_over = state.job(key).is_none_or(|job| job.stop || job.create_index != *created);
             let is_gone = |alloc: &Arc<Allocation>| {
                 alloc.index == holder.index
@@ -83,8 +85,11 @@ impl StickyDisks {
                     && other.create_index > holder.create_index
                     && other.node_id != holder.node_id
             };
-            let is_left_behind = !holder.has_migrating_disk() && state.allocs_of_job(key).any(is_elsewhere);
-            !is_away(state, holder.node_id) && !is_left_behind && !is_collected
+            *was_away |= is_away(state, holder.node_id);
+            let stays = *was_away || !holder.has_migrating_disk();
+            let is_left_behind = stays && state.allocs_of_job(key).any(is_elsewhere);
+            // A node that is purged has lost its allocations for good.
+            !is_left_behind && !is_collected && state.node(&holder.node_id).is_some()
         });
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use orch_model::{HostVolumeId, JobKey};
-use orch_state::{Command, State};
+use orch_state::State;
 
 use super::Change;
 use crate::node::{AllocRun, Client, Content, Mount};
@@ -41,8 +41,7 @@ impl VolumeContents {
     }
 
     pub(super) fn follow(&mut self, change: &Change<'_>) {
-        let may_purge = matches!(change.command, Command::DeregisterJob(_) | Command::ChangeRollout(_));
-        let is_purged = |job: &JobKey| may_purge && change.before.job(job).is_some() && change.after.job(job).is_none();
+        let is_purged = |job: &JobKey| change.purges(job) && change.after.job(job).is_none();
         self.claims.retain(|(job, ..), id| !is_purged(job) && change.after.host_volume(id).is_some());
         // Without its claim, an instance often finds its volume by luck.
         for ((job, ..), id) in &self.claims {
