@@ -180,11 +180,23 @@ impl EventLoop {
         self.set_stand_in(healthy.id, Some(StandIn { successor: failed, is_fallback: true }));
     }
 
-    /// The nearest predecessor on this node that has proven itself, if its directory is still there.
+    /// The newest earlier allocation of the instance on this node that has proven itself, if its directory is still there.
     pub(super) fn last_healthy(&self, alloc: &Allocation) -> Option<Arc<Allocation>> {
-        let previous = |alloc: &Allocation| self.allocs.get(&alloc.previous?);
-        let mut chain = std::iter::successors(previous(alloc), |entry| previous(&entry.alloc));
-        let found = chain.find(|entry| !entry.is_on_trial() && !entry.has_failed())?;
+        let mut earlier: Vec<_> = self
+            .allocs
+            .values()
+            .filter(|other| other.alloc.create_index <= alloc.create_index && other.alloc.is_same_instance(alloc))
+            .filter(|other| other.alloc.runs_beside_instance() == alloc.runs_beside_instance())
+            .collect();
+        earlier.sort_by_key(|other| other.alloc.create_index);
+        let has_proven_itself =
+            |other: &AllocEntry| other.alloc.id != alloc.id && !other.is_on_trial() && !other.has_failed();
+        let position = earlier.iter().rposition(|other| has_proven_itself(other))?;
+        let (found, later) = earlier[position..].split_first()?;
+        // If the instance has been elsewhere since, or has begun anew, that version is not the one that it had last.
+        if !later.iter().all(|other| other.alloc.previous.is_some_and(|id| self.allocs.contains_key(&id))) {
+            return None;
+        }
         let is_usable = !found.collected && !found.removed && found.runner.is_none();
         (is_usable && found.alloc.job.version != alloc.job.version).then(|| Arc::clone(&found.alloc))
     }
