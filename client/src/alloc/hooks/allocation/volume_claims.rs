@@ -31,7 +31,7 @@ impl AllocHook for VolumeClaimsHook {
     }
 
     async fn prerun(&self, setup: &TaskSetup, _prepared: &mut PreparedAlloc) -> Result<(), PrepareError> {
-        if !setup.volume_mounts()?.is_empty() {
+        if !setup.volume_mounts()?.is_empty() || writes_by_host_path(&setup.alloc) {
             setup.context.storage.volumes.hold(&setup.alloc, &|rival| announce(setup, rival)).await;
         }
         Ok(())
@@ -40,6 +40,14 @@ impl AllocHook for VolumeClaimsHook {
     async fn postrun(&self, context: &Context, alloc: AllocId) {
         context.storage.volumes.release(alloc);
     }
+}
+
+/// Whether the group has a writable volume that none of its tasks mounts. Tasks of `raw_exec` use the path on the host.
+fn writes_by_host_path(alloc: &Allocation) -> bool {
+    let Some(group) = alloc.task_group() else { return false };
+    let is_mounted =
+        |label: &String| group.tasks.iter().flat_map(|task| &task.volume_mounts).any(|mount| mount.volume == *label);
+    group.volumes.iter().any(|(label, volume)| volume.r#type == "host" && !volume.read_only && !is_mounted(label))
 }
 
 fn announce(setup: &TaskSetup, rival: &Rival) {
