@@ -4,8 +4,8 @@
 
 use std::sync::Arc;
 
-use orch_model::allocation::InstanceData;
-use orch_model::{Allocation, StateIndex};
+use orch_model::allocation::{DataLocation, InstanceData};
+use orch_model::{AllocId, Allocation, StateIndex};
 
 use crate::{DiskHolder, LocalAlloc, LocalAllocs, rules_10};
 
@@ -13,19 +13,25 @@ use crate::{DiskHolder, LocalAlloc, LocalAllocs, rules_10};
 pub(crate) fn holder_for(node: &impl LocalAllocs, alloc: &Allocation) -> DiskHolder {
     let Some(inheritance) = &alloc.inherits else { return rules_10::holder_for(node, alloc) };
     let data = &inheritance.data;
-    let elsewhere = data.candidates().rev().find(|candidate| candidate.node != alloc.node_id);
     if let Some(local) = newest_local_disk(node, alloc, data) {
-        // Without `migrate`, an older disk of this node is better than an empty one.
-        let is_outdated =
-            alloc.has_migrating_disk() && elsewhere.is_some_and(|other| other.since > generation(local.alloc, data));
-        if !is_outdated {
-            return DiskHolder::Local(Arc::clone(local.alloc));
-        }
+        return DiskHolder::Local(Arc::clone(local.alloc));
     }
-    match elsewhere.or(data.location.as_ref()) {
+    match newest_elsewhere(alloc, data).or(data.location.as_ref()) {
         Some(candidate) => DiskHolder::Unknown(candidate.alloc),
         None => DiskHolder::Nobody,
     }
+}
+
+/// The allocation of another node that may have a newer disk than `local`. Without `migrate`, that is out of reach, and an
+/// older disk is better than an empty one.
+pub(crate) fn newer_than(local: &Allocation, alloc: &Allocation) -> Option<AllocId> {
+    let data = &alloc.inherits.as_ref()?.data;
+    let other = newest_elsewhere(alloc, data)?;
+    (alloc.has_migrating_disk() && other.since > generation(local, data)).then_some(other.alloc)
+}
+
+fn newest_elsewhere<'a>(alloc: &Allocation, data: &'a InstanceData) -> Option<&'a DataLocation> {
+    data.candidates().rev().find(|candidate| candidate.node != alloc.node_id)
 }
 
 fn generation(local: &Allocation, data: &InstanceData) -> StateIndex {

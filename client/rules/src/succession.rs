@@ -8,7 +8,7 @@ use std::time::Duration;
 use orch_model::allocation::AllocPort;
 use orch_model::{AllocId, Allocation};
 
-use crate::disks::holder_for;
+use crate::disks::{holder_for, newer_than};
 use crate::{DiskHolder, LocalAlloc, LocalAllocs};
 
 /// How long the sticky disk of an allocation that the servers have forgotten waits for a successor.
@@ -21,6 +21,8 @@ pub enum PreviousAlloc {
     Local(AllocId),
     /// The predecessor ran on another node.
     Remote(AllocId),
+    /// The data is with `local`, which has ended, unless `remote` has begun on another node. The servers find that out.
+    Either { local: AllocId, remote: AllocId },
     /// The predecessor's data is in use, was garbage collected, or stays on another node.
     Unavailable(AllocId),
     /// The predecessor was removed with its job, which may have been another job of the same name.
@@ -83,21 +85,25 @@ pub fn previous_data(node: &impl LocalAllocs, alloc: &Allocation) -> Option<Prev
         return None;
     }
     match holder_for(node, alloc) {
-        DiskHolder::Local(holder) => {
-            let local = node.get(holder.id)?;
-            let is_going = local.collected || local.removed && !node.is_kept(holder.id);
-            Some(if !local.has_runner && !is_going {
-                PreviousAlloc::Local(holder.id)
-            } else if is_going && node.has_trashed_disk(alloc) {
-                PreviousAlloc::Trashed
-            } else {
-                PreviousAlloc::Unavailable(holder.id)
-            })
-        }
+        DiskHolder::Local(holder) => Some(local_data(node, node.get(holder.id)?, alloc)),
         DiskHolder::Unknown(_) if was_here(alloc) && node.has_trashed_disk(alloc) => Some(PreviousAlloc::Trashed),
         DiskHolder::Unknown(id) if alloc.has_migrating_disk() && !was_here(alloc) => Some(PreviousAlloc::Remote(id)),
         DiskHolder::Unknown(id) => Some(PreviousAlloc::Unavailable(id)),
         DiskHolder::Nobody => node.has_trashed_disk(alloc).then_some(PreviousAlloc::Trashed),
+    }
+}
+
+/// Where `alloc` gets its data from, if `holder` has had the disk last on this node.
+fn local_data(node: &impl LocalAllocs, holder: LocalAlloc<'_>, alloc: &Allocation) -> PreviousAlloc {
+    let local = holder.alloc.id;
+    let is_going = holder.collected || (holder.removed && !node.is_kept(local));
+    let is_usable = !holder.has_runner && !is_going;
+    match newer_than(holder.alloc, alloc) {
+        Some(remote) if is_usable => PreviousAlloc::Either { local, remote },
+        Some(remote) => PreviousAlloc::Remote(remote),
+        None if is_usable => PreviousAlloc::Local(local),
+        None if is_going && node.has_trashed_disk(alloc) => PreviousAlloc::Trashed,
+        None => PreviousAlloc::Unavailable(local),
     }
 }
 

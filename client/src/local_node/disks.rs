@@ -64,11 +64,11 @@ impl Handle {
 
     /// Passes on the data of a third node, which only this one may ask for.
     async fn relay(&self, alloc: AllocId) -> Result<Archive, RequestError> {
-        match request_snapshot(&self.context, alloc).await {
+        match request_snapshot(&self.context, alloc, false).await {
             Ok(archive) => Ok(archive.boxed()),
             Err(DownloadError::NotEnded) => Err(RequestError::AllocNotEnded),
             Err(DownloadError::Temporary(error)) => Err(unreadable(io::Error::other(error))),
-            Err(DownloadError::Permanent(_)) => Err(RequestError::UnknownAlloc(alloc)),
+            Err(DownloadError::Permanent(_) | DownloadError::IsHere) => Err(RequestError::UnknownAlloc(alloc)),
         }
     }
 }

@@ -58,6 +58,16 @@ impl Cluster {
                     self.coverage.add("disk taken over", 1);
                     self.begin(client, id, disk);
                 }
+                Some(PreviousAlloc::Either { local, remote }) => {
+                    let asked = self.state.alloc(&remote);
+                    let Some(source) = asked.and_then(|asked| self.state.source_of_disk(asked)) else { return };
+                    if source.node_id == alloc.node_id {
+                        let disk = std::mem::take(&mut node.run(local).disk);
+                        self.begin(client, id, disk);
+                    } else {
+                        node.run(id).enter(Phase::Downloading(remote));
+                    }
+                }
                 Some(PreviousAlloc::Remote(holder)) => drop(node.run(id).enter(Phase::Downloading(holder))),
                 Some(PreviousAlloc::Unavailable(_) | PreviousAlloc::Trashed) | None => self.begin(client, id, 0),
             },

@@ -111,7 +111,8 @@ fn a_successor_that_never_began_passes_the_disk_on_only_if_it_has_got_it() {
 fn a_copy_that_a_migration_has_left_behind_is_not_taken_for_the_disk() {
     let node = Node::new([alloc(1)], &[1]);
     assert_eq!(node.source(at(2, THERE), &[]), remote(2));
-    assert_eq!(node.source(at(1, HERE), &[at(2, THERE)]), remote(2), "it may have begun");
+    let either = PreviousAlloc::Either { local: alloc(1).id, remote: alloc(2).id };
+    assert_eq!(node.source(at(1, HERE), &[at(2, THERE)]), Some(either), "it may have begun");
 }
 
 #[test]

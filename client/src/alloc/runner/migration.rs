@@ -3,6 +3,7 @@
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -36,6 +37,8 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
 pub(crate) enum DownloadError {
     /// The previous allocation is still running.
     NotEnded,
+    /// This node has the newest disk.
+    IsHere,
     /// A retry may succeed.
     Temporary(String),
     Permanent(String),
@@ -54,19 +57,20 @@ impl AllocRunner {
         let (obstacle, mut obstacles) = watch::channel(String::new());
         let migration = Migration {
             obstacle,
+            is_moving: AtomicBool::new(false),
             context: Arc::clone(&self.context),
             dir: self.dir.clone(),
             tasks: self.machine.tasks().iter().map(|member| member.name.clone()).collect(),
         };
-        let is_download = matches!(previous, PreviousAlloc::Remote(_));
         let mut desired = self.desired.clone();
+        let is_moving = || migration.is_moving.load(Ordering::Relaxed);
         let mut running = std::pin::pin!(migration.run(previous));
         let outcome = loop {
             tokio::select! {
                 () = detach.cancelled() => return false,
                 outcome = &mut running => break Some(outcome),
                 // A move on this node goes on in its thread, and the next allocation must find the data in one place.
-                Ok(_) = desired.wait_for(|desired| desired.stop.is_some()), if is_download => break None,
+                Ok(_) = desired.wait_for(|desired| desired.stop.is_some() && !is_moving()) => break None,
                 Ok(()) = obstacles.changed() => {}
             }
             self.note_setup(&obstacles.borrow_and_update());
@@ -113,54 +117,61 @@ struct Migration {
     tasks: Vec<String>,
     /// Why the last attempt has failed, as an event of the tasks.
     obstacle: watch::Sender<String>,
+    /// Whether a disk of this node is being moved. Unlike a download, that cannot be cancelled.
+    is_moving: AtomicBool,
 }
 
 impl Migration {
     /// Returns the message of the tasks' event, also on failure.
     async fn run(&self, previous: PreviousAlloc) -> Result<String, String> {
         match previous {
-            PreviousAlloc::Local(id) => {
-                let source = AllocDir::new(&self.context.config.alloc_dir, id);
-                // It may have passed its data on to an allocation that a restore has removed.
-                if !source.shared().join("data").exists() && !self.dir.has_data(&self.tasks) {
-                    return Err(unavailable(id));
-                }
-                let dir = self.dir.clone();
-                let tasks = self.tasks.clone();
-                let moved = spawn_blocking(move || dir.take_data(&source, &tasks)).await;
-                moved
-                    .map_err(|error| error.to_string())
-                    .and_then(|moved| moved.map_err(|error| ErrorChain(&error).to_string()))
-                    .map_err(|error| format!("Data of allocation {} could not be taken over: {error}", id.short()))?;
-                Ok(format!("Took over the data of allocation {}", id.short()))
-            }
+            PreviousAlloc::Local(id) => self.take_over(id).await,
             PreviousAlloc::Unavailable(id) => Err(unavailable(id)),
             PreviousAlloc::Trashed => {
                 Err("Starting with an empty disk: `orch volume trash list` shows that of an earlier run".to_owned())
             }
-            PreviousAlloc::Remote(id) => {
-                let began = Instant::now();
-                self.download_with_retries(id)
-                    .await
-                    .map_err(|error| format!("Data of allocation {} was not migrated: {error}", id.short()))?;
-                info!(previous = %id, seconds = began.elapsed().as_secs(), "migrated data of the previous allocation");
-                Ok(format!("Migrated the data of allocation {}", id.short()))
-            }
+            PreviousAlloc::Remote(id) => self.fetch(id, None).await,
+            PreviousAlloc::Either { local, remote } => self.fetch(remote, Some(local)).await,
         }
     }
 
-    async fn download_with_retries(&self, id: AllocId) -> Result<(), String> {
-        let end = Instant::now() + MIGRATION_TIMEOUT;
+    async fn take_over(&self, id: AllocId) -> Result<String, String> {
+        let source = AllocDir::new(&self.context.config.alloc_dir, id);
+        // It may have passed its data on to an allocation that a restore has removed.
+        if !source.shared().join("data").exists() && !self.dir.has_data(&self.tasks) {
+            return Err(unavailable(id));
+        }
+        self.is_moving.store(true, Ordering::Relaxed);
+        let dir = self.dir.clone();
+        let tasks = self.tasks.clone();
+        let moved = spawn_blocking(move || dir.take_data(&source, &tasks)).await;
+        moved
+            .map_err(|error| error.to_string())
+            .and_then(|moved| moved.map_err(|error| ErrorChain(&error).to_string()))
+            .map_err(|error| format!("Data of allocation {} could not be taken over: {error}", id.short()))?;
+        Ok(format!("Took over the data of allocation {}", id.short()))
+    }
+
+    /// Downloads the disk that allocation `id` has or should have got, unless that of `local` turns out to be the newest.
+    async fn fetch(&self, id: AllocId, local: Option<AllocId>) -> Result<String, String> {
+        let began = Instant::now();
+        let end = began + MIGRATION_TIMEOUT;
         let mut backoff = Backoff::new(RETRY_DELAY, MAX_RETRY_DELAY);
+        let failed =
+            |error| format!("Starting with an empty disk. Data of allocation {} was not migrated: {error}", id.short());
         loop {
-            let (error, delay) = match self.download(id).await {
-                Ok(()) => return Ok(()),
-                Err(DownloadError::Permanent(error)) => return Err(error),
+            let (error, delay) = match self.download(id, local.is_some()).await {
+                Ok(()) => {
+                    info!(previous = %id, seconds = began.elapsed().as_secs(), "migrated data of the previous allocation");
+                    return Ok(format!("Migrated the data of allocation {}", id.short()));
+                }
+                Err(DownloadError::IsHere) => return self.take_over(local.unwrap_or(id)).await,
+                Err(DownloadError::Permanent(error)) => return Err(failed(error)),
                 Err(DownloadError::NotEnded) => ("it has not ended".to_owned(), RETRY_DELAY),
                 Err(DownloadError::Temporary(error)) => (error, backoff.next_delay()),
             };
             if Instant::now() >= end {
-                return Err(error);
+                return Err(failed(error));
             }
             let event = format!("Waiting for the data of allocation {}: {error}", id.short());
             self.obstacle.send_if_modified(|last| std::mem::replace(last, event) != *last);
@@ -168,8 +179,8 @@ impl Migration {
         }
     }
 
-    async fn download(&self, id: AllocId) -> Result<(), DownloadError> {
-        let body = request_snapshot(&self.context, id).await?;
+    async fn download(&self, id: AllocId, has_disk: bool) -> Result<(), DownloadError> {
+        let body = request_snapshot(&self.context, id, has_disk).await?;
         // The body is read by a blocking thread, which outlives this future if it is cancelled. Ending the body ends
         // the thread.
         let cancelled = CancellationToken::new();
@@ -197,20 +208,24 @@ fn unavailable(id: AllocId) -> String {
     format!("Starting with an empty disk: the data of allocation {} is on another node, in use, or gone", id.short())
 }
 
-/// Asks for the data of an allocation of another node, which the servers give only to the node of its successor.
+/// Asks for the data of an allocation of another node, which the servers give only to the node of its successor. If this
+/// node `has_disk` of the instance, they send only a newer one.
 pub(crate) async fn request_snapshot(
     context: &Context,
     id: AllocId,
+    has_disk: bool,
 ) -> Result<impl Stream<Item = io::Result<Bytes>> + Send + Unpin + use<>, DownloadError> {
     let channel = context.servers.connected.borrow().clone();
     let no_session = || DownloadError::Temporary("this client has no connection to a server".to_owned());
-    let request = http::Request::get(format!("/v1/client/allocation/{id}/snapshot"))
+    let mut request = http::Request::get(format!("/v1/client/allocation/{id}/snapshot"))
         .header("host", "orch")
         // With ACLs, servers give a node the data of allocations that it replaces.
         .header("x-orch-node", context.node.id.to_string())
-        .header("x-nomad-token", context.node.description.borrow().secret_id.reveal())
-        .body(Body::empty())
-        .map_err(|error| DownloadError::Permanent(error.to_string()))?;
+        .header("x-nomad-token", context.node.description.borrow().secret_id.reveal());
+    if has_disk {
+        request = request.header("x-orch-has-disk", context.node.id.to_string());
+    }
+    let request = request.body(Body::empty()).map_err(|error| DownloadError::Permanent(error.to_string()))?;
     let response = tunnel(channel.ok_or_else(no_session)?, request, &context.servers.streams)
         .await
         .map_err(|error| DownloadError::Temporary(error.to_string()))?;
@@ -220,6 +235,7 @@ pub(crate) async fn request_snapshot(
         let message = body.try_next().await.ok().flatten().unwrap_or_default();
         let error = format!("{status}: {}", String::from_utf8_lossy(&message).trim());
         return Err(match status.as_u16() {
+            304 => DownloadError::IsHere,
             409 => DownloadError::NotEnded,
             408 | 429 | 500.. => DownloadError::Temporary(error),
             _ => DownloadError::Permanent(error),

@@ -209,6 +209,9 @@ async fn release(call: Call, id: String) -> Result<Response, Error> {
     .await
 }
 
+/// Names the node of a caller that has a disk of the instance, and needs the archive only if a newer one is elsewhere.
+const HAS_DISK_HEADER: &str = "x-orch-has-disk";
+
 async fn snapshot(mut call: Call, id: String) -> Result<Response, Error> {
     let mut alloc = ids::parse(&id, &format!("Unknown allocation {id:?}"))?;
     let control = call.agent.control.clone();
@@ -218,6 +221,17 @@ async fn snapshot(mut call: Call, id: String) -> Result<Response, Error> {
             let Some(source) = view.source_of_disk(asked) else {
                 return Err(Error::new(Kind::Conflict, "the allocation's node has not reported its end yet"));
             };
+            // A node that has the newest disk itself moves it, and needs no room for a copy.
+            if call
+                .request_mut()
+                .headers()
+                .get(HAS_DISK_HEADER)
+                .is_some_and(|node| *node == *source.node_id.to_string())
+            {
+                let mut response = Response::new(Body::empty());
+                *response.status_mut() = http::StatusCode::NOT_MODIFIED;
+                return Ok(response);
+            }
             if source.id != alloc {
                 alloc = source.id;
                 let uri = http::Uri::try_from(format!("/v1/client/allocation/{alloc}/snapshot"));
