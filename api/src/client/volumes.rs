@@ -34,7 +34,7 @@ impl Client {
     /// Creates a host volume that stays pending until [`Self::import_host_volume`] has filled it.
     pub async fn create_host_volume_for_import(&self, volume: HostVolume) -> Result<HostVolumeWriteResponse, Error> {
         let request = HostVolumeWriteRequest { volume: Some(volume), policy_override: false };
-        self.write(Method::PUT, "/v1/volume/host/create", &[("awaits_import", "true")], Some(&request)).await
+        self.write(Method::PUT, "/v1/volumes/create-for-import", &[], Some(&request)).await
     }
 
     /// Registers an existing directory of a node as a host volume.

@@ -39,6 +39,11 @@ impl VolumeManagement for ServerControlPlane {
         let wanted_path = request.volume.host_path.clone();
         let awaits_import = request.awaits_import;
         let volume = resolve(&state, request)?;
+        if awaits_import && state.node(&volume.node_id).is_some_and(|node| node.described.version.starts_with("0.4.")) {
+            let message =
+                format!("node {} would offer the volume before it is filled: upgrade it", volume.node_id.short());
+            return Err(Error::new(Kind::Conflict, message));
+        }
         let is_new = state.host_volume(&volume.id).is_none();
         drop(state);
         if is_new {

@@ -69,11 +69,7 @@ async fn create_filled(context: &Context, spec: &VolumeWriteArgs, source: &Path)
     let files = archive::open(source).await?;
     let response = context.client.create_host_volume_for_import(*volume).await?;
     let created = response.volume.as_ref().context("the response contains no volume")?;
-    let filled = async {
-        ensure!(created.state == PENDING, "an agent is too old for -from: upgrade the servers and the volume's node");
-        archive::fill(&context, &created.id, &created.name, files).await
-    };
-    if let Err(error) = filled.await {
+    if let Err(error) = archive::fill(&context, &created.id, &created.name, files).await {
         let outcome = match context.client.erase_host_volume(&created.id, false).await {
             Ok(_) => "no volume was created".to_owned(),
             Err(_) => {

@@ -31,7 +31,6 @@ use crate::route::{Access, Capability, Object, Param, Route, flag, text};
 const MAX_DEFINITION_BYTES: usize = 64 << 10;
 
 const NOW: Param = flag("now", "Erase the data at once, with the copies that moves have left");
-const AWAITS_IMPORT: Param = flag("awaits_import", "Keep the new volume pending until an import has filled it");
 
 fn missing() -> Error {
     Error::not_found("host volume not found")
@@ -48,7 +47,6 @@ pub(crate) fn routes() -> Vec<Route> {
     const DELETE_CLAIM: Access = Access::Object(Object::VolumeClaim, &[Capability::HostVolumeDelete]);
     let create = |path| {
         Route::put(path, CREATE, "Create a host volume on a node", |call| put(call, VolumeOrigin::Created))
-            .params(&[AWAITS_IMPORT])
             .takes::<HostVolumeWriteRequest>()
             .answers::<HostVolumeWriteResponse>()
     };
@@ -63,6 +61,15 @@ pub(crate) fn routes() -> Vec<Route> {
             ]),
         create("/v1/volume/host"),
         create("/v1/volume/host/create"),
+        // Not a parameter of those: a server that ignored it would offer the empty volume to jobs.
+        Route::put(
+            "/v1/volumes/create-for-import",
+            CREATE,
+            "Create a host volume that stays pending until an import has filled it",
+            create_for_import,
+        )
+        .takes::<HostVolumeWriteRequest>()
+        .answers::<HostVolumeWriteResponse>(),
         Route::put("/v1/volume/host/register", REGISTER, "Register a directory of a node as a volume", |call| {
             put(call, VolumeOrigin::Registered)
         })
@@ -221,13 +228,25 @@ pub(super) fn full(view: &View, volume: &HostVolume) -> HostVolumeShape {
 }
 
 async fn put(mut call: Call, origin: VolumeOrigin) -> Result<Response, Error> {
-    let request: HostVolumeWriteRequest = call.json().await?;
-    let requested = request.volume.ok_or_else(|| Error::invalid("missing volume definition: set Volume"))?;
-    let mut request = checked(&call, requested, origin)?;
-    request.awaits_import = origin == VolumeOrigin::Created && call.params.flag("awaits_import")?.unwrap_or(false);
-    if request.awaits_import && request.exists {
+    let request = requested(&mut call, origin).await?;
+    write(call, request, origin).await
+}
+
+async fn create_for_import(mut call: Call) -> Result<Response, Error> {
+    let request = requested(&mut call, VolumeOrigin::Created).await?;
+    if request.exists {
         return Err(Error::invalid("only a new volume can wait for an import: omit the ID"));
     }
+    write(call, PutHostVolume { awaits_import: true, ..request }, VolumeOrigin::Created).await
+}
+
+async fn requested(call: &mut Call, origin: VolumeOrigin) -> Result<PutHostVolume, Error> {
+    let request: HostVolumeWriteRequest = call.json().await?;
+    let requested = request.volume.ok_or_else(|| Error::invalid("missing volume definition: set Volume"))?;
+    checked(call, requested, origin)
+}
+
+async fn write(call: Call, request: PutHostVolume, origin: VolumeOrigin) -> Result<Response, Error> {
     let warnings = warnings(&request.volume, origin);
     let control = call.agent.control()?;
     // The update of a volume must not take it from a namespace that the caller may not write.
