@@ -293,7 +293,9 @@ fn check_volumes(state: &State) {
     let volumes: Vec<_> = state.host_volumes().filter(|volume| volume.name != "moves").collect();
     let [volume] = &volumes[..] else { panic!("expected one volume: {volumes:#?}") };
     assert_eq!((volume.name.as_str(), volume.state, volume.deleting), ("data", VolumeState::Ready, false));
-    assert_eq!((volume.create_index, volume.modify_index), (StateIndex(41), StateIndex(42)));
+    // Since rules 11, the path follows the node's description.
+    let (path, modified) = if state.rules() >= 11 { ("/v/data", 45) } else { ("/volumes/data", 42) };
+    assert_eq!((volume.create_index.0, volume.host_path.as_str(), volume.modify_index.0), (41, path, modified));
     assert_eq!((volume.capacity_min, volume.parameters["mode"].as_str()), (1 << 20, "0750"));
     let claims: Vec<_> = state.volume_claims().collect();
     let [claim] = &claims[..] else { panic!("{claims:#?}") };

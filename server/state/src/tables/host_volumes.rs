@@ -234,12 +234,26 @@ impl Tx<'_> {
         let node = self.state.nodes.get(id).cloned();
         for volume in volumes {
             let state = state_by_node(node.as_deref(), &volume);
-            if state != volume.state {
-                self.put_volume(HostVolume { state, ..(*volume).clone() });
+            let host_path = self.path_by_node(node.as_deref(), &volume);
+            if state != volume.state || host_path != volume.host_path {
+                self.put_volume(HostVolume { state, host_path, ..(*volume).clone() });
             } else if is_new {
                 self.state.usage.put_volume(&volume);
             }
         }
+    }
+
+    /// The directory of a volume. A node finds those that it has made in a new `host_volumes_dir`.
+    fn path_by_node(&self, node: Option<&Node>, volume: &HostVolume) -> String {
+        if self.rules >= crate::RULES_WITH_VOLUME_USERS
+            && volume.can_move()
+            && !volume.host_path.is_empty()
+            && let Some(listed) = node.and_then(|node| node.described.host_volumes.get(&volume.name))
+            && listed.id == Some(volume.id)
+        {
+            return listed.path.clone();
+        }
+        volume.host_path.clone()
     }
 
     /// Claims the sticky volumes of a new allocation, so that its replacements get the same ones.
