@@ -5,6 +5,7 @@ use orch_model::{Namespace, StateIndex};
 use serde::{Deserialize, Serialize};
 
 use super::Reply;
+use crate::scope::{Scope, Table};
 use crate::state::State;
 use crate::tx::Tx;
 
@@ -48,8 +49,10 @@ impl HoldHosts {
         }
         for HolderChange { host, from, to } in &self.changes {
             let present = tx.state.held_host(host);
-            // The same namespace may have lost the host and got it again, while this command was on its way.
-            let is_newer = present.is_some_and(|held| held.since > self.chosen_at);
+            // A job of the holder may have named the host again while this command was on its way. The leader looks anew.
+            let is_newer = present.is_some_and(|held| {
+                tx.state.scope_index(&Scope::Namespace(Table::Jobs, held.namespace.clone())) > self.chosen_at
+            });
             if !is_newer && present.map(|held| &held.namespace) == from.as_ref() {
                 let held = to.clone().map(|(namespace, since)| HeldHost { host: host.clone(), namespace, since });
                 tx.set_host_holder(host, held);
