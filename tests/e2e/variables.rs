@@ -113,6 +113,9 @@ fn a_restored_backup_opens_with_the_key_of_the_old_cluster_only() {
     let backup = cluster.dir().join("state.snap");
     let backup = backup.to_str().unwrap();
     old.cli().ok(["operator", "snapshot", "save", backup]);
+    old.cli().ok(["var", "put", "app/later", "key=value"]);
+    let dry_run = old.cli().ok(["operator", "snapshot", "restore", "-dry-run", backup]);
+    assert!(dry_run.contains("default/app/later") && !dry_run.contains("app/db"), "{dry_run}");
     new.cli().ok(["operator", "snapshot", "restore", backup]);
     let refused = new.cli().run(["var", "get", "app/db"]);
     let keystore = |agent: &Agent| agent.data_dir().join("server/keystore");

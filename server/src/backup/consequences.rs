@@ -15,7 +15,7 @@ mod replaced;
 /// One thing that a restore would touch.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Consequence {
-    /// `launch`, `disk`, `volume`, `node`, `region`, `intention`, `source` or a kind of record of access control.
+    /// `launch`, `disk`, `volume`, `node`, `region`, `intention`, `variable`, `source` or a kind of record of access control.
     pub kind: &'static str,
     pub name: String,
     pub effect: String,
@@ -28,6 +28,7 @@ pub(super) fn find(current: &State, backup: &State, restored: &State) -> Vec<Con
         found.replaced_facts(backup);
     } else {
         found.rewritten_jobs(backup);
+        found.variables();
     }
     found.jobs_from_before_tokens(backup);
     found.volumes(backup);
@@ -66,6 +67,15 @@ impl Findings<'_> {
                     "has done work that would be repeated, so it stays stopped: `orch job start` runs it",
                 );
             }
+            let was_unfinished = saved.active_deployment.is_some() || backup.failed_deployment(&saved.job).is_some();
+            let mut serving = saved.job.task_groups.iter().filter_map(|group| saved.serving.of_group(&group.name));
+            if was_unfinished && serving.any(|group| group.instances_ahead().next().is_some()) {
+                self.add(
+                    "disk",
+                    &key,
+                    "had an unfinished update that had started on its data, which now reaches all instances",
+                );
+            }
             if current.job(&key).is_none() && job.task_groups.iter().any(TaskGroup::has_sticky_disk) {
                 self.add(
                     "disk",
@@ -73,6 +83,17 @@ impl Findings<'_> {
                     "was purged or collected since, so it starts empty: see `orch volume trash list`",
                 );
             }
+        }
+    }
+
+    fn variables(&mut self) {
+        for difference in self.restored.changed_variables(self.current) {
+            let (variable, effect) = match (difference.old, difference.new) {
+                (_, Some(new)) => (new, "gets the items of the backup: tasks whose templates read it may restart"),
+                (Some(old), None) => (old, "is deleted"),
+                (None, None) => continue,
+            };
+            self.add("variable", format!("{}/{}", variable.namespace, variable.path), effect);
         }
     }
 

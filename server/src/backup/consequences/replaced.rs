@@ -104,6 +104,14 @@ impl Findings<'_> {
             // The last allocation of a stopped or failed instance has data, too.
             None => !alloc.is_terminal() || current.holder_with_data_of(alloc).is_some(),
         };
+        // A new cluster cannot know where such a disk has gone, and its old node may still have a copy.
+        for saved in restored.allocs().filter(|saved| saved.has_migrating_disk() && !saved.is_terminal()) {
+            if current.alloc(&saved.id).is_none() {
+                let effect = "if it has moved to another node since, it returns to an older copy or starts empty. The newer \
+                              disk then goes to the trash of that node";
+                self.add("disk", format!("{}/{}", saved.job.namespace, saved.name()), effect);
+            }
+        }
         // An earlier restore has run it again, but the backup takes its disk for outdated.
         let is_revived = |alloc: &Allocation| {
             let is_passed_on = restored.alloc(&alloc.id).is_some_and(|saved| saved.next.is_some());

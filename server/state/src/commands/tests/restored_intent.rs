@@ -77,6 +77,72 @@ fn a_repeated_last_part_takes_nothing_back_again() {
 }
 
 #[test]
+fn a_version_that_was_on_trial_in_the_backup_returns_only_if_it_has_succeeded_since() {
+    for (end, expected) in [(DeploymentChange::Succeed, "1"), (DeploymentChange::Fail(DeploymentFailure::ByUser), "0")]
+    {
+        let mut log = cluster();
+        deploy(&mut log, 0, true);
+        log.register(rolling(1, 1), 2);
+        let mut plan = deploying(&log, 7, &[("web", GroupRollout { auto_revert: false, ..rollout(1) })]);
+        plan.placements = vec![Placement { deployment: Some(deployment_id(7)), ..placement(7, 0, 1) }];
+        log.commit(plan);
+        let saved = log.state.clone();
+        log.reports(7, ClientStatus::Running, expected == "1");
+        change(&mut log, 7, end, 8);
+        log.register(rolling(1, 2), 3);
+        log.restore(&saved);
+        assert_eq!(web(&log).1, expected);
+    }
+}
+
+#[test]
+fn a_group_that_had_started_on_its_data_keeps_its_version_when_another_goes_back() {
+    let with_db = |version| {
+        let mut job = rolling(1, version);
+        let mut db = orch_model::job::TaskGroup { name: "db".into(), update: None, ..job.task_groups[0].clone() };
+        db.ephemeral_disk.get_or_insert_default().sticky = true;
+        job.task_groups.push(db);
+        job
+    };
+    let mut log = cluster();
+    deploy(&mut log, 0, true);
+    log.register(with_db(1), 2);
+    log.commit(deploying(&log, 7, &[("web", rollout(1))]));
+    let saved = log.state.clone();
+    log.register(with_db(2), 3);
+    log.restore(&saved);
+    let versions: Vec<_> = log.row("web").job.task_groups.iter().map(|group| &group.tasks[0].env["VERSION"]).collect();
+    assert_eq!(versions, ["0", "1"]);
+}
+
+#[test]
+fn a_group_whose_renaming_was_on_trial_returns_under_its_old_name() {
+    let mut log = cluster();
+    deploy(&mut log, 0, true);
+    let mut renamed = rolling(1, 1);
+    renamed.task_groups[0].name = "site".into();
+    log.register(renamed, 2);
+    log.commit(deploying(&log, 7, &[("site", rollout(1))]));
+    let saved = log.state.clone();
+    log.register(rolling(1, 2), 3);
+    log.restore(&saved);
+    assert_eq!((log.row("web").job.task_groups[0].name.as_str(), web(&log).1), ("web", "0"));
+}
+
+#[test]
+fn a_second_restore_deploys_again_what_has_failed_after_the_first() {
+    let mut log = cluster();
+    deploy(&mut log, 0, true);
+    let saved = log.state.clone();
+    log.register(rolling(1, 1), 2);
+    log.restore(&saved);
+    log.commit(deploying(&log, 7, &[("web", rollout(1))]));
+    change(&mut log, 7, DeploymentChange::Fail(DeploymentFailure::ByUser), 8);
+    log.restore(&saved);
+    assert_eq!(web(&log), (3, "0", false));
+}
+
+#[test]
 fn a_purged_job_returns_with_its_history_and_is_never_reverted() {
     let mut log = cluster();
     deploy(&mut log, 0, true);

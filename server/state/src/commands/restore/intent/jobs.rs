@@ -1,12 +1,14 @@
 //! Jobs, and the records that follow them: sources, rollouts over regions, and host names.
 
+use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use orch_model::admission::check_change;
 use orch_model::diff::same_spec;
 use orch_model::evaluation::Trigger;
 use orch_model::gitops::ManagedJob;
-use orch_model::job::JobStatus;
+use orch_model::job::{JobStatus, TaskGroup};
 use orch_model::seed::Seed;
 use orch_model::{Allocation, Job, JobKey};
 
@@ -58,14 +60,21 @@ fn is_newer_than(backup: &State, present: &State, row: &JobRow) -> bool {
 fn restore_job(tx: &mut Tx<'_>, backup: &State, saved: &JobRow) -> Option<Arc<Job>> {
     let key = saved.job.key();
     let present = tx.state.job(&key).cloned();
-    if present.as_ref().is_some_and(|present| same_spec(present, &wanted_spec(&saved.job, saved, Some(present)))) {
+    // An earlier restore has written this specification in vain, so the job does not run it.
+    let has_failed =
+        tx.state.job_row(&key).is_some_and(|row| row.is_restored && tx.state.failed_deployment(&row.job).is_some());
+    let is_in_force = |spec: &Job| !has_failed && present.as_ref().is_some_and(|present| same_spec(present, spec));
+    if is_in_force(&wanted_spec(&saved.job, saved, present.as_deref())) {
         return None;
     }
-    let source = working_version(backup, saved);
+    let working = working_version(tx.state, backup, saved);
+    let source = &*working;
     let mut wanted = wanted_spec(source, saved, present.as_deref());
     wanted.stop |= has_done_work(tx.state, backup, saved);
+    if is_in_force(&wanted) {
+        return None;
+    }
     match present {
-        Some(present) if same_spec(&present, &wanted) => return None,
         Some(present) if check_change(&present, &wanted).is_accepted() => {}
         // Another kind of job has got the name, or none has it.
         Some(_) | None => {
@@ -73,7 +82,12 @@ fn restore_job(tx: &mut Tx<'_>, backup: &State, saved: &JobRow) -> Option<Arc<Jo
             restore_history(tx, backup, saved, source);
         }
     }
-    let written = write_version(tx, wanted, backup.submission(&source.version_key()).cloned());
+    let submission = match working {
+        Cow::Borrowed(version) => backup.submission(&version.version_key()).cloned(),
+        // No file has these groups together.
+        Cow::Owned(_) => None,
+    };
+    let written = write_version(tx, wanted, submission);
     let now = tx.now;
     tx.update_row(&key, |row, _| {
         row.is_restored = true;
@@ -101,20 +115,61 @@ fn wanted_spec(source: &Job, saved: &JobRow, present: Option<&Job>) -> Job {
     wanted
 }
 
-/// The version that has served when the backup was made. A version whose deployment had failed is not deployed again.
-fn working_version<'a>(backup: &'a State, saved: &'a JobRow) -> &'a Job {
-    if backup.failed_deployment(&saved.job).is_none() {
-        return &saved.job;
+/// What has served when the backup was made. A restore has no canaries, so it must not deploy a version that was on trial
+/// then, or had failed.
+fn working_version<'a>(present: &State, backup: &'a State, saved: &'a JobRow) -> Cow<'a, Job> {
+    let was_unfinished = saved.active_deployment.is_some() || backup.failed_deployment(&saved.job).is_some();
+    let has_succeeded_since = present.job_version(&saved.job.version_key()).is_some_and(|version| version.stable);
+    if !was_unfinished || has_succeeded_since {
+        return Cow::Borrowed(&saved.job);
     }
-    let mut oldest = saved.job.version;
-    for group in saved.job.task_groups.iter().filter_map(|group| saved.serving.of_group(&group.name)) {
-        // An older program must not meet data that the failed version may have migrated.
-        if group.instances_ahead().next().is_some() {
-            return &saved.job;
+    let mut older: BTreeMap<&str, &Job> = BTreeMap::new();
+    let mut is_data_ahead = false;
+    for group in &saved.job.task_groups {
+        if let Some(version) = earlier_serving_version(backup, saved, group) {
+            older.insert(&group.name, version);
+        } else if group.writes_data() && !group.ends_on_success() {
+            is_data_ahead = true;
         }
-        oldest = oldest.min(group.version);
     }
-    backup.earlier_version(&saved.job, oldest).unwrap_or(&saved.job)
+    let Some(oldest) = older.values().copied().min_by_key(|version| version.version) else {
+        return Cow::Borrowed(&saved.job);
+    };
+    let has_one_version = older.values().all(|version| version.version == oldest.version);
+    if has_one_version && !is_data_ahead {
+        return Cow::Borrowed(oldest);
+    }
+    // An older program must not meet data that a newer one may have migrated, so each group gets its own version.
+    let mut mixed = Job::clone(&saved.job);
+    for group in &mut mixed.task_groups {
+        let Some(version) = older.get(group.name.as_str()) else { continue };
+        let Some(served) = version.group(&group.name) else { continue };
+        *group = served.clone();
+        // The job's `meta` often names the version of its programs.
+        for (name, value) in version.meta.iter().filter(|(name, value)| saved.job.meta.get(*name) != Some(value)) {
+            group.meta.entry(name.clone()).or_insert_with(|| value.clone());
+        }
+    }
+    Cow::Owned(mixed)
+}
+
+/// The earlier version that has served a group in the backup, unless a newer one had started on the group's data.
+fn earlier_serving_version<'a>(backup: &'a State, saved: &JobRow, group: &TaskGroup) -> Option<&'a Job> {
+    let Some(serving) = saved.serving.of_group(&group.name) else {
+        // The version on trial may have added or renamed the group.
+        let key = saved.job.key();
+        let stable =
+            backup.job_versions(&key).filter(|version| version.stable).max_by_key(|version| version.version)?;
+        let is_new = stable.group(&group.name).is_none() && !group.writes_data();
+        if !is_new {
+            return None;
+        }
+        return backup.job_version(&stable.version_key()).map(Arc::as_ref);
+    };
+    if serving.version == saved.job.version || serving.instances_ahead().next().is_some() {
+        return None;
+    }
+    backup.earlier_version(&saved.job, serving.version).map(Arc::as_ref)
 }
 
 /// Whether it is a batch job that had ended in the backup, or of which an instance has succeeded. A new version would
