@@ -6,6 +6,7 @@ use orch_api::Allocation;
 use orch_api::client::QueryOptions;
 use orch_api::volume::HostVolumeStub;
 use orch_api::why::JobReasons;
+use orch_model::job::TaskGroup;
 use orch_model::node::NodeStatus;
 
 use super::{WAIT, now};
@@ -61,6 +62,7 @@ pub(crate) async fn drain(
                 say(format!("All allocations on node \"{node}\" have stopped"));
             }
             warn_of_unhealthy_jobs(context, &allocs, &running, &say).await;
+            warn_of_disks_left(context, node, &allocs, &say).await;
             explain_volumes(context, node, &mut BTreeMap::new(), &say).await;
             return Ok(SUCCESS);
         };
@@ -147,6 +149,36 @@ async fn warn_of_unhealthy_jobs(
     for (namespace, job) in jobs.into_iter().take(MAX_EXPLAINED_JOBS) {
         let Ok(why) = context.in_namespace(namespace).client.job_reasons(job).await else { continue };
         warning(job, &why).lines().for_each(|line| say(line.to_owned()));
+    }
+}
+
+/// Prints the instances with `migrate = true` whose disk is still on the node. Only an instance that runs takes it along.
+async fn warn_of_disks_left(context: &Context, node: &str, allocs: &[Allocation], say: &impl Fn(String)) {
+    let has_migrating_disk = |alloc: &&Allocation| {
+        let Some(job) = &alloc.job else { return false };
+        let migrates = job.group(&alloc.task_group).is_some_and(TaskGroup::has_migrating_disk);
+        migrates && alloc.client_status.is_terminal() && !job.is_batch() && !job.runs_on_every_node()
+    };
+    let mut jobs: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+    for alloc in allocs.iter().filter(has_migrating_disk) {
+        jobs.entry((&alloc.namespace, &alloc.job_id)).or_default().insert(&alloc.name);
+    }
+    for ((namespace, job), names) in jobs.into_iter().take(MAX_EXPLAINED_JOBS) {
+        let client = context.in_namespace(namespace).client;
+        let Ok((all, _)) = client.job_allocations(job, false, &QueryOptions::default()).await else { continue };
+        for name in names {
+            let mut own: Vec<_> = all.iter().filter(|alloc| alloc.name == *name).collect();
+            // A replacement that has not started yet has got the disk, or is about to.
+            own.retain(|alloc| {
+                !alloc.client_status.is_terminal()
+                    || alloc.task_states.values().any(|task| !task.started_at.0.is_none())
+            });
+            if own.iter().max_by_key(|alloc| alloc.create_index).is_some_and(|last| last.node_id == node) {
+                say(format!(
+                    "Warning: {name:?} does not run, so its sticky disk stays here. Start it to move the disk"
+                ));
+            }
+        }
     }
 }
 

@@ -46,6 +46,10 @@ impl State {
 
     /// The node on which the successor of `previous` finds the data of its instance.
     pub fn home_after(&self, previous: &Allocation) -> NodeId {
+        // Also one that has returned with its node, and whose twin the same plan stops.
+        if previous.has_begun() {
+            return previous.node_id;
+        }
         let Some((_, data)) = self.holder_and_data(previous) else { return previous.node_id };
         let reachable = data.candidates().rev().find(|candidate| !self.is_away(&candidate.node));
         reachable.map_or(previous.node_id, |candidate| candidate.node)
@@ -122,6 +126,7 @@ impl State {
     fn data_of_predecessor(&self, new: &Allocation) -> InstanceData {
         let mut data = InstanceData::default();
         if let Some(previous) = new.previous.and_then(|id| self.alloc(&id))
+            && previous.is_same_instance(new)
             && previous.runs_beside_instance() == new.runs_beside_instance()
         {
             data.heirs.push(location_of(previous));
