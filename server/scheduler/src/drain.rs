@@ -10,6 +10,8 @@ use orch_model::volume::VolumeState;
 use orch_model::{AllocId, Allocation, HostVolume, JobKey, Nanos, Node, NodeId, Timestamp};
 use orch_state::State;
 
+use crate::renaming::group_after;
+
 /// For groups without `migrate.healthy_deadline`.
 const HEALTHY_DEADLINE: Nanos = Nanos::from_secs(300);
 
@@ -127,9 +129,11 @@ fn has_disks_to_copy(state: &State, node: &NodeId) -> bool {
         return false;
     }
     for heir in state.allocs_of_node(node).filter_map(|alloc| state.heir_of_disk(alloc)) {
-        // An heir that was lost with its node counts while its replacement waits for room.
-        let is_being_replaced = heir.client_status == ClientStatus::Lost
-            && state.job_row(&heir.job_key()).is_some_and(|row| row.live_evals > 0);
+        // An heir that has ended counts while its replacement waits for an evaluation, for its delay, or for room.
+        let is_being_replaced = state.job_row(&heir.job_key()).is_some_and(|row| {
+            let is_counted = row.job.group(heir.group_name()).is_some_and(|group| i64::from(heir.index) < group.count);
+            is_counted && !row.job.stop && row.live_evals > 0
+        });
         if heir.has_migrating_disk() && heir.node_id != *node && (!heir.is_terminal() || is_being_replaced) {
             return true;
         }
@@ -167,7 +171,9 @@ fn may_migrate(
     candidates: &[Arc<Allocation>],
     now: Timestamp,
 ) -> Vec<AllocId> {
-    let Some(spec) = state.job(key).filter(|job| !job.is_stopped()).and_then(|job| job.group(group)) else {
+    let job = state.job(key).filter(|job| !job.is_stopped());
+    let Some((_, spec)) = job.zip(candidates.first()).and_then(|(job, alloc)| group_after(job, &alloc.job, group))
+    else {
         // The scheduler stops them anyway.
         return Vec::new();
     };
@@ -185,7 +191,9 @@ fn may_migrate(
     // An unhealthy candidate will not recover by waiting. It counts as kept, so that no more than `max_parallel` move
     // when all fail their checks: they may still get requests.
     let leaving: BTreeSet<AllocId> = unhealthy.iter().map(|alloc| alloc.id).collect();
-    let others = state.allocs_of_job(key).filter(|alloc| alloc.group_name() == group && !leaving.contains(&alloc.id));
+    // While a group is being renamed, it has instances under both names.
+    let is_member = |alloc: &Allocation| alloc.group_name() == group || alloc.group_name() == spec.name;
+    let others = state.allocs_of_job(key).filter(|alloc| is_member(alloc) && !leaving.contains(&alloc.id));
     let settled = others.filter(|alloc| health.is_settled(alloc)).count() + unhealthy.len();
     let spare = settled.saturating_sub(kept(spec, migrate.max_parallel.unwrap_or(1)));
     let movable = unhealthy.into_iter().chain(healthy.into_iter().filter(|alloc| health.is_settled(alloc)));

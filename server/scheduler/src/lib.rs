@@ -39,6 +39,7 @@ mod place;
 mod points;
 mod ports;
 mod rank;
+mod renaming;
 mod rollout_progress;
 mod unplaced;
 

@@ -55,14 +55,21 @@ struct Cluster<'a> {
     live: BTreeMap<AllocId, (String, NodeId)>,
 }
 
+/// The name that a group of the version `old` has in `job`.
+fn present_name<'a>(job: &'a Job, old: &Job, name: &'a str) -> &'a str {
+    crate::renaming::group_after(job, old, name).map_or(name, |(_, group)| &group.name)
+}
+
 /// Checks that each placement of `plan` went to the best node, given the `seed` of the scheduler's request. The error
 /// names the first that did not.
 pub fn check(state: &State, overlay: &Overlay, seed: Seed, plan: &Plan) -> Result<(), String> {
     let Some(job) = state.job(&plan.job.job) else { return Ok(()) };
     let mut cluster = Cluster::new(state, overlay, seed, job, plan);
     for placement in &plan.placements {
+        let current = job;
         let job = state.placed_version(job, placement).ok_or("there is no such version")?;
         let group = job.task_groups.get(usize::from(placement.group)).ok_or("there is no such group")?;
+        let group_name = present_name(current, job, &group.name);
         let rules = GroupRules::compile(job, group).map_err(|error| error.to_string())?;
         let previous = placement.previous.and_then(|id| state.alloc(&id));
         let volumes = state.volume_asks(&job.key(), group, placement.index);
@@ -70,7 +77,7 @@ pub fn check(state: &State, overlay: &Overlay, seed: Seed, plan: &Plan) -> Resul
         let csi: Vec<_> = group.csi_volumes(&job.namespace, placement.index).collect();
         let query = PlacementQuery {
             rules: &rules,
-            group: &group.name,
+            group: group_name,
             plan,
             previous,
             volumes: &volumes,
@@ -95,7 +102,7 @@ pub fn check(state: &State, overlay: &Overlay, seed: Seed, plan: &Plan) -> Resul
         if devices.as_ref().is_none_or(|(devices, _)| *devices != placement.devices) {
             return Err(format!("{name} got the devices {:?}, not {devices:?}", placement.devices));
         }
-        cluster.commit(&group.name, plan, placement, volumes);
+        cluster.commit(group_name, plan, placement, volumes);
     }
     cluster.check_rest(job, plan)
 }
@@ -138,7 +145,9 @@ impl<'a> Cluster<'a> {
             let stays = !alloc.is_terminal() && (!stopped(alloc) || replaced(&alloc.id));
             let is_lost = plan.stops.iter().any(|stop| stop.alloc_id == alloc.id && stop.client_status.is_some());
             if stays && !is_lost && alloc.job.create_index == job.create_index {
-                cluster.live.insert(alloc.id, (alloc.group_name().to_owned(), alloc.node_id));
+                cluster
+                    .live
+                    .insert(alloc.id, (present_name(job, &alloc.job, alloc.group_name()).to_owned(), alloc.node_id));
             }
         }
         cluster
@@ -174,9 +183,11 @@ impl<'a> Cluster<'a> {
         let is_updated = |old: &Allocation| {
             query.plan.stops.iter().any(|stop| stop.alloc_id == old.id && stop.reason == StopReason::Updated)
         };
+        let is_all_at_once = self.state.job(&query.plan.job.job).is_some_and(|job| job.all_at_once);
         let home = match query.previous {
             Some(old) if old.keeps_node() && is_updated(old) => Some(old.node_id),
             Some(old) if query.rules.is_sticky || self.state.has_data_on_node(old) => Some(self.state.home_after(old)),
+            Some(old) if is_updated(old) && is_all_at_once => Some(old.node_id),
             Some(_) | None => None,
         };
         let sticks = |id: &NodeId| home == Some(*id);

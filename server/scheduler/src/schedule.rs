@@ -1,6 +1,6 @@
 //! Processes an evaluation: reconciles the job, places missing allocations and builds the decision.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use orch_model::allocation::StopReason;
@@ -40,6 +40,20 @@ pub fn schedule(request: Request<'_>) -> Decision {
 /// Like [`schedule`]. Collects in `diagnoses` why groups lack nodes, and what would give them more.
 pub(crate) fn decide(request: Request<'_>, diagnoses: Option<&mut Diagnoses>) -> Decision {
     let Request { state, overlay, eval, now, seed, memo } = request;
+    let wanted = attempt(Request { state, overlay, eval, now, seed, memo }, &BTreeSet::new(), diagnoses);
+    let without_room: BTreeSet<_> =
+        wanted.eval.outcome.iter().flat_map(|outcome| outcome.failed.keys()).cloned().collect();
+    if without_room.is_empty() || state.active_deployment(&eval.job_key()).is_none() {
+        return wanted;
+    }
+    // An instance that is down must not wait for room for the new version, if its old one fits.
+    let fallback = attempt(Request { state, overlay, eval, now, seed, memo }, &without_room, None);
+    let progress = |decision: &Decision| (decision.plan.placements.len(), decision.follow_ups.len());
+    if progress(&fallback) > progress(&wanted) { fallback } else { wanted }
+}
+
+fn attempt(request: Request<'_>, without_room: &BTreeSet<String>, diagnoses: Option<&mut Diagnoses>) -> Decision {
+    let Request { state, overlay, eval, now, seed, memo } = request;
     // A template has no allocations: only the jobs that are dispatched or launched from it run.
     let job = state.job(&eval.job_key()).map(|job| &**job).filter(|job| !job.is_template());
     let mut builder = DecisionBuilder::new(state, eval, seed, diagnoses);
@@ -78,6 +92,7 @@ pub(crate) fn decide(request: Request<'_>, diagnoses: Option<&mut Diagnoses>) ->
         progress: state.job_row(&key).map_or(&no_progress, |row| &row.progress),
         serving: state.job_row(&key).map_or(&none_serving, |row| &row.serving),
         is_restored: state.job_row(&key).is_some_and(|row| row.is_restored),
+        without_room,
         earlier_version: &|version| state.earlier_version(job?, version).map(Arc::as_ref),
         has_stand_in: &|ended| state.stand_in_for(ended).is_some(),
         is_latest: &|alloc| state.is_latest(alloc),

@@ -304,12 +304,17 @@ impl<'a> Placer<'a> {
     /// The node to which the new allocation goes whenever it fits.
     fn home_of(&self, rules: &GroupRules, request: &PlacementRequest<'a>) -> Option<NodeId> {
         let previous = request.previous?;
+        let is_update = request.stop_previous == Some(StopReason::Updated);
         // Only on its own node can the old version run during the downloads, or again after a failure.
-        if request.stop_previous == Some(StopReason::Updated) && previous.keeps_node() {
+        if is_update && previous.keeps_node() {
             return Some(previous.node_id);
         }
         if rules.is_sticky || self.state.has_data_on_node(previous) {
             return Some(self.state.home_after(previous));
+        }
+        // On another node it could take the only room of a later placement, without which none is made.
+        if is_update && self.job.all_at_once {
+            return Some(previous.node_id);
         }
         None
     }

@@ -30,6 +30,8 @@ pub(super) struct GroupReconciler<'s, 'a> {
     pub(super) is_batch: bool,
     /// Whether its instances stay on nodes that are away. A rollout then continues without them.
     pub(super) keeps_nodes: bool,
+    /// Whether an earlier version has worked: the serving one, or one in which the group had another name.
+    pub(super) has_served: bool,
     /// Set while the current version waits for its promotion, or for its dependencies.
     pub(super) canaries: Option<CanaryPhase<'a>>,
     /// An ended allocation of the version that the group runs behind its gate, if no live one is left to copy.
@@ -94,6 +96,7 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
             pace: RolloutPace::of(group, takes_steps, rollout, input.serving),
             is_batch: job.is_batch(),
             keeps_nodes: job.keeps_nodes(group),
+            has_served: input.serving.of_group(&group.name).is_some(),
             canaries: None,
             last_served: None,
         }
@@ -113,6 +116,10 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
             return self.leave_complete(&members, stops);
         }
         self.last_served = self.find_last_served(&members);
+        if !self.has_served && self.pace.deployment().is_some() {
+            let is_renamed = |alloc: &Allocation| alloc.group_name() != self.group.name;
+            self.has_served = members.iter().any(|member| is_renamed(member.alloc) && member.alloc.is_healthy());
+        }
         // A proven version that returns from a count of 0 is not deployed again. With several groups, another group may
         // have made it stable.
         let is_proven = self.job.stable && self.group.is_autoscaled() && self.job.task_groups.len() == 1;
@@ -366,7 +373,7 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
                 if (is_old_attempt && !self.gate().is_open())
                     || ((is_old_attempt || member.update == RequiredUpdate::Destructive) && !is_frozen)
                 {
-                    counts.outdated.push(alloc);
+                    self.settle_outdated_failure(alloc, counts, decisions);
                     return;
                 }
                 counts.down += 1;
@@ -381,6 +388,24 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
                     usize::from(!is_current && !is_replaced && member.update != RequiredUpdate::Destructive);
             }
         }
+    }
+
+    /// Leaves a failed allocation of an older version to the rollout. While that may never reach it, its policy holds too.
+    fn settle_outdated_failure(
+        &self,
+        failed: &'a Arc<Allocation>,
+        counts: &mut RolloutCounts<'a>,
+        decisions: &mut GroupDecisions<'a>,
+    ) {
+        if self.waits_for_proof() {
+            if self.reschedule(failed, decisions) {
+                counts.down += 1;
+                return;
+            }
+            // The step counts it.
+            decisions.updates.ignore -= 1;
+        }
+        counts.outdated.push(failed);
     }
 
     /// Decides when a failed allocation is replaced, if ever. Returns whether that is now.
@@ -467,6 +492,7 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
         let due = outdated.partition_point(|alloc| self.stage_of(&alloc.node_id) <= stage);
         let now = due.min(budget.saturating_sub(silent));
         decisions.budget = budget - now;
+        self.pace_new_checks(decisions.budget.saturating_sub(silent), decisions);
         let (counter, version) = match canaries {
             Some(_) => (&mut decisions.updates.canary, PlacedVersion::Canary),
             None => (&mut decisions.updates.destructive, PlacedVersion::Current),
@@ -478,5 +504,23 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
             .map(|alloc| PlacementRequest { version, ..self.strategy.replacement(alloc, StopReason::Updated) });
         decisions.placements.extend(replaced);
         paced.is_empty()
+    }
+
+    /// Gives new checks to at most `budget` serving allocations. No task restarts for them, but a wrong one ends the service.
+    fn pace_new_checks(&self, mut budget: usize, decisions: &mut GroupDecisions<'a>) {
+        let checks: Vec<_> = self.group.all_services().flat_map(|(_, service)| &service.checks).collect();
+        decisions.in_place.retain(|alloc| {
+            let Some(old) = alloc.task_group() else { return true };
+            let is_known = |check| old.all_services().any(|(_, service)| service.checks.contains(check));
+            if checks.iter().all(|check| is_known(check)) || !alloc.is_serving() {
+                return true;
+            }
+            if budget == 0 {
+                decisions.updates.ignore += 1;
+                return false;
+            }
+            budget -= 1;
+            true
+        });
     }
 }

@@ -60,6 +60,8 @@ pub struct ReconcileInput<'s, 'a> {
     pub serving: &'s ServingVersions,
     /// Whether a restore has written the current version, which then needs no canaries.
     pub is_restored: bool,
+    /// The groups in which the current version has found no room, so that old instances return in their serving version.
+    pub without_room: &'s BTreeSet<String>,
     /// A version in the history of the job, by its number.
     pub earlier_version: &'s dyn Fn(u64) -> Option<&'a Job>,
     /// All allocations of the job's key, those of earlier incarnations included, sorted by id.

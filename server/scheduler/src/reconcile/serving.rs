@@ -15,7 +15,7 @@ pub enum PlacedVersion<'a> {
     Current,
     /// The current one, before its promotion.
     Canary,
-    /// The current one is not promoted yet, or its deployment is paused or has failed.
+    /// The current one is not proven or promoted yet, or its deployment is paused or has failed.
     Older(OlderVersion<'a>),
 }
 
@@ -65,7 +65,7 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
         if self.canaries.is_some() && self.pace.is_member(previous) && previous.canary && !self.pace.has_failed() {
             return PlacedVersion::Canary;
         }
-        let is_in_progress = self.canaries.is_none() && !self.pace.is_held();
+        let is_in_progress = self.canaries.is_none() && !self.pace.is_held() && !self.waits_for_proof();
         // An instance keeps the new version until that has failed.
         if is_in_progress || (is_current && !self.pace.has_failed()) {
             return PlacedVersion::Current;
@@ -79,6 +79,20 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
             return own;
         }
         serving
+    }
+
+    /// Whether old instances keep their version while a deployment runs, because the new one has not worked anywhere yet, has
+    /// failed somewhere, or has no room. Only the steps of the deployment spread that.
+    pub(super) fn waits_for_proof(&self) -> bool {
+        // A rollout over a fleet counts its failures by itself.
+        if self.keeps_nodes || self.strategy.count().is_none() || !self.has_served {
+            return false;
+        }
+        let Some(rollout) = self.pace.deployment().and_then(|active| active.groups.get(&self.group.name)) else {
+            return false;
+        };
+        let is_unproven = rollout.placed > 0 && (rollout.healthy == 0 || rollout.unhealthy > 0);
+        is_unproven || self.input.without_room.contains(&self.group.name)
     }
 
     /// The version for the successor of an allocation with the version `own`, in a group without a serving version.

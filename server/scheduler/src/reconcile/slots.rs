@@ -286,7 +286,8 @@ impl<'a> SlotCandidates<'a> {
     ) {
         let alloc = member.alloc;
         match group.condition(alloc) {
-            AllocCondition::Ended if !(group.input.is_latest)(alloc) => {}
+            // The successor of an allocation is in another instance if the group was renamed.
+            AllocCondition::Ended if alloc.next.is_some() || !(group.input.is_latest)(alloc) => {}
             AllocCondition::Ended if group.allows_successor(alloc) => self.ended = Some(alloc),
             AllocCondition::Ended if !group.is_batch && alloc.leaves_data() => self.left_data = Some(alloc),
             AllocCondition::Ended => {}

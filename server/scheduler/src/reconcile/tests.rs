@@ -42,6 +42,7 @@ fn reconcile_with<'a>(
         progress: &orch_model::progress::JobProgress::default(),
         serving: &orch_model::serving::ServingVersions::default(),
         is_restored: false,
+        without_room: &std::collections::BTreeSet::new(),
         earlier_version: &|_| None,
         has_stand_in: &|_| false,
         is_latest: &|alloc| alloc.next.is_none(),

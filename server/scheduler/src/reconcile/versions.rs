@@ -7,6 +7,8 @@ use orch_model::allocation::ClientStatus;
 use orch_model::diff::{UpdateKind, update_kind};
 use orch_model::{Allocation, Job};
 
+use crate::renaming::group_after;
+
 /// An allocation of a group, with the update that the job's current version requires.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct GroupAlloc<'a> {
@@ -69,8 +71,7 @@ impl VersionMap {
 }
 
 fn map_group(job: &Job, alloc: &Allocation) -> Option<MappedGroup> {
-    let name = &alloc.task_group()?.name;
-    let at = job.task_groups.iter().position(|group| group.name == *name)?;
+    let (at, _) = group_after(job, &alloc.job, alloc.group_name())?;
     Some(MappedGroup { index: u16::try_from(at).ok()?, update: None })
 }
 

@@ -238,6 +238,9 @@ fn set(mut job: Job, setting: &str) -> Job {
         "migrate_after" => group.migrate.get_or_insert_default().min_healthy_time = Some(value.parse().unwrap()),
         "migrate_deadline" => group.migrate.get_or_insert_default().healthy_deadline = Some(value.parse().unwrap()),
         "service" => group.services = vec![orch_model::job::Service { name: value.into(), ..Default::default() }],
+        "check" => {
+            group.services[0].checks = vec![orch_model::job::ServiceCheck { path: value.into(), ..Default::default() }]
+        }
         "count" => group.count = value.parse().unwrap(),
         "image" => drop(task.config.insert("image".into(), value.into())),
         "driver" => task.driver = value.into(),

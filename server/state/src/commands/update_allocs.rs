@@ -84,7 +84,8 @@ fn apply_update(tx: &mut Tx<'_>, node: &NodeId, update: &AllocUpdate) -> Option<
     let trigger = eval_trigger(&old, &alloc).or_else(|| was_awaited().then_some(Trigger::AllocStop));
     let trigger = trigger.or_else(|| started_before_update(tx, &old, &alloc).then_some(Trigger::NodeUpdate));
     let trigger = trigger.or_else(|| failed_again(tx, &old, &alloc).then_some(Trigger::AllocFailure));
-    let trigger = trigger.or_else(|| frees_step(tx, &old, &alloc).then_some(Trigger::DeploymentWatcher));
+    let moves_rollout = || frees_step(tx, &old, &alloc) || started_beside_rollout(tx, &old, &alloc);
+    let trigger = trigger.or_else(|| moves_rollout().then_some(Trigger::DeploymentWatcher));
     let key = alloc.job_key();
     // The rollout can take its next step, so the job's blocked evaluation may need other room than before.
     if begins_to_serve(&old, &alloc) && tx.state.job_row(&key).is_some_and(|row| row.active_deployment.is_some()) {
@@ -175,6 +176,17 @@ fn frees_step(tx: &Tx<'_>, old: &Allocation, new: &Allocation) -> bool {
     let Some(job) = tx.state.job(&key) else { return false };
     let is_waiting = |other: &Arc<Allocation>| other.job.version != job.version && !other.desired.is_stop();
     tx.state.failed_deployment(job).is_none() && tx.state.allocs_of_job(&key).any(is_waiting)
+}
+
+/// Whether an allocation has started in an older version while a deployment runs. It may never become ready, and the
+/// evaluation that has placed it has left none that waits for room for the new version.
+fn started_beside_rollout(tx: &Tx<'_>, old: &Allocation, new: &Allocation) -> bool {
+    let has_started = (old.client_status, new.client_status) == (ClientStatus::Pending, ClientStatus::Running);
+    if tx.rules < RULES_WITH_SERVING_VERSIONS || !has_started || new.deployment_id.is_some() || new.is_serving() {
+        return false;
+    }
+    let Some(deployment) = tx.state.active_deployment(&new.job_key()) else { return false };
+    deployment.status == DeploymentStatus::Running && deployment.job.version != new.job.version
 }
 
 /// Whether an allocation has ended that ran in place of a failed version. The serving version replaces that now.
