@@ -25,6 +25,10 @@ impl Forecast {
                 forecast.ended_jobs.push(key.clone());
             }
             let running = state.allocs_of_job(&key).filter(|alloc| !alloc.is_terminal());
+            // An update that waits for room may get it from the restore.
+            if effect.now == effect.restored && state.active_deployment(&key).is_some() {
+                continue;
+            }
             // An update may fail, or find no room, and then leaves some of its allocations.
             if effect.stop == 0 || effect.start + effect.keep == 0 {
                 forecast.allocs.extend(running.map(|alloc| (alloc.id, effect.stop == 0)));
@@ -46,6 +50,8 @@ impl Forecast {
         }
         // Controllers and more important jobs have their own reasons to stop a task.
         let is_excused = |alloc: &Allocation| match alloc.stop_reason {
+            // A pool that shrinks has removed its node.
+            _ if self.drained != Some(alloc.node_id) && state.node(&alloc.node_id).is_none() => true,
             Some(StopReason::Preempted) => true,
             Some(StopReason::Migrating) => self.drained != Some(alloc.node_id),
             Some(StopReason::NotNeeded) => alloc.task_group().is_some_and(|group| group.is_autoscaled()),

@@ -10,7 +10,8 @@ use super::Change;
 
 #[derive(Debug, Default)]
 pub(super) struct Launches {
-    launched: BTreeSet<JobKey>,
+    /// Children with the times of their launches.
+    launched: BTreeMap<JobKey, Timestamp>,
     /// The time of the latest launch of each periodic job, by its key and the index of its creation.
     latest: BTreeMap<(JobKey, StateIndex), Timestamp>,
     /// Children with the indexes of their instances.
@@ -24,7 +25,8 @@ impl Launches {
             Command::LaunchJob(launch) => {
                 let children = after.children_of(&launch.job).map(|child| child.job.key());
                 for key in children.filter(|key| before.job(key).is_none()) {
-                    assert!(self.launched.insert(key.clone()), "{key} is launched a second time");
+                    assert!(self.launched.insert(key.clone(), launch.at).is_none(), "{key} is launched a second time");
+                    self.succeeded.retain(|(job, _)| *job != key);
                     // A launch that makes up for an outage has a name of its own.
                     let parent = before.job(&launch.job).unwrap();
                     if let Some(last) = self.latest.insert((launch.job.clone(), parent.create_index), launch.at) {
@@ -33,7 +35,11 @@ impl Launches {
                     }
                 }
             }
-            Command::StepClock(step) => self.latest.values_mut().for_each(|last| *last = step.to.min(*last)),
+            // A clock that is set back repeats its times, and users expect the launches of the true ones.
+            Command::StepClock(step) => {
+                self.latest.values_mut().for_each(|last| *last = step.to.min(*last));
+                self.launched.retain(|_, at| *at <= step.to);
+            }
             Command::UpdateAllocs(command) => {
                 let was_open = |id| before.alloc(&id).is_some_and(|alloc| !alloc.is_terminal());
                 let reported = command.updates.iter().filter(|(_, update)| was_open(update.id));

@@ -41,7 +41,8 @@ impl MeshAddresses {
         for (ip, former) in &self.holders {
             let may_lose_it = match former {
                 Holder::Service(_) => !is_same_range,
-                Holder::Alloc(id) => state.alloc(id).is_none() && !holders.contains_key(ip),
+                // In a full range, a service that has waited gets it at once.
+                Holder::Alloc(id) => state.alloc(id).is_none(),
             };
             assert!(may_lose_it || holders.get(ip) == Some(former), "{former:?} lost {ip} to {:?}", holders.get(ip));
         }
