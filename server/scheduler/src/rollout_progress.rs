@@ -1,7 +1,7 @@
 //! How far the current version of a job has come on its nodes. Unlike the counts of a deployment, this keeps changing
 //! after the deployment has ended, as nodes return.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use orch_model::allocation::{ClientStatus, StopReason};
 use orch_model::evaluation::Trigger;
@@ -61,15 +61,35 @@ pub fn rollout_progress<'a>(state: &'a State, job: &'a Job) -> Vec<(&'a TaskGrou
                 *known = Some(alloc);
             }
         }
-        let instance = |((node, _), alloc): ((NodeId, u32), Option<&Allocation>)| {
-            let node = state.node(&node)?;
-            let progress = progress(node, alloc.filter(|alloc| alloc.job.version == job.version));
+        let failed = failed_instances(state, job, group);
+        let instance = |(key, alloc): ((NodeId, u32), Option<&Allocation>)| {
+            let node = state.node(&key.0)?;
+            let current = alloc.filter(|alloc| alloc.job.version == job.version);
+            // The serving version has replaced the allocation that failed.
+            let has_gone_back = current.is_none() && failed.contains(&key);
+            let progress = if has_gone_back { InstanceProgress::Failed } else { progress(node, current) };
             let running = alloc.map(|alloc| state.stand_in_for(alloc).map_or(alloc, |old| old.as_ref()));
             Some(RolloutInstance { node, version: running.map(|alloc| alloc.job.version), progress })
         };
         (group, newest.into_iter().filter_map(instance).collect())
     };
     groups().map(instances).collect()
+}
+
+/// The nodes and indexes on which an allocation of the current version has failed.
+fn failed_instances(state: &State, job: &Job, group: &TaskGroup) -> BTreeSet<(NodeId, u32)> {
+    let mut failed = BTreeSet::new();
+    for alloc in state.allocs_of_job(&job.key()) {
+        let is_current = alloc.job.create_index == job.create_index && alloc.job.version == job.version;
+        if is_current && alloc.group_name() == group.name && has_failed(alloc) {
+            failed.insert((alloc.node_id, alloc.index));
+        }
+    }
+    failed
+}
+
+fn has_failed(alloc: &Allocation) -> bool {
+    alloc.is_unhealthy() || alloc.client_status == ClientStatus::Failed
 }
 
 fn is_away(node: &Node) -> bool {
@@ -91,7 +111,7 @@ fn progress(node: &Node, current: Option<&Allocation>) -> InstanceProgress {
         alloc.is_healthy() || alloc.deployment_id.is_none() && has_started
     };
     match current {
-        Some(alloc) if alloc.is_unhealthy() || alloc.client_status == ClientStatus::Failed => InstanceProgress::Failed,
+        Some(alloc) if has_failed(alloc) => InstanceProgress::Failed,
         Some(alloc) if is_done(alloc) => InstanceProgress::Done,
         _ if is_away(node) => InstanceProgress::Away,
         Some(_) => InstanceProgress::Updating,
