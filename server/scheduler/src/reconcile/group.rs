@@ -30,8 +30,8 @@ pub(super) struct GroupReconciler<'s, 'a> {
     pub(super) is_batch: bool,
     /// Whether its instances stay on nodes that are away. A rollout then continues without them.
     pub(super) keeps_nodes: bool,
-    /// Whether an earlier version has worked: the serving one, or one in which the group had another name.
-    pub(super) has_served: bool,
+    /// An allocation that has served while the group had another name. It stands in for the serving version.
+    pub(super) before_renaming: Option<&'a Arc<Allocation>>,
     /// Set while the current version waits for its promotion, or for its dependencies.
     pub(super) canaries: Option<CanaryPhase<'a>>,
     /// An ended allocation of the version that the group runs behind its gate, if no live one is left to copy.
@@ -96,7 +96,7 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
             pace: RolloutPace::of(group, takes_steps, rollout, input.serving),
             is_batch: job.is_batch(),
             keeps_nodes: job.keeps_nodes(group),
-            has_served: input.serving.of_group(&group.name).is_some(),
+            before_renaming: None,
             canaries: None,
             last_served: None,
         }
@@ -116,10 +116,7 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
             return self.leave_complete(&members, stops);
         }
         self.last_served = self.find_last_served(&members);
-        if !self.has_served && self.pace.deployment().is_some() {
-            let is_renamed = |alloc: &Allocation| alloc.group_name() != self.group.name;
-            self.has_served = members.iter().any(|member| is_renamed(member.alloc) && member.alloc.is_healthy());
-        }
+        self.before_renaming = self.find_before_renaming(&members);
         // A proven version that returns from a count of 0 is not deployed again. With several groups, another group may
         // have made it stable.
         let is_proven = self.job.stable && self.group.is_autoscaled() && self.job.task_groups.len() == 1;

@@ -7,6 +7,7 @@ use orch_model::{AllocId, Allocation, Job};
 
 use super::group::GroupReconciler;
 use super::slots::Slot;
+use super::versions::GroupAlloc;
 
 /// The version of the job that a new allocation runs.
 #[derive(Debug, Clone, Copy)]
@@ -48,9 +49,29 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
         self.input.serving.of_group(&self.group.name)
     }
 
+    /// The newest allocation that was healthy under the group's former name, while the renaming is not complete.
+    pub(super) fn find_before_renaming(&self, members: &[GroupAlloc<'a>]) -> Option<&'a Arc<Allocation>> {
+        if self.serving().is_some() || self.pace.deployment().is_none() {
+            return None;
+        }
+        let allocs = members.iter().map(|member| member.alloc);
+        let proven = allocs.filter(|alloc| alloc.group_name() != self.group.name && alloc.is_healthy());
+        proven.max_by_key(|alloc| alloc.job.version)
+    }
+
+    /// The version to which the instances of a renamed group return.
+    fn version_before_renaming(&self) -> Option<PlacedVersion<'a>> {
+        // No record says which instances have mounted their data under the new name, and may have migrated it.
+        if self.group.writes_data() {
+            return None;
+        }
+        self.before_renaming.map(|alloc| PlacedVersion::like(alloc))
+    }
+
     /// The serving version of an instance; `None` if the group has none.
     pub(super) fn serving_version(&self, instance: u32) -> Option<PlacedVersion<'a>> {
-        let version = self.serving()?.of_instance(self.strategy.id_of(instance)?);
+        let Some(serving) = self.serving() else { return self.version_before_renaming() };
+        let version = serving.of_instance(self.strategy.id_of(instance)?);
         if version == self.job.version {
             return Some(PlacedVersion::Current);
         }
@@ -85,7 +106,10 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
     /// failed somewhere, or has no room. Only the steps of the deployment spread that.
     pub(super) fn waits_for_proof(&self) -> bool {
         // A rollout over a fleet counts its failures by itself.
-        if self.keeps_nodes || self.strategy.count().is_none() || !self.has_served {
+        if self.keeps_nodes || self.strategy.count().is_none() {
+            return false;
+        }
+        if self.serving().is_none() && self.before_renaming.is_none() {
             return false;
         }
         let Some(rollout) = self.pace.deployment().and_then(|active| active.groups.get(&self.group.name)) else {
@@ -126,7 +150,7 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
         if !self.pace.is_held() || self.canaries.is_some() || slot.is_some_and(Slot::was_displaced) {
             return false;
         }
-        !self.pace.has_failed() || self.serving().is_none()
+        !self.pace.has_failed() || (self.serving().is_none() && self.version_before_renaming().is_none())
     }
 
     /// Whether a failed allocation is replaced at once, because its version was given up and the serving one is not it.
