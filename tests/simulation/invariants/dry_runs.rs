@@ -50,10 +50,9 @@ impl Forecast {
         }
         // Controllers and more important jobs have their own reasons to stop a task.
         let is_excused = |alloc: &Allocation| match alloc.stop_reason {
-            // A pool that shrinks has removed its node.
-            _ if self.drained != Some(alloc.node_id) && state.node(&alloc.node_id).is_none() => true,
             Some(StopReason::Preempted) => true,
-            Some(StopReason::Migrating) => self.drained != Some(alloc.node_id),
+            // A pool that shrinks drains other nodes.
+            Some(StopReason::Migrating | StopReason::NodeTainted) => self.drained != Some(alloc.node_id),
             Some(StopReason::NotNeeded) => alloc.task_group().is_some_and(|group| group.is_autoscaled()),
             _ => false,
         };

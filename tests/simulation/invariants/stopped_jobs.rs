@@ -51,6 +51,8 @@ impl Stops {
                     let is_due = managed.current().is_none() || managed.obstacle.is_some();
                     is_due || source.sync.is_some() || source.settings.heal
                 }
+                // A clock that is set back repeats a time, and with it a name. `launches_once` allows no other repeat.
+                Command::LaunchJob(_) => was_forgotten,
                 // Nothing is left of a purged or collected job that has never been part of a rollout.
                 Command::ChangeRollout(_) if was_forgotten => true,
                 Command::ChangeRollout(_) => after.region_rollout(&key).unwrap().order.id.stamp >= stopped_at,
