@@ -126,6 +126,8 @@ fn commit_fitting(tx: &mut Tx<'_>, plan: &Plan, job: &Arc<Job>) -> Vec<Refusal> 
     update_deployments(tx, plan);
     if let Some(deployment) = plan.deployment.as_ref().filter(|deployment| deployment.job == plan.job) {
         tx.create_deployment(deployment.clone());
+        // From now on, an instance without room for the new version may return in its serving version.
+        tx.changes.changed_needs.insert(plan.job.job.clone());
     }
     let conditional = conditional_stops(tx, plan);
     // The other stops come first, because they free quota and volumes.
