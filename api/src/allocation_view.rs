@@ -506,7 +506,13 @@ mod tests {
 
     #[test]
     fn a_task_event_has_a_message_and_details() {
-        let end = Termination { exit_code: Some(137), signal: Some(9), oom_killed: true, message: "OOM Killed".into() };
+        let end = Termination {
+            exit_code: Some(137),
+            signal: Some(9),
+            oom_killed: true,
+            is_node_oom: false,
+            message: "OOM Killed".into(),
+        };
         let event = TaskEvent::of(&ModelEvent { time: Timestamp(5), kind: EventKind::Terminated(Box::new(end)) });
         assert_eq!((event.r#type.as_str(), event.time, event.exit_code, event.signal), ("Terminated", 5, 137, 9));
         assert_eq!(event.display_message, "Exit Code: 137, Signal: 9, Exit Message: \"OOM Killed\"");

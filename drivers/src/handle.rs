@@ -26,13 +26,26 @@ pub struct ExitStatus {
     pub code: Option<i32>,
     /// The signal that ended it.
     pub signal: Option<i32>,
-    /// Whether the kernel killed the task for its memory usage.
+    /// Whether the kernel killed the task for lack of memory.
     pub oom_killed: bool,
+    /// Whether it was the node that lacked the memory, while the task was below its own limit.
+    #[serde(default)]
+    pub is_node_oom: bool,
     /// Further details, in a sentence; often empty.
     pub message: String,
 }
 
 impl ExitStatus {
+    /// The message of a task that exceeded its memory limit. Users of Nomad know this text.
+    pub const OOM_KILLED: &str = "OOM Killed";
+
+    /// The same end, caused by a node without free memory.
+    #[must_use]
+    pub fn of_node_oom(self) -> Self {
+        let message = format!("{}: the node ran out of memory; the task was below its own limit", Self::OOM_KILLED);
+        Self { oom_killed: true, is_node_oom: true, message, ..self }
+    }
+
     /// Whether the task exited with code 0.
     pub fn success(&self) -> bool {
         self.code == Some(0) && self.signal.is_none() && !self.oom_killed

@@ -181,6 +181,16 @@ pub struct TaskLimits {
     pub cpuset_cores: Vec<u16>,
 }
 
+impl TaskLimits {
+    /// The default `oom_score_adj`: when the node's memory runs out, tasks above their reservation die first.
+    pub fn oom_score(&self) -> i32 {
+        if self.memory_max.is_none_or(|highest| highest <= self.memory) {
+            return 0;
+        }
+        orch_host::oom::score_above(self.memory.0.saturating_mul(1 << 20), orch_host::oom::machine_memory())
+    }
+}
+
 /// The directories of a task on the host.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct TaskDirs {

@@ -109,7 +109,7 @@ pub(crate) async fn record_end(
 ) {
     let Some(task) = alloc.task_group().and_then(|group| group.task(&id.task)) else { return };
     let history = &context.measurements.usage_history;
-    if status.oom_killed {
+    if status.oom_killed && !status.is_node_oom {
         history.record_kill(alloc, task, context.clock.now());
     } else if (task.is_sized() || history.has_measured(&alloc.job))
         && let Ok(Ok(stats)) = tokio::time::timeout(END_TIMEOUT, driver.stats(id)).await

@@ -84,8 +84,8 @@ pub struct Config {
     pub container_exists_attempts: u32,
     /// Default `oom_score_adj` of tasks.
     pub oom_score_adj: i64,
-    /// Maximum number of processes per task; 0 for no limit.
-    pub pids_limit: i64,
+    /// Maximum number of processes per task; 0 for no limit. Without it, each task has a default that it may raise.
+    pub pids_limit: Option<i64>,
     /// Whether to leave output in the engine instead of copying it to the task's log files.
     pub disable_log_collection: bool,
     /// Namespace modes that tasks may use without `allow_privileged`; `*` matches any text.
@@ -194,7 +194,7 @@ impl Default for Config {
             pull_activity_timeout: Duration::from_secs(120),
             container_exists_attempts: 5,
             oom_score_adj: 0,
-            pids_limit: 0,
+            pids_limit: None,
             disable_log_collection: false,
             allowed_modes: AllowedModes::default(),
             engine_timeout: Duration::from_secs(120),
@@ -279,7 +279,7 @@ fn read(reader: &mut ConfigReader<'_>, default: Config) -> Config {
         container_exists_attempts: count(reader, "container_exists_attempts")
             .unwrap_or(default.container_exists_attempts),
         oom_score_adj: oom_score(reader).unwrap_or(default.oom_score_adj),
-        pids_limit: reader.integer("pids_limit").unwrap_or(default.pids_limit).max(0),
+        pids_limit: reader.integer("pids_limit").map(|limit| limit.max(0)),
         disable_log_collection: reader.boolean("disable_log_collection"),
         allowed_modes: reader
             .block("allowed_modes", &["pid", "ipc", "userns", "uts"], |modes| AllowedModes {
@@ -468,7 +468,7 @@ mod tests {
         assert!(!config.gc.image && !config.gc.container && config.gc.dangling && config.gc.dangling_dry_run);
         assert_eq!(config.gc.dangling_grace, Duration::from_secs(120));
         assert_eq!(config.allowed_modes.pid, ["host"]);
-        assert_eq!((config.pids_limit, config.oom_score_adj, config.container_exists_attempts), (100, 10, 3));
+        assert_eq!((config.pids_limit, config.oom_score_adj, config.container_exists_attempts), (Some(100), 10, 3));
     }
 
     #[test]

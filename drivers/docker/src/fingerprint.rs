@@ -106,7 +106,10 @@ fn attributes(info: &SystemInfo, bridge: Option<&NetworkInspect>, config: &Confi
         (".bridge_ip", bridge.and_then(bridge_ip).unwrap_or_default()),
         (".volumes.enabled", flag(config.volumes_enabled)),
         (".privileged.enabled", flag(config.allow_privileged)),
-        (".pids.limit", if config.pids_limit > 0 { config.pids_limit.to_string() } else { String::new() }),
+        (
+            ".pids.limit",
+            config.pids_limit.filter(|limit| *limit > 0).map(|limit| limit.to_string()).unwrap_or_default(),
+        ),
     ];
     let present = attributes.into_iter().filter(|(_, value)| !value.is_empty());
     present.map(|(name, value)| (format!("driver.docker{name}"), value)).collect()
@@ -164,7 +167,7 @@ mod tests {
         let bridge: NetworkInspect =
             serde_json::from_value(json!({"IPAM": {"Config": [{"Subnet": "172.17.0.0/16", "Gateway": "172.17.0.1"}]}}))
                 .unwrap();
-        let config = Config { volumes_enabled: true, pids_limit: 100, ..Config::default() };
+        let config = Config { volumes_enabled: true, pids_limit: Some(100), ..Config::default() };
         let attributes = attributes(&info, Some(&bridge), &config);
         let expected = [
             ("driver.docker", "1"),

@@ -28,6 +28,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Exit codes above this are the number of a signal, as in a shell.
 const SIGNAL_EXIT_BASE: i64 = 128;
+const SIGKILL: i32 = 9;
 
 /// The container of one run of a task.
 ///
@@ -174,12 +175,23 @@ async fn try_wait_for_exit(engine: &Engine, container: &str) -> Result<Option<Ex
         Ok(found) if found.state.as_ref().and_then(|state| state.status) == Some(ContainerStateStatusEnum::CREATED) => {
             Ok(Some(unknown_exit("the engine has reset its container")))
         }
-        Ok(found) => Ok(exit_status(&found, engine.dialect)),
+        Ok(found) => match (exit_status(&found, engine.dialect), found.id) {
+            (Some(status), Some(id)) if status.signal == Some(SIGKILL) => {
+                Ok(Some(with_cause_of_kill(status, id).await))
+            }
+            (status, _) => Ok(status),
+        },
         Err(error) if engine::is_missing(&error) => {
             Ok(Some(unknown_exit("its container was removed by another program")))
         }
         Err(error) => Err(error),
     }
+}
+
+/// The engine does not say whose memory has run out, and has removed the container's control group.
+async fn with_cause_of_kill(status: ExitStatus, id: String) -> ExitStatus {
+    let is_node_oom = tokio::task::spawn_blocking(move || orch_host::oom::was_killed_for_others(&id)).await;
+    if is_node_oom.unwrap_or(false) { status.of_node_oom() } else { status }
 }
 
 fn unknown_exit(reason: &str) -> ExitStatus {
@@ -197,7 +209,7 @@ pub(crate) fn exit_status(container: &ContainerInspectResponse, dialect: Dialect
     let error = state.error.as_deref().filter(|error| !error.is_empty());
     let message = match error {
         Some(error) => error.to_owned(),
-        None if oom_killed => "OOM Killed".to_owned(),
+        None if oom_killed => ExitStatus::OOM_KILLED.to_owned(),
         None if code != 0 && dialect == Dialect::Docker => {
             format!("Docker container exited with non-zero exit code: {code}")
         }
@@ -206,7 +218,7 @@ pub(crate) fn exit_status(container: &ContainerInspectResponse, dialect: Dialect
     // The engine reports signals only as part of the exit code.
     let signal = i32::try_from(code - SIGNAL_EXIT_BASE).ok();
     let signal = signal.filter(|signal| orch_host::signals::name(*signal).is_some());
-    Some(ExitStatus { code: i32::try_from(code).ok(), signal, oom_killed, message })
+    Some(ExitStatus { code: i32::try_from(code).ok(), signal, oom_killed, is_node_oom: false, message })
 }
 
 fn has_exited(state: &ContainerState) -> bool {

@@ -96,6 +96,7 @@ pub(crate) fn make(mut spec: TaskSpec, node: &Config) -> Result<PlannedTask, Err
         warnings.push(text.to_owned());
     }
     let cpu_quota = if task.cpu_hard_limit { quota_of(&spec.limits) } else { None };
+    let oom_score = task.oom_score_adj.unwrap_or_else(|| spec.limits.oom_score());
     let limits = Limits { pids_max: task.pids_limit, cpu_quota, ..limits_of(spec.limits) };
     let spawn = SpawnSpec {
         key: DriverTasks::key(Config::NAME, &spec.id),
@@ -107,7 +108,7 @@ pub(crate) fn make(mut spec: TaskSpec, node: &Config) -> Result<PlannedTask, Err
         cgroup: Some(CgroupSpec::Own(limits)),
         logs: LogSpec::of_task(spec.id.task, spec.logs),
         // With `None`, the task would inherit the supervisor's score.
-        oom_score_adj: Some(task.oom_score_adj.unwrap_or(0)),
+        oom_score_adj: Some(oom_score),
         network: spec.network.as_ref().map(NetworkSpec::of_sandbox),
         sandbox: Some(Box::new(sandbox)),
     };

@@ -127,7 +127,7 @@ impl Task {
             || (code == 0 && self.is_overdue.load(Ordering::Relaxed));
         let signal = (signal > 0).then_some(signal).or(is_killed.then_some(SIGKILL));
         let code = signal.map(|signal| 128 + signal).or((code != 0 || error.is_empty()).then_some(code));
-        Ok(Phase::Ended(ExitStatus { code, signal, oom_killed, message: excerpt(&error) }))
+        Ok(Phase::Ended(ExitStatus { code, signal, oom_killed, is_node_oom: false, message: excerpt(&error) }))
     }
 
     /// Plugins report the current CPU usage, which this sums up to CPU time. Never returns.

@@ -112,8 +112,8 @@ impl Task {
             EndCause::Itself => ExitStatus {
                 code: Some(exit.code),
                 signal: exit.signal,
-                oom_killed: false,
                 message: exit.message.clone(),
+                ..ExitStatus::default()
             },
             EndCause::Signal(signal) => {
                 ExitStatus { code: Some(128 + signal), signal: Some(signal), ..ExitStatus::default() }

@@ -75,6 +75,7 @@ impl TaskPlanner for Config {
         let is_map_unused = !task.port_map.is_empty() && command_line::forwards_itself(&task);
         let warning = is_map_unused.then(|| "port_map forwards no port, because args have a hostfwd".to_owned());
         let network = NetworkSpec::of_task(&spec)?;
+        let oom_score = spec.limits.oom_score();
         let limits = limits_of(spec.limits);
         // The guest has all of the reserved memory, and the emulator needs more: a limit would kill a busy guest.
         let limits = Limits { memory_soft: limits.memory_soft.or(limits.memory_hard), memory_hard: None, ..limits };
@@ -87,7 +88,7 @@ impl TaskPlanner for Config {
             user,
             cgroup: Some(CgroupSpec::Own(limits)),
             logs: LogSpec::of_task(spec.id.task, spec.logs),
-            oom_score_adj: Some(0),
+            oom_score_adj: Some(oom_score),
             network,
             sandbox: None,
         };

@@ -20,6 +20,7 @@ pub(crate) fn make(spec: TaskSpec, node: &Config) -> Result<SpawnSpec, Error> {
     let command =
         command::find(&task.command, &spec.dirs, &spec.env).map_err(|error| Error::permanent(ErrorChain(&error)))?;
     let network = NetworkSpec::of_task(&spec)?;
+    let oom_score = task.oom_score_adj.unwrap_or_else(|| spec.limits.oom_score());
     let mut env = spec.env;
     env.entry("HOME".to_owned()).or_insert_with(|| users::home(user.as_ref()));
     Ok(SpawnSpec {
@@ -29,7 +30,7 @@ pub(crate) fn make(spec: TaskSpec, node: &Config) -> Result<SpawnSpec, Error> {
         user,
         cgroup: Some(cgroup(&task, spec.limits)?),
         logs: LogSpec::of_task(spec.id.task, spec.logs),
-        oom_score_adj: Some(task.oom_score_adj.unwrap_or(0)),
+        oom_score_adj: Some(oom_score),
         network,
         sandbox: None,
         env: environment(env, &node.denied_envvars, &task.denied_envvars),

@@ -197,7 +197,7 @@ fn spawn_spec(driver: &WasmDriver, spec: &TaskSpec, key: &TaskKey, dir: &RunDir,
         user: None,
         cgroup: Some(CgroupSpec::Own(limits.clone())),
         logs: LogSpec { dir: logs, task: spec.id.task.clone(), max_files, max_file_bytes, disabled },
-        oom_score_adj: Some(0),
+        oom_score_adj: Some(spec.limits.oom_score()),
         network: None,
         sandbox: None,
     }

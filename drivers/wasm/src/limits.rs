@@ -46,7 +46,7 @@ mod tests {
         let limits = cgroup(&burst, false);
         assert_eq!((limits.memory_hard, limits.memory_soft), (Some(52 * mib), Some(10 * mib)));
         assert_eq!((limits.cpu_shares, limits.cpuset.as_deref()), (Some(500), Some("1,3")));
-        assert_eq!(cgroup(&TaskLimits::default(), true), Limits { swap: false, ..Limits::default() });
+        assert_eq!(cgroup(&TaskLimits::default(), true), limits_of(TaskLimits::default()));
     }
 
     #[test]

@@ -158,7 +158,7 @@ fn task_failure(alloc: &Allocation) -> Option<String> {
     let tasks = alloc.tasks.iter().filter(|task| task.failed || task.state == TaskRunState::Pending);
     let mut events = tasks.flat_map(|task| task.events.iter().rev());
     let reason = events.find_map(|event| match &event.kind {
-        EventKind::Terminated(end) if end.oom_killed => Some("its task ran out of memory".to_owned()),
+        EventKind::Terminated(end) if end.has_exceeded_memory() => Some("its task ran out of memory".to_owned()),
         EventKind::Terminated(end) => Some(match (end.signal, end.exit_code) {
             (Some(signal), _) => format!("its task was ended by signal {signal}"),
             (None, Some(code)) => format!("its task exited with code {code}"),

@@ -200,6 +200,13 @@ impl TaskCgroup {
         v2.or_else(v1).unwrap_or(0)
     }
 
+    /// Whether the group has never reached its own memory limit, so that its kills were for the memory of the node.
+    pub fn has_stayed_below_memory_limit(&self) -> bool {
+        let v2 = self.directory(Role::Unified).and_then(|path| files::keyed(&path.join("memory.events"), "oom"));
+        let v1 = || self.directory(Role::Memory).and_then(|path| files::number(&path.join("memory.failcnt")));
+        v2.or_else(v1) == Some(0)
+    }
+
     /// Removes the group's directories with all nested groups. May be repeated.
     ///
     /// # Errors

@@ -109,11 +109,19 @@ pub struct Termination {
     pub signal: Option<i32>,
     /// Whether the kernel killed it for lack of memory.
     pub oom_killed: bool,
+    /// Whether it was the node that lacked the memory, while the task was below its own limit.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_node_oom: bool,
     /// Details from the driver.
     pub message: Box<str>,
 }
 
 impl Termination {
+    /// Whether the task was killed at its own memory limit, so that a higher limit would help.
+    pub const fn has_exceeded_memory(&self) -> bool {
+        self.oom_killed && !self.is_node_oom
+    }
+
     /// Whether the task succeeded.
     pub fn success(&self) -> bool {
         self.exit_code == Some(0) && self.signal.is_none() && !self.oom_killed
@@ -220,7 +228,13 @@ mod tests {
 
     #[test]
     fn events_read_as_sentences() {
-        let end = Termination { exit_code: Some(137), signal: Some(9), oom_killed: true, message: "OOM Killed".into() };
+        let end = Termination {
+            exit_code: Some(137),
+            signal: Some(9),
+            oom_killed: true,
+            is_node_oom: false,
+            message: "OOM Killed".into(),
+        };
         let event = EventKind::Terminated(Box::new(end));
         assert_eq!(event.message(), "Exit Code: 137, Signal: 9, Exit Message: \"OOM Killed\"");
         let restart = EventKind::Restarting { reason: "Restart within policy".into(), delay: Nanos::from_secs(15) };

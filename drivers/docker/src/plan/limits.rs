@@ -1,8 +1,8 @@
 use std::time::Duration;
 
 use bollard::models::HostConfig;
-use orch_driver::TaskSpec;
-use orch_host::cgroup::Quota;
+use orch_driver::{TaskLimits, TaskSpec};
+use orch_host::cgroup::{Quota, default_pids_limit};
 use orch_model::MebiBytes;
 
 use super::{NodeContext, some_map, some_of};
@@ -44,7 +44,10 @@ pub(super) fn apply(
         Some(cpuset(&spec.limits.cpuset_cores))
     };
     container.pids_limit = pids(task.pids_limit, node.config.pids_limit)?;
-    let score = task.oom_score_adj.unwrap_or(node.config.oom_score_adj);
+    let score = task.oom_score_adj.unwrap_or(match node.config.oom_score_adj {
+        0 => default_oom_score(spec, task).into(),
+        of_node => of_node,
+    });
     container.oom_score_adj = (score != 0).then_some(score);
     container.shm_size = task.shm_size;
     container.ulimits = some_of(task.ulimits.clone());
@@ -81,6 +84,14 @@ fn memory(container: &mut HostConfig, spec: &TaskSpec, task: &Limits) -> Result<
     Ok(())
 }
 
+fn default_oom_score(spec: &TaskSpec, task: &Limits) -> i32 {
+    let hard_limit = task.memory_hard_limit.map(|limit| match limit {
+        MemoryLimit::Unlimited => MebiBytes(u64::MAX),
+        MemoryLimit::MebiBytes(limit) => MebiBytes(limit),
+    });
+    TaskLimits { memory_max: spec.limits.memory_max.max(hard_limit), ..spec.limits.clone() }.oom_score()
+}
+
 fn bytes(amount: MebiBytes) -> Option<i64> {
     amount.0.checked_mul(1 << 20).and_then(|bytes| i64::try_from(bytes).ok()).filter(|bytes| *bytes > 0)
 }
@@ -91,11 +102,13 @@ fn shares(cpu: u64, node_cpu: u64) -> u64 {
     scaled.clamp(*SHARES.start(), *SHARES.end())
 }
 
-fn pids(task: Option<i64>, node: i64) -> Result<Option<i64>, String> {
+/// A limit of 0 for the node is none. Without one, a task may ask for more than the default.
+fn pids(task: Option<i64>, node: Option<i64>) -> Result<Option<i64>, String> {
     match (task, node) {
-        (None, 0) => Ok(None),
-        (None, node) => Ok(Some(node)),
-        (Some(task), node) if node > 0 && task > node => {
+        (None, None) => Ok(i64::try_from(default_pids_limit()).ok()),
+        (None, Some(0)) => Ok(None),
+        (None, Some(node)) => Ok(Some(node)),
+        (Some(task), Some(node)) if node > 0 && task > node => {
             Err(format!("pids_limit of {task} is higher than that of this node: {node}"))
         }
         (Some(task), _) => Ok(Some(task)),
@@ -117,10 +130,12 @@ mod tests {
 
     #[test]
     fn a_task_can_only_lower_the_nodes_pids_limit() {
-        assert_eq!(pids(None, 0), Ok(None));
-        assert_eq!(pids(None, 50), Ok(Some(50)));
-        assert_eq!(pids(Some(20), 50), Ok(Some(20)));
-        assert_eq!(pids(Some(20), 0), Ok(Some(20)));
-        assert!(pids(Some(60), 50).unwrap_err().contains("60"));
+        assert!(pids(None, None).unwrap().is_some_and(|limit| limit >= 1024));
+        assert_eq!(pids(Some(1 << 22), None), Ok(Some(1 << 22)));
+        assert_eq!(pids(None, Some(0)), Ok(None));
+        assert_eq!(pids(None, Some(50)), Ok(Some(50)));
+        assert_eq!(pids(Some(20), Some(50)), Ok(Some(20)));
+        assert_eq!(pids(Some(20), Some(0)), Ok(Some(20)));
+        assert!(pids(Some(60), Some(50)).unwrap_err().contains("60"));
     }
 }

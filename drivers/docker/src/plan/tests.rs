@@ -139,7 +139,7 @@ fn other_limits_come_from_the_task_or_the_node() {
     assert_eq!(ulimits, [("core".to_owned(), Some(0)), ("nofile".to_owned(), Some(10))]);
     assert_eq!(host.sysctls.unwrap()["net.core.somaxconn"], "16");
     assert_eq!(plan(&spec(), config).host_config.unwrap().cpuset_cpus.as_deref(), Some("0"));
-    let node = Config { pids_limit: 5, oom_score_adj: 7, ..Config::default() };
+    let node = Config { pids_limit: Some(5), oom_score_adj: 7, ..Config::default() };
     let host = plan_on(&node, &spec(), json!({"image": "i"})).unwrap().body.host_config.unwrap();
     assert_eq!((host.pids_limit, host.oom_score_adj), (Some(5), Some(7)));
     assert!(refusal(&node, json!({"image": "i", "pids_limit": 6})).contains("pids_limit"));

@@ -33,7 +33,7 @@ async fn a_task_ends_with_the_configured_time_and_status() {
     let status = driver.wait(&task).await.unwrap();
     assert_eq!(began.elapsed().as_secs(), 90);
     let message = "a crash".to_owned();
-    assert_eq!(status, ExitStatus { code: Some(3), signal: Some(11), oom_killed: false, message });
+    assert_eq!(status, ExitStatus { code: Some(3), signal: Some(11), message, ..ExitStatus::default() });
 }
 
 #[tokio::test(start_paused = true)]

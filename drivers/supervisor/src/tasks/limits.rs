@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 
 use orch_driver::TaskLimits;
-use orch_host::cgroup::{Limits, Quota};
+use orch_host::cgroup::{Limits, Quota, default_pids_limit};
 use orch_model::MebiBytes;
 
 /// The control group limits for a task's resources. A resource of 0 is not limited.
@@ -14,6 +14,7 @@ pub fn limits_of(limits: TaskLimits) -> Limits {
         memory_hard: bytes(highest.unwrap_or(memory)),
         memory_soft: highest.and(bytes(memory)),
         cpuset: cpuset(&cpuset_cores),
+        pids_max: Some(default_pids_limit()),
         swap: false,
         ..Limits::default()
     }
@@ -63,7 +64,8 @@ mod tests {
         assert_eq!((plain.cpu_shares, plain.memory_hard, plain.memory_soft), (Some(500), Some(300 * mib), None));
         let burst = limits(500, 300, Some(600));
         assert_eq!((burst.memory_hard, burst.memory_soft), (Some(600 * mib), Some(300 * mib)));
-        assert_eq!(limits(0, 0, None), Limits { swap: false, ..Limits::default() });
+        let pids_max = Some(default_pids_limit());
+        assert_eq!(limits(0, 0, None), Limits { swap: false, pids_max, ..Limits::default() });
     }
 
     #[test]

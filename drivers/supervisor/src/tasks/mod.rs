@@ -29,8 +29,6 @@ use crate::spec::{ProcessExit, SpawnSpec, Started, TaskEntry, TaskKey, TaskUsage
 
 /// The signal of `stop` if none is given.
 const DEFAULT_SIGNAL: &str = "SIGINT";
-/// The message of a task that exceeded its memory limit. Users of Nomad know this text.
-const OOM_KILLED: &str = "OOM Killed";
 const EXIT_UNKNOWN: &str = "exit status is not known: the supervisor was lost while the task ran";
 
 /// Reads `oom_score_adj` from a task's `config`.
@@ -113,7 +111,11 @@ impl DriverTasks {
     /// Waits for the end of the task.
     pub async fn wait(&self, task: &TaskId) -> Result<ExitStatus, Error> {
         let status = self.supervisor.wait(&self.key_of(task)).await;
-        status.map(exit_status).map_err(|error| about(task, "waiting for", error))
+        let status = exit_status(status.map_err(|error| about(task, "waiting for", error))?);
+        if status.oom_killed && self.cgroup(task).await.is_ok_and(|cgroup| cgroup.has_stayed_below_memory_limit()) {
+            return Ok(status.of_node_oom());
+        }
+        Ok(status)
     }
 
     /// Signals the task and kills what is left of it after `timeout`.
@@ -263,10 +265,11 @@ fn exit_status(status: ProcessExit) -> ExitStatus {
     let ProcessExit { code, signal, oom_killed, unknown } = status;
     let message = match (unknown, oom_killed) {
         (true, _) => EXIT_UNKNOWN,
-        (false, true) => OOM_KILLED,
+        (false, true) => ExitStatus::OOM_KILLED,
         (false, false) => "",
     };
-    ExitStatus { code: code.or(signal.map(|signal| 128 + signal)), signal, oom_killed, message: message.to_owned() }
+    let code = code.or(signal.map(|signal| 128 + signal));
+    ExitStatus { code, signal, oom_killed, is_node_oom: false, message: message.to_owned() }
 }
 
 fn task_stats(stats: &TaskUsage) -> TaskStats {

@@ -59,7 +59,8 @@ impl<'s> Evidence<'s> {
             .filter(|(_, task_state)| task_state.restarts > 0 || task_state.failed)
         {
             let mut events = state.events.iter().rev();
-            if let Some(kill) = events.find(|event| matches!(&event.kind, EventKind::Terminated(end) if end.oom_killed))
+            if let Some(kill) =
+                events.find(|event| matches!(&event.kind, EventKind::Terminated(end) if end.has_exceeded_memory()))
             {
                 let limit_mb = task.memory_limit(alloc.oversubscribed);
                 let age = self.now.since(kill.time).max(Nanos::ZERO);

@@ -87,6 +87,7 @@ fn task_problem(alloc: &Allocation, task: &Task, state: &TaskState) -> Option<Pr
     let namespace = &alloc.job.namespace;
     // A task that the kernel kills has no time to write why.
     let is_oom_kill = matches!(event, EventKind::Terminated(end) if end.oom_killed);
+    let has_exceeded_memory = matches!(event, EventKind::Terminated(end) if end.has_exceeded_memory());
     let command = if has_exited && !is_oom_kill {
         command("alloc logs -stderr", namespace, &[&format!("-task={}", task.name), &id])
     } else {
@@ -96,7 +97,7 @@ fn task_problem(alloc: &Allocation, task: &Task, state: &TaskState) -> Option<Pr
     let cause = Cause {
         title: title(event, kind, &text).to_owned(),
         missing_variable: first_variable.filter(|path| check_path(path).is_ok()).unwrap_or_default().to_owned(),
-        memory_limit_mb: if is_oom_kill { task.memory_limit(alloc.oversubscribed) } else { 0 },
+        memory_limit_mb: if has_exceeded_memory { task.memory_limit(alloc.oversubscribed) } else { 0 },
         text: format!("Task {:?}: {text}", task.name),
         command,
         allocation: alloc.id.to_string(),
@@ -117,6 +118,7 @@ fn title(event: &EventKind, kind: ProblemKind, text: &str) -> &'static str {
         (ProblemKind::Data, _) if text.starts_with("waits for variable ") => "Variable missing",
         (ProblemKind::Data, _) if text.starts_with("waits for service ") => "Waiting for a service",
         (ProblemKind::Data, _) => "Waiting to start",
+        (_, EventKind::Terminated(end)) if end.is_node_oom => "Node out of memory",
         (_, EventKind::Terminated(end)) if end.oom_killed => "Out of memory",
         (_, EventKind::Terminated(end)) if end.success() => "Task has exited",
         (_, EventKind::Terminated(_)) => "Task has failed",
@@ -241,6 +243,9 @@ fn slow_prestart(alloc: &Allocation, now: Timestamp) -> Option<Problem> {
 }
 
 fn ending(end: &Termination, alloc: &Allocation, task: &Task) -> String {
+    if end.is_node_oom {
+        return "OOM killed below its own limit, because its node ran out of memory".to_owned();
+    }
     if end.oom_killed {
         return format!("OOM killed at {} MiB", task.memory_limit(alloc.oversubscribed));
     }

@@ -350,8 +350,8 @@ impl TaskMachine {
         if self.rebooted && !stopping && self.after_exit == AfterExit::ByPolicy {
             return self.restart_after_reboot(now, actions);
         }
-        let ExitStatus { code, signal, oom_killed, message } = status;
-        let end = Termination { exit_code: code, signal, oom_killed, message: message.into() };
+        let ExitStatus { code, signal, oom_killed, is_node_oom, message } = status;
+        let end = Termination { exit_code: code, signal, oom_killed, is_node_oom, message: message.into() };
         self.note(now, EventKind::Terminated(Box::new(end)));
         if let TaskPhase::Stopping(stopping) = &mut self.phase {
             stopping.exited = true;

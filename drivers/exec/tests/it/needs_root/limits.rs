@@ -12,7 +12,7 @@ async fn a_task_killed_for_its_memory_usage_has_oom_killed_set() {
     let (node, driver) = node_with_driver().await;
     let handle = driver.start(with_probe(node.spec(probe(&["memory", "512"])))).await.unwrap();
     let status = driver.wait(&handle.id).await.unwrap();
-    assert!(status.oom_killed, "{status:?}");
+    assert!(status.oom_killed && !status.is_node_oom, "{status:?}");
     assert_eq!((status.signal, status.code), (Some(9), Some(137)), "the status of the task, not of process 1");
     driver.destroy(&handle.id).await.unwrap();
     node.close().await;

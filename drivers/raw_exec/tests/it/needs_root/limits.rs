@@ -14,6 +14,16 @@ async fn the_out_of_memory_score_is_set() {
 }
 
 #[tokio::test]
+async fn a_task_that_may_exceed_its_reservation_dies_first() {
+    let (node, driver) = node_with_driver().await;
+    let mut spec = node.spec(shell("cat /proc/self/oom_score_adj"));
+    spec.limits.memory_max = Some(orch_model::MebiBytes(spec.limits.memory.0 * 2));
+    let score: i32 = node.output(&driver, spec).await.trim().parse().unwrap();
+    assert!(score > 500, "{score}");
+    node.close().await;
+}
+
+#[tokio::test]
 async fn a_task_does_not_inherit_the_out_of_memory_score_of_the_agent() {
     // Each test has a process of its own, and raising the score needs no capability.
     std::fs::write("/proc/self/oom_score_adj", "500").unwrap();
