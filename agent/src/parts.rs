@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use ::http::{HeaderName, HeaderValue};
 use anyhow::Context as _;
+use futures::future::OptionFuture;
 use orch_audit::AuditLog;
 use orch_client::Client;
 use orch_config::{AuditConfig, VaultConfig};
@@ -63,6 +64,8 @@ struct RunningClient {
     handle: orch_client::Handle,
     shutdown: CancellationToken,
     service: JoinSet<()>,
+    /// Cancelled if the client's loop panics.
+    has_crashed: CancellationToken,
     supervisor: Option<RunningSupervisor>,
     upgrade_is_due: CancellationToken,
 }
@@ -228,11 +231,14 @@ impl AgentParts {
         self.server.is_some() && next.admitted != current.admitted
     }
 
-    /// Returns when the server's storage has failed. Never returns on a client.
-    pub(super) async fn failed(&self) {
-        match &self.server {
-            Some(server) => server.failed().await,
-            None => std::future::pending().await,
+    /// Returns what has failed, when the agent cannot go on. An agent that lived on would keep its node down for ever.
+    pub(super) async fn failed(&self) -> &'static str {
+        let server = OptionFuture::from(self.server.as_ref().map(Server::failed));
+        let client = OptionFuture::from(self.client.as_ref().map(|client| client.has_crashed.cancelled()));
+        tokio::select! {
+            Some(()) = server => "The server has failed",
+            Some(()) = client => "The client has crashed",
+            else => std::future::pending().await,
         }
     }
 
@@ -378,13 +384,19 @@ async fn start_client(
     let (handle, service) = Client::start(config, drivers).await.context("cannot start the client")?;
     let shutdown = CancellationToken::new();
     let mut running = JoinSet::new();
-    running.spawn(service.run(shutdown.clone()));
-    Ok(RunningClient { handle, shutdown, service: running, supervisor, upgrade_is_due })
+    let has_crashed = CancellationToken::new();
+    let on_panic = has_crashed.clone().drop_guard();
+    let run = service.run(shutdown.clone());
+    running.spawn(async move {
+        run.await;
+        on_panic.disarm();
+    });
+    Ok(RunningClient { handle, shutdown, service: running, has_crashed, supervisor, upgrade_is_due })
 }
 
 /// Stops the client, and with `with_tasks` also all tasks and their supervisor.
 async fn stop_client(client: RunningClient, with_tasks: bool) {
-    let RunningClient { handle, shutdown, mut service, supervisor, upgrade_is_due: _ } = client;
+    let RunningClient { handle, shutdown, mut service, supervisor, has_crashed: _, upgrade_is_due: _ } = client;
     if with_tasks && !handle.stop_all_tasks(TASK_STOP_TIMEOUT).await {
         warn!("tasks did not stop in time; killing them");
     }

@@ -158,8 +158,8 @@ async fn wait_for_stop(
     loop {
         let signal = tokio::select! {
             signal = signals.next() => signal,
-            () = parts.failed() => {
-                banner::alert("The server's storage failed; stopping the agent (see the log above)");
+            failure = parts.failed() => {
+                banner::alert(&format!("{failure}; stopping the agent (see the log above)"));
                 return (Outcome::Aborted, StopMode::Stay);
             }
         };

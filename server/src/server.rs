@@ -118,7 +118,7 @@ pub struct Server {
     /// Cancelled last on shutdown. Ends the Raft node and the RPC listener.
     running: CancellationToken,
     tasks: TaskTracker,
-    /// Cancelled when storage has failed or the state has diverged, and the process must end.
+    /// Cancelled when storage has failed, the state has diverged or a loop has panicked, and the process must end.
     failed: CancellationToken,
 }
 
@@ -227,7 +227,7 @@ impl Server {
         let (updates, update_batcher) = AllocUpdateQueue::new(Arc::clone(&consensus));
         let security =
             Arc::new(SecurityAnnouncement::new(&self.node.store().with_unconfirmed(), Arc::clone(&self.config)));
-        self.tasks.spawn(Arc::clone(&security).follow(Arc::clone(self.node.store()), self.running.clone()));
+        self.spawn_loop(Arc::clone(&security).follow(Arc::clone(self.node.store()), self.running.clone()));
         let session_context = Arc::new(SessionContext {
             identity: Arc::clone(&self.identity),
             consensus: Arc::clone(&consensus),
@@ -247,17 +247,17 @@ impl Server {
         });
         let node = Arc::clone(&self.node);
         let running = self.running.clone();
-        self.tasks.spawn(async move {
+        self.spawn_loop(async move {
             tokio::join!(node.run(running.clone()), node.catch_up(running.clone()), node.compact_log(running));
         });
-        self.tasks.spawn(update_batcher.run(self.running.clone()));
+        self.spawn_loop(update_batcher.run(self.running.clone()));
         let sessions = Arc::clone(&self.sessions);
         let store = Arc::clone(self.node.store());
         let serving = self.serving.clone();
-        self.tasks.spawn(async move { sessions.follow_changes(&store, serving).await });
+        self.spawn_loop(async move { sessions.follow_changes(&store, serving).await });
         let context = Arc::clone(&session_context);
         let serving = self.serving.clone();
-        self.tasks.spawn(async move { serving.run_until_cancelled(context.services.run(&context.store)).await });
+        self.spawn_loop(async move { serving.run_until_cancelled(context.services.run(&context.store)).await });
         self.spawn_metering(Arc::clone(&session_context));
         let membership = ClusterMembership {
             config: Arc::clone(&self.config),
@@ -268,7 +268,7 @@ impl Server {
             is_rejoining: rejoin.as_ref().is_some_and(|record| record.stage == RejoinStage::Aside),
             failure: Mutex::default(),
         };
-        self.tasks.spawn(membership.run(self.serving.clone()));
+        self.spawn_loop(membership.run(self.serving.clone()));
         let leader_context = LeaderContext {
             consensus: Arc::clone(&consensus),
             store: Arc::clone(self.node.store()),
@@ -283,19 +283,19 @@ impl Server {
             load: Arc::clone(&session_context.load),
             autoscaler: Arc::clone(&self.control_plane.autoscaler),
         };
-        self.tasks.spawn(Arc::clone(&self.control_plane.keyring).use_services(self.serving.clone()));
-        self.tasks.spawn(Arc::clone(&self.control_plane.owner).run(self.serving.clone()));
+        self.spawn_loop(Arc::clone(&self.control_plane.keyring).use_services(self.serving.clone()));
+        self.spawn_loop(Arc::clone(&self.control_plane.owner).run(self.serving.clone()));
         let nodes = Arc::clone(&self.control_plane) as _;
         let federation = Arc::clone(&self.control_plane.federation);
-        self.tasks.spawn(leader::run(leader_context, nodes, federation, self.serving.clone()));
-        self.tasks.spawn(crate::gitops::run(Arc::clone(&self.control_plane), self.serving.clone()));
+        self.spawn_loop(leader::run(leader_context, nodes, federation, self.serving.clone()));
+        self.spawn_loop(crate::gitops::run(Arc::clone(&self.control_plane), self.serving.clone()));
         let divergence = DivergenceWatcher {
             departure: self.departure(),
             record: rejoin,
             serving: self.serving.clone(),
             failed: self.failed.clone(),
         };
-        self.tasks.spawn(divergence.run(self.running.clone()));
+        self.spawn_loop(divergence.run(self.running.clone()));
         let access = self.access_control();
         let open = Arc::new(OpenConnections::default());
         let enrolment = self.enrolment_service(consensus, machine_secret);
@@ -310,8 +310,8 @@ impl Server {
             open: Arc::clone(&open),
             channels: Arc::clone(&self.channels),
         };
-        self.tasks.spawn(certificate.run(self.serving.clone()));
-        self.tasks.spawn(Arc::clone(&access).close_refused(Arc::clone(&open), self.running.clone()));
+        self.spawn_loop(certificate.run(self.serving.clone()));
+        self.spawn_loop(Arc::clone(&access).close_refused(Arc::clone(&open), self.running.clone()));
         let incoming = Arc::new(IncomingConnections {
             tls: Arc::clone(&self.tls),
             access: Arc::clone(&access),
@@ -320,16 +320,25 @@ impl Server {
             enrolment,
         });
         let connections = incoming.rpc(accept(listener, self.config.rpc_limits.clone()));
-        self.tasks.spawn(self.serve_rpc(connections, session_context, silence_reports, access));
+        self.spawn_loop(self.serve_rpc(connections, session_context, silence_reports, access));
         Ok(())
     }
 
     /// Tells proxies what to meter, and passes their reports on.
+    /// Runs a task without which the server is of no use: if it panics, the process ends and is restarted.
+    fn spawn_loop(&self, task: impl Future<Output: Send> + Send + 'static) {
+        let on_panic = self.failed.clone().drop_guard();
+        self.tasks.spawn(async move {
+            task.await;
+            on_panic.disarm();
+        });
+    }
+
     fn spawn_metering(&self, context: Arc<SessionContext>) {
         let node = Arc::clone(&self.node);
         let channels = Arc::clone(&self.channels);
         let config = Arc::clone(&self.config);
-        self.tasks.spawn(self.serving.clone().run_until_cancelled_owned(async move {
+        self.spawn_loop(self.serving.clone().run_until_cancelled_owned(async move {
             let SessionContext { metered, load, store, identity, .. } = &*context;
             tokio::join!(metered.run(store, &config.autoscaler), load.forward(identity, &node, &channels));
         }));
@@ -460,7 +469,7 @@ impl Server {
         self.node.store()
     }
 
-    /// Waits until storage has failed or the state has diverged from the leader's. The process must end then.
+    /// Waits until storage has failed, the state has diverged from the leader's, or a loop has panicked. The process must end then.
     pub async fn failed(&self) {
         self.failed.cancelled().await;
     }
