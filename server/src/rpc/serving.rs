@@ -12,6 +12,7 @@ use tonic::service::Routes;
 use tracing::error;
 
 use crate::transport::listener::RpcConnection;
+use crate::transport::{CONNECTION_WINDOW, STREAM_WINDOW};
 
 /// Interval of HTTP/2 pings on idle connections.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
@@ -38,8 +39,8 @@ pub async fn serve(
     let serve = async |connections, ping_interval| {
         let serving = tonic::transport::Server::builder()
             .http2_keepalive_interval(ping_interval)
-            .initial_stream_window_size(4 << 20)
-            .initial_connection_window_size(16 << 20)
+            .initial_stream_window_size(STREAM_WINDOW)
+            .initial_connection_window_size(CONNECTION_WINDOW)
             .add_routes(routes.clone())
             .serve_with_incoming_shutdown(ReceiverStream::new(connections), shutdown.clone().cancelled_owned());
         if let Err(error) = serving.await {

@@ -8,6 +8,13 @@ use orch_tls::{AgentConnector, AgentTls};
 use parking_lot::Mutex;
 use tonic::transport::{Channel, Endpoint};
 
+/// Bytes that one stream may send ahead of its reader.
+pub(crate) const STREAM_WINDOW: u32 = 1 << 20;
+
+/// The same for all streams of a connection. Streams whose readers have paused, such as followed logs, must not use it up:
+/// a node's session and the messages of Raft share the connection.
+pub(crate) const CONNECTION_WINDOW: u32 = 1 << 30;
+
 /// Size limit of a gRPC message. The largest is a request with one log entry of 8 MiB; snapshots are sent in chunks.
 pub const MAX_MESSAGE: usize = 24 << 20;
 
@@ -66,8 +73,8 @@ impl Channels {
             .keep_alive_timeout(purpose.ping_timeout())
             // Frames that cross the reset of a cancelled call count as errors, for the whole life of the connection.
             .http2_max_local_error_reset_streams(None)
-            .initial_stream_window_size(4 << 20)
-            .initial_connection_window_size(16 << 20);
+            .initial_stream_window_size(STREAM_WINDOW)
+            .initial_connection_window_size(CONNECTION_WINDOW);
         let channel = endpoint.connect_with_connector_lazy(AgentConnector(Arc::clone(&self.tls)));
         open.insert((addr.to_owned(), purpose, generation), channel.clone());
         Ok(channel)

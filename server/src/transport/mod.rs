@@ -10,5 +10,6 @@ pub mod open_connections;
 pub mod refusals;
 
 pub use channels::Channels;
+pub(crate) use channels::{CONNECTION_WINDOW, STREAM_WINDOW};
 pub use open_connections::OpenConnections;
 pub use refusals::Refusals;
