@@ -37,6 +37,10 @@ impl RaftNode {
     /// Updates [`Leadership`] until `shutdown`. If openraft's core ends before, the process must end as well: the core
     /// cannot be restarted.
     pub async fn run(&self, shutdown: CancellationToken) {
+        tokio::join!(shutdown.run_until_cancelled(self.pace_elections()), self.follow_metrics(&shutdown));
+    }
+
+    async fn follow_metrics(&self, shutdown: &CancellationToken) {
         let mut metrics = self.raft.metrics();
         let mut server_metrics = self.raft.server_metrics();
         let mut role = None;

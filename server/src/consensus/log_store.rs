@@ -3,7 +3,8 @@
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
-use std::sync::mpsc;
+use std::path::PathBuf;
+use std::sync::{Arc, mpsc};
 use std::time::Instant;
 
 use futures::{Stream, TryStreamExt as _, stream};
@@ -16,6 +17,7 @@ use orch_wal::Log;
 use tokio::sync::{oneshot, watch};
 
 use super::recent_entries::{RecentEntries, size};
+use super::slow_disk::{DiskWatch, SLOW_ENTRIES, SLOW_VOTE};
 use super::types::{RaftMembership, TypeConfig};
 use crate::metrics;
 
@@ -30,12 +32,18 @@ pub(super) struct LogStore {
     recent: RecentEntries,
     /// Index after the last durable entry.
     durable_end: watch::Sender<u64>,
+    disk: Arc<DiskWatch>,
 }
 
 impl LogStore {
     pub(super) fn new(log: Log) -> Self {
         let durable_end = watch::Sender::new(log.last_index().map_or(0, |last| last + 1));
-        Self { log, recent: RecentEntries::default(), durable_end }
+        Self { log, recent: RecentEntries::default(), durable_end, disk: Arc::default() }
+    }
+
+    /// Sets the directory that a warning about a slow disk names.
+    pub(super) fn on_disk(self, dir: PathBuf) -> Self {
+        Self { disk: Arc::new(DiskWatch::of(dir)), ..self }
     }
 
     /// Follows the index after the last durable entry.
@@ -258,7 +266,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &VoteOf<TypeConfig>) -> Result<(), io::Error> {
         let bytes = document::encode(vote).map_err(io::Error::other)?;
-        durable(|done| self.log.set_vote(bytes, done)).await
+        let began = Instant::now();
+        durable(|done| self.log.set_vote(bytes, done)).await?;
+        self.disk.record(began.elapsed(), SLOW_VOTE);
+        Ok(())
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> Result<(), io::Error>
@@ -276,10 +287,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let began = Instant::now();
         let end = entries.last().map(|last| last.index() + 1);
         let durable_end = self.durable_end.clone();
+        let disk = Arc::clone(&self.disk);
         let done = move |result: io::Result<()>| {
             if let (Ok(()), Some(end)) = (&result, end) {
                 durable_end.send_replace(end);
                 metrics::log_synced(count, began.elapsed());
+                disk.record(began.elapsed(), SLOW_ENTRIES);
             }
             callback.io_completed(result);
         };

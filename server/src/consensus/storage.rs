@@ -51,7 +51,7 @@ impl Storage {
             warn!(path = %torn.path.display(), offset = torn.offset, detail = torn.detail,
                 "truncated the raft log after a crash: its last record was incomplete");
         }
-        let entries = LogStore::new(log.clone());
+        let entries = LogStore::new(log.clone()).on_disk(dir.join("raft"));
         entries.finish_purge().map_err(|error| format!("the log in {} cannot be purged: {error}", dir.display()))?;
         let last = entries.check().map_err(|damage| damaged(&format!("the log in {} {damage}", dir.display())))?;
         if last.is_some() && identity.cluster_id().is_none() {
