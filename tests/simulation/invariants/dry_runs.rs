@@ -26,7 +26,8 @@ impl Forecast {
             }
             let running = state.allocs_of_job(&key).filter(|alloc| !alloc.is_terminal());
             // An update that waits for room may get it from the restore.
-            if effect.now == effect.restored && state.active_deployment(&key).is_some() {
+            let waits = state.active_deployment(&key).is_some() || state.live_evals_of_job(&key).next().is_some();
+            if effect.now == effect.restored && waits {
                 continue;
             }
             // An update may fail, or find no room, and then leaves some of its allocations.
