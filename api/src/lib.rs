@@ -55,6 +55,7 @@ pub mod node;
 pub mod notify;
 pub mod operator;
 pub mod overview;
+pub mod queue;
 pub mod quota;
 pub mod region;
 pub mod scaling;

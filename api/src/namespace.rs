@@ -33,6 +33,9 @@ pub struct Namespace {
     pub required_extra_claims: BTreeMap<String, String>,
     /// Claims that `extra_claims` of an `identity` block can ask for.
     pub optional_extra_claims: BTreeMap<String, String>,
+    /// Its part in the queue of waiting jobs; absent for the defaults.
+    #[json(omit_empty)]
+    pub queue: Option<NamespaceQueue>,
     /// Changes with its content. Servers set it, and ignore it in a request.
     #[json(omit_empty)]
     pub hash: Option<Blob>,
@@ -40,6 +43,15 @@ pub struct Namespace {
     pub create_index: u64,
     /// Index of its last change.
     pub modify_index: u64,
+}
+
+/// The part of a namespace in the queue of waiting jobs.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct NamespaceQueue {
+    /// Its claim to the cluster, relative to other namespaces that wait: from 1 to 10,000. 0 selects the default, 1.
+    pub weight: u32,
+    /// The most batch jobs that may wait. 0 selects the default, 100,000.
+    pub max_waiting: u32,
 }
 
 /// Task drivers and network modes that jobs of a namespace may use.
@@ -135,6 +147,8 @@ impl Namespace {
             capabilities: is_limited.then_some(capabilities),
             meta: meta.clone(),
             quota: spec.quota.clone(),
+            queue: (!spec.queue.is_default())
+                .then_some(NamespaceQueue { weight: spec.queue.weight, max_waiting: spec.queue.max_waiting }),
             required_extra_claims: spec.required_claims.clone(),
             optional_extra_claims: spec.optional_claims.clone(),
             hash: None,
@@ -155,6 +169,7 @@ impl Namespace {
             return Err(format!("{field} is not supported yet, and would have no effect: leave it out"));
         }
         let limits = self.capabilities.clone().unwrap_or_default();
+        let NamespaceQueue { weight, max_waiting } = self.queue.clone().unwrap_or_default();
         let spec = NamespaceSpec {
             name: self.name.as_str().into(),
             description: self.description.clone(),
@@ -164,6 +179,7 @@ impl Namespace {
             required_claims: self.required_extra_claims.clone(),
             optional_claims: self.optional_extra_claims.clone(),
             quota: self.quota.clone(),
+            queue: orch_model::queue::NamespaceQueue { weight, max_waiting },
             create_index: StateIndex(self.create_index),
             modify_index: StateIndex(self.modify_index),
         };

@@ -24,7 +24,7 @@ pub struct Overview {
     pub allocations: u64,
     /// Whose requests the cluster serves: `open`, `private` or `secured`.
     pub access: String,
-    /// Those of `fleet`, `mesh` and `sources` that the cluster has a use for. The web UI tucks the others away.
+    /// Those of `fleet`, `mesh`, `queue` and `sources` that the cluster has a use for. The web UI tucks the others away.
     pub features: Vec<String>,
     /// All nodes by name; `null` if the caller may not read them, or has not asked for them.
     pub nodes: Option<Vec<NodeOverview>>,

@@ -34,6 +34,13 @@ pub struct JobReasons {
     pub next_launch: Option<Time>,
 }
 
+impl JobReasons {
+    /// Whether a batch job has done all its work. A job that `max_run_duration` or a user has ended has not.
+    pub const fn has_succeeded(&self) -> bool {
+        matches!(self.health, Some(JobHealth::Complete | JobHealth::ScaledToZero))
+    }
+}
+
 /// The state of a job or group in one word. A job has the greatest of those of its groups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]

@@ -31,12 +31,14 @@ use crate::node::{AllocRun, Client, Content, Mount, Phase, VolumeCopy, is_migrat
 use crate::scenario::{Action, Feature, Scenario, Step};
 use crate::trace::{Trace, node_name, summary};
 
+pub(crate) use backlogs::BACKLOG_JOBS;
 pub(crate) use controllers::Controllers;
 use csi::Storage;
 use events::{Damage, Event, Proposer, TaskChange};
 pub(crate) use regions::REGIONS;
 pub(crate) use sources::Repository;
 
+mod backlogs;
 mod backups;
 mod controllers;
 mod csi;
@@ -219,7 +221,7 @@ impl Cluster {
         }
         cluster.after(0, Event::LeaderTick);
         cluster.after(0, Event::ControllerTick);
-        cluster.after(60_000, Event::RetryConflicts);
+        cluster.after(60_000, Event::SweepDeployments);
         if cluster.has(Feature::GarbageCollection) {
             cluster.after(20_000, Event::CollectGarbage);
         }
@@ -252,6 +254,7 @@ impl Cluster {
             Action::ChangeIntentions => self.change_intentions(),
             Action::Source(action) => self.act_on_source(action),
             Action::Notifier(action) => Some(self.act_on_notifier(action)),
+            Action::Backlog(action) => self.act_on_backlog(action),
             Action::SaveBackup => Some(self.save_backup()),
             Action::RestoreBackup => self.restore_backup(),
             Action::Rehearse(rehearsal) => self.rehearse(rehearsal),
@@ -374,10 +377,7 @@ impl Cluster {
                 self.finish();
                 self.after(5000, Event::Finish);
             }
-            Event::RetryConflicts => {
-                self.leader.queues.retry_conflicts(self.now().wall);
-                self.leader.sweep_deployments(&self.state);
-            }
+            Event::SweepDeployments => self.leader.sweep_deployments(&self.state),
             Event::SendSessionReport(server) => self.send_session_report(server),
             Event::SessionReport { server, silent } => {
                 self.session_reports.insert(RaftId(server as u64), silent);

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use orch_model::evaluation::Evaluation;
 use orch_model::job::JobType;
 use orch_model::plan::{Plan, PlanResult};
-use orch_model::{DeploymentId, HostVolumeId, RaftId, StateIndex, Timestamp};
+use orch_model::{DeploymentId, HostVolumeId, JobKey, RaftId, StateIndex, Timestamp};
+use orch_scheduler::queue::{PassResult, StuckLines, Turn, overtaken_job};
 use orch_scheduler::{LaunchCalendar, Memo, Overlay, Request, give_up, schedule};
 use orch_server::clock::AwakeTime;
 use orch_server::config::DetectionConfig;
@@ -17,13 +18,16 @@ use orch_server::leader::scheduling::broker::{FailedAttempt, Lease};
 use orch_server::leader::scheduling::queues::{Ending, EvalQueues, Processed, fail_with_follow_up};
 use orch_server::sessions::SilentSession;
 use orch_state::commands::{NodeTransitions, PutEvals};
-use orch_state::{Changes, Command, State};
+use orch_state::{Changes, Command, Reply, State};
 
 use crate::cluster::Controllers;
-use crate::invariants::{availability, home_nodes, judged_canaries, priorities, rolling_limits};
+use crate::invariants::{availability, home_nodes, judged_canaries, priorities, queue_order, rolling_limits};
 
 /// Number of evaluations that are processed concurrently.
 const MAX_WORKERS: usize = 4;
+
+/// The plans of a pass have the leases from here on in the overlay.
+const FIRST_PASS_LEASE: u64 = 1 << 63;
 
 /// State that only the leader has. A new leader rebuilds it from the replicated state.
 #[derive(Debug)]
@@ -50,6 +54,8 @@ pub(crate) struct Leader {
     pub(crate) is_prompt: bool,
     /// Deployments that changed since the deployment watcher last saw them.
     changed_deployments: BTreeSet<DeploymentId>,
+    /// A pass of the queue that waits for the reply to its command, with the jobs of its plans.
+    proposed_pass: Option<(PassResult, Vec<JobKey>)>,
     overlay: Overlay,
     memo: Memo,
     next_token: u64,
@@ -100,6 +106,7 @@ impl LeaderTask {
 #[derive(Debug)]
 pub(crate) struct Worker {
     lease: Lease,
+    stuck: StuckLines,
     /// Number of plans so far.
     round: u32,
     /// Number of successive plans without an accepted placement.
@@ -150,6 +157,7 @@ impl Leader {
             sought_volumes: BTreeMap::new(),
             is_prompt: true,
             changed_deployments: BTreeSet::new(),
+            proposed_pass: None,
             overlay: Overlay::default(),
             memo: Memo::new(),
             // Tokens of different terms never collide.
@@ -190,7 +198,8 @@ impl Leader {
         while self.workers.len() < MAX_WORKERS
             && let Some(lease) = self.queues.broker.lease(self.next_token, now.instant)
         {
-            self.workers.insert(self.next_token, Worker { lease, round: 0, rejected_plans: 0 });
+            let stuck = self.queues.queue.stuck().clone();
+            self.workers.insert(self.next_token, Worker { lease, stuck, round: 0, rejected_plans: 0 });
             started.push(self.next_token);
             self.next_token += 1;
         }
@@ -214,25 +223,65 @@ impl Leader {
         let now = now.wall.max(state.now());
         let memo = &mut self.memo;
         let decision = schedule(Request { state, overlay: &self.overlay, eval, now, seed, memo });
-        if !decision.plan.placements.is_empty() && lease.is_outranked() {
-            return WorkerStep::Finish(Ending::GaveWay);
+        let may_give_way = lease.may_give_way;
+        if may_give_way
+            && let Some(job) = overtaken_job(&worker.stuck, (state, &self.overlay), &decision.plan, now, memo)
+        {
+            return WorkerStep::Finish(Ending::GaveWay(job));
         }
-        if decision.only_confirms(eval) {
-            return WorkerStep::Finish(Ending::StillBlocked(Arc::new(decision.eval)));
-        }
-        judged_canaries::check(state, &decision.plan);
-        rolling_limits::check(state, &decision.plan);
-        availability::check_order(state, &decision.plan);
-        if self.workers.len() == 1 {
-            home_nodes::check(state, &decision.plan);
-        }
-        if self.is_prompt {
-            let planned = self.workers.values().filter(|worker| worker.round > 0);
-            let planned = planned.map(|worker| worker.lease.eval.job_key()).collect();
-            priorities::check(state, &self.overlay, &planned, &decision.plan, now);
+        let is_alone = self.workers.len() == 1 && self.proposed_pass.is_none();
+        check_plan(state, &decision.plan, is_alone);
+        if self.is_prompt && may_give_way {
+            priorities::check(state, &self.overlay, &self.planned_jobs(), &decision.plan, now);
         }
         self.overlay.add(orch_scheduler::Lease(token), &decision.plan);
         WorkerStep::SubmitPlan(Box::new(decision.plan))
+    }
+
+    /// The jobs that may have a plan in flight.
+    fn planned_jobs(&self) -> BTreeSet<JobKey> {
+        let of_workers = self.workers.values().filter(|worker| worker.round > 0);
+        let of_pass = self.proposed_pass.iter().flat_map(|(_, jobs)| jobs).cloned();
+        of_workers.map(|worker| worker.lease.eval.job_key()).chain(of_pass).collect()
+    }
+
+    /// Runs a pass of the queue, if one is due. Returns its command; without one, the pass has ended.
+    pub(crate) fn run_pass(&mut self, state: &State, now: Now) -> Option<Command> {
+        let pass = self.queues.begin_pass(state, now.wall.max(state.now()))?;
+        let planned = self.planned_jobs();
+        let (is_prompt, is_alone) = (self.is_prompt, self.workers.is_empty());
+        let mut decide = |turn: Turn<'_>| {
+            let Request { state, overlay, now, .. } = turn.request;
+            let decision = turn.decide();
+            check_plan(state, &decision.plan, is_alone);
+            if is_prompt {
+                priorities::check(state, overlay, &planned, &decision.plan, now);
+                queue_order::check(state, &decision.plan);
+            }
+            Some(decision)
+        };
+        let (result, command) =
+            pass.run((state, &self.overlay), now.wall.max(state.now()), &mut self.memo, &mut decide);
+        let Some(command) = command else {
+            self.queues.finish_pass(Some((result, None)), state, now.wall);
+            return None;
+        };
+        let plans: &[Plan] = if let Command::ApplyPlans(apply) = &command { &apply.plans } else { &[] };
+        for (lease, plan) in (FIRST_PASS_LEASE..).zip(plans) {
+            self.overlay.add(orch_scheduler::Lease(lease), plan);
+        }
+        self.proposed_pass = Some((result, plans.iter().map(|plan| plan.job.job.clone()).collect()));
+        Some(command)
+    }
+
+    /// Ends a pass with the reply to its command, or with `None` after a timeout.
+    pub(crate) fn pass_answered(&mut self, reply: Option<Reply>, state: &State, now: Now) {
+        let (result, jobs) = self.proposed_pass.take().expect("a pass is answered after it has proposed");
+        for lease in (FIRST_PASS_LEASE..).take(jobs.len()) {
+            self.overlay.remove(orch_scheduler::Lease(lease));
+        }
+        self.is_prompt &= reply.is_some();
+        self.queues.finish_pass(reply.map(|reply| (result, Some(reply))), state, now.wall);
     }
 
     /// Handles the result of a plan. Returns whether the worker must schedule again.
@@ -248,20 +297,14 @@ impl Leader {
     }
 
     /// Removes a worker. Returns the command that stores its evaluation as failed, after the last attempt.
-    pub(crate) fn worker_finished(
-        &mut self,
-        token: u64,
-        ending: Option<Ending>,
-        state: &State,
-        now: Now,
-    ) -> Option<Command> {
+    pub(crate) fn worker_finished(&mut self, token: u64, ending: Option<Ending>, now: Now) -> Option<Command> {
         self.overlay.remove(orch_scheduler::Lease(token));
         let worker = self.workers.remove(&token)?;
         let id = worker.lease.eval.id;
         if let Some(ending) = ending {
             // Every other evaluation is costly enough for a system job to rest.
             let cost = Duration::from_millis(token % 2 * 10);
-            self.queues.finish(id, token, Processed { cost, ending }, state, now.instant, now.wall);
+            self.queues.finish(id, token, Processed { cost, ending }, now.instant);
             return None;
         }
         self.is_prompt = false;
@@ -341,11 +384,23 @@ impl Leader {
     /// Whether nothing is in progress, queued or delayed, but for so many deployments that wait for room.
     pub(crate) fn is_idle(&self, waiting: usize) -> bool {
         self.queues.broker.counts() == (0, 0, 0, 0)
+            && !self.queues.queue.is_passing()
+            && self.queues.queue.due_at().is_none()
             && self.workers.is_empty()
             && self.changes.is_empty()
             && self.waiting_tasks.is_empty()
             && self.changed_deployments.is_empty()
             && self.watcher.counts() == (waiting, 0)
+    }
+}
+
+/// Checks a plan against its snapshot. `is_alone` is set if no other plan is in flight.
+fn check_plan(state: &State, plan: &Plan, is_alone: bool) {
+    judged_canaries::check(state, plan);
+    rolling_limits::check(state, plan);
+    availability::check_order(state, plan);
+    if is_alone {
+        home_nodes::check(state, plan);
     }
 }
 

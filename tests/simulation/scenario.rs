@@ -69,6 +69,8 @@ pub(crate) enum Feature {
     Routes,
     /// Clocks are set, disks fill, and all servers restart at once.
     Endurance,
+    /// Users dispatch more batch work than there is room for.
+    Backlog,
 }
 
 /// With the percentage of seeds that has each.
@@ -98,6 +100,7 @@ pub(crate) enum Action {
     ChangeIntentions,
     Source(SourceAction),
     Notifier(NotifierAction),
+    Backlog(BacklogAction),
     SaveBackup,
     RestoreBackup,
     /// Once the round has settled: a dry run, and then the real command.
@@ -221,6 +224,15 @@ pub(crate) enum NotifierAction {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum BacklogAction {
+    Dispatch,
+    Weigh,
+    Hold,
+    Resume,
+    Cancel,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rehearsal {
     Restore,
     Drain,
@@ -303,6 +315,14 @@ const NOTIFIERS: &Menu = &[
     (Action::Notifier(NotifierAction::Delete), 1),
 ];
 
+const BACKLOG: &Menu = &[
+    (Action::Backlog(BacklogAction::Dispatch), 16),
+    (Action::Backlog(BacklogAction::Weigh), 1),
+    (Action::Backlog(BacklogAction::Hold), 1),
+    (Action::Backlog(BacklogAction::Resume), 3),
+    (Action::Backlog(BacklogAction::Cancel), 1),
+];
+
 impl Scenario {
     pub(crate) fn of(number: u64) -> Self {
         let seed = &mut Seed::of(uuid::Uuid::nil(), number);
@@ -312,13 +332,14 @@ impl Scenario {
         let gitops = (number % 100 >= 90).then_some(Feature::GitOps);
         let notifiers = (70..80).contains(&(number % 100)).then_some(Feature::Notifiers);
         let routes = (60..70).contains(&(number % 100)).then_some([Feature::Routes, Feature::Tenants]);
+        let backlog = (35..45).contains(&(number % 100)).then_some([Feature::Backlog, Feature::Tenants]);
         let features: BTreeSet<_> = chosen
             .map(|(feature, _)| feature)
             .chain(mesh)
             .chain(gitops)
             .chain(notifiers)
             .chain((45..60).contains(&(number % 100)).then_some(Feature::Endurance))
-            .chain(routes.into_iter().flatten())
+            .chain(routes.into_iter().chain(backlog).flatten())
             .collect();
         let menu = random_menu(&features, seed);
         let longest_pause = draw(&[(3000, 1), (6000, 1), (15_000, 1)], seed);
@@ -373,6 +394,9 @@ fn random_menu(features: &BTreeSet<Feature>, seed: &mut Seed) -> Vec<(Action, u6
     }
     if features.contains(&Feature::Notifiers) {
         menu.extend(NOTIFIERS);
+    }
+    if features.contains(&Feature::Backlog) {
+        menu.extend(BACKLOG);
     }
     if seed.below(5) < 2 || has_mesh {
         menu.extend([(Action::SaveBackup, 3), (Action::RestoreBackup, 1)]);

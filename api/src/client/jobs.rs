@@ -18,6 +18,7 @@ use crate::job::{
     JobValidateResponse, JobVersionsResponse, PeriodicForceResponse, TagVersionRequest,
 };
 use crate::job_statuses::JobStatusRow;
+use crate::queue::{JobQueue, QueueCancelResponse};
 use crate::scaling::{JobScaleStatus, ScalingPolicyListStub, ScalingRequest};
 use crate::why::JobReasons;
 
@@ -124,6 +125,28 @@ impl Client {
     ) -> Result<JobDispatchResponse, Error> {
         let params = [("idempotency_token", idempotency_token)];
         self.write(Method::PUT, &path(["job", id, "dispatch"]), &params, Some(request)).await
+    }
+
+    /// The first `limit` waiting jobs of each namespace, or only `job` and its children.
+    pub async fn job_queue(&self, job: Option<&str>, limit: u32) -> Result<JobQueue, Error> {
+        let limit = limit.to_string();
+        let params = [("job", job.unwrap_or_default()), ("limit", limit.as_str())];
+        self.get_with("/v1/orch/queue", &QueryOptions::default(), &params).await.map(|(queue, _)| queue)
+    }
+
+    /// Starts no more children of a parameterized or periodic job.
+    pub async fn hold_children(&self, id: &str) -> Result<(), Error> {
+        self.write_bytes(Method::PUT, &path(["orch", "job", id, "queue", "hold"]), &[], None::<&()>).await.map(drop)
+    }
+
+    /// Ends a hold.
+    pub async fn resume_children(&self, id: &str) -> Result<(), Error> {
+        self.write_bytes(Method::PUT, &path(["orch", "job", id, "queue", "resume"]), &[], None::<&()>).await.map(drop)
+    }
+
+    /// Stops the children of a job that wait.
+    pub async fn cancel_children(&self, id: &str) -> Result<QueueCancelResponse, Error> {
+        self.write(Method::PUT, &path(["orch", "job", id, "queue", "cancel"]), &[], None::<&()>).await
     }
 
     /// Gives a version of a job a name.

@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 use crate::ids::{DeploymentId, EvalId, JobId, JobKey, Namespace, NodeId, StateIndex};
 use crate::job::JobType;
 use crate::node::ComputedClass;
-use crate::time::Timestamp;
+use crate::time::{Nanos, Timestamp};
+use crate::units::Usage;
 
 /// A request to reconcile one job with the cluster.
 ///
@@ -354,6 +355,58 @@ pub struct WaitsFor {
     /// The quota that has run out; may be empty.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub quota: String,
+    /// Set while its job is first in line. Needs rules 11.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reservation: Option<Arc<Reservation>>,
+}
+
+/// Room and quota that other jobs leave to the first in line, so that smaller jobs cannot overtake it for ever.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reservation {
+    /// Its next instance, or all of them with `all_at_once`.
+    pub instances: Vec<ReservedInstance>,
+    /// Whether it is first in its node pool. Otherwise, the nodes of `instances` only show that it can fit.
+    pub holds_room: bool,
+    /// Whether it is first in its quota.
+    pub holds_quota: bool,
+    /// When the batch work in its way has ended at the latest. Work that ends before then may use the room.
+    pub starts_by: Option<Timestamp>,
+    /// The lowest number of batch allocations that have been in its way, and when that number was reached.
+    pub blockers: u32,
+    pub gained_at: Timestamp,
+    /// The index at which the newest batch allocation that it has found on its nodes was placed; `None` once all of
+    /// those have ended.
+    pub newest_blocker: Option<StateIndex>,
+}
+
+/// An instance, with a node on which it fits when the batch work there has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReservedInstance {
+    pub node: NodeId,
+    /// Index of the group in the job.
+    pub group: u16,
+    pub index: u32,
+    pub usage: Usage,
+}
+
+/// A reservation that has gained nothing for this long lends its room to other namespaces.
+const LENDS_AFTER: Nanos = Nanos::from_secs(60);
+
+impl Reservation {
+    /// From when other namespaces may use the room, so that an endless job cannot keep a node idle for all of them.
+    ///
+    /// That ends with the work that was there first. So borrowers delay the holder by one run at most.
+    pub fn lends_from(&self) -> Option<Timestamp> {
+        self.newest_blocker.map(|_| self.gained_at.plus(LENDS_AFTER))
+    }
+
+    /// Whether both keep the same from other jobs.
+    pub fn binds_like(&self, other: &Self) -> bool {
+        self.instances == other.instances
+            && self.holds_room == other.holds_room
+            && self.holds_quota == other.holds_quota
+            && self.starts_by == other.starts_by
+    }
 }
 
 impl WaitsFor {

@@ -51,6 +51,7 @@ pub mod notify;
 pub mod operator;
 pub mod plan;
 pub mod progress;
+pub mod queue;
 pub mod quota;
 pub mod region;
 pub mod scaling;

@@ -8,6 +8,7 @@ use crate::ids::{Namespace, StateIndex};
 use crate::job::Job;
 use crate::mesh::MESH_MODE;
 use crate::naming::{check_description, check_name};
+use crate::queue::NamespaceQueue;
 
 /// A namespace, with rules for its jobs. Names of jobs and volumes are unique per namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -30,6 +31,9 @@ pub struct NamespaceSpec {
     /// The quota that limits its jobs, variables and volumes; may be empty.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub quota: String,
+    /// Its part in the queue. Needs rules 11.
+    #[serde(skip_serializing_if = "NamespaceQueue::is_default")]
+    pub queue: NamespaceQueue,
     pub create_index: StateIndex,
     pub modify_index: StateIndex,
 }
@@ -58,10 +62,13 @@ impl NamespaceSpec {
         Self { name: name.clone(), description: description.to_owned(), ..Self::default() }
     }
 
-    /// Validates name and description.
+    /// Validates name, description and weight.
     pub fn check(&self) -> Result<(), String> {
         let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '-';
         check_name("namespace", self.name.as_str(), is_plain, "letters, digits and -")?;
+        if self.queue.weight > NamespaceQueue::MAX_WEIGHT {
+            return Err(format!("the weight of a namespace must be at most {}", NamespaceQueue::MAX_WEIGHT));
+        }
         check_description(&self.description)
     }
 

@@ -85,6 +85,12 @@ impl Usage {
         }
     }
 
+    /// The smaller amount of each resource.
+    #[must_use]
+    pub fn least(self, other: Self) -> Self {
+        Self { cpu: self.cpu.min(other.cpu), memory: self.memory.min(other.memory), disk: self.disk.min(other.disk) }
+    }
+
     /// Whether `capacity` is sufficient for each resource.
     pub const fn fits_in(self, capacity: Self) -> bool {
         self.cpu.0 <= capacity.cpu.0 && self.memory.0 <= capacity.memory.0 && self.disk.0 <= capacity.disk.0

@@ -5,7 +5,7 @@ use std::path::Path;
 use clap::Subcommand;
 use orch_api::Namespace;
 use orch_api::client::QueryOptions;
-use orch_api::namespace::NamespaceCapabilities;
+use orch_api::namespace::{NamespaceCapabilities, NamespaceQueue};
 use orch_hcl::BodyReader;
 
 use super::spec_file;
@@ -59,6 +59,12 @@ pub(crate) struct NamespaceApplyArgs {
     /// Name of the quota that limits the namespace; "" for none
     #[arg(long, value_name = "name")]
     quota: Option<String>,
+    /// Its claim to the cluster, relative to other namespaces whose jobs wait, up to 10000 [default: 1]
+    #[arg(long, value_name = "n", value_parser = clap::value_parser!(u32).range(1..))]
+    weight: Option<u32>,
+    /// The most batch jobs that may wait in it [default: 100000]
+    #[arg(long, value_name = "n", value_parser = clap::value_parser!(u32).range(1..))]
+    max_waiting: Option<u32>,
     /// Read the file as JSON instead of HCL
     #[arg(long)]
     json: bool,
@@ -118,6 +124,12 @@ async fn namespace_to_apply(context: &Context, args: NamespaceApplyArgs) -> anyh
     if let Some(quota) = args.quota {
         namespace.quota = quota;
     }
+    if let Some(weight) = args.weight {
+        namespace.queue.get_or_insert_default().weight = weight;
+    }
+    if let Some(max_waiting) = args.max_waiting {
+        namespace.queue.get_or_insert_default().max_waiting = max_waiting;
+    }
     Ok(namespace)
 }
 
@@ -135,7 +147,9 @@ fn decode(body: &mut BodyReader<'_>) -> anyhow::Result<Namespace> {
         inside.finish();
         capabilities
     });
+    let queue = body.at_most_one("queue").map(|block| decode_queue(block.reader())).transpose()?;
     Ok(Namespace {
+        queue,
         name: body.require_string("name").unwrap_or_default(),
         description: body.opt_string("description").unwrap_or_default(),
         quota: body.opt_string("quota").unwrap_or_default(),
@@ -145,6 +159,15 @@ fn decode(body: &mut BodyReader<'_>) -> anyhow::Result<Namespace> {
         optional_extra_claims: body.opt_string_map_or_block("optional_extra_claims").unwrap_or_default(),
         ..Namespace::default()
     })
+}
+
+fn decode_queue(mut inside: BodyReader<'_>) -> anyhow::Result<NamespaceQueue> {
+    let [weight, max_waiting] = ["weight", "max_waiting"].map(|key| {
+        let number = inside.opt_i64(key).unwrap_or(0);
+        u32::try_from(number).map_err(|_| anyhow::anyhow!("`{key}` of `queue` is {number}, which is out of range"))
+    });
+    inside.finish();
+    Ok(NamespaceQueue { weight: weight?, max_waiting: max_waiting? })
 }
 
 fn table(namespaces: Vec<Namespace>) -> Table {
@@ -167,6 +190,10 @@ fn detail(namespace: &Namespace, style: Style) -> String {
         .add("DisabledDrivers", list(&limits.disabled_task_drivers))
         .add("EnabledNetworkModes", list(&limits.enabled_network_modes))
         .add("DisabledNetworkModes", list(&limits.disabled_network_modes));
+    if let Some(queue) = &namespace.queue {
+        let or_default = |number: u32| if number == 0 { "default".to_owned() } else { number.to_string() };
+        pairs.add("Weight", or_default(queue.weight)).add("MaxWaiting", or_default(queue.max_waiting));
+    }
     let mut text = pairs.render();
     let maps = [
         ("Metadata", &namespace.meta),

@@ -8,7 +8,7 @@ use orch_model::admission::{FieldPath, Step};
 use orch_model::ids::JobId;
 use orch_model::job::{
     JobUiConfig, JobUiLink, Multiregion, MultiregionRegion, MultiregionStrategy, ParameterizedJobConfig,
-    PeriodicConfig, TaskGroup,
+    PeriodicConfig, QueueConfig, TaskGroup,
 };
 
 use super::access::{InheritedAccess, inherited_access};
@@ -41,6 +41,7 @@ block!(
         multiregion: "multiregion",
         periodic: "periodic",
         parameterized_job: "parameterized",
+        queue: "queue",
         depends_on: "depends_on",
         constraints: "constraint",
         affinities: "affinity",
@@ -146,6 +147,8 @@ fn set_spec_type(periodic: &mut PeriodicConfig, body: &mut Body<'_, '_>) {
 }
 
 block!(ParameterizedJobConfig { payload: "payload", meta_required: "meta_required", meta_optional: "meta_optional" });
+
+block!(QueueConfig { max_running: "max_running", max_wait: "max_wait" });
 
 block!(JobUiConfig { description: "description", links: "link" });
 

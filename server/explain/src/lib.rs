@@ -9,6 +9,7 @@
 //! | `alloc_why` | `orch alloc why` |
 //! | `drain_preview` | the preview of a drain |
 //! | `overview` | the overview of the cluster, and the messages of notifiers |
+//! | `queue` | `orch job queue` |
 //! | `addresses` | `orch service routes`, and the URLs of a job |
 //! | `changes` | the versions of a job, and the marks in its charts |
 //! | `volumes` | `orch volume status`, and all of the above when a volume is the cause |
@@ -24,7 +25,9 @@ mod command;
 mod drain_preview;
 mod excluded_nodes;
 mod job_why;
+mod outcome;
 mod overview;
+mod queue;
 mod reasons;
 mod volumes;
 mod wording;
@@ -41,5 +44,6 @@ pub use overview::{
     Findings, NodeLoad, Severity, examined_jobs, leader_problem, node_loads, open_problem, open_until_upgraded_problem,
     problems, recovery_key_problem,
 };
+pub use queue::{QueueSelection, explain_queue, queue_position};
 pub use volumes::csi::{attachment_wait, mount_wait, volume_wait};
 pub use volumes::notices::volume_notices;

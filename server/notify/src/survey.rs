@@ -40,6 +40,7 @@ pub fn survey(state: &State, now: Timestamp) -> Vec<Alert> {
         is_wanted: &all,
         node_readers: Some(&all),
         is_operator: true,
+        now,
     };
     let problems = orch_explain::problems(state, &findings).into_iter();
     problems.map(|(severity, problem)| alert(state, severity, problem)).collect()

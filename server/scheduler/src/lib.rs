@@ -9,7 +9,7 @@
 //! since its snapshot.
 //!
 //! Reading order: [`request`], [`overlay`], [`memo`], [`reconcile`], `feasible`, `rank`, `ports`, `explain`, `place`,
-//! [`schedule`](mod@schedule), [`unplaced()`], [`volume_node`](mod@volume_node).
+//! `reservation`, [`schedule`](mod@schedule), [`queue`], [`unplaced()`], [`volume_node`](mod@volume_node).
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 #![warn(clippy::wildcard_enum_match_arm)]
@@ -21,6 +21,7 @@ pub mod memo;
 pub mod oracle;
 pub mod overlay;
 pub mod pool_size;
+pub mod queue;
 pub mod reconcile;
 pub mod request;
 pub mod schedule;
@@ -40,6 +41,7 @@ mod points;
 mod ports;
 mod rank;
 mod renaming;
+mod reservation;
 mod rollout_progress;
 mod unplaced;
 
@@ -48,8 +50,8 @@ pub use drain_preview::{DrainEffect, MovedVolume, SimulatedDrain, simulate_drain
 pub use launches::LaunchCalendar;
 pub use memo::Memo;
 pub use overlay::{Lease, Overlay};
-pub use place::preemption::PRIORITY_GAP;
-pub use request::{Decision, Request};
+pub use place::PRIORITY_GAP;
+pub use request::{Decision, Needs, Request};
 pub use rollout_progress::{InstanceProgress, RolloutInstance, rollout_progress};
 pub use schedule::{give_up, schedule};
 pub use unplaced::unplaced;

@@ -25,6 +25,12 @@ pub(crate) enum Obstacle {
     Exhausted(Misfit),
     /// A disk of the node is full, whatever is reserved of it.
     FullDisk,
+    /// The free room is reserved for a job that is first in line.
+    Reserved,
+    /// The free room is kept for the replacement of a service's instance.
+    KeptRoom,
+    /// The job, or other children of its parent, fail there and work elsewhere.
+    Avoided,
     /// No port of the dynamic range is free.
     NoDynamicPort,
     /// The node has no address on the requested network.
@@ -36,7 +42,9 @@ impl Obstacle {
     pub(crate) const fn is_filter(self) -> bool {
         match self {
             Self::DistinctHosts | Self::DistinctProperty { .. } | Self::Volumes | Self::CsiVolumes => true,
+            Self::Avoided => true,
             Self::Exhausted(_) | Self::FullDisk | Self::VolumeSlots | Self::NoDynamicPort | Self::NoAddress => false,
+            Self::Reserved | Self::KeptRoom => false,
         }
     }
 
@@ -53,6 +61,9 @@ impl Obstacle {
             Self::CsiVolumes => "if they could use the requested CSI volumes".to_owned(),
             Self::VolumeSlots => "if their CSI plugin took more volumes".to_owned(),
             Self::FullDisk => "if their disks were not full".to_owned(),
+            Self::Reserved => "if no job ahead in the queue had reserved the room".to_owned(),
+            Self::KeptRoom => "if no service kept the room for its replacement".to_owned(),
+            Self::Avoided => "if the job had not failed there again and again".to_owned(),
             Self::NoDynamicPort => "if more dynamic ports were free".to_owned(),
             Self::NoAddress => "if they had an address on the requested network".to_owned(),
             Self::Exhausted(misfit) => match misfit {
@@ -91,6 +102,9 @@ impl Obstacle {
             Self::VolumeSlots => "CSI plugin has the maximum number of volumes".to_owned(),
             Self::Exhausted(misfit) => misfit.dimension(),
             Self::FullDisk => "disk: a disk of the node is full".to_owned(),
+            Self::Reserved => "room is reserved for a job ahead in the queue".to_owned(),
+            Self::KeptRoom => "room is kept for the replacement of a service".to_owned(),
+            Self::Avoided => "avoided after repeated failures".to_owned(),
             Self::NoDynamicPort => "network: dynamic port selection failed".to_owned(),
             Self::NoAddress => "network: no addresses available".to_owned(),
         }

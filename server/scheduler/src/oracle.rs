@@ -13,7 +13,7 @@ use orch_model::quota::QuotaUsage;
 use orch_model::seed::Seed;
 use orch_model::units::Usage;
 use orch_model::volume::VolumeAsk;
-use orch_model::{AllocId, Allocation, Job, Node, NodeId};
+use orch_model::{AllocId, Allocation, Job, Node, NodeId, Timestamp};
 use orch_state::State;
 
 use crate::feasible::{DeviceChoice, DistinctScope, GroupRules, SpreadRule, Target, affinity_of};
@@ -53,6 +53,9 @@ struct Cluster<'a> {
     holders: BTreeMap<NodeId, Vec<ResourceHolder>>,
     /// Allocations of the job that will run, with their group and node.
     live: BTreeMap<AllocId, (String, NodeId)>,
+    /// The nodes on which only this job fails.
+    avoided: Vec<NodeId>,
+    suspects: Vec<NodeId>,
 }
 
 /// The name that a group of the version `old` has in `job`.
@@ -62,9 +65,15 @@ fn present_name<'a>(job: &'a Job, old: &Job, name: &'a str) -> &'a str {
 
 /// Checks that each placement of `plan` went to the best node, given the `seed` of the scheduler's request. The error
 /// names the first that did not.
-pub fn check(state: &State, overlay: &Overlay, seed: Seed, plan: &Plan) -> Result<(), String> {
+pub fn check(state: &State, overlay: &Overlay, seed: Seed, now: Timestamp, plan: &Plan) -> Result<(), String> {
     let Some(job) = state.job(&plan.job.job) else { return Ok(()) };
     let mut cluster = Cluster::new(state, overlay, seed, job, plan);
+    let has_failed = state.job_row(&job.key()).is_some_and(|row| row.summary.values().any(|sum| sum.failed > 0));
+    for avoidance in state.avoidances(job) {
+        if now < avoidance.until || (has_failed && now < avoidance.retries_until) {
+            cluster.avoided.push(avoidance.node);
+        }
+    }
     for placement in &plan.placements {
         let current = job;
         let job = state.placed_version(job, placement).ok_or("there is no such version")?;
@@ -109,7 +118,14 @@ pub fn check(state: &State, overlay: &Overlay, seed: Seed, plan: &Plan) -> Resul
 
 impl<'a> Cluster<'a> {
     fn new(state: &'a State, overlay: &Overlay, seed: Seed, job: &Job, plan: &Plan) -> Self {
-        let mut cluster = Self { state, seed, holders: BTreeMap::new(), live: BTreeMap::new() };
+        let mut cluster = Self {
+            state,
+            seed,
+            holders: BTreeMap::new(),
+            live: BTreeMap::new(),
+            avoided: Vec::new(),
+            suspects: state.suspect_nodes(job),
+        };
         for alloc in state.allocs().filter(|alloc| alloc.holds_resources()) {
             let holder = ResourceHolder {
                 id: alloc.id,
@@ -292,7 +308,7 @@ impl<'a> Cluster<'a> {
             Some(DistinctScope::Group) if collisions > 0 => return None,
             Some(DistinctScope::Job | DistinctScope::Group) | None => {}
         }
-        if node.described.has_full_disk() {
+        if node.described.has_full_disk() || self.avoided.contains(&node.id) {
             return None;
         }
         if self.is_at_limit(query, node) || self.free_cores(query, node).len() < rules.ask.cores as usize {
@@ -316,8 +332,9 @@ impl<'a> Cluster<'a> {
         {
             return None;
         }
-        let is_penalised =
-            previous.is_some_and(|previous| failed_on(previous, node.id)) || !node.described.conditions.is_empty();
+        let is_penalised = previous.is_some_and(|previous| failed_on(previous, node.id))
+            || !node.described.conditions.is_empty()
+            || self.suspects.contains(&node.id);
         let pool = self.state.job(&query.plan.job.job).map_or("", |job| &job.node_pool);
         let fit = fit(self.state.algorithm_of(pool), used, node.capacity());
         let collisions = u32::try_from(collisions).unwrap_or(u32::MAX);

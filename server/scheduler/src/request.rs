@@ -4,6 +4,7 @@ use orch_model::evaluation::{EvalStatus, Evaluation};
 use orch_model::plan::Plan;
 use orch_model::seed::Seed;
 use orch_model::time::Timestamp;
+use orch_model::units::Usage;
 use orch_state::State;
 
 use crate::memo::Memo;
@@ -39,6 +40,18 @@ pub struct Decision {
     pub follow_ups: Vec<Evaluation>,
     /// Older blocked evaluations of the job, canceled because this one replaces them.
     pub canceled: Vec<Evaluation>,
+    pub needs: Needs,
+}
+
+/// What a blocked job needs at least, beside the conditions in its evaluation. The queue does not try it on less.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Needs {
+    /// Free room on one node.
+    pub smallest: Usage,
+    /// When something in its way ends by itself.
+    pub retry_at: Option<Timestamp>,
+    /// Whether its parent holds it back, so that no room helps.
+    pub waits_for_parent: bool,
 }
 
 impl Decision {

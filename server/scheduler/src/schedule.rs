@@ -10,7 +10,7 @@ use orch_model::evaluation::{EvalOutcome, EvalStatus, Evaluation, NearMiss, Trig
 use orch_model::ids::{JobVersionKey, PlanId, StateIndex};
 use orch_model::job::AskError;
 use orch_model::node::NodeStatus;
-use orch_model::plan::{FollowUp, InPlaceUpdate, Plan};
+use orch_model::plan::{InPlaceUpdate, Plan};
 use orch_model::progress::JobProgress;
 use orch_model::seed::Seed;
 use orch_model::serving::ServingVersions;
@@ -19,44 +19,58 @@ use orch_model::{AllocId, Allocation, DeploymentId, EvalId, Job, NodeId};
 use orch_state::State;
 
 use crate::every_node::NodeFitness;
-use crate::feasible::{ClassVerdict, NodeTable};
 use crate::memo::Feasibility;
 use crate::overlay::Overlay;
 use crate::place::{GroupPlacements, GroupVersions, Placer};
 use crate::reconcile::{
-    GroupDecisions, GroupNodes, PlacedVersion, PlacementRequest, RESCHEDULE_WINDOW, ReconcileInput, Reconciled,
-    reconcile,
+    GroupDecisions, GroupNodes, PlacedVersion, PlacementRequest, ReconcileInput, Reconciled, reconcile,
 };
-use crate::request::{Decision, Request};
+use crate::request::{Decision, Needs, Request};
+use crate::reservation::FirstInLine;
+
+mod follow_ups;
+mod waiting;
+
+use waiting::note_feasible_classes;
 
 /// Compares the evaluation's job with the cluster, and decides what to place, stop and update.
 ///
 /// If the plan is refused in part or whole, call it again with a newer snapshot and the seed of the next attempt: it
 /// then decides about what is left.
 pub fn schedule(request: Request<'_>) -> Decision {
-    decide(request, None)
+    decide(request, None, None)
+}
+
+/// Like [`schedule`], in a turn of the queue. If the job finds no room, it reserves where it is `first` in line.
+pub(crate) fn schedule_in_queue(request: Request<'_>, first: Option<FirstInLine>) -> Decision {
+    decide(request, first, None)
 }
 
 /// Like [`schedule`]. Collects in `diagnoses` why groups lack nodes, and what would give them more.
-pub(crate) fn decide(request: Request<'_>, diagnoses: Option<&mut Diagnoses>) -> Decision {
+pub(crate) fn decide(request: Request<'_>, first: Option<FirstInLine>, diagnoses: Option<&mut Diagnoses>) -> Decision {
     let Request { state, overlay, eval, now, seed, memo } = request;
-    let wanted = attempt(Request { state, overlay, eval, now, seed, memo }, &BTreeSet::new(), diagnoses);
+    let wanted = attempt(Request { state, overlay, eval, now, seed, memo }, &BTreeSet::new(), first, diagnoses);
     let without_room: BTreeSet<_> =
         wanted.eval.outcome.iter().flat_map(|outcome| outcome.failed.keys()).cloned().collect();
     if without_room.is_empty() || state.active_deployment(&eval.job_key()).is_none() {
         return wanted;
     }
     // An instance that is down must not wait for room for the new version, if its old one fits.
-    let fallback = attempt(Request { state, overlay, eval, now, seed, memo }, &without_room, None);
+    let fallback = attempt(Request { state, overlay, eval, now, seed, memo }, &without_room, first, None);
     let progress = |decision: &Decision| (decision.plan.placements.len(), decision.follow_ups.len());
     if progress(&fallback) > progress(&wanted) { fallback } else { wanted }
 }
 
-fn attempt(request: Request<'_>, without_room: &BTreeSet<String>, diagnoses: Option<&mut Diagnoses>) -> Decision {
+fn attempt(
+    request: Request<'_>,
+    without_room: &BTreeSet<String>,
+    first: Option<FirstInLine>,
+    diagnoses: Option<&mut Diagnoses>,
+) -> Decision {
     let Request { state, overlay, eval, now, seed, memo } = request;
     // A template has no allocations: only the jobs that are dispatched or launched from it run.
     let job = state.job(&eval.job_key()).map(|job| &**job).filter(|job| !job.is_template());
-    let mut builder = DecisionBuilder::new(state, eval, seed, diagnoses);
+    let mut builder = DecisionBuilder { first, diagnoses, ..DecisionBuilder::new(state, eval, seed, now) };
     if job.is_some_and(|job| job.kind().is_none()) {
         return builder.fail("the job's type is unknown");
     }
@@ -150,6 +164,9 @@ pub(crate) type Diagnoses = BTreeMap<String, (Vec<NearMiss>, BTreeMap<String, Ve
 struct DecisionBuilder<'a> {
     state: &'a State,
     eval: &'a Evaluation,
+    now: Timestamp,
+    /// Where the job may reserve; `None` outside its turn in the queue, where it keeps the reservation that it has.
+    first: Option<FirstInLine>,
     /// Breaks ties between nodes of equal score; never drawn from.
     tie_seed: Seed,
     /// Source of ids.
@@ -159,13 +176,14 @@ struct DecisionBuilder<'a> {
     delayed_reschedules: Vec<(Timestamp, AllocId)>,
     disconnect_timeouts: Vec<(Timestamp, AllocId)>,
     waits_for: WaitsFor,
+    needs: Needs,
     /// Allocations that a deployment must find healthy, for groups that run on every node.
     rollout_totals: BTreeMap<String, usize>,
     diagnoses: Option<&'a mut Diagnoses>,
 }
 
 impl<'a> DecisionBuilder<'a> {
-    fn new(state: &'a State, eval: &'a Evaluation, tie_seed: Seed, diagnoses: Option<&'a mut Diagnoses>) -> Self {
+    fn new(state: &'a State, eval: &'a Evaluation, tie_seed: Seed, now: Timestamp) -> Self {
         let mut drawn = tie_seed;
         // With the index, an evaluation that runs again on a later state draws new IDs, even from the same seed.
         let mut seed = Seed::new(drawn.next_u64() ^ state.last_index().0.rotate_left(32));
@@ -178,6 +196,8 @@ impl<'a> DecisionBuilder<'a> {
         Self {
             state,
             eval,
+            now,
+            first: None,
             tie_seed,
             seed,
             plan,
@@ -185,8 +205,9 @@ impl<'a> DecisionBuilder<'a> {
             delayed_reschedules: Vec::new(),
             disconnect_timeouts: Vec::new(),
             waits_for: WaitsFor::default(),
+            needs: Needs::default(),
             rollout_totals: BTreeMap::new(),
-            diagnoses,
+            diagnoses: None,
         }
     }
 
@@ -201,7 +222,9 @@ impl<'a> DecisionBuilder<'a> {
         let has_work = |group: &GroupDecisions<'_>| {
             !group.placements.is_empty() || !group.in_place.is_empty() || group.has_no_node
         };
-        if groups.iter().any(has_work) {
+        if let Some(limit) = self.state.job_row(&job.key()).and_then(|row| self.state.parent_limit(row)) {
+            self.wait_for_parent(job, &mut groups, limit);
+        } else if groups.iter().any(has_work) {
             self.find_nodes(job, &mut groups, overlay, memo)?;
         }
         for (group, decisions) in job.task_groups.iter().zip(groups) {
@@ -222,9 +245,9 @@ impl<'a> DecisionBuilder<'a> {
         memo: &mut crate::Memo,
     ) -> Result<(), AskError> {
         let table = memo.table(self.state);
-        let draw_seed = Seed::new(self.seed.next_u64());
-        let planned = (overlay, self.plan.stops.as_slice());
-        let mut placer = Placer::new(self.state, job, Arc::clone(&table), planned, self.tie_seed, draw_seed);
+        let seeds = (self.tie_seed, Seed::new(self.seed.next_u64()));
+        let (state, now) = (self.state, self.now);
+        let mut placer = Placer::new(state, job, Arc::clone(&table), (overlay, &self.plan.stops), seeds, now);
         let mut versions = Vec::with_capacity(groups.len());
         for (group, decisions) in (0_u16..).zip(groups.iter_mut()) {
             let feasibility = memo.feasibility(self.state, job, group)?;
@@ -237,6 +260,7 @@ impl<'a> DecisionBuilder<'a> {
             groups.iter_mut().map(|decisions| std::mem::take(&mut decisions.placements)).collect();
         let counts: Vec<_> =
             requests.iter().map(|requests| u32::try_from(requests.len()).unwrap_or(u32::MAX)).collect();
+        let at_once = self.wanted_at_once(job, &requests);
         let mut placed = place_all(&mut placer, &versions, requests);
         // Preemption comes after all groups have used the free room, so that no allocation is evicted needlessly.
         let may_preempt = job.kind().is_some_and(|kind| self.state.meta().scheduler.preemption.is_enabled_for(kind));
@@ -249,6 +273,18 @@ impl<'a> DecisionBuilder<'a> {
         let is_unplaced = |placed: &GroupPlacements<'_>| !placed.unplaced.is_empty() || !placed.over_quota.is_empty();
         let has_unplaced = placed.iter().any(is_unplaced);
         let is_abandoned = is_all_at_once(job) && has_unplaced;
+        if has_unplaced && groups.iter().all(|decisions| !decisions.has_no_node) {
+            self.note_smallest(job, &versions, &placed);
+        }
+        self.needs.retry_at = placer.retry_at();
+        if is_abandoned || (has_unplaced && (placer.placements.is_empty() || job.runs_on_every_node())) {
+            let new_placer = || {
+                let mut placer = Placer::new(state, job, Arc::clone(&table), (overlay, &[]), seeds, now);
+                (0_u16..).zip(groups.iter()).for_each(|(group, decisions)| placer.occupy(group, &decisions.occupants));
+                placer
+            };
+            self.reserve(job, (&versions, &placed), at_once, &new_placer);
+        }
         for ((group, ((mut placed, count), versions)), (spec, decisions)) in
             (0_u16..).zip(placed.into_iter().zip(counts).zip(&versions)).zip(job.task_groups.iter().zip(groups))
         {
@@ -405,7 +441,14 @@ impl<'a> DecisionBuilder<'a> {
         eval.status_description = reason.into();
         eval.snapshot_index = self.state.last_index();
         self.plan.when_whole = vec![eval.clone()];
-        Decision { plan: self.plan, eval, blocked: None, follow_ups: Vec::new(), canceled: Vec::new() }
+        Decision {
+            plan: self.plan,
+            eval,
+            blocked: None,
+            follow_ups: Vec::new(),
+            canceled: Vec::new(),
+            needs: self.needs,
+        }
     }
 
     fn finish(mut self) -> Decision {
@@ -438,7 +481,7 @@ impl<'a> DecisionBuilder<'a> {
         plan.when_whole.push(eval.clone());
         plan.when_whole.extend(blocked.iter().filter(|blocked| blocked.id != eval.id).cloned());
         plan.when_whole.extend(follow_ups.iter().chain(&canceled).cloned());
-        Decision { plan, eval, blocked, follow_ups, canceled }
+        Decision { plan, eval, blocked, follow_ups, canceled, needs: self.needs }
     }
 
     fn block(&self, eval: &mut Evaluation, waits_for: Option<Arc<WaitsFor>>) {
@@ -456,49 +499,6 @@ impl<'a> DecisionBuilder<'a> {
         eval.job_modify_index = self.eval.job_modify_index;
         eval.previous = Some(self.eval.id);
         eval
-    }
-
-    /// Delayed evaluations that reschedule failed allocations and declare disconnected ones lost.
-    fn follow_ups(&mut self) -> Vec<Evaluation> {
-        let delayed_reschedules = std::mem::take(&mut self.delayed_reschedules);
-        let disconnect_timeouts = std::mem::take(&mut self.disconnect_timeouts);
-        let mut follow_ups =
-            self.follow_ups_for(delayed_reschedules, Trigger::AllocReschedule, "created for delayed rescheduling");
-        follow_ups.extend(self.follow_ups_for(
-            disconnect_timeouts,
-            Trigger::MaxDisconnectTimeout,
-            "created for disconnect timeout",
-        ));
-        follow_ups
-    }
-
-    /// One evaluation for all allocations that become due within `RESCHEDULE_WINDOW` of each other.
-    fn follow_ups_for(
-        &mut self,
-        mut times: Vec<(Timestamp, AllocId)>,
-        trigger: Trigger,
-        description: &'static str,
-    ) -> Vec<Evaluation> {
-        times.sort_unstable();
-        let mut follow_ups = Vec::new();
-        let mut rest = times.as_slice();
-        while let Some((first, _)) = rest.first() {
-            let (together, after) =
-                rest.split_at(rest.partition_point(|(due, _)| due.since(*first) <= RESCHEDULE_WINDOW));
-            let mut follow_up = self.successor(trigger);
-            follow_up.status_description = description.into();
-            // No allocation may be lost before its full timeout, so the latest timeout counts.
-            follow_up.wait_until = if trigger == Trigger::MaxDisconnectTimeout {
-                together.last().map_or(*first, |(due, _)| *due)
-            } else {
-                *first
-            };
-            let noted = together.iter().map(|(_, alloc_id)| FollowUp { alloc_id: *alloc_id, eval_id: follow_up.id });
-            self.plan.follow_ups.extend(noted);
-            follow_ups.push(follow_up);
-            rest = after;
-        }
-        follow_ups
     }
 
     /// The job's older blocked evaluations, as canceled: this evaluation covers everything that they wait for.
@@ -578,14 +578,4 @@ fn place_all<'a>(
         has_freed = pass(again, &mut results);
     }
     results
-}
-
-/// Records the node classes on which a group is feasible, so that a change there unblocks the evaluation.
-///
-/// If it `lacks_nodes` no more than the quota permits, changes of nodes do not help it.
-fn note_feasible_classes(waits_for: &mut WaitsFor, feasibility: &Feasibility, table: &NodeTable, lacks_nodes: bool) {
-    waits_for.escaped |= lacks_nodes && feasibility.rules.escapes_classes();
-    for (class, verdict) in table.classes.iter().zip(feasibility.verdicts.iter()) {
-        *waits_for.classes.entry(class.id).or_default() |= lacks_nodes && *verdict == ClassVerdict::Feasible;
-    }
 }

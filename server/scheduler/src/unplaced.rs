@@ -21,7 +21,7 @@ pub fn unplaced(state: &State, job: &JobKey, now: Timestamp, mut seed: Seed, mem
     let overlay = Overlay::default();
     let mut diagnoses = Diagnoses::new();
     let request = Request { state, overlay: &overlay, eval: &eval, now, seed, memo };
-    let decision = decide(request, Some(&mut diagnoses));
+    let decision = decide(request, None, Some(&mut diagnoses));
     let outcome = decision.eval.outcome.unwrap_or_default();
     let report = |(group, explanation): (&String, &_)| {
         let (near_misses, examples) = diagnoses.remove(group).unwrap_or_default();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use orch_model::evaluation::{Evaluation, Trigger};
 use orch_model::progress::Gate;
 use orch_model::seed::Seed;
-use orch_model::{EvalId, JobKey};
+use orch_model::{EvalId, JobKey, Timestamp};
 use orch_state::commands::AdvanceJob;
 use orch_state::{Command, Entry, Reply, State, apply};
 
@@ -17,8 +17,13 @@ use crate::schedule::schedule;
 
 /// Applies a command as the next entry of the log.
 pub fn commit(state: &mut State, command: Command) -> Reply {
+    commit_at(state, command, state.now())
+}
+
+/// Like [`commit`], at a later time.
+pub fn commit_at(state: &mut State, command: Command, now: Timestamp) -> Reply {
     let log_index = state.last_index().0.saturating_sub(state.meta().index_base).saturating_add(1);
-    let entry = Entry::new(state.rules(), state.now(), command);
+    let entry = Entry::new(state.rules(), now, command);
     apply(state, log_index, &entry).reply
 }
 

@@ -34,6 +34,7 @@ mod network;
 mod node;
 mod peers_json;
 mod propose;
+mod queue_budget;
 mod raft_service;
 mod read_barrier;
 mod recent_entries;

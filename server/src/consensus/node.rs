@@ -69,6 +69,8 @@ pub struct RaftNode {
     /// may have elected a new leader by then, and load alone does not delay responses that long.
     pub(super) quorum_timeout: Duration,
     pub(super) options: RaftOptions,
+    /// The bytes of memory that this process may use.
+    pub(super) memory: u64,
     /// Time of the last request from the leader.
     pub(super) leader_heard: Mutex<Option<Instant>>,
     /// Cancelled when the log or the Raft core has failed and the process must end.
@@ -152,6 +154,7 @@ impl RaftNode {
             options: options.clone(),
             leader_heard: Mutex::default(),
             failed,
+            memory: orch_host::cgroup::own_memory(),
             pending_proposals: AtomicUsize::new(0),
             follower_reserves: Default::default(),
         }))

@@ -29,7 +29,7 @@ impl RaftNode {
         deadline: Instant,
         command: Command,
     ) -> Result<Committed, ConsensusError> {
-        self.store().snapshot().check_rules_of(&command)?;
+        self.check_command(&command)?;
         match self.append(self.new_entry(None, command), Some(term), deadline).await {
             Ok(result) => self.wait_until_visible(result, None, deadline).await,
             Err(ProposeError::NotLeader) => Err(ConsensusError::NoLeader),
@@ -40,7 +40,7 @@ impl RaftNode {
 
     /// Proposes to the leader, and to its successors, until there is a result or `deadline` has passed.
     pub(super) async fn propose_until(&self, deadline: Instant, command: Command) -> Result<Committed, ConsensusError> {
-        self.store().snapshot().check_rules_of(&command)?;
+        self.check_command(&command)?;
         let mut awaited = self.new_proposal(self.store().snapshot().last_index());
         let mut entry = self.new_entry(awaited.as_ref().map(|awaited| awaited.id), command);
         let mut may_be_committed = false;
@@ -62,6 +62,13 @@ impl RaftNode {
             entry = self.new_entry(awaited.as_ref().map(|awaited| awaited.id), entry.command.clone());
         };
         result.map_err(|error| if may_be_committed { after_lost_attempt(error, entry.id) } else { error })
+    }
+
+    /// Refuses a command that some servers do not know, or for which the queue has no room.
+    fn check_command(&self, command: &Command) -> Result<(), ConsensusError> {
+        let state = self.store().snapshot();
+        state.check_rules_of(command)?;
+        super::queue_budget::check(&state, command, self.memory).map_err(ConsensusError::Rejected)
     }
 
     /// Mints the ID of a proposal that follows the entry `after`. `None` while some servers do not know IDs.

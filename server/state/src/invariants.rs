@@ -10,6 +10,7 @@ use crate::usage::UsageView;
 pub fn check(state: &State) -> Vec<String> {
     let mut breaches = Vec::new();
     tables::check(state, &mut breaches);
+    tables::queue::check(state, &mut breaches);
     check_usage(state, &mut breaches);
     breaches
 }
@@ -23,6 +24,8 @@ fn check_usage(state: &State, breaches: &mut Vec<String>) {
             continue;
         };
         if kept.used != made.used
+            || kept.used_by_batch != made.used_by_batch
+            || kept.kept_rooms != made.kept_rooms
             || kept.allocs != made.allocs
             || kept.ports != made.ports
             || kept.cores != made.cores

@@ -4,7 +4,7 @@
 //! they replay the log. Clocks, randomness, files, locks and async code don't belong here. A command that the state
 //! cannot honour gets the reply [`Reply::Rejected`]. Side effects are returned as data, in [`Changes`].
 //!
-//! Modules in the order of their dependence, which is also a good order to read them: [`rules`], `table_list`, [`scope`], [`row`], [`instance`],
+//! Modules in the order of their dependence, which is also a good order to read them: [`rules`], `table_list`, [`scope`], [`row`], [`instance`], [`queue`],
 //! `job_change`, `proposal`, [`region_rollout`], `restore`, [`usage`], [`route_index`], `host_index`, [`declared_services`], [`fits`](mod@fits), [`state`], [`digest`], `tx`, `records`, `tables`, [`csi_fit`], [`csi_duties`], [`differences`], [`snapshot`],
 //! `region_steps`, [`commands`], [`entry`], [`forwarded`], [`apply`](mod@apply), [`invariants`].
 //!
@@ -34,6 +34,7 @@ pub mod fits;
 pub mod forwarded;
 pub mod instance;
 pub mod invariants;
+pub mod queue;
 pub mod region_rollout;
 pub mod route_index;
 pub mod row;
@@ -43,6 +44,7 @@ pub mod snapshot;
 pub mod state;
 pub mod usage;
 
+mod backlog;
 mod host_index;
 mod job_change;
 mod mesh_addresses;
@@ -69,6 +71,7 @@ pub use rules::*;
 pub use scope::{Scope, Scopes, Table};
 pub use state::{Meta, State, UNSTORED_TIME};
 pub use tables::nodes::must_register_again;
+pub use tables::queue::{Holder, ParentLimit};
 pub use tables::services::by_namespace;
 pub use tables::{Garbage, GracePeriods};
 pub use tx::Changes;

@@ -9,6 +9,7 @@ use orch_model::ids::{AclTokenId, PlanId};
 use orch_model::job::{JobStatus, JobType};
 use orch_model::plan::PlanResult;
 use orch_model::progress::JobProgress;
+use orch_model::queue::NodeFailures;
 use orch_model::scaling::ScalingEvents;
 use orch_model::serving::ServingVersions;
 use orch_model::sizing::Recommendation;
@@ -73,6 +74,14 @@ pub struct JobRow {
     pub serving: Arc<ServingVersions>,
     /// Whether a restore has written the current version. It is deployed without canaries, and never reverted.
     pub is_restored: bool,
+    /// Whether a user holds its children, so that no more of them start.
+    pub is_held: bool,
+    /// Whether it is batch work that had ended and was submitted again, and has got no allocation since.
+    pub is_requeued: bool,
+    /// Whether it was stopped because it had not started within its `max_wait`.
+    pub has_expired: bool,
+    /// How its batch allocations, or those of its children, have fared on nodes since its current version.
+    pub node_failures: Option<Arc<NodeFailures>>,
 }
 
 impl JobRow {
@@ -84,6 +93,29 @@ impl JobRow {
     /// Whether the job's health follows its last ended launch.
     pub fn follows_launches(&self) -> bool {
         self.job.is_periodic() && !self.job.is_parameterized() && !self.job.stop
+    }
+
+    pub fn has_had_allocs(&self) -> bool {
+        !self.allocs_index.is_zero()
+    }
+
+    /// Whether its present run has had an allocation.
+    pub fn has_started(&self) -> bool {
+        self.has_had_allocs() && !self.is_requeued
+    }
+
+    /// Whether it is batch work that waits for its start.
+    pub fn awaits_start(&self) -> bool {
+        self.status == JobStatus::Pending && self.job.is_batch() && !self.job.stop && !self.has_started()
+    }
+
+    /// Whether it counts against the `max_running` of its parent: from its start until its last task has ended.
+    pub fn is_running_child(&self) -> bool {
+        if self.job.parent_id.is_empty() || !self.has_started() {
+            return false;
+        }
+        let has_tasks = |counts: &GroupSummary| counts.starting > 0 || counts.running > 0 || counts.unknown > 0;
+        self.status != JobStatus::Dead || self.summary.values().any(has_tasks)
     }
 
     /// The status that follows from the counts.

@@ -134,5 +134,8 @@ pub(crate) const RULES_WITH_CONDITIONAL_STOPS: u16 = 11;
 /// Instances are records, and a new allocation says where its data is.
 pub(crate) const RULES_WITH_INSTANCES: u16 = 11;
 
+/// Waiting jobs reserve room, avoid nodes on which they fail, and can be held, limited and given up.
+pub const RULES_WITH_QUEUE: u16 = 11;
+
 /// A launch that makes up for an outage names the time that was due.
 pub const RULES_WITH_DUE_LAUNCHES: u16 = 11;

@@ -22,7 +22,7 @@ use orch_model::region::{Region, RegionToken};
 use orch_model::variable::{NamedItems, Variable};
 use orch_model::volume::VolumeClaim;
 use orch_model::{
-    AllocId, Allocation, Deployment, DeploymentId, EvalId, Evaluation, HostVolume, HostVolumeId, Job, JobKey,
+    AllocId, Allocation, Deployment, DeploymentId, EvalId, Evaluation, HostVolume, HostVolumeId, Job, JobId, JobKey,
     JobVersionKey, Namespace, Nanos, Node, NodeId, RootKeyId, StateIndex, Timestamp,
 };
 use orch_thread_safe::ThreadSafe;
@@ -33,6 +33,7 @@ use crate::host_index::HostIndex;
 use crate::instance::InstanceTable;
 use crate::mesh_addresses::MeshAddresses;
 use crate::proposal::RecentProposals;
+use crate::queue::QueueIndex;
 use crate::region_rollout::RegionRollout;
 use crate::restore::{PendingRestore, Restored};
 use crate::route_index::RouteIndex;
@@ -65,6 +66,8 @@ pub struct State {
     pub(crate) dependent_jobs: OrdSet<JobKey>,
     /// Jobs with a group that waits for its dependencies, or has yet to complete.
     pub(crate) progressing_jobs: OrdSet<JobKey>,
+    /// The parent, the idempotency token and the ID of each dispatched job that has a token.
+    pub(crate) dispatch_tokens: OrdSet<(JobKey, String, JobId)>,
     pub(crate) routes: RouteIndex,
     pub(crate) hosts: HostIndex,
     pub(crate) declared_services: DeclaredServices,
@@ -80,6 +83,7 @@ pub struct State {
     /// Evaluations that have not ended.
     pub(crate) live_evals: OrdSet<(JobKey, EvalId)>,
     pub(crate) evals_by_creation: ByCreation<EvalId>,
+    pub(crate) queue: QueueIndex,
     pub(crate) allocs: OrdMap<AllocId, Arc<Allocation>>,
     pub(crate) allocs_by_job: OrdMap<JobKey, OrdMap<AllocId, Arc<Allocation>>>,
     pub(crate) allocs_by_node: OrdMap<NodeId, NodeAllocs>,

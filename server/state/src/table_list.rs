@@ -38,6 +38,7 @@ tables! {
             Job: has_tagged_version since 11,
             Job: guards_name since 11,
             Job: is_last_failed_launch since 11,
+            Job: has_live_children since 11,
         ],
     }
     evals {

@@ -13,7 +13,7 @@ use orch_model::allocation::AllocDevice;
 use orch_model::node::{DeviceGroup, DeviceModel};
 use orch_model::units::{Mhz, Usage};
 use orch_model::volume::VolumeAsk;
-use orch_model::{Allocation, HostVolume, Node, NodeId};
+use orch_model::{AllocId, Allocation, HostVolume, Job, Node, NodeId, Timestamp};
 use smallvec::SmallVec;
 
 /// Rows per chunk: enough for fast scans, few enough to copy when one row changes.
@@ -47,6 +47,10 @@ pub struct NodeRow {
     pub capacity: Usage,
     /// Sum over the allocations that hold resources.
     pub used: Usage,
+    /// The part of `used` that batch work holds.
+    pub used_by_batch: Usage,
+    /// Room that ended allocations of services keep for their replacements; `None` if there is none.
+    pub kept_rooms: Option<Arc<BTreeMap<AllocId, KeptRoom>>>,
     /// Number of allocations that hold resources.
     pub allocs: u32,
     /// Maximum of `allocs`; 0 for no limit.
@@ -60,6 +64,16 @@ pub struct NodeRow {
     pub volumes: Option<Arc<NodeVolumes>>,
     /// Equal for nodes whose CSI plugins reach the same volumes, with the same limits.
     pub csi_profile: u64,
+}
+
+/// The room of an ended allocation. The scheduler gives it to no other job; `apply` does not check that.
+#[derive(Debug, Clone, PartialEq)]
+pub struct KeptRoom {
+    pub job: Arc<Job>,
+    pub group: u16,
+    pub index: u32,
+    pub usage: Usage,
+    pub until: Timestamp,
 }
 
 fn csi_profile(node: &Node) -> u64 {
@@ -112,6 +126,8 @@ impl NodeRow {
             has_full_disk: false,
             capacity: NOTHING,
             used: NOTHING,
+            used_by_batch: NOTHING,
+            kept_rooms: None,
             allocs: 0,
             max_allocs: 0,
             ports,
@@ -217,6 +233,11 @@ impl CoresInUse {
 pub struct DevicesInUse(Option<Arc<Vec<(DeviceModel, String)>>>);
 
 impl DevicesInUse {
+    /// Number of devices that are held.
+    pub fn total(&self) -> usize {
+        self.0.as_ref().map_or(0, |held| held.len())
+    }
+
     /// Number of allocations that hold the device with this id.
     pub fn count(&self, model: &DeviceModel, id: &str) -> usize {
         let held = self.0.as_ref().map_or(&[][..], |held| held.as_slice());
@@ -429,6 +450,12 @@ impl UsageView {
 
     /// Updates the usage for an allocation that was added, changed or removed.
     pub(crate) fn replace_alloc(&mut self, old: Option<&Allocation>, new: Option<&Allocation>) {
+        if let Some(old) = old.filter(|old| old.keeps_room_until().is_some()) {
+            self.keep_room(old, None);
+        }
+        if let Some((new, until)) = new.and_then(|new| Some((new, new.keeps_room_until()?))) {
+            self.keep_room(new, Some(until));
+        }
         let old = old.filter(|alloc| alloc.holds_resources());
         let new = new.filter(|alloc| alloc.holds_resources());
         if let (Some(old), Some(new)) = (old, new)
@@ -449,14 +476,31 @@ impl UsageView {
         }
     }
 
+    /// Keeps the room of an allocation `until` a time, or no longer.
+    fn keep_room(&mut self, alloc: &Allocation, until: Option<Timestamp>) {
+        let Some(row) = self.row_of_mut(&alloc.node_id) else { return };
+        let rooms = Arc::make_mut(row.kept_rooms.get_or_insert_default());
+        let Allocation { id, group, index, usage, .. } = *alloc;
+        match until {
+            Some(until) => rooms.insert(id, KeptRoom { job: Arc::clone(&alloc.job), group, index, usage, until }),
+            None => rooms.remove(&id),
+        };
+        if rooms.is_empty() {
+            row.kept_rooms = None;
+        }
+    }
+
     /// Adds or subtracts the resources of an allocation.
     fn count(&mut self, alloc: &Allocation, is_added: bool) {
         let Some(row) = self.row_of_mut(&alloc.node_id) else { return };
+        let of_batch = if alloc.job.is_batch() { alloc.usage } else { Usage::default() };
         if is_added {
             row.used = row.used.saturating_add(alloc.usage);
+            row.used_by_batch = row.used_by_batch.saturating_add(of_batch);
             row.allocs = row.allocs.saturating_add(1);
         } else {
             row.used = row.used.saturating_sub(alloc.usage);
+            row.used_by_batch = row.used_by_batch.saturating_sub(of_batch);
             row.allocs = row.allocs.saturating_sub(1);
         }
         if !alloc.cores.is_empty() {

@@ -39,7 +39,7 @@ pub(super) enum Event {
     },
     /// Users end what does not end by itself, so that the cluster can settle.
     Finish,
-    RetryConflicts,
+    SweepDeployments,
     /// A server sends the leader a report of silent clients.
     SendSessionReport(usize),
     /// The leader receives such a report.
@@ -68,7 +68,7 @@ impl Event {
             Self::LeaderTick => Some(500),
             Self::ControllerTick | Self::SendSessionReport(_) | Self::ClientTick(_) => Some(1000),
             Self::CollectGarbage => Some(20_000),
-            Self::RetryConflicts => Some(60_000),
+            Self::SweepDeployments => Some(60_000),
             _ => None,
         }
     }
@@ -107,6 +107,10 @@ pub(super) enum Proposer {
     Worker {
         term: u64,
         token: u64,
+    },
+    /// A pass of the queue.
+    Queue {
+        term: u64,
     },
     /// A loop of the leader, which goes on when it has the outcome.
     Task {

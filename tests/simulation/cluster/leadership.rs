@@ -12,13 +12,14 @@ impl Cluster {
             let delay = self.between(0, 10);
             self.after(delay, Event::RunWorker { term: self.leader.term, token });
         }
+        if let Some(command) = self.leader.run_pass(&self.state, now) {
+            self.propose(command, Proposer::Queue { term: self.leader.term });
+        }
         self.watch_deployments();
     }
 
     pub(super) fn run_worker(&mut self, token: u64) {
         let term = self.leader.term;
-        // As the real worker, which lets the broker hear of all room that its snapshot shows.
-        self.leader.process_changes(&self.state, self.now());
         match self.leader.run_worker(token, &self.state, self.now()) {
             WorkerStep::SubmitPlan(plan) => {
                 self.plans.push((term, token, *plan));
@@ -32,7 +33,7 @@ impl Cluster {
 
     /// Without an ending, the worker has failed.
     pub(super) fn worker_finished(&mut self, token: u64, ending: Option<Ending>) {
-        if let Some(command) = self.leader.worker_finished(token, ending, &self.state, self.now()) {
+        if let Some(command) = self.leader.worker_finished(token, ending, self.now()) {
             self.propose(command, Proposer::Leader { term: self.leader.term });
         }
         self.after(0, Event::ProcessChanges);

@@ -58,6 +58,8 @@ impl Cluster {
                 .retain(|_, (it, _)| !matches!(it, Event::Commit { id: other, .. } if id.is_some() && *other == id));
             return self.after(1000, Event::Answer { command, proposer, outcome: None });
         }
+        // The new leader has ranked its work without these late plans.
+        self.leader.is_prompt &= !(is_deposed && matches!(proposer, Proposer::Queue { .. }));
         let reply = self.apply_proposal(id, command.clone());
         let outcome = (reply != Reply::Expired && !self.is_lost(5)).then_some((self.state.last_index(), reply));
         let delay = self.latency();
@@ -76,6 +78,10 @@ impl Cluster {
         match proposer {
             Proposer::User => accepted_at.into_iter().for_each(|index| self.continue_request(&command, index)),
             Proposer::Worker { token, .. } => self.worker_finished(token, outcome.map(|_| Ending::Logged)),
+            Proposer::Queue { .. } => {
+                self.leader.pass_answered(outcome.map(|(_, reply)| reply), &self.state, self.now());
+                self.after(0, Event::ProcessChanges);
+            }
             Proposer::Task { task, .. } => {
                 let waiting = &mut self.leader.waiting_tasks;
                 waiting.swap_remove(waiting.iter().position(|other| *other == task).unwrap());
@@ -145,6 +151,7 @@ impl Proposer {
     pub(super) const fn term(self) -> Option<u64> {
         match self {
             Self::Worker { term, .. }
+            | Self::Queue { term }
             | Self::Task { term, .. }
             | Self::DeploymentWatcher { term, .. }
             | Self::Leader { term } => Some(term),

@@ -99,15 +99,8 @@ impl Cluster {
             }
             UserAction::DispatchJob => {
                 let job = self.random_job_where(Job::is_parameterized)?;
-                let dispatch = DispatchJob {
-                    child_id: format!("{}/dispatch-{}", job.job_id, eval_id.short()).as_str().into(),
-                    job,
-                    payload: String::new(),
-                    meta: BTreeMap::new(),
-                    idempotency_token: if self.chance(30) { "once".to_owned() } else { String::new() },
-                    priority: None,
-                    eval_id,
-                };
+                let idempotency_token = if self.chance(30) { "once".to_owned() } else { String::new() };
+                let dispatch = DispatchJob { idempotency_token, ..backlogs::dispatch_of(job, eval_id) };
                 (format!("job dispatch {}", dispatch.job), Command::DispatchJob(dispatch.into()))
             }
             UserAction::ConfigureScheduler => {

@@ -45,6 +45,7 @@ impl Cluster {
             self.change_job_here(stop.job.clone(), Command::DeregisterJob(stop));
         }
         self.finish_deployments();
+        self.finish_backlogs();
         self.free_volumes_of_lost_nodes();
     }
 
@@ -75,6 +76,9 @@ impl Cluster {
         if self.has_due_gate() || state.periodic_jobs().next().is_some() {
             return Some("a gate or a launch is due".to_owned());
         }
+        if state.jobs().any(|row| row.is_held) {
+            return Some("a queue is held".to_owned());
+        }
         if HoldHosts::due(state).is_some() {
             return Some("a host name waits for its holder".to_owned());
         }
@@ -85,7 +89,7 @@ impl Cluster {
             return Some("a message is not delivered".to_owned());
         }
         let mut evals = state.evals().filter(|eval| !eval.status.is_terminal());
-        // The leader cancels superseded evaluations at its next tick, and retries those with conflicts later.
+        // The leader cancels superseded evaluations at its next tick, and the queue retries those with conflicts.
         if let Some(due) =
             evals.find(|eval| eval.status == EvalStatus::Pending || eval.trigger == Trigger::MaxPlanAttempts)
         {

@@ -21,7 +21,7 @@ pub(crate) fn check(state: &State, leader: &Leader) {
         blocked += 1;
     }
     assert_eq!(
-        leader.queues.blocked.counts().0,
+        leader.queues.queue.stuck().counts(state).0,
         blocked,
         "the leader does not track exactly the blocked evaluations of the state"
     );

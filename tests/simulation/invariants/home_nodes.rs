@@ -27,7 +27,10 @@ fn check_placement(state: &State, plan: &Plan, placement: &Placement) {
     let fits =
         asks.is_empty() && state.usage().row(&old.node_id).is_some_and(|row| has_room(row, job, placement.group));
     let is_ready = state.node(&old.node_id).is_some_and(|node| node.is_ready() && !node.described.has_full_disk());
-    let is_free = is_ready && !is_contested && (is_empty || fits);
+    // Had that service not ended, its room would not be free either.
+    let kept = state.usage().row(&old.node_id).and_then(|row| row.kept_rooms.as_deref());
+    let is_kept = kept.is_some_and(|rooms| rooms.values().any(|room| room.job.key() != job.key()));
+    let is_free = is_ready && !is_contested && !is_kept && (is_empty || fits);
     if has_data && has_volumes && is_free && !old.transition.migrate {
         assert!(placement.node_id == old.node_id, "{} leaves its data behind", plan_summary(plan));
     }

@@ -32,6 +32,7 @@ pub(crate) mod moved_volumes;
 mod nodes_run_desired_allocs;
 mod one_writer;
 pub(crate) mod priorities;
+pub(crate) mod queue_order;
 mod reachable_nodes;
 pub(crate) mod readers;
 mod reasons;
@@ -85,8 +86,10 @@ struct Change<'a> {
 }
 
 impl Change<'_> {
-    const fn is_restore(&self) -> bool {
-        matches!(self.command, Command::RestoreState(_))
+    /// Whether it is a restore, and not the second delivery of the last one.
+    fn is_restore(&self) -> bool {
+        let last = self.before.meta().restored_intent.map(|(id, _)| id);
+        matches!(self.command, Command::RestoreState(restore) if Some(restore.id) != last)
     }
 
     /// Whether a user has asked for the purge of a job, in this region or in several.
@@ -111,7 +114,9 @@ pub(crate) fn after_entry(cluster: &mut Cluster, before: &State, entry: &Entry, 
     let has_mesh = cluster.has(Feature::Mesh);
     let Cluster { state: after, ledger, coverage, repository, .. } = cluster;
     let change = Change { before, after, command: &entry.command, reply };
-    if let Command::RestoreState(restore) = &entry.command {
+    if let Command::RestoreState(restore) = &entry.command
+        && change.is_restore()
+    {
         let backup = snapshot::read(&mut &restore.data[..]).unwrap();
         ledger.stops.restore(&backup);
         restored_facts::check(&change);
@@ -133,6 +138,9 @@ pub(crate) fn after_entry(cluster: &mut Cluster, before: &State, entry: &Entry, 
     availability::check_replacements(&change);
     ledger.served.check(&change, coverage);
     launch_overlap::check(before, after, &entry.command);
+    if matches!(entry.command, Command::ApplyPlans(_)) {
+        queue_order::check_limits(&change);
+    }
     tenants::check_records(&change);
     sources::check(&change, repository);
     ledger.terminal_allocs.check(after);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use orch_model::evaluation::{EvalStatus, Trigger};
 use orch_model::job::JobType;
-use orch_model::plan::Plan;
+use orch_model::plan::{Placement, Plan};
 use orch_model::seed::Seed;
 use orch_model::{Deployment, Evaluation, JobKey, Nanos, Timestamp};
 use orch_scheduler::{Lease, Memo, Overlay, Request, schedule};
@@ -32,7 +32,15 @@ pub(crate) fn check(state: &State, overlay: &Overlay, planned: &BTreeSet<JobKey>
             && is_current
             && !is_about_to_ask(state, eval, now)
     };
-    let important = state.evals().filter(|eval| i64::from(eval.priority) > job.priority && waits(eval));
+    // A replacement in the room of its predecessor takes nothing.
+    let is_own_room = |placement: &Placement| {
+        let previous = placement.previous.and_then(|id| state.alloc(&id));
+        previous.is_some_and(|old| old.node_id == placement.node_id && old.keeps_room_until().is_some())
+    };
+    if plan.placements.iter().all(is_own_room) {
+        return;
+    }
+    let important = state.live_evals().filter(|eval| i64::from(eval.priority) > job.priority && waits(eval));
     for eval in important.filter(|eval| !planned.contains(&eval.job_key())) {
         let mut with_plan = overlay.clone();
         with_plan.add(Lease(0), plan);

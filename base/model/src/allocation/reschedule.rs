@@ -2,10 +2,42 @@
 
 use std::sync::{Arc, LazyLock};
 
-use super::{Allocation, RescheduleEvent};
+use super::{Allocation, ClientStatus, RescheduleEvent, StopReason};
 use crate::driver::Trait;
 use crate::job::{DelayFunction, Job, JobType, ReschedulePolicy, TaskGroup};
 use crate::time::{Nanos, Timestamp};
+
+/// The longest reschedule delay through which a service keeps its room.
+const MAX_DELAY_WITH_ROOM: Nanos = Nanos::from_secs(300);
+
+/// The time that the scheduler has to place a replacement that is due, an election included.
+const TIME_TO_REPLACE: Nanos = Nanos::from_secs(60);
+
+impl Allocation {
+    /// When it failed: the end of its last task.
+    pub fn failed_at(&self) -> Timestamp {
+        let last = self.tasks.iter().map(|task| task.finished_at).max().unwrap_or_default();
+        // The client's clock may be wrong, so its time is limited to the range that the servers saw.
+        if last.is_none() { self.modify_time } else { last.max(self.create_time).min(self.modify_time) }
+    }
+
+    /// Until when an ended allocation of a service keeps its room for its replacement; `None` if it keeps none.
+    pub fn keeps_room_until(&self) -> Option<Timestamp> {
+        let has_ended = matches!(self.client_status, ClientStatus::Complete | ClientStatus::Failed);
+        if !has_ended || self.next.is_some() || self.job.is_batch() {
+            return None;
+        }
+        if self.desired.is_stop() && self.stop_reason != Some(StopReason::StoppedByUser) {
+            return None;
+        }
+        if self.desired.is_stop() || self.client_status == ClientStatus::Complete {
+            return (!self.has_finished()).then(|| self.failed_at().plus(TIME_TO_REPLACE));
+        }
+        let policy = self.job.reschedule_policy_of(self.task_group()?)?;
+        let delay = policy.delay_after(&self.reschedules, self.failed_at())?;
+        (delay <= MAX_DELAY_WITH_ROOM).then(|| self.failed_at().plus(delay).plus(TIME_TO_REPLACE))
+    }
+}
 
 impl Job {
     /// The reschedule policy of a group; `None` never replaces failed allocations.

@@ -110,6 +110,7 @@ pub(super) const JOB: Shape = shape(
                 ],
             ),
         ),
+        child("Queue", "Queue", Matching::One, &PLAIN),
         child(
             "Multiregion",
             "Multiregion",

@@ -63,7 +63,7 @@ pub use schedule::{Schedule, ScheduleError};
 pub use service::{CheckRestart, Service, ServiceCheck, ServiceWeights};
 pub use spec::{
     Job, JobUiConfig, JobUiLink, JobVersionTag, Multiregion, MultiregionRegion, MultiregionStrategy,
-    ParameterizedJobConfig, PeriodicConfig,
+    ParameterizedJobConfig, PeriodicConfig, QueueConfig,
 };
 pub use stages::percent;
 pub use task::{

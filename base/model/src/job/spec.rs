@@ -10,7 +10,7 @@ use super::{
     TaskGroup, UpdateStrategy,
 };
 use crate::ids::{JobId, JobKey, JobVersionKey, Namespace, StateIndex};
-use crate::time::Timestamp;
+use crate::time::{Nanos, Timestamp};
 
 /// A job: the workload to run, how many instances of it, and the rules for placing and updating them.
 #[derive(Debug, Clone, PartialEq, GoJson, ThreadSafe)]
@@ -106,6 +106,18 @@ pub struct Job {
     /// of one directory apart. Set by the servers.
     #[json(omit_empty)]
     pub sole_writer: bool,
+    /// Limits on how many of its children run at once, and on how long it or a child waits. Only for `batch` jobs.
+    #[json(omit_empty)]
+    pub queue: Option<QueueConfig>,
+}
+
+/// Limits for a batch job, or its children, in the queue.
+#[derive(Debug, Clone, PartialEq, GoJson)]
+pub struct QueueConfig {
+    /// The most children of a parameterized or periodic job that run at once.
+    pub max_running: Option<i64>,
+    /// How long a job may wait for its start. Then it is stopped, and counts as failed.
+    pub max_wait: Option<Nanos>,
 }
 
 /// Description and links for the web page of a job.
@@ -245,6 +257,11 @@ impl Job {
     /// Whether the job runs only as dispatched children, never itself.
     pub fn is_parameterized(&self) -> bool {
         self.parameterized_job.is_some() && !self.dispatched
+    }
+
+    /// The periodic or parameterized job that it was created from.
+    pub fn parent_key(&self) -> Option<JobKey> {
+        (!self.parent_id.is_empty()).then(|| JobKey::new(&self.namespace, &self.parent_id.as_str().into()))
     }
 
     /// Whether the job never runs itself: it is a template for the jobs that are dispatched or launched from it.

@@ -53,7 +53,7 @@ pub(crate) fn run(general: &GeneralOptions, args: &MigrateArgs) -> CommandResult
     let mut migration = Migration { args, source, target: context.client.clone(), report: Report::default() };
     let copied = runtime.block_on(async {
         ensure_is_orch(&anonymous.client).await?;
-        migration.copy_all(&context).await
+        Box::pin(migration.copy_all(&context)).await
     });
     terminal::out(migration.report.summary(context.style));
     // Some errors quote Nomad's messages.

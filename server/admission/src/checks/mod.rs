@@ -22,6 +22,7 @@ mod node_pool;
 mod parent;
 mod periodic;
 mod permissions;
+mod queue;
 mod quota;
 mod risks;
 mod specification;
@@ -42,6 +43,7 @@ const CHECKS: &[Check] = &[
     Always(multiregion::check),
     Always(namespace::check),
     Always(node_pool::check),
+    Always(queue::check),
     Always(quota::check_memory_limits),
     // Not `Warn`: `migrate -dry-run` must name open ports, although it has not created the job's namespace.
     Always(|inputs, job, report| report.warnings.extend(mesh::warnings(inputs, job))),

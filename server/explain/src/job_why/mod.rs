@@ -50,7 +50,11 @@ pub fn explain_job<'s>(
     {
         return JobReasons { next_launch, ..reasons };
     }
-    if let Some(summary) = without_allocs(job, now) {
+    if row.has_expired {
+        return expired(job);
+    }
+    if let Some(mut summary) = without_allocs(job, now) {
+        summary.text.push_str(&queue_of_children(state, row));
         let health = if job.stop { JobHealth::Stopped } else { JobHealth::Healthy };
         return JobReasons { summary, health: Some(health), next_launch, ..JobReasons::default() };
     }
@@ -148,7 +152,8 @@ fn summary(group: &ExplainedGroup, job: &Job) -> Reason {
 /// launch, if that has failed.
 fn failed_launch(state: &State, drains: &Drains, job: &Job, now: Timestamp) -> Option<JobReasons> {
     let key = job.key();
-    let launches = state.children_of(&key).filter(|child| child.job.create_index > job.create_index && !child.job.stop);
+    let launches = state.children_of(&key).filter(|child| child.job.create_index > job.create_index);
+    let launches = launches.filter(|child| !child.job.stop || child.has_expired);
     let (ended, mut running): (Vec<_>, Vec<_>) = launches.partition(|child| child.status == JobStatus::Dead);
     // An older launch may still be retried after a newer one has shown that the job is mended.
     let last = ended.into_iter().max_by_key(|child| child.job.create_index);
@@ -180,6 +185,34 @@ pub fn without_node(job: &Job) -> JobReasons {
     let title = "No node can run it".to_owned();
     let summary = Reason { text, command, ..Reason::default() };
     JobReasons { summary, health: Some(JobHealth::Waiting), title, ..JobReasons::default() }
+}
+
+/// The reasons of a job that has not started within its `max_wait`.
+fn expired(job: &Job) -> JobReasons {
+    let max_wait = job.queue.as_ref().and_then(|queue| queue.max_wait).unwrap_or_default();
+    let text = format!("The job was given up, because it had not started within its max_wait of {max_wait}");
+    let summary =
+        Reason { text, command: crate::command::command("job queue", &job.namespace, &[]), ..Reason::default() };
+    JobReasons {
+        summary,
+        health: Some(JobHealth::Failing),
+        title: "Waited too long".to_owned(),
+        ..JobReasons::default()
+    }
+}
+
+/// The end of a sentence about a parent: whether its children are held, and how many wait.
+fn queue_of_children(state: &State, parent: &JobRow) -> String {
+    if !parent.job.is_template() {
+        return String::new();
+    }
+    let waiting = state.children_of(&parent.job.key()).filter(|child| child.status == JobStatus::Pending).count();
+    let held = if parent.is_held { "; it is held, so none of its children starts" } else { "" };
+    match waiting {
+        0 => held.to_owned(),
+        1 => format!("{held}; 1 child waits in the queue"),
+        _ => format!("{held}; {waiting} children wait in the queue"),
+    }
 }
 
 /// The only reason of a job that has no allocations of its own.

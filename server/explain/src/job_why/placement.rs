@@ -17,6 +17,9 @@ impl Group<'_> {
     pub(super) fn add_unplaced(&self, reasons: &mut Reasons) {
         let Some(unplaced) = self.unplaced else { return };
         let number = unplaced.count as usize;
+        if let Some(limit) = self.state.job_row(&self.job.key()).and_then(|row| self.state.parent_limit(row)) {
+            return reasons.add(Weight::Waiting, format!("The job waits, because {limit}"), Timestamp::NONE);
+        }
         if let Some(exceeded) = unplaced.explanation.quota_exhausted.first() {
             let namespace = self.job.namespace.as_str();
             let text = format!(

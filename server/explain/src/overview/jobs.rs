@@ -12,9 +12,13 @@ use orch_state::{JobRow, State};
 use super::severity::Severity;
 use crate::command::{command, page};
 use crate::job_why::deployment::{pause_reason, promotion_reason};
+use crate::outcome::{Outcome, Outcomes};
 
 /// Number of unfinished children of one job that are examined. A queue of dispatched jobs can be very long.
 const MAX_LIVE_CHILDREN: usize = 10;
+
+/// Number of ended children of one job among which a recent failure is sought.
+const MAX_ENDED_CHILDREN: usize = 1_000;
 
 /// How long a dispatched job that has failed is a problem although others have followed. A notifier needs a minute.
 const FAILURE_NOTICE: Nanos = Nanos::from_secs(600);
@@ -32,6 +36,7 @@ pub fn examined_jobs<'s>(state: &'s State, is_wanted: &dyn Fn(&Namespace) -> boo
             parent => families.entry((&row.job.namespace, parent)).or_default().push(row),
         }
     }
+    let outcomes = Outcomes::new(state, now);
     for ((namespace, parent), children) in families {
         let (mut ended, mut live): (Vec<_>, Vec<_>) =
             children.into_iter().partition(|row| row.status == JobStatus::Dead);
@@ -41,15 +46,16 @@ pub fn examined_jobs<'s>(state: &'s State, is_wanted: &dyn Fn(&Namespace) -> boo
         if parent.is_some_and(|parent| parent.follows_launches() || parent.job.stop) {
             continue;
         }
-        ended.retain(|row| !row.job.stop);
+        ended.retain(|row| !row.job.stop || row.has_expired);
         ended.sort_by_key(|row| row.modify_index);
         rows.extend(ended.pop());
-        let has_failed =
-            |row: &&JobRow| row.summary.values().any(|group| group.complete == 0 && group.failed + group.lost > 0);
         let is_recent = |row: &&JobRow| {
-            state.allocs_of_job(&row.job.key()).any(|alloc| now.since(alloc.modify_time) < FAILURE_NOTICE)
+            let key = row.job.key();
+            let times = state.allocs_of_job(&key).map(|alloc| alloc.modify_time);
+            now.since(times.max().unwrap_or(row.job.submit_time)) < FAILURE_NOTICE
         };
-        rows.extend(ended.into_iter().rfind(has_failed).filter(is_recent));
+        let mut recent = ended.into_iter().rev().take_while(is_recent).take(MAX_ENDED_CHILDREN);
+        rows.extend(recent.find(|row| outcomes.of(row) != Outcome::Succeeded));
     }
     rows
 }

@@ -6,13 +6,14 @@ mod cluster;
 mod jobs;
 mod names;
 mod nodes;
+mod queue;
 mod risks;
 mod severity;
 
 use orch_api::gitops::GitSource;
 use orch_api::overview::ClusterProblem;
 use orch_api::why::JobReasons;
-use orch_model::{Job, Namespace};
+use orch_model::{Job, Namespace, Timestamp};
 use orch_state::State;
 
 pub use self::cluster::{leader_problem, open_problem, open_until_upgraded_problem, recovery_key_problem};
@@ -31,6 +32,7 @@ pub struct Findings<'a> {
     pub node_readers: Option<&'a dyn Fn(&Namespace) -> bool>,
     /// Whether the caller may read the settings of the servers.
     pub is_operator: bool,
+    pub now: Timestamp,
 }
 
 impl std::fmt::Debug for Findings<'_> {
@@ -47,7 +49,9 @@ pub fn problems(state: &State, findings: &Findings<'_>) -> Vec<(Severity, Cluste
     problems.extend(of_sources);
     problems.extend(findings.jobs.iter().filter_map(|(job, _)| names::problem(state, job)));
     problems.extend(risks::problems(state, findings.is_wanted));
+    problems.extend(queue::stalled_reservations(state, findings.is_wanted, findings.now));
     if let Some(is_visible) = findings.node_readers {
+        problems.extend(queue::avoided_nodes(state, is_visible, findings.now));
         problems.extend(nodes::problems(state, is_visible));
         problems.extend(state.regions().filter_map(|region| cluster::replication_problem(region)));
     }

@@ -76,7 +76,7 @@ fn problem(node: &Node, load: NodeLoad) -> Option<(Severity, ClusterProblem)> {
     Some((severity, node_problem(node, state, text)))
 }
 
-fn node_problem(node: &Node, state: &str, text: String) -> ClusterProblem {
+pub(super) fn node_problem(node: &Node, state: &str, text: String) -> ClusterProblem {
     ClusterProblem {
         kind: ProblemSubject::Node,
         id: node.id.to_string(),

@@ -10,9 +10,13 @@ pub enum Severity {
     Replication,
     /// Requests need no token.
     Open,
+    /// Batch work fails there, and succeeds on other nodes.
+    AvoidedNode,
     FailingJob,
     DegradedJob,
     WaitingJob,
+    /// The first in line has kept room idle for an hour, and gained none.
+    StalledReservation,
     ExpiringCertificate,
     FailedCertificateOrder,
     FailedBackup,
@@ -48,6 +52,8 @@ impl Severity {
             Self::LostNode | Self::LostEmptyNode => "NodeLost",
             Self::Replication => "ReplicationFailed",
             Self::FailingJob | Self::DegradedJob | Self::WaitingJob => "JobUnhealthy",
+            Self::AvoidedNode => "NodeAvoided",
+            Self::StalledReservation => "ReservationStalled",
             Self::ExpiringCertificate => "CertificateExpiring",
             Self::FailedCertificateOrder => "CertificateOrderFailed",
             Self::FailedBackup => "BackupFailed",

@@ -25,6 +25,7 @@ pub(crate) mod hcl;
 pub(crate) mod query;
 pub(crate) mod threads;
 pub(crate) mod traces;
+pub(crate) mod unsent;
 pub(crate) mod write;
 
 use self::contract::{Contract, Shape};
@@ -56,6 +57,7 @@ pub(crate) struct Shared {
     /// Limits the number of blocking queries.
     pub(crate) waiting: Arc<Semaphore>,
     pub(crate) read_threads: threads::ReadThreads,
+    pub(crate) unsent_answers: unsent::UnsentAnswers,
     /// Limits the number of jobs that are parsed at a time.
     pub(crate) parsers: Arc<Semaphore>,
     /// Limits the number of monitors of the agent's log.
@@ -262,6 +264,13 @@ impl Call {
     pub(crate) fn answer_as<T: ?Sized>(&self, value: &(impl Serialize + ?Sized)) -> Result<Response, Error> {
         debug_assert!(is_declared::<T>(self.route.answer), "answer of {}", self.route.path);
         self.answer_json(body::render(value, self.params.pretty())?.into())
+    }
+
+    /// Like [`Self::answer_as`], for a read, which may be refused while other large answers are not being read.
+    pub(crate) fn answer_read<T>(&self, value: &impl Serialize) -> Result<Response, Error> {
+        debug_assert!(is_declared::<T>(self.route.answer), "answer of {}", self.route.path);
+        let body = body::render(value, self.params.pretty())?;
+        self.answer_json(self.unsent_answers.admit(body, || threads::share_name(&self.caller()))?.into())
     }
 
     fn answer_json(&self, body: Body) -> Result<Response, Error> {

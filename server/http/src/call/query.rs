@@ -15,6 +15,9 @@ use crate::list::Page;
 use crate::protocol::params::Read;
 use crate::{Response, limits, telemetry};
 
+/// In a state with more jobs, evaluations and allocations than this, a list may take long enough to delay Raft.
+const MANY_RECORDS: usize = 5_000;
+
 /// Reads one object and answers with it.
 pub(crate) async fn object<T: Serialize>(
     call: &Call,
@@ -48,7 +51,7 @@ pub(crate) async fn enveloped<T: Serialize>(
 
 fn answer<T: Serialize>(call: &Call, found: Result<T, Error>, meta: &ReadMeta) -> Result<Response, Error> {
     let mut response = match found {
-        Ok(found) => call.answer(&found)?,
+        Ok(found) => call.answer_read::<T>(&found)?,
         // A blocking query for a missing object needs the index, too.
         Err(error) if error.kind() == Kind::NotFound => error.into_response(),
         Err(error) => return Err(error),
@@ -81,9 +84,19 @@ pub(crate) async fn list_as<T, R: Serialize>(
 ) -> Result<Response, Error> {
     let (view, read) = fresh_view(call, call.read()?, scopes).await?;
     let mut meta = ReadMeta::from_view(&view, view.newest(scopes));
-    let page = find(&view, &read)?;
-    meta.next_token = page.next_token;
-    let mut response = call.answer_as::<Vec<T>>(&page.items)?;
+    let permits = match view.record_count() {
+        0..=MANY_RECORDS => None,
+        _ => Some(call.read_threads.permits(&call.caller()).await),
+    };
+    let build = || {
+        let page = find(&view, &read)?;
+        Ok::<_, Error>((call.answer_read::<Vec<T>>(&page.items)?, page.next_token))
+    };
+    let (mut response, next_token) = match permits {
+        Some(permits) => permits.run_here(build)?,
+        None => build()?,
+    };
+    meta.next_token = next_token;
     meta.write_to(response.headers_mut());
     Ok(response)
 }

@@ -4,7 +4,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 
 use crate::access::Caller;
 use crate::error::Error;
@@ -20,6 +21,29 @@ pub(crate) struct ReadThreads {
     by_caller: Mutex<HashMap<String, Weak<Semaphore>>>,
 }
 
+/// The right to compute one read.
+#[derive(Debug)]
+pub(crate) struct ReadPermits {
+    _held: [Result<OwnedSemaphorePermit, AcquireError>; 2],
+}
+
+/// The name under which a caller has its share of a budget.
+pub(super) fn share_name(caller: &Caller) -> String {
+    // A tenant can have any number of tasks, each with a token of its own.
+    let of_tasks = caller.workload().map(|workload| format!("tasks of {}", workload.namespace));
+    of_tasks.or_else(|| Some(caller.accessor()?.to_string())).unwrap_or_default()
+}
+
+impl ReadPermits {
+    /// Computes a read that borrows from its request. The runtime moves its other tasks to another thread meanwhile.
+    pub(crate) fn run_here<T>(self, compute: impl FnOnce() -> T) -> T {
+        if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
+            return compute();
+        }
+        tokio::task::block_in_place(compute)
+    }
+}
+
 impl ReadThreads {
     pub(crate) fn new() -> Self {
         Self { all: Arc::new(Semaphore::new(THREADS)), by_caller: Mutex::default() }
@@ -30,16 +54,19 @@ impl ReadThreads {
         caller: &Caller,
         compute: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Error> {
-        // A tenant can have any number of tasks, each with a token of its own.
-        let of_tasks = caller.workload().map(|workload| format!("tasks of {}", workload.namespace));
-        let name = of_tasks.or_else(|| Some(caller.accessor()?.to_string())).unwrap_or_default();
-        let permits = (self.share_of(name).acquire_owned().await, Arc::clone(&self.all).acquire_owned().await);
+        let permits = self.permits(caller).await;
         // The thread goes on if the client leaves.
         let computed = tokio::task::spawn_blocking(move || {
             let _permits = permits;
             compute()
         });
         computed.await.map_err(|error| Error::internal(error.to_string()))
+    }
+
+    /// Waits until the caller may compute another read.
+    pub(crate) async fn permits(&self, caller: &Caller) -> ReadPermits {
+        let name = share_name(caller);
+        ReadPermits { _held: [self.share_of(name).acquire_owned().await, Arc::clone(&self.all).acquire_owned().await] }
     }
 
     fn share_of(&self, caller: String) -> Arc<Semaphore> {

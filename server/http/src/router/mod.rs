@@ -72,6 +72,7 @@ fn routers_with(agent: Agent, users: &'static Table, clients: &'static Table) ->
         waiting: Arc::new(Semaphore::new(limits::WAITING_READS)),
         parsers: Arc::new(Semaphore::new(limits::HCL_PARSERS)),
         read_threads: crate::call::threads::ReadThreads::new(),
+        unsent_answers: Default::default(),
         monitors: Arc::new(Semaphore::new(limits::MONITORS)),
         intention_writes: tokio::sync::RwLock::default(),
         upgrades: Arc::new(Upgrades::new()),

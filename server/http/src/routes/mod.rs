@@ -50,6 +50,7 @@ mod operator;
 mod overview;
 mod parsed_job;
 mod pools;
+mod queue;
 mod quotas;
 mod recommendations;
 mod regions;
@@ -94,6 +95,7 @@ pub(crate) static USERS: LazyLock<Vec<Section>> = LazyLock::new(|| {
                 job_statuses::routes(),
                 job::routes(),
                 dispatch::routes(),
+                queue::routes(),
                 versions::routes(),
                 scaling::routes(),
                 scaling_policies::routes(),

@@ -1,11 +1,11 @@
 //! Namespaces.
 
 use orch_api::Namespace;
-use orch_state::{Command, commands};
+use orch_state::{Command, RULES_WITH_QUEUE, commands};
 
 use crate::Response;
 use crate::call::{Call, query};
-use crate::control::{Scope, Table, View};
+use crate::control::{Consistency, Scope, Table, View};
 use crate::error::Error;
 use crate::list::{Key, Rows, page, to_value};
 use crate::protocol::lenient::field_names;
@@ -76,6 +76,10 @@ async fn put(mut call: Call, name: String) -> Result<Response, Error> {
         return Err(Error::invalid("Namespace name does not match the one in the path"));
     }
     let namespace = given.to_model().map_err(Error::invalid)?;
+    if !namespace.queue.is_default() && call.agent.control()?.view(Consistency::Stale).await?.rules() < RULES_WITH_QUEUE
+    {
+        return Err(Error::invalid(commands::TooNew.to_string()));
+    }
     call.write_plain(Command::PutNamespace(commands::PutNamespace { namespace: namespace.into() })).await
 }
 

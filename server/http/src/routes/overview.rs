@@ -67,6 +67,7 @@ async fn overview(call: Call) -> Result<Response, Error> {
             is_wanted: &is_wanted,
             node_readers: may_read_nodes.then_some(&is_visible),
             is_operator: call.acl().allows_operator(Level::Read),
+            now: crate::clock::now(),
         };
         problems.extend(orch_explain::problems(&view, &findings));
         if findings.is_operator {
@@ -116,9 +117,12 @@ fn features(view: &View, read: &Read, may_read_nodes: bool) -> Vec<String> {
         || view.nodes().any(|node| node.described.heartbeat_interval().is_some());
     let uses_mesh =
         |job: &Job| job.task_groups.iter().any(TaskGroup::is_in_mesh) && read.visible.includes(&job.namespace);
+    let is_dispatched =
+        |job: &Job| job.is_template() && job.periodic.is_none() && read.visible.includes(&job.namespace);
     let used = [
         ("fleet", may_read_nodes && is_fleet),
         ("mesh", view.jobs().any(|row| uses_mesh(&row.job))),
+        ("queue", view.jobs().any(|row| is_dispatched(&row.job))),
         ("sources", view.sources().any(|source| read.visible.includes(&source.key.namespace))),
     ];
     used.into_iter().filter(|(_, is_used)| *is_used).map(|(name, _)| name.to_owned()).collect()

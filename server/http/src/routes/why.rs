@@ -36,6 +36,9 @@ async fn job(call: Call, id: String) -> Result<Response, Error> {
     let (view, meta) = query::view(&call, &scopes).await?;
     let row = view.job_row(&key).ok_or_else(jobs::not_found)?;
     let mut explained = explain_jobs(&call, &view, &[row]).await?.pop().ok_or_else(jobs::not_found)?;
+    if let Some((position, all)) = orch_explain::queue_position(&view, &key).filter(|(_, all)| *all > 1) {
+        explained.summary.text.push_str(&format!("; it is number {position} of {all} in the queue of its namespace"));
+    }
     if !call.acl().allows_node(Level::Read) {
         let excluded = explained.groups.iter_mut().flat_map(|group| &mut group.excluded);
         excluded.for_each(|nodes| nodes.examples.clear());

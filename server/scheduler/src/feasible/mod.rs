@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use orch_model::job::{AskError, Constraint, GroupAsk, NetworkMode, Operator, TaskGroup};
 use orch_model::node::{ComputedClass, NodeDescription};
-use orch_model::{Job, Node};
+use orch_model::{Job, Nanos, Node};
 
 mod constraint;
 mod devices;
@@ -56,6 +56,10 @@ pub(crate) struct GroupRules {
     pub(crate) has_own_volumes: bool,
     /// The `device` blocks of its tasks.
     pub(crate) devices: Vec<DeviceRule>,
+    /// Number of devices that they ask for.
+    pub(crate) device_count: u64,
+    /// The longest that an allocation holds its room; `None` without `max_run_duration`.
+    pub(crate) longest_run: Option<Nanos>,
     /// Whether a `device` block must be checked for each node.
     has_unique_devices: bool,
     pool: String,
@@ -118,6 +122,8 @@ impl GroupRules {
                 .any(|resources| resources.memory_max_mb != 0),
             has_own_volumes: group.has_own_volumes(),
             devices: DeviceRule::compile(group),
+            device_count: device_count(group),
+            longest_run: longest_run(group),
             has_unique_devices: false,
             pool: job.node_pool.clone(),
             datacenters: job.datacenters.clone(),
@@ -243,6 +249,18 @@ impl GroupRules {
     pub(crate) fn accepts(&self, node: &Node) -> bool {
         self.judge_class(node) == ClassVerdict::Feasible && self.unmet_constraint(node).is_none()
     }
+}
+
+/// Number of devices that an allocation of a group asks for.
+pub(crate) fn device_count(group: &TaskGroup) -> u64 {
+    let requests = group.tasks.iter().filter_map(|task| task.resources.as_ref()).flat_map(|asked| &asked.devices);
+    requests.map(|request| u64::try_from(request.count).unwrap_or(0)).sum()
+}
+
+/// The `max_run_duration` of a group, with the time that its tasks have to end after it.
+fn longest_run(group: &TaskGroup) -> Option<Nanos> {
+    let to_end = group.tasks.iter().map(|task| task.kill_timeout.0.saturating_add(task.shutdown_delay.0)).max();
+    Some(Nanos(group.max_run_duration?.0.saturating_add(to_end.unwrap_or(0))))
 }
 
 impl ClassCheck {

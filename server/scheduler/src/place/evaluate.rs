@@ -11,6 +11,7 @@ use orch_state::fits::{Demand, fits_space, fits_volumes};
 use smallvec::SmallVec;
 
 use super::group_context::GroupContext;
+use super::reserved::Newcomer;
 use crate::feasible::{DeviceChoice, DistinctScope, GroupRules};
 use crate::obstacle::Obstacle;
 use crate::ports::{PortUsage, static_ports_fit};
@@ -28,6 +29,11 @@ pub(super) struct NodeAdjustment<'a> {
     /// Whether an allocation of the group leaves the node.
     pub(super) leaves: bool,
     pub(super) is_penalised: bool,
+    /// The room that the predecessor on this node holds or keeps. No reservation has a claim to it.
+    pub(super) own_room: Option<Usage>,
+    /// Whether the instance's data is on this node. It does not leave that behind for a reservation.
+    pub(super) is_home: bool,
+    pub(super) is_preempting: bool,
 }
 
 /// Scores a node for another allocation, or returns the obstacle.
@@ -120,6 +126,19 @@ pub(super) fn room(
     }
     if !context.volumes.is_empty() {
         volumes_fit(context.volumes, row, delta, adjustment)?;
+    }
+    if context.reserved.concerns(row) && !adjustment.own_room.is_some_and(|own| usage.fits_in(own)) {
+        context.reserved.check(&Newcomer {
+            rules,
+            volumes: &context.volumes.host,
+            row,
+            row_id: candidate.row_id,
+            delta,
+            used: used.saturating_sub(adjustment.handed_over).saturating_add(usage),
+            allocs: allocs.saturating_add(u32::from(adjustment.handed_over == Usage::default())),
+            is_home: adjustment.is_home,
+            is_preempting: adjustment.is_preempting,
+        })?;
     }
     Ok((used, usage))
 }

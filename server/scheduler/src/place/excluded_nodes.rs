@@ -42,7 +42,7 @@ impl<'a> Placer<'a> {
         let Some(spec) = current.job.task_groups.get(usize::from(current.position)) else { return examples };
         let volumes = self.volume_needs(spec, unplaced.first());
         let feasibility = &current.feasibility;
-        let context = GroupContext::new(group, feasibility, &volumes, &self.planned, &self.table.class_of);
+        let context = self.context(group, feasibility, &volumes);
         let planned = self.planned.by_row().clone();
         // Most nodes are excluded for a reason that has its examples already, and need no text.
         let mut complete = Vec::new();

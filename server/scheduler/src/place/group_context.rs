@@ -1,9 +1,12 @@
 //! The rules and running counts of the group that is being placed.
 
-use super::VolumeNeeds;
+use std::rc::Rc;
+
+use super::reserved::ReservedRoom;
+use super::{Placer, VolumeNeeds};
 use crate::feasible::{GroupRules, RankingInputs};
 use crate::memo::Feasibility;
-use crate::rank::{PlannedChanges, PropertyLimits, Ranking, Spreads};
+use crate::rank::{PropertyLimits, Ranking, Spreads};
 
 /// The group that is being placed, with its allocations counted per spread value and distinct property.
 #[derive(Debug)]
@@ -15,6 +18,7 @@ pub(super) struct GroupContext<'r> {
     pub(super) limits: PropertyLimits<'r>,
     /// Volumes of each allocation.
     pub(super) volumes: &'r VolumeNeeds<'r>,
+    pub(super) reserved: Rc<ReservedRoom<'r>>,
 }
 
 /// A node, by its row in the usage view.
@@ -24,28 +28,31 @@ pub(super) struct NodeRef {
     pub(super) class: u32,
 }
 
-impl<'r> GroupContext<'r> {
+impl<'a> Placer<'a> {
     /// The context of `group`, with existing and planned allocations of the job counted.
-    pub(super) fn new(
+    pub(super) fn context<'r>(
+        &self,
         group: u16,
         feasibility: &'r Feasibility,
         volumes: &'r VolumeNeeds<'r>,
-        planned: &PlannedChanges,
-        class_of: &[u32],
-    ) -> Self {
-        let mut context = Self {
+    ) -> GroupContext<'r>
+    where
+        'a: 'r,
+    {
+        let mut context = GroupContext {
             group,
             rules: &feasibility.rules,
             inputs: &feasibility.inputs,
             spreads: Spreads::new(&feasibility.rules.spreads, &feasibility.inputs),
             limits: PropertyLimits::new(&feasibility.rules, &feasibility.inputs),
             volumes,
+            reserved: Rc::clone(&self.reserved),
         };
         if context.spreads.is_empty() && context.limits.is_empty() {
             return context;
         }
-        for delta in planned.deltas() {
-            let Some(class) = class_of.get(delta.row_id as usize) else { continue };
+        for delta in self.planned.deltas() {
+            let Some(class) = self.table.class_of.get(delta.row_id as usize) else { continue };
             let node_ref = NodeRef { row_id: delta.row_id, class: *class };
             for (other, count) in delta.live() {
                 for _ in 0..*count {
@@ -55,7 +62,9 @@ impl<'r> GroupContext<'r> {
         }
         context
     }
+}
 
+impl GroupContext<'_> {
     /// Counts an allocation of the job.
     pub(super) fn add_alloc(&mut self, node_ref: NodeRef, is_of_group: bool) {
         self.limits.add_alloc(node_ref.row_id, node_ref.class, is_of_group);

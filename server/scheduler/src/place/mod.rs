@@ -1,6 +1,7 @@
 //! Places the allocations that an evaluation requests.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::sync::Arc;
 
 use orch_model::allocation::{AllocPort, ScoreEntry, StopReason};
@@ -9,7 +10,7 @@ use orch_model::operator::Algorithm;
 use orch_model::plan::{Placement, Stop};
 use orch_model::seed::Seed;
 use orch_model::units::Usage;
-use orch_model::{AllocId, Allocation, Job, NodeId};
+use orch_model::{AllocId, Allocation, Job, NodeId, Timestamp};
 use orch_state::State;
 use orch_state::fits::has_volume;
 use smallvec::SmallVec;
@@ -28,10 +29,13 @@ mod excluded_nodes;
 mod group_context;
 mod near_misses;
 mod pinned;
-pub(crate) mod preemption;
+mod preemption;
 mod pruning;
 mod quota;
+mod reserved;
+mod reserving;
 mod scan;
+mod shrunk;
 #[cfg(test)]
 mod tests;
 mod versions;
@@ -40,9 +44,15 @@ mod volumes;
 use evaluate::{FitCache, NodeAdjustment, evaluate, room, usage_on};
 use group_context::{GroupContext, NodeRef};
 use quota::QuotaBudget;
+use reserved::ReservedRoom;
+pub(crate) use reserved::{binding_holders, lends_to, quota_usage};
+pub(crate) use reserving::FutureRoom;
 use versions::GroupVersion;
 pub(crate) use versions::{GroupPlacements, GroupVersions};
 use volumes::VolumeNeeds;
+
+/// A job preempts only allocations whose priority is lower by this much.
+pub const PRIORITY_GAP: i64 = 10;
 
 /// Nodes that need an adjustment for one placement, by the index of their candidate.
 type AdjustedNodes<'a> = SmallVec<[(u32, NodeAdjustment<'a>); 2]>;
@@ -75,6 +85,7 @@ pub(crate) struct Placer<'a> {
     evicted: BTreeSet<AllocId>,
     /// `None` if the job's namespace has no quota.
     quota: Option<QuotaBudget>,
+    reserved: Rc<ReservedRoom<'a>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,8 +102,8 @@ impl<'a> Placer<'a> {
         job: &'a Job,
         table: Arc<NodeTable>,
         (overlay, stops): (&Overlay, &[Stop]),
-        tie_seed: Seed,
-        draw_seed: Seed,
+        (tie_seed, draw_seed): (Seed, Seed),
+        now: Timestamp,
     ) -> Self {
         let mut planned = PlannedChanges::default();
         for item in overlay.pending(state) {
@@ -123,8 +134,15 @@ impl<'a> Placer<'a> {
             placements: Vec::new(),
             stops: Vec::new(),
             evicted: BTreeSet::new(),
-            quota: QuotaBudget::new(state, job, stops),
+            quota: QuotaBudget::new(state, job, stops, now),
+            reserved: Rc::new(ReservedRoom::new(state, job, now)),
         }
+    }
+
+    /// The first time at which something ends by itself that has kept the job from a node.
+    pub(crate) fn retry_at(&self) -> Option<Timestamp> {
+        let of_quota = self.quota.as_ref().and_then(|budget| budget.kept_until);
+        self.reserved.retry_at().into_iter().chain(of_quota).min()
     }
 
     /// Counts existing allocations of the job, which affect the scores of their nodes.
@@ -174,7 +192,7 @@ impl<'a> Placer<'a> {
         result: &mut GroupPlacements<'a>,
     ) {
         let table = Arc::clone(&self.table);
-        let mut context = GroupContext::new(group, feasibility, volumes, &self.planned, &table.class_of);
+        let mut context = self.context(group, feasibility, volumes);
         context.spreads.refresh();
         if requests.iter().any(|request| request.node.is_some()) {
             return self.place_pinned(&mut context, feasibility, requests, result);
@@ -359,16 +377,22 @@ impl<'a> Placer<'a> {
                 adjustment.handed_over_devices = &previous.devices;
                 adjustment.predecessor = Some(previous);
             }
-            if hands_over || leaves {
+            if hands_over || previous.keeps_room_until().is_some_and(|until| until > self.reserved.now()) {
+                adjustment.own_room = Some(previous.usage);
+            }
+            if adjustment.own_room.is_some() || leaves {
                 adjusted.push((number, adjustment));
             }
         }
-        if let Some(home) = self.home_of(rules, request).and_then(|node| self.candidate_on(ranking, &node))
-            && !adjusted.iter().any(|(number, _)| *number == home)
-        {
-            adjusted.push((home, NodeAdjustment::default()));
+        if let Some(home) = self.home_of(rules, request).and_then(|node| self.candidate_on(ranking, &node)) {
+            let is_home = rules.is_sticky || request.previous.is_some_and(|old| self.state.has_data_on_node(old));
+            match adjusted.iter_mut().find(|(number, _)| *number == home) {
+                Some((_, adjustment)) => adjustment.is_home = is_home,
+                None => adjusted.push((home, NodeAdjustment { is_home, ..NodeAdjustment::default() })),
+            }
         }
-        for number in request.penalised.iter().filter_map(|node| self.candidate_on(ranking, node)) {
+        let penalised = request.penalised.iter().chain(self.reserved.suspects());
+        for number in penalised.filter_map(|node| self.candidate_on(ranking, node)) {
             match adjusted.iter_mut().find(|(other, _)| *other == number) {
                 Some((_, adjustment)) => adjustment.is_penalised = true,
                 None => adjusted.push((number, NodeAdjustment { is_penalised: true, ..NodeAdjustment::default() })),

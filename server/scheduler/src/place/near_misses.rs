@@ -52,7 +52,7 @@ impl<'a> Placer<'a> {
         let Some(spec) = current.job.task_groups.get(usize::from(current.position)) else { return Vec::new() };
         let volumes = self.volume_needs(spec, unplaced.first());
         let feasibility = &current.feasibility;
-        let context = GroupContext::new(group, feasibility, &volumes, &self.planned, &self.table.class_of);
+        let context = self.context(group, feasibility, &volumes);
         let bound_to: BTreeSet<NodeId> = unplaced.iter().filter_map(|request| request.node).collect();
         let planned = self.planned.by_row().clone();
         let mut unmet_by_class: Vec<Option<Vec<String>>> = vec![None; self.table.classes.len()];
@@ -137,6 +137,10 @@ impl<'a> Placer<'a> {
             && DeviceChoice::find(&rules.devices, row.device_groups(), free_devices(row, delta, &nothing)).is_none()
         {
             obstacles.push(Obstacle::Exhausted(Misfit::Devices));
+        }
+        if needed.is_empty() && obstacles.is_empty() {
+            // All that is left to lack is the right to the free room.
+            obstacles.extend(self.check_room(context, candidate).err().filter(|it| *it != Obstacle::FullDisk));
         }
         needed.extend(obstacles.iter().map(|obstacle| (Change::Other(obstacle.remedy(feasibility)), 0)));
         true

@@ -13,14 +13,11 @@ use orch_state::fits::TakenOver;
 use super::evaluate::NodeAdjustment;
 use super::group_context::GroupContext;
 use super::versions::GroupVersion;
-use super::{FitCache, GroupPlacements, Placer};
+use super::{FitCache, GroupPlacements, PRIORITY_GAP, Placer};
 use crate::feasible::ClassVerdict;
 use crate::memo::Feasibility;
 use crate::rank::{Candidate, NO_DELTA, Ranking};
 use crate::reconcile::PlacementRequest;
-
-/// A job preempts only allocations whose priority is lower by this much.
-pub const PRIORITY_GAP: i64 = 10;
 
 /// The price of a preemption: the priority of the most important victim, the sum of all, and a tie-breaker.
 type Cost = (i64, i64, u64);
@@ -50,7 +47,7 @@ impl<'a> Placer<'a> {
         result: &mut GroupPlacements<'a>,
     ) {
         let table = Arc::clone(&self.table);
-        let mut context = GroupContext::new(group, feasibility, volumes, &self.planned, &table.class_of);
+        let mut context = self.context(group, feasibility, volumes);
         context.spreads.refresh();
         let mut options: BTreeSet<(Cost, u32)> = BTreeSet::new();
         if requests.iter().any(|request| request.node.is_none()) {
@@ -106,7 +103,7 @@ impl<'a> Placer<'a> {
     }
 
     /// The candidate of a feasible node whose client waits for preempted allocations.
-    fn candidate_at(
+    pub(super) fn candidate_at(
         &mut self,
         context: &GroupContext<'_>,
         feasibility: &Feasibility,
@@ -145,7 +142,7 @@ impl<'a> Placer<'a> {
         let mut others: Vec<_> = self.state.allocs_of_node(&node.id).filter(may_evict).collect();
         let has_room = |victims: &[&'a Arc<Allocation>]| {
             let taken_over = TakenOver::of(victims.iter().copied().chain(predecessor).map(Arc::as_ref));
-            let adjustment = adjustment(&taken_over, predecessor);
+            let adjustment = NodeAdjustment { is_preempting: true, ..adjustment(&taken_over, predecessor) };
             self.evaluate(context, candidate, &adjustment, &mut FitCache::default()).is_ok()
         };
         if !has_room(&others) {
@@ -186,15 +183,10 @@ impl<'a> Placer<'a> {
     ) -> Option<u32> {
         let candidate = self.candidate_at(context, feasibility, row_id)?;
         let node_id = candidate.row.node.as_deref()?.id;
-        let hands_over = |old: &&'a Arc<Allocation>| {
-            old.node_id == node_id
-                && old.holds_resources()
-                && (request.stop_previous.is_some() || old.desired.is_stop())
-        };
-        let predecessor = request.previous.filter(hands_over);
+        let predecessor = request.predecessor_on(node_id);
         let victims = self.victims(context, &candidate, predecessor)?;
         let taken_over = TakenOver::of(victims.iter().copied().chain(predecessor).map(Arc::as_ref));
-        let adjustment = adjustment(&taken_over, predecessor);
+        let adjustment = NodeAdjustment { is_preempting: true, ..adjustment(&taken_over, predecessor) };
         let scores = self.evaluate(context, &candidate, &adjustment, &mut FitCache::default()).ok()?;
         let ports = self.ports_on(context.rules, &candidate, &adjustment)?;
         let table = Arc::clone(&self.table);
@@ -212,7 +204,11 @@ impl<'a> Placer<'a> {
     }
 }
 
-fn adjustment<'t>(taken_over: &'t TakenOver, predecessor: Option<&'t Arc<Allocation>>) -> NodeAdjustment<'t> {
+/// The adjustment of a node on which allocations end and hand over their resources, `predecessor` among them.
+pub(super) fn adjustment<'t>(
+    taken_over: &'t TakenOver,
+    predecessor: Option<&'t Arc<Allocation>>,
+) -> NodeAdjustment<'t> {
     NodeAdjustment {
         handed_over: taken_over.usage,
         handed_over_ports: &taken_over.ports,
@@ -220,6 +216,6 @@ fn adjustment<'t>(taken_over: &'t TakenOver, predecessor: Option<&'t Arc<Allocat
         handed_over_devices: &taken_over.devices,
         predecessor: predecessor.map(Arc::as_ref),
         leaves: predecessor.is_some_and(|old| !old.is_client_terminal() && !old.desired.is_stop()),
-        is_penalised: false,
+        ..NodeAdjustment::default()
     }
 }

@@ -14,8 +14,9 @@ pub(super) const MAX_PLACEMENTS: usize = crate::explain::TOP_NODES - 1;
 /// Whether nodes can be pruned for a group: fullness alone decides between them, and no predecessor hands over
 /// resources.
 pub(super) fn applies(context: &GroupContext<'_>, algorithm: Algorithm, requests: &[PlacementRequest<'_>]) -> bool {
-    let hands_over =
-        |request: &PlacementRequest<'_>| request.previous.is_some_and(|previous| previous.holds_resources());
+    let hands_over = |request: &PlacementRequest<'_>| {
+        request.previous.is_some_and(|previous| previous.holds_resources() || previous.keeps_room_until().is_some())
+    };
     requests.len() <= MAX_PLACEMENTS
         && algorithm == Algorithm::Binpack
         && context.spreads.is_empty()

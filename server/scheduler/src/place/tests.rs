@@ -62,7 +62,7 @@ impl World {
         let request =
             Request { state: &self.state, overlay: &overlay, eval, now: self.now, seed, memo: &mut Memo::new() };
         let decision = schedule(request);
-        oracle::check(&self.state, &overlay, seed, &decision.plan).unwrap();
+        oracle::check(&self.state, &overlay, seed, self.now, &decision.plan).unwrap();
         let reply = self.apply(Command::ApplyPlans(ApplyPlans { plans: vec![decision.plan.clone()] }));
         let Reply::Plans(results) = reply else { panic!("{reply:?}") };
         match &results[..] {

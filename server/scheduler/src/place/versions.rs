@@ -96,7 +96,7 @@ impl<'a> GroupVersions<'a> {
     }
 
     /// Calls `place` with the requests of each version.
-    fn for_each(
+    pub(super) fn for_each(
         &self,
         mut requests: Vec<PlacementRequest<'a>>,
         mut place: impl FnMut(&GroupVersion<'a>, Vec<PlacementRequest<'a>>),

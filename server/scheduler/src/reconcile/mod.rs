@@ -197,6 +197,12 @@ impl<'a> PlacementRequest<'a> {
         self.stop_previous.is_none() && self.version.older().is_none()
     }
 
+    /// The predecessor, if it hands its resources over to a placement on `node`.
+    pub(crate) fn predecessor_on(&self, node: NodeId) -> Option<&'a Arc<Allocation>> {
+        let old = self.previous.filter(|old| old.node_id == node && old.holds_resources())?;
+        (self.stop_previous.is_some() || old.desired.is_stop()).then_some(old)
+    }
+
     /// Replaces `previous`, which stops for it. If that failed, its nodes get a lower score.
     pub(crate) fn replacing(previous: &'a Arc<Allocation>, reason: StopReason) -> Self {
         let penalised = reschedule::failed_on(previous);

@@ -18,7 +18,7 @@ const DUE_TOLERANCE: Nanos = Nanos::from_secs(1);
 /// The delay counts from the failure. Policies with `unlimited` always allow another; others allow `attempts` within
 /// `interval`, counted back from the failure.
 pub fn due(policy: &ReschedulePolicy, failed: &Allocation) -> Option<Timestamp> {
-    let at = failed_at(failed);
+    let at = failed.failed_at();
     policy.delay_after(&failed.reschedules, at).map(|delay| at.plus(delay))
 }
 
@@ -29,8 +29,7 @@ pub(super) fn is_now(due: Timestamp, now: Timestamp) -> bool {
 
 /// The reschedule history for the replacement of `failed`, with this failure added.
 pub(super) fn history(policy: &ReschedulePolicy, failed: &Allocation, now: Timestamp) -> Arc<[RescheduleEvent]> {
-    let at = failed_at(failed);
-    policy.history_after(failed, at, now)
+    policy.history_after(failed, failed.failed_at(), now)
 }
 
 /// The nodes on which an allocation and its predecessors failed, latest first; none if it did not fail.
@@ -46,13 +45,6 @@ pub(super) fn failed_on(failed: &Allocation) -> Vec<NodeId> {
         }
     }
     nodes
-}
-
-/// When an allocation failed: the end of its last task.
-fn failed_at(alloc: &Allocation) -> Timestamp {
-    let last = alloc.tasks.iter().map(|task| task.finished_at).max().unwrap_or_default();
-    // The client's clock may be wrong, so its time is limited to the range that the servers saw.
-    if last.is_none() { alloc.modify_time } else { last.max(alloc.create_time).min(alloc.modify_time) }
 }
 
 #[cfg(test)]

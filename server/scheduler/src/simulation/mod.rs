@@ -11,6 +11,7 @@ use orch_model::diff::same_spec;
 use orch_model::evaluation::EvalStatus;
 use orch_model::ids::RaftId;
 use orch_model::node::{DrainDeadline, DrainRecord, NodeDescription, NodeStatus};
+use orch_model::queue::Level;
 use orch_model::seed::Seed;
 use orch_model::{AllocId, EvalId, Job, JobKey, Node, NodeId, StateIndex};
 use orch_state::commands::{
@@ -159,7 +160,8 @@ impl SimulationRun<'_> {
             let evaluated = due.filter_map(|eval| self.state.job(&eval.job_key()));
             let waiting = has_more_room.then(|| waiting_jobs(&self.state)).into_iter().flatten();
             // On a new node, system jobs are placed first.
-            let order = |job: &Arc<Job>| (!job.runs_on_every_node(), Reverse(job.priority), job.key());
+            let order =
+                |job: &Arc<Job>| (!job.runs_on_every_node(), Reverse(Level::of(job)), job.job_modify_index, job.key());
             let jobs: BTreeSet<_> = evaluated.chain(waiting).map(order).collect();
             if jobs.is_empty() {
                 return;

@@ -6,6 +6,7 @@ mod attachments;
 mod csi;
 mod dependencies;
 mod properties;
+mod queue;
 mod scenarios;
 mod transcript;
 mod volume_moves;

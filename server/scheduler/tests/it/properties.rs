@@ -443,6 +443,8 @@ fn the_overlay_reserves_resources_until_a_plan_is_committed() {
     world.apply(Command::ApplyPlans(ApplyPlans { plans: vec![first.plan] }));
     world.stop_alloc(&world.named("web[0]"));
     world.clients_obey();
+    // Until then, the room is kept for a replacement.
+    world.wait(orch_model::Nanos::from_secs(120));
     let third = world.decide(&world.pending().iter().find(|eval| eval.job_id.as_str() == "three").unwrap().clone());
     assert_eq!(third.plan.placements.len(), 1, "what is committed counts once, by what the state says");
     world.overlay.remove(Lease(1));

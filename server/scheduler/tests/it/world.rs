@@ -19,6 +19,7 @@ use orch_model::testing::host_volume;
 use orch_model::time::Nanos;
 use orch_model::volume::{AccessMode, VolumeCapability, VolumeState};
 use orch_model::{AllocId, Allocation, EvalId, HostVolume, HostVolumeId, Job, JobKey, NodeId, Timestamp};
+use orch_scheduler::queue::Queue;
 use orch_scheduler::{Decision, DrainStep, Memo, Overlay, Request, oracle, schedule};
 use orch_state::commands::{
     ApplyPlans, ChangeDeployment, ChangeQuota, CompleteDrain, DeploymentChange, DeregisterJob, DrainRequest,
@@ -36,6 +37,8 @@ pub(crate) struct World {
     pub(crate) now: Timestamp,
     pub(crate) memo: Memo,
     pub(crate) overlay: Overlay,
+    /// Follows all changes. Only the tests of the queue run its passes.
+    pub(crate) queue: Queue,
     ids: Seed,
     log: u64,
 }
@@ -47,6 +50,7 @@ impl World {
             now: Timestamp(1_000_000_000),
             memo: Memo::new(),
             overlay: Overlay::default(),
+            queue: Queue::default(),
             ids: Seed::new(1),
             log: 0,
         };
@@ -59,6 +63,7 @@ impl World {
         let applied = apply(&mut self.state, self.log, &Entry::new(RULES, self.now, command));
         let breaches = invariants::check(&self.state);
         assert!(breaches.is_empty(), "{breaches:#?}");
+        self.queue.take_changes(&applied.changes, &self.state);
         applied
     }
 
@@ -341,7 +346,7 @@ impl World {
         let decision = self.decide_with(eval, seed, &mut memo);
         self.memo = memo;
         assert_eq!(decision, fresh, "a memo changes nothing");
-        oracle::check(&self.state, &self.overlay, seed, &decision.plan).unwrap();
+        oracle::check(&self.state, &self.overlay, seed, self.now, &decision.plan).unwrap();
         self.check_steps(eval, &decision.plan);
         let whole = decision.plan.clone();
         let applied = self.apply(Command::ApplyPlans(ApplyPlans { plans: vec![whole] }));

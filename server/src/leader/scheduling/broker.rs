@@ -1,11 +1,11 @@
 //! The evaluation broker: leases evaluations to workers by priority, one per job at a time.
 //!
-//! A state machine without I/O. A new leader rebuilds it from the state.
+//! A state machine without I/O. A new leader rebuilds it from the state. Evaluations that wait for room are not here, but
+//! in the scheduler's queue.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use orch_model::evaluation::{EvalStatus, Trigger};
@@ -27,13 +27,11 @@ const REST_FACTOR: u32 = 30;
 const MIN_REST: Duration = Duration::from_millis(100);
 const MAX_REST: Duration = Duration::from_secs(2);
 
-/// How long a job that does not wait for room gives way. In a busy cluster, a more important job that fits nowhere is evaluated
-/// all the time, and must not halt the others.
+/// How long an evaluation gives way to the queue. A long line that fits must not halt other jobs.
 const MAX_GIVING_WAY: Duration = Duration::from_secs(1);
 
-/// Order of ready evaluations: by priority, then new evaluations before blocked ones, then by age. A new leader tries all
-/// blocked evaluations again, and there may be thousands.
-type Rank = (Reverse<u16>, bool, StateIndex, EvalId);
+/// Order of ready evaluations: by priority, then by age.
+type Rank = (Reverse<u16>, StateIndex, EvalId);
 
 #[derive(Debug, Default)]
 pub struct Broker {
@@ -47,6 +45,8 @@ pub struct Broker {
     delayed: BTreeMap<(Instant, EvalId), Arc<Evaluation>>,
     /// System jobs that rest: until when, and after which evaluation.
     resting: BTreeMap<JobKey, (Instant, EvalId)>,
+    /// Evaluations that have given way, and run again after the next pass of the queue.
+    giving_way: Vec<Arc<Evaluation>>,
     attempts: BTreeMap<EvalId, u32>,
     superseded: Vec<Arc<Evaluation>>,
 }
@@ -56,10 +56,6 @@ struct Leased {
     eval: Arc<Evaluation>,
     token: u64,
     deadline: Instant,
-    /// Whether its job waits for room.
-    waits: bool,
-    may_give_way: bool,
-    is_outranked: Arc<AtomicBool>,
 }
 
 /// Evaluations of one job that are due. An older pending one is superseded by a newer one.
@@ -69,9 +65,7 @@ struct JobQueue {
     active: Option<EvalId>,
     /// The one that waits for `active`.
     pending: Option<Arc<Evaluation>>,
-    /// Whether the job waits for room: one of the evaluations was blocked.
-    waits: bool,
-    /// When `active` first gave way to a more important job.
+    /// When `active` first gave way to a job in the queue.
     gave_way: Option<Instant>,
 }
 
@@ -83,19 +77,15 @@ pub struct Lease {
     pub token: u64,
     /// Number of failed attempts before.
     pub attempt: u32,
-    is_outranked: Arc<AtomicBool>,
+    /// Whether it leaves room to a job that is ahead in the queue, and has yet to be tried on that room.
+    pub may_give_way: bool,
 }
 
 impl Lease {
-    /// Whether a more important job that waits for room has yet to be tried on what is free.
-    pub fn is_outranked(&self) -> bool {
-        self.is_outranked.load(Ordering::Relaxed)
-    }
-
     /// Seed for the ids in the `round`-th plan of this attempt, counted from 1.
     ///
-    /// It differs between the runs of an evaluation that blocks repeatedly. Another leader that runs the same attempt
-    /// gets the same seed, so a late plan of the previous leader is recognised as a duplicate.
+    /// Another leader that runs the same attempt gets the same seed, so a late plan of the previous leader is recognised as
+    /// a duplicate.
     pub fn seed(&self, round: u32) -> Seed {
         let run = Seed::of(self.eval.id.as_uuid(), self.eval.modify_index.0).next_u64();
         Seed::of(self.eval.id.as_uuid(), run ^ (u64::from(self.attempt) << 32) ^ u64::from(round))
@@ -128,27 +118,11 @@ impl Broker {
             // Later evaluations of a stopped job have nothing to do.
             self.supersede_waiting(&eval.job_key());
         }
-        if is_blocked(&eval) {
-            self.jobs.entry(eval.job_key()).or_default();
-            self.note_waiting(&eval);
-        }
         let job = eval.job_key();
         let may_wait = may_wait(&eval);
         self.enqueue(eval, &job);
         if !may_wait && let Some((_, last)) = self.resting.remove(&job) {
             self.release(&job, last);
-        }
-    }
-
-    /// Marks the job of a queued evaluation as waiting for room, so that less important jobs give way to it.
-    pub fn note_waiting(&mut self, eval: &Evaluation) {
-        let Some(queue) = self.jobs.get_mut(&eval.job_key()) else { return };
-        queue.waits = true;
-        for other in self.leased.values_mut() {
-            other.waits |= queue.active == Some(other.eval.id);
-            if other.may_give_way && other.eval.priority < eval.priority {
-                other.is_outranked.store(true, Ordering::Relaxed);
-            }
         }
     }
 
@@ -168,10 +142,7 @@ impl Broker {
             // It has changed since its lease, so it must run again, unless another evaluation of the job is pending
             // anyway.
             Some(active) if active == eval.id && has_run => match &queue.pending {
-                // The other one cancels blocked evaluations itself.
-                Some(other) if other.id != eval.id => {
-                    self.superseded.extend((eval.status == EvalStatus::Pending).then_some(eval));
-                }
+                Some(other) if other.id != eval.id => self.superseded.push(eval),
                 Some(_) | None => queue.pending = Some(eval),
             },
             Some(active) if active == eval.id => {}
@@ -195,9 +166,7 @@ impl Broker {
         } else if let Some(queue) = self.jobs.get_mut(&eval.job_key())
             && queue.pending.as_ref().is_some_and(|pending| pending.id == eval.id)
         {
-            // It may have stood for another run of the leased one.
-            let leased = queue.active.and_then(|id| self.leased.get(&id)).map(|leased| &leased.eval);
-            queue.pending = leased.filter(|leased| is_blocked(leased) && leased.id != eval.id).cloned();
+            queue.pending = None;
         }
     }
 
@@ -222,34 +191,13 @@ impl Broker {
     }
 
     /// Leases the next evaluation under `token`.
-    ///
-    /// A job that waits for room is evaluated after the more important ones that wait, too: side by side, the less important
-    /// one could take the room that has become free. Other jobs run at once, and give way only if they want room.
     pub fn lease(&mut self, token: u64, now: Instant) -> Option<Lease> {
-        let next = self.next()?;
-        let queue = self.jobs.get(&next.job_key());
-        let waits = queue.is_some_and(|queue| queue.waits);
-        let gave_way = queue.and_then(|queue| queue.gave_way);
-        let may_give_way = waits || gave_way.is_none_or(|since| now < since + MAX_GIVING_WAY);
-        let is_behind =
-            may_give_way && self.leased.values().any(|other| other.waits && other.eval.priority > next.priority);
-        if is_behind && (waits || gave_way.is_some()) {
-            return None;
-        }
         let (_, eval) = self.ready.pop_first()?;
+        let gave_way = self.jobs.get(&eval.job_key()).and_then(|queue| queue.gave_way);
+        let may_give_way = gave_way.is_none_or(|since| now < since + MAX_GIVING_WAY);
         let attempt = self.attempts.get(&eval.id).copied().unwrap_or(0);
-        let deadline = now + LEASE;
-        let is_outranked = Arc::new(AtomicBool::new(is_behind));
-        let leased = Leased {
-            eval: Arc::clone(&eval),
-            token,
-            deadline,
-            waits,
-            may_give_way,
-            is_outranked: Arc::clone(&is_outranked),
-        };
-        self.leased.insert(eval.id, leased);
-        Some(Lease { eval, token, attempt, is_outranked })
+        self.leased.insert(eval.id, Leased { eval: Arc::clone(&eval), token, deadline: now + LEASE });
+        Some(Lease { eval, token, attempt, may_give_way })
     }
 
     /// Whether a lease is still valid.
@@ -271,13 +219,20 @@ impl Broker {
         }
     }
 
-    /// Ends a lease that was outranked. Its evaluation runs again after the more important one.
+    /// Ends a lease whose plan would overtake a job in the queue. Its evaluation waits for [`Self::resume_after_queue`].
     pub fn give_way(&mut self, id: &EvalId, token: u64, now: Instant) {
         let Some(Leased { eval, .. }) = self.take(id, token) else { return };
         if let Some(queue) = self.jobs.get_mut(&eval.job_key()) {
             queue.gave_way.get_or_insert(now);
         }
-        self.ready.insert(rank(&eval), eval);
+        self.giving_way.push(eval);
+    }
+
+    /// Makes the evaluations ready that have given way.
+    pub fn resume_after_queue(&mut self) {
+        for eval in self.giving_way.drain(..) {
+            self.ready.insert(rank(&eval), eval);
+        }
     }
 
     /// Ends a lease after a failure.
@@ -372,11 +327,6 @@ impl Broker {
             .collect()
     }
 
-    /// Whether an evaluation of a job is due or being processed.
-    pub fn has_job(&self, job: &JobKey) -> bool {
-        self.jobs.contains_key(job)
-    }
-
     pub fn has_ready(&self) -> bool {
         !self.ready.is_empty()
     }
@@ -384,21 +334,17 @@ impl Broker {
     /// Numbers of evaluations that are ready, leased, pending behind another one of their job, and not due yet.
     pub fn counts(&self) -> (usize, usize, usize, usize) {
         let pending = self.jobs.values().filter(|queue| queue.pending.is_some()).count();
-        (self.ready.len(), self.leased.len(), pending, self.waiting.len() + self.delayed.len())
+        (self.ready.len() + self.giving_way.len(), self.leased.len(), pending, self.waiting.len() + self.delayed.len())
     }
 }
 
 /// Whether an evaluation follows from changes on nodes, and so waits while its job rests.
 fn may_wait(eval: &Evaluation) -> bool {
-    [Trigger::NodeUpdate, Trigger::Reconnect, Trigger::QueuedAllocs].contains(&eval.trigger)
-}
-
-fn is_blocked(eval: &Evaluation) -> bool {
-    eval.status == EvalStatus::Blocked
+    [Trigger::NodeUpdate, Trigger::Reconnect].contains(&eval.trigger)
 }
 
 fn rank(eval: &Evaluation) -> Rank {
-    (Reverse(eval.priority), is_blocked(eval), eval.create_index, eval.id)
+    (Reverse(eval.priority), eval.create_index, eval.id)
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
 //! Processes evaluations: the broker leases them, workers run the scheduler, and the plan applier commits the plans.
+//! Beside the workers, passes of the queue give batch work and jobs without room their turn.
 //!
 //! Workers run in parallel on snapshots of the state. Evaluations are written in log entries of about 1 MiB.
 //!
@@ -11,19 +12,20 @@ use std::time::{Duration, Instant};
 use orch_model::job::JobType;
 use orch_model::plan::PlanResult;
 use orch_model::seed::Seed;
-use orch_model::{EvalId, Evaluation, Nanos, StateIndex};
+use orch_model::{EvalId, Evaluation, JobKey, Nanos, StateIndex};
+use orch_scheduler::queue::{StuckLines, overtaken_job};
 use orch_scheduler::{Decision, Memo, Overlay, Request, give_up, schedule};
 use orch_state::commands::PutEvals;
-use orch_state::{Changes, Command};
+use orch_state::{Changes, Command, State};
 use parking_lot::Mutex;
-use tokio::sync::{broadcast, watch};
+use tokio::sync::broadcast;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info_span, warn};
 
-pub mod blocked;
 pub mod broker;
 mod eval_writer;
+mod passes;
 pub mod plan_applier;
 mod processors;
 pub mod queues;
@@ -33,6 +35,7 @@ mod traces;
 
 use self::broker::{FailedAttempt, Lease};
 use self::eval_writer::EvalWriter;
+use self::passes::PassOutcome;
 use self::plan_applier::{PlanApplier, PlanQueue};
 pub use self::processors::Processors;
 use self::queues::{Ending, EvalQueues, Processed, fail_with_follow_up};
@@ -59,16 +62,17 @@ const TICK: Duration = Duration::from_millis(100);
 /// The longest interval between ticks. Due times refer to the wall clock, which can be adjusted at any time.
 const MAX_TICK: Duration = Duration::from_secs(30);
 
-/// Interval of retries for evaluations whose plans were refused too often.
-const RETRY_CONFLICTS: Duration = Duration::from_secs(60);
-
-/// The scheduling loop. It owns the broker and the blocked evaluations, and starts workers.
+/// The scheduling loop. It owns the broker and the queue, and starts workers and passes.
 #[derive(Debug)]
 pub(super) struct Scheduling {
     queues: EvalQueues,
     changes: broadcast::Receiver<Arc<Changes>>,
     workers: Arc<WorkerContext>,
     next_token: u64,
+    /// The index up to which the loop has taken the changes of the state.
+    taken_index: StateIndex,
+    /// The state on which the next pass of the queue runs, once the loop has taken its changes.
+    next_pass_state: Option<Arc<State>>,
     /// Writes failed and superseded evaluations to the log.
     writer: EvalWriter,
     /// Whether anything has happened since the last tick.
@@ -86,8 +90,6 @@ struct WorkerContext {
     /// Scheduler caches that no worker uses at the moment.
     memos: Mutex<Vec<Memo>>,
     processors: Arc<Processors>,
-    /// The index up to which the broker knows the changes of the state.
-    offered: watch::Sender<StateIndex>,
 }
 
 /// Result of processing one evaluation.
@@ -99,10 +101,9 @@ struct Finished {
 
 /// One run of the scheduler.
 struct Scheduled {
-    /// The evaluation in the state that the scheduler has used.
-    stored: Arc<Evaluation>,
-    /// `None` if the evaluation gives way to a more important one.
-    decision: Option<Decision>,
+    decision: Decision,
+    /// A job in the queue to which the evaluation gives way.
+    overtaken: Option<JobKey>,
     took: Duration,
 }
 
@@ -116,13 +117,14 @@ pub(super) fn start(context: &LeaderContext) -> (Scheduling, PlanApplier) {
         overlay: Mutex::default(),
         memos: Mutex::default(),
         processors: Arc::clone(&context.processors),
-        offered: watch::Sender::default(),
     });
     let mut scheduling = Scheduling {
         queues: EvalQueues::default(),
         changes: context.store.subscribe(),
         workers,
         next_token: 0,
+        taken_index: StateIndex::default(),
+        next_pass_state: None,
         writer: EvalWriter::new(Arc::clone(&context.consensus)),
         is_active: true,
     };
@@ -134,20 +136,17 @@ impl Scheduling {
     fn rebuild(&mut self) {
         let state = self.workers.store.snapshot();
         self.queues.rebuild(&state, wall_clock());
-        self.mark_offered(state.last_index());
-    }
-
-    fn mark_offered(&self, index: StateIndex) {
-        self.workers.offered.send_modify(|offered| *offered = index.max(*offered));
+        self.taken_index = state.last_index();
     }
 
     /// Runs until `ended`. The remaining workers are cancelled, and the next leader processes their evaluations again.
     pub(super) async fn run(mut self, ended: CancellationToken) {
         let mut running: JoinSet<Finished> = JoinSet::new();
-        let mut conflicts = tokio::time::interval(RETRY_CONFLICTS);
+        let mut passes: JoinSet<PassOutcome> = JoinSet::new();
         let mut ticked = Instant::now();
         loop {
             self.start_workers(&mut running);
+            self.start_pass(&mut passes);
             let next_tick = ticked + self.tick_interval();
             tokio::select! {
                 () = ended.cancelled() => return,
@@ -162,7 +161,7 @@ impl Scheduling {
                 Some(finished) = running.join_next() => self.take_finished(finished),
                 // After a failure, the next tick retries.
                 is_stored = self.writer.written() => if is_stored { self.writer.write() },
-                _ = conflicts.tick() => self.queues.retry_conflicts(wall_clock()),
+                Some(outcome) = passes.join_next() => self.take_pass(outcome),
                 () = tokio::time::sleep_until(next_tick.into()) => {
                     self.tick();
                     ticked = Instant::now();
@@ -173,12 +172,14 @@ impl Scheduling {
         }
     }
 
-    /// Time until the next tick. An idle leader sleeps until the next deadline of the broker.
+    /// Time until the next tick. An idle leader sleeps until the next deadline of the broker or the queue.
     fn tick_interval(&self) -> Duration {
         if self.is_active || self.queues.broker.has_ready() || self.writer.is_due() {
             return TICK;
         }
-        self.queues.broker.due_in(Instant::now(), wall_clock()).unwrap_or(MAX_TICK).clamp(TICK, MAX_TICK)
+        let of_broker = self.queues.broker.due_in(Instant::now(), wall_clock());
+        let of_queue = self.queues.queue.due_at().map(|due| due.since(wall_clock()).to_std());
+        of_broker.into_iter().chain(of_queue).min().unwrap_or(MAX_TICK).clamp(TICK, MAX_TICK)
     }
 
     fn start_workers(&mut self, running: &mut JoinSet<Finished>) {
@@ -190,7 +191,8 @@ impl Scheduling {
         {
             self.next_token += 1;
             let context = Arc::clone(&self.workers);
-            running.spawn(async move { context.process(lease).await });
+            let stuck = self.queues.queue.stuck().clone();
+            running.spawn(async move { context.process(lease, stuck).await });
         }
     }
 
@@ -202,7 +204,7 @@ impl Scheduling {
     fn take_changes(&mut self, change: &Changes) {
         change.evals.iter().for_each(|eval| traces::record_evaluation(eval));
         self.queues.take_changes(change, &self.workers.store.snapshot(), wall_clock());
-        self.mark_offered(change.last_index);
+        self.taken_index = self.taken_index.max(change.last_index);
     }
 
     fn take_finished(&mut self, finished: Result<Finished, tokio::task::JoinError>) {
@@ -213,10 +215,7 @@ impl Scheduling {
             }
         };
         match finished.result {
-            Ok(processed) => {
-                let state = self.workers.store.snapshot();
-                self.queues.finish(finished.id, finished.token, processed, &state, Instant::now(), wall_clock());
-            }
+            Ok(processed) => self.queues.finish(finished.id, finished.token, processed, Instant::now()),
             Err(error) => {
                 debug!(eval_id = %finished.id, %error, "cannot process an evaluation");
                 if let FailedAttempt::GivenUp(eval) =
@@ -236,7 +235,7 @@ impl Scheduling {
         self.writer.write();
         let (ready, leased, pending, waiting) = self.queues.broker.counts();
         metrics::broker(ready, leased, pending, waiting);
-        let (blocked, escaped, quotas) = self.queues.blocked.counts();
+        let (blocked, escaped, quotas) = self.queues.queue.stuck().counts(&self.workers.store.snapshot());
         metrics::blocked(blocked, escaped, quotas);
     }
 
@@ -260,20 +259,20 @@ fn max_in_flight(pending_proposals: usize, waited: Nanos) -> usize {
 }
 
 impl WorkerContext {
-    async fn process(&self, lease: Lease) -> Finished {
+    async fn process(&self, lease: Lease, stuck: StuckLines) -> Finished {
         let id = lease.eval.id;
         let token = lease.token;
         metrics::waited_in_broker(lease.eval.kind.as_str(), wall_clock().since(lease.eval.due()).to_std());
         traces::end_step(id, "wait in broker", Some(lease.eval.due()));
         let began = Instant::now();
-        let result = self.attempt(&lease).await;
+        let result = self.attempt(&lease, &stuck).await;
         metrics::evaluated(lease.eval.kind.as_str(), began.elapsed());
         self.overlay.lock().remove(orch_scheduler::Lease(token));
         Finished { id, token, result }
     }
 
     /// Schedules and commits until a plan is committed completely. After too many refusals, the evaluation is blocked.
-    async fn attempt(&self, lease: &Lease) -> Result<Processed, ConsensusError> {
+    async fn attempt(&self, lease: &Lease, stuck: &StuckLines) -> Result<Processed, ConsensusError> {
         let limit = if lease.eval.kind == JobType::Batch { 2 } else { 5 };
         let mut fruitless = 0;
         let mut round = 0;
@@ -283,16 +282,14 @@ impl WorkerContext {
             round += 1;
             let id = lease.eval.id;
             let start = traces::begin_step(lease.eval.id);
-            let Some(Scheduled { stored, decision, took }) = self.decide(lease, lease.seed(round)).await? else {
+            let Some(Scheduled { decision, overtaken, took }) = self.decide(lease, lease.seed(round), stuck).await?
+            else {
                 return Ok(done(cost));
             };
             traces::end_step(id, "schedule", start);
             cost += took;
-            let Some(decision) = decision else { return Ok(Processed { cost, ending: Ending::GaveWay }) };
-            if decision.only_confirms(&stored) {
-                // Its wait in the broker counts from this run.
-                let eval = Evaluation { modify_time: wall_clock(), ..decision.eval };
-                return Ok(Processed { cost, ending: Ending::StillBlocked(Arc::new(eval)) });
+            if let Some(job) = overtaken {
+                return Ok(Processed { cost, ending: Ending::GaveWay(job) });
             }
             let placements = decision.plan.placements.len();
             let start = traces::begin_step(id);
@@ -312,16 +309,15 @@ impl WorkerContext {
     }
 
     /// Runs the scheduler on the current state, and times it. Returns `None` if the evaluation has ended meanwhile.
-    async fn decide(&self, lease: &Lease, seed: Seed) -> Result<Option<Scheduled>, ConsensusError> {
+    async fn decide(&self, lease: &Lease, seed: Seed, stuck: &StuckLines) -> Result<Option<Scheduled>, ConsensusError> {
         let began = Instant::now();
         let permit = self.processors.acquire().await;
         metrics::waited_for_processor(began.elapsed());
         let state = self.store.snapshot();
-        let Some(stored) = state.eval(&lease.eval.id).filter(|eval| !eval.status.is_terminal()).cloned() else {
+        let Some(eval) = state.eval(&lease.eval.id).filter(|eval| !eval.status.is_terminal()).cloned() else {
             return Ok(None);
         };
-        let eval = Arc::clone(&stored);
-        let index = state.last_index();
+        let stuck = lease.may_give_way.then(|| stuck.clone());
         let overlay = self.overlay.lock().clone();
         let mut memo = self.memos.lock().pop().unwrap_or_default();
         let now = wall_clock().max(state.now());
@@ -331,20 +327,18 @@ impl WorkerContext {
             let began = Instant::now();
             let request = Request { state: &state, overlay: &overlay, eval: &eval, now, seed, memo: &mut memo };
             let decision = schedule(request);
-            (decision, memo, began.elapsed())
+            let took = began.elapsed();
+            let overtaken =
+                stuck.and_then(|stuck| overtaken_job(&stuck, (&state, &overlay), &decision.plan, now, &mut memo));
+            (Scheduled { decision, overtaken, took }, memo)
         });
-        let (decision, memo, took) = task.await.map_err(|error| ConsensusError::Stopped(error.to_string()))?;
-        metrics::scheduled(lease.eval.kind, took);
+        let (scheduled, memo) = task.await.map_err(|error| ConsensusError::Stopped(error.to_string()))?;
+        metrics::scheduled(lease.eval.kind, scheduled.took);
         self.memos.lock().push(memo);
-        if !decision.plan.placements.is_empty() {
-            // The snapshot may show room of which the broker has not heard yet. The sender is ours, so this cannot fail.
-            drop(self.offered.subscribe().wait_for(|offered| *offered >= index).await);
-        }
-        let decision = Some(decision).filter(|decision| decision.plan.placements.is_empty() || !lease.is_outranked());
-        if let Some(decision) = &decision {
-            self.overlay.lock().add(orch_scheduler::Lease(lease.token), &decision.plan);
+        if scheduled.overtaken.is_none() {
+            self.overlay.lock().add(orch_scheduler::Lease(lease.token), &scheduled.decision.plan);
         }
         drop(permit);
-        Ok(Some(Scheduled { stored, decision, took }))
+        Ok(Some(scheduled))
     }
 }

@@ -1,21 +1,23 @@
-//! Moves evaluations between the state, the broker and the blocked ones. A state machine without I/O.
+//! Hands each evaluation of the state to the broker or to the queue. A state machine without I/O.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use orch_model::evaluation::{EvalStatus, Trigger};
 use orch_model::seed::Seed;
-use orch_model::{EvalId, Evaluation, Nanos, Timestamp};
-use orch_state::{Changes, State};
+use orch_model::{EvalId, Evaluation, JobKey, Nanos, Timestamp};
+use orch_scheduler::queue::{Pass, PassResult, Queue};
+use orch_state::{Changes, Reply, State};
 
-use super::blocked::BlockedEvals;
 use super::broker::Broker;
 
 /// The evaluations that the leader has yet to finish.
 #[derive(Debug, Default)]
 pub struct EvalQueues {
+    /// Those that run at once, side by side.
     pub broker: Broker,
-    pub blocked: BlockedEvals,
+    /// Those that wait for their turn.
+    pub queue: Queue,
 }
 
 /// A successful attempt at an evaluation.
@@ -31,102 +33,70 @@ pub struct Processed {
 pub enum Ending {
     /// The log says it.
     Logged,
-    /// It stays blocked for the same reasons. That is not written: in a full cluster, each task that ends would have all
-    /// waiting jobs written again.
-    StillBlocked(Arc<Evaluation>),
-    /// It has found room that a more important job was not tried on yet, and runs again after that one.
-    GaveWay,
+    /// It has found room that this job in the queue was not tried on yet, and runs again after that one.
+    GaveWay(JobKey),
 }
 
 impl EvalQueues {
-    /// Offers all active evaluations to the broker. Blocked ones run once, because capacity may have become free
-    /// unnoticed.
+    /// Takes up all active evaluations. Each line of the queue is tried once, because room may have become free unnoticed.
     pub fn rebuild(&mut self, state: &State, now: Timestamp) {
-        for eval in state.evals().filter(|eval| !eval.status.is_terminal()) {
-            self.broker.offer(Arc::clone(eval), now);
+        for eval in state.live_evals() {
+            self.take_eval(eval, state, now);
         }
+        self.queue.wake_all();
     }
 
     pub fn take_changes(&mut self, change: &Changes, state: &State, now: Timestamp) {
         for eval in &change.evals {
-            self.blocked.forget(&eval.job_key(), &eval.id);
-            match eval.status {
-                EvalStatus::Blocked => self.block(Arc::clone(eval), state, now),
-                EvalStatus::Pending | EvalStatus::Complete | EvalStatus::Failed | EvalStatus::Canceled => {
-                    self.broker.offer(Arc::clone(eval), now);
-                }
-            }
+            self.take_eval(eval, state, now);
         }
-        // A job that waits for room keeps its precedence, whatever has it evaluated now.
-        for eval in change.evals.iter().filter(|eval| eval.status == EvalStatus::Pending && eval.wait_until <= now) {
-            if self.blocked.eval_of_job(&eval.job_key()).is_some() {
-                self.broker.note_waiting(eval);
-            }
+        self.queue.take_changes(change, state);
+        if state.lines().next().is_none() {
+            self.broker.resume_after_queue();
         }
-        let mut helped = Vec::new();
-        // The broker drops a blocked evaluation for a pending one, which may never run.
-        for job in change.evals.iter().filter(|eval| eval.status == EvalStatus::Canceled).map(|eval| eval.job_key()) {
-            if !self.broker.has_job(&job) && self.blocked.eval_of_job(&job).is_none() {
-                helped.extend(state.live_evals_of_job(&job).find(|eval| eval.status == EvalStatus::Blocked).cloned());
-            }
-        }
-        for priority in &change.placed_priorities {
-            helped.extend(self.blocked.unblock_preemptors(*priority, change.last_index, state));
-        }
-        for class in change.freed.values() {
-            helped.extend(self.blocked.unblock(*class, change.last_index));
-        }
-        if !change.csi_volumes.is_empty() {
-            helped.extend(self.blocked.unblock_volumes(change.last_index, &|eval| uses_csi_volumes(state, eval)));
-        }
-        for quota in &change.freed_quotas {
-            helped.extend(self.blocked.unblock_quota(quota, change.last_index));
-        }
-        helped.extend(change.changed_needs.iter().filter_map(|job| self.blocked.unblock_job(job)));
-        helped.into_iter().for_each(|eval| self.broker.offer(eval, now));
     }
 
-    /// Offers the evaluations again whose plans were refused too often.
-    pub fn retry_conflicts(&mut self, now: Timestamp) {
-        self.blocked.retry_conflicts().into_iter().for_each(|eval| self.broker.offer(eval, now));
+    fn take_eval(&mut self, eval: &Arc<Evaluation>, state: &State, now: Timestamp) {
+        if !eval.is_queued() {
+            return self.broker.offer(Arc::clone(eval), now);
+        }
+        if eval.status != EvalStatus::Blocked {
+            return;
+        }
+        // A late plan of the last leader can give a job a second blocked evaluation.
+        let mut blocked: Vec<_> = state.live_evals_of_job(&eval.job_key()).collect();
+        blocked.retain(|other| other.status == EvalStatus::Blocked);
+        blocked.sort_by_key(|other| (other.create_index, other.id));
+        blocked.pop();
+        for older in blocked {
+            self.broker.supersede(Arc::clone(older));
+        }
     }
 
     /// Ends the lease of an evaluation that a worker has processed.
-    pub fn finish(&mut self, id: EvalId, token: u64, processed: Processed, state: &State, at: Instant, now: Timestamp) {
+    pub fn finish(&mut self, id: EvalId, token: u64, processed: Processed, at: Instant) {
         match processed.ending {
-            Ending::GaveWay => self.broker.give_way(&id, token, at),
             Ending::Logged => self.broker.done(&id, token, processed.cost, at),
-            Ending::StillBlocked(eval) => {
-                // The broker retries an evaluation whose lease has expired.
-                let is_held = self.broker.holds(&id, token);
-                self.broker.done(&id, token, processed.cost, at);
-                let is_unchanged = state.eval(&id).is_some_and(|stored| stored.modify_index == eval.modify_index);
-                if is_held && is_unchanged {
-                    self.block(eval, state, now);
-                }
+            Ending::GaveWay(job) => {
+                self.broker.give_way(&id, token, at);
+                self.queue.wake_job(job);
             }
         }
     }
 
-    /// Lets an evaluation wait, or offers it again if what it waits for has changed since it was scheduled.
-    fn block(&mut self, eval: Arc<Evaluation>, state: &State, now: Timestamp) {
-        // A late plan of the last leader can give a job a second one.
-        let is_blocked = |id: &EvalId| state.eval(id).is_some_and(|stored| stored.status == EvalStatus::Blocked);
-        let is_rival = |other: &Arc<Evaluation>| other.id != eval.id && is_blocked(&other.id) && is_blocked(&eval.id);
-        if let Some(rival) = self.blocked.unblock_job(&eval.job_key()).filter(is_rival) {
-            self.broker.supersede(rival);
-        }
-        let has_missed_volumes = self.blocked.has_missed_volumes(&eval) && uses_csi_volumes(state, &eval);
-        if has_missed_volumes || self.blocked.has_missed_victim(&eval, state) {
-            self.broker.offer(eval, now);
-        } else if let Some(helped) = self.blocked.block(eval) {
-            self.broker.offer(helped, now);
-        }
+    /// Begins a pass of the queue, if one is due.
+    pub fn begin_pass(&mut self, state: &State, now: Timestamp) -> Option<Pass> {
+        if state.meta().scheduler.pause_eval_broker { None } else { self.queue.begin_pass(now) }
     }
-}
 
-fn uses_csi_volumes(state: &State, eval: &Evaluation) -> bool {
-    state.job(&eval.job_key()).is_some_and(|job| job.task_groups.iter().any(|group| group.has_csi_volumes()))
+    /// Ends a pass, with the reply to its command if it had one. `None` if the pass or its proposal has failed.
+    pub fn finish_pass(&mut self, outcome: Option<(PassResult, Option<Reply>)>, state: &State, now: Timestamp) {
+        match outcome {
+            Some((result, reply)) => self.queue.finish_pass(result, reply.as_ref(), state, now),
+            None => self.queue.fail_pass(now),
+        }
+        self.broker.resume_after_queue();
+    }
 }
 
 /// An evaluation as failed after its last attempt, and a delayed one that follows it.

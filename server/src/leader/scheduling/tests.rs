@@ -19,9 +19,10 @@ async fn an_evaluation_waits_while_num_schedulers_others_are_scheduled() {
     for (num_schedulers, is_scheduled) in [(1, false), (2, true)] {
         let (mut scheduling, _) = start(&context(&server, dir.path(), |config| config.num_schedulers = num_schedulers));
         let lease = scheduling.queues.broker.lease(0, Instant::now()).unwrap();
+        let stuck = StuckLines::default();
         let _other_evaluation = scheduling.workers.processors.acquire().await;
         // The paused clock stands still while the scheduler runs.
-        let decided = tokio::time::timeout(MAX_TICK, scheduling.workers.decide(&lease, lease.seed(1))).await;
+        let decided = tokio::time::timeout(MAX_TICK, scheduling.workers.decide(&lease, lease.seed(1), &stuck)).await;
         assert_eq!(matches!(decided, Ok(Ok(Some(_)))), is_scheduled, "{num_schedulers}");
     }
 }
@@ -59,11 +60,15 @@ impl FullCluster {
 
     /// Registers and evaluates a job of 1,000 MiB.
     async fn add_job(&mut self, id: &str, priority: u8) {
+        self.register(id, priority).await;
+        self.settle().await;
+    }
+
+    async fn register(&self, id: &str, priority: u8) {
         let mut job = Job { priority: priority.into(), ..job(id, 1) };
         job.task_groups[0].tasks[0].resources.get_or_insert_default().memory_mb = 1000;
         let register = RegisterJob::new(job, EvalId::from_uuid(Uuid::from_u128(priority.into())));
         self.server.propose(Command::RegisterJob(Box::new(register))).await.unwrap();
-        self.settle().await;
     }
 
     async fn add_node(&self, number: u32, memory: u64) {
@@ -78,7 +83,7 @@ impl FullCluster {
 
     /// Knows as little as a new leader.
     fn lead_anew(&mut self) {
-        self.scheduling.queues.blocked = blocked::BlockedEvals::default();
+        self.scheduling.queues = EvalQueues::default();
         self.scheduling.rebuild();
     }
 
@@ -88,21 +93,29 @@ impl FullCluster {
         }
     }
 
-    /// Runs the next evaluation, without telling the loop of its end.
-    async fn process(&mut self) -> Option<Finished> {
+    /// Runs the next evaluation of the broker, if there is one.
+    async fn process(&mut self) -> bool {
         self.take_changes();
-        let lease = self.scheduling.queues.broker.lease(0, Instant::now())?;
-        Some(self.scheduling.workers.process(lease).await)
+        let Some(lease) = self.scheduling.queues.broker.lease(0, Instant::now()) else { return false };
+        let finished = self.scheduling.workers.process(lease, self.scheduling.queues.queue.stuck().clone()).await;
+        self.scheduling.take_finished(Ok(finished));
+        true
     }
 
-    /// Runs evaluations until none is ready, and counts them.
-    async fn settle(&mut self) -> usize {
-        let mut runs = 0;
-        while let Some(finished) = self.process().await {
-            self.scheduling.take_finished(Ok(finished));
-            runs += 1;
+    /// Runs a pass of the queue if one is due, without telling the loop of its end.
+    async fn pass(&mut self) -> Option<PassOutcome> {
+        self.take_changes();
+        let (pass, state) = self.scheduling.begin_pass()?;
+        Some(self.scheduling.workers.run_pass(pass, state).await)
+    }
+
+    /// Runs evaluations and passes until none is due.
+    async fn settle(&mut self) {
+        loop {
+            while self.process().await {}
+            let Some(outcome) = self.pass().await else { return };
+            self.scheduling.take_pass(Ok(outcome));
         }
-        runs
     }
 
     fn last_index(&self) -> StateIndex {
@@ -123,7 +136,7 @@ async fn an_evaluation_that_stays_blocked_is_not_written_and_still_waits_for_roo
     let mut cluster = FullCluster::new().await;
     let before = cluster.last_index();
     cluster.lead_anew();
-    assert_eq!(cluster.settle().await, 1);
+    cluster.settle().await;
     assert_eq!(cluster.last_index(), before);
     cluster.add_node(2, 2000).await;
     cluster.settle().await;
@@ -140,52 +153,36 @@ async fn an_evaluation_that_stays_blocked_for_other_reasons_is_written() {
 }
 
 #[tokio::test]
-async fn room_that_appears_during_a_run_that_is_not_written_is_used() {
+async fn room_that_appears_during_a_pass_is_used() {
     let mut cluster = FullCluster::new().await;
     cluster.lead_anew();
-    let finished = cluster.process().await.unwrap();
+    let outcome = cluster.pass().await.unwrap();
     cluster.add_node(2, 2000).await;
     cluster.take_changes();
-    cluster.scheduling.take_finished(Ok(finished));
+    cluster.scheduling.take_pass(Ok(outcome));
     cluster.settle().await;
     assert!(cluster.is_placed("web"));
 }
 
 #[tokio::test]
-async fn an_evaluation_that_is_canceled_during_its_run_is_not_blocked_again() {
+async fn a_pass_waits_until_the_loop_has_heard_of_all_room_in_its_state() {
     let mut cluster = FullCluster::new().await;
-    cluster.lead_anew();
-    let finished = cluster.process().await.unwrap();
-    let canceled = Evaluation { status: EvalStatus::Canceled, ..(*cluster.blocked().unwrap()).clone() };
-    cluster.server.propose(Command::PutEvals(PutEvals { evals: vec![canceled] })).await.unwrap();
+    cluster.scheduling.queues.queue.wake_job(job("web", 1).key());
+    cluster.add_node(2, 2000).await;
+    assert!(cluster.scheduling.begin_pass().is_none());
     cluster.take_changes();
-    cluster.scheduling.take_finished(Ok(finished));
-    assert_eq!(cluster.scheduling.queues.blocked.counts(), (0, 0, 0));
+    assert!(cluster.scheduling.begin_pass().is_some());
 }
 
 #[tokio::test]
-async fn room_that_appears_while_a_less_important_job_is_tried_goes_to_the_more_important_one() {
+async fn a_new_job_leaves_fresh_room_to_a_more_important_one_that_waits() {
     let mut cluster = FullCluster::new().await;
-    cluster.add_job("payments", 90).await;
-    cluster.lead_anew();
-    let finished = cluster.process().await.unwrap();
-    cluster.scheduling.take_finished(Ok(finished));
-    cluster.take_changes();
-    let web = cluster.scheduling.queues.broker.lease(1, Instant::now()).unwrap();
-    assert_eq!(web.eval.job_id.as_str(), "web");
     cluster.add_node(2, 1500).await;
-    // The worker sees the node before the loop does.
-    let workers = Arc::clone(&cluster.scheduling.workers);
-    let worker = tokio::spawn(async move { workers.process(web).await });
-    while !worker.is_finished() && cluster.scheduling.workers.offered.receiver_count() == 0 {
-        tokio::task::yield_now().await;
-    }
-    cluster.take_changes();
-    let finished = worker.await.unwrap();
-    cluster.scheduling.take_finished(Ok(finished));
-    assert_eq!(cluster.settle().await, 2, "the one that gave way is tried again");
-    assert!(cluster.is_placed("payments") && !cluster.is_placed("web"));
+    cluster.register("reports", 10).await;
+    // The worker runs before the queue has had a pass.
+    cluster.settle().await;
+    assert!(cluster.is_placed("web") && !cluster.is_placed("reports"));
     cluster.add_node(3, 1500).await;
     cluster.settle().await;
-    assert!(cluster.is_placed("web"));
+    assert!(cluster.is_placed("reports"));
 }

@@ -57,11 +57,13 @@ impl Task for LaunchJobs {
         let mut launches =
             futures::stream::iter(commands).map(|command| launch(context, command)).buffer_unordered(MAX_IN_FLIGHT);
         self.has_failed = true;
+        // A full queue in one namespace must not hold up the launches of others. The next run makes up for its own.
+        let mut failure = None;
         while let Some(result) = launches.next().await {
-            result?;
+            failure = failure.or(result.err());
         }
-        self.has_failed = false;
-        Ok(())
+        self.has_failed = failure.is_some();
+        failure.map_or(Ok(()), Err)
     }
 }
 
@@ -70,7 +72,7 @@ async fn launch(context: &LeaderContext, command: LaunchJob) -> Result<(), Conse
     match context.consensus.propose(Command::LaunchJob(command)).await {
         Ok(_) => Ok(()),
         // The job was stopped or deleted in the meantime.
-        Err(ConsensusError::Rejected(reason)) => {
+        Err(ConsensusError::Rejected(reason)) if reason.kind != orch_state::RejectionKind::TooMany => {
             warn!(job_id = %job.job_id, %reason, "periodic job not launched");
             Ok(())
         }

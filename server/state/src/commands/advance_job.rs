@@ -111,6 +111,9 @@ impl RetryJob {
         }
         let job = if row.job.is_batch() {
             self.close_skipped_gates(tx);
+            if tx.is_queued_anew(&row) {
+                tx.update_row(&self.key, |row, _| !std::mem::replace(&mut row.is_requeued, true));
+            }
             Arc::clone(&row.job)
         } else {
             let submission = resubmission(tx, &row.job, self.submitter.as_ref());

@@ -63,6 +63,10 @@ fn commit(tx: &mut Tx<'_>, plan: &Plan) -> PlanResult {
     if job.is_none() && !plan.placements.is_empty() || repeats_work(tx, plan) {
         return PlanResult::Stale { placed_index: seen };
     }
+    // A user may have held its parent since the plan was made, or a sibling has started.
+    if !plan.placements.is_empty() && row.as_ref().is_some_and(|row| tx.state.parent_limit(row).is_some()) {
+        return PlanResult::Stale { placed_index: seen };
+    }
     // A purged job has no version, but its plan still has to stop the allocations.
     let version = tx.state.job_version(&plan.job).cloned().or_else(|| job.cloned());
     let refused = match &version {
@@ -82,7 +86,9 @@ fn commit(tx: &mut Tx<'_>, plan: &Plan) -> PlanResult {
         }
     }
     // Other plans for this job were made without these changes, and could place the same instances again.
-    if !plan.is_empty() {
+    // The queue and a worker may look at one job at the same time. Then even an empty plan has answered a change that the
+    // other plan may lack, and nothing would evaluate the job again.
+    if !plan.is_empty() || tx.rules >= crate::RULES_WITH_QUEUE {
         tx.invalidate_plans(key);
     }
     let placed_index = tx.state.job_row(key).map_or(StateIndex::default(), |row| row.placed_index);
@@ -93,8 +99,8 @@ fn commit(tx: &mut Tx<'_>, plan: &Plan) -> PlanResult {
 
 /// Whether `plan` is a second delivery of the plan that was committed with `result`.
 ///
-/// If it was made from the state after that commit, it is another plan with the same ID, and must be committed. So is
-/// an empty plan that is delivered twice, which is harmless: it only writes the same evaluations again.
+/// If it was made from the state after that commit, it is another plan with the same ID, and must be committed. Before
+/// rules 11, so is an empty plan that is delivered twice, which is harmless: it only writes the same evaluations again.
 fn is_repeated(plan: &Plan, result: &PlanResult) -> bool {
     match result {
         PlanResult::Committed { placed_index, .. } => plan.placed_index < *placed_index,

@@ -16,6 +16,13 @@ impl DeregisterJob {
         let Some(job) = tx.state.job(&self.job).cloned() else {
             return Reply::not_found("job not found");
         };
+        let is_held = tx.state.job_row(&self.job).is_some_and(|row| row.is_held);
+        if self.purge && is_held && !tx.state.waiting_children(&self.job).is_empty() {
+            return Reply::invalid(format!(
+                "job {:?} holds children, which would start without it: `orch job queue` can -cancel or -resume them",
+                job.id.as_str()
+            ));
+        }
         if self.no_shutdown_delay {
             self.skip_shutdown_delays(tx);
         }
@@ -30,7 +37,7 @@ impl DeregisterJob {
             let submission = resubmission(tx, &job, self.submitter.as_ref());
             let version = tx.put_stopped_version(&job);
             if let Some(submission) = submission.filter(|_| tx.rules >= RULES_WITH_SUBMITTERS) {
-                tx.state.submissions.insert(version, submission);
+                tx.put_submission(version, submission);
             }
         } else {
             eval.job_modify_index = job.job_modify_index;

@@ -49,8 +49,9 @@ impl DispatchJob {
         if let Some(message) = self.parameter_error(config) {
             return Reply::invalid(message);
         }
-        if let Some(child) = self.earlier_child(tx) {
-            return dispatched(&child, None);
+        // Even a child that has ended counts, or a repeated request would run a short job twice.
+        if let Some(child) = tx.state.child_with_token(&self.job, &self.idempotency_token) {
+            return dispatched(child, None);
         }
         let child = write_version(tx, self.child_of(&parent), None);
         if child.is_periodic() {
@@ -75,16 +76,6 @@ impl DispatchJob {
         let missing = config.meta_required.iter().filter(|key| !self.meta.contains_key(*key));
         let missing: Vec<_> = missing.map(String::as_str).collect();
         (!missing.is_empty()).then(|| format!("Dispatch did not provide required meta keys: {}", missing.join(", ")))
-    }
-
-    /// The child with the same idempotency token. Even a child that has ended counts, or a repeated request would run a
-    /// short job twice.
-    fn earlier_child(&self, tx: &Tx<'_>) -> Option<std::sync::Arc<Job>> {
-        if self.idempotency_token.is_empty() {
-            return None;
-        }
-        let mut children = tx.state.children_of(&self.job);
-        children.find(|row| row.job.dispatch_idempotency_token == self.idempotency_token).map(|row| row.job.clone())
     }
 
     fn child_of(&self, parent: &Job) -> Job {

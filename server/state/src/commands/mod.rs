@@ -23,6 +23,7 @@ mod autopilot;
 mod autoscale;
 mod change_deployment;
 mod change_login;
+mod change_queue;
 mod change_source;
 mod check_digest;
 mod cluster;
@@ -78,6 +79,7 @@ pub use autopilot::SetAutopilot;
 pub use autoscale::Autoscale;
 pub use change_deployment::{ChangeDeployment, DeploymentChange, DeploymentFailure};
 pub use change_login::ChangeLogin;
+pub use change_queue::{ChangeQueue, QueueChange};
 pub use change_source::{ChangeSource, SourceChange};
 pub use check_digest::CheckDigest;
 pub use cluster::{FormCluster, RaiseVersion};
@@ -271,6 +273,8 @@ commands! {
     HoldHosts(HoldHosts) = "hold_hosts", rules 11, |_| Cluster;
     /// Move the cluster's time, and the stored times that depend on it.
     StepClock(StepClock) = "step_clock", rules 11, |_| Cluster;
+    /// Hold or resume the children of a job, or stop jobs that wait.
+    ChangeQueue(ChangeQueue) = "change_queue", rules 11, |command| Namespace(&command.namespace);
 }
 
 /// What a command changes. The HTTP API refuses a command about another subject than its request was authorised for.
@@ -481,7 +485,7 @@ pub(crate) fn write_version(tx: &mut Tx<'_>, mut job: Job, submission: Option<Ar
     let version = job.version_key();
     tx.put_job(job);
     if let Some(submission) = submission {
-        tx.state.submissions.insert(version, submission);
+        tx.put_submission(version, submission);
     }
     tx.state.job(&key).cloned().expect("the job was written a line above")
 }

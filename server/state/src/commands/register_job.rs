@@ -79,7 +79,7 @@ impl RegisterJob {
             }
         });
         if let Some(submission) = &self.submission {
-            tx.state.submissions.insert(version, Arc::new(submission.clone()));
+            tx.put_submission(version, Arc::new(submission.clone()));
         }
         tx.state.job(&current.key()).cloned().expect("the job was changed above")
     }

@@ -9,6 +9,7 @@ use orch_model::{Evaluation, StateIndex};
 use serde::{Deserialize, Serialize};
 
 use super::Reply;
+use crate::rules::RULES_WITH_QUEUE;
 use crate::tx::Tx;
 
 /// Replace the cluster's scheduler configuration.
@@ -38,12 +39,15 @@ impl SetSchedulerConfig {
         let meta = Arc::make_mut(&mut tx.state.meta);
         meta.scheduler = SchedulerConfig { create_index, modify_index: tx.index, ..self.config.clone() };
         tx.touch_scheduler_config();
-        retry_blocked(tx, &may_preempt);
+        tx.changes.wakes_queue = true;
+        if tx.rules < RULES_WITH_QUEUE {
+            retry_blocked(tx, &may_preempt);
+        }
         Reply::Done
     }
 }
 
-/// Creates evaluations for the blocked jobs of these types, because they may preempt others from now on.
+/// Makes the blocked evaluations of these types pending, as entries from before the queue did.
 fn retry_blocked(tx: &mut Tx<'_>, kinds: &[JobType]) {
     let is_blocked = |eval: &&Arc<Evaluation>| eval.status == EvalStatus::Blocked && kinds.contains(&eval.kind);
     if kinds.is_empty() {

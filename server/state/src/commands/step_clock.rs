@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use orch_model::clock_steps::ClockStep;
 use orch_model::node::NodeStatus;
+use orch_model::queue::NodeFailures;
 use orch_model::{Allocation, Deployment, Nanos, Node, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -104,6 +105,7 @@ impl StoredTimes {
     fn update(self, tx: &mut Tx<'_>) {
         // Cloning is cheap, and lets the loops write to the tables that they read.
         let state = tx.state.clone();
+        tx.changes.wakes_queue = true;
         self.update_nodes(tx, &state);
         self.update_jobs(tx, &state);
         self.update_allocs(tx, &state);
@@ -159,6 +161,13 @@ impl StoredTimes {
             if row.last_launch > to {
                 tx.set_last_launch(&key, to);
             }
+            if row.node_failures.is_some() {
+                tx.update_row(&key, |row, _| {
+                    let failures = row.node_failures.iter_mut().map(Arc::make_mut);
+                    failures.flat_map(NodeFailures::timers).for_each(|since| self.timer(since));
+                    false
+                });
+            }
             if row.progress.is_waiting() {
                 tx.update_progress(&key, |progress| self.timer(&mut progress.since));
             }
@@ -210,13 +219,19 @@ impl StoredTimes {
     fn update_evals_and_deployments(self, tx: &mut Tx<'_>, state: &State) {
         for old in state.evals.values() {
             let is_delayed = !old.status.is_terminal() && !old.wait_until.is_none();
-            if !is_delayed && old.modify_time <= self.step.to {
+            if !is_delayed && old.reservation().is_none() && old.modify_time <= self.step.to {
                 continue;
             }
             let Some(eval) = tx.state.evals.get_mut(&old.id).map(Arc::make_mut) else { continue };
             self.timer(&mut eval.wait_until);
             self.event(&mut eval.create_time);
             self.event(&mut eval.modify_time);
+            if let Some(waits_for) = eval.waits_for.as_mut().filter(|waits_for| waits_for.reservation.is_some()) {
+                for reservation in Arc::make_mut(waits_for).reservation.iter_mut().map(Arc::make_mut) {
+                    self.timer(&mut reservation.gained_at);
+                    reservation.starts_by.iter_mut().for_each(|time| self.timer(time));
+                }
+            }
         }
         for old in state.deployments().filter(|old| old.is_active() || old.modify_time > self.step.to) {
             if let Some(deployment) = tx.state.deployments.get_mut(&old.id).map(Arc::make_mut) {

@@ -91,6 +91,7 @@ fn apply_update(tx: &mut Tx<'_>, node: &NodeId, update: &AllocUpdate) -> Option<
     if begins_to_serve(&old, &alloc) && tx.state.job_row(&key).is_some_and(|row| row.active_deployment.is_some()) {
         tx.changes.changed_needs.insert(key.clone());
     }
+    tx.note_outcome_on_node(&old, &alloc);
     tx.put_alloc(alloc);
     if old.client_status == ClientStatus::Unknown {
         tx.unlink_returned(&old);

@@ -71,6 +71,11 @@ impl State {
         self.allocs.len()
     }
 
+    /// Number of jobs, evaluations and allocations.
+    pub fn record_count(&self) -> usize {
+        self.jobs.len() + self.evals.len() + self.allocs.len()
+    }
+
     /// Allocations of a job by ID, including those of purged jobs with the same key.
     pub fn allocs_of_job(&self, key: &JobKey) -> impl Iterator<Item = &Arc<Allocation>> {
         self.allocs_by_job.get(key).into_iter().flat_map(OrdMap::values)
@@ -116,6 +121,7 @@ impl Tx<'_> {
             }
         }
         self.state.usage.replace_alloc(old.as_deref(), Some(&alloc));
+        self.state.queue.replace_alloc(old.as_deref(), Some(&alloc));
         self.note_freed(old.as_deref(), Some(&alloc));
         self.count_alloc(old.as_deref(), Some(&alloc));
         self.count_in_deployments(old.as_deref(), Some(&alloc));
@@ -165,6 +171,7 @@ impl Tx<'_> {
     pub(crate) fn remove_alloc(&mut self, id: &AllocId) {
         let Some(alloc) = self.state.allocs.remove(id) else { return };
         self.state.usage.replace_alloc(Some(&alloc), None);
+        self.state.queue.replace_alloc(Some(&alloc), None);
         self.note_freed(Some(&alloc), None);
         self.count_alloc(Some(&alloc), None);
         self.count_in_deployments(Some(&alloc), None);
@@ -199,13 +206,16 @@ impl Tx<'_> {
         self.changes.scopes.insert(Scope::Node(Table::Allocs, node));
     }
 
-    /// Reports free capacity if an allocation no longer holds resources, unless its successor has taken them over.
+    /// Reports free capacity if an allocation no longer holds resources, unless its successor has taken them over. The same
+    /// goes for the room that it has kept for its replacement.
     fn note_freed(&mut self, old: Option<&Allocation>, new: Option<&Allocation>) {
-        let Some(old) = old.filter(|old| old.holds_resources()) else { return };
-        let still_holds = new.is_some_and(|new| new.holds_resources());
-        let successor_holds = new.is_some_and(|new| new.handed_over);
-        if !still_holds
-            && !successor_holds
+        let Some(old) = old else { return };
+        let is_released = old.holds_resources() && !new.is_some_and(|new| new.holds_resources() || new.handed_over);
+        let keeps_less = old.keeps_room_until() > new.and_then(Allocation::keeps_room_until);
+        if keeps_less && let Some(quota) = self.state.quota_of(&old.job.namespace) {
+            self.changes.freed_quotas.insert(quota.name.clone());
+        }
+        if (is_released || keeps_less)
             && let Some(node) = self.state.nodes.get(&old.node_id)
         {
             self.changes.freed.insert(node.id, node.computed_class);
@@ -223,6 +233,7 @@ impl Tx<'_> {
         let is = new.map(|alloc| alloc.client_status);
         self.update_row(&alloc.job_key(), |row, index| {
             row.allocs_index = index;
+            row.is_requeued &= old.is_some();
             row.live_allocs = adjust(row.live_allocs, was_live, is_live);
             // Allocations of a purged job with the same ID do not count in the new job's summary.
             if was == is || row.job.create_index != created {

@@ -173,6 +173,8 @@ impl Tx<'_> {
             deployment.status = status;
             deployment.reason = reason;
         });
+        // The status decides which version an instance without room asks for.
+        self.changes.changed_needs.insert(old.job_key().clone());
         self.update_row(old.job_key(), |row, index| {
             row.placed_index = index;
             if status.is_terminal() && row.active_deployment == Some(id) {
@@ -182,6 +184,7 @@ impl Tx<'_> {
         });
         if status.is_terminal() {
             self.serve_deployed_version(&id);
+            self.release_room_to_return(old.job_key());
         }
         if status == DeploymentStatus::Successful
             && !self.state.job_version(&old.job).is_some_and(|job| has_only_migrated(&old, job))

@@ -32,6 +32,11 @@ impl State {
         self.evals_by_job.get(key).into_iter().flatten().filter_map(|id| self.evals.get(id))
     }
 
+    /// All pending and blocked evaluations, by job.
+    pub fn live_evals(&self) -> impl Iterator<Item = &Arc<Evaluation>> {
+        self.live_evals.iter().filter_map(|(_, id)| self.evals.get(id))
+    }
+
     /// Pending and blocked evaluations of a job by ID. A job on a large fleet has thousands of ended ones.
     pub fn live_evals_of_job(&self, key: &JobKey) -> impl Iterator<Item = &Arc<Evaluation>> {
         let [first, last] = [Uuid::nil(), Uuid::max()].map(|id| (key.clone(), EvalId::from_uuid(id)));
@@ -88,6 +93,7 @@ impl Tx<'_> {
             queued.is_some_and(|queued| set_queued(row, &queued, index))
         });
         self.digest.id(DigestTag::Eval, eval.id.as_uuid(), &[eval.status as u64, eval.create_index.0]);
+        self.index_in_queue(old.as_deref(), Some(&eval));
         let eval = Arc::new(eval);
         self.state.evals.insert(eval.id, Arc::clone(&eval));
         if is_live && !was_live {
@@ -109,6 +115,7 @@ impl Tx<'_> {
         let Some(eval) = self.state.evals.remove(id) else { return };
         self.digest.id(DigestTag::Gone, id.as_uuid(), &[]);
         self.state.evals_by_creation.remove(&(eval.create_index, *id));
+        self.index_in_queue(Some(&eval), None);
         let key = eval.job_key();
         self.state.live_evals.remove(&(key.clone(), *id));
         if let Some(ids) = self.state.evals_by_job.get_mut(&key) {

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use orch_model::job::{JobStatus, JobType, JobVersionTag, Task};
 use orch_model::scaling::ScalingEvents;
 use orch_model::volume::VolumeClaim;
-use orch_model::{Job, JobKey, JobVersionKey, StateIndex, Timestamp};
+use orch_model::{Job, JobId, JobKey, JobVersionKey, StateIndex, Timestamp};
 
 use super::progress;
+use super::queue::QueuePart;
 use crate::RULES_WITH_LASTING_CLAIMS;
+use crate::backlog::Sign;
 use crate::declared_services::DeclaredServices;
 use crate::digest::{Digest, DigestTag};
 use crate::route_index::RouteIndex;
@@ -77,6 +79,13 @@ impl State {
         rows.filter(move |row| row.job.parent_id == parent_id)
     }
 
+    /// The child that was dispatched with an idempotency token.
+    pub fn child_with_token(&self, parent: &JobKey, token: &str) -> Option<&Arc<Job>> {
+        let first = (parent.clone(), token.to_owned(), JobId::from(""));
+        let (of, has, child) = self.dispatch_tokens.range(first..).next()?;
+        self.job(&JobKey::new(&parent.namespace, child)).filter(|_| of == parent && has == token)
+    }
+
     /// A version in the history of a job.
     pub fn job_version(&self, key: &JobVersionKey) -> Option<&Arc<Job>> {
         self.versions.get(key)
@@ -111,6 +120,11 @@ impl Tx<'_> {
         job.status = JobStatus::Pending;
         self.digest.job(DigestTag::Job, &key, &[job.create_index.0, job.version, u64::from(job.stop)]);
         index_by_kind(self.state, &key, &job);
+        index_token(self.state, old.as_ref().map(|row| &*row.job), Some(&job));
+        // Its children may wait for its `max_running`, or avoid a node on which the former version has failed.
+        if job.is_template() {
+            self.changes.changed_needs.insert(key.clone());
+        }
         self.state.routes.put(&key, &job);
         self.state.hosts.put_job(&key, Some(&job));
         self.state.declared_services.replace(old.as_ref().map(|row| &*row.job), Some(&job));
@@ -118,6 +132,7 @@ impl Tx<'_> {
         let job = Arc::new(job);
         // Before the new version is stored, because its progress follows from the earlier versions.
         let progress = progress::for_version(self.state, &job);
+        let is_requeued = !job.stop && old.as_ref().is_some_and(|row| self.is_queued_anew(row));
         let mut row = match old {
             Some(row) => JobRow {
                 job: Arc::clone(&job),
@@ -130,6 +145,11 @@ impl Tx<'_> {
         };
         row.progress = progress;
         row.is_restored = false;
+        row.has_expired = false;
+        row.is_requeued |= is_requeued;
+        if !job.stop {
+            row.node_failures = None;
+        }
         Arc::make_mut(&mut row.serving).follow_version(&job);
         let mut summary = (*row.summary).clone();
         for group in &job.task_groups {
@@ -140,13 +160,27 @@ impl Tx<'_> {
             row.summary_index = self.index;
         }
         self.name_items(&job);
+        self.state.queue.backlogs.count_version(&job, Sign::Plus);
         if let Some(replaced) = self.state.versions.insert(job.version_key(), job) {
+            self.state.queue.backlogs.count_version(&replaced, Sign::Minus);
             self.release_items(&replaced);
         }
         self.put_row(&key, row);
+        self.index_shrunk_job(&key);
         self.remove_old_versions(&key);
         self.settle_progress(&key);
         self.review_recommendations(&key);
+    }
+
+    /// Stores the source text of a version that exists.
+    pub(crate) fn put_submission(&mut self, version: JobVersionKey, submission: Arc<Submission>) {
+        let job = self.state.versions.get(&version).cloned();
+        if let Some(job) = &job {
+            self.state.queue.backlogs.count_submission(job, &submission, Sign::Plus);
+        }
+        if let Some((replaced, job)) = self.state.submissions.insert(version, submission).zip(job) {
+            self.state.queue.backlogs.count_submission(&job, &replaced, Sign::Minus);
+        }
     }
 
     /// Writes the version that stops `job`.
@@ -184,6 +218,10 @@ impl Tx<'_> {
             progress: Arc::default(),
             serving: Arc::default(),
             is_restored: false,
+            is_held: false,
+            has_expired: false,
+            is_requeued: false,
+            node_failures: None,
         }
     }
 
@@ -195,6 +233,8 @@ impl Tx<'_> {
             row.modify_index = self.index;
         }
         fold_row(&mut self.digest, key, &row);
+        let before = self.state.jobs.get(key).map(|old| QueuePart::of(old)).unwrap_or_default();
+        self.count_in_queue(&row.job, before, QueuePart::of(&row));
         self.state.jobs.insert(key.clone(), Arc::new(row));
         self.touch(Table::Jobs, Some(&key.namespace));
         self.changes.scopes.insert(Scope::Job(Table::Jobs, key.clone()));
@@ -206,6 +246,7 @@ impl Tx<'_> {
     pub(crate) fn update_row(&mut self, key: &JobKey, change: impl FnOnce(&mut JobRow, StateIndex) -> bool) {
         let Some(row) = self.state.jobs.get_mut(key) else { return };
         let row = Arc::make_mut(row);
+        let before = QueuePart::of(row);
         let is_visible = change(row, self.index);
         let status = row.derived_status();
         let status_changed = row.status != status;
@@ -214,6 +255,11 @@ impl Tx<'_> {
             row.modify_index = self.index;
         }
         fold_row(&mut self.digest, key, row);
+        let after = QueuePart::of(row);
+        if before != after {
+            let job = Arc::clone(&row.job);
+            self.count_in_queue(&job, before, after);
+        }
         if is_visible || status_changed {
             self.touch(Table::Jobs, Some(&key.namespace));
             self.changes.scopes.insert(Scope::Job(Table::Jobs, key.clone()));
@@ -250,6 +296,11 @@ impl Tx<'_> {
         self.cancel_deployments(key, true);
         let Some(removed) = self.state.jobs.remove(key) else { return };
         self.index_mesh_services(Some(&removed.job), None);
+        index_token(self.state, Some(&removed.job), None);
+        self.count_in_queue(&removed.job, QueuePart::of(&removed), QueuePart::default());
+        self.index_shrunk_job(key);
+        // Its children fall back to the `max_running` with which they were dispatched.
+        self.changes.changed_needs.insert(key.clone());
         self.digest.job(DigestTag::Gone, key, &[]);
         self.state.instances.remove_job(key);
         self.state.system_jobs.remove(key);
@@ -271,10 +322,13 @@ impl Tx<'_> {
     }
 
     fn remove_version(&mut self, version: &JobVersionKey) {
-        if let Some(removed) = self.state.versions.remove(version) {
-            self.release_items(&removed);
+        let submission = self.state.submissions.remove(version);
+        let Some(removed) = self.state.versions.remove(version) else { return };
+        self.release_items(&removed);
+        self.state.queue.backlogs.count_version(&removed, Sign::Minus);
+        if let Some(submission) = submission {
+            self.state.queue.backlogs.count_submission(&removed, &submission, Sign::Minus);
         }
-        self.state.submissions.remove(version);
     }
 
     fn versions_of(&self, key: &JobKey) -> impl Iterator<Item = JobVersionKey> {
@@ -349,6 +403,20 @@ fn index_by_kind(state: &mut State, key: &JobKey, job: &Job) {
             set.remove(key);
         }
     }
+}
+
+/// Updates the index of idempotency tokens for a job that was added, changed or removed.
+fn index_token(state: &mut State, old: Option<&Job>, new: Option<&Job>) {
+    let entry_of = |job: &Job| {
+        if job.dispatch_idempotency_token.is_empty() {
+            return None;
+        }
+        Some((job.parent_key()?, job.dispatch_idempotency_token.clone(), job.id.clone()))
+    };
+    if let Some(entry) = old.and_then(entry_of) {
+        state.dispatch_tokens.remove(&entry);
+    }
+    state.dispatch_tokens.extend(new.and_then(entry_of));
 }
 
 /// Whether a job is launched by its schedule.

@@ -44,6 +44,7 @@ pub(crate) mod notifiers;
 pub(crate) mod progress;
 pub(crate) mod proposals;
 pub(crate) mod purges;
+pub(crate) mod queue;
 pub(crate) mod quotas;
 pub(crate) mod recommendations;
 pub(crate) mod regions;
@@ -106,6 +107,7 @@ impl SnapshotLoader {
         state.jobs = counted;
         state.quota_usage = quotas::total_usage(&state);
         state.usage = UsageView::rebuild(state.nodes.values(), state.host_volumes.values(), state.allocs.values());
+        queue::rebuild(&mut state);
         state
     }
 }

@@ -105,6 +105,13 @@ impl Tx<'_> {
             self.create_node_pool(&node.described.node_pool);
         }
         let node = Arc::new(node);
+        if old.is_none() {
+            self.state.usage.put_node(&node);
+            // A purged node that returns may have allocations that still keep room.
+            for alloc in self.state.allocs_of_node(&node.id).cloned().collect::<Vec<_>>() {
+                self.state.usage.replace_alloc(Some(&alloc), Some(&alloc));
+            }
+        }
         let had = old.as_ref().is_some_and(|old| old.is_ready() && old.computed_class == node.computed_class);
         let grew = old.as_ref().is_none_or(|old| !node.capacity().fits_in(old.capacity()));
         let has_other_volumes =

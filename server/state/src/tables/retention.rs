@@ -102,6 +102,13 @@ pub(super) fn is_alive(retention: &Retention<'_>, key: &JobKey) -> bool {
     retention.state.job_row(key).is_some_and(|row| row.status != JobStatus::Dead)
 }
 
+/// A parent's hold and its `max_running` bind its children.
+pub(super) fn has_live_children(retention: &Retention<'_>, key: &JobKey) -> bool {
+    let state = retention.state;
+    let binds = state.job_row(key).is_some_and(|row| row.is_held || row.job.queue.is_some());
+    binds && state.children_of(key).any(|child| child.status != JobStatus::Dead)
+}
+
 pub(super) fn has_open_evals(retention: &Retention<'_>, key: &JobKey) -> bool {
     retention.state.live_evals_of_job(key).next().is_some()
 }

@@ -27,9 +27,14 @@ pub struct Changes {
     pub freed: BTreeMap<NodeId, ComputedClass>,
     /// Quotas that leave room for more than before. Blocked evaluations wait for them.
     pub freed_quotas: BTreeSet<String>,
+    /// Jobs of which a child has ended. The next one may wait for their `max_running`.
+    pub freed_parents: BTreeSet<JobKey>,
+    /// Whether anything may have changed for the jobs in the queue, as after a restore or a step of the clock.
+    pub wakes_queue: bool,
     /// CSI volumes whose record, users or attachments have changed. Blocked evaluations wait for them.
     pub csi_volumes: BTreeSet<VolumeKey>,
-    /// Jobs whose blocked evaluation may ask for other room now: an allocation was collected, or a rollout has advanced.
+    /// Jobs that may ask for other room now, or whose children may: an allocation was collected, a rollout has advanced,
+    /// a hold has ended.
     pub changed_needs: BTreeSet<JobKey>,
     /// Priorities of new allocations. A blocked evaluation could not preempt these allocations while they were only
     /// planned.
@@ -55,6 +60,8 @@ impl Changes {
             nodes,
             freed,
             freed_quotas,
+            freed_parents,
+            wakes_queue,
             csi_volumes,
             changed_needs,
             placed_priorities,
@@ -70,6 +77,8 @@ impl Changes {
         self.nodes.extend(nodes);
         self.freed.extend(freed);
         self.freed_quotas.extend(freed_quotas);
+        self.freed_parents.extend(freed_parents);
+        self.wakes_queue |= wakes_queue;
         self.csi_volumes.extend(csi_volumes);
         self.changed_needs.extend(changed_needs);
         self.placed_priorities.extend(placed_priorities);

@@ -1,7 +1,7 @@
 //! The commands and fields of rules 11.
 
 use orch_model::service::RoutedHost;
-use orch_state::commands::{HoldHosts, HolderChange, RaiseVersion, StepClock};
+use orch_state::commands::{ChangeQueue, HoldHosts, HolderChange, QueueChange, RaiseVersion, StepClock};
 
 use super::*;
 
@@ -24,5 +24,6 @@ pub(super) fn commands() -> Vec<Command> {
         Command::HoldHosts(HoldHosts { chosen_at: StateIndex(217), changes: vec![free] }),
         Command::UpdateAllocs(UpdateAllocs { updates: vec![(node_id(5), guessing)], seed: 111 }),
         Command::StepClock(StepClock { from: Timestamp(9_000_000_000_000), to: Timestamp(1_000_000_000_000) }),
+        Command::ChangeQueue(ChangeQueue { namespace: "default".into(), change: QueueChange::Hold("convert".into()) }),
     ]
 }

@@ -4,7 +4,9 @@ use super::text::{invalid_name, is_identifier};
 use super::{Checks, group, multiregion, placement};
 use crate::admission::canonicalize::is_unset;
 use crate::admission::{FieldError, FieldPath, Report, Step};
-use crate::job::{Job, JobType, MAX_JOB_NAME, ParameterizedJobConfig, PeriodicConfig, Schedule, ScheduleError};
+use crate::job::{
+    Job, JobType, MAX_JOB_NAME, ParameterizedJobConfig, PeriodicConfig, QueueConfig, Schedule, ScheduleError,
+};
 
 /// Limit in bytes on the copies of a job's rules of placement, which the scheduler compiles and explains for each group.
 const MAX_INHERITED_BYTES: usize = 32 << 20;
@@ -33,6 +35,9 @@ pub(super) fn check(checks: &mut Checks<'_>, existing: Option<&Job>) {
     }
     if let Some(parameterized) = &job.parameterized_job {
         checks.block("parameterized", "", |checks| self::parameterized(checks, parameterized));
+    }
+    if let Some(queue) = &job.queue {
+        checks.block("queue", "", |checks| self::queue(checks, job, queue));
     }
     if let Some(regions) = &job.multiregion {
         checks.block("multiregion", "", |checks| multiregion::check(checks, regions));
@@ -140,6 +145,17 @@ fn parameterized(checks: &mut Checks<'_>, config: &ParameterizedJobConfig) {
     for key in config.meta_required.iter().filter(|key| config.meta_optional.contains(key)) {
         checks.refuse("meta_optional", format!("{key:?} cannot be both required and optional"));
     }
+}
+
+fn queue(checks: &mut Checks<'_>, job: &Job, config: &QueueConfig) {
+    if job.kind() != Some(JobType::Batch) {
+        return checks.refuse_block("is only possible in batch jobs");
+    }
+    checks.refuse_if(config.max_wait.is_some_and(|wait| wait.0 <= 0), "max_wait", "must be positive");
+    let Some(max_running) = config.max_running else { return };
+    checks.refuse_if(max_running <= 0, "max_running", "must be at least 1");
+    let has_children = job.parameterized_job.is_some() || job.periodic.is_some() || !job.parent_id.is_empty();
+    checks.refuse_if(!has_children, "max_running", "is only possible in parameterized and periodic jobs");
 }
 
 fn groups(checks: &mut Checks<'_>, job: &Job) {

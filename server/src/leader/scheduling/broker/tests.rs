@@ -24,21 +24,6 @@ fn evaluations_are_leased_by_priority_then_by_age() {
 }
 
 #[test]
-fn a_job_that_waits_for_room_is_evaluated_after_more_important_ones() {
-    let mut broker = Broker::default();
-    let now = Instant::now();
-    for (number, job, priority) in [(1, "backup", 10), (2, "payments", 90), (3, "orders", 90)] {
-        broker.offer(blocked(number, job, priority), NOW);
-    }
-    let first = [broker.lease(1, now).unwrap(), broker.lease(2, now).unwrap()];
-    assert!(first.iter().all(|lease| lease.eval.priority == 90) && broker.lease(3, now).is_none());
-    broker.done(&first[0].eval.id, 1, Duration::ZERO, now);
-    assert!(broker.lease(3, now).is_none());
-    broker.done(&first[1].eval.id, 2, Duration::ZERO, now);
-    assert_eq!(broker.lease(3, now).unwrap().eval.job_id.as_str(), "backup");
-}
-
-#[test]
 fn one_evaluation_per_job_is_leased_and_the_newest_pending_one_follows() {
     let mut broker = Broker::default();
     let now = Instant::now();
@@ -71,7 +56,7 @@ fn repeated_runs_of_an_evaluation_have_different_seeds() {
     let lease = |modified: u64, attempt: u32| {
         let mut eval = (*eval(1, "a", 50, 1)).clone();
         eval.modify_index = StateIndex(modified);
-        Lease { eval: Arc::new(eval), token: 1, attempt, is_outranked: Arc::default() }
+        Lease { eval: Arc::new(eval), token: 1, attempt, may_give_way: true }
     };
     let seeds = [lease(1, 0).seed(1), lease(1, 0).seed(2), lease(1, 1).seed(1), lease(2, 0).seed(1)];
     for (at, seed) in seeds.iter().enumerate() {
@@ -184,7 +169,7 @@ fn of_system_job(number: u8, trigger: Trigger) -> Arc<Evaluation> {
 /// A broker whose system job has had one evaluation that computed for `cost`.
 fn evaluated_for(cost: Duration, now: Instant) -> Broker {
     let mut broker = Broker::default();
-    broker.offer(of_system_job(1, Trigger::QueuedAllocs), NOW);
+    broker.offer(of_system_job(1, Trigger::NodeUpdate), NOW);
     let lease = broker.lease(1, now).unwrap();
     broker.done(&lease.eval.id, 1, cost, now);
     broker
@@ -205,16 +190,6 @@ fn changes_of_nodes_share_one_evaluation_after_a_costly_one() {
 }
 
 #[test]
-fn a_blocked_evaluation_runs_again_after_its_own_rest() {
-    let now = Instant::now();
-    let mut broker = evaluated_for(LEASE, now);
-    broker.offer(of_system_job(1, Trigger::QueuedAllocs), NOW);
-    assert!(!broker.has_ready());
-    broker.tick(now + MAX_REST, NOW);
-    assert!(broker.has_ready());
-}
-
-#[test]
 fn neither_a_new_version_nor_a_small_cluster_waits_for_a_rest() {
     for (millis, trigger) in [(20, Trigger::JobRegister), (1, Trigger::NodeUpdate)] {
         let mut broker = evaluated_for(Duration::from_millis(millis), Instant::now());
@@ -223,35 +198,15 @@ fn neither_a_new_version_nor_a_small_cluster_waits_for_a_rest() {
     }
 }
 
-fn blocked(number: u128, job: &str, priority: u16) -> Arc<Evaluation> {
-    Arc::new(Evaluation { status: EvalStatus::Blocked, ..(*eval(number, job, priority, 1)).clone() })
-}
-
 #[test]
-fn jobs_that_wait_keep_their_order_also_with_pending_evaluations() {
+fn an_evaluation_gives_way_to_the_queue_but_not_for_ever() {
     let mut broker = Broker::default();
     let now = Instant::now();
-    for eval in
-        [eval(1, "backup", 10, 2), eval(2, "payments", 90, 2), blocked(3, "backup", 10), blocked(4, "payments", 90)]
-    {
-        broker.offer(eval, NOW);
-    }
-    assert_eq!(broker.lease(1, now).unwrap().eval, eval(2, "payments", 90, 2));
-    assert!(broker.lease(2, now + MAX_GIVING_WAY).is_none());
-}
-
-#[test]
-fn a_new_job_gives_way_to_one_that_waits_but_not_for_ever() {
-    let mut broker = Broker::default();
-    let now = Instant::now();
-    broker.offer(blocked(1, "payments", 90), NOW);
-    broker.offer(eval(2, "backup", 10, 2), NOW);
-    assert!(!broker.lease(1, now).unwrap().is_outranked());
-    let backup = broker.lease(2, now).unwrap();
-    assert!(backup.is_outranked());
-    broker.give_way(&backup.eval.id, 2, now);
-    assert!(broker.lease(3, now).is_none());
-    let backup = broker.lease(3, now + MAX_GIVING_WAY).unwrap();
-    broker.offer(blocked(1, "payments", 90), NOW);
-    assert!(!backup.is_outranked());
+    broker.offer(eval(1, "backup", 10, 2), NOW);
+    let first = broker.lease(1, now).unwrap();
+    assert!(first.may_give_way);
+    broker.give_way(&first.eval.id, 1, now);
+    assert!(broker.lease(2, now).is_none());
+    broker.resume_after_queue();
+    assert!(!broker.lease(2, now + MAX_GIVING_WAY).unwrap().may_give_way);
 }

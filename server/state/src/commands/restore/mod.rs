@@ -37,6 +37,7 @@ const FOREIGN_INDEX_GAP: u64 = 10_000_000_000;
 
 impl RestoreState {
     pub(crate) fn apply(&self, tx: &mut Tx<'_>) -> Reply {
+        tx.changes.wakes_queue = true;
         let Meta { restored, restored_intent, .. } = &*tx.state.meta;
         if restored_intent.is_some_and(|(id, _)| id == self.id)
             || restored.as_ref().is_some_and(|restored| restored.id == self.id)

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use orch_model::ids::PlanId;
 use orch_model::plan::PlanResult;
 use orch_model::progress::JobProgress;
+use orch_model::queue::NodeFailures;
 use orch_model::scaling::ScalingEvents;
 use orch_model::serving::ServingVersions;
 use orch_model::{Job, JobVersionKey, StateIndex, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::index_by_kind;
+use super::{index_by_kind, index_token};
 use crate::records::{RecordTag, RecordWriter, SnapshotError};
 use crate::row::{GroupSummary, JobRow, Submission};
 use crate::state::State;
@@ -79,6 +80,14 @@ pub(crate) struct JobRecord {
     serving: ServingVersions,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_restored: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_held: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_expired: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_requeued: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    node_failures: Option<Arc<NodeFailures>>,
 }
 
 fn is_unset(time: &Timestamp) -> bool {
@@ -109,6 +118,10 @@ fn job_record(row: &JobRow) -> JobRecord {
         progress,
         serving,
         is_restored,
+        is_held,
+        has_expired,
+        is_requeued,
+        node_failures,
     } = row;
     JobRecord {
         job: row.to_job(),
@@ -126,6 +139,10 @@ fn job_record(row: &JobRow) -> JobRecord {
         progress: (**progress).clone(),
         serving: (**serving).clone(),
         is_restored: *is_restored,
+        is_held: *is_held,
+        has_expired: *has_expired,
+        is_requeued: *is_requeued,
+        node_failures: node_failures.clone(),
     }
 }
 
@@ -174,8 +191,13 @@ pub(crate) fn load(loader: &mut SnapshotLoader, record: JobRecord) {
         progress: Arc::new(record.progress),
         serving: Arc::new(record.serving),
         is_restored: record.is_restored,
+        is_held: record.is_held,
+        has_expired: record.has_expired,
+        is_requeued: record.is_requeued,
+        node_failures: record.node_failures,
     };
     index_by_kind(&mut loader.state, &key, &row.job);
+    index_token(&mut loader.state, None, Some(&row.job));
     loader.state.routes.put(&key, &row.job);
     loader.state.hosts.put_job(&key, Some(&row.job));
     loader.state.declared_services.replace(None, Some(&row.job));

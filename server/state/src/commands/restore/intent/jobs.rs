@@ -197,7 +197,7 @@ fn restore_history(tx: &mut Tx<'_>, backup: &State, saved: &JobRow, source: &Job
         let copy_key = copy.version_key();
         tx.put_job(copy);
         if let Some(submission) = backup.submission(&version.version_key()) {
-            tx.state.submissions.insert(copy_key, Arc::clone(submission));
+            tx.put_submission(copy_key, Arc::clone(submission));
         }
     }
 }
