@@ -10,18 +10,31 @@ use crate::output::{Pairs, Style, Table, or_none};
 use crate::views::job_health::HealthColumns;
 use crate::views::jobs;
 
-/// Reads the jobs that were created from `parent`.
-pub(super) async fn read(context: &Context, parent: &str) -> anyhow::Result<Vec<JobListStub>> {
+/// The most children that are listed, unless all are asked for.
+const MAX_LISTED: u32 = 50;
+
+/// The children of a job, or the newest of them.
+#[derive(Debug)]
+pub(super) struct Children {
+    pub(super) jobs: Vec<JobListStub>,
+    pub(super) is_complete: bool,
+}
+
+/// Reads the jobs that were created from `parent`; unless `all` is set, only the newest of a long list.
+pub(super) async fn read(context: &Context, parent: &str, all: bool) -> anyhow::Result<Children> {
     let options = QueryOptions { prefix: format!("{parent}/"), ..QueryOptions::default() };
-    let (mut children, _) = context.client.jobs(&options).await?;
-    children.retain(|child| child.parent_id == parent);
-    Ok(children)
+    let params = vec![("reverse".to_owned(), "true".to_owned())];
+    let newest = QueryOptions { per_page: MAX_LISTED, params, ..options.clone() };
+    let (mut jobs, meta) = context.client.jobs(if all { &options } else { &newest }).await?;
+    jobs.retain(|child| child.parent_id == parent);
+    jobs.sort_by(|one, other| one.id.cmp(&other.id));
+    Ok(Children { jobs, is_complete: meta.next_token.is_none() })
 }
 
 pub(super) fn sections(
     job: &Job,
     summary: &JobSummary,
-    children: &[JobListStub],
+    Children { jobs: children, is_complete }: &Children,
     health: &HealthColumns,
     style: Style,
 ) -> String {
@@ -53,5 +66,8 @@ pub(super) fn sections(
         table.render(style)
     };
     text.push_str(&format!("\n{}\n{list}", style.bold(title)));
+    if !is_complete {
+        text.push_str("These are the newest: -verbose lists all, and `orch job queue` counts their outcomes\n");
+    }
     text
 }

@@ -7,7 +7,6 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use orch_api::client::QueryOptions;
 use orch_api::job::JobDispatchRequest;
-use orch_model::allocation::ClientStatus;
 use orch_model::job::JobStatus;
 
 use super::follow;
@@ -16,6 +15,7 @@ use crate::commands::key_value;
 use crate::context::Context;
 use crate::exit::{CommandResult, JOB_FAILED, SUCCESS};
 use crate::output::{Pairs, Verbose};
+use crate::views::reasons::sentence;
 use crate::{resolve, retry, terminal};
 
 #[derive(Debug, clap::Args)]
@@ -81,19 +81,17 @@ pub(crate) async fn run(context: &Context, args: JobDispatchArgs) -> CommandResu
 
 async fn wait_for_end(context: &Context, id: &str) -> CommandResult {
     let mut options = QueryOptions { prefix: id.to_owned(), ..QueryOptions::default() };
-    let is_stopped = loop {
+    loop {
         let (jobs, meta) = retry::read(async || context.client.jobs(&options).await).await?;
         let job = jobs.iter().find(|job| job.id == id).with_context(|| format!("job {id:?} was purged"))?;
         if job.status == JobStatus::Dead {
-            break job.stop;
+            break;
         }
         options.index = meta.index;
-    };
-    let (allocs, _) = context.client.job_allocations(id, false, &QueryOptions::default()).await?;
-    // A failure does not count if its replacement has done the work.
-    let mut last = allocs.iter().filter(|alloc| alloc.next_allocation.is_empty());
-    if is_stopped || last.any(|alloc| alloc.client_status != ClientStatus::Complete) {
-        terminal::err(format!("Job {id:?} did not complete: `orch job why` names the cause"));
+    }
+    let reasons = retry::read(async || context.client.job_reasons(id).await).await?;
+    if !reasons.has_succeeded() {
+        terminal::err(format!("Job {id:?} did not complete: {}", sentence(&reasons.summary)));
         return Ok(JOB_FAILED);
     }
     terminal::line(format!("Job {id:?} has completed"));

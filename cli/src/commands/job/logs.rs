@@ -152,8 +152,9 @@ async fn show_one(context: &Context, job: &str, args: &JobLogsArgs) -> anyhow::R
 
 /// The job that was last launched or dispatched from `job` or from its children, or else `job` itself.
 async fn newest_descendant(context: &Context, mut job: String) -> anyhow::Result<String> {
-    while let Some(child) = children::read(context, &job).await?.into_iter().max_by_key(|child| child.create_index) {
-        job = child.id;
+    loop {
+        let children = children::read(context, &job, true).await?.jobs;
+        let Some(newest) = children.into_iter().max_by_key(|child| child.create_index) else { return Ok(job) };
+        job = newest.id;
     }
-    Ok(job)
 }

@@ -17,6 +17,7 @@ mod merged_log;
 mod periodic;
 pub(crate) mod plan;
 mod promote;
+mod queue;
 mod restart;
 mod retry;
 mod revert;
@@ -85,6 +86,8 @@ pub(crate) enum JobCommand {
     Eval(eval::JobEvalArgs),
     /// Run a parameterized job
     Dispatch(dispatch::JobDispatchArgs),
+    /// Show the jobs that wait for room; hold, resume or cancel the children of a job
+    Queue(queue::JobQueueArgs),
     /// Name versions of jobs
     Tag {
         #[command(subcommand)]
@@ -125,6 +128,7 @@ pub(crate) async fn run(context: &Context, command: JobCommand) -> CommandResult
         JobCommand::Promote(args) => promote::run(context, args).await,
         JobCommand::Eval(args) => eval::run(context, args).await,
         JobCommand::Dispatch(args) => dispatch::run(context, args).await,
+        JobCommand::Queue(args) => queue::run(context, args).await,
         JobCommand::Periodic { command } => periodic::run(context, command).await,
         JobCommand::Action(args) => action::run(context, args).await,
         JobCommand::Init(args) => init::run(context, &args).await,

@@ -129,8 +129,12 @@ async fn detail(context: &Context, args: &JobStatusArgs, given: &str) -> Command
         ));
     }
     if job.is_template() {
-        let children = children::read(&context, &found.id).await?;
-        let health = HealthColumns::read(&context, Some(&found.id)).await;
+        // Scripts that were written for Nomad count the lines.
+        let children = children::read(&context, &found.id, args.verbose.on || crate::env::is_called_nomad()).await?;
+        let health = match children.is_complete {
+            true => HealthColumns::read(&context, Some(&found.id)).await,
+            false => HealthColumns::default(),
+        };
         terminal::out(children::sections(&job, &summary, &children, &health, context.style));
     } else if !args.short {
         terminal::out(reasons.map(|reasons| reasons::dependencies(&reasons, context.style)).unwrap_or_default());

@@ -72,6 +72,7 @@ pub(crate) async fn run(context: &Context, args: JobStopArgs) -> CommandResult {
         if is_multiregion && !args.global {
             terminal::err("The job is stopped in this region only: -global stops it in all");
         }
+        super::queue::announce_waiting_children(&context, &found.namespace, &found.id).await;
         if args.detach {
             if !response.eval_id.is_empty() {
                 terminal::line(&response.eval_id);
