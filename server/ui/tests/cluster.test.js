@@ -214,6 +214,21 @@ browse("an evaluation says what it could not place, and leads to the one that wa
   await row(page, "huge").getByText("blocked", { exact: true }).waitFor();
 });
 
+browse("the queue shows what waits, and a parent's children are held and cancelled", async (page) => {
+  const parent = job("render", "", 10_000_000).replace("group", 'type = "batch"\n  parameterized {}\n  group');
+  await runJob(parent);
+  await orch(["job", "dispatch", "-detach", "render"]);
+  await page.goto("queue");
+  await row(page, "render/dispatch-").getByText(/memory/).waitFor();
+  await inspect(page, "queue");
+  await press(page, "Hold render");
+  await confirm(page, "Hold");
+  await row(page, "render/dispatch-").getByText("the queue of its parent is held").waitFor();
+  await press(page, "Cancel the children of render");
+  await confirm(page, "Cancel children");
+  await row(page, "render/dispatch-").waitFor({ state: "detached" });
+});
+
 browse("a volume is created, freed of its claim, and deleted", async (page) => {
   await page.goto("storage");
   await press(page, "Create a volume");

@@ -29,6 +29,7 @@ const ROUTES = [
   ["fleet", () => import("./pages/fleet.js")],
   ["servers servers/:name/*tab", () => import("./pages/servers.js")],
   ["notifiers", () => import("./pages/notifiers.js")],
+  ["queue", () => import("./pages/queue.js")],
   ["evaluations", () => import("./pages/evaluations.js")],
   ["services/*rest", () => import("./pages/services/page.js")],
   ["mesh/*tab", () => import("./pages/mesh/page.js")],

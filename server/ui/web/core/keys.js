@@ -10,6 +10,7 @@ import { ask } from "./dialog.js";
 export const DESTINATIONS = [
   { title: "Overview", path: "topology", key: "t", icon: "overview", also: [""] },
   { title: "Jobs", path: "jobs", key: "j", icon: "jobs", also: ["allocations", "logs", "exec"] },
+  { title: "Queue", path: "queue", key: "q", icon: "queue", isOptional: true },
   { title: "Services", path: "services", key: "i", icon: "services" },
   { title: "Mesh", path: "mesh", key: "m", icon: "mesh", isOptional: true },
   { title: "Sources", path: "sources", key: "o", icon: "sources", isOptional: true },

@@ -26,6 +26,7 @@ const ICONS = {
   nodes: "M4 4h8v8H4zM6.5 1.5V4M9.5 1.5V4M6.5 12v2.5M9.5 12v2.5M1.5 6.5H4M1.5 9.5H4M12 6.5h2.5M12 9.5h2.5",
   fleet: "M6 1.5h4v4H6zM1.5 10.5h4v4h-4zM10.5 10.5h4v4h-4zM8 5.5V8M3.5 10.5V8h9v2.5",
   servers: "M2 2.5h12V7H2zM2 9h12v4.5H2zM4.5 4.75h.1M4.5 11.25h.1",
+  queue: "M2 4h8M2 8h8M2 12h8M13 3v10M11.5 4.5L13 3l1.5 1.5",
   evaluations: "M4 2v8a2 2 0 0 0 2 2h7M4 4a2 2 0 0 0 2 2h7M11 4l2 2-2 2M11 10l2 2-2 2",
   variables: "M3.5 7h9v7h-9zM5.5 7V4.5a2.5 2.5 0 0 1 5 0V7",
   storage: "M2.5 4c0 3 11 3 11 0s-11-3-11 0v8c0 3 11 3 11 0V4M2.5 8c0 3 11 3 11 0",
