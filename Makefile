@@ -13,7 +13,7 @@ DEBUG_BIN := $(CARGO_TARGET_DIR)/debug/orch
 RELEASE_BIN := $(CARGO_TARGET_DIR)/release/orch
 PACKAGES ?= $(CARGO_TARGET_DIR)/packages
 
-.PHONY: help setup setup-tests setup-system check advisories doc test test-system cost test-wasm-toolchains test-guest test-reboot test-engines soak test-kms test-upgrade test-limits compare fuzz dist test-dist weight bench bench-mesh bench-nomad bench-ui ui-long simulate test-mutants chaos churn density edge demo demo-stop clean
+.PHONY: help setup setup-tests setup-system check advisories doc test test-system cost test-wasm-toolchains test-guest test-reboot test-engines soak test-kms test-upgrade test-limits compare fuzz dist test-dist weight bench bench-mesh bench-nomad bench-queue bench-ui ui-long simulate test-mutants chaos churn density edge demo demo-stop clean
 
 define HELP
 Try it
@@ -49,6 +49,7 @@ Measure
   make cost                  instructions of the hot operations; BESIDE=path/to/orch for ratios, PROFILE=release for that profile
   make bench                 the benchmarks, with a release build; each of the following runs one
   make bench-nomad           the README's table: start of an agent and of tasks, memory, registrations and lists, beside Nomad
+  make bench-queue           the cost of a queue of 100,000 jobs, the same beside Nomad, and its order through a lost leader
   make bench-mesh            CPU time of the mesh beside two HAProxy with mutual TLS, memory of the relay, start of an allocation
   make bench-ui              sizes, times and memory of the web UI with 10,000 allocations, beside Nomad's
   make ui-long               the same, with 10 minutes of changes before the heap is measured
@@ -196,7 +197,7 @@ bench-mesh: setup-system
 	cargo build --release --locked -p orch
 	ORCH_BIN=$(RELEASE_BIN) cargo bench --locked -p orch-tests --bench mesh
 
-bench-nomad bench-ui: setup-system
+bench-nomad bench-queue bench-ui: setup-system
 	@.ci/setup peers
 	cargo build --release --locked -p orch
 	ORCH_PEERS=$(TOOLS)/peers/bin ORCH_BIN=$(RELEASE_BIN) cargo bench --locked -p orch-tests --bench $(@:bench-%=%)

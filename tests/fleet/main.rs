@@ -4,7 +4,8 @@
 //! Reads one command per line from standard input and responds to each with one line of JSON, the counts after it:
 //!
 //! - `count`: changes nothing.
-//! - `fail N`: N running allocations fail, spread evenly over the nodes.
+//! - `fail N`: N running allocations of services fail, spread evenly over the nodes.
+//! - `complete N`: N running allocations of batch jobs complete, likewise.
 //! - `lose N`: N more nodes disconnect. Their allocations go on, as during a network partition.
 //! - `return`: all disconnected nodes reconnect.
 //! - `swap N`: the N nodes that are disconnected longest reconnect, and the next N of the first 60 % disconnect.
@@ -22,6 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
+use orch_model::allocation::ClientStatus;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::sync::mpsc;
@@ -112,7 +114,8 @@ impl Fleet {
         let number: usize = words.next().unwrap_or("0").parse().context("the command's argument must be a number")?;
         match command {
             "count" => {}
-            "fail" => self.fail_allocs(number).await?,
+            "fail" => self.end_allocs(ClientStatus::Failed, number).await?,
+            "complete" => self.end_allocs(ClientStatus::Complete, number).await?,
             "lose" => {
                 let next = self.disconnected.last().map_or(0, |last| last + 1);
                 for position in next..(next + number).min(self.nodes.len()) {
@@ -127,7 +130,7 @@ impl Fleet {
             }
             "swap" => self.swap(number).await?,
             "break" => self.break_links(number).await?,
-            _ => bail!("unknown command {command}; there are count, fail, lose, return, swap and break"),
+            _ => bail!("unknown command {command}; there are count, fail, complete, lose, return, swap and break"),
         }
         Ok(self.counts())
     }
@@ -162,14 +165,14 @@ impl Fleet {
         Ok(())
     }
 
-    async fn fail_allocs(&self, count: usize) -> Result<()> {
+    async fn end_allocs(&self, status: ClientStatus, count: usize) -> Result<()> {
         let share = count.div_ceil(self.nodes.len().max(1));
         let mut left = count;
         for (position, node) in self.nodes.iter().enumerate() {
-            let failing = share.min(left).min(node.state.running());
-            if failing > 0 {
-                self.send(position, NodeCommand::FailAllocs(failing)).await?;
-                left -= failing;
+            let ending = share.min(left).min(node.state.allocs().may_end_as(status).count());
+            if ending > 0 {
+                self.send(position, NodeCommand::EndAllocs(status, ending)).await?;
+                left -= ending;
             }
         }
         Ok(())
@@ -178,10 +181,12 @@ impl Fleet {
     fn counts(&self) -> Value {
         let mut jobs: BTreeMap<String, usize> = BTreeMap::new();
         let mut connected = 0;
+        let mut completed = 0;
         for node in &self.nodes {
             connected += usize::from(node.state.is_connected());
-            node.state.add_running(&mut jobs);
+            completed += node.state.add_running(&mut jobs);
         }
-        json!({ "nodes": self.nodes.len(), "connected": connected, "running": jobs.values().sum::<usize>(), "jobs": jobs })
+        let running: usize = jobs.values().sum();
+        json!({ "nodes": self.nodes.len(), "connected": connected, "running": running, "completed": completed, "jobs": jobs })
     }
 }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use orch_model::allocation::AllocUpdate;
+use orch_model::allocation::{AllocUpdate, ClientStatus};
 use orch_model::ids::Secret;
 use orch_model::node::{
     DriverInfo, HEARTBEAT_INTERVAL_ATTRIBUTE, NodeAddress, NodeDescription, NodeNetwork, NodeResources,
@@ -42,8 +42,8 @@ const MAX_FRAME_BYTES: usize = 64 << 20;
 /// Command to the task of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NodeCommand {
-    /// Mark this number of running allocations as failed.
-    FailAllocs(usize),
+    /// End this number of running allocations: those of services fail, or those of batch jobs complete.
+    EndAllocs(ClientStatus, usize),
     Disconnect,
     Reconnect,
 }
@@ -142,7 +142,7 @@ impl Node {
                 Ok(SessionEnd::Disconnected) => loop {
                     match commands.recv().await {
                         Some(NodeCommand::Reconnect) => break,
-                        Some(NodeCommand::FailAllocs(_) | NodeCommand::Disconnect) => {}
+                        Some(NodeCommand::EndAllocs(..) | NodeCommand::Disconnect) => {}
                         None => return,
                     }
                 },
@@ -218,7 +218,7 @@ impl Node {
                     Vec::new()
                 }
                 command = commands.recv() => match command {
-                    Some(NodeCommand::FailAllocs(count)) => self.state.allocs().fail(count),
+                    Some(NodeCommand::EndAllocs(status, count)) => self.state.allocs().end(status, count),
                     Some(NodeCommand::Disconnect) => return Ok(SessionEnd::Disconnected),
                     Some(NodeCommand::Reconnect) => Vec::new(),
                     // The process is exiting and aborts this task.

@@ -1,6 +1,6 @@
 //! The allocations of a simulated node, and how they react to the servers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -31,14 +31,16 @@ impl NodeState {
 
     /// Number of running allocations.
     pub(crate) fn running(&self) -> usize {
-        self.allocs().by_id.values().filter(|alloc| alloc.status == ClientStatus::Running).count()
+        self.allocs().running.len()
     }
 
-    /// Adds the numbers of running allocations to `jobs`, by job ID.
-    pub(crate) fn add_running(&self, jobs: &mut BTreeMap<String, usize>) {
-        for alloc in self.allocs().by_id.values().filter(|alloc| alloc.status == ClientStatus::Running) {
+    /// Adds the numbers of running allocations to `jobs`, by job ID. Returns how many batch allocations have completed.
+    pub(crate) fn add_running(&self, jobs: &mut BTreeMap<String, usize>) -> usize {
+        let allocs = self.allocs();
+        for alloc in allocs.running.iter().filter_map(|id| allocs.by_id.get(id)) {
             *jobs.entry(alloc.job_id.clone()).or_default() += 1;
         }
+        allocs.completed
     }
 }
 
@@ -46,6 +48,9 @@ impl NodeState {
 #[derive(Debug, Default)]
 pub(crate) struct Allocations {
     by_id: BTreeMap<AllocId, SimulatedAlloc>,
+    /// After a long queue, most allocations have ended.
+    running: BTreeSet<AllocId>,
+    completed: usize,
     jobs: BTreeMap<JobVersionKey, Arc<Job>>,
 }
 
@@ -53,6 +58,7 @@ pub(crate) struct Allocations {
 struct SimulatedAlloc {
     modify_index: StateIndex,
     job_id: String,
+    is_batch: bool,
     status: ClientStatus,
     tasks: Arc<[TaskState]>,
     /// Reported to the deployment, if there is one.
@@ -71,6 +77,7 @@ impl Allocations {
     /// removes those that are not in the list.
     pub(crate) fn reconcile(&mut self, inventory: &BTreeMap<AllocId, StateIndex>) -> Vec<AllocId> {
         self.by_id.retain(|id, _| inventory.contains_key(id));
+        self.running.retain(|id| inventory.contains_key(id));
         let is_outdated =
             |id: &AllocId, index: StateIndex| self.by_id.get(id).is_none_or(|alloc| alloc.modify_index < index);
         inventory.iter().filter(|(id, index)| is_outdated(id, **index)).map(|(id, _)| *id).collect()
@@ -91,6 +98,7 @@ impl Allocations {
         let simulated = SimulatedAlloc {
             modify_index: alloc.alloc_modify_index,
             job_id: alloc.job.job.job_id.to_string(),
+            is_batch: job.is_some_and(|job| job.is_batch()),
             status,
             tasks: task_states(group.map_or(1, |group| group.tasks.len()), status),
             is_healthy: alloc.deployment_id.filter(|_| !status.is_terminal()).map(|_| true),
@@ -98,24 +106,42 @@ impl Allocations {
         let is_news = before != Some(status) || simulated.is_healthy.is_some();
         let update = (is_news && !has_ended).then(|| simulated.update(alloc.id));
         self.by_id.insert(alloc.id, simulated);
+        if status == ClientStatus::Running {
+            self.running.insert(alloc.id);
+        } else {
+            self.running.remove(&alloc.id);
+        }
         update
     }
 
     /// Removes an allocation that the servers have garbage-collected.
     pub(crate) fn remove(&mut self, id: &AllocId) {
         self.by_id.remove(id);
+        self.running.remove(id);
     }
 
-    /// Marks up to `count` running allocations as failed. Returns the updates to report.
-    pub(crate) fn fail(&mut self, count: usize) -> Vec<AllocUpdate> {
-        let running = self.by_id.iter_mut().filter(|(_, alloc)| alloc.status == ClientStatus::Running);
-        let fail = |(id, alloc): (&AllocId, &mut SimulatedAlloc)| {
-            alloc.status = ClientStatus::Failed;
-            alloc.tasks = task_states(alloc.tasks.len(), ClientStatus::Failed);
+    /// The running allocations of batch jobs, which complete, or those of services, which fail.
+    pub(crate) fn may_end_as(&self, status: ClientStatus) -> impl Iterator<Item = AllocId> {
+        let is_batch = status == ClientStatus::Complete;
+        self.running
+            .iter()
+            .copied()
+            .filter(move |id| self.by_id.get(id).is_some_and(|alloc| alloc.is_batch == is_batch))
+    }
+
+    /// Ends up to `count` running allocations with `status`. Returns the updates to report.
+    pub(crate) fn end(&mut self, status: ClientStatus, count: usize) -> Vec<AllocUpdate> {
+        let mut updates = Vec::new();
+        for id in self.may_end_as(status).take(count).collect::<Vec<_>>() {
+            let Some(alloc) = self.by_id.get_mut(&id) else { continue };
+            alloc.status = status;
+            alloc.tasks = task_states(alloc.tasks.len(), status);
             alloc.is_healthy = alloc.is_healthy.map(|_| false);
-            alloc.update(*id)
-        };
-        running.take(count).map(fail).collect()
+            updates.push(alloc.update(id));
+            self.running.remove(&id);
+            self.completed += usize::from(alloc.is_batch);
+        }
+        updates
     }
 
     /// Updates of all allocations, for a new session: updates of the last one may be lost.
