@@ -1,5 +1,6 @@
 //! Keeps evaluations that run outside the queue from taking room that a waiting job has yet to be tried on.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use orch_model::plan::{Placement, Plan};
@@ -29,12 +30,14 @@ pub fn overtaken_job(
 ) -> Option<JobKey> {
     let mut after = None;
     for rival in rivals(stuck, state, plan, now).into_iter().take(MAX_RIVALS) {
-        let mut placements = |state: &State| {
+        // More is better. A rival that would have to evict the plan's allocations is overtaken, too.
+        let mut success = |state: &State| {
             let request = Request { state, overlay, eval: rival, now, seed: Seed::new(1), memo };
-            schedule(request).plan.placements.len()
+            let placements = schedule(request).plan.placements;
+            (placements.len(), Reverse(placements.iter().map(|placement| placement.preempts.len()).sum::<usize>()))
         };
-        let possible = placements(state);
-        if possible == 0 {
+        let possible = success(state);
+        if possible.0 == 0 {
             continue;
         }
         let after = after.get_or_insert_with(|| {
@@ -42,7 +45,7 @@ pub fn overtaken_job(
             commit(&mut copy, Command::ApplyPlans(ApplyPlans { plans: vec![plan.clone()] }));
             copy
         });
-        if placements(after) < possible {
+        if success(after) < possible {
             return Some(rival.job_key());
         }
     }

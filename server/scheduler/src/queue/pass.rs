@@ -408,12 +408,18 @@ impl PassRun<'_> {
 /// Adds the evaluations of a job's second turn to the plan of its first.
 fn add_evals(plan: &mut Plan, evals: &[Evaluation]) {
     for eval in evals {
-        match plan.when_whole.iter_mut().find(|earlier| earlier.id == eval.id) {
-            // The earlier outcome explains the placements of the plan.
-            Some(earlier) => {
-                *earlier = Evaluation { outcome: earlier.outcome.clone().or(eval.outcome.clone()), ..eval.clone() };
-            }
-            None => plan.when_whole.push(eval.clone()),
+        let Some(earlier) = plan.when_whole.iter_mut().find(|earlier| earlier.id == eval.id) else {
+            plan.when_whole.push(eval.clone());
+            continue;
+        };
+        let explained = std::mem::replace(earlier, eval.clone()).outcome;
+        let Some(mut outcome) = explained else { continue };
+        // The earlier outcome explains the placements of the plan, and the later one what is still missing.
+        if let Some(later) = &eval.outcome {
+            let merged = Arc::make_mut(&mut outcome);
+            merged.failed.clone_from(&later.failed);
+            merged.queued.clone_from(&later.queued);
         }
+        earlier.outcome = Some(outcome);
     }
 }
