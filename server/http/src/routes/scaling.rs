@@ -16,6 +16,9 @@ use crate::control::{Consistency, Scope, Table, View};
 use crate::error::Error;
 use crate::route::{Access, Capability, Route};
 
+/// The servers keep the last scaling events of each group in memory.
+const MAX_NOTE_BYTES: usize = 16 << 10;
+
 pub(crate) fn routes() -> Vec<Route> {
     const READ: Access = Access::Namespace(&[Capability::ReadJob, Capability::ReadJobScaling]);
     const SCALE: Access = Access::Namespace(&[Capability::ScaleJob, Capability::SubmitJob]);
@@ -104,6 +107,9 @@ async fn scale(mut call: Call, id: String) -> Result<Response, Error> {
         admit_count(&call, &key, &group, count).await?;
     }
     let ScalingRequest { message, error, meta, enforce_index, job_modify_index, .. } = request;
+    if message.len() + serde_json::to_string(&meta).map_or(0, |text| text.len()) > MAX_NOTE_BYTES {
+        return Err(Error::invalid("the message and the metadata of a scaling event may have 16 KiB together"));
+    }
     let enforce_index = enforce_index.then_some(StateIndex(job_modify_index));
     let command = commands::ScaleJob {
         key,

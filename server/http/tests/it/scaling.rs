@@ -40,6 +40,8 @@ async fn the_scale_of_a_job_shows_its_groups_and_scaling_events() {
     assert_eq!(eval_id.as_str().unwrap().len(), 36);
     let noted = put(&router, "/v1/job/web/scale", r#"{"Target":{"Group":"web"},"Message":"no","Error":true}"#).await;
     assert_eq!((noted.status.as_u16(), &noted.json()["EvalID"]), (200, &json!("")));
+    let long = json!({"Target": {"Group": "web"}, "Message": "x".repeat(17_000)}).to_string();
+    assert_eq!(put(&router, "/v1/job/web/scale", &long).await.status, 400);
     // The deployment has failed, so the count changes without a new version.
     assert_eq!(
         get(&router, "/v1/job/web/scale").await.json(),
