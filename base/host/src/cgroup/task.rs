@@ -200,11 +200,15 @@ impl TaskCgroup {
         v2.or_else(v1).unwrap_or(0)
     }
 
-    /// Whether the group has never reached its own memory limit, so that its kills were for the memory of the node.
+    /// Whether its kills were for the memory of the node, not for its own limit.
     pub fn has_stayed_below_memory_limit(&self) -> bool {
-        let v2 = self.directory(Role::Unified).and_then(|path| files::keyed(&path.join("memory.events"), "oom"));
-        let v1 = || self.directory(Role::Memory).and_then(|path| files::number(&path.join("memory.failcnt")));
-        v2.or_else(v1) == Some(0)
+        if let Some(directory) = self.directory(Role::Unified) {
+            return files::keyed(&directory.join("memory.events"), "oom") == Some(0);
+        }
+        let Some(directory) = self.directory(Role::Memory) else { return false };
+        // In version 1, the counter also grows when the page cache reaches the limit.
+        let name = directory.file_name().unwrap_or_default().to_string_lossy();
+        files::number(&directory.join("memory.failcnt")) == Some(0) || crate::oom::was_killed_for_others(&name)
     }
 
     /// Removes the group's directories with all nested groups. May be repeated.
