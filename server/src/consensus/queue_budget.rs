@@ -15,7 +15,7 @@ const SMALL_PART: u64 = 100;
 /// A batch job that a command stores.
 struct NewWork<'c> {
     namespace: &'c Namespace,
-    /// Otherwise it is a new version of a job that waits or runs already.
+    /// Whether one more job will wait.
     is_further_job: bool,
 }
 
@@ -29,8 +29,15 @@ pub(super) fn check(state: &State, command: &Command, memory: u64) -> Result<(),
         return Err(too_many(&cause, "`orch job queue -cancel`"));
     }
     let budget = memory / MEMORY_PART;
-    let allowed = if own.bytes < budget / SMALL_PART { budget } else { budget / 10 * 9 };
-    if state.backlogs().map(|backlog| backlog.bytes).sum::<u64>() >= allowed {
+    let is_small = |bytes: &u64| *bytes < budget / SMALL_PART;
+    let sizes = state.backlogs().map(|backlog| backlog.bytes);
+    // Others may be far beyond their part: a job can be large, and stopping one stores another version.
+    let is_full = if is_small(&own.bytes) {
+        sizes.filter(is_small).sum::<u64>() >= budget / 10
+    } else {
+        sizes.sum::<u64>() >= budget / 10 * 9
+    };
+    if is_full {
         let cause = format!("waiting and ended batch jobs have a third of the server's {} MiB of memory", memory >> 20);
         return Err(too_many(&cause, "`orch job queue -cancel` and then `orch system gc`"));
     }
@@ -56,7 +63,12 @@ fn new_work<'c>(state: &State, command: &'c Command) -> Option<NewWork<'c>> {
             None => child_in(&dispatch.job.namespace),
         },
         Command::LaunchJob(launch) => child_in(&launch.job.namespace),
-        Command::RegisterJob(register) if !register.job.stop => version_of(&register.job, &register.job.namespace),
+        Command::RegisterJob(register) if register.job.stop || register.job.is_template() => {
+            // Users must be able to stop a job, and to change the limits of a parent.
+            let is_new = register.job.is_batch() && state.job(&register.job.key()).is_none();
+            is_new.then_some(NewWork { namespace: &register.job.namespace, is_further_job: false })
+        }
+        Command::RegisterJob(register) => version_of(&register.job, &register.job.namespace),
         Command::RevertJob(revert) => rerun_of(&revert.key),
         Command::RetryJob(retry) => rerun_of(&retry.key),
         _ => None,
@@ -123,6 +135,7 @@ mod tests {
         commit(&mut state, Command::ChangeQueue(ChangeQueue { namespace: "ci".into(), change }));
         assert_eq!(state.backlog_of(&"ci".into()).waiting, 0);
         assert!(check(&state, &run("ci", "batch", 5000), memory).is_err());
+        assert_eq!(check(&state, &run("lab", "batch", 0), memory), Ok(()));
     }
 
     #[test]
@@ -133,6 +146,5 @@ mod tests {
         assert!(accepted >= 100 && reason.contains("6 MiB"), "{accepted}: {reason}");
         assert!(check(&state, &run("ci", "batch", 0), memory).is_err(), "an update may be larger");
         assert_eq!(check(&state, &run("lab", "batch", 0), memory), Ok(()));
-        assert!(check(&state, &run("lab", "batch", 0), memory / 2).is_err());
     }
 }

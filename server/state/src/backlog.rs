@@ -10,11 +10,14 @@ use orch_model::{Job, Namespace};
 
 use crate::row::Submission;
 
-/// The memory of a job's row, evaluations and allocation.
-const BYTES_PER_JOB: u64 = 2 << 10;
+/// The memory of a job's row, evaluations and allocation, and of the fields that each job has.
+const BYTES_PER_JOB: u64 = 6 << 10;
 
-/// Each text takes a header and a block of its own, however short it is. As JSON, it has two quotes.
-const BYTES_PER_QUOTE: u64 = 16;
+/// Each entry of a map or a list takes a header and a block of its own, however short it is. As JSON, a text has two quotes.
+const BYTES_PER_QUOTE: u64 = 48;
+
+/// The quotes of a small job are mostly those of its fields' names, which take no memory.
+const FREE_QUOTES: u64 = 400;
 
 /// The batch jobs of a namespace.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -46,10 +49,12 @@ impl Backlogs {
         }
         // The rest is small, or changes while the version is stored.
         let parts = (&job.task_groups, &job.meta, &job.payload, &job.constraints, &job.affinities, &job.spreads);
-        let mut size = MemoryEstimate(BYTES_PER_JOB);
+        let mut size = JsonSize::default();
         serde_json::to_writer(&mut size, &(parts, &job.parameterized_job, &job.datacenters, &job.ui))
-            .expect("jobs are stored as JSON, and the estimate takes all bytes");
-        self.change(&job.namespace, sign, Backlog { waiting: 0, bytes: size.0 });
+            .expect("jobs are stored as JSON, and counting cannot fail");
+        // Half as much again, for the copies in the log's cache and in a snapshot that is being written.
+        let bytes = BYTES_PER_JOB + size.bytes * 3 / 2 + size.quotes.saturating_sub(FREE_QUOTES) * BYTES_PER_QUOTE;
+        self.change(&job.namespace, sign, Backlog { waiting: 0, bytes });
     }
 
     pub(crate) fn count_submission(&mut self, job: &Job, submission: &Submission, sign: Sign) {
@@ -69,14 +74,16 @@ impl Backlogs {
     }
 }
 
-/// Estimates the memory of values from their JSON.
-struct MemoryEstimate(u64);
+#[derive(Default)]
+struct JsonSize {
+    bytes: u64,
+    quotes: u64,
+}
 
-impl io::Write for MemoryEstimate {
+impl io::Write for JsonSize {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let quotes = if bytes == b"\"" { BYTES_PER_QUOTE } else { 0 };
-        // Half as much again, for the copies in the log's cache and in a snapshot that is being written.
-        self.0 += bytes.len() as u64 * 3 / 2 + quotes;
+        self.bytes += bytes.len() as u64;
+        self.quotes += u64::from(bytes == b"\"");
         Ok(bytes.len())
     }
 
