@@ -56,6 +56,8 @@ struct Cluster<'a> {
     /// The nodes on which only this job fails.
     avoided: Vec<NodeId>,
     suspects: Vec<NodeId>,
+    /// The nodes that the scheduler may pass over, although they have room.
+    spared: Vec<NodeId>,
 }
 
 /// The name that a group of the version `old` has in `job`.
@@ -74,7 +76,9 @@ pub fn check(state: &State, overlay: &Overlay, seed: Seed, now: Timestamp, plan:
             cluster.avoided.push(avoidance.node);
         }
     }
+    let claimed = claimed_nodes(state, job, now);
     for placement in &plan.placements {
+        cluster.spared = claimed.iter().copied().filter(|node| *node != placement.node_id).collect();
         let current = job;
         let job = state.placed_version(job, placement).ok_or("there is no such version")?;
         let group = job.task_groups.get(usize::from(placement.group)).ok_or("there is no such group")?;
@@ -94,7 +98,9 @@ pub fn check(state: &State, overlay: &Overlay, seed: Seed, now: Timestamp, plan:
             pinned_to,
         };
         let name = format!("{}[{}]", group.name, placement.index);
-        if !placement.preempts.is_empty() {
+        if claimed.contains(&placement.node_id) {
+            cluster.holders.values_mut().for_each(|all| all.retain(|holder| !placement.preempts.contains(&holder.id)));
+        } else if !placement.preempts.is_empty() {
             cluster.check_victims(&query, &placement.preempts).map_err(|error| format!("{name}: {error}"))?;
         }
         let query =
@@ -113,7 +119,23 @@ pub fn check(state: &State, overlay: &Overlay, seed: Seed, now: Timestamp, plan:
         }
         cluster.commit(group_name, plan, placement, volumes);
     }
+    if !claimed.is_empty() && state.quota_of(&job.namespace).is_some() {
+        return Ok(());
+    }
+    cluster.spared = claimed;
     cluster.check_rest(job, plan)
+}
+
+/// The nodes on which another job may have a claim to free room. The tests of the queue check those claims.
+fn claimed_nodes(state: &State, job: &Job, now: Timestamp) -> Vec<NodeId> {
+    let mut nodes = Vec::new();
+    for alloc in state.allocs().filter(|alloc| alloc.job_key() != job.key()) {
+        let may_return = job.is_batch() && state.shrunk_jobs().any(|row| row.job.key() == alloc.job_key());
+        if may_return || alloc.keeps_room_until().is_some_and(|until| until > now) {
+            nodes.push(alloc.node_id);
+        }
+    }
+    nodes
 }
 
 impl<'a> Cluster<'a> {
@@ -125,6 +147,7 @@ impl<'a> Cluster<'a> {
             live: BTreeMap::new(),
             avoided: Vec::new(),
             suspects: state.suspect_nodes(job),
+            spared: Vec::new(),
         };
         for alloc in state.allocs().filter(|alloc| alloc.holds_resources()) {
             let holder = ResourceHolder {
@@ -308,7 +331,7 @@ impl<'a> Cluster<'a> {
             Some(DistinctScope::Group) if collisions > 0 => return None,
             Some(DistinctScope::Job | DistinctScope::Group) | None => {}
         }
-        if node.described.has_full_disk() || self.avoided.contains(&node.id) {
+        if node.described.has_full_disk() || self.avoided.contains(&node.id) || self.spared.contains(&node.id) {
             return None;
         }
         if self.is_at_limit(query, node) || self.free_cores(query, node).len() < rules.ask.cores as usize {

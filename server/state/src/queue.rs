@@ -65,7 +65,7 @@ pub(crate) struct QueueIndex {
     pub(crate) lines: OrdMap<LineKey, Line>,
     entries: OrdMap<EvalId, Entry>,
     pub(crate) backlogs: Backlogs,
-    /// The services of which a version has asked for less than the serving one. They stay until their next version.
+    /// The services of which a version has asked for less than the last stable one. They stay until their next version.
     pub(crate) shrunk_jobs: OrdSet<JobKey>,
     /// The evaluations with a reservation.
     pub(crate) holders: OrdSet<EvalId>,

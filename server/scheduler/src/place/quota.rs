@@ -8,6 +8,7 @@ use orch_model::{Job, Timestamp};
 use orch_state::State;
 
 use super::reserved::{binding_holders, quota_usage};
+use super::shrunk::rooms_to_return;
 use super::versions::GroupVersion;
 use super::{GroupPlacements, Placer};
 use crate::reconcile::PlacementRequest;
@@ -45,6 +46,11 @@ impl QuotaBudget {
         for holder in binding_holders(state, job) {
             if holder.reservation.holds_quota && shares_quota(holder.job) {
                 self.reserved.add(&quota_usage(holder.job, holder.reservation));
+            }
+        }
+        if job.is_batch() {
+            for room in rooms_to_return(state, now).iter().filter(|room| shares_quota(&room.row.job)) {
+                self.reserved.add(&room.quota);
             }
         }
         for rooms in state.usage().rows().filter_map(|(_, row)| row.kept_rooms.as_deref()) {

@@ -13,7 +13,7 @@ use orch_model::{Job, NodeId, Timestamp};
 use orch_state::{Holder, NodeRow, State};
 
 use super::PRIORITY_GAP;
-use super::shrunk::{RoomToReturn, rooms_to_return};
+use super::shrunk::rooms_to_return;
 use crate::feasible::{GroupRules, device_count};
 use crate::obstacle::Obstacle;
 use crate::rank::NodeDelta;
@@ -62,9 +62,13 @@ impl<'a> ReservedRoom<'a> {
     pub(super) fn new(state: &'a State, job: &'a Job, now: Timestamp) -> Self {
         let mut reserved = Self::without_reservations(state, job, now);
         if job.is_batch() {
-            for RoomToReturn { node, serving, group, index, usage } in rooms_to_return(state) {
-                let Some(row) = state.usage().place_of(&node) else { continue };
-                reserved.to_return.entry(row.0).or_default().push(Claim { job: serving, group, index, usage });
+            for room in rooms_to_return(state, now) {
+                room.retry_at.into_iter().for_each(|time| reserved.retry_by(time));
+                for (node, (usage, old)) in room.nodes {
+                    let Some(row) = state.usage().place_of(&node) else { continue };
+                    let claim = Claim { job: &old.job, group: old.group, index: old.index, usage };
+                    reserved.to_return.entry(row.0).or_default().push(claim);
+                }
             }
         }
         for found @ Holder { job: holder, reservation } in binding_holders(state, job) {

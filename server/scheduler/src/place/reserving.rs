@@ -12,7 +12,7 @@ use orch_state::fits::TakenOver;
 
 use super::group_context::GroupContext;
 use super::preemption::adjustment;
-use super::reserved::ReservedRoom;
+use super::reserved::{ReservedRoom, binding_holders};
 use super::versions::GroupVersion;
 use super::{FitCache, GroupVersions, Placer, VolumeNeeds};
 use crate::feasible::GroupRules;
@@ -94,19 +94,22 @@ impl<'a> Placer<'a> {
         }
     }
 
-    /// The rows whose services leave room for an allocation; those that lack the least come first.
+    /// The rows whose services leave room for an allocation; those that lack the least come first, and those of jobs ahead last.
     fn rows_by_shortfall(&self, rules: &GroupRules, kept: &BTreeSet<NodeId>) -> Vec<u32> {
+        let ahead = binding_holders(self.state, self.job).into_iter().filter(|holder| holder.reservation.holds_room);
+        let taken: BTreeSet<_> = ahead.flat_map(|holder| &holder.reservation.instances).map(|it| it.node).collect();
         let mut rows = Vec::new();
         for (row_id, row) in self.state.usage().rows() {
             // A predecessor on the node may hand its room over, so the size of an update is no test here.
             if !row.ready || !rules.ask.usage.fits_in(row.capacity) {
                 continue;
             }
-            let is_kept = self.table.ids.get(row_id.0 as usize).is_some_and(|node| kept.contains(node));
+            let node = self.table.ids.get(row_id.0 as usize);
+            let [is_taken, is_kept] = [&taken, kept].map(|nodes| node.is_some_and(|node| nodes.contains(node)));
             let has_room =
                 row.used.saturating_sub(row.used_by_batch).saturating_add(rules.ask.usage).fits_in(row.capacity);
             if has_room || row.used_by_batch != Usage::default() {
-                rows.push((!is_kept, !has_room, shortfall(rules, row), row_id.0));
+                rows.push((is_taken, !is_kept, !has_room, shortfall(rules, row), row_id.0));
             }
         }
         rows.sort_unstable();

@@ -1,51 +1,71 @@
-//! The room that a service has given up by an update that may yet fail. Its serving version needs that room to return.
+//! The room and the quota that a service has given up by an update that may yet fail. A revert needs them again.
 
-use orch_model::deployment::DeploymentStatus;
+use std::collections::BTreeMap;
+
+use orch_model::allocation::StopReason;
+use orch_model::evaluation::EvalStatus;
+use orch_model::quota::QuotaUsage;
 use orch_model::units::Usage;
-use orch_model::{Job, NodeId};
+use orch_model::{Allocation, Nanos, NodeId, Timestamp};
 use orch_state::{JobRow, State};
 
-/// What one instance's serving version needs beyond the room that the instance has now.
-#[derive(Debug, Clone, Copy)]
+/// No event says that an evaluation has begun no deployment, so work that waits for that looks again after this time.
+const LOOK_AGAIN: Nanos = Nanos::from_secs(1);
+
+/// What the stable version of a service needs beyond what its newer allocations have.
+#[derive(Debug)]
 pub(super) struct RoomToReturn<'a> {
-    pub(super) node: NodeId,
-    pub(super) serving: &'a Job,
-    pub(super) group: u16,
-    pub(super) index: u32,
-    pub(super) usage: Usage,
+    pub(super) row: &'a JobRow,
+    /// By node: the room, with one of the stable version's allocations that have left it.
+    pub(super) nodes: BTreeMap<NodeId, (Usage, &'a Allocation)>,
+    pub(super) quota: QuotaUsage,
+    pub(super) retry_at: Option<Timestamp>,
 }
 
-pub(super) fn rooms_to_return(state: &State) -> Vec<RoomToReturn<'_>> {
+pub(super) fn rooms_to_return(state: &State, now: Timestamp) -> Vec<RoomToReturn<'_>> {
     let mut rooms = Vec::new();
-    for row in state.shrunk_jobs().filter(|row| is_on_trial(state, row)) {
-        for alloc in state.allocs_of_job(&row.job.key()) {
-            if alloc.is_terminal() && alloc.keeps_room_until().is_none() {
-                continue;
-            }
-            let Some(version) = row.serving.of_group(alloc.group_name()).map(|serving| serving.version) else {
-                continue;
-            };
-            let Some(serving) = state.earlier_version(&row.job, version).filter(|_| version < alloc.job.version) else {
-                continue;
-            };
-            let Some((group, spec)) = (0_u16..).zip(&serving.task_groups).find(|(_, it)| it.name == alloc.group_name())
-            else {
-                continue;
-            };
-            let usage = spec.ask().map(|ask| ask.usage.saturating_sub(alloc.usage)).unwrap_or_default();
-            if usage != Usage::default() {
-                rooms.push(RoomToReturn { node: alloc.node_id, serving, group, index: alloc.index, usage });
-            }
+    for row in state.shrunk_jobs() {
+        if row.active_deployment.is_some() {
+            rooms.extend(room_of(state, row, None));
+        } else if !row.job.stable && is_about_to_deploy(state, row) {
+            rooms.extend(room_of(state, row, Some(now.plus(LOOK_AGAIN))));
         }
     }
     rooms
 }
 
-/// Whether the job is being deployed, or has been reverted and waits for that deployment.
-fn is_on_trial(state: &State, row: &JobRow) -> bool {
-    if row.active_deployment.is_some() {
-        return true;
+/// Whether a further update or a revert may have ended one deployment, and not begun the next yet.
+fn is_about_to_deploy(state: &State, row: &JobRow) -> bool {
+    let key = row.job.key();
+    state.live_evals_of_job(&key).any(|eval| eval.status == EvalStatus::Pending && eval.wait_until.is_none())
+}
+
+fn room_of<'a>(state: &'a State, row: &'a JobRow, retry_at: Option<Timestamp>) -> Option<RoomToReturn<'a>> {
+    let stable = state.stable_before(&row.job)?.version_key();
+    let mut room = RoomToReturn { row, nodes: BTreeMap::new(), quota: QuotaUsage::default(), retry_at };
+    let mut newer = Vec::new();
+    for alloc in state.allocs_of_job(&stable.job).filter(|alloc| alloc.job.create_index == stable.created) {
+        let has_left = matches!(alloc.stop_reason, Some(StopReason::Updated | StopReason::NotNeeded));
+        if alloc.job.version > stable.version {
+            newer.push(alloc);
+        } else if alloc.job.version == stable.version && has_left && !alloc.canary {
+            room.quota.add(&alloc.task_group().map(QuotaUsage::of).unwrap_or_default());
+            // Until it has ended, it holds its room itself.
+            if !alloc.holds_resources() {
+                let (usage, _) = room.nodes.entry(alloc.node_id).or_insert((Usage::default(), alloc));
+                *usage = usage.saturating_add(alloc.usage);
+            }
+        }
     }
-    let latest = state.latest_deployment(&row.job.key());
-    latest.is_some_and(|latest| latest.status == DeploymentStatus::Failed && latest.job != row.job.version_key())
+    for alloc in newer {
+        let keeps_room = alloc.keeps_room_until().is_some();
+        if keeps_room || !alloc.is_terminal() {
+            room.quota.subtract(&alloc.task_group().map(QuotaUsage::of).unwrap_or_default());
+        }
+        if let Some((usage, _)) = room.nodes.get_mut(&alloc.node_id).filter(|_| keeps_room || alloc.holds_resources()) {
+            *usage = usage.saturating_sub(alloc.usage);
+        }
+    }
+    room.nodes.retain(|_, (usage, _)| *usage != Usage::default());
+    Some(room)
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use orch_model::allocation::ClientStatus;
 use orch_model::job::{
-    Constraint, JobStatus, Operator, ParameterizedJobConfig, QueueConfig, RequestedDevice, ReschedulePolicy,
+    Constraint, JobStatus, Operator, ParameterizedJobConfig, QueueConfig, RequestedDevice, ReschedulePolicy, TaskGroup,
     UpdateStrategy,
 };
 use orch_model::namespace::NamespaceSpec;
@@ -374,22 +374,36 @@ fn a_reservation_does_not_block_an_older_job_whose_plan_was_refused() {
 }
 
 #[test]
-fn a_smaller_version_on_trial_leaves_batch_work_none_of_its_room() {
-    let mut cluster = Cluster::new(1);
-    let web = |cpu| {
+fn a_smaller_version_on_trial_leaves_batch_work_none_of_its_room_or_quota() {
+    let web = |group: &str, count, cpu| {
         let mut job = sized("web", "service", cpu);
-        job.task_groups[0].update = Some(UpdateStrategy { max_parallel: Some(1), ..UpdateStrategy::default() });
+        let update = Some(UpdateStrategy { max_parallel: Some(2), ..UpdateStrategy::default() });
+        job.task_groups[0] = TaskGroup { name: group.into(), count, update, ..job.task_groups[0].clone() };
         job
     };
-    cluster.run(web(1000));
-    cluster.deploy();
-    cluster.run(parent("ci", 250));
-    cluster.dispatch("ci", 4);
-    cluster.run(web(250));
-    cluster.work();
-    assert_eq!(cluster.live("ci").len(), 0);
-    cluster.deploy();
-    assert_eq!(cluster.live("ci").len(), 3);
+    for (nodes, updates) in [
+        (1, vec![web("web", 2, 250)]),
+        (1, vec![web("web", 2, 300), web("web", 2, 250)]),
+        (1, vec![web("app", 2, 250)]),
+        (1, vec![web("web", 1, 499)]),
+        (3, vec![web("web", 2, 250)]),
+    ] {
+        let mut cluster = Cluster::new(nodes);
+        if nodes > 1 {
+            cluster.world.limit_cpu(1000);
+        }
+        cluster.run(web("web", 2, 500));
+        cluster.deploy();
+        cluster.run(parent("ci", 200));
+        cluster.dispatch("ci", 4);
+        for update in updates.clone() {
+            cluster.run(update);
+            cluster.work();
+        }
+        assert_eq!(cluster.live("ci").len(), 0, "{updates:?}");
+        cluster.deploy();
+        assert_eq!(cluster.live("ci").len(), 2, "{updates:?}");
+    }
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use orch_model::allocation::ClientStatus;
-use orch_model::job::{JobStatus, JobType};
+use orch_model::job::{JobStatus, JobType, TaskGroup};
 use orch_model::queue::{Avoidance, NamespaceQueue, NodeFailures, Reservation};
 use orch_model::{AllocId, Allocation, EvalId, Evaluation, Job, JobKey, Namespace, Nanos, NodeId, Timestamp};
 use uuid::Uuid;
@@ -81,7 +81,7 @@ impl State {
         self.queue.backlogs.0.get(namespace).copied().unwrap_or_default()
     }
 
-    /// The services whose instances may be smaller than those of their serving version, and some that were.
+    /// The services whose instances may be smaller than those of their last stable version, and some that were.
     pub fn shrunk_jobs(&self) -> impl Iterator<Item = &Arc<JobRow>> {
         self.queue.shrunk_jobs.iter().filter_map(|key| self.job_row(key))
     }
@@ -186,23 +186,24 @@ impl State {
         }
     }
 
-    /// Whether a version of a service that is newer than its serving version asks for less of any resource.
+    /// The version of a job to which a revert of `job` would return.
+    pub fn stable_before(&self, job: &Job) -> Option<&Arc<Job>> {
+        self.job_versions(&job.key()).filter(|other| other.stable && other.version < job.version).last()
+    }
+
+    /// Whether a version of a service since its last stable one lacks a group or an instance of that, or has smaller ones.
     fn has_shrunk(&self, row: &JobRow) -> bool {
         if row.job.is_batch() || row.job.stop {
             return false;
         }
+        let Some(stable) = self.stable_before(&row.job) else { return false };
+        let usage = |group: &TaskGroup| group.ask().map(|ask| ask.usage).unwrap_or_default();
         let key = row.job.key();
-        let usage_in = |job: &Job, name: &str| Some(job.group(name)?.ask().ok()?.usage);
-        for group in &row.job.task_groups {
-            let Some(serving) = row.serving.of_group(&group.name) else { continue };
-            let Some(needed) =
-                self.earlier_version(&row.job, serving.version).and_then(|job| usage_in(job, &group.name))
-            else {
-                continue;
-            };
-            let mut newer = self.job_versions(&key).filter(|job| job.version > serving.version);
-            if newer.any(|job| usage_in(job, &group.name).is_some_and(|usage| !needed.fits_in(usage))) {
-                return true;
+        for newer in self.job_versions(&key).filter(|job| job.version > stable.version) {
+            for old in &stable.task_groups {
+                if newer.group(&old.name).is_none_or(|new| new.count < old.count || !usage(old).fits_in(usage(new))) {
+                    return true;
+                }
             }
         }
         false
@@ -267,7 +268,7 @@ impl Tx<'_> {
         }
     }
 
-    /// Wakes the batch work that has left a service the room to return to its serving version.
+    /// Wakes the batch work that has left a service the room to return to its stable version.
     pub(super) fn release_room_to_return(&mut self, key: &JobKey) {
         self.changes.wakes_queue |= self.state.queue.shrunk_jobs.contains(key);
     }
