@@ -142,7 +142,8 @@ pub(crate) fn random_job(kind: JobKind, seed: &mut Seed) -> Job {
         }
         JobKind::TwoGroups => {
             let count = i64::try_from(seed.below(4)).unwrap();
-            job.task_groups.push(TaskGroup { name: "side".into(), count, ..job.task_groups[0].clone() });
+            let further = TaskGroup { name: "side".into(), count, ..job.task_groups[0].clone() };
+            job.task_groups.push(further);
         }
         JobKind::StickyDisk => keeper_of_data(&mut job).ephemeral_disk.get_or_insert_default().sticky = true,
         JobKind::MigratingDisk => keeper_of_data(&mut job).ephemeral_disk.get_or_insert_default().migrate = true,

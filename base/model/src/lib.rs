@@ -18,6 +18,7 @@ pub mod ids;
 pub mod interpolation;
 mod json_fields;
 pub mod seed;
+mod shared_vec;
 pub mod time;
 
 pub mod clock_steps;
@@ -81,6 +82,7 @@ pub use ids::{
 pub use job::Job;
 pub use node::Node;
 pub use plan::Plan;
+pub use shared_vec::SharedVec;
 pub use time::{Nanos, Timestamp};
 pub use units::{MebiBytes, Mhz};
 pub use volume::HostVolume;

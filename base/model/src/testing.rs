@@ -35,7 +35,7 @@ pub fn job(id: &str, count: i64) -> Job {
         priority: 50,
         datacenters: vec!["*".into()],
         node_pool: "default".into(),
-        task_groups: vec![group],
+        task_groups: vec![group].into(),
         ..Job::default()
     };
     job.region = "global".into();

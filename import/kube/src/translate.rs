@@ -193,7 +193,7 @@ fn add_volumes(workloads: &[Workload<'_>], translation: &mut Translation, report
             } else if !report.spend(256 * (group.constraints.len() + group.volumes.len())) {
                 return;
             }
-            jobs.push(orch_model::Job { task_groups: vec![group], ..Default::default() });
+            jobs.push(orch_model::Job { task_groups: vec![group].into(), ..Default::default() });
         }
     }
     let sitings = Siting::of_all(&jobs);

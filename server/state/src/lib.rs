@@ -50,6 +50,7 @@ mod job_change;
 mod mesh_addresses;
 mod mesh_records;
 mod proposal;
+mod recent_values;
 mod records;
 mod region_steps;
 mod restore;

@@ -34,6 +34,7 @@ use crate::instance::InstanceTable;
 use crate::mesh_addresses::MeshAddresses;
 use crate::proposal::RecentProposals;
 use crate::queue::QueueIndex;
+use crate::recent_values::RecentValues;
 use crate::region_rollout::RegionRollout;
 use crate::restore::{PendingRestore, Restored};
 use crate::route_index::RouteIndex;
@@ -84,6 +85,7 @@ pub struct State {
     pub(crate) live_evals: OrdSet<(JobKey, EvalId)>,
     pub(crate) evals_by_creation: ByCreation<EvalId>,
     pub(crate) queue: QueueIndex,
+    pub(crate) recent: RecentValues,
     pub(crate) allocs: OrdMap<AllocId, Arc<Allocation>>,
     pub(crate) allocs_by_job: OrdMap<JobKey, OrdMap<AllocId, Arc<Allocation>>>,
     pub(crate) allocs_by_node: OrdMap<NodeId, NodeAllocs>,

@@ -299,7 +299,7 @@ mod tests {
             let task = Task { name: "t".into(), templates: templates.collect(), ..Task::default() };
             let group = TaskGroup { name: "g".into(), tasks: vec![task], ..TaskGroup::default() };
             let mut report = Report::default();
-            let job = Job { r#type: "batch".into(), task_groups: vec![group], ..Job::default() };
+            let job = Job { r#type: "batch".into(), task_groups: vec![group].into(), ..Job::default() };
             check(&job, &AdmissionContext::new(&[]), &mut report);
             report.errors.iter().map(ToString::to_string).collect::<Vec<_>>()
         };

@@ -128,7 +128,7 @@ pub fn same_spec(old: &Job, new: &Job) -> bool {
 
 /// Whether two jobs have the same specification except for their groups.
 fn same_around_groups(old: &Job, new: &Job) -> bool {
-    let around = |job: &Job| spec_of(&Job { task_groups: Vec::new(), ..job.clone() });
+    let around = |job: &Job| spec_of(&Job { task_groups: crate::SharedVec::default(), ..job.clone() });
     around(old) == around(new)
 }
 

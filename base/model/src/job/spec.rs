@@ -10,6 +10,7 @@ use super::{
     TaskGroup, UpdateStrategy,
 };
 use crate::ids::{JobId, JobKey, JobVersionKey, Namespace, StateIndex};
+use crate::shared_vec::SharedVec;
 use crate::time::{Nanos, Timestamp};
 
 /// A job: the workload to run, how many instances of it, and the rules for placing and updating them.
@@ -46,7 +47,7 @@ pub struct Job {
     /// Distribution of the allocations over the values of node attributes.
     pub spreads: Vec<Spread>,
     /// Task groups, at least one.
-    pub task_groups: Vec<TaskGroup>,
+    pub task_groups: SharedVec<TaskGroup>,
     /// Defaults for the update strategies of the groups. In stored jobs, only `Stagger` and `MaxParallel` are set.
     pub update: UpdateStrategy,
     /// Defaults for the reschedule policies of the groups. Absent from stored jobs, whose groups have complete

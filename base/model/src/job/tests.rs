@@ -34,7 +34,7 @@ fn null_missing_and_unknown_fields_take_the_stated_defaults() {
 #[test]
 fn json_has_every_field_and_writes_empty_lists_as_null() {
     let job = Job {
-        task_groups: vec![TaskGroup { tasks: vec![Task::default()], ..Default::default() }],
+        task_groups: vec![TaskGroup { tasks: vec![Task::default()], ..Default::default() }].into(),
         ..Default::default()
     };
     let value = serde_json::to_value(&job).unwrap();

@@ -384,7 +384,7 @@ mod tests {
         Allocation {
             id: "5e6f7a8b".into(),
             name: "web.front[0]".into(),
-            job: Some(Arc::new(Job { version: 2, task_groups: vec![group], ..Job::default() })),
+            job: Some(Arc::new(Job { version: 2, task_groups: vec![group].into(), ..Job::default() })),
             task_group: "front".into(),
             modify_time: 5_000_000_000_000,
             reschedule_tracker: Some(RescheduleTracker {

@@ -348,7 +348,7 @@ mod tests {
             ..Evaluation::default()
         };
         let details = JobDetails {
-            job: Job { task_groups: vec![front], ..Job::default() },
+            job: Job { task_groups: vec![front].into(), ..Job::default() },
             summary: JobSummary::default(),
             deployment: None,
             evals: vec![at("5e6f7a8b-0", i64::MAX), at("passed", 5)],

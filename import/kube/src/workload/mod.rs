@@ -177,7 +177,7 @@ pub(crate) fn empty<'a>(site: Site<'a>, namespace: &str) -> Workload<'a> {
         id: JobId::new(&id.name),
         name: id.name.clone(),
         meta: [(OBJECT_META.to_owned(), id.to_string())].into(),
-        task_groups: vec![group],
+        task_groups: vec![group].into(),
         ..Job::default()
     };
     if namespace != Namespace::DEFAULT {

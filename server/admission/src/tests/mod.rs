@@ -136,7 +136,8 @@ fn errors_have_the_order_of_the_checks() {
 fn a_migration_that_shares_a_single_writer_volume_with_its_service_is_warned_of() {
     for (mode, is_warned) in [("single-node-single-writer", true), ("single-node-writer", false)] {
         let mut job = with_volume(VolumeRequest { access_mode: mode.into(), ..VolumeRequest::default() });
-        job.task_groups.push(TaskGroup { name: "migrate".into(), ..job.task_groups[0].clone() });
+        let further = TaskGroup { name: "migrate".into(), ..job.task_groups[0].clone() };
+        job.task_groups.push(further);
         job.task_groups[0].depends_on =
             vec![Dependency { group: "migrate".into(), condition: "started".into(), ..Dependency::default() }];
         assert_eq!(Cluster::new(RULES).warnings(job).contains("waits for this volume"), is_warned);

@@ -41,7 +41,8 @@ fn scaling(job: &mut Job) {
 }
 
 fn second_group(job: &mut Job) {
-    job.task_groups.push(TaskGroup { name: "other".into(), ..job.task_groups[0].clone() });
+    let further = TaskGroup { name: "other".into(), ..job.task_groups[0].clone() };
+    job.task_groups.push(further);
 }
 
 fn steps(job: &mut Job) {
@@ -49,7 +50,8 @@ fn steps(job: &mut Job) {
     for (name, after) in [("second", "web"), ("third", "second")] {
         let depends_on =
             vec![Dependency { group: after.into(), condition: "completed".into(), ..Dependency::default() }];
-        job.task_groups.push(TaskGroup { name: name.into(), depends_on, ..job.task_groups[0].clone() });
+        let further = TaskGroup { name: name.into(), depends_on, ..job.task_groups[0].clone() };
+        job.task_groups.push(further);
     }
 }
 

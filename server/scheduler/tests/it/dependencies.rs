@@ -35,7 +35,7 @@ fn group(name: &str, count: i64, image: &str, depends_on: Vec<Dependency>) -> Ta
 }
 
 fn job(id: &str, kind: &str, task_groups: Vec<TaskGroup>) -> Job {
-    Job { r#type: kind.into(), task_groups, ..testing::job(id, 1) }
+    Job { r#type: kind.into(), task_groups: task_groups.into(), ..testing::job(id, 1) }
 }
 
 /// A service whose two instances wait for a migration.

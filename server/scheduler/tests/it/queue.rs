@@ -165,6 +165,25 @@ fn equal_jobs_start_in_the_order_of_their_submission() {
 }
 
 #[test]
+fn waiting_children_share_their_large_parts_also_after_a_restart() {
+    let mut cluster = Cluster::new(1);
+    cluster.run(parent("ci", 2000));
+    cluster.dispatch("ci", 3);
+    let mut stored = Vec::new();
+    orch_state::snapshot::write(&cluster.world.state, &mut stored).unwrap();
+    let loaded = orch_state::snapshot::read(&mut stored.as_slice()).unwrap();
+    for state in [&cluster.world.state, &loaded] {
+        let addresses_of = |id: &str| {
+            let key = job(id, 1).key();
+            let row = state.job_row(&key).unwrap();
+            let outcome = state.evals_of_job(&key).find_map(|eval| eval.outcome.as_ref()).unwrap();
+            (row.job.task_groups.as_ptr(), Arc::as_ptr(&row.summary), Arc::as_ptr(outcome))
+        };
+        assert_eq!(addresses_of("ci/1"), addresses_of("ci/2"));
+    }
+}
+
+#[test]
 fn a_completion_takes_as_many_turns_in_a_long_queue_as_in_a_short_one() {
     let turns_with = |waiting| {
         let mut cluster = Cluster::new(1);

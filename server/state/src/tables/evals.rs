@@ -12,7 +12,7 @@ use uuid::Uuid;
 use super::SnapshotLoader;
 use crate::digest::DigestTag;
 use crate::records::{RecordTag, RecordWriter, SnapshotError};
-use crate::row::JobRow;
+use crate::row::{GroupSummary, JobRow};
 use crate::scope::{Scope, Table};
 use crate::state::State;
 use crate::tx::{Tx, adjust};
@@ -85,12 +85,22 @@ impl Tx<'_> {
         let done = eval.status == EvalStatus::Complete;
         // Cancelled and failed evaluations have an outdated outcome, from when they were last processed.
         let is_fresh = done || eval.status == EvalStatus::Blocked;
-        let queued = eval.outcome.as_ref().filter(|_| is_fresh).map(|outcome| outcome.queued.clone());
+        self.state.recent.share_eval(&mut eval);
+        let mut summary = None;
+        if is_fresh && let Some((row, outcome)) = self.state.jobs.get(&key).zip(eval.outcome.as_ref()) {
+            summary = summary_with_queued(row, &outcome.queued);
+        }
+        if let Some(summary) = &mut summary {
+            self.state.recent.share_summary(summary);
+        }
         self.update_row(&key, |row, index| {
             row.live_evals = adjust(row.live_evals, was_live, is_live);
             row.evaluated |= done;
             row.evals_index = index;
-            queued.is_some_and(|queued| set_queued(row, &queued, index))
+            let Some(summary) = summary else { return false };
+            row.summary = summary;
+            row.summary_index = index;
+            true
         });
         self.digest.id(DigestTag::Eval, eval.id.as_uuid(), &[eval.status as u64, eval.create_index.0]);
         self.index_in_queue(old.as_deref(), Some(&eval));
@@ -177,24 +187,25 @@ impl Tx<'_> {
     }
 }
 
-/// Updates the number of queued instances per group from the outcome of an evaluation. Returns whether it changed.
-fn set_queued(row: &mut JobRow, queued: &BTreeMap<String, u32>, index: StateIndex) -> bool {
-    let same = row.summary.iter().all(|(group, counts)| counts.queued == queued.get(group).copied().unwrap_or(0));
-    if same {
-        return false;
+/// The summary of a job with the `queued` instances of an evaluation's outcome; `None` if it has those already.
+fn summary_with_queued(row: &JobRow, queued: &BTreeMap<String, u32>) -> Option<Arc<BTreeMap<String, GroupSummary>>> {
+    let queued_of = |group: &String| queued.get(group).copied().unwrap_or(0);
+    if row.summary.iter().all(|(group, counts)| counts.queued == queued_of(group)) {
+        return None;
     }
-    for (group, counts) in Arc::make_mut(&mut row.summary) {
-        counts.queued = queued.get(group).copied().unwrap_or(0);
+    let mut summary = BTreeMap::clone(&row.summary);
+    for (group, counts) in &mut summary {
+        counts.queued = queued_of(group);
     }
-    row.summary_index = index;
-    true
+    Some(Arc::new(summary))
 }
 
 pub(crate) fn save(state: &State, writer: &mut RecordWriter<'_>) -> Result<(), SnapshotError> {
     state.evals().try_for_each(|eval| writer.put(RecordTag::Eval, &**eval))
 }
 
-pub(crate) fn load(loader: &mut SnapshotLoader, eval: Evaluation) {
+pub(crate) fn load(loader: &mut SnapshotLoader, mut eval: Evaluation) {
+    loader.state.recent.share_eval(&mut eval);
     if !eval.status.is_terminal() {
         loader.state.live_evals.insert((eval.job_key(), eval.id));
     }

@@ -59,7 +59,7 @@ fn job() -> impl Strategy<Value = Job> {
             job.namespace = key.namespace;
             job.priority = priority;
             let group = job.task_groups[0].clone();
-            job.task_groups = vec![group; groups];
+            job.task_groups = vec![group; groups].into();
             if !kind.is_empty() {
                 job.r#type = kind;
             }

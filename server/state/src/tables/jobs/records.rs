@@ -146,7 +146,13 @@ fn job_record(row: &JobRow) -> JobRecord {
     }
 }
 
-pub(crate) fn load_version(loader: &mut SnapshotLoader, job: Job) {
+pub(crate) fn load_version(loader: &mut SnapshotLoader, mut job: Job) {
+    // The children of a parent follow each other, and have shared its groups before they were saved.
+    if let Some((_, previous)) = loader.versions.last_key_value()
+        && previous.task_groups == job.task_groups
+    {
+        job.task_groups = previous.task_groups.clone();
+    }
     let job = Arc::new(job);
     loader.state.versions.insert(job.version_key(), Arc::clone(&job));
     loader.versions.insert(job.version_key(), job);
@@ -169,6 +175,8 @@ pub(crate) fn load(loader: &mut SnapshotLoader, record: JobRecord) {
         Some(version) => Arc::clone(version),
         None => Arc::new(record.job),
     };
+    let mut summary = Arc::new(record.summary);
+    loader.state.recent.share_summary(&mut summary);
     let row = JobRow {
         job,
         status,
@@ -180,7 +188,7 @@ pub(crate) fn load(loader: &mut SnapshotLoader, record: JobRecord) {
         evaluated: record.evaluated,
         allocs_index: record.allocs_index,
         evals_index: record.evals_index,
-        summary: Arc::new(record.summary),
+        summary,
         summary_index: record.summary_index,
         active_deployment: None,
         lacks_room: false,
