@@ -219,7 +219,9 @@ browse("the queue shows what waits, and a parent's children are held and cancell
   await runJob(parent);
   await orch(["job", "dispatch", "-detach", "render"]);
   await page.goto("queue");
-  await row(page, "render/dispatch-").getByText(/memory/).waitFor();
+  await row(page, "render/dispatch-")
+    .getByText(/memory/)
+    .waitFor();
   await inspect(page, "queue");
   await press(page, "Hold render");
   await confirm(page, "Hold");

@@ -61,15 +61,24 @@ const JOB_COLUMNS = [
   {
     title: "Waits for",
     kind: "wide wrap",
-    cell: (it) => html`${it.WaitsFor} ${it.HasReservation && html`<span class="tag">reserves what becomes free</span>`}`,
+    cell: (it) =>
+      html`${it.WaitsFor} ${it.HasReservation && html`<span class="tag">reserves what becomes free</span>`}`,
   },
 ];
 
 /** @type {(reload: () => void) => Column<QueuedParent>[]} */
 const parentColumns = (reload) => [
-  { title: "Parent", kind: "wide", cell: (it) => html`${jobCell(it)} ${it.Held && html`<${State} of="held" tone="warn" />`}` },
+  {
+    title: "Parent",
+    kind: "wide",
+    cell: (it) => html`${jobCell(it)} ${it.Held && html`<${State} of="held" tone="warn" />`}`,
+  },
   { title: "Waiting", kind: "number", cell: (it) => number(it.Waiting) },
-  { title: "Running", kind: "number", cell: (it) => number(it.Running) + (it.MaxRunning ? ` of ${it.MaxRunning}` : "") },
+  {
+    title: "Running",
+    kind: "number",
+    cell: (it) => number(it.Running) + (it.MaxRunning ? ` of ${it.MaxRunning}` : ""),
+  },
   { title: "Succeeded", kind: "number minor", cell: (it) => number(it.Succeeded) },
   { title: "Failed", kind: "number", cell: (it) => number(it.Failed) },
   { title: "Expired", kind: "number minor", cell: (it) => number(it.Expired) },
@@ -77,7 +86,9 @@ const parentColumns = (reload) => [
   {
     title: "Actions",
     kind: "actions",
-    cell: (it) => html`<${Action} small label="${it.Held ? "Resume" : "Hold"} ${it.ID}" onClick=${() => hold(it, reload)}>${it.Held ? "Resume" : "Hold"}<//>
+    cell: (
+      it,
+    ) => html`<${Action} small label="${it.Held ? "Resume" : "Hold"} ${it.ID}" onClick=${() => hold(it, reload)}>${it.Held ? "Resume" : "Hold"}<//>
       ${it.Waiting > 0 && html`<${Action} small label="Cancel the children of ${it.ID}" onClick=${() => cancel(it, reload)}>Cancel<//>`}`,
   },
 ];
