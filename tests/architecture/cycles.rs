@@ -29,7 +29,9 @@ fn module_uses(folder: &str, sources: &[(String, String)]) -> BTreeMap<String, B
     for export in exports.split("pub use ").skip(1).filter_map(|rest| rest.split(';').next()) {
         if let Some((module, names)) = export.trim_start_matches("self::").split_once("::") {
             let names = names.split(|char: char| !char.is_alphanumeric() && char != '_');
-            origins.extend(names.filter(|name| !name.is_empty()).map(|name| (name.to_owned(), module.to_owned())));
+            // An inner module on the path may have the name of a top-level one.
+            let names = names.filter(|name| !name.is_empty() && !modules.contains(*name));
+            origins.extend(names.map(|name| (name.to_owned(), module.to_owned())));
         }
     }
     let mut uses: BTreeMap<String, BTreeMap<String, String>> = BTreeMap::new();
