@@ -34,7 +34,8 @@ pub(crate) fn check() -> Result<()> {
     api.register(&fleet::job("web", INSTANCES, 0))?;
     wait_for_service(&api, 0);
     for (namespace, path) in NAMESPACES {
-        api.put("/v1/namespace", &json!({ "Name": namespace }))?;
+        let status = api.send("PUT", "/v1/namespace", &json!({ "Name": namespace }))?.status;
+        ensure!(status == 200, "the namespace is refused with status {status}");
         api.register(&simulated_parent(namespace))?;
         send_all(&[api], 32, usize::try_from(DISPATCHES)?, "", move |_| (path, json!({})))?;
     }
