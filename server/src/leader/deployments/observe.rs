@@ -14,10 +14,22 @@ use super::{DeploymentSummary, Remedy, UnhealthyAlloc};
 
 pub fn observe(state: &State, deployment: &Deployment) -> DeploymentSummary {
     let is_running = deployment.status == DeploymentStatus::Running;
-    let (tolerant, failing): (Vec<_>, Vec<_>) = state
-        .allocs_of_deployment(&deployment.id)
-        .filter(|alloc| is_running && is_unhealthy(alloc))
-        .partition(|alloc| alloc.update_strategy().is_some_and(UpdateStrategy::tolerates_failures));
+    let mut tolerant = Vec::new();
+    let mut failing = Vec::new();
+    // One of each group. A single walk, because each allocation of a large job costs a cache miss.
+    let mut excused = BTreeMap::new();
+    for alloc in state.allocs_of_deployment(&deployment.id) {
+        if is_running && is_unhealthy(alloc) {
+            if alloc.update_strategy().is_some_and(UpdateStrategy::tolerates_failures) {
+                tolerant.push(alloc);
+            } else {
+                failing.push(alloc);
+            }
+        }
+        if !excused.contains_key(&alloc.group) && (waits_for_room(alloc) || waits_for_node(state, deployment, alloc)) {
+            excused.insert(alloc.group, alloc.group_name());
+        }
+    }
     let mut unhealthy: Vec<_> =
         failing.iter().map(|alloc| UnhealthyAlloc { id: alloc.id, remedy: remedy(deployment, alloc) }).collect();
     let one_of_each_group: BTreeMap<_, _> = tolerant.iter().map(|alloc| (alloc.group, *alloc)).collect();
@@ -28,14 +40,12 @@ pub fn observe(state: &State, deployment: &Deployment) -> DeploymentSummary {
         let update = job.and_then(|job| job.group(name)?.update.as_ref());
         update.is_some_and(|update| update.health() == Some(HealthCheck::Manual))
     };
-    let is_excused = |alloc: &Allocation| waits_for_room(alloc) || waits_for_node(state, deployment, alloc);
-    let excused = state.allocs_of_deployment(&deployment.id).filter(|alloc| is_excused(alloc));
     let mut waiting: BTreeSet<String> =
         deployment.groups.keys().filter(|name| deployment.lacks_room || is_manual(name)).cloned().collect();
     waiting.extend(deployment.groups.iter().filter(|(_, group)| !group.gate.is_open()).map(|(name, _)| name.clone()));
     // Nothing excuses a version that fails, which would otherwise be replaced for ever.
     let failing: BTreeSet<_> = failing.iter().map(|alloc| alloc.group_name()).collect();
-    waiting.extend(excused.map(|alloc| alloc.group_name()).filter(|group| !failing.contains(group)).map(str::to_owned));
+    waiting.extend(excused.into_values().filter(|group| !failing.contains(group)).map(str::to_owned));
     let mut summary = DeploymentSummary::new(deployment, unhealthy, &waiting);
     // A tolerated failure frees a step as a healthy allocation does.
     summary.healthy = summary.healthy.saturating_add(u32::try_from(tolerant.len()).unwrap_or(u32::MAX));
@@ -61,11 +71,13 @@ fn has_too_many_failures(state: &State, deployment: &Deployment, failed: &Alloca
 /// Whether an allocation waits for downloads or a hold on its node, or is away while no other has shown that the version
 /// works.
 fn waits_for_node(state: &State, deployment: &Deployment, alloc: &Allocation) -> bool {
-    if state.node(&alloc.node_id).is_some_and(|node| node.status == NodeStatus::Ready) {
-        return alloc.is_staging();
+    let is_node_ready = || state.node(&alloc.node_id).is_some_and(|node| node.status == NodeStatus::Ready);
+    if alloc.is_staging() && is_node_ready() {
+        return true;
     }
     let is_unproven = deployment.groups.get(alloc.group_name()).is_some_and(|group| group.healthy == 0);
-    is_unproven && alloc.keeps_node() && alloc.next.is_none() && alloc.client_status != ClientStatus::Complete
+    let may_run = alloc.keeps_node() && alloc.next.is_none() && alloc.client_status != ClientStatus::Complete;
+    is_unproven && may_run && !is_node_ready()
 }
 
 /// Whether an allocation was evicted for a more important job, and its successor has no node yet.

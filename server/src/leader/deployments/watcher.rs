@@ -24,6 +24,11 @@ use crate::metrics;
 /// The shortest interval between two updates of the watcher. Changes of a large job arrive in many log entries.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(50);
 
+/// An update walks all allocations of the changed deployments. The pause after it is so many times as long, up to
+/// [`LONGEST_PAUSE`], so that a million allocations that start leave the leader time for its nodes.
+const PAUSE_FACTOR: u32 = 9;
+const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+
 /// Interval at which all active deployments are updated, changed or not.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -41,7 +46,7 @@ pub(in crate::leader) async fn watch(context: LeaderContext, ended: Cancellation
         changes,
         watcher: DeploymentWatcher::default(),
         dirty: BTreeSet::new(),
-        updated_at: None,
+        paused_until: Instant::now(),
         actions: Vec::new(),
         proposals: JoinSet::new(),
     };
@@ -54,7 +59,7 @@ struct WatcherService {
     watcher: DeploymentWatcher,
     /// Deployments that have changed since the last update of the watcher.
     dirty: BTreeSet<DeploymentId>,
-    updated_at: Option<Instant>,
+    paused_until: Instant,
     /// Actions that are not proposed yet.
     actions: Vec<DeploymentAction>,
     proposals: JoinSet<ProposalResult>,
@@ -72,7 +77,7 @@ impl WatcherService {
         sweeps.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             self.propose();
-            let wakes_at = self.next_update().into_iter().chain(self.watcher.wakes_at()).min();
+            let wakes_at = self.next_update();
             tokio::select! {
                 () = ended.cancelled() => return,
                 change = self.changes.recv() => match change {
@@ -90,9 +95,9 @@ impl WatcherService {
         }
     }
 
-    /// When the changed deployments are passed to the watcher.
+    /// A tick waits for the changed deployments, so that no deadline is judged by an outdated summary.
     fn next_update(&self) -> Option<Instant> {
-        (!self.dirty.is_empty()).then(|| self.updated_at.map_or_else(Instant::now, |at| at + UPDATE_INTERVAL))
+        if self.dirty.is_empty() { self.watcher.wakes_at() } else { Some(self.paused_until) }
     }
 
     fn record_metrics(&self) {
@@ -116,12 +121,12 @@ impl WatcherService {
     /// Passes changed deployments and a tick to the watcher.
     fn update(&mut self) {
         let state = self.context.store.snapshot();
-        let due = self.updated_at.is_none_or(|at| at.elapsed() >= UPDATE_INTERVAL);
-        if due && !self.dirty.is_empty() {
-            self.updated_at = Some(Instant::now());
+        if !self.dirty.is_empty() {
+            let began = Instant::now();
             for id in std::mem::take(&mut self.dirty) {
                 self.observe(&state, id);
             }
+            self.paused_until = Instant::now() + (began.elapsed() * PAUSE_FACTOR).clamp(UPDATE_INTERVAL, LONGEST_PAUSE);
         }
         let actions = self.watcher.step(now(&state), DeploymentEvent::Tick);
         self.actions.extend(actions);
