@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{Namespace, StateIndex};
 use crate::job::Job;
-use crate::mesh::MESH_MODE;
+use crate::job::mesh_options::MESH_MODE;
 use crate::naming::{check_description, check_name};
 use crate::queue::NamespaceQueue;
 

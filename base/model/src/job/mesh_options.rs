@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 use crate::Nanos;
 use crate::job::Service;
 
+/// The network mode of a group that joins the mesh: `bridge`, plus an address in the mesh.
+pub const MESH_MODE: &str = "mesh";
+
 /// Scopes of all services of a group.
 pub const MAX_SCOPES: usize = 32;
 const MAX_SCOPE_BYTES: usize = 128;

@@ -23,11 +23,8 @@ pub use self::records::{
 pub use self::reports::{
     CheckStep, CheckStepKind, MAX_EDGES, MeshEdge, OTHER, RendezvousOrder, RendezvousRequest, RendezvousToken,
 };
-pub use crate::job::mesh_options::{HttpOptions, MAX_SCOPES, MeshOptions};
+pub use crate::job::mesh_options::{HttpOptions, MAX_SCOPES, MESH_MODE, MeshOptions};
 use crate::job::{Service, TaskGroup};
-
-/// The network mode of a group that joins the mesh: `bridge`, plus an address in the mesh.
-pub const MESH_MODE: &str = "mesh";
 
 /// The port at which a node takes links, unless its configuration names another.
 pub const DEFAULT_PORT: u16 = 4650;
