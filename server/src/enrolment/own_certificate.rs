@@ -289,6 +289,7 @@ impl OwnCertificate {
             Ok(Ok(())) => {
                 self.open
                     .close_unless(|peer| !matches!(peer, Peer::Member(member) if self.tls.has_retired(&member.issuer)));
+                info!("certificate of this server installed");
                 true
             }
             Ok(Err(error)) => {

@@ -155,7 +155,14 @@ fn a_node_returns_with_an_expired_certificate_and_its_state_unless_it_was_revoke
     });
     cluster.servers[0].terminate();
 
+    let installed = |server: &Agent| server.log().matches("certificate of this server installed").count();
+    let before = installed(&cluster.servers[0]);
     start_at(&mut cluster.servers[0], LATER);
+    // Until then, each attempt of a client fails, and the next one begins with another certificate.
+    wait_for("the server has replaced its expired certificate", SOON, || {
+        ensure!(installed(&cluster.servers[0]) > before);
+        Ok(())
+    });
     cluster.wait_leader();
     cli.ok(["system", "gc"]);
     cluster.clients.iter_mut().for_each(|client| start_at(client, LATER));
