@@ -19,6 +19,9 @@ pub struct IntentionCheck {
     pub allowed: bool,
     /// A phrase that begins with `allowed` or `denied`, and names the rule.
     pub reason: String,
+    /// Those of the two names that no group in the mesh has, as after a typing error.
+    #[json(omit_empty)]
+    pub unknown_names: Vec<MeshName>,
 }
 
 /// The recent calls in the mesh.

@@ -2,6 +2,7 @@
 
 pub(super) mod config_entry;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use anyhow::anyhow;
@@ -16,6 +17,8 @@ use crate::output::{DataFormat, Table};
 use crate::terminal;
 
 const MAX_FILE_MIB: u64 = 1;
+/// The intentions of a file whose names are looked up. Each takes a request.
+const MAX_CHECKED: usize = 100;
 
 #[derive(Debug, Subcommand)]
 #[command(defer = true, disable_help_subcommand = true)]
@@ -123,7 +126,25 @@ async fn create(context: &Context, args: IntentionCreateArgs) -> CommandResult {
         context.client.create_intention(&intention).await?;
     }
     terminal::line(format!("Created: {intention}"));
+    warn_of_unknown(&unknown_names(context, std::slice::from_ref(&intention)).await);
     Ok(SUCCESS)
+}
+
+/// The names in stored intentions that no group has. A token that may only write intentions learns of none.
+async fn unknown_names(context: &Context, intentions: &[Intention]) -> BTreeSet<MeshName> {
+    let mut unknown = BTreeSet::new();
+    for Intention { source, destination, .. } in intentions.iter().take(MAX_CHECKED) {
+        if let Ok(check) = context.client.check_intention(source, destination, None).await {
+            unknown.extend(check.unknown_names);
+        }
+    }
+    unknown
+}
+
+fn warn_of_unknown<'a>(names: impl IntoIterator<Item = &'a MeshName>) {
+    for name in names {
+        terminal::err(format!("Warning: no group in the mesh is named {name}, so its intentions have no effect yet"));
+    }
 }
 
 async fn check(context: &Context, args: IntentionCheckArgs) -> CommandResult {
@@ -132,6 +153,7 @@ async fn check(context: &Context, args: IntentionCheckArgs) -> CommandResult {
     // The first line is that of Consul.
     terminal::line(if check.allowed { "Allowed" } else { "Denied" });
     terminal::line(format!("The call is {}", check.reason));
+    warn_of_unknown(&check.unknown_names);
     Ok(if check.allowed { SUCCESS } else { CALL_FAILS })
 }
 
@@ -175,5 +197,6 @@ async fn apply(context: &Context, args: IntentionApplyArgs) -> CommandResult {
     let entry = config_entry::decode(spec_file::read_at_most(&args.file, MAX_FILE_MIB)?, context.namespace())?;
     context.client.replace_intentions(&entry).await?;
     terminal::line(format!("Replaced the intentions of {}: it now has {}", entry.destination, entry.intentions.len()));
+    warn_of_unknown(&unknown_names(context, &entry.intentions).await);
     Ok(SUCCESS)
 }

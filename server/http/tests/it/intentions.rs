@@ -130,6 +130,23 @@ async fn a_check_uses_all_names_and_the_ports_of_the_groups_once_they_have_jobs(
 }
 
 #[tokio::test]
+async fn a_check_names_what_no_group_is_called() {
+    let servers = Servers::new();
+    let client = client_with(router(Some(servers.clone()), None), &[]).await;
+    servers.register(mesh_job("shop", json!([{ "Name": "echo" }])), 1);
+    for (text, expected) in [
+        ("deny * ecoh", &["default/ecoh"][..]),
+        ("deny job:shp echo", &["default/job:shp"]),
+        ("deny job:shop *", &[]),
+        ("deny @ingress echo", &[]),
+    ] {
+        let Intention { source, destination, .. } = rule(text);
+        let unknown = client.check_intention(&source, &destination, None).await.unwrap().unknown_names;
+        assert_eq!(Vec::from_iter(unknown.iter().map(MeshName::to_string)), expected, "{text}");
+    }
+}
+
+#[tokio::test]
 async fn a_check_pairs_each_caller_with_the_callee_of_its_scope() {
     let servers = Servers::new();
     for (eval, (name, scope)) in (1..).zip([("web", "a"), ("db", "a"), ("web", "b"), ("db", "b")]) {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use orch_api::mesh::IntentionCheck;
 use orch_model::JobKey;
 use orch_model::load::ServiceName;
-use orch_model::mesh::{MeshIdentity, MeshName, MeshOffer, Verdict};
+use orch_model::mesh::{INGRESS, MeshIdentity, MeshName, MeshOffer, Verdict};
 use orch_state::State;
 
 use crate::error::Error;
@@ -43,7 +43,22 @@ pub(super) fn decide(
     if !verdict.is_allowed() && callees.iter().any(|callee| has_open_sidecar(state, callee)) {
         reason.push_str(", but not at the open port of its sidecar, which the ingress uses");
     }
-    Ok(IntentionCheck { allowed: verdict.is_allowed(), reason })
+    let mut unknown_names = Vec::new();
+    if is_readable && is_unknown(state, source) {
+        unknown_names.push(source.clone());
+    }
+    if is_unknown(state, destination) {
+        unknown_names.push(destination.clone());
+    }
+    Ok(IntentionCheck { allowed: verdict.is_allowed(), reason, unknown_names })
+}
+
+fn is_unknown(state: &State, name: &MeshName) -> bool {
+    if name.name == MeshName::ANY || name.name == INGRESS {
+        return false;
+    }
+    let offers = state.mesh_offers(&ServiceName::new(&name.namespace, &name.name));
+    offers.is_empty() && groups_named(state, name).is_empty()
 }
 
 fn has_open_sidecar(state: &State, MeshOffer { owner, identity, .. }: &MeshOffer) -> bool {
