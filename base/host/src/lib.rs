@@ -7,6 +7,7 @@
 //! - [`mounts`] lists and unmounts file systems, [`files`] replaces files atomically, and [`checksum`] hashes them.
 //! - [`tree`] removes and measures directory trees without leaving them, and [`disk`] says whether a disk is short of room.
 //! - [`local_secret`] finds the secret for a port of this machine, and [`peer_user`] the user of a connection.
+//! - [`routes`] lists the networks of this machine, and [`sockets`] reads the state of connections and ports.
 //! - [`udp`] replies from the address that was asked, and [`clock`] keeps a time that the machine's clock cannot move.
 //! - [`memory`] is the allocator of this process, and [`sampler`] finds where it spends CPU time.
 //! - [`logs`] names rotated log files, and [`programs`] makes downloaded programs executable.
@@ -33,6 +34,7 @@ pub mod oom;
 pub mod peer_user;
 pub mod process;
 pub mod programs;
+pub mod routes;
 pub mod sampler;
 pub mod signals;
 pub mod sockets;

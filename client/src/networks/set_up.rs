@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use orch_driver::Driver;
 use orch_failure::ErrorChain;
+use orch_host::routes;
 use orch_model::job::NetworkMode;
 use orch_model::mesh::Ipv4Net;
 use orch_model::{AllocId, Namespace};
@@ -126,7 +127,7 @@ impl Networks {
 
     fn mesh_network(&self, ask: &NetworkAsk, address: Ipv4Net) -> MeshNetwork {
         self.route_check.call_once(|| {
-            if let Some(route) = mesh::overlapping_route(address) {
+            if let Some(route) = routes::overlap(&routes::networks(), address) {
                 let range = address.trunc();
                 warn!(%route, %range, "a route overlaps the mesh, whose groups cannot reach those machines: set server.mesh_cidr");
             }

@@ -145,7 +145,11 @@ pub(super) const SECTIONS: &[Section] = &[
                 Kind::Int,
                 "Number of allocations that a job can have; default `50000`, `0` is no limit",
             ),
-            supported("mesh_cidr", Kind::Text, "Addresses of the [mesh](mesh.md); default `10.112.0.0/12`"),
+            supported(
+                "mesh_cidr",
+                Kind::Text,
+                "Addresses of the [mesh](mesh.md); default `10.112.0.0/12`, unless the leader has a route into that",
+            ),
             supported(
                 "open_sidecar_ports",
                 Kind::Bool,
