@@ -1,9 +1,10 @@
-//! Ports of this machine, and the programs that hold them.
+//! The state of TCP connections, and the programs that hold the ports of this machine.
 
 use std::fs;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr, TcpListener};
-use std::os::fd::{AsRawFd as _, BorrowedFd};
+use std::os::fd::{AsRawFd as _, BorrowedFd, RawFd};
+use std::time::Duration;
 
 /// The state of listening sockets in `/proc/net/tcp`.
 const LISTEN: &str = "0A";
@@ -16,24 +17,72 @@ pub fn wire_bytes(socket: BorrowedFd<'_>, is_ipv6: bool) -> Option<u64> {
     const SEGMENTS_OUT: usize = 136;
     const SEGMENTS_IN: usize = 140;
     const BYTES_SENT: usize = 200;
-    let mut info = [0_u8; BYTES_SENT + 8];
-    let mut length = libc::socklen_t::try_from(info.len()).ok()?;
-    // SAFETY: the kernel writes at most `length` bytes into `info`, and both outlive the call.
-    let result = unsafe {
-        libc::getsockopt(
-            socket.as_raw_fd(),
-            libc::IPPROTO_TCP,
-            libc::TCP_INFO,
-            info.as_mut_ptr().cast(),
-            &raw mut length,
-        )
-    };
-    let info = info.get(..usize::try_from(length).ok()?).filter(|_| result == 0)?;
+    let mut buffer = [0; BYTES_SENT + 8];
+    let info = tcp_info(socket, &mut buffer)?;
     let long = |at: usize| Some(u64::from_ne_bytes(*info.get(at..)?.first_chunk()?));
     let short = |at: usize| Some(u64::from(u32::from_ne_bytes(*info.get(at..)?.first_chunk()?)));
     // TCP's header has 32 bytes with timestamps, which Linux sends by default.
     let header = 32 + if is_ipv6 { 40 } else { 20 };
     Some(long(BYTES_SENT)? + long(BYTES_RECEIVED)? + (short(SEGMENTS_OUT)? + short(SEGMENTS_IN)?) * header)
+}
+
+/// Whether the other end of a TCP connection answers.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Acknowledgements {
+    /// The timeouts in a row of data that is not acknowledged.
+    pub retransmissions: u8,
+    /// The probes in a row, of an idle connection or of a full window.
+    pub unanswered_probes: u8,
+    pub since_last: Duration,
+}
+
+/// `None` if the kernel does not say.
+pub fn acknowledgements(socket: BorrowedFd<'_>) -> Option<Acknowledgements> {
+    const RETRANSMITS: usize = 2;
+    const PROBES: usize = 3;
+    const LAST_ACK_RECEIVED: usize = 56;
+    let mut buffer = [0; LAST_ACK_RECEIVED + 4];
+    let info = tcp_info(socket, &mut buffer)?;
+    let millis = u32::from_ne_bytes(*info.get(LAST_ACK_RECEIVED..)?.first_chunk()?);
+    Some(Acknowledgements {
+        retransmissions: *info.get(RETRANSMITS)?,
+        unanswered_probes: *info.get(PROBES)?,
+        since_last: Duration::from_millis(millis.into()),
+    })
+}
+
+/// The beginning of `struct tcp_info`, as far as `buffer` holds it.
+fn tcp_info<'b>(socket: BorrowedFd<'_>, buffer: &'b mut [u8]) -> Option<&'b [u8]> {
+    let mut length = libc::socklen_t::try_from(buffer.len()).ok()?;
+    // SAFETY: the kernel writes at most `length` bytes into `buffer`, and both outlive the call.
+    let result = unsafe {
+        libc::getsockopt(
+            socket.as_raw_fd(),
+            libc::IPPROTO_TCP,
+            libc::TCP_INFO,
+            buffer.as_mut_ptr().cast(),
+            &raw mut length,
+        )
+    };
+    buffer.get(..usize::try_from(length).ok()?).filter(|_| result == 0)
+}
+
+/// Whether the other end has closed or reset a connection, also if some of its bytes are still unread.
+///
+/// It takes the number of the descriptor, because an HTTP server owns the socket while its handler asks.
+pub fn has_hung_up(socket: RawFd) -> bool {
+    let mut asked = libc::pollfd { fd: socket, events: libc::POLLRDHUP, revents: 0 };
+    // SAFETY: the kernel writes only into `asked`, which outlives the call. It checks the descriptor itself.
+    unsafe { libc::poll(&raw mut asked, 1, 0) };
+    asked.revents & libc::POLLRDHUP != 0
+}
+
+/// Makes a TCP socket of IPv4 ignore the packets with a lower TTL. Unlike a socket filter, that needs no privilege.
+pub fn set_least_ttl(socket: BorrowedFd<'_>, ttl: u8) -> io::Result<()> {
+    // SAFETY: the kernel reads one byte from `ttl`, which outlives the call.
+    let result =
+        unsafe { libc::setsockopt(socket.as_raw_fd(), libc::IPPROTO_IP, libc::IP_MINTTL, (&raw const ttl).cast(), 1) };
+    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 /// Whether another socket listens on `addr`.

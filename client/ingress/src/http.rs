@@ -101,6 +101,7 @@ impl Proxy {
                     request,
                     exchange: &mut exchange,
                     permit: None,
+                    is_http1_upload,
                 })
                 .await;
                 match answered {
@@ -172,6 +173,7 @@ struct HttpDispatch<'a> {
     exchange: &'a mut Exchange,
     /// The request's place among the held ones.
     permit: Option<SemaphorePermit<'a>>,
+    is_http1_upload: bool,
 }
 
 /// A route, with the request as the route's middlewares have left it.
@@ -284,6 +286,11 @@ impl<'a> Dispatch for HttpDispatch<'a> {
     fn may_hold(&mut self, _: &Self::Route) -> bool {
         self.permit = self.permit.take().or_else(|| self.proxy.held.try_acquire().ok());
         self.permit.is_some()
+    }
+
+    /// The server drops other requests with their clients. It does not look past an unread body.
+    fn is_abandoned(&self) -> bool {
+        self.is_http1_upload && self.from.has_hung_up()
     }
 
     /// The status 503, with the reason if the start of a sleeping service has failed.

@@ -2,6 +2,7 @@
 
 use std::error::Error;
 use std::net::{SocketAddr, TcpListener as StdListener};
+use std::os::fd::AsRawFd as _;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::net::UnixListener;
 use std::process::ExitCode;
@@ -237,7 +238,13 @@ impl Listener {
         let tls = self.tls.clone();
         // The listener's address may be a wildcard.
         let own = stream.local_addr().unwrap_or(self.own);
-        let from = Connection { entry_point: self.position, is_tls: tls.is_some(), client, own };
+        let from = Connection {
+            entry_point: self.position,
+            is_tls: tls.is_some(),
+            client,
+            own,
+            socket: Some(stream.as_raw_fd()),
+        };
         let table = self.table.clone();
         let proxy = Arc::clone(&self.proxy);
         let stop = stop.clone();

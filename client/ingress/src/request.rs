@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::net::{IpAddr, SocketAddr};
+use std::os::fd::RawFd;
 use std::sync::Arc;
 
 use ::http::header::{CONNECTION, CONTENT_LENGTH, COOKIE, HOST, TRANSFER_ENCODING, VARY};
@@ -35,6 +36,14 @@ pub(crate) struct Connection {
     pub(crate) client: SocketAddr,
     /// The proxy's address that the client has connected to.
     pub(crate) own: SocketAddr,
+    /// Valid while the connection's own task runs. Requests of HTTP/2 have tasks that may outlive it.
+    pub(crate) socket: Option<RawFd>,
+}
+
+impl Connection {
+    pub(crate) fn has_hung_up(&self) -> bool {
+        self.socket.is_some_and(orch_host::sockets::has_hung_up)
+    }
 }
 
 /// A connection that carries requests, with the values of headers that are the same for all of them.

@@ -209,6 +209,10 @@ impl Dispatch for StreamDispatch<'_> {
         Ok((instance.map_err(failed)?, route.clone()))
     }
 
+    fn is_abandoned(&self) -> bool {
+        self.from.has_hung_up()
+    }
+
     fn unavailable(&self, _: &Route) -> StatusCode {
         StatusCode::SERVICE_UNAVAILABLE
     }
@@ -263,7 +267,11 @@ mod tests {
         let mut client = TcpStream::connect(own).await.unwrap();
         client.write_all(bytes).await.unwrap();
         client.shutdown().await.unwrap();
-        (client, listener.accept().await.unwrap().0, Connection { entry_point: 0, is_tls: true, client: own, own })
+        (
+            client,
+            listener.accept().await.unwrap().0,
+            Connection { entry_point: 0, is_tls: true, client: own, own, socket: None },
+        )
     }
 
     #[tokio::test]
@@ -320,7 +328,7 @@ mod tests {
         let traffic = Arc::new(Traffic::new(None));
         let (mut client, accepted) = tokio::io::duplex(64);
         client.shutdown().await.unwrap();
-        let from = Connection { entry_point: 0, is_tls: false, client: own, own };
+        let from = Connection { entry_point: 0, is_tls: false, client: own, own, socket: None };
         pass_on(table, &traffic, &from, &Hello::default(), accepted).await;
         let mut received = String::new();
         client.read_to_string(&mut received).await.unwrap();

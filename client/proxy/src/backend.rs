@@ -91,6 +91,11 @@ impl Backend {
         Self { dialer, ..self }
     }
 
+    /// Whether it is a canary to which neither its job nor an analysis gives a share.
+    pub const fn is_canary_without_share(&self) -> bool {
+        self.is_canary && self.split.is_none()
+    }
+
     pub fn remote(&self) -> Remote<'_> {
         Remote { address: &self.address, dialer: self.dialer.as_deref() }
     }

@@ -104,8 +104,12 @@ pub fn configure_accepted(stream: &TcpStream, lost_after: Duration) -> io::Resul
     let socket = SockRef::from(stream);
     socket.set_tcp_nodelay(true)?;
     // A node that is gone ends no connection: without probes, requests to it would wait for ever.
-    let keepalive = TcpKeepalive::new().with_time(lost_after / 3).with_interval(lost_after / 3).with_retries(2);
-    socket.set_tcp_keepalive(&keepalive)
+    socket.set_tcp_keepalive(&keepalive(lost_after))
+}
+
+/// The probes that end an idle connection whose peer is silent for `lost_after`.
+pub fn keepalive(lost_after: Duration) -> TcpKeepalive {
+    TcpKeepalive::new().with_time(lost_after / 3).with_interval(lost_after / 3).with_retries(2)
 }
 
 /// The client's side of TLS.

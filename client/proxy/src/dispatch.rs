@@ -67,6 +67,8 @@ pub enum FailedAttempt<E> {
     Refused,
     /// Nothing was sent, and waiting does not help, as with a wrong certificate. Only other instances are tried.
     Rejected(E),
+    /// Nothing listens at the port. Like `Rejected`, but a request that has waited for this instance waits on.
+    Closed(E),
     /// The connection broke, and the request does no harm if it arrives twice.
     Repeatable(E),
     /// The request must not be sent again.
@@ -106,6 +108,10 @@ pub trait Dispatch: Send {
         true
     }
 
+    /// Whether the client has closed its connection. It may have sent the request elsewhere, so a late one would overtake
+    /// newer ones.
+    fn is_abandoned(&self) -> bool;
+
     /// The error of a request that has found no instance in time.
     fn unavailable(&self, route: &Self::Route) -> Self::Error;
 }
@@ -116,9 +122,14 @@ pub async fn dispatch<D: Dispatch>(request: &mut D) -> Result<D::Answer, D::Erro
     let mut backoff = Backoff::new(FIRST_RETRY_DELAY, LONGEST_RETRY_DELAY);
     let mut tried = Vec::new();
     let mut was_repeated = false;
+    let mut has_awaited_instance = false;
     let mut previous = None;
     loop {
+        let is_late = previous.is_some();
         let mut route = request.route(previous.take()).await?;
+        if is_late && request.is_abandoned() {
+            return Err(request.unavailable(&route));
+        }
         let candidates = route.as_ref();
         let preferred = request.preferred(&route).filter(|backend| !tried.contains(&backend.id));
         if let Some(backend) = preferred.or_else(|| choose(&candidates.backends, &tried)) {
@@ -132,7 +143,8 @@ pub async fn dispatch<D: Dispatch>(request: &mut D) -> Result<D::Answer, D::Erro
                     return Ok(answer);
                 }
                 Err(FailedAttempt::Rejected(error)) if is_last => return Err(error),
-                Err(FailedAttempt::Refused | FailedAttempt::Rejected(_)) => backend.pause(),
+                Err(FailedAttempt::Closed(error)) if is_last && !has_awaited_instance => return Err(error),
+                Err(FailedAttempt::Refused | FailedAttempt::Rejected(_) | FailedAttempt::Closed(_)) => backend.pause(),
                 // Only once: the request itself may be what ends the instance.
                 Err(FailedAttempt::Repeatable(_)) if !was_repeated => was_repeated = true,
                 Err(FailedAttempt::Repeatable(error) | FailedAttempt::Final(error)) => return Err(error),
@@ -144,6 +156,7 @@ pub async fn dispatch<D: Dispatch>(request: &mut D) -> Result<D::Answer, D::Erro
         } else {
             // The service sleeps, its only instance is being replaced, or all have refused. A held request wakes a sleeping one.
             request.in_flight().metered.hold(candidates.awaited.as_ref());
+            has_awaited_instance |= candidates.backends.is_empty();
             let deadline = candidates.hold_deadline(began);
             if Instant::now() >= deadline || !request.may_hold(&route) {
                 return Err(request.unavailable(&route));
@@ -170,6 +183,7 @@ mod tests {
         failure: fn() -> FailedAttempt<&'static str>,
         in_flight: InFlight,
         attempts: usize,
+        is_abandoned: bool,
     }
 
     impl Dispatch for FailingRequest {
@@ -194,6 +208,10 @@ mod tests {
             Err((self.failure)())
         }
 
+        fn is_abandoned(&self) -> bool {
+            self.is_abandoned
+        }
+
         fn unavailable(&self, _: &Self::Route) -> Self::Error {
             "unavailable"
         }
@@ -203,7 +221,7 @@ mod tests {
         let instances = ["a", "b", "c"].map(|id| ServiceRegistration { id: id.into(), ..Default::default() });
         let backends = instances.iter().map(|instance| Arc::new(Backend::new(instance, String::new(), &[]))).collect();
         let candidates = Arc::new(Candidates { backends, ..Candidates::default() });
-        FailingRequest { candidates, failure, in_flight: InFlight::default(), attempts: 0 }
+        FailingRequest { candidates, failure, in_flight: InFlight::default(), attempts: 0, is_abandoned: false }
     }
 
     #[tokio::test(start_paused = true)]
@@ -212,9 +230,17 @@ mod tests {
             (request_for_three_instances(|| FailedAttempt::Final("failed")), 1),
             (request_for_three_instances(|| FailedAttempt::Repeatable("failed")), 2),
             (request_for_three_instances(|| FailedAttempt::Rejected("failed")), 3),
+            (request_for_three_instances(|| FailedAttempt::Closed("failed")), 3),
         ] {
             assert_eq!((dispatch(&mut request).await, request.attempts), (Err("failed"), attempts));
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_whose_client_has_gone_is_not_tried_again() {
+        let mut request =
+            FailingRequest { is_abandoned: true, ..request_for_three_instances(|| FailedAttempt::Refused) };
+        assert_eq!((dispatch(&mut request).await, request.attempts), (Err("unavailable"), 1));
     }
 
     #[tokio::test(start_paused = true)]

@@ -4,6 +4,7 @@
 //! group needs it. The agent binds each [`Listener`], in whatever network namespace, and its `keeper` passes the sockets with
 //! `messages` to the unprivileged `process`. The relay follows services through the agent as the agent does through the servers.
 //!
+//! - `gate` keeps a task inside `connect()` until its call has an answer.
 //! - `calls` is the caller's side: it resolves names, checks intentions early, and chooses an instance.
 //! - `mesh` brings a connection to one allocation, encrypted between nodes. The callee's side of it has the last word.
 //!
@@ -14,6 +15,7 @@
 mod calls;
 mod credentials;
 mod expose;
+mod gate;
 mod handle;
 mod keeper;
 mod listener;

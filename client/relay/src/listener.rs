@@ -10,9 +10,12 @@ use std::os::unix::net::{self, UnixDatagram};
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt::Ipv4OrigDstAddr;
 use orch_model::AllocId;
+use orch_model::mesh::Ipv4Net;
 use orch_proxy::mesh::HandoverSocket;
 use serde::{Deserialize, Serialize};
 use socket2::{Domain, Socket, Type};
+
+use crate::gate::filters::{Called, close_gate};
 
 /// Connections that wait to be accepted.
 const BACKLOG: i32 = 1024;
@@ -32,8 +35,8 @@ pub enum Purpose {
     Links,
     /// DNS with the names of the mesh, for one allocation.
     MeshDns(AllocId),
-    /// All that an allocation sends to the addresses of the mesh.
-    Calls(AllocId),
+    /// All that an allocation sends to the addresses of the mesh. With its own address, and the prefix of the range.
+    Calls(AllocId, Ipv4Net),
     /// Requests from outside the mesh for some paths of an allocation.
     Exposed(AllocId, ExposedPaths),
     /// Connections that the ingress of this node hands over.
@@ -59,7 +62,7 @@ pub struct Destination {
 #[derive(Debug)]
 pub struct Listener {
     pub(crate) purpose: Purpose,
-    /// One for TCP, then for DNS and calls one for UDP, then for calls a raw one.
+    /// One for TCP; for DNS and calls, one for UDP; for calls, a raw one for datagrams; last, the raw one of a gate.
     pub(crate) sockets: Vec<OwnedFd>,
     /// Stays with the agent.
     _claim: Option<UnixDatagram>,
@@ -70,10 +73,11 @@ impl Listener {
     pub fn bind(purpose: Purpose, address: SocketAddr) -> io::Result<Self> {
         let claim = (purpose == Purpose::Links).then(|| claim(address)).transpose()?;
         let tcp = bind(&purpose, address, Type::STREAM)?;
+        let gate = gated_addresses(&purpose, address).map(|called| close_gate(&tcp, called)).transpose()?;
         tcp.listen(BACKLOG)?;
-        let sockets = match purpose {
+        let mut sockets: Vec<OwnedFd> = match purpose {
             Purpose::Dns { .. } | Purpose::MeshDns(_) => vec![tcp.into(), bind(&purpose, address, Type::DGRAM)?.into()],
-            Purpose::Calls(_) => {
+            Purpose::Calls(..) => {
                 let udp = bind(&purpose, address, Type::DGRAM)?;
                 setsockopt(&udp, Ipv4OrigDstAddr, &true)?;
                 let raw = Socket::new(Domain::IPV4, Type::RAW.nonblocking(), Some(nix::libc::IPPROTO_RAW.into()))?;
@@ -81,6 +85,7 @@ impl Listener {
             }
             Purpose::Upstream { .. } | Purpose::Links | Purpose::Exposed(..) | Purpose::Ingress => vec![tcp.into()],
         };
+        sockets.extend(gate.map(OwnedFd::from));
         Ok(Self { purpose, sockets, _claim: claim })
     }
 
@@ -88,6 +93,17 @@ impl Listener {
     pub fn for_ingress() -> io::Result<(Self, OwnedFd)> {
         let (own, other) = HandoverSocket::pair()?;
         Ok((Self { purpose: Purpose::Ingress, sockets: vec![own], _claim: None }, other))
+    }
+}
+
+/// `None` if the listener accepts at once. A gate sees only IPv4 on the loopback interface.
+fn gated_addresses(purpose: &Purpose, address: SocketAddr) -> Option<Called> {
+    match (purpose, address) {
+        (Purpose::Calls(_, own), _) => Some(Called::Range(*own)),
+        (Purpose::Upstream { .. }, SocketAddr::V4(local)) if local.ip().is_loopback() => {
+            Some(Called::Port(*local.ip(), local.port()))
+        }
+        _ => None,
     }
 }
 
@@ -116,7 +132,7 @@ fn bind(purpose: &Purpose, address: SocketAddr, kind: Type) -> io::Result<Socket
         // The closed connections of another program would keep the port for a minute.
         socket.set_reuse_address(true)?;
     }
-    if matches!(purpose, Purpose::Calls(_)) {
+    if matches!(purpose, Purpose::Calls(..)) {
         socket.set_ip_transparent_v4(true)?;
         // An accepted connection holds the port that was called, at which the task may want to listen, too.
         socket.set_reuse_address(true)?;

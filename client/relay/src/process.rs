@@ -135,6 +135,7 @@ impl Relay {
     async fn follow(&mut self, mut agent: Link<AgentMessage>) {
         let context = Arc::clone(&self.context);
         let followed = || {
+            context.mesh.peer_nodes.refresh();
             let names = context.catalog.followed().names;
             // That has forgotten unused names, from which a cached route may have been made.
             context.mark_changed();
@@ -202,6 +203,7 @@ impl Relay {
             AgentMessage::Owners(owners) => drop(self.listeners.directory.owners.send_replace(owners)),
             AgentMessage::Services(changed) => {
                 context.catalog.apply(changed);
+                context.mesh.peer_nodes.refresh();
                 self.members.values().for_each(ServedMember::update_rules);
                 context.mark_changed();
             }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{SocketAddr, UdpSocket as StdUdpSocket};
+use std::net::UdpSocket as StdUdpSocket;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,20 +11,26 @@ use orch_dns::{MeshDirectory as _, Server, Sources};
 use orch_model::AllocId;
 use orch_model::mesh::INGRESS_MEMBER;
 use orch_proxy::mesh::HandoverSocket;
+use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::task::TaskTracker;
 use tracing::debug;
 
 use crate::calls::caller::{CallContext, Caller};
 use crate::calls::target::{Target, Targets};
 use crate::calls::{ingress, tcp, udp};
 use crate::expose::ExposedPort;
+use crate::gate::{Gate, Handshake, SegmentSocket};
 use crate::listener::Purpose;
 use crate::names::AgentDirectory;
 
 /// Pause after a failure to accept a connection, such as too many open files.
 pub(crate) const ACCEPT_DELAY: Duration = Duration::from_millis(50);
+
+/// `None` refuses the task.
+type TargetOf = Arc<dyn Fn(&Handshake) -> Option<Arc<Target>> + Send + Sync>;
 
 pub(crate) struct ServedListeners {
     context: Arc<CallContext>,
@@ -33,16 +39,18 @@ pub(crate) struct ServedListeners {
     accepting: BTreeMap<String, DropGuard>,
     /// Take the next socket for the datagrams of an allocation.
     datagrams: BTreeMap<String, mpsc::Sender<StdUdpSocket>>,
+    gates: BTreeMap<String, Arc<Gate>>,
 }
 
 impl ServedListeners {
     pub(crate) const fn new(context: Arc<CallContext>, directory: AgentDirectory) -> Self {
-        Self { context, directory, accepting: BTreeMap::new(), datagrams: BTreeMap::new() }
+        Self { context, directory, accepting: BTreeMap::new(), datagrams: BTreeMap::new(), gates: BTreeMap::new() }
     }
 
     pub(crate) fn retain(&mut self, ids: &BTreeSet<String>) {
         self.accepting.retain(|id, _| ids.contains(id));
         self.datagrams.retain(|id, _| ids.contains(id));
+        self.gates.retain(|id, _| ids.contains(id));
     }
 
     /// Serves `sockets` in place of the earlier ones with this ID.
@@ -73,9 +81,11 @@ impl ServedListeners {
             Purpose::Links => self.serve_links(next()?, &stop)?,
             Purpose::Upstream { caller: alloc, destination } => {
                 let target = Target::upstream(caller(alloc)?, destination);
-                self.accept(next()?, &stop, move |task| Some(tcp::pass_on(Arc::clone(&target), task)))?;
+                self.serve_tasks(id, (next()?, next().ok()), &stop, Arc::new(move |_| Some(Arc::clone(&target))))?;
             }
-            Purpose::Calls(alloc) => self.serve_calls(id, caller(alloc)?, [next()?, next()?, next()?], &stop)?,
+            Purpose::Calls(alloc, _) => {
+                self.serve_calls(id, caller(alloc)?, [next()?, next()?, next()?, next()?], &stop)?;
+            }
             Purpose::Exposed(alloc, paths) => {
                 let port = Arc::new(ExposedPort::new(caller(alloc)?, paths));
                 self.accept(next()?, &stop, move |client| Some(Arc::clone(&port).serve(client)))?;
@@ -119,7 +129,7 @@ impl ServedListeners {
         &mut self,
         id: &str,
         caller: Arc<Caller>,
-        [tcp, udp, raw]: [OwnedFd; 3],
+        [tcp, udp, raw, segments]: [OwnedFd; 4],
         stop: &CancellationToken,
     ) -> io::Result<()> {
         caller.member.flows.set_raw_socket(raw.into());
@@ -129,11 +139,32 @@ impl ServedListeners {
             sender
         });
         datagrams.try_send(udp.into()).map_err(io::Error::other)?;
-        let mut targets = Targets::new(caller);
-        self.accept(tcp, stop, move |task| {
-            // `tproxy` leaves the destination as it is.
-            let SocketAddr::V4(called) = task.local_addr().ok()? else { return None };
-            Some(tcp::pass_on(targets.get(called)?, task))
+        let targets = Mutex::new(Targets::new(caller));
+        let target_of: TargetOf = Arc::new(move |handshake| targets.lock().get(handshake.called()?));
+        self.serve_tasks(id, (tcp, Some(segments)), stop, target_of)
+    }
+
+    /// Passes the connections of tasks on. They begin at `segments` if the listener has a gate.
+    fn serve_tasks(
+        &mut self,
+        id: &str,
+        (listener, segments): (OwnedFd, Option<OwnedFd>),
+        stop: &CancellationToken,
+        target_of: TargetOf,
+    ) -> io::Result<()> {
+        let is_replacement = self.gates.contains_key(id);
+        let gate = Arc::clone(self.gates.entry(id.to_owned()).or_default());
+        if let Some(segments) = segments {
+            let segments = SegmentSocket::new(segments)?;
+            if is_replacement {
+                segments.discard_received();
+            }
+            let begun = begin_calls(Arc::clone(&gate), segments, Arc::clone(&target_of), self.context.tasks.clone());
+            self.context.tasks.spawn(stop.clone().run_until_cancelled_owned(begun));
+        }
+        self.accept(listener, stop, move |task| {
+            let handshake = gate.take_accepted(task)?;
+            Some(tcp::pass_on(target_of(&handshake)?, handshake))
         })
     }
 
@@ -151,6 +182,18 @@ impl ServedListeners {
         let spawn = Box::new(move |stream| drop(serve(stream).map(|served| tasks.spawn(served))));
         self.context.tasks.spawn(accept_all(TcpListener::from_std(socket.into())?, stop.clone(), spawn));
         Ok(())
+    }
+}
+
+async fn begin_calls(gate: Arc<Gate>, segments: Arc<SegmentSocket>, target_of: TargetOf, tasks: TaskTracker) {
+    loop {
+        let Ok(handshake) = gate.next_handshake(&segments).await else {
+            tokio::time::sleep(ACCEPT_DELAY).await;
+            continue;
+        };
+        if let Some(target) = target_of(&handshake) {
+            tasks.spawn(tcp::pass_on(target, handshake));
+        }
     }
 }
 

@@ -100,8 +100,8 @@ impl Listeners {
         for (port, paths) in &network.exposed {
             wanted.push(((Ipv4Addr::UNSPECIFIED, *port).into(), Purpose::Exposed(alloc, paths.clone())));
         }
-        if network.mesh_address().is_some() {
-            wanted.extend([(PRIVATE_DNS.to, Purpose::MeshDns(alloc)), (CALLS.into(), Purpose::Calls(alloc))]);
+        if let Some(own) = network.mesh_address() {
+            wanted.extend([(PRIVATE_DNS.to, Purpose::MeshDns(alloc)), (CALLS.into(), Purpose::Calls(alloc, own))]);
         } else if network.name_server == Some(PRIVATE_DNS_ADDRESS) {
             wanted.push((PRIVATE_DNS.to, Purpose::Dns { namespace: Some(network.owner.clone()) }));
         }

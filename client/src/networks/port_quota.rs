@@ -6,7 +6,7 @@ use orch_model::AllocId;
 use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit};
 
-/// Each port takes a descriptor of the agent and one of the relay, which all tenants need.
+/// Each port takes up to two descriptors of the agent, and as many of the relay, which all tenants need.
 #[derive(Debug)]
 pub(super) struct PortQuota {
     limit: usize,
@@ -15,10 +15,10 @@ pub(super) struct PortQuota {
 }
 
 impl PortQuota {
-    /// A quarter of the descriptors of this process.
+    /// The ports that take a quarter of the descriptors of this process.
     pub(super) fn of_process() -> Self {
         let descriptors = getrlimit(Resource::Nofile).current.and_then(|limit| usize::try_from(limit).ok());
-        Self { limit: descriptors.unwrap_or(usize::MAX) / 4, held: Mutex::default() }
+        Self { limit: descriptors.unwrap_or(usize::MAX) / 8, held: Mutex::default() }
     }
 
     /// Replaces what `alloc` holds.

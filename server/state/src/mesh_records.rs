@@ -6,8 +6,10 @@ use std::net::{Ipv4Addr, SocketAddr};
 use orch_model::job::Service;
 use orch_model::load::ServiceName;
 use orch_model::mesh::{
-    ENDPOINT_ATTRIBUTE, MeshAlloc, MeshIdentity, MeshName, MeshOffer, MeshPolicy, MeshRecord, MeshService, MeshTopic,
+    ENDPOINT_ATTRIBUTE, MeshAlloc, MeshIdentity, MeshName, MeshNode, MeshOffer, MeshPolicy, MeshRecord, MeshService,
+    MeshTopic,
 };
+use orch_model::node::NodeStatus;
 use orch_model::{Allocation, Namespace, NodeId, StateIndex};
 
 use crate::mesh_addresses::{Holder, offers_in};
@@ -30,6 +32,7 @@ impl State {
         match topic {
             MeshTopic::Service(name) => self.mesh_service(name).map(MeshRecord::Service).unwrap_or_default(),
             MeshTopic::Address(ip) => self.mesh_holder(*ip).unwrap_or_default(),
+            MeshTopic::Node(id) => MeshRecord::Node(self.mesh_node(id)),
             MeshTopic::Policy(destination) => {
                 MeshRecord::Policy(self.policy_of(self.intentions_for(destination.clone())))
             }
@@ -53,6 +56,7 @@ impl State {
                 let namespace = self.asked_namespace(name);
                 scopes.extend([Table::Intentions, Table::MeshServices].map(|table| within(table, namespace)));
             }
+            MeshTopic::Node(id) => scopes.push(Scope::Node(Table::Nodes, *id)),
             MeshTopic::Address(ip) => match self.alloc_at(*ip) {
                 Some(alloc) => scopes.extend([
                     within(Table::Intentions, Some(&alloc.job.namespace)),
@@ -73,6 +77,14 @@ impl State {
     /// Where a node takes links.
     pub fn mesh_endpoint(&self, node: &NodeId) -> Option<SocketAddr> {
         self.node(node)?.described.attributes.get(ENDPOINT_ATTRIBUTE)?.parse().ok()
+    }
+
+    fn mesh_node(&self, id: &NodeId) -> MeshNode {
+        let Some(node) = self.node(id) else { return MeshNode { is_down: true, saves_traffic: false } };
+        MeshNode {
+            is_down: matches!(node.status, NodeStatus::Down | NodeStatus::Disconnected),
+            saves_traffic: node.described.heartbeat_interval().is_some(),
+        }
     }
 
     /// DNS does not distinguish case.

@@ -18,7 +18,7 @@ pub use self::identity::{INGRESS, INGRESS_MEMBER, MAX_GROUP_SERVICES, MeshIdenti
 pub use self::intention::{Intention, IntentionAction, IntentionKey, MAX_INTENTIONS, MeshName};
 pub use self::policy::{MeshPolicy, Verdict};
 pub use self::records::{
-    MeshAlloc, MeshOffer, MeshRecord, MeshService, MeshTopic, offered_services, offers_of, services_in_scopes,
+    MeshAlloc, MeshNode, MeshOffer, MeshRecord, MeshService, MeshTopic, offered_services, offers_of, services_in_scopes,
 };
 pub use self::reports::{
     CheckStep, CheckStepKind, MAX_EDGES, MeshEdge, OTHER, RendezvousOrder, RendezvousRequest, RendezvousToken,

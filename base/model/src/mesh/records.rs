@@ -28,6 +28,8 @@ pub enum MeshTopic {
     Address(Ipv4Addr),
     /// The rules with exactly this destination, which all groups of a node share. Answered by [`MeshRecord::Policy`].
     Policy(MeshName),
+    /// Answered by [`MeshRecord::Node`].
+    Node(NodeId),
 }
 
 impl MeshTopic {
@@ -55,6 +57,16 @@ pub enum MeshRecord {
     ServiceAddress(ServiceName),
     Alloc(MeshAlloc),
     Policy(MeshPolicy),
+    Node(MeshNode),
+}
+
+/// A node, for those that have links with it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MeshNode {
+    /// Whether the servers have lost it. Other nodes may still reach it.
+    pub is_down: bool,
+    /// Whether it has a `heartbeat_interval`.
+    pub saves_traffic: bool,
 }
 
 /// A service as its jobs declare it. Its instances are followed by its name.
@@ -84,6 +96,8 @@ pub struct MeshOffer {
     pub has_sidecar: bool,
     /// Whether callers report its traffic, for the autoscaler or the analysis of canaries.
     pub is_metered: bool,
+    /// Whether its group has a count of 0, which no call raises.
+    pub is_off: bool,
     pub options: MeshOptions,
 }
 
@@ -130,6 +144,7 @@ pub fn offers_of(job: &Job) -> BTreeMap<String, Vec<MeshOffer>> {
                 port: fixed_port(group, service).unwrap_or(0),
                 has_sidecar,
                 is_metered: group.is_autoscaled() || group.canary_analysis().is_some(),
+                is_off: group.count == 0 && !group.is_autoscaled(),
                 options: if has_address {
                     options
                 } else {

@@ -35,6 +35,9 @@ pub(super) trait Attempt: Send + Sync {
         backend: &Backend,
         metered: &mut MeteredRequest,
     ) -> impl Future<Output = Result<Self::Answer, FailedAttempt<CallFailure>>> + Send;
+
+    /// See [`Dispatch::is_abandoned`].
+    fn is_abandoned(&self) -> bool;
 }
 
 /// The outcome of an attempt that has got no connection.
@@ -64,7 +67,7 @@ impl Target {
         if let Err(CallFailure::Denied(rule)) = &result
             && let Some(route) = self.known_route()
         {
-            self.caller.report_denial(&self.describe(&route), rule);
+            self.caller.report(format!("A call to {} was {rule}", self.describe(&route)));
         }
         result
     }
@@ -135,6 +138,10 @@ impl<A: Attempt> Dispatch for Call<'_, A> {
 
     fn may_hold(&mut self, route: &CurrentRoute) -> bool {
         route.0.may_hold
+    }
+
+    fn is_abandoned(&self) -> bool {
+        self.attempt.is_abandoned()
     }
 
     fn unavailable(&self, _: &CurrentRoute) -> CallFailure {

@@ -23,7 +23,7 @@ use crate::mesh::member::LocalMember;
 use crate::messages::RelayMessage;
 use crate::traffic::Traffic;
 
-/// Each event is a write to the servers' log. So a caller gets few about denials in this time, and each only once.
+/// Each event is a write to the servers' log. So a caller gets few about its calls in this time, and each only once.
 const EVENT_PERIOD: Duration = Duration::from_secs(600);
 const EVENTS_PER_PERIOD: usize = 5;
 
@@ -47,7 +47,7 @@ pub(crate) struct CallContext {
 impl CallContext {
     pub(crate) fn new(mesh: Arc<Mesh>, addresses: AddressPolicy, to_agent: mpsc::Sender<RelayMessage>) -> Self {
         Self {
-            catalog: Arc::default(),
+            catalog: Arc::clone(&mesh.catalog),
             mesh,
             addresses,
             metered: Mutex::default(),
@@ -120,9 +120,8 @@ impl Caller {
         Some(catalog)
     }
 
-    /// Tells the allocation which rule has denied its call.
-    pub(super) fn report_denial(&self, destination: &str, rule: &str) {
-        let message = format!("A call to {destination} was {rule}");
+    /// Tells the allocation why its call has failed.
+    pub(super) fn report(&self, message: String) {
         let mut events = self.events.lock();
         events.retain(|_, at| at.elapsed() < EVENT_PERIOD);
         if events.len() < EVENTS_PER_PERIOD

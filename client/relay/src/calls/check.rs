@@ -51,6 +51,7 @@ async fn try_call(caller: &Arc<Caller>, host: &str, port: u16, passed: &mut Vec<
     let refusal = match mesh.connect(&caller.member, callee, STREAM_LOST_AFTER).await {
         Ok(_) => None,
         Err(CallError::Refused(reason)) => Some(reason),
+        Err(CallError::Busy(reason)) => return Err((Listener, reason)),
         Err(CallError::Link(error)) => return Err((Link, format!("no link to {alloc}: {error}"))),
         Err(CallError::Denied(rule)) => {
             passed.pop();

@@ -1,5 +1,6 @@
 //! Passes the HTTP requests of tasks on one by one, for a service with `orch_protocol`.
 
+use std::os::fd::{AsRawFd as _, RawFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -112,7 +113,8 @@ pub(super) async fn serve(target: Arc<Target>, task: TcpStream) {
     let caller = Arc::clone(&target.caller);
     // Not shared, because an instance limits the streams of each connection.
     let http2 = Arc::default();
-    let service = service_fn(move |request| answer(Arc::clone(&target), Arc::clone(&http2), request));
+    let socket = task.as_raw_fd();
+    let service = service_fn(move |request| answer(Arc::clone(&target), Arc::clone(&http2), socket, request));
     let task = CutAware::signalling(task, TaskStream::reset);
     tokio::select! {
         biased;
@@ -125,6 +127,7 @@ pub(super) async fn serve(target: Arc<Target>, task: TcpStream) {
 async fn answer(
     target: Arc<Target>,
     http2: Arc<http2::Pool>,
+    socket: RawFd,
     mut request: Request<Incoming>,
 ) -> Result<Response<ResponseBody<OpenExchange>>, h2::Error> {
     if !is_plainly_coded(request.headers()) {
@@ -135,7 +138,7 @@ async fn answer(
     let is_grpc = request.version() == Version::HTTP_2 && is_grpc(request.headers());
     let upgrade = take_upgrade(&mut request);
     let request = TaskRequest::new(request, upgrade);
-    let attempt = SendRequest { target: &target, http2, request, was_retried: AtomicBool::new(false) };
+    let attempt = SendRequest { target: &target, http2, socket, request, was_retried: AtomicBool::new(false) };
     let mut exchange =
         OpenExchange { in_flight: InFlight::default(), is_grpc, _tracked: target.caller.context.tasks.token() };
     let route = target.known_route();
@@ -175,6 +178,8 @@ async fn answer(
 struct SendRequest<'a> {
     target: &'a Target,
     http2: Arc<http2::Pool>,
+    /// Of the task. Requests of HTTP/2 may outlive it.
+    socket: RawFd,
     request: TaskRequest,
     was_retried: AtomicBool,
 }
@@ -192,6 +197,11 @@ impl SendRequest<'_> {
 
 impl Attempt for SendRequest<'_> {
     type Answer = Reply;
+
+    /// The server drops other requests with their tasks. It does not look past an unread body.
+    fn is_abandoned(&self) -> bool {
+        self.request.head.version < Version::HTTP_2 && orch_host::sockets::has_hung_up(self.socket)
+    }
 
     async fn attempt(
         &self,

@@ -25,7 +25,7 @@ async fn carry(caller: Arc<Caller>, Handover { callee, service, lost_after }: Ha
     let (result, answer) = match &connected {
         Ok(_) => (CallResult::Connected, Answer::Open),
         Err(CallError::Denied(rule)) => (CallResult::Denied, Answer::Denied(rule.clone())),
-        Err(error @ (CallError::Link(_) | CallError::Refused(_))) => {
+        Err(error @ (CallError::Link(_) | CallError::Refused(_) | CallError::Busy(_))) => {
             (CallResult::Failed, Answer::Failed(error.to_string()))
         }
     };

@@ -58,7 +58,7 @@ impl Caller {
                 self.record(&MeshTopic::Address(ip));
                 return Some(vec![ip.into()]);
             }
-            (Selection::Service, _) => view.usable(),
+            (Selection::Service, _) => without_canaries(view.usable()),
             (Selection::AllInstances, _) => view.instances.iter().collect(),
             (Selection::Instance { job, index }, _) => {
                 let is_named = |instance: &&ServiceRegistration| {
@@ -78,4 +78,13 @@ impl Caller {
         addresses.dedup();
         Some(addresses)
     }
+}
+
+/// A list of addresses cannot give canaries a share, so it has those of the mesh only if it has no others.
+fn without_canaries(mut instances: Vec<&ServiceRegistration>) -> Vec<&ServiceRegistration> {
+    let is_canary = |instance: &&ServiceRegistration| instance.canary && instance.is_in_mesh();
+    if !instances.iter().all(is_canary) {
+        instances.retain(|instance| !is_canary(instance));
+    }
+    instances
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use orch_model::allocation::ServiceStatus;
 use orch_model::load::ServiceOwner;
 use orch_model::mesh::{HttpOptions, MeshAlloc, MeshName, MeshOffer, MeshOptions, Verdict};
 use orch_model::service::ServiceRegistration;
@@ -11,6 +12,7 @@ use orch_proxy::connect::Dialer;
 use orch_proxy::dispatch::Candidates;
 use orch_proxy::mesh::Callee;
 use orch_proxy::meter::Metered;
+use tokio::time::Instant;
 
 use super::caller::Caller;
 use super::dialer::MeshDialer;
@@ -27,6 +29,8 @@ pub(super) struct Route {
     pub(super) rule: Result<String, String>,
     /// Whether an instance may still come, so that a call waits for one.
     pub(super) may_hold: bool,
+    /// Whether an instance is starting, and has yet to listen at the port. Otherwise a closed port refuses the call.
+    pub(super) awaits_listener: bool,
     pub(super) http: Option<HttpOptions>,
     pub(super) edge: Arc<EdgeCounter>,
 }
@@ -45,13 +49,15 @@ impl Route {
             callees: BTreeMap::new(),
             rule: Ok("left to the callee's node".to_owned()),
             may_hold: false,
+            awaits_listener: false,
             http: None,
         }
     }
 
-    /// A call to the address of an allocation is neither held nor metered.
+    /// A call to the address of an allocation is not metered. It waits only for a link, or for room in the callee's backlog.
     pub(super) fn to_alloc(caller: &Caller, alloc: &MeshAlloc, port: u16) -> Self {
         let mut route = Self::new(caller, alloc.identity.label());
+        route.may_hold = true;
         if let Some(policy) = &alloc.policy {
             route.rule = phrase(policy.decide(&caller.member.spec().identity, &alloc.identity, port));
         }
@@ -83,7 +89,7 @@ impl Route {
         }
         let is_allowed = |owner: &ServiceOwner| verdicts.get(owner).map(|verdict| verdict.is_allowed());
         route.http = offers.values().filter(|at| at.is_service_port).find_map(|at| at.offer.options.http.clone());
-        route.may_hold = !offers.is_empty();
+        route.may_hold = offers.values().any(|at| !at.offer.is_off);
 
         // A caller must not wake or scale a group that denies it, or that it does not see.
         let is_in_mesh = |owner: &ServiceOwner| {
@@ -116,6 +122,17 @@ impl Route {
         }
         for instance in view.usable() {
             route.add(caller, instance, port_of(instance), metered);
+        }
+        let backends = &mut route.candidates.backends;
+        if !backends.iter().all(|backend| backend.is_canary_without_share()) {
+            backends.retain(|backend| !backend.is_canary_without_share());
+        }
+        let is_service_port = port.is_none() || offers.values().any(|at| at.is_service_port);
+        let is_starting = |instance: &ServiceRegistration| instance.status == ServiceStatus::Starting;
+        route.awaits_listener = is_service_port && view.instances.iter().any(is_starting);
+        if !view.instances.iter().any(|instance| instance.status.is_ready()) {
+            // Each change of the instances makes a new route. Without one, nothing is about to start.
+            route.candidates.idle_since = Some(Instant::now());
         }
         route
     }

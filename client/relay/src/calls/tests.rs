@@ -18,6 +18,7 @@ use tokio::sync::mpsc;
 use super::caller::{CallContext, Caller};
 use super::target::{Target, TargetKind};
 use super::tcp;
+use crate::gate::Gate;
 use crate::listener::Destination;
 use crate::mesh::member::MemberSpec;
 use crate::mesh::tests::{add_member, alloc_id, deny, identity, listen, new_mesh};
@@ -145,7 +146,8 @@ fn callees(target: &Target) -> Vec<String> {
 async fn connect(target: &Arc<Target>) -> TcpStream {
     let relay = listen().await;
     let task = TcpStream::connect(relay.local_addr().unwrap()).await.unwrap();
-    tokio::spawn(tcp::pass_on(Arc::clone(target), relay.accept().await.unwrap().0));
+    let handshake = Arc::new(Gate::default()).take_accepted(relay.accept().await.unwrap().0).unwrap();
+    tokio::spawn(tcp::pass_on(Arc::clone(target), handshake));
     task
 }
 
@@ -294,6 +296,62 @@ async fn a_connection_to_a_sleeping_service_is_held_until_it_has_an_instance_or_
     while meters.next_report().await.iter().all(|traffic| traffic.held == 0) {}
     site.start("a", ServiceStatus::Passing, &[]).await.accept().await.unwrap().0.write_u8(7).await.unwrap();
     assert_eq!(held.read_u8().await.unwrap(), 7);
+}
+
+#[tokio::test]
+async fn the_bytes_of_a_task_that_has_left_during_the_wait_reach_no_instance() {
+    let mut site = Site::new();
+    site.offer("a", MeshOptions::default());
+    let mut meters = site.put_to_sleep("a", None);
+    let mut abandoned = connect(&site.target(PORT)).await;
+    abandoned.write_u8(1).await.unwrap();
+    abandoned.shutdown().await.unwrap();
+    while meters.next_report().await.iter().all(|traffic| traffic.held == 0) {}
+    let instance = site.start("a", ServiceStatus::Passing, &[]).await;
+    assert!(abandoned.read_u8().await.is_err());
+    let mut later = connect(&site.target(PORT)).await;
+    later.write_u8(2).await.unwrap();
+    assert_eq!(instance.accept().await.unwrap().0.read_u8().await.unwrap(), 2);
+}
+
+#[tokio::test]
+async fn a_call_waits_only_for_an_instance_that_is_expected() {
+    let mut site = Site::new();
+    let waits = |site: &Site, port| {
+        let route = site.target(port).known_route().unwrap();
+        if route.candidates.backends.is_empty() { route.may_hold } else { route.awaits_listener }
+    };
+    site.publish();
+    assert!(!waits(&site, PORT), "its job is stopped");
+    site.offer("a", MeshOptions::default());
+    assert!(waits(&site, PORT), "its instance is being placed");
+    site.service.offers[0].is_off = true;
+    site.publish();
+    assert!(!waits(&site, PORT), "its count is 0");
+    site.start("a", ServiceStatus::Passing, &[]).await;
+    assert!(!waits(&site, PORT), "its instance has listened before");
+    site.start("b", ServiceStatus::Starting, &[]).await;
+    assert!(waits(&site, PORT) && !waits(&site, PORT + 1));
+}
+
+#[tokio::test]
+async fn a_canary_gets_calls_only_with_a_share_or_if_no_other_instance_is_ready() {
+    let mut site = Site::new();
+    site.offer("a", MeshOptions { is_headless: true, ..MeshOptions::default() });
+    let called = |site: &Site| {
+        let route = site.target(PORT).known_route().unwrap();
+        Vec::from_iter(route.candidates.backends.iter().map(|backend| backend.id.clone()))
+    };
+    site.start("canary", ServiceStatus::Passing, &[]).await;
+    site.instances[0].canary = true;
+    site.publish();
+    assert_eq!(called(&site), ["canary"]);
+    site.start("old", ServiceStatus::Passing, &[]).await;
+    assert_eq!(called(&site), ["old"]);
+    assert_eq!(site.resolve("db").await, ["2"]);
+    site.instances[0].meta.insert("orch_split".into(), "10%".into());
+    site.publish();
+    assert_eq!(called(&site), ["canary", "old"]);
 }
 
 #[tokio::test]

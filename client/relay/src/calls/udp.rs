@@ -230,4 +230,9 @@ impl Attempt for Channels {
         metered.excuse();
         Ok(FlowInstance { id: backend.id.clone(), port: callee.port, channel })
     }
+
+    /// The sender of a datagram has no way to take it back.
+    fn is_abandoned(&self) -> bool {
+        false
+    }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt::IpBindAddressNoPort;
 use orch_model::mesh::{MeshIdentity, RendezvousOrder};
-use orch_proxy::connect::{CONNECT_TIMEOUT, STREAM_LOST_AFTER, configure_accepted};
+use orch_proxy::connect::{CONNECT_TIMEOUT, configure_accepted};
 use orch_tls::IncomingLink;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
@@ -47,7 +47,7 @@ impl Mesh {
                     link.reply(Ok(())).await?;
                     let cut = callee.wait_until_cut(&caller, port, link.renewals(), link.renewed_identity());
                     // The caller's node counts the bytes.
-                    link.carry(&callee, &mut *task, &AtomicU64::default(), cut).await?;
+                    link.carry(self, &callee, &mut *task, &AtomicU64::default(), cut).await?;
                 }
                 Err(error) => link.reply(Err(error)).await?,
             }
@@ -61,7 +61,7 @@ impl Mesh {
 
     /// `None` if the connection belongs to a rendezvous.
     async fn accept(&self, stream: TcpStream) -> io::Result<Option<(Arc<LocalMember>, Box<MeshLink>)>> {
-        configure_accepted(&stream, STREAM_LOST_AFTER.max(self.least_lost_after))?;
+        configure_accepted(&stream, self.stream_lost_after())?;
         let Some(stream) = self.rendezvous.intercept(stream).await? else { return Ok(None) };
         let (incoming, callee) = IncomingLink::read_hello(stream).await?;
         let callee = self.member(callee.parse().map_err(io::Error::other)?).ok_or_else(not_here)?;
@@ -113,7 +113,11 @@ impl Mesh {
             spec.task_address(port).ok_or_else(|| CallError::Refused(format!("port {port} has no sidecar")))?;
         match self.connect_inside(callee, spec.address.map(|range| caller.source_in(range)), address).await {
             Ok(task) => Ok(Box::new(task)),
-            Err(error) => Err(CallError::Refused(format!("cannot connect to {address}: {error}"))),
+            Err(error) => {
+                let reason = format!("cannot connect to {address}: {error}");
+                let is_closed = error.kind() == io::ErrorKind::ConnectionRefused;
+                Err(if is_closed { CallError::Refused(reason) } else { CallError::Busy(reason) })
+            }
         }
     }
 

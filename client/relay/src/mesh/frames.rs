@@ -1,6 +1,6 @@
 //! The frames on a link: a byte for the kind, two big-endian bytes for the length of the body, and the body.
 //!
-//! Relays of different versions exchange them, so these bytes change only with a new ALPN name.
+//! Relays of different versions exchange them, so these bytes change only with a new ALPN name. An unknown kind ends the link.
 
 use std::io;
 
@@ -18,16 +18,19 @@ const DATA: u8 = 4;
 const END: u8 = 5;
 const CERTIFICATE: u8 = 6;
 const DENIED: u8 = 7;
+const BUSY: u8 = 8;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Frame<'a> {
     /// The caller asks for a connection to this port. Port 0 opens a channel for datagrams.
     Open(u16),
     Accepted,
-    /// With the reason. The link can be used again.
+    /// The port is closed. With the reason. The link can be used again.
     Refused(&'a str),
     /// Like `Refused`, with the rule that forbids the call.
     Denied(&'a str),
+    /// Like `Refused`, but another attempt may succeed.
+    Busy(&'a str),
     Data(&'a [u8]),
     /// The sender's task has closed its direction. A reset has no frame: it closes the link.
     End,
@@ -50,6 +53,7 @@ impl<'a> Frame<'a> {
             (ACCEPTED, []) => Self::Accepted,
             (REFUSED, _) => Self::Refused(text()?),
             (DENIED, _) => Self::Denied(text()?),
+            (BUSY, _) => Self::Busy(text()?),
             (DATA, _) => Self::Data(body),
             (END, []) => Self::End,
             (CERTIFICATE, _) => Self::Certificate(text()?),
@@ -64,6 +68,7 @@ impl<'a> Frame<'a> {
             Self::Accepted => (ACCEPTED, &[]),
             Self::Refused(reason) => (REFUSED, reason.as_bytes()),
             Self::Denied(rule) => (DENIED, rule.as_bytes()),
+            Self::Busy(reason) => (BUSY, reason.as_bytes()),
             Self::Data(data) => (DATA, data),
             Self::End => (END, &[]),
             Self::Certificate(chain) => (CERTIFICATE, chain.as_bytes()),
@@ -90,6 +95,7 @@ mod tests {
             (Frame::Accepted, b"\x02\0\0"),
             (Frame::Refused("no"), b"\x03\0\x02no"),
             (Frame::Denied("no"), b"\x07\0\x02no"),
+            (Frame::Busy("no"), b"\x08\0\x02no"),
             (Frame::Data(b"\xff"), b"\x04\0\x01\xff"),
             (Frame::End, b"\x05\0\0"),
             (Frame::Certificate("pem"), b"\x06\0\x03pem"),

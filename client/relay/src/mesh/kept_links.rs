@@ -1,11 +1,12 @@
 //! Links that wait for their next connection, so that short connections need no handshake.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use orch_model::AllocId;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
 use super::link::MeshLink;
@@ -14,6 +15,8 @@ use super::link::MeshLink;
 pub(super) const KEEP_FOR: Duration = Duration::from_secs(30);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
 const MAX_LINKS_PER_PAIR: usize = 128;
+/// The callee's node drops the oldest handshakes of a source that has too many, so the rest of a burst waits here.
+const MAX_HANDSHAKES_PER_PAIR: usize = 128;
 
 /// Links are kept by allocations, not by addresses, which another allocation may get.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,6 +36,7 @@ pub(super) struct KeptLinks {
     /// Oldest first.
     links: Mutex<BTreeMap<Pair, Vec<KeptLink>>>,
     added: Notify,
+    handshakes: Mutex<BTreeMap<Pair, Weak<Semaphore>>>,
 }
 
 impl KeptLinks {
@@ -49,6 +53,18 @@ impl KeptLinks {
     pub(super) fn take(&self, pair: Pair) -> Option<Box<MeshLink>> {
         let KeptLink { link, .. } = self.links.lock().get_mut(&pair)?.pop()?;
         link.is_current().then_some(link)
+    }
+
+    /// The places for the handshakes of new links.
+    pub(super) fn handshakes_of(&self, pair: Pair) -> Arc<Semaphore> {
+        let mut handshakes = self.handshakes.lock();
+        if let Some(places) = handshakes.get(&pair).and_then(Weak::upgrade) {
+            return places;
+        }
+        handshakes.retain(|_, places| places.strong_count() > 0);
+        let places = Arc::new(Semaphore::new(MAX_HANDSHAKES_PER_PAIR));
+        handshakes.insert(pair, Arc::downgrade(&places));
+        places
     }
 
     pub(super) fn close(&self, pair: Pair) {

@@ -140,7 +140,7 @@ impl LocalMember {
     pub(super) async fn wait_for_rules(&self) -> Result<(), CallError> {
         let mut rules = self.rules.subscribe();
         let waited = tokio::time::timeout(RULES_TIMEOUT, rules.wait_for(Option::is_some)).await;
-        waited.map(drop).map_err(|_| CallError::Refused("no server has sent the callee's intentions yet".to_owned()))
+        waited.map(drop).map_err(|_| CallError::Busy("no server has sent the callee's intentions yet".to_owned()))
     }
 
     /// The rule that denies a call, if one does.

@@ -12,8 +12,10 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use orch_catalog::Catalog;
 use orch_model::AllocId;
 use orch_model::mesh::INGRESS_MEMBER;
+use orch_proxy::connect::STREAM_LOST_AFTER;
 use orch_proxy::mesh::Callee;
 use orch_tls::{MeshTrust, MeshVerifier, TlsError};
 use parking_lot::Mutex;
@@ -28,8 +30,11 @@ mod frames;
 mod handshakes;
 mod kept_links;
 mod link;
+mod liveness;
 pub(crate) mod member;
+mod peer_nodes;
 pub(crate) mod rendezvous;
+mod shared_stream;
 pub(crate) mod socket_maker;
 pub(crate) mod stream;
 #[cfg(test)]
@@ -39,6 +44,7 @@ use self::handshakes::Handshakes;
 use self::kept_links::{KeptLinks, Pair};
 use self::link::{LinkCredentials, MeshLink};
 use self::member::{LocalMember, MemberSpec};
+use self::peer_nodes::PeerNodes;
 use self::rendezvous::Rendezvous;
 use self::socket_maker::SocketSource;
 use self::stream::{CallError, TaskStream};
@@ -58,8 +64,22 @@ pub(crate) enum Connection {
     Linked(Pair, Box<MeshLink>),
 }
 
+impl Connection {
+    /// Gives the instance a reset.
+    pub(crate) fn abort(self) {
+        match self {
+            Self::Plain(instance) => instance.reset(),
+            Self::Local { task, .. } => task.reset(),
+            // The other relay resets its task when the link ends.
+            Self::Linked(..) => {}
+        }
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Mesh {
+    pub(crate) catalog: Arc<Catalog>,
+    pub(crate) peer_nodes: PeerNodes,
     members: Mutex<BTreeMap<AllocId, Arc<LocalMember>>>,
     verifier: watch::Sender<Option<Arc<MeshVerifier>>>,
     sockets: Box<dyn SocketSource>,
@@ -81,7 +101,10 @@ impl Mesh {
     ) -> Self {
         // The kernel's limit for the interval is a little over nine hours.
         const LONGEST_KEEP_ALIVE: Duration = Duration::from_hours(9);
+        let catalog = Arc::<Catalog>::default();
         Self {
+            peer_nodes: PeerNodes::new(Arc::clone(&catalog)),
+            catalog,
             members: Mutex::default(),
             verifier: watch::Sender::default(),
             sockets,
@@ -172,7 +195,7 @@ impl Mesh {
         match link.open(port, lost_after).await {
             Ok(()) => Ok(Connection::Linked(pair, link)),
             Err(broken @ CallError::Link(_)) => Err(broken),
-            Err(answer @ (CallError::Denied(_) | CallError::Refused(_))) => {
+            Err(answer @ (CallError::Denied(_) | CallError::Refused(_) | CallError::Busy(_))) => {
                 self.kept.keep(pair, link);
                 Err(answer)
             }
@@ -182,6 +205,8 @@ impl Mesh {
     async fn new_link(&self, caller: &LocalMember, callee: &Callee) -> io::Result<Box<MeshLink>> {
         let waited = timeout(HANDSHAKE_TIMEOUT, self.credentials(caller).wait()).await;
         waited.map_err(|_| io::Error::other("no server has sent a certificate for the caller"))??;
+        let places = self.kept.handshakes_of(Pair { caller: caller.alloc, callee: callee.alloc });
+        let _place = timeout(HANDSHAKE_TIMEOUT, places.acquire()).await?.map_err(io::Error::other)?;
         let name = &callee.alloc.to_string();
         let handshake = |stream| async move {
             timeout(HANDSHAKE_TIMEOUT, MeshLink::connect(stream, self.credentials(caller), name)).await?
@@ -208,11 +233,21 @@ impl Mesh {
                 stream::join((own, Some(caller)), (&mut *task, Some(&callee)), bytes, cut).await;
             }
             Connection::Linked(pair, mut link) => {
-                if link.carry(caller, own, bytes, pending()).await.is_ok() {
+                if link.carry(self, caller, own, bytes, pending()).await.is_ok() {
                     self.kept.keep(pair, link);
                 }
             }
         }
+    }
+
+    /// Silence after which a connection ends whose caller has set no limit.
+    fn stream_lost_after(&self) -> Duration {
+        STREAM_LOST_AFTER.max(self.least_lost_after)
+    }
+
+    /// Whether this node has a `heartbeat_interval`.
+    const fn saves_traffic(&self) -> bool {
+        !self.least_lost_after.is_zero()
     }
 
     fn credentials(&self, member: &LocalMember) -> LinkCredentials {

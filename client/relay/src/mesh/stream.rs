@@ -2,16 +2,18 @@
 
 use std::io;
 use std::net::Shutdown;
+use std::os::fd::AsFd as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use orch_proxy::cut::CutAware;
-use socket2::SockRef;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, DuplexStream};
 use tokio::net::{TcpStream, UnixStream};
 
 use super::direction::Direction;
+use super::liveness::LOOK_INTERVAL;
 use super::member::LocalMember;
 
 /// Bytes that a pipe within the relay holds in each direction.
@@ -21,11 +23,23 @@ const PIPE_BYTES: usize = 64 << 10;
 pub(crate) trait TaskStream: AsyncRead + AsyncWrite + std::fmt::Debug + Send + Unpin {
     /// Makes its close a reset, so that a cut stream does not pass for a complete one.
     fn reset(&self) {}
+
+    /// While it is muted, the task gets no acknowledgements, as from a machine that is cut off.
+    fn set_muted(&self, _is_muted: bool) {}
 }
 
 impl TaskStream for TcpStream {
     fn reset(&self) {
         drop(SockRef::from(self).set_linger(Some(Duration::ZERO)));
+    }
+
+    fn set_muted(&self, is_muted: bool) {
+        // A task's packets have a TTL of 64. After a failure, the connection still ends with its link.
+        drop(orch_host::sockets::set_least_ttl(self.as_fd(), if is_muted { u8::MAX } else { 0 }));
+        if !is_muted {
+            // The task may have given up meanwhile, and its reset was ignored.
+            drop(SockRef::from(self).set_tcp_keepalive(&TcpKeepalive::new().with_time(LOOK_INTERVAL)));
+        }
     }
 }
 
@@ -55,9 +69,12 @@ pub(crate) enum CallError {
     /// A phrase that begins with `denied`.
     #[error("{0}")]
     Denied(String),
-    /// The callee's node could not connect to the task.
+    /// Nothing listens at the port.
     #[error("{0}")]
     Refused(String),
+    /// The callee's node could not connect to the task for now.
+    #[error("{0}")]
+    Busy(String),
 }
 
 impl From<CallError> for io::Error {
@@ -66,6 +83,7 @@ impl From<CallError> for io::Error {
             CallError::Link(error) => Self::other(error),
             CallError::Denied(rule) => Self::new(io::ErrorKind::PermissionDenied, rule),
             CallError::Refused(reason) => Self::new(io::ErrorKind::ConnectionRefused, reason),
+            CallError::Busy(reason) => Self::other(reason),
         }
     }
 }

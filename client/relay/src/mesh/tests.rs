@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use async_trait::async_trait;
 use orch_model::mesh::{Intention, IntentionAction, MeshIdentity, MeshName, MeshPolicy, MeshRecord, RendezvousOrder};
-use orch_proxy::connect::STREAM_LOST_AFTER;
 use orch_tls::{Authority, WorkloadCertificate, WorkloadName, generate_relay_key, relay_public_key};
 use socket2::SockRef;
 use std::net::SocketAddr;

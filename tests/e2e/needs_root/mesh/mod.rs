@@ -10,6 +10,7 @@ mod outages;
 mod requests;
 mod scaling;
 mod sidecars;
+mod sockets;
 mod tenants;
 
 use anyhow::Result;

@@ -54,8 +54,13 @@ impl TestProxy {
         tokio::spawn(async move {
             loop {
                 let (stream, client) = listener.accept().await.unwrap();
-                let from =
-                    Arc::new(HttpConnection::new(Connection { entry_point: 0, is_tls: false, client, own: address }));
+                let from = Arc::new(HttpConnection::new(Connection {
+                    entry_point: 0,
+                    is_tls: false,
+                    client,
+                    own: address,
+                    socket: None,
+                }));
                 let proxy = Arc::clone(&proxy);
                 tokio::spawn(async move {
                     let service = service_fn(move |request| Arc::clone(&proxy).serve(Arc::clone(&from), request));
