@@ -96,8 +96,6 @@ pub struct MeshOffer {
     pub has_sidecar: bool,
     /// Whether callers report its traffic, for the autoscaler or the analysis of canaries.
     pub is_metered: bool,
-    /// Whether its group has a count of 0, which no call raises.
-    pub is_off: bool,
     pub options: MeshOptions,
 }
 
@@ -144,7 +142,6 @@ pub fn offers_of(job: &Job) -> BTreeMap<String, Vec<MeshOffer>> {
                 port: fixed_port(group, service).unwrap_or(0),
                 has_sidecar,
                 is_metered: group.is_autoscaled() || group.canary_analysis().is_some(),
-                is_off: group.count == 0 && !group.is_autoscaled(),
                 options: if has_address {
                     options
                 } else {

@@ -89,7 +89,7 @@ impl Route {
         }
         let is_allowed = |owner: &ServiceOwner| verdicts.get(owner).map(|verdict| verdict.is_allowed());
         route.http = offers.values().filter(|at| at.is_service_port).find_map(|at| at.offer.options.http.clone());
-        route.may_hold = offers.values().any(|at| !at.offer.is_off);
+        route.may_hold = !offers.is_empty();
 
         // A caller must not wake or scale a group that denies it, or that it does not see.
         let is_in_mesh = |owner: &ServiceOwner| {

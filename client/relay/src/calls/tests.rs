@@ -325,9 +325,6 @@ async fn a_call_waits_only_for_an_instance_that_is_expected() {
     assert!(!waits(&site, PORT), "its job is stopped");
     site.offer("a", MeshOptions::default());
     assert!(waits(&site, PORT), "its instance is being placed");
-    site.service.offers[0].is_off = true;
-    site.publish();
-    assert!(!waits(&site, PORT), "its count is 0");
     site.start("a", ServiceStatus::Passing, &[]).await;
     assert!(!waits(&site, PORT), "its instance has listened before");
     site.start("b", ServiceStatus::Starting, &[]).await;
