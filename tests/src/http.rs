@@ -49,7 +49,16 @@ pub fn get(address: SocketAddr, path: &str, timeout: Duration) -> Result<String>
 impl Connection {
     /// Connects to `address`. Requests fail if the response pauses for longer than `timeout`.
     pub fn open(address: SocketAddr, timeout: Duration) -> Result<Self> {
-        let stream = TcpStream::connect_timeout(&address, CONNECT_TIMEOUT)
+        Self::open_within(address, CONNECT_TIMEOUT, timeout)
+    }
+
+    /// Like [`Self::open`], for a call in the mesh: its `connect()` lasts until an instance has started and accepted.
+    pub fn open_held(address: SocketAddr, timeout: Duration) -> Result<Self> {
+        Self::open_within(address, timeout, timeout)
+    }
+
+    fn open_within(address: SocketAddr, connect_timeout: Duration, timeout: Duration) -> Result<Self> {
+        let stream = TcpStream::connect_timeout(&address, connect_timeout)
             .with_context(|| format!("connecting to {address}"))?;
         stream.set_read_timeout(Some(timeout))?;
         stream.set_write_timeout(Some(timeout))?;

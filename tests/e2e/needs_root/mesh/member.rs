@@ -112,7 +112,7 @@ impl Member {
     #[track_caller]
     pub(super) fn connect(&self, name: &str, port: u16) -> Connection {
         let address = self.address(name, port);
-        let mut connection = self.within(|| Connection::open(address, SOON)).unwrap();
+        let mut connection = self.within(|| Connection::open_held(address, SOON)).unwrap();
         Answer::on(&mut connection).unwrap();
         connection
     }

@@ -169,7 +169,7 @@ fn only_allowed_upstreams_reach_a_closed_sidecar(site: &Site) {
     let upstreams = upstream("closed", 5001) + &upstream("meshed", 5002);
     let app = Job { nodes: "c3", ..with_sidecar("app", &upstreams) }.run(site);
     assert_eq!(app.call("127.0.0.1:5002").unwrap().caller, "10.112.0.2");
-    let mut kept = app.within(|| Connection::open(([127, 0, 0, 1], 5001).into(), SOON)).unwrap();
+    let mut kept = app.within(|| Connection::open_held(([127, 0, 0, 1], 5001).into(), SOON)).unwrap();
     assert_eq!(Answer::on(&mut kept).unwrap().caller, LOOPBACK);
     orch(site, "intention create -deny app closed");
     wait_for_output("403", || Ok(kept.send("GET", "/", b"")?.status.to_string()));

@@ -64,7 +64,7 @@ fn a_caller_waits_inside_connect_for_an_instance_that_starts(site: &Site) {
     let address = caller.address("slow", 80);
     assert_eq!(connect(&caller, address, Duration::from_millis(500)).unwrap_err(), ErrorKind::TimedOut);
     std::thread::scope(|scope| {
-        let waiting = scope.spawn(|| caller.within(|| Connection::open(address, SOON)));
+        let waiting = scope.spawn(|| caller.within(|| Connection::open_held(address, SOON)));
         wait_for_output("false", || Ok(caller.shell("ss -Hnt state syn-sent")?.is_empty().to_string()));
         std::fs::write(&recovered, "").unwrap();
         assert_eq!(Answer::on(&mut waiting.join().unwrap().unwrap()).unwrap().version, "late");
