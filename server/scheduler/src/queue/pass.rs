@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use orch_model::evaluation::Reservation;
 use orch_model::plan::Plan;
 use orch_model::queue::Level;
 use orch_model::seed::Seed;
@@ -320,7 +321,13 @@ impl PassRun<'_> {
         };
         let Plan { stops, placements, .. } = &decision.plan;
         self.must_end |= !stops.is_empty() || placements.iter().any(|placement| !placement.preempts.is_empty());
+        let reserved = self.reservation_of(&eval.job_key());
         commit_at(&mut self.state, command, self.now);
+        if let Some(reserved) = reserved
+            && self.reservation_of(&eval.job_key()).is_none_or(|kept| kept.instances != reserved.instances)
+        {
+            self.wakes.add_release(&eval.job_key(), &reserved, &self.state);
+        }
         self.find_holders();
         // A plan that the copy refuses leaves its evaluation as it was, and another turn would repeat it.
         let is_unchanged = self.state.eval(&eval.id).is_some_and(|stored| stored.modify_index == eval.modify_index);
@@ -331,6 +338,11 @@ impl PassRun<'_> {
             return None;
         }
         Some(decision)
+    }
+
+    fn reservation_of(&self, job: &JobKey) -> Option<Reservation> {
+        let mut holders = self.state.holders();
+        holders.find(|holder| holder.job.key() == *job).map(|holder| holder.reservation.clone())
     }
 
     fn find_holders(&mut self) {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use orch_model::evaluation::EvalStatus;
+use orch_model::evaluation::Reservation;
 use orch_model::quota::QuotaUsage;
 use orch_model::units::Usage;
 use orch_model::{Job, JobKey, NodeId};
@@ -81,6 +82,14 @@ impl Wakes {
             if touched.any(|node| nodes.contains(node)) {
                 self.jobs.insert(holder.job.key());
             }
+        }
+    }
+
+    /// Follows a turn of this pass that has given up or changed a reservation. Later lines may use what it has held.
+    pub(super) fn add_release(&mut self, key: &JobKey, released: &Reservation, state: &State) {
+        self.freed_nodes.extend(released.instances.iter().map(|instance| instance.node));
+        if released.holds_quota {
+            self.freed_quotas.extend(state.quota_of(&key.namespace).map(|quota| quota.name.clone()));
         }
     }
 

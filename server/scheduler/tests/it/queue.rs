@@ -8,6 +8,7 @@ use orch_model::job::{
     UpdateStrategy,
 };
 use orch_model::namespace::NamespaceSpec;
+use orch_model::node::Eligibility;
 use orch_model::queue::NamespaceQueue;
 use orch_model::testing::{job, node};
 use orch_model::{Allocation, Job, JobKey, Nanos};
@@ -287,6 +288,23 @@ fn a_job_with_all_at_once_reserves_for_all_its_instances() {
     cluster.dispatch("small", 5);
     cluster.complete("small", 4);
     assert_eq!(cluster.started[4..], ["gang", "gang"]);
+}
+
+#[test]
+fn the_room_of_a_reservation_that_is_given_up_goes_to_the_highest_priority() {
+    let mut cluster = Cluster::new(2);
+    cluster.run(sized("busy-1", "batch", 600));
+    cluster.run(sized("busy-2", "batch", 600));
+    let mut gang = Job { all_at_once: true, priority: 90, ..sized("gang", "batch", 1000) };
+    gang.task_groups[0].count = 2;
+    cluster.run(gang);
+    cluster.run(Job { priority: 60, ..sized("waiting", "batch", 400) });
+    assert_eq!(cluster.started.len(), 2, "the rest is reserved");
+
+    // One pass sees both: the gang no longer fits, and a job of a lower priority is new.
+    cluster.world.set_eligibility(2, Eligibility::Ineligible);
+    cluster.run(sized("late", "batch", 400));
+    assert_eq!(cluster.started[2..], ["waiting"]);
 }
 
 #[test]
