@@ -87,3 +87,13 @@ pub struct ServiceRoute {
     /// Why it is unserved or has no URL, or "".
     pub note: String,
 }
+
+pub use orch_model::mesh::{ServicePort, ServiceSelector, StandaloneService};
+
+/// The answer to the write of a standalone service.
+#[derive(Debug, Clone, PartialEq, Eq, GoJson)]
+#[json(never_null)]
+pub struct AppliedService {
+    /// Reasons why it may not do what its author expects.
+    pub warnings: Vec<String>,
+}

@@ -230,7 +230,7 @@ impl Service {
         alloc::spawn_loops(&mut loops, &context, &registry, Arc::clone(&session.contact));
         loops.spawn_graceful(|stop| session.run(stop));
         context.spawn_loops(&mut loops);
-        loops.spawn(conditions.watch(context.node.description.clone()));
+        loops.spawn(conditions.watch(context.node.description.clone(), Arc::clone(&context.networks)));
         loops.spawn(retention::enforce(Arc::clone(&context)));
         let stop_sync = CancellationToken::new();
         let sync = JoinSet::from_iter([context.state.clone().keep_synced(stop_sync.clone())]);

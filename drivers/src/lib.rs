@@ -30,7 +30,7 @@ pub use error::Error;
 pub use exec::{ExecControl, ExecSession, ExecSpec, TerminalSize};
 pub use handle::{ExitStatus, TaskHandle, TaskStats};
 pub use spec::{
-    LogSpec, Progress, Propagation, StopSpec, TaskDevice, TaskDirs, TaskId, TaskLimits, TaskMount, TaskNetwork,
-    TaskPort, TaskSpec,
+    Forwarding, LogSpec, Progress, Propagation, StopSpec, TaskDevice, TaskDirs, TaskId, TaskLimits, TaskMount,
+    TaskNetwork, TaskPort, TaskSpec,
 };
 pub use start_step::start_step;

@@ -28,12 +28,45 @@ pub const HOSTS: &str = "/etc/hosts";
 
 /// Writes the host's table with the names of a task's network added; `None` without such names. Blocks on the disk.
 pub fn write_hosts(spec: &TaskSpec) -> Result<Option<PathBuf>, Error> {
-    let has_names = |network: &&TaskNetwork| network.hostname.is_some() || !network.task_names.is_empty();
+    let has_names = |network: &&TaskNetwork| {
+        network.hostname.is_some() || network.full_name.is_some() || !network.task_names.is_empty()
+    };
     let Some(network) = spec.network.as_ref().filter(has_names) else { return Ok(None) };
-    let mut table = std::fs::read_to_string(HOSTS).unwrap_or_default() + "\n";
-    table.extend(network.hostname.iter().map(|name| format!("{} {name}\n", network.own_address())));
+    let of_host = std::fs::read_to_string(HOSTS).unwrap_or_default();
+    let node_name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    write_private("hosts", &hosts_table(&of_host, node_name.trim(), network), &spec.dirs).map(Some)
+}
+
+fn hosts_table(of_host: &str, node_name: &str, network: &TaskNetwork) -> String {
+    let mut table = format!("{of_host}\n");
+    let hostname = match (&network.hostname, &network.full_name) {
+        (Some(hostname), _) => Some(hostname.as_str()),
+        // The tasks keep the node's name. In the mesh, programs announce what it resolves to.
+        (None, Some(_)) if node_name != "localhost" => Some(node_name),
+        (None, Some(_)) => Some(""),
+        (None, None) => None,
+    };
+    if let Some(hostname) = hostname {
+        if network.full_name.is_some() {
+            table = without_name(&table, hostname);
+        }
+        table.push_str(&format!("{} {}\n", network.own_address(), network.own_names(hostname)));
+    }
     add_task_names(&mut table, network);
-    write_private("hosts", &table, &spec.dirs).map(Some)
+    table
+}
+
+/// A table of host names in which `name` has no address, and which has no comments.
+fn without_name(table: &str, name: &str) -> String {
+    let mut rest = String::new();
+    for line in table.lines().filter_map(|line| line.split('#').next()) {
+        let words: Vec<_> = line.split_whitespace().filter(|word| !word.eq_ignore_ascii_case(name)).collect();
+        if words.len() > 1 {
+            rest.push_str(&words.join(" "));
+            rest.push('\n');
+        }
+    }
+    rest
 }
 
 /// Appends the names of a group's tasks to a table of host names, except names that the table has already.
@@ -121,6 +154,24 @@ mod tests {
     }
 
     #[test]
+    fn in_the_mesh_the_host_name_leads_to_the_allocation_and_its_full_name() {
+        let table = |hostname: Option<&str>| {
+            let network = TaskNetwork {
+                namespace: PathBuf::new(),
+                address: Some([10, 112, 0, 5].into()),
+                gateway: None,
+                hostname: hostname.map(str::to_owned),
+                full_name: Some("full.local".into()),
+                task_names: Vec::new(),
+            };
+            hosts_table("127.0.0.1 localhost box # the machine\n127.0.1.1 box\n", "box", &network)
+        };
+        assert_eq!(table(None), "127.0.0.1 localhost\n10.112.0.5 full.local box\n");
+        assert!(table(Some("db-0")).ends_with("127.0.1.1 box\n10.112.0.5 full.local db-0\n"));
+        assert!(table(Some("mail.example.com")).ends_with("10.112.0.5 mail.example.com full.local\n"));
+    }
+
+    #[test]
     fn missing_settings_are_taken_from_the_host() {
         let servers = "nameserver 192.0.2.1\nnameserver 192.0.2.2\n";
         assert_eq!(text(&dns(&[], &["a.example"], &[]), HOST), format!("{servers}search a.example\n"));
@@ -136,6 +187,7 @@ mod tests {
             address: Some([10, 0, 0, 5].into()),
             gateway: None,
             hostname: None,
+            full_name: None,
             task_names: ["db", "web"].map(String::from).into(),
         };
         let mut table = "192.0.2.7 DB # not web\n".to_owned();

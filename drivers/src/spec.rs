@@ -117,6 +117,16 @@ pub struct TaskPort {
     pub host: u16,
     /// The port inside the task's own network namespace; the same as `host` unless the job sets `to`.
     pub inside: u16,
+    #[serde(default)]
+    pub forwarding: Forwarding,
+}
+
+/// What a driver that forwards a port itself passes on.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Forwarding {
+    pub protocol: orch_model::job::PortProtocol,
+    /// Whether the port is also open at every IPv6 address.
+    pub is_on_ipv6: bool,
 }
 
 /// A network that the tasks of an allocation share, separate from the host's network.
@@ -130,11 +140,22 @@ pub struct TaskNetwork {
     pub gateway: Option<IpAddr>,
     /// The hostname that the tasks see.
     pub hostname: Option<String>,
+    /// The name by which peers in the mesh reach the allocation.
+    pub full_name: Option<String>,
     /// The names of the group's tasks that are valid as host names. They stand for the allocation's address.
     pub task_names: Vec<String>,
 }
 
 impl TaskNetwork {
+    /// The names of its line in `/etc/hosts`. `hostname -f` prints the first, which a host name with a dot already is.
+    pub fn own_names(&self, hostname: &str) -> String {
+        match &self.full_name {
+            Some(full_name) if hostname.contains('.') && self.hostname.is_some() => format!("{hostname} {full_name}"),
+            Some(full_name) => format!("{full_name} {hostname}"),
+            None => hostname.to_owned(),
+        }
+    }
+
     /// The address that the tasks' own host name stands for.
     pub fn own_address(&self) -> IpAddr {
         self.address.unwrap_or(IpAddr::from([127, 0, 0, 1]))

@@ -96,6 +96,8 @@ pub struct GitOpsConfig {
 pub struct MeshConfig {
     pub range: Option<orch_model::mesh::Ipv4Net>,
     pub opens_sidecar_ports: Option<bool>,
+    /// `None` for the default range.
+    pub node_ports: Option<orch_model::node::PortRange>,
 }
 
 #[derive(Debug, Clone)]

@@ -10,7 +10,7 @@ use crate::inputs::{
     list_of, nested, pattern, patterns, reading_template, recommendation, routers, tagged, template,
 };
 use crate::target::{Outcome, Setup, Target, outcome};
-use crate::{connections, intentions, proxy};
+use crate::{connections, intentions, proxy, services};
 
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
@@ -474,6 +474,22 @@ pub(crate) const TABLE: &[Row] = table! {
         ],
         "Groups behind the source of `intention check`, times those behind its destination, times their intentions": "10 million" => [
             exact("groups of intention check", 31, "too many groups", intentions::check),
+        ],
+    }
+    "Standalone services" {
+        "Services of a namespace; their node ports": "1,000; 100" => [
+            exact("standalone services", 1000, "1000 standalone services", |target, n| services::many(target, n, |_| json!([]))),
+            exact("node ports", 100, "100 node ports", |target, n| {
+                services::many(target, n, |number| json!([{ "Name": "a", "Port": 80, "NodePort": 30_000 + number }]))
+            }),
+        ],
+        "Ports of a service; its `select`; its tags": "100; 4 KiB; 16 KiB" => [
+            exact("ports of a standalone service", 100, "100 ports", services::with_ports),
+            exact("selector", 4 * KIB, "4096 bytes", |target, n| services::put(target, "web", "Select", json!({ "Job": letters(n) }))),
+            exact("tags of a standalone service", 16 * KIB, "16384 bytes", |target, n| services::put(target, "web", "Tags", json!([letters(n - 1)]))),
+        ],
+        "File of `service apply`": "1 MiB" => [
+            exact("file of a standalone service", MIB, "larger than 1 MiB", services::apply),
         ],
     }
     "CSI volumes" {

@@ -27,10 +27,7 @@ pub(crate) fn apply(target: &Target, bytes: usize) -> Result<Outcome> {
     let sources: Vec<_> =
         (0..10_000).map(|number| format!(r#"{{ Name = "web-{number}", Action = "allow" }}"#)).collect();
     let entry = format!("Kind = \"service-intentions\"\nName = \"db\"\nSources = [{}]\n#", sources.join(",\n"));
-    let file = target.agent.data_dir().join("intentions.hcl");
-    std::fs::write(&file, format!("{entry}{}", letters(bytes - entry.len())))?;
-    let output = target.agent.cli().command(["intention", "apply"]).arg(file).output()?;
-    Ok(if output.status.success() { Outcome::Accepted } else { Outcome::Refused(String::from_utf8(output.stderr)?) })
+    target.run_with_file(["intention", "apply"], &format!("{entry}{}", letters(bytes - entry.len())))
 }
 
 /// Checks the calls among so many groups of one name, which has 10,000 intentions.

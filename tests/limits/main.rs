@@ -9,6 +9,7 @@ mod http2;
 mod inputs;
 mod intentions;
 mod proxy;
+mod services;
 mod target;
 
 use std::collections::BTreeSet;

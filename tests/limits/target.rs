@@ -131,6 +131,18 @@ impl Target {
         self.exchange([self.head("PUT", path, body.len(), "").as_bytes(), body.as_bytes()].into_iter())
     }
 
+    /// Runs a command whose last argument is a file with `content`.
+    pub(crate) fn run_with_file(&self, command: [&str; 2], content: &str) -> Result<Outcome> {
+        let file = self.agent.data_dir().join("input.hcl");
+        std::fs::write(&file, content)?;
+        let output = self.agent.cli().command(command).arg(file).output()?;
+        Ok(if output.status.success() {
+            Outcome::Accepted
+        } else {
+            Outcome::Refused(String::from_utf8(output.stderr)?)
+        })
+    }
+
     pub(crate) fn put(&self, path: &str, body: &Value) -> Result<Outcome> {
         self.put_text(path, &body.to_string()).map(outcome)
     }

@@ -252,6 +252,7 @@ impl Cluster {
             Action::Variable(action) => self.act_on_variable(action),
             Action::MaintainMesh => Some(self.maintain_mesh()),
             Action::ChangeIntentions => self.change_intentions(),
+            Action::ChangeService => self.change_service(),
             Action::Source(action) => self.act_on_source(action),
             Action::Notifier(action) => Some(self.act_on_notifier(action)),
             Action::Backlog(action) => self.act_on_backlog(action),

@@ -98,6 +98,7 @@ pub(crate) enum Action {
     Variable(VariableAction),
     MaintainMesh,
     ChangeIntentions,
+    ChangeService,
     Source(SourceAction),
     Notifier(NotifierAction),
     Backlog(BacklogAction),
@@ -381,7 +382,7 @@ fn random_menu(features: &BTreeSet<Feature>, seed: &mut Seed) -> Vec<(Action, u6
     }
     let has_mesh = features.contains(&Feature::Mesh);
     if has_mesh {
-        menu.extend([(Action::MaintainMesh, 1), (Action::ChangeIntentions, 4)]);
+        menu.extend([(Action::MaintainMesh, 1), (Action::ChangeIntentions, 4), (Action::ChangeService, 4)]);
     }
     if features.contains(&Feature::GitOps) {
         menu.extend(SOURCES);

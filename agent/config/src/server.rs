@@ -118,7 +118,17 @@ fn mesh(merged: &mut MergedSettings) -> MeshConfig {
     if let (Some(text), None) = (text, range) {
         merged.reject(RANGE, format!("must be an IPv4 network from /8 to /24, such as 10.112.0.0/12, not {text:?}"));
     }
-    MeshConfig { range, opens_sidecar_ports: merged.bool("server.open_sidecar_ports") }
+    MeshConfig { range, opens_sidecar_ports: merged.bool("server.open_sidecar_ports"), node_ports: node_ports(merged) }
+}
+
+fn node_ports(merged: &mut MergedSettings) -> Option<orch_model::node::PortRange> {
+    const KEY: &str = "server.node_ports";
+    let text = merged.text(KEY)?.to_owned();
+    if let [range] = text.parse::<orch_model::node::PortSet>().unwrap_or_default().ranges() {
+        return Some(*range);
+    }
+    merged.reject(KEY, format!("must be one range of ports, such as \"30000-32767\", not {text:?}"));
+    None
 }
 
 fn initial_scheduler(merged: &mut MergedSettings) -> Option<SchedulerConfig> {

@@ -64,7 +64,10 @@ fn tcp_info<'b>(socket: BorrowedFd<'_>, buffer: &'b mut [u8]) -> Option<&'b [u8]
             &raw mut length,
         )
     };
-    buffer.get(..usize::try_from(length).ok()?).filter(|_| result == 0)
+    if result != 0 {
+        return None;
+    }
+    buffer.get(..usize::try_from(length).ok()?)
 }
 
 /// Whether the other end has closed or reset a connection, also if some of its bytes are still unread.

@@ -1,4 +1,4 @@
-//! Validation of the names and descriptions of namespaces, node pools, quotas and ACL records.
+//! Validation of the names and descriptions of namespaces, node pools, quotas and ACL records, and of host names.
 
 /// Maximum length of a description, in characters.
 const MAX_DESCRIPTION: usize = 256;
@@ -24,4 +24,17 @@ pub(crate) fn check_description(description: &str) -> Result<(), String> {
         return Err(format!("the description has {length} characters, more than {MAX_DESCRIPTION}"));
     }
     Ok(())
+}
+
+/// Whether `text` is a DNS label: 1 to 63 letters, digits and `-`, without `-` at either end.
+pub(crate) fn is_dns_label(text: &str) -> bool {
+    (1..=63).contains(&text.len())
+        && !text.starts_with('-')
+        && !text.ends_with('-')
+        && text.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-')
+}
+
+/// Whether `text` is a DNS name: labels separated by dots, at most 253 characters in all.
+pub(crate) fn is_dns_name(text: &str) -> bool {
+    text.len() <= 253 && text.split('.').all(is_dns_label)
 }

@@ -8,7 +8,7 @@ use sha2::{Digest, Sha256};
 
 use crate::allocation::{ServiceInstance, ServiceStatus};
 use crate::job::mesh_options::MeshOptions;
-use crate::{Namespace, StateIndex};
+use crate::{Allocation, Namespace, StateIndex};
 
 /// The attribute in which a node with ingress tells the servers its default rule.
 pub const DEFAULT_RULE_ATTRIBUTE: &str = "orch.ingress.default_rule";
@@ -60,6 +60,15 @@ pub struct ServiceRegistration {
     pub on_bridge: bool,
     /// Port at which it is reachable; 0 if it has none.
     pub port: u16,
+    /// Label of that port, if the instance is in the mesh or belongs to a standalone service.
+    #[json(omit_empty)]
+    pub port_name: String,
+    /// Whether it is the external host of a standalone service, and no allocation.
+    #[json(omit_empty)]
+    pub external: bool,
+    /// Full name of its allocation, if that has a `subdomain`.
+    #[json(omit_empty)]
+    pub mesh_name: String,
     /// Port in the network of its allocation, if it is in the mesh.
     #[json(omit_empty)]
     pub mesh_port: u16,
@@ -137,23 +146,18 @@ impl ServiceRegistration {
         let alloc = instance.alloc;
         let mesh = instance.report.mesh;
         let mesh_ip = mesh.and(alloc.mesh_ip);
+        let label = &instance.service.port_label;
+        let has_port_name = mesh_ip.is_some() && label.parse::<u16>().is_err();
         Self {
             id: instance.id(),
             service_name: instance.name(),
-            namespace: alloc.job.namespace.to_string(),
-            node_id: alloc.node_id.to_string(),
-            node_name: String::new(),
-            datacenter: String::new(),
-            job_id: alloc.job.id.to_string(),
-            task_group: alloc.group_name().to_owned(),
-            job_version: alloc.job.version,
-            job_create_index: alloc.job.create_index.0,
-            alloc_id: alloc.id.to_string(),
             tags: instance.tags(),
             meta: instance.meta(),
             address: instance.report.address.clone(),
             on_bridge: instance.is_on_bridge(),
             port: instance.report.port,
+            port_name: if has_port_name { label.clone() } else { String::new() },
+            mesh_name: alloc.name_in_subdomain().unwrap_or_default(),
             mesh_port: mesh.map_or(0, |mesh| mesh.port),
             mesh_endpoint: mesh.and_then(|mesh| mesh.endpoint).map(|endpoint| endpoint.to_string()).unwrap_or_default(),
             mesh_ip: mesh_ip.map(|ip| ip.addr().to_string()).unwrap_or_default(),
@@ -161,12 +165,33 @@ impl ServiceRegistration {
             mesh_index: mesh_ip.map_or(0, |_| alloc.index),
             status: instance.status(),
             weight: instance.weight(),
-            canary: alloc.canary,
             canary_tags: instance.has_canary_tags(),
             proven: instance.is_proven(),
+            ..Self::of_alloc(alloc)
+        }
+    }
+
+    /// The fields that all instances in an allocation share.
+    pub(crate) fn of_alloc(alloc: &Allocation) -> Self {
+        Self {
+            namespace: alloc.job.namespace.to_string(),
+            node_id: alloc.node_id.to_string(),
+            job_id: alloc.job.id.to_string(),
+            task_group: alloc.group_name().to_owned(),
+            job_version: alloc.job.version,
+            job_create_index: alloc.job.create_index.0,
+            alloc_id: alloc.id.to_string(),
+            canary: alloc.canary,
             create_index: alloc.create_index.0,
             modify_index: alloc.services_index.0,
+            ..Self::default()
         }
+    }
+
+    /// The port of its service's address that leads to its `port` inside.
+    pub fn called_port(&self, port: u16) -> u16 {
+        let mapped = MeshOptions::ports_in(&self.meta).unwrap_or_default();
+        mapped.into_iter().find(|(_, to)| *to == port).map_or(port, |(from, _)| from)
     }
 
     /// Whether relays call it over links.

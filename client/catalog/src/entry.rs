@@ -23,8 +23,8 @@ pub(crate) struct Entry {
     pub(crate) version: u64,
     pub(crate) looked_up: Instant,
     pub(crate) interests: usize,
-    /// Whether a lookup has added it.
-    pub(crate) is_from_lookup: bool,
+    /// The namespace of the asker, if a lookup has added it. Empty for lookups of the agent.
+    pub(crate) added_for: Option<String>,
 }
 
 impl Entry {
@@ -38,7 +38,7 @@ impl Entry {
             version: 0,
             looked_up: Instant::now(),
             interests: 0,
-            is_from_lookup: false,
+            added_for: None,
         }
     }
 

@@ -37,6 +37,9 @@ const FOLLOWED: Duration = Duration::from_secs(600);
 /// Names that lookups alone may follow, so that a client of the DNS server cannot exhaust the memory.
 const MAX_NAMES: usize = 10_000;
 
+/// Beyond that limit, each namespace may still have this many, so that one tenant cannot use up the names of all.
+const RESERVED_NAMES: usize = 1000;
+
 /// Length in bytes of the longest name that lookups alone may follow: the limit of DNS.
 const MAX_NAME_BYTES: usize = 255;
 
@@ -56,8 +59,8 @@ pub struct Catalog {
 struct CatalogState {
     /// In lower case.
     names: BTreeMap<String, Entry>,
-    /// The names that lookups have added. Groups in the mesh have limits of their own, and must not use up this one.
-    from_lookups: usize,
+    /// The names that lookups have added, by the namespace of the asker. Groups in the mesh have limits of their own.
+    from_lookups: BTreeMap<String, usize>,
     follows_list: bool,
     /// `None` until the servers have answered.
     list: Option<Arc<[NamespaceServices]>>,
@@ -90,7 +93,12 @@ impl Catalog {
     ///
     /// Instances with a scope are left out.
     pub fn look_up(&self, name: &str) -> Option<Instances> {
-        let mut instances = self.look_up_with_scoped(name)?;
+        self.look_up_for("", name)
+    }
+
+    /// Like [`Self::look_up`]. A new name counts against the limit of `namespace`.
+    pub fn look_up_for(&self, namespace: &str, name: &str) -> Option<Instances> {
+        let mut instances = self.instances_for(namespace, name)?;
         if instances.iter().any(|instance| !instance.scopes().is_empty()) {
             Arc::make_mut(&mut instances).retain(|instance| instance.scopes().is_empty());
         }
@@ -107,6 +115,10 @@ impl Catalog {
 
     /// Like [`Self::look_up`], for the relay and the ingress, which apply scopes themselves.
     pub fn look_up_with_scoped(&self, name: &str) -> Option<Instances> {
+        self.instances_for("", name)
+    }
+
+    fn instances_for(&self, namespace: &str, name: &str) -> Option<Instances> {
         let name = lower_case(name);
         let mut known = self.known.lock();
         if let Some(entry) = known.names.get_mut(&*name) {
@@ -114,9 +126,11 @@ impl Catalog {
             let listed = entry.instances.clone()?;
             return Some(known.unlisted.add_to_instances(&name, listed));
         }
-        if known.from_lookups < MAX_NAMES && name.len() <= MAX_NAME_BYTES {
-            known.names.entry(name.into_owned()).or_insert_with(Entry::new).is_from_lookup = true;
-            known.from_lookups += 1;
+        let has_room = known.from_lookups.values().sum::<usize>() < MAX_NAMES
+            || known.from_lookups.get(namespace).is_none_or(|count| *count < RESERVED_NAMES);
+        if has_room && name.len() <= MAX_NAME_BYTES {
+            known.names.entry(name.into_owned()).or_insert_with(Entry::new).added_for = Some(namespace.to_owned());
+            *known.from_lookups.entry(namespace.to_owned()).or_default() += 1;
             self.wants_more.notify_one();
         }
         None
@@ -216,7 +230,11 @@ impl Catalog {
         let mut known = self.known.lock();
         let now = Instant::now();
         known.names.retain(|_, entry| entry.interests > 0 || now - entry.looked_up < FOLLOWED);
-        known.from_lookups = known.names.values().filter(|entry| entry.is_from_lookup).count();
+        let mut from_lookups = BTreeMap::new();
+        for namespace in known.names.values().filter_map(|entry| entry.added_for.clone()) {
+            *from_lookups.entry(namespace).or_default() += 1;
+        }
+        known.from_lookups = from_lookups;
         let names = known.names.iter().map(|(name, entry)| (name.clone(), entry.version)).collect();
         FollowedServices { names, list: known.follows_list }
     }
@@ -346,6 +364,15 @@ fn lower_case(name: &str) -> Cow<'_, str> {
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn a_namespace_that_has_used_up_the_names_leaves_some_to_each_other() {
+        let catalog = Catalog::default();
+        for namespace in ["greedy", "modest"] {
+            (0..=MAX_NAMES).for_each(|number| drop(catalog.look_up_for(namespace, &format!("{namespace}-{number}"))));
+        }
+        assert_eq!(catalog.followed().names.len(), MAX_NAMES + RESERVED_NAMES);
+    }
+
     use super::*;
 
     /// One instance for each letter, which is the ID of the instance and of its allocation.

@@ -27,6 +27,8 @@ pub(crate) enum Data {
         target: Host,
     },
     Alias(Box<Name>),
+    /// The name of an address.
+    Pointer(Box<Name>),
     /// The start of authority.
     Authority,
     /// A record of an alias, from another name server.
@@ -42,8 +44,12 @@ pub(crate) enum Host {
 
 impl Host {
     fn of(instance: &ServiceRegistration) -> Option<Self> {
-        let name = || Some(Self::Name(Box::new(Name::from_ascii(&instance.address).ok()?)));
-        instance.address.parse().ok().map(Self::Address).or_else(name)
+        Self::parse(&instance.address)
+    }
+
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let name = || Some(Self::Name(Box::new(Name::from_ascii(text).ok()?)));
+        text.parse().ok().map(Self::Address).or_else(name)
     }
 }
 

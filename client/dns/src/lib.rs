@@ -9,6 +9,7 @@
 mod answer;
 mod mesh;
 mod names;
+mod quota;
 mod response;
 mod server;
 mod upstream;
@@ -19,8 +20,9 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use orch_catalog::Catalog;
 
-pub use self::mesh::{MeshDirectory, MeshHost, Selection, normal_label};
+pub use self::mesh::{MeshDirectory, MeshHost, MeshZone, instance_label};
 pub use self::names::ServiceName;
+pub use self::quota::NamespaceQuota;
 pub use self::server::{BindError, Server};
 
 /// Finds the nodes of the cluster.
@@ -31,6 +33,14 @@ pub trait NodeDirectory: Send + Sync + 'static {
 
     /// The namespace of the job that asks from this address; `None` if it is no allocation's.
     fn namespace_of(&self, asker: IpAddr) -> Option<String>;
+
+    /// Whether all askers are allocations outside the mesh, for which its addresses lead nowhere.
+    fn is_outside_mesh(&self) -> bool {
+        false
+    }
+
+    /// Tells such an allocation why the name of a service has no answer.
+    fn report_mesh_only(&self, _asker: IpAddr, _service: &str) {}
 
     /// The names of the mesh, if all askers are one group in it.
     fn mesh(&self) -> Option<&dyn MeshDirectory> {

@@ -3,8 +3,11 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use async_trait::async_trait;
+use hickory_proto::rr::{Name, RecordType};
+use orch_model::mesh::normal_label;
 
 use crate::Unavailable;
+use crate::answer::{Answer, Data, Host, addresses_answer};
 
 /// Resolves the names of the mesh for one group.
 #[async_trait]
@@ -14,120 +17,170 @@ pub trait MeshDirectory: std::fmt::Debug + Send + Sync + 'static {
 
     fn is_in_range(&self, address: Ipv4Addr) -> bool;
 
+    /// Whether the group has no way out. Questions to other name servers would be one.
+    fn is_internal(&self) -> bool;
+
     /// Empty if the name does not exist.
     async fn resolve(&self, name: &MeshHost) -> Result<Vec<IpAddr>, Unavailable>;
+
+    /// The hosts and ports of a service whose name [`Self::resolve`] has found.
+    fn service_targets(&self, name: &MeshHost) -> Vec<(String, u16)>;
+
+    /// The full name of the allocation or service with an address.
+    async fn name_of(&self, address: Ipv4Addr) -> Option<String>;
 }
 
-/// A host name in the mesh.
+/// A name that may be one of the mesh.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MeshHost {
-    /// In lower case, with `-` for `_`.
-    pub service: String,
+    /// Without its namespace and zone, in lower case, with `-` for `_`: `db`, `tasks.db`, `10-112-0-5`.
+    pub name: String,
     pub namespace: String,
-    pub selection: Selection,
-    /// Whether the name is outside of our zones, so that other name servers may know it.
-    pub(crate) is_bare: bool,
+    pub zone: MeshZone,
+    /// The `http` of `_http._tcp.web`.
+    pub port_name: Option<String>,
 }
 
-/// The addresses of a service that a name asks for.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Selection {
-    /// `db`
-    Service,
-    /// `tasks.db`
-    AllInstances,
-    /// `JOB-0.db`
-    Instance { job: String, index: u32 },
-}
-
-/// The form in which names of jobs, tasks and services are compared. Compose allows `_`, and services do not.
-pub fn normal_label(label: &str) -> String {
-    label.to_ascii_lowercase().replace('_', "-")
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MeshZone {
+    /// None of ours, so other name servers may know the name.
+    Bare,
+    /// `svc.cluster.local`
+    Services,
+    /// `pod.cluster.local`
+    Allocations,
 }
 
 impl MeshHost {
-    /// Reads a name as a task's resolver would, with its search list.
-    pub fn search(host: &str, own_namespace: &str) -> Option<Self> {
-        [host.trim_end_matches('.').to_owned(), format!("{host}.svc")]
-            .into_iter()
-            .find_map(|name| Self::parse(&name.to_ascii_lowercase().split('.').collect::<Vec<_>>(), own_namespace))
+    /// Reads a name that a user has written; `None` if it belongs to the catalogue, as `db.service.consul` does.
+    pub fn of_name(host: &str, own_namespace: &str) -> Option<Self> {
+        let host = host.trim_end_matches('.').to_ascii_lowercase();
+        Self::parse(&host.split('.').collect::<Vec<_>>(), own_namespace)
     }
 
     /// `labels` are in lower case.
     pub(crate) fn parse(labels: &[&str], own_namespace: &str) -> Option<Self> {
-        let (host, namespace, is_bare) = match labels {
+        let (host, namespace, zone) = match labels {
             [host @ .., namespace, "svc", "cluster", "local"] | [host @ .., namespace, "svc"] => {
-                (host, *namespace, false)
+                (host, *namespace, MeshZone::Services)
             }
+            [host @ .., namespace, "pod", "cluster", "local"] => (host, *namespace, MeshZone::Allocations),
             // A peer is another cluster, whose service of that name is not ours.
             [_, "virtual", .., "peer", "consul"] => return None,
             [_, "virtual", namespace, "ns", .., "consul"] | [_, "virtual", namespace, "consul"] => {
-                (&labels[..1], *namespace, false)
+                (&labels[..1], *namespace, MeshZone::Services)
             }
-            [_, "virtual", "consul"] | [_, "virtual", _, "dc", "consul"] => (&labels[..1], own_namespace, false),
+            [_, "virtual", "consul"] | [_, "virtual", _, "dc", "consul"] => {
+                (&labels[..1], own_namespace, MeshZone::Services)
+            }
             [.., "consul" | "nomad"] if labels.len() > 1 => return None,
-            [prefix, _] if selection(prefix).is_some() => (labels, own_namespace, true),
+            [prefix, _] if *prefix == "tasks" || instance_label(prefix).is_some() => {
+                (labels, own_namespace, MeshZone::Bare)
+            }
             // Not other namespaces: each name such as `example.com` would cost a question to the servers.
             [host @ .., last] if !host.is_empty() && last.eq_ignore_ascii_case(own_namespace) => {
-                (host, own_namespace, true)
+                (host, own_namespace, MeshZone::Bare)
             }
-            _ => (labels, own_namespace, true),
+            _ => (labels, own_namespace, MeshZone::Bare),
         };
-        let (selection, service) = match host {
-            [service] => (Selection::Service, service),
-            [prefix, service] => (selection(prefix)?, service),
-            _ => return None,
+        let (port_name, host) = match host {
+            [port, "_tcp" | "_udp", service] => {
+                (Some(normal_label(port.strip_prefix('_')?)), std::slice::from_ref(service))
+            }
+            _ => (None, host),
         };
         let namespace = if namespace.eq_ignore_ascii_case(own_namespace) { own_namespace } else { namespace };
-        Some(Self { service: normal_label(service), namespace: namespace.to_owned(), selection, is_bare })
+        Some(Self { name: normal_label(&host.join(".")), namespace: namespace.to_owned(), zone, port_name })
     }
 }
 
-fn selection(label: &str) -> Option<Selection> {
-    if label == "tasks" {
-        return Some(Selection::AllInstances);
-    }
+/// The job and the index in `JOB-0`.
+pub fn instance_label(label: &str) -> Option<(&str, u32)> {
     let (job, index) = label.rsplit_once('-')?;
-    Some(Selection::Instance { job: normal_label(job), index: index.parse().ok()? })
+    Some((job, index.parse().ok()?))
 }
 
-/// Whether no other name server can know a name. Search lists make many such names, and MySQL looks up each caller's address.
-pub(crate) fn is_internal(labels: &[&str], directory: &dyn MeshDirectory) -> bool {
-    match labels {
-        [.., "svc", "cluster", "local"] => true,
-        [d, c, b, a, "in-addr", "arpa"] => {
-            [*a, b, c, d].join(".").parse().is_ok_and(|address| directory.is_in_range(address))
+/// A question that the mesh may have the answer to.
+#[derive(Debug)]
+pub(crate) enum MeshQuestion {
+    Host(MeshHost),
+    Reverse(Ipv4Addr),
+}
+
+impl MeshQuestion {
+    pub(crate) fn parse(labels: &[&str], directory: &dyn MeshDirectory) -> Option<Self> {
+        if let [d, c, b, a, "in-addr", "arpa"] = labels {
+            let address = [*a, b, c, d].join(".").parse().ok()?;
+            return directory.is_in_range(address).then_some(Self::Reverse(address));
         }
-        _ => false,
+        MeshHost::parse(labels, &directory.namespace()).map(Self::Host)
     }
+
+    /// `None` leaves the question to other name servers.
+    pub(crate) async fn answer(
+        &self,
+        kind: RecordType,
+        directory: &dyn MeshDirectory,
+    ) -> Result<Option<Answer>, Unavailable> {
+        let host = match self {
+            Self::Host(host) => host,
+            Self::Reverse(address) => return Ok(Some(reverse_answer(kind, directory.name_of(*address).await))),
+        };
+        let addresses = match directory.resolve(host).await {
+            Ok(addresses) if !addresses.is_empty() => addresses,
+            Ok(_) | Err(Unavailable) if host.zone == MeshZone::Bare => return Ok(None),
+            Ok(_) => return Ok(Some(Answer::default())),
+            Err(Unavailable) => return Err(Unavailable),
+        };
+        if kind == RecordType::SRV {
+            let record =
+                |(host, port): (String, u16)| Some(Data::Service { weight: 1, port, target: Host::parse(&host)? });
+            let records = directory.service_targets(host).into_iter().filter_map(record).collect();
+            return Ok(Some(Answer { exists: true, records }));
+        }
+        if host.port_name.is_some() {
+            return Ok(Some(Answer { exists: true, records: Vec::new() }));
+        }
+        Ok(Some(addresses_answer(kind, addresses)))
+    }
+}
+
+fn reverse_answer(kind: RecordType, name: Option<String>) -> Answer {
+    let Some(name) = name.and_then(|name| Name::from_ascii(format!("{name}.")).ok()) else { return Answer::default() };
+    let is_asked = [RecordType::PTR, RecordType::ANY].contains(&kind);
+    Answer { exists: true, records: if is_asked { vec![Data::Pointer(Box::new(name))] } else { Vec::new() } }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn read(name: &str) -> Option<(String, Selection)> {
-        let host = MeshHost::parse(&name.split('.').collect::<Vec<_>>(), "Shop")?;
-        Some((format!("{}/{}", host.namespace, host.service), host.selection))
+    fn read(name: &str) -> Option<String> {
+        let MeshHost { name, namespace, zone, port_name } = MeshHost::of_name(name, "Shop")?;
+        Some(format!("{namespace}/{name} {zone:?} {}", port_name.unwrap_or_default()).trim().to_owned())
     }
 
     #[test]
     fn a_name_without_a_namespace_means_the_own_one() {
-        for name in ["my_db", "my-db.shop", "my-db.shop.svc.cluster.local", "my-db.virtual.consul"] {
-            assert_eq!(read(name), Some(("Shop/my-db".into(), Selection::Service)), "{name}");
+        for (name, meaning) in [
+            ("my_db", "Shop/my-db Bare"),
+            ("my-db.shop", "Shop/my-db Bare"),
+            ("tasks.shop", "Shop/tasks.shop Bare"),
+            ("www.example.com", "Shop/www.example.com Bare"),
+            ("my-db.shop.svc.cluster.local", "Shop/my-db Services"),
+            ("my-db.virtual.consul", "Shop/my-db Services"),
+            ("db.virtual.bank.ns.consul", "bank/db Services"),
+            ("db.virtual.bank.consul", "bank/db Services"),
+            ("tasks.db.bank.svc", "bank/tasks.db Services"),
+            ("_sql._tcp.db.bank.svc.cluster.local.", "bank/db Services sql"),
+            ("10-112-0-5.bank.pod.cluster.local", "bank/10-112-0-5 Allocations"),
+        ] {
+            assert_eq!(read(name).as_deref(), Some(meaning), "{name}");
         }
-        for name in ["db.virtual.bank.ns.consul", "db.virtual.bank.consul"] {
-            assert_eq!(read(name), Some(("bank/db".into(), Selection::Service)), "{name}");
-        }
-        assert_eq!(read("db.virtual.bank.ns.east.peer.consul"), None);
-        assert_eq!(read("tasks.db.bank.svc"), Some(("bank/db".into(), Selection::AllInstances)));
-        assert_eq!(read("pg-a-10.db"), Some(("Shop/db".into(), Selection::Instance { job: "pg-a".into(), index: 10 })));
     }
 
     #[test]
-    fn other_names_are_left_to_other_servers() {
-        for name in ["example.com", "www.example.com", "db.service.consul", "example.com.shop.svc.cluster.local"] {
-            assert_eq!(read(name), None, "{name}");
-        }
+    fn names_of_the_catalogue_and_of_peers_are_none_of_the_mesh() {
+        assert_eq!(["db.service.consul", "db.virtual.bank.ns.east.peer.consul"].map(read), [None, None]);
     }
 }

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 
 use hickory_proto::ProtoError;
 use hickory_proto::op::{Header, HeaderCounts, Message, Metadata, ResponseCode};
-use hickory_proto::rr::rdata::{CNAME, SOA, SRV};
+use hickory_proto::rr::rdata::{CNAME, PTR, SOA, SRV};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 use hickory_proto::serialize::binary::{BinEncodable as _, BinEncoder};
 
@@ -115,6 +115,7 @@ impl RecordWriter<'_> {
                 of_name(RData::SRV(SRV::new(PRIORITY, *weight, *port, (**target).clone()))).emit(&mut self.encoder)
             }
             Data::Alias(alias) => of_name(RData::CNAME(CNAME((**alias).clone()))).emit(&mut self.encoder),
+            Data::Pointer(host) => of_name(RData::PTR(PTR((**host).clone()))).emit(&mut self.encoder),
             Data::Authority => authority(name).emit(&mut self.encoder),
             Data::Foreign(record) => record.emit(&mut self.encoder),
         }

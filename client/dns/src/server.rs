@@ -8,15 +8,16 @@ use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode}
 use hickory_proto::rr::RecordType;
 use orch_catalog::{Instances, meant_namespace};
 use orch_host::udp::ServerSocket;
+use orch_model::service::ServiceRegistration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
-use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use super::answer::{Answer, Data, address_answer, addresses_answer, service_answer};
-use super::mesh::{MeshHost, is_internal};
+use super::answer::{Answer, Data, address_answer, service_answer};
+use super::mesh::MeshQuestion;
 use super::names::{ServiceName, Subject, parse};
+use super::quota::NamespaceQuota;
 use super::response::respond;
 use super::upstream::{AS_HOST, PAST_RESOLVED, Upstream};
 use super::{Sources, Unavailable};
@@ -25,10 +26,12 @@ use super::{Sources, Unavailable};
 const FIRST_ANSWER: Duration = Duration::from_secs(2);
 
 /// Questions that wait for servers or other name servers at the same time; further ones are dropped.
-const MAX_WAITING: usize = 1024;
+///
+/// Like [`CONNECTIONS`], it counts for all servers of the process, because they share its descriptors.
+static WAITING: NamespaceQuota = NamespaceQuota::new(1024);
 
 /// Connections at the same time.
-const MAX_CONNECTIONS: usize = 256;
+static CONNECTIONS: NamespaceQuota = NamespaceQuota::new(256);
 
 /// Time after which an idle connection is closed.
 const IDLE: Duration = Duration::from_secs(30);
@@ -59,8 +62,6 @@ pub struct Server {
 struct ServerState {
     sources: Sources,
     upstream: Upstream,
-    waiting: Arc<Semaphore>,
-    connections: Arc<Semaphore>,
 }
 
 impl Server {
@@ -88,12 +89,7 @@ impl Server {
         files: &'static [&'static str],
     ) -> Self {
         let own = sockets.iter().filter_map(|(udp, _)| udp.local_addr().ok()).collect();
-        let shared = Arc::new(ServerState {
-            sources,
-            upstream: Upstream::new(own, files),
-            waiting: Arc::new(Semaphore::new(MAX_WAITING)),
-            connections: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
-        });
+        let shared = Arc::new(ServerState { sources, upstream: Upstream::new(own, files) });
         Self { sockets, shared }
     }
 
@@ -124,7 +120,7 @@ async fn bind(address: SocketAddr) -> std::io::Result<(ServerSocket, TcpListener
 enum Step {
     Done(Option<Vec<u8>>),
     Wait(Message),
-    Mesh(Message, MeshHost),
+    Mesh(Message, MeshQuestion),
     Forward,
 }
 
@@ -148,7 +144,7 @@ impl ServerState {
                     }
                 }
                 step => {
-                    let Ok(permit) = Arc::clone(&self.waiting).try_acquire_owned() else { continue };
+                    let Some(permit) = WAITING.try_take(&self.tenant(asker.address.ip())) else { continue };
                     let shared = Arc::clone(&self);
                     let socket = Arc::clone(&socket);
                     let question = question.to_vec();
@@ -175,7 +171,7 @@ impl ServerState {
                     continue;
                 }
             };
-            let Ok(permit) = Arc::clone(&self.connections).try_acquire_owned() else { continue };
+            let Some(permit) = CONNECTIONS.try_take(&self.tenant(asker.ip())) else { continue };
             let shared = Arc::clone(&self);
             tokio::spawn(async move {
                 // The client has gone, or was idle.
@@ -197,6 +193,11 @@ impl ServerState {
         }
     }
 
+    /// The namespace whose limits apply; empty for askers that belong to no allocation.
+    fn tenant(&self, asker: IpAddr) -> String {
+        self.sources.nodes.namespace_of(asker).unwrap_or_default()
+    }
+
     /// Answers a question if that needs nothing but the catalogue.
     fn first_step(&self, question: &[u8], asker: IpAddr, by_udp: bool) -> Step {
         let Ok(request) = Message::from_vec(question) else { return Step::Done(None) };
@@ -207,11 +208,8 @@ impl ServerState {
             && let Some((_, labels)) = question_of(&request)
         {
             let labels: Vec<_> = labels.iter().map(String::as_str).collect();
-            if let Some(host) = MeshHost::parse(&labels, &mesh.namespace()) {
-                return Step::Mesh(request, host);
-            }
-            if is_internal(&labels, mesh) {
-                return Step::Done(respond(&request, &Answer::default(), by_udp));
+            if let Some(question) = MeshQuestion::parse(&labels, mesh) {
+                return Step::Mesh(request, question);
             }
         }
         let Some((query, subject)) = subject(&request) else { return Step::Forward };
@@ -219,7 +217,7 @@ impl ServerState {
             return Step::Done(failure(&request, ResponseCode::BADVERS));
         }
         let known = match &subject {
-            Subject::Service(wanted) => match self.sources.catalog.look_up(&wanted.name) {
+            Subject::Service(wanted) => match self.sources.catalog.look_up_for(&self.tenant(asker), &wanted.name) {
                 Some(instances) => self.service(query, wanted, &instances, asker),
                 None => return Step::Wait(request),
             },
@@ -239,20 +237,18 @@ impl ServerState {
         let request = match step {
             Step::Done(answer) => return answer,
             Step::Forward => return self.forward(question, by_udp).await,
-            Step::Mesh(request, host) => {
-                return match self.sources.nodes.mesh()?.resolve(&host).await {
-                    Ok(found) if !found.is_empty() || !host.is_bare => {
-                        respond(&request, &addresses_answer(request.queries.first()?.query_type(), found), by_udp)
-                    }
-                    Err(Unavailable) if !host.is_bare => failure(&request, ResponseCode::ServFail),
-                    Ok(_) | Err(Unavailable) => self.forward(question, by_udp).await,
+            Step::Mesh(request, asked) => {
+                return match asked.answer(request.queries.first()?.query_type(), self.sources.nodes.mesh()?).await {
+                    Ok(Some(answer)) => respond(&request, &answer, by_udp),
+                    Ok(None) => self.forward(question, by_udp).await,
+                    Err(Unavailable) => failure(&request, ResponseCode::ServFail),
                 };
             }
             Step::Wait(request) => request,
         };
         let (query, subject) = subject(&request)?;
         let found = match subject {
-            Subject::Service(wanted) => match self.instances(&wanted.name).await {
+            Subject::Service(wanted) => match self.instances(&self.tenant(asker), &wanted.name).await {
                 Some(instances) => Ok(self.service(query, &wanted, &instances, asker)),
                 None => Err(Unavailable),
             },
@@ -270,6 +266,9 @@ impl ServerState {
     }
 
     async fn forward(&self, question: &[u8], by_udp: bool) -> Option<Vec<u8>> {
+        if self.sources.nodes.mesh().is_some_and(|mesh| mesh.is_internal()) {
+            return respond(&Message::from_vec(question).ok()?, &Answer::default(), by_udp);
+        }
         let answer = self.upstream.ask(question, by_udp).await;
         answer.or_else(|| failure(&Message::from_vec(question).ok()?, ResponseCode::ServFail))
     }
@@ -278,15 +277,26 @@ impl ServerState {
         let namespace = self.sources.nodes.namespace_of(asker);
         let declared_in = self.sources.catalog.declared_in(&wanted.name);
         let meant = meant_namespace(instances, &declared_in, namespace.as_deref().unwrap_or(HOST_NAMESPACE));
-        service_answer(query.query_type(), wanted, instances, meant)
+        let is_in_mesh_only =
+            |instance: &ServiceRegistration| instance.mesh_only && instance.address == instance.mesh_ip;
+        if !self.sources.nodes.is_outside_mesh() || !instances.iter().any(is_in_mesh_only) {
+            return service_answer(query.query_type(), wanted, instances, meant);
+        }
+        // With such an address, the asker's call would wait until it times out.
+        let reachable: Vec<_> = instances.iter().filter(|instance| !is_in_mesh_only(instance)).cloned().collect();
+        let answer = service_answer(query.query_type(), wanted, &reachable, meant);
+        if !answer.exists && !wanted.choose(instances, meant).is_empty() {
+            self.sources.nodes.report_mesh_only(asker, &wanted.name);
+        }
+        answer
     }
 
     /// The instances of a service that was not asked for lately.
-    async fn instances(&self, name: &str) -> Option<Instances> {
+    async fn instances(&self, tenant: &str, name: &str) -> Option<Instances> {
         let mut changes = self.sources.catalog.changes();
         let known = async {
             loop {
-                if let Some(instances) = self.sources.catalog.look_up(name) {
+                if let Some(instances) = self.sources.catalog.look_up_for(tenant, name) {
                     return Some(instances);
                 }
                 changes.changed().await.ok()?;
@@ -338,7 +348,6 @@ mod tests {
     use hickory_proto::rr::Name;
     use orch_catalog::{Catalog, ChangedServices};
     use orch_model::allocation::ServiceStatus;
-    use orch_model::service::ServiceRegistration;
 
     use super::*;
     use crate::NodeDirectory;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use orch_api::ingress::{Certificate, IngressSecrets};
 use orch_api::usage::RouteRequests;
 use orch_catalog::{Catalog, Instances, Interest};
-use orch_ingress_tags::ask_for_ingress;
+use orch_ingress_tags::{ask_for_ingress, forward_auth_address};
 use orch_model::load::{Load, MeteredService, ProxyKind};
 use orch_model::service::{HeldHost, ServiceRegistration};
 use orch_model::timeline::GroupRequests;
@@ -157,12 +157,12 @@ impl ProxySession {
 }
 
 fn needs_relay(update: &Update) -> bool {
-    update
-        .services
-        .values()
-        .chain(update.auth_services.iter().flat_map(BTreeMap::values))
-        .flatten()
-        .any(mesh::needs_relay)
+    let mut instances =
+        update.services.values().chain(update.auth_services.iter().flat_map(BTreeMap::values)).flatten();
+    // The login service of a sleeping route may be the only one in the mesh.
+    let sleeping = update.metered.iter().flatten().filter_map(|service| service.on_demand.as_ref());
+    let mut sleeping_tags = sleeping.flat_map(|on_demand| &on_demand.tags);
+    instances.any(mesh::needs_relay) || sleeping_tags.any(|tag| forward_auth_address(tag).is_some())
 }
 
 fn may_be_exposed(service: &MeteredService) -> bool {

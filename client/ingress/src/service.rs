@@ -161,7 +161,9 @@ impl KnownService {
                 created: self.groups[owner].job_create_index,
                 name: owner.group.clone(),
             });
-            let name = Arc::new(RouteName { group: group.unwrap_or_default(), ..name });
+            let defining = shared.groups.first().map_or(&[][..], |(owner, _)| &self.groups[owner].used);
+            let may_be_in_mesh = defining.is_empty() || defining.iter().any(mesh::needs_relay);
+            let name = Arc::new(RouteName { group: group.unwrap_or_default(), may_be_in_mesh, ..name });
             let idle_since = backends.is_empty().then(|| {
                 let former = idle_routes.iter().find(|former| former.router.has_rule_of(&router));
                 former.and_then(|former| former.service.candidates.idle_since).unwrap_or(now)
@@ -242,7 +244,7 @@ impl KnownService {
             let port = own.router.target.port;
             let way = if own.router.kind != RouterKind::Udp {
                 mesh::way_to(instance, port, &config.addresses)
-            } else if instance.mesh_only {
+            } else if instance.mesh_only || instance.external {
                 Err("a UDP route needs a published port".to_owned())
             } else {
                 let address = config.addresses.address_of(&instance.address, port.unwrap_or(instance.port));
@@ -302,7 +304,14 @@ fn declare(key: &ServiceKey, tags: &[String], config: &Config, operator: &Operat
         let namespace = key.namespace.clone();
         let service = key.name.clone();
         let route = router.name.clone();
-        let name = RouteName { namespace, service, route, rule: router.rule_text.clone(), group: GroupId::default() };
+        let name = RouteName {
+            namespace,
+            service,
+            route,
+            rule: router.rule_text.clone(),
+            group: GroupId::default(),
+            may_be_in_mesh: false,
+        };
         routes.push(DeclaredRoute { router: Arc::new(router), name, entry_points });
     }
     Declaration { routes, warnings }

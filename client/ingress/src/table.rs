@@ -68,6 +68,8 @@ pub(crate) struct RouteName {
     pub(crate) rule: String,
     /// The group that defines the route. Its chart gets the requests that no instance has answered.
     pub(crate) group: GroupId,
+    /// Whether that group may be in the mesh, so that the names in its tags are too. Without instances, only the relay knows.
+    pub(crate) may_be_in_mesh: bool,
 }
 
 /// A service with the instances that should get requests.

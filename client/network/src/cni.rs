@@ -13,7 +13,8 @@ use serde_json::{Map, Value, json};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
-use crate::namespace::{INTERFACE, is_namespace};
+use crate::links::INTERFACE;
+use crate::namespace::is_namespace;
 use crate::{Error, failed};
 
 /// Time for one call of a plugin. Some wait for a DHCP server.
@@ -65,6 +66,8 @@ pub struct Membership {
     pub args: BTreeMap<String, String>,
     /// Pairs of a port of the host and one inside.
     pub ports: Vec<(SocketAddr, u16)>,
+    #[serde(default)]
+    pub transports: crate::SingleTransports,
     /// The result of the last plugin; null until all have succeeded.
     pub result: Value,
 }
@@ -153,7 +156,12 @@ impl Membership {
         }
         if input["capabilities"]["portMappings"] == true {
             let mappings = self.ports.iter().flat_map(|(host, inside)| {
-                ["tcp", "udp"].map(|protocol| {
+                let protocols = match self.transports.of(*host) {
+                    None => &["tcp", "udp"][..],
+                    Some(crate::Transport::Tcp) => &["tcp"],
+                    Some(crate::Transport::Udp) => &["udp"],
+                };
+                protocols.iter().map(move |protocol| {
                     json!({ "hostIP": host.ip(), "hostPort": host.port(), "containerPort": inside, "protocol": protocol })
                 })
             });
@@ -208,6 +216,7 @@ mod tests {
         }
         let plugins = json!([{ "type": "link" }, { "type": "ports", "capabilities": { "portMappings": true } }]);
         Membership {
+            transports: Default::default(),
             network: serde_json::from_value(json!({ "name": "lan", "cniVersion": "1.0.0", "plugins": plugins }))
                 .unwrap(),
             container_id: "a".into(),

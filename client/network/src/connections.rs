@@ -90,7 +90,7 @@ fn has_address(tuple: &[Tuple], address: &IPTuple) -> bool {
 fn is_udp_to(tuple: &[Tuple], to: SocketAddr) -> bool {
     let wanted = [ProtoTuple::Protocol(Protocol::Udp), ProtoTuple::DestinationPort(to.port())];
     let has_port = |part: &Tuple| matches!(part, Tuple::Proto(parts) if wanted.iter().all(|wanted_part| parts.contains(wanted_part)));
-    let is_stand_in = [FURTHER, EVERYWHERE].contains(&to.ip());
+    let is_stand_in = [FURTHER, EVERYWHERE, crate::EVERYWHERE_IPV6].contains(&to.ip());
     let is_meant = |address: IpAddr| address == to.ip() || is_stand_in && UdpSocket::bind((address, 0)).is_ok();
     let is_destination = |part: &IPTuple| matches!(part, IPTuple::DestinationAddress(address) if is_meant(*address));
     tuple.iter().any(has_port)

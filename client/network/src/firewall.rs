@@ -5,7 +5,7 @@
 
 use std::process::{Command, Output, Stdio};
 
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Net};
 
 /// Docker leaves this chain to others, and asks it first.
 const DOCKER: &str = "DOCKER-USER";
@@ -36,6 +36,58 @@ fn admit_with(program: &str, bridge: &str, gateway: IpNet) -> Vec<String> {
         }
     }
     warnings
+}
+
+/// The command that opens a TCP port, if incoming packets are dropped by default and no rule may admit them.
+pub(crate) fn remedy_for_port(port: u16, bridge: &str) -> Option<String> {
+    programs(IpNet::V4(Ipv4Net::default())).find_map(|program| {
+        let listed = list(program);
+        if !closes_port(&listed, port, bridge) {
+            return None;
+        }
+        let is_ufw = listed.lines().any(|line| line == "-N ufw-user-input");
+        Some(if is_ufw {
+            format!("ufw allow {port}/tcp")
+        } else {
+            format!("{program} -I INPUT -p tcp --dport {port} -j ACCEPT")
+        })
+    })
+}
+
+pub(crate) fn has_legacy_tables() -> bool {
+    programs(IpNet::V4(Ipv4Net::default())).count() > 1
+}
+
+fn closes_port(listed: &str, port: u16, bridge: &str) -> bool {
+    position(listed, INPUT).is_some() && !may_admit(listed, INPUT, port, bridge)
+}
+
+/// Whether a rule of the chain, or of one that it jumps to, names the port, or accepts all from a source or an interface.
+fn may_admit(listed: &str, chain: &str, port: u16, bridge: &str) -> bool {
+    rules_of(listed, chain).any(|rule| {
+        let words: Vec<_> = rule.split(' ').collect();
+        let value = |options: &[&str]| words.windows(2).find(|pair| options.contains(&pair[0])).map(|pair| pair[1]);
+        let Some(target) = value(&["-j", "-g"]).filter(|target| !["DROP", "REJECT", "LOG"].contains(target)) else {
+            return false;
+        };
+        let interface = value(&["-i"]);
+        if value(&["-p"]).is_some_and(|protocol| protocol != "tcp")
+            || interface.is_some_and(|name| ["lo", bridge].contains(&name))
+        {
+            return false;
+        }
+        match value(&["--dport", "--dports"]) {
+            Some(ports) => ports.split(',').any(|range| has_port(range, port)),
+            None if target == "ACCEPT" => interface.is_some() || value(&["-s", "--src-range", "--match-set"]).is_some(),
+            None => may_admit(listed, target, port, bridge),
+        }
+    })
+}
+
+/// `range` is `80` or `80:90`.
+fn has_port(range: &str, port: u16) -> bool {
+    let (first, last) = range.split_once(':').unwrap_or((range, range));
+    first.parse().is_ok_and(|first: u16| first <= port) && last.parse().is_ok_and(|last: u16| port <= last)
 }
 
 /// Removes the rules again.
@@ -126,6 +178,26 @@ fn iptables(program: &str, args: &str) -> Option<Output> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_port_is_closed_unless_a_rule_may_admit_it() {
+        let closes = |rule: &str| {
+            let usual =
+                "-A INPUT -i lo -j ACCEPT\n-A INPUT -m conntrack --ctstate ESTABLISHED -j ACCEPT\n-A INPUT -j user";
+            closes_port(&format!("-P INPUT DROP\n{usual}\n-A user {rule} -j ACCEPT\n"), 4650, "orch")
+        };
+        for rule in
+            ["-p tcp -m tcp --dport 22", "-p udp -m udp --dport 4650", "-i orch", "-s 10.0.0.0/8 -p tcp --dport 22"]
+        {
+            assert!(closes(rule), "{rule}");
+        }
+        for rule in
+            ["-p tcp -m tcp --dport 4650", "-p tcp -m multiport --dports 22,4646:4700", "-s 10.0.0.0/8", "-i wg0"]
+        {
+            assert!(!closes(rule), "{rule}");
+        }
+        assert!(!closes_port("-P INPUT ACCEPT\n", 4650, "orch"));
+    }
 
     #[test]
     fn rules_go_before_what_refuses_all_packets() {

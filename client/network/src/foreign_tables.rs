@@ -5,10 +5,11 @@
 
 use std::io;
 
-use netlink_packet_core::Emitable as _;
+use netlink_packet_core::Emitable;
 use netlink_packet_netfilter::nftables::{
     ChainAttribute, ChainMessage, DataAttribute, ExpressionAttribute, Expressions, Hook, Immediate, InetHookNumber,
-    ListAttribute, NfTablesMessage, RuleAttribute, RuleMessage, Verdict, VerdictAttribute,
+    ListAttribute, Lookup, Meta, MetaKey, NfTablesMessage, Payload, RuleAttribute, RuleMessage, SetElementList,
+    SetElementMessage, Verdict, VerdictAttribute,
 };
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily};
 
@@ -32,14 +33,92 @@ struct BaseChain {
 pub(crate) fn warnings(bridge: &str) -> io::Result<Vec<String>> {
     let mut warnings = Vec::new();
     for chain in base_chains()? {
-        let rules = rules_of(&chain)?;
-        // firewalld has the policy `accept`, and rejects in its last rule.
-        let drops = chain.has_policy_drop || chain.table == FIREWALLD || rules.iter().any(|rule| refuses_all(rule));
-        if drops && !rules.iter().any(|rule| names_interface(rule, bridge)) {
+        // The rules for firewalld's zones are in other chains of its table.
+        let rules = rules_of(&chain, (chain.table != FIREWALLD).then_some(&chain.name))?;
+        if chain.drops_by_default()? && !rules.iter().any(|rule| names_interface(rule, bridge)) {
             warnings.push(chain.warning(bridge));
         }
     }
     Ok(warnings)
+}
+
+/// The command that opens a TCP port, if a chain drops incoming packets by default and no rule of its table may admit them.
+pub(crate) fn remedy_for_port(port: u16, bridge: &str) -> io::Result<Option<String>> {
+    for chain in base_chains()?.into_iter().filter(|chain| chain.is_input) {
+        if !chain.drops_by_default()?
+            || rules_of(&chain, None)?.iter().any(|rule| may_admit(&chain, rule, port, bridge))
+        {
+            continue;
+        }
+        return Ok(Some(if chain.table == FIREWALLD {
+            format!("firewall-cmd --permanent --add-port={port}/tcp && firewall-cmd --reload")
+        } else {
+            format!("nft insert rule {} tcp dport {port} accept", chain.path())
+        }));
+    }
+    Ok(None)
+}
+
+/// Whether a rule names the port, or has no port and selects by source, or accepts all from an interface.
+fn may_admit(chain: &BaseChain, rule: &[Expression], port: u16, bridge: &str) -> bool {
+    const IPV4_SOURCE: [Payload; 2] = [Payload::Base(1), Payload::Offset(12)];
+    const ACCEPT: u32 = 1;
+    let mut bytes = encoded(rule);
+    let (mut has_source, mut has_interface, mut accepts) = (false, false, false);
+    for expression in expressions_of(rule) {
+        match expression {
+            Expressions::Payload(fields) => has_source |= IPV4_SOURCE.iter().all(|field| fields.contains(field)),
+            Expressions::Meta(fields) => has_interface |= fields.contains(&Meta::Key(MetaKey::Iifname)),
+            Expressions::Immediate(fields) => accepts |= fields.contains(&verdict(ACCEPT)),
+            Expressions::Lookup(fields) => bytes.extend(elements_of(chain, fields).unwrap_or_default()),
+            _ => {}
+        }
+    }
+    // Ports are the only values with two bytes. The ends of a range are neighbours in a rule, and in a set.
+    let values = bytes.windows(6).filter_map(|window| window.strip_prefix(&[6, 0, 1, 0])?.first_chunk().copied());
+    let ports: Vec<_> = values.map(u16::from_be_bytes).collect();
+    let is_range = !expressions_of(rule).any(|expression| matches!(expression, Expressions::Lookup(_)));
+    if let ([first, last], true) = (&ports[..], is_range) {
+        return (*first..=*last).contains(&port);
+    }
+    if !ports.is_empty() {
+        // A set holds the port after the end of a range.
+        return ports.contains(&port) || (!is_range && ports.contains(&port.saturating_add(1)));
+    }
+    has_source || (has_interface && accepts && !names_interface(rule, "lo") && !names_interface(rule, bridge))
+}
+
+fn expressions_of(rule: &[Expression]) -> impl Iterator<Item = &Expressions> {
+    let parts =
+        rule.iter().filter_map(|item| if let ListAttribute::Element(parts) = item { Some(parts) } else { None });
+    parts.flatten().filter_map(|part| if let ExpressionAttribute::Data(data) = part { Some(data) } else { None })
+}
+
+/// The encoded elements of the set in which a rule looks a value up.
+fn elements_of(chain: &BaseChain, lookup: &[Lookup]) -> io::Result<Vec<u8>> {
+    let mut attributes = vec![SetElementList::Table(chain.table.clone())];
+    for field in lookup {
+        if let Lookup::Set(name) = field {
+            attributes.push(SetElementList::Set(name.clone()));
+        }
+    }
+    let mut bytes = Vec::new();
+    list(chain.family, NfTablesMessage::GetSetElement(SetElementMessage { attributes }), |answer| {
+        if let NfTablesMessage::NewSetElement(elements) = answer {
+            bytes.extend(encoded(elements.attributes.as_slice()));
+        }
+    })?;
+    Ok(bytes)
+}
+
+fn encoded(attributes: impl Emitable) -> Vec<u8> {
+    let mut bytes = vec![0; attributes.buffer_len()];
+    attributes.emit(&mut bytes);
+    bytes
+}
+
+fn verdict(code: u32) -> Immediate {
+    Immediate::Data(DataAttribute::Verdict(vec![VerdictAttribute::Code(Verdict::Other(code))]))
 }
 
 fn base_chains() -> io::Result<Vec<BaseChain>> {
@@ -77,16 +156,30 @@ impl BaseChain {
         is_base.then_some(Self { family, table, name, is_input, has_policy_drop })
     }
 
+    fn drops_by_default(&self) -> io::Result<bool> {
+        // firewalld has the policy `accept`, and rejects in its last rule.
+        if self.has_policy_drop || self.table == FIREWALLD {
+            return Ok(true);
+        }
+        Ok(rules_of(self, Some(&self.name))?.iter().any(|rule| refuses_all(rule)))
+    }
+
+    /// Family, table and name, as `nft` takes them.
+    fn path(&self) -> String {
+        let family = if self.family == NetfilterProtoFamily::Inet { "inet" } else { "ip" };
+        format!("{family} {} {}", self.table, self.name)
+    }
+
     fn warning(&self, bridge: &str) -> String {
-        let Self { family, table, name, is_input, .. } = self;
+        let Self { table, is_input, .. } = self;
         if table == FIREWALLD {
             return format!(
                 "firewalld has no zone for the bridge, so tasks may resolve no names and reach no other machine: run \
                  `firewall-cmd --permanent --zone=trusted --add-interface={bridge} && firewall-cmd --reload`"
             );
         }
-        let family = if *family == NetfilterProtoFamily::Inet { "inet" } else { "ip" };
-        let insert = format!("insert rule {family} {table} {name}");
+        let path = self.path();
+        let insert = format!("insert rule {path}");
         let (effect, rules) = if *is_input {
             ("resolve no names", format!("{insert} iifname {bridge} meta l4proto {{ tcp, udp }} th dport 53 accept"))
         } else {
@@ -94,16 +187,16 @@ impl BaseChain {
             ("reach no other machine", format!("{insert} iifname {bridge} accept; {inward}"))
         };
         format!(
-            "the nftables chain `{family} {table} {name}` drops packets by default, so tasks may {effect}: run \
+            "the nftables chain `{path}` drops packets by default, so tasks may {effect}: run \
              `nft '{rules}'`, and add that to the saved ruleset"
         )
     }
 }
 
-/// The expressions of each rule of the chain. The rules for firewalld's zones are in other chains of its table.
-fn rules_of(chain: &BaseChain) -> io::Result<Vec<Vec<Expression>>> {
+/// The expressions of each rule in the table of `chain`: those of the chain `name`, or all.
+fn rules_of(chain: &BaseChain, name: Option<&String>) -> io::Result<Vec<Vec<Expression>>> {
     let mut attributes = vec![RuleAttribute::Table(chain.table.clone())];
-    attributes.extend((chain.table != FIREWALLD).then(|| RuleAttribute::Chain(chain.name.clone())));
+    attributes.extend(name.cloned().map(RuleAttribute::Chain));
     let mut rules = Vec::new();
     list(chain.family, NfTablesMessage::GetRule(RuleMessage { attributes }), |answer| {
         let NfTablesMessage::NewRule(rule) = answer else { return };
@@ -118,14 +211,12 @@ fn rules_of(chain: &BaseChain) -> io::Result<Vec<Vec<Expression>>> {
 
 fn names_interface(rule: &[Expression], interface: &str) -> bool {
     let name = [interface.as_bytes(), &[0]].concat();
-    let mut bytes = vec![0; rule.buffer_len()];
-    rule.emit(&mut bytes);
-    bytes.windows(name.len()).any(|window| window == name)
+    encoded(rule).windows(name.len()).any(|window| window == name)
 }
 
 /// Whether a rule has no condition, and rejects or drops.
 fn refuses_all(rule: &[Expression]) -> bool {
-    let drop = Immediate::Data(DataAttribute::Verdict(vec![VerdictAttribute::Code(Verdict::Other(POLICY_DROP))]));
+    let drop = verdict(POLICY_DROP);
     for expression in rule {
         let ListAttribute::Element(parts) = expression else { continue };
         for part in parts {

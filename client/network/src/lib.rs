@@ -6,6 +6,7 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
+mod closed_port;
 pub mod cni;
 mod connections;
 mod firewall;
@@ -29,9 +30,11 @@ use std::str::FromStr;
 
 use ipnet::IpNet;
 pub use ipnet::Ipv6Net;
+pub use links::INTERFACE;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+pub use self::closed_port::FirewallWatch;
 use self::connections::FlowSweeper;
 use self::links::{add_address, add_bridge, add_pair, index_of, reflect, set_up};
 use self::netlink::Netlink;
@@ -85,11 +88,30 @@ impl FromStr for Subnet {
     }
 }
 
-/// A port that leads to another, for TCP and UDP.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Transport {
+    Tcp,
+    Udp,
+}
+
+/// The ports of the host that forward only one protocol. All others forward TCP and UDP.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SingleTransports(pub Vec<(SocketAddr, Transport)>);
+
+impl SingleTransports {
+    fn of(&self, port: SocketAddr) -> Option<Transport> {
+        self.0.iter().find(|(listed, _)| *listed == port).map(|(_, transport)| *transport)
+    }
+}
+
+/// A port that leads to another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PortForward {
     pub from: SocketAddr,
     pub to: SocketAddr,
+    /// `None` for TCP and UDP.
+    pub only: Option<Transport>,
 }
 
 /// As the address of a port of the host, it stands for the bridge's [`FurtherAddresses`].
@@ -97,6 +119,9 @@ pub const FURTHER: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 0));
 
 /// As the address of a port of the host, it stands for every IPv4 address.
 pub const EVERYWHERE: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+
+/// The same for every IPv6 address but `::1`, from which the kernel forwards nothing.
+pub const EVERYWHERE_IPV6: IpAddr = IpAddr::V6(Ipv6Addr::UNSPECIFIED);
 
 /// The addresses of the host at which a port is open, unless another allocation has it at that very address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -116,6 +141,8 @@ pub struct Attachment {
     pub address_ipv6: Option<Ipv6Addr>,
     /// Pairs of a port of the host and one inside.
     pub ports: Vec<(SocketAddr, u16)>,
+    #[serde(default)]
+    pub transports: SingleTransports,
 }
 
 impl Attachment {
@@ -126,7 +153,7 @@ impl Attachment {
     fn forwards(&self) -> impl Iterator<Item = PortForward> + '_ {
         self.ports.iter().filter_map(|(host, port)| {
             let inside = self.addresses().find(|address| address.is_ipv4() == host.is_ipv4())?;
-            Some(PortForward { from: *host, to: SocketAddr::new(inside, *port) })
+            Some(PortForward { from: *host, to: SocketAddr::new(inside, *port), only: self.transports.of(*host) })
         })
     }
 }
@@ -387,15 +414,16 @@ impl Bridge {
     /// Connects a namespace to the bridge, and forwards ports of the host to it. Returns the same for an allocation that
     /// is attached already.
     pub fn attach(&self, id: &str, namespace: &Path, ports: Vec<(SocketAddr, u16)>) -> Result<Attachment, Error> {
-        self.attach_with(id, namespace, ports, None)
+        self.attach_with(id, namespace, ports, SingleTransports::default(), None)
     }
 
-    /// Like [`Self::attach`]. `mesh_ip` becomes the first address of the interface, which programs advertise to their peers.
+    /// Like [`Self::attach`]. `mesh_ip` becomes the only IPv4 address of the interface; [`mesh::join`] must follow.
     pub fn attach_with(
         &self,
         id: &str,
         namespace: &Path,
         mut ports: Vec<(SocketAddr, u16)>,
+        transports: SingleTransports,
         mesh_ip: Option<Ipv4Addr>,
     ) -> Result<Attachment, Error> {
         let mut state = self.state.lock();
@@ -419,8 +447,12 @@ impl Bridge {
             self.rebuild(&mut state).inspect_err(|_| state.has_wildcard_rules = false)?;
         }
         let address = self.free_address(&mut state)?;
-        let attachment =
-            Attachment { address, address_ipv6: self.ipv6_of(address).map(|network| network.addr()), ports };
+        let attachment = Attachment {
+            address,
+            address_ipv6: self.ipv6_of(address).map(|network| network.addr()),
+            ports,
+            transports,
+        };
         let interface = interface_of(id);
         let connected = self.connect(&interface, namespace, address, mesh_ip);
         let ports: Vec<_> = attachment.forwards().collect();
@@ -445,7 +477,7 @@ impl Bridge {
         let mut netlink = Netlink::route()?;
         links::remove(&mut netlink, interface)?;
         let bridge = index_of(&self.name)?;
-        add_pair(&mut netlink, interface, bridge, File::open(namespace)?.as_fd(), namespace::INTERFACE)?;
+        add_pair(&mut netlink, interface, bridge, File::open(namespace)?.as_fd(), links::INTERFACE)?;
         let index = index_of(interface)?;
         reflect(&mut netlink, index)?;
         set_up(&mut netlink, index)?;
@@ -557,7 +589,12 @@ mod tests {
         let mut state = State::default();
         let next = |state: &mut State| bridge.free_address(state).map(|address| address.octets()[3]).ok();
         assert_eq!([next(&mut state), next(&mut state), next(&mut state)], [Some(2), Some(3), Some(4)]);
-        let attached = Attachment { address: [10, 0, 0, 6].into(), address_ipv6: None, ports: Vec::new() };
+        let attached = Attachment {
+            address: [10, 0, 0, 6].into(),
+            address_ipv6: None,
+            ports: Vec::new(),
+            transports: Default::default(),
+        };
         state.attached.insert("a".into(), attached);
         assert_eq!([next(&mut state), next(&mut state)], [Some(5), Some(2)]);
     }

@@ -20,6 +20,9 @@ use nix::net::if_::InterfaceFlags;
 
 use crate::netlink::Netlink;
 
+/// The interface of an allocation in its namespace.
+pub const INTERFACE: &str = "eth0";
+
 const NEW: u16 = NLM_F_CREATE | NLM_F_EXCL;
 
 /// The number of an interface; `None` if there is none of this name.
@@ -147,21 +150,38 @@ pub(crate) fn add_default_route(netlink: &mut Netlink, gateway: IpAddr) -> io::R
     ignore_existing(netlink.request(RouteNetlinkMessage::NewRoute(message), NEW))
 }
 
-/// `ip route add local NETWORK dev INDEX src ADDRESS`: all addresses of the network count as this namespace's.
-pub(crate) fn add_local_route(netlink: &mut Netlink, index: u32, address: Ipv4Net) -> io::Result<()> {
+/// A route to the network of `address`: one of the type `Local`, or else one to the neighbours on the link.
+fn route_to(address: Ipv4Net, index: u32, kind: RouteType) -> RouteMessage {
     const LOCAL_TABLE: u8 = 255;
+    let is_local = kind == RouteType::Local;
     let mut message = RouteMessage::default();
     message.header = RouteHeader {
         address_family: AddressFamily::Inet,
         destination_prefix_length: address.prefix_len(),
-        table: LOCAL_TABLE,
+        table: if is_local { LOCAL_TABLE } else { RouteHeader::RT_TABLE_MAIN },
         protocol: RouteProtocol::Boot,
-        scope: RouteScope::Host,
-        kind: RouteType::Local,
+        scope: if is_local { RouteScope::Host } else { RouteScope::Link },
+        kind,
         ..RouteHeader::default()
     };
     message.attributes =
         vec![RouteAttribute::Destination(RouteAddress::Inet(address.network())), RouteAttribute::Oif(index)];
+    message
+}
+
+/// Adds the two routes that an address brings, but not the address: it works, and no list of interfaces shows it.
+pub(crate) fn add_hidden_address(netlink: &mut Netlink, index: u32, address: Ipv4Net) -> io::Result<()> {
+    for route in
+        [route_to(address.addr().into(), index, RouteType::Local), route_to(address, index, RouteType::Unicast)]
+    {
+        ignore_existing(netlink.request(RouteNetlinkMessage::NewRoute(route), NEW))?;
+    }
+    Ok(())
+}
+
+/// `ip route add local NETWORK dev INDEX src ADDRESS`: all addresses of the network count as this namespace's.
+pub(crate) fn add_local_route(netlink: &mut Netlink, index: u32, address: Ipv4Net) -> io::Result<()> {
+    let message = route_to(address, index, RouteType::Local);
     // The first route goes with the interface that has the address. The last bytes of an ended task take the second.
     for attribute in [RouteAttribute::PrefSource(RouteAddress::Inet(address.addr())), RouteAttribute::Priority(1)] {
         let mut route = message.clone();

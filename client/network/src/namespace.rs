@@ -7,17 +7,14 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::thread;
 
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Net};
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, setns, unshare};
 
 use crate::PortForward;
-use crate::links::{add_address, add_default_route, index_of, set_up};
+use crate::links::{INTERFACE, add_address, add_default_route, add_hidden_address, index_of, set_up};
 use crate::netlink::Netlink;
 use crate::table::Table;
-
-/// The interface of an allocation in its namespace.
-pub const INTERFACE: &str = "eth0";
 
 /// Creates a namespace with nothing but a loopback interface, and mounts it on `path`. Returns false if it is there already.
 pub fn create(path: &Path) -> io::Result<bool> {
@@ -115,12 +112,27 @@ pub(crate) fn configure(
             ["lo", INTERFACE].into_iter().try_for_each(crate::sysctl::enable_ipv6)?;
         }
         set_up(&mut netlink, interface)?;
-        mesh_ip.map_or(Ok(()), |ip| add_address(&mut netlink, interface, IpAddr::V4(ip).into()))?;
-        addresses.into_iter().try_for_each(|(address, gateway)| {
-            add_address(&mut netlink, interface, address)?;
-            add_default_route(&mut netlink, gateway)
-        })
+        for (address, gateway) in addresses {
+            match (mesh_ip, address) {
+                (Some(mesh_ip), IpNet::V4(on_bridge)) => use_mesh_address(&mut netlink, interface, mesh_ip, on_bridge)?,
+                _ => add_address(&mut netlink, interface, address)?,
+            }
+            add_default_route(&mut netlink, gateway)?;
+        }
+        Ok(())
     })
+}
+
+/// Programs announce the addresses of their interfaces, and no peer on another node reaches that of the bridge.
+fn use_mesh_address(netlink: &mut Netlink, interface: u32, mesh_ip: Ipv4Addr, on_bridge: Ipv4Net) -> io::Result<()> {
+    add_address(netlink, interface, IpAddr::V4(mesh_ip).into())?;
+    // A namespace inherits these from the host, where they may keep ARP to the addresses of an interface.
+    for name in ["all", INTERFACE] {
+        for setting in ["arp_ignore", "arp_announce"] {
+            fs::write(format!("/proc/sys/net/ipv4/conf/{name}/{setting}"), "0")?;
+        }
+    }
+    add_hidden_address(netlink, interface, on_bridge)
 }
 
 fn in_thread<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {

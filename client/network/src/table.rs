@@ -4,7 +4,7 @@
 //! connections live on, and no packet sees half of it.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use ipnet::IpNet;
 use netlink_packet_core::{DefaultNla, NLM_F_APPEND, NLM_F_CREATE, NLM_F_EXCL};
@@ -18,7 +18,7 @@ use netlink_packet_netfilter::none::ControlMessage;
 use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily};
 
 use crate::netlink::Netlink;
-use crate::{EVERYWHERE, FURTHER, FurtherAddresses, PortForward};
+use crate::{EVERYWHERE, EVERYWHERE_IPV6, FURTHER, FurtherAddresses, PortForward, Transport};
 
 pub(crate) mod mesh;
 pub(crate) mod transit;
@@ -32,6 +32,8 @@ const TRANSPORT_HEADER: u32 = 2;
 const CT_STATE: u32 = 0;
 const ESTABLISHED: u32 = 2;
 const RELATED: u32 = 4;
+const TCP: u8 = 6;
+const UDP: u8 = 17;
 const CT_STATUS: u32 = 2;
 const DESTINATION_TRANSLATED: u32 = 32;
 /// Verdicts.
@@ -61,7 +63,7 @@ const IPV4: Family = Family {
     source: 12,
     destination: 16,
     port_register: 9,
-    maps: [("tcp4", 6), ("udp4", 17)],
+    maps: [("tcp4", TCP), ("udp4", UDP)],
 };
 const IPV6: Family = Family {
     number: 10,
@@ -70,7 +72,7 @@ const IPV6: Family = Family {
     source: 8,
     destination: 24,
     port_register: 2,
-    maps: [("tcp6", 6), ("udp6", 17)],
+    maps: [("tcp6", TCP), ("udp6", UDP)],
 };
 
 impl Family {
@@ -154,7 +156,7 @@ impl<'a> Table<'a> {
     fn contents(&self, ports: &[PortForward]) -> Vec<Message> {
         let mut messages = Vec::new();
         messages.extend(self.maps().map(|(family, name, _)| self.map(family, name)));
-        messages.extend(self.maps().flat_map(|(family, name, _)| self.elements(family, name, ports, true)));
+        messages.extend(self.maps().flat_map(|map| self.elements(map, ports, true)));
         messages.extend([
             self.chain("guard", "filter", InetHookNumber::PreRouting, -300),
             self.chain("prerouting", "nat", InetHookNumber::PreRouting, -100),
@@ -191,6 +193,14 @@ impl<'a> Table<'a> {
                 let keys = keys.filter_map(|(addresses, stand_in)| Self::shared_key(chain, addresses, stand_in));
                 rules.extend(keys.map(|key| self.rule(chain, forward(&IPV4, name, protocol, key))));
             }
+            if self.has_wildcard_rules {
+                for (family, name, protocol) in self.maps().filter(|(family, ..)| **family == IPV6) {
+                    let destination = payload(NETWORK_HEADER, IPV6.destination, IPV6.address_length);
+                    let mut key = vec![destination, compare(Operator::NotEqual, Ipv6Addr::LOCALHOST.octets().into())];
+                    key.extend(Self::shared_key(chain, FurtherAddresses::All, EVERYWHERE_IPV6).unwrap_or_default());
+                    rules.push(self.rule(chain, forward(family, name, protocol, key)));
+                }
+            }
         }
         let masquerading = self.networks.iter().flat_map(|network| self.masquerade(*network));
         rules.extend(masquerading.map(|rule| self.rule("postrouting", rule)));
@@ -212,15 +222,12 @@ impl<'a> Table<'a> {
             }
             FurtherAddresses::None | FurtherAddresses::Loopback => return None,
         };
-        let key =
-            [Immediate::DestinationRegister(Register::Reg1), Immediate::Data(DataAttribute::Value(octets(stand_in)))];
-        Some(vec![address, test, Expressions::Immediate(key.into())])
+        Some(vec![address, test, load(Register::Reg1, octets(stand_in))])
     }
 
     /// Adds or removes ports.
     pub(crate) fn change(&self, netlink: &mut Netlink, ports: &[PortForward], add: bool) -> io::Result<()> {
-        let messages: Vec<_> =
-            self.maps().flat_map(|(family, name, _)| self.elements(family, name, ports, add)).collect();
+        let messages: Vec<_> = self.maps().flat_map(|map| self.elements(map, ports, add)).collect();
         if messages.is_empty() { Ok(()) } else { transaction(netlink, messages) }
     }
 
@@ -286,7 +293,7 @@ impl<'a> Table<'a> {
         message(NfTablesMessage::NewSet(SetMessage { attributes }), NLM_F_CREATE)
     }
 
-    fn elements(&self, family: &Family, map: &str, ports: &[PortForward], add: bool) -> Vec<Message> {
+    fn elements(&self, (family, map, protocol): (&Family, &str, u8), ports: &[PortForward], add: bool) -> Vec<Message> {
         let element = |port: &PortForward| {
             let value = |endpoint: SocketAddr| {
                 let [high, low] = endpoint.port().to_be_bytes();
@@ -311,7 +318,11 @@ impl<'a> Table<'a> {
                 message(NfTablesMessage::DeleteSetElement(elements), 0)
             }
         };
-        let ports: Vec<_> = ports.iter().filter(|port| Family::of(port.from.ip()) == family).copied().collect();
+        let transport = if protocol == TCP { Transport::Tcp } else { Transport::Udp };
+        let is_in_map = |port: &&PortForward| {
+            Family::of(port.from.ip()) == family && port.only.is_none_or(|only| only == transport)
+        };
+        let ports: Vec<_> = ports.iter().filter(is_in_map).copied().collect();
         ports.chunks(500).map(of_chunk).collect()
     }
 
@@ -412,6 +423,10 @@ fn connection_bits(key: u32, bits: u32, operator: Operator) -> [Expressions; 3] 
 /// Whether the IPv4 address at `offset` of the header is in 127.0.0.0/8.
 fn is_loopback(offset: u32) -> [Expressions; 2] {
     [payload(NETWORK_HEADER, offset, 1), equals(vec![127])]
+}
+
+fn load(register: Register, value: Vec<u8>) -> Expressions {
+    Expressions::Immediate(vec![Immediate::DestinationRegister(register), Immediate::Data(DataAttribute::Value(value))])
 }
 
 fn verdict(code: u32) -> Expressions {

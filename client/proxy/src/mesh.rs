@@ -11,6 +11,7 @@ use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::net::UnixStream as StdUnixStream;
 use std::time::Duration;
 
+use orch_model::load::{ServiceName, ServiceOwner};
 use orch_model::mesh::MeshName;
 use orch_model::service::ServiceRegistration;
 use orch_model::{AllocId, NodeId};
@@ -23,7 +24,7 @@ use tokio::net::{UnixDatagram, UnixStream};
 use crate::cut::CutAware;
 use crate::link::descriptors;
 
-const MAX_HANDOVER_BYTES: usize = 2048;
+const MAX_HANDOVER_BYTES: usize = 8192;
 
 /// A port of an allocation in the mesh.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,10 +52,18 @@ impl Callee {
 /// The ingress asks for a connection.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Handover {
-    pub callee: Callee,
-    /// The service, for the graph of calls.
-    pub service: MeshName,
+    pub target: HandoverTarget,
     pub lost_after: Duration,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub enum HandoverTarget {
+    /// An instance that the ingress has chosen, with its service for the graph of calls.
+    Instance { callee: Callee, service: MeshName },
+    /// The external host of a standalone service. The relay resolves and checks it.
+    External { service: ServiceName, port: u16 },
+    /// A name in the tags of `service`, which means what it means to the tasks of `owner`.
+    Host { service: ServiceName, owner: ServiceOwner, host: String, port: u16 },
 }
 
 /// Whether the connection is open.
@@ -63,6 +72,8 @@ pub enum Answer {
     Open,
     Denied(String),
     Failed(String),
+    /// The host is no name of the mesh.
+    UnknownHost,
 }
 
 impl Answer {
@@ -102,6 +113,7 @@ impl HandoverSocket {
             Answer::Open => Ok(CutAware::noticing(stream, |stream| send(stream, &[], SendFlags::NOSIGNAL).is_err())),
             Answer::Denied(reason) => Err(io::Error::new(io::ErrorKind::PermissionDenied, reason)),
             Answer::Failed(reason) => Err(io::Error::other(reason)),
+            Answer::UnknownHost => Err(io::ErrorKind::NotFound.into()),
         }
     }
 

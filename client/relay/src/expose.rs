@@ -15,29 +15,30 @@ use orch_proxy::dispatch::InFlight;
 use orch_proxy::response::{Reply, ResponseBody};
 use orch_proxy::transport::Clients;
 use tokio::net::TcpStream;
-use tokio::sync::Semaphore;
 
 use crate::calls::caller::Caller;
 use crate::calls::http::{TaskRequest, own_reply};
 use crate::listener::ExposedPaths;
+use crate::places::Places;
 
-/// Anybody can open them, so they do not count against the allocation's calls in the mesh.
-const MAX_CONNECTIONS: usize = 64;
+/// In all, and from one address. They need no identity, so they do not count against the allocation's calls in the mesh.
+const MAX_CONNECTIONS: (usize, usize) = (64, 48);
 
 pub(crate) struct ExposedPort {
     owner: Arc<Caller>,
     paths: ExposedPaths,
     clients: Clients,
-    connections: Semaphore,
+    connections: Places,
 }
 
 impl ExposedPort {
     pub(crate) fn new(owner: Arc<Caller>, paths: ExposedPaths) -> Self {
-        Self { owner, paths, clients: Clients::plain(), connections: Semaphore::new(MAX_CONNECTIONS) }
+        Self { owner, paths, clients: Clients::plain(), connections: Places::new(MAX_CONNECTIONS) }
     }
 
     pub(crate) async fn serve(self: Arc<Self>, client: TcpStream) {
-        let Ok(_permit) = self.connections.try_acquire() else { return };
+        let Ok(source) = client.peer_addr() else { return };
+        let place = self.connections.begin(source.ip());
         orch_http_server::configure(&client);
         let service = service_fn(|request| {
             let port = Arc::clone(&self);
@@ -50,6 +51,7 @@ impl ExposedPort {
         tokio::select! {
             _ = orch_http_server::serve(client, service, &self.owner.context.draining) => {}
             () = self.owner.member.ended() => {}
+            _ = place => {}
         }
     }
 

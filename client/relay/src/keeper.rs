@@ -25,7 +25,7 @@ use crate::credentials::{Credentials, IssuedCertificate};
 use crate::handle::RelayHandle;
 use crate::listener::{Listener, Purpose};
 use crate::mesh::member::MemberSpec;
-use crate::messages::{AgentMessage, READ_AHEAD, RelayConfig, RelayMessage};
+use crate::messages::{AgentMessage, Owner, READ_AHEAD, RelayConfig, RelayMessage};
 use crate::metrics::MeshMetrics;
 use crate::traffic::EdgeReport;
 
@@ -39,8 +39,7 @@ const LINGER: Duration = Duration::from_secs(3);
 pub struct Duties {
     /// By an ID that stays the same when the agent restarts.
     pub listeners: BTreeMap<String, Arc<Listener>>,
-    /// The namespaces of the jobs behind addresses.
-    pub owners: BTreeMap<IpAddr, String>,
+    pub owners: BTreeMap<IpAddr, Owner>,
     pub members: BTreeMap<AllocId, Arc<Member>>,
 }
 

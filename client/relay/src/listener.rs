@@ -6,16 +6,20 @@ use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{self, UnixDatagram};
+use std::time::Duration;
 
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt::Ipv4OrigDstAddr;
 use orch_model::AllocId;
-use orch_model::mesh::Ipv4Net;
+use orch_model::mesh::{Ipv4Net, NodePort, RELAY_MARK};
 use orch_proxy::mesh::HandoverSocket;
 use serde::{Deserialize, Serialize};
-use socket2::{Domain, Socket, Type};
+use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::gate::filters::{Called, close_gate};
+
+/// Pause after a failure to accept a connection, such as too many open files.
+pub(crate) const ACCEPT_DELAY: Duration = Duration::from_millis(50);
 
 /// Connections that wait to be accepted.
 const BACKLOG: i32 = 1024;
@@ -39,8 +43,17 @@ pub enum Purpose {
     Calls(AllocId, Ipv4Net),
     /// Requests from outside the mesh for some paths of an allocation.
     Exposed(AllocId, ExposedPaths),
+    /// Connections from outside to a standalone service.
+    NodePort(NodePort),
     /// Connections that the ingress of this node hands over.
     Ingress,
+}
+
+impl Purpose {
+    /// Whether its port is one of the machine, at which other machines arrive.
+    const fn is_on_host(&self) -> bool {
+        matches!(self, Self::Links | Self::NodePort(_))
+    }
 }
 
 /// Paths, each with the port on loopback that serves it.
@@ -62,7 +75,7 @@ pub struct Destination {
 #[derive(Debug)]
 pub struct Listener {
     pub(crate) purpose: Purpose,
-    /// One for TCP; for DNS and calls, one for UDP; for calls, a raw one for datagrams; last, the raw one of a gate.
+    /// One for TCP; for DNS and calls, one for UDP; for calls, raw ones that write packets and read ICMP; last, the raw one of a gate.
     pub(crate) sockets: Vec<OwnedFd>,
     /// Stays with the agent.
     _claim: Option<UnixDatagram>,
@@ -71,7 +84,7 @@ pub struct Listener {
 impl Listener {
     /// Opens a port in the network namespace of this thread.
     pub fn bind(purpose: Purpose, address: SocketAddr) -> io::Result<Self> {
-        let claim = (purpose == Purpose::Links).then(|| claim(address)).transpose()?;
+        let claim = purpose.is_on_host().then(|| claim(&purpose, address)).transpose()?;
         let tcp = bind(&purpose, address, Type::STREAM)?;
         let gate = gated_addresses(&purpose, address).map(|called| close_gate(&tcp, called)).transpose()?;
         tcp.listen(BACKLOG)?;
@@ -81,9 +94,16 @@ impl Listener {
                 let udp = bind(&purpose, address, Type::DGRAM)?;
                 setsockopt(&udp, Ipv4OrigDstAddr, &true)?;
                 let raw = Socket::new(Domain::IPV4, Type::RAW.nonblocking(), Some(nix::libc::IPPROTO_RAW.into()))?;
-                vec![tcp.into(), udp.into(), raw.into()]
+                raw.set_mark(RELAY_MARK)?;
+                let icmp = Socket::new(Domain::IPV4, Type::RAW.nonblocking(), Some(Protocol::ICMPV4))?;
+                icmp.bind_device(Some(b"lo"))?;
+                vec![tcp.into(), udp.into(), raw.into(), icmp.into()]
             }
-            Purpose::Upstream { .. } | Purpose::Links | Purpose::Exposed(..) | Purpose::Ingress => vec![tcp.into()],
+            Purpose::NodePort(_)
+            | Purpose::Upstream { .. }
+            | Purpose::Links
+            | Purpose::Exposed(..)
+            | Purpose::Ingress => vec![tcp.into()],
         };
         sockets.extend(gate.map(OwnedFd::from));
         Ok(Self { purpose, sockets, _claim: claim })
@@ -108,11 +128,11 @@ fn gated_addresses(purpose: &Purpose, address: SocketAddr) -> Option<Called> {
 }
 
 /// Keeps other agents of the machine from `address`. They could share it, as an agent does with its last run, and each would get
-/// some of the other's links.
-fn claim(address: SocketAddr) -> io::Result<UnixDatagram> {
+/// some of the other's connections.
+fn claim(purpose: &Purpose, address: SocketAddr) -> io::Result<UnixDatagram> {
     let name = net::SocketAddr::from_abstract_name(format!("orch/mesh/{address}"))?;
     UnixDatagram::bind_addr(&name).map_err(|error| {
-        let is_taken = error.kind() == io::ErrorKind::AddrInUse;
+        let is_taken = error.kind() == io::ErrorKind::AddrInUse && *purpose == Purpose::Links;
         if is_taken {
             io::Error::other("another agent has the port: give each its own `ports { mesh }`")
         } else {
@@ -126,7 +146,7 @@ fn bind(purpose: &Purpose, address: SocketAddr, kind: Type) -> io::Result<Socket
     // The relay still has the socket of the agent's last run, which this one replaces.
     socket.set_reuse_port(true)?;
     socket.set_nonblocking(true)?;
-    if *purpose == Purpose::Links {
+    if purpose.is_on_host() {
         // After a reboot, the node may get its address later. The option holds for IPv6, too.
         socket.set_freebind_v4(true)?;
         // The closed connections of another program would keep the port for a minute.

@@ -24,6 +24,14 @@ use crate::traffic::EdgeReport;
 /// Messages that each side reads before it handles them.
 pub(crate) const READ_AHEAD: usize = 64;
 
+/// The allocation behind an address.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Owner {
+    pub alloc: AllocId,
+    /// Of its job.
+    pub namespace: String,
+}
+
 /// The settings of the relay. A change starts a new process.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct RelayConfig {
@@ -57,8 +65,7 @@ pub(crate) enum AgentMessage {
         chain: Arc<str>,
     },
     Trust(MeshTrust),
-    /// The namespaces of the jobs behind addresses.
-    Owners(BTreeMap<IpAddr, String>),
+    Owners(BTreeMap<IpAddr, Owner>),
     Services(ChangedServices),
     /// The metered services that the relay follows.
     Metered(Vec<MeteredService>),

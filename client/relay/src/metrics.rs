@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use metrics::{Unit, counter, describe_counter, describe_histogram, histogram};
-use orch_model::mesh::MAX_EDGES;
 
-use crate::traffic::{CallResult, EdgeKey, EdgeReport, other_edge};
+use crate::traffic::{CallResult, EdgeKey, EdgeReport, has_room, other_edge};
 
 const CONNECTIONS: &str = "nomad.client.mesh.connections";
 const BYTES: &str = "nomad.client.mesh.bytes";
@@ -40,7 +39,7 @@ impl MeshMetrics {
     }
 
     pub(crate) fn record(&mut self, EdgeReport { key, counts, bytes }: &EdgeReport) {
-        if self.0.len() < MAX_EDGES {
+        if !self.0.contains(key) && has_room(self.0.iter(), key) {
             self.0.insert(key.clone());
         }
         let (source, destination) = self.0.get(key).cloned().unwrap_or_else(other_edge);
@@ -68,7 +67,7 @@ impl MeshMetrics {
 
 #[cfg(test)]
 mod tests {
-    use orch_model::mesh::MeshName;
+    use orch_model::mesh::{MAX_EDGES, MeshName};
 
     use super::*;
 

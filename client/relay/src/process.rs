@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use orch_catalog::Interest;
 use orch_model::AllocId;
-use orch_model::mesh::{RendezvousOrder, RendezvousToken};
+use orch_model::mesh::{MeshTopic, RendezvousOrder, RendezvousToken};
 use orch_proxy::child;
 use orch_proxy::link::Link;
 use orch_proxy::meter::Meters;
@@ -22,13 +22,14 @@ use tracing::warn;
 
 use crate::calls::caller::{CallContext, Caller};
 use crate::calls::check::check;
+use crate::listener::ACCEPT_DELAY;
 use crate::mesh::Mesh;
 use crate::mesh::member::MemberSpec;
 use crate::mesh::rendezvous::{Rendezvous, RendezvousAnswer, ServerRequest};
 use crate::mesh::socket_maker::SocketMaker;
 use crate::messages::{AgentMessage, Question, READ_AHEAD, RelayConfig, RelayMessage};
 use crate::names::AgentDirectory;
-use crate::serving::{ACCEPT_DELAY, ServedListeners};
+use crate::serving::ServedListeners;
 
 /// The first argument of a process that has to run [`child_main`]. [`child`] describes the next two.
 pub const CHILD: &str = "__relay";
@@ -105,8 +106,14 @@ impl Relay {
         let mesh = Mesh::new(Box::new(sockets), Rendezvous::new(servers), descriptors, keep_alive);
         let context = Arc::new(CallContext::new(Arc::new(mesh), addresses, to_agent));
         let answers = broadcast::Sender::new(QUEUE);
-        let directory =
-            AgentDirectory { namespace: None, mesh: None, owners: watch::Sender::default(), lookups, answers };
+        let directory = AgentDirectory {
+            namespace: None,
+            mesh: None,
+            owners: watch::Sender::default(),
+            context: Arc::clone(&context),
+            lookups,
+            answers,
+        };
         Self {
             listeners: ServedListeners::new(Arc::clone(&context), directory),
             context,
@@ -227,6 +234,11 @@ impl Relay {
         let member = self.context.mesh.put_member(alloc, namespace, spec);
         let known = self.members.get(&alloc).map(|known| Arc::clone(&known.caller));
         let caller = known.unwrap_or_else(|| Arc::new(Caller::new(member, Arc::clone(&self.context))));
+        let spec = caller.member.spec();
+        if spec.address.is_some() {
+            // Each lookup of an outside name needs it, also when no server answers any more.
+            caller.record(&MeshTopic::DottedNames(spec.identity.namespace.clone()));
+        }
         let served = ServedMember { caller, policies };
         served.update_rules();
         self.members.insert(alloc, served);

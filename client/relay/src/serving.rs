@@ -5,11 +5,11 @@ use std::io;
 use std::net::UdpSocket as StdUdpSocket;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use std::time::Duration;
 
-use orch_dns::{MeshDirectory as _, Server, Sources};
+use orch_dns::{MeshDirectory as _, NamespaceQuota, Server, Sources};
 use orch_model::AllocId;
-use orch_model::mesh::INGRESS_MEMBER;
+use orch_model::mesh::{INGRESS_MEMBER, NodePort};
+use orch_proxy::connect::{STREAM_LOST_AFTER, configure_accepted};
 use orch_proxy::mesh::HandoverSocket;
 use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
@@ -20,14 +20,13 @@ use tracing::debug;
 
 use crate::calls::caller::{CallContext, Caller};
 use crate::calls::target::{Target, Targets};
-use crate::calls::{ingress, tcp, udp};
+use crate::calls::{icmp, ingress, tcp, udp};
 use crate::expose::ExposedPort;
 use crate::gate::{Gate, Handshake, SegmentSocket};
-use crate::listener::Purpose;
+use crate::listener::{ACCEPT_DELAY, Purpose};
+use crate::mesh::member::MemberSpec;
+use crate::mesh::stream::TaskStream as _;
 use crate::names::AgentDirectory;
-
-/// Pause after a failure to accept a connection, such as too many open files.
-pub(crate) const ACCEPT_DELAY: Duration = Duration::from_millis(50);
 
 /// `None` refuses the task.
 type TargetOf = Arc<dyn Fn(&Handshake) -> Option<Arc<Target>> + Send + Sync>;
@@ -40,11 +39,21 @@ pub(crate) struct ServedListeners {
     /// Take the next socket for the datagrams of an allocation.
     datagrams: BTreeMap<String, mpsc::Sender<StdUdpSocket>>,
     gates: BTreeMap<String, Arc<Gate>>,
+    /// Connections at node ports count as the ingress's. The visitors of one tenant get a quarter of those.
+    node_port_connections: Arc<NamespaceQuota>,
 }
 
 impl ServedListeners {
-    pub(crate) const fn new(context: Arc<CallContext>, directory: AgentDirectory) -> Self {
-        Self { context, directory, accepting: BTreeMap::new(), datagrams: BTreeMap::new(), gates: BTreeMap::new() }
+    pub(crate) fn new(context: Arc<CallContext>, directory: AgentDirectory) -> Self {
+        let node_port_connections = Arc::new(NamespaceQuota::new(context.mesh.max_connections / 8));
+        Self {
+            context,
+            directory,
+            accepting: BTreeMap::new(),
+            datagrams: BTreeMap::new(),
+            gates: BTreeMap::new(),
+            node_port_connections,
+        }
     }
 
     pub(crate) fn retain(&mut self, ids: &BTreeSet<String>) {
@@ -84,12 +93,13 @@ impl ServedListeners {
                 self.serve_tasks(id, (next()?, next().ok()), &stop, Arc::new(move |_| Some(Arc::clone(&target))))?;
             }
             Purpose::Calls(alloc, _) => {
-                self.serve_calls(id, caller(alloc)?, [next()?, next()?, next()?, next()?], &stop)?;
+                self.serve_calls(id, caller(alloc)?, [next()?, next()?, next()?, next()?, next()?], &stop)?;
             }
             Purpose::Exposed(alloc, paths) => {
                 let port = Arc::new(ExposedPort::new(caller(alloc)?, paths));
                 self.accept(next()?, &stop, move |client| Some(Arc::clone(&port).serve(client)))?;
             }
+            Purpose::NodePort(port) => self.serve_node_port(&*caller(INGRESS_MEMBER)?, port, next()?, &stop)?,
             Purpose::Ingress => {
                 self.context.tasks.spawn(ingress::serve(caller(INGRESS_MEMBER)?, HandoverSocket::new(next()?)?));
             }
@@ -125,14 +135,43 @@ impl ServedListeners {
         })
     }
 
+    /// The kernel accepts these connections at once. Those that find no instance are reset.
+    fn serve_node_port(
+        &self,
+        ingress: &Caller,
+        port: NodePort,
+        socket: OwnedFd,
+        stop: &CancellationToken,
+    ) -> io::Result<()> {
+        let namespace = port.service.namespace.clone();
+        let caller = ingress.with_viewpoint(MemberSpec::viewpoint(&namespace, "", BTreeSet::new()));
+        let target = Target::service(caller, port.service, port.port);
+        let quota = Arc::clone(&self.node_port_connections);
+        let gate = Arc::<Gate>::default();
+        self.accept(socket, stop, move |visitor| {
+            let Some(permit) = quota.try_take(&namespace) else {
+                visitor.reset();
+                return None;
+            };
+            configure_accepted(&visitor, STREAM_LOST_AFTER).ok()?;
+            let carried = tcp::pass_on(Arc::clone(&target), gate.take_accepted(visitor)?);
+            Some(async move {
+                carried.await;
+                drop(permit);
+            })
+        })
+    }
+
     fn serve_calls(
         &mut self,
         id: &str,
         caller: Arc<Caller>,
-        [tcp, udp, raw, segments]: [OwnedFd; 4],
+        [tcp, udp, raw, icmp, segments]: [OwnedFd; 5],
         stop: &CancellationToken,
     ) -> io::Result<()> {
         caller.member.flows.set_raw_socket(raw.into());
+        let pings = icmp::serve(Arc::clone(&caller), UdpSocket::from_std(icmp.into())?);
+        tokio::spawn(stop.clone().run_until_cancelled_owned(pings));
         let datagrams = self.datagrams.entry(id.to_owned()).or_insert_with(|| {
             let (sender, sockets) = mpsc::channel(4);
             tokio::spawn(udp::serve(Arc::clone(&caller), sockets));

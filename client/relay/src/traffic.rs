@@ -19,6 +19,19 @@ pub(crate) fn other_edge() -> EdgeKey {
     (MeshName::new("", OTHER), MeshName::new("", OTHER))
 }
 
+/// Beyond [`MAX_EDGES`], each namespace may still have this many pairs, so that one tenant cannot hide the calls of all.
+const RESERVED_EDGES: usize = 100;
+
+/// Whether `new` may be listed beside `listed`.
+pub(crate) fn has_room<'a>(listed: impl ExactSizeIterator<Item = &'a EdgeKey>, new: &EdgeKey) -> bool {
+    listed.len() < MAX_EDGES || listed.filter(|key| tenant_of(key) == tenant_of(new)).count() < RESERVED_EDGES
+}
+
+/// The caller's namespace. The ingress has none, and calls for the callee's.
+fn tenant_of((source, destination): &EdgeKey) -> &str {
+    if source.namespace.is_empty() { &destination.namespace } else { &source.namespace }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum CallResult {
     Connected,
@@ -103,7 +116,7 @@ pub(crate) struct Traffic(Mutex<BTreeMap<EdgeKey, Arc<EdgeCounter>>>);
 impl Traffic {
     pub(crate) fn edge(&self, key: EdgeKey) -> Arc<EdgeCounter> {
         let mut edges = self.0.lock();
-        let key = if edges.len() < MAX_EDGES || edges.contains_key(&key) { key } else { other_edge() };
+        let key = if edges.contains_key(&key) || has_room(edges.keys(), &key) { key } else { other_edge() };
         Arc::clone(edges.entry(key).or_default())
     }
 
@@ -126,6 +139,17 @@ impl Traffic {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_namespace_that_fills_the_list_leaves_room_for_another() {
+        let pair =
+            |namespace, number: usize| (MeshName::new(namespace, "web"), MeshName::new(namespace, &number.to_string()));
+        let listed: Vec<_> = (0..MAX_EDGES).map(|number| pair("greedy", number)).collect();
+        assert_eq!(
+            ["greedy", "modest"].map(|namespace| has_room(listed.iter(), &pair(namespace, MAX_EDGES))),
+            [false, true]
+        );
+    }
 
     #[test]
     fn a_pair_is_reported_while_a_connection_is_open() {

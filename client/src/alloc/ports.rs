@@ -1,13 +1,14 @@
 //! Ports of allocations.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::io::ErrorKind;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 
 use orch_host::sockets;
 use orch_model::Allocation;
 use orch_model::driver::Isolation;
-use orch_model::job::DEFAULT_HOST_NETWORK;
-use orch_network::EVERYWHERE;
+use orch_model::job::{DEFAULT_HOST_NETWORK, PortProtocol};
+use orch_network::{EVERYWHERE, EVERYWHERE_IPV6, FURTHER, SingleTransports, Transport};
 
 use crate::alloc::own_network;
 use crate::config::Config;
@@ -22,6 +23,7 @@ pub(crate) struct LabelledPort {
     /// The port inside the task's own network: the job's `to`, or else the host port.
     pub(crate) task_port: u16,
     pub(crate) reach: Reach,
+    pub(crate) protocol: PortProtocol,
 }
 
 /// Where a port is open beside its own address. Its `host_network` decides.
@@ -33,12 +35,15 @@ pub(crate) enum Reach {
     Default,
     /// `0.0.0.0`
     Wildcard,
+    /// `::`, which is IPv4 and IPv6.
+    BothWildcards,
 }
 
 impl Reach {
     fn of(host_network: &str) -> Self {
         match host_network.parse::<IpAddr>() {
-            Ok(address) if address.is_unspecified() => Self::Wildcard,
+            Ok(EVERYWHERE) => Self::Wildcard,
+            Ok(EVERYWHERE_IPV6) => Self::BothWildcards,
             _ if host_network == DEFAULT_HOST_NETWORK => Self::Default,
             _ => Self::Address,
         }
@@ -51,8 +56,45 @@ impl LabelledPort {
         const DNS: u16 = 53;
         // A wildcard would shadow the ports of named host networks, and the name server on the bridge.
         let may_be_wildcard = config.host_networks.is_empty() && self.host_port != DNS && self.host_ip.is_ipv4();
-        if self.reach == Reach::Wildcard && may_be_wildcard { EVERYWHERE } else { self.host_ip }
+        let is_wildcard = matches!(self.reach, Reach::Wildcard | Reach::BothWildcards);
+        if is_wildcard && may_be_wildcard { EVERYWHERE } else { self.host_ip }
     }
+
+    /// Whether it is also open at every IPv6 address.
+    pub(crate) fn is_on_ipv6(&self, config: &Config) -> bool {
+        self.reach == Reach::BothWildcards && self.listen_ip(config) == EVERYWHERE
+    }
+
+    /// The addresses of the host from which it is forwarded, apart from the further ones of a bridge.
+    pub(crate) fn host_addresses(&self, config: &Config) -> impl Iterator<Item = SocketAddr> + use<> {
+        let port = self.host_port;
+        let hosts = [self.listen_ip(config)].into_iter().chain(self.is_on_ipv6(config).then_some(EVERYWHERE_IPV6));
+        hosts.map(move |host| SocketAddr::new(host, port))
+    }
+
+    /// Whether a program of the machine has the port at `host`. A port for UDP leaves a program with TCP alone.
+    fn is_taken_at(&self, host: IpAddr) -> bool {
+        let address = SocketAddr::new(host, self.host_port);
+        match self.protocol {
+            PortProtocol::Both | PortProtocol::Tcp => sockets::is_taken(address),
+            PortProtocol::Udp => UdpSocket::bind(address).is_err_and(|error| error.kind() == ErrorKind::AddrInUse),
+        }
+    }
+}
+
+/// The addresses of the ports with a `protocol`.
+pub(crate) fn single_transports(ports: &[LabelledPort], config: &Config) -> SingleTransports {
+    let mut listed = Vec::new();
+    for port in ports {
+        let transport = match port.protocol {
+            PortProtocol::Both => continue,
+            PortProtocol::Tcp => Transport::Tcp,
+            PortProtocol::Udp => Transport::Udp,
+        };
+        let addresses = port.host_addresses(config).chain([SocketAddr::new(FURTHER, port.host_port)]);
+        listed.extend(addresses.map(|address| (address, transport)));
+    }
+    SingleTransports(listed)
 }
 
 /// The ports of an allocation, in the order of its group.
@@ -65,7 +107,14 @@ pub(crate) fn ports_of(alloc: &Allocation) -> impl Iterator<Item = LabelledPort>
             to => to,
         };
         let reach = Reach::of(&ask.host_network);
-        Some(LabelledPort { label: ask.label.clone(), host_ip: port.address, host_port: port.value, task_port, reach })
+        Some(LabelledPort {
+            label: ask.label.clone(),
+            host_ip: port.address,
+            host_port: port.value,
+            task_port,
+            reach,
+            protocol: ask.protocol,
+        })
     })
 }
 
@@ -92,7 +141,7 @@ pub(crate) fn ports_of_task(alloc: &Allocation, name: &str) -> Vec<LabelledPort>
 /// The host ports that are also open at a bridge's further addresses, each with the port inside. They take nothing from a
 /// program on loopback.
 pub(crate) fn open_elsewhere(alloc: &Allocation, config: &Config) -> Vec<(u16, u16)> {
-    let is_free = |port: &LabelledPort| !sockets::is_taken((Ipv4Addr::LOCALHOST, port.host_port).into());
+    let is_free = |port: &LabelledPort| !port.is_taken_at(Ipv4Addr::LOCALHOST.into());
     ports_of(alloc)
         .filter(|port| port.reach != Reach::Address && port.listen_ip(config) != EVERYWHERE && is_free(port))
         .map(|port| (port.host_port, port.task_port))
@@ -107,7 +156,8 @@ pub(crate) fn conflict(alloc: &Allocation, config: &Config, foreign: &ForeignPor
         alloc.ports.iter().any(|assigned| assigned.value == port.host_port && assigned.ignore_collision)
     };
     let address = |port: &LabelledPort| SocketAddr::new(port.listen_ip(config), port.host_port);
-    let port = ports_of(alloc).find(|port| !is_shared(port) && sockets::is_taken(address(port)))?;
+    let port = ports_of(alloc)
+        .find(|port| !is_shared(port) && port.host_addresses(config).any(|host| port.is_taken_at(host.ip())))?;
     foreign.add(address(&port));
     let holder = sockets::listening_process(address(&port)).unwrap_or_else(|| "another program".to_owned());
     Some(format!("port {} ({:?}) is in use by {holder}", port.host_port, port.label))

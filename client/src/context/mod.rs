@@ -49,6 +49,9 @@ impl Context {
         loops.spawn(self.clock.clone().follow());
         self.node.spawn_loops(loops, &self.config, self.clock.clone(), &self.servers);
         self.networks.spawn_loops(loops);
+        let catalog = Arc::clone(&self.services.catalog);
+        let reserved = self.node.foreign_ports.clone();
+        loops.spawn(Arc::clone(&self.networks).follow_cluster(catalog, move |address| reserved.add(address)));
         self.storage.spawn_loops(loops, description, &self.clock);
         self.services.spawn_loops(loops, &self.config, description);
         self.secrets.spawn_loops(loops, description);

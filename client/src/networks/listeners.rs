@@ -10,10 +10,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use orch_model::AllocId;
-use orch_model::mesh::{ENDPOINT_ATTRIBUTE, INGRESS, INGRESS_MEMBER, MeshIdentity};
+use orch_model::mesh::{ENDPOINT_ATTRIBUTE, INGRESS, INGRESS_MEMBER, MeshIdentity, NodePort};
 use orch_model::node::NodeDescription;
 use orch_network::{PortForward, namespace};
-use orch_relay::{Destination, Duties, Listener, Member, MemberSpec, Purpose};
+use orch_relay::{Destination, Duties, Listener, Member, MemberSpec, Owner, Purpose};
 use tokio::sync::watch;
 use tracing::debug;
 
@@ -27,6 +27,7 @@ const PRIVATE_DNS_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 11));
 pub(super) const PRIVATE_DNS: PortForward = PortForward {
     from: SocketAddr::new(PRIVATE_DNS_ADDRESS, DNS_PORT),
     to: SocketAddr::new(PRIVATE_DNS_ADDRESS, 64_053),
+    only: None,
 };
 /// Where the relay takes the calls of an allocation to the mesh.
 pub(super) const CALLS: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(127, 0, 0, 11), 64_054);
@@ -34,13 +35,14 @@ pub(super) const CALLS: SocketAddrV4 = SocketAddrV4::new(Ipv4Addr::new(127, 0, 0
 const SHARED_DNS: &str = "bridge";
 /// Begins the ID of a listener for links. Its address follows, because a node may have several.
 const LINKS_PREFIX: &str = "links/";
+const NODE_PORT_PREFIX: &str = "node-port/";
 
 #[derive(Debug, Clone)]
 pub(super) struct Listeners {
     gateway: IpAddr,
-    mesh: MeshConfig,
+    pub(super) mesh: MeshConfig,
     /// Has the node's endpoint, which appears late after a boot without a link.
-    node: watch::Receiver<Arc<NodeDescription>>,
+    pub(super) node: watch::Receiver<Arc<NodeDescription>>,
     quota: Arc<PortQuota>,
     pub(super) duties: watch::Sender<Duties>,
 }
@@ -89,7 +91,8 @@ impl Listeners {
     pub(super) fn open(&self, alloc: AllocId, path: &Path, network: &StoredNetwork) -> Result<(), String> {
         self.quota.take(alloc, &network.owner, network.upstreams.len() + network.exposed.len())?;
         // Also for a network with a DNS server of its own: its tasks can ask at the gateway, and at Consul's port.
-        let owners = network.addresses().into_iter().map(|address| (address, network.owner.clone()));
+        let owners =
+            network.addresses().into_iter().map(|address| (address, Owner { alloc, namespace: network.owner.clone() }));
         self.duties.send_modify(|duties| duties.owners.extend(owners));
         // First, because an upstream calls as a member.
         self.join_mesh(alloc, path, network)?;
@@ -132,10 +135,54 @@ impl Listeners {
     /// Makes the ingress a member, and returns its end of the socket to the relay.
     pub(super) fn open_for_ingress(&self) -> io::Result<OwnedFd> {
         let (listener, socket) = Listener::for_ingress()?;
-        let spec = Arc::new(MemberSpec { identity: MeshIdentity::ingress(), ..MemberSpec::default() });
-        self.put_member(INGRESS_MEMBER, Member { namespace: None, spec, endpoints: BTreeSet::new() });
-        self.duties.send_modify(|duties| drop(duties.listeners.insert(INGRESS.to_owned(), Arc::new(listener))));
+        self.duties.send_modify(|duties| {
+            duties.listeners.insert(INGRESS.to_owned(), Arc::new(listener));
+            self.update_ingress_member(duties);
+        });
         Ok(socket)
+    }
+
+    /// Keeps a listener for each node port, and for no other. Returns the errors of those that cannot be opened.
+    pub(super) fn set_node_ports(&self, ports: &BTreeMap<SocketAddr, NodePort>) -> BTreeMap<SocketAddr, String> {
+        let id_of = |address: &SocketAddr, NodePort { service, port }: &NodePort| {
+            format!("{NODE_PORT_PREFIX}{address}/{}/{}:{port}", service.namespace, service.name)
+        };
+        let wanted: BTreeMap<_, _> =
+            ports.iter().map(|(address, port)| (id_of(address, port), (address, port))).collect();
+        let mut errors = BTreeMap::new();
+        self.duties.send_if_modified(|duties| {
+            let before = duties.listeners.len();
+            duties.listeners.retain(|id, _| !id.starts_with(NODE_PORT_PREFIX) || wanted.contains_key(id));
+            let mut is_modified = duties.listeners.len() != before;
+            for (id, (address, port)) in wanted {
+                let Entry::Vacant(missing) = duties.listeners.entry(id) else { continue };
+                match Listener::bind(Purpose::NodePort(port.clone()), *address) {
+                    Ok(listener) => {
+                        missing.insert(Arc::new(listener));
+                        is_modified = true;
+                    }
+                    Err(error) => drop(errors.insert(*address, error.to_string())),
+                }
+            }
+            if is_modified {
+                self.update_ingress_member(duties);
+            }
+            is_modified
+        });
+        errors
+    }
+
+    /// The ingress is a member while it or a node port calls into the mesh.
+    fn update_ingress_member(&self, duties: &mut Duties) {
+        if duties.listeners.keys().any(|id| id == INGRESS || id.starts_with(NODE_PORT_PREFIX)) {
+            let spec = Arc::new(MemberSpec { identity: MeshIdentity::ingress(), ..MemberSpec::default() });
+            let new = || Arc::new(Member { namespace: None, spec, endpoints: BTreeSet::new() });
+            duties.members.entry(INGRESS_MEMBER).or_insert_with(new);
+        } else {
+            duties.members.remove(&INGRESS_MEMBER);
+        }
+        // A loop repeats and logs a failure.
+        drop(self.update_link_ports(duties));
     }
 
     fn put_member(&self, alloc: AllocId, member: Member) {

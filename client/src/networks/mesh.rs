@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
-use orch_model::mesh::{INGRESS_MEMBER, MeshIdentity, services_in_scopes};
+use orch_model::mesh::{INGRESS_MEMBER, MeshIdentity, SelectableAlloc, services_in_scopes, sole_services};
 use orch_model::{AllocId, Allocation};
 use orch_relay::{IssuedCertificate, MemberSpec, SidecarPort};
 use orch_tls::MeshTrust;
@@ -18,10 +18,18 @@ use crate::state::StoredNetwork;
 /// `None` if the allocation is outside the mesh.
 pub(crate) fn member_spec(alloc: &Allocation, sidecars: BTreeMap<u16, SidecarPort>) -> Option<Arc<MemberSpec>> {
     let identity = MeshIdentity::of_alloc(alloc)?;
-    let task_names = alloc.task_group()?.tasks.iter().map(|task| task.name.clone()).collect();
-    let own_services = services_in_scopes(&alloc.job, &identity.scopes);
-    let job_id = alloc.job.id.to_string();
-    Some(Arc::new(MemberSpec { identity, address: alloc.mesh_ip, sidecars, task_names, job_id, own_services }))
+    let group = alloc.task_group()?;
+    Some(Arc::new(MemberSpec {
+        address: alloc.mesh_ip,
+        sidecars,
+        task_names: group.tasks.iter().map(|task| task.name.clone()).collect(),
+        job_id: alloc.job.id.to_string(),
+        own_services: services_in_scopes(&alloc.job, &identity.scopes),
+        sole_services: sole_services(&alloc.job, group),
+        selectable: SelectableAlloc::of(alloc),
+        is_internal: group.networks.iter().any(|network| network.internal),
+        identity,
+    }))
 }
 
 impl Networks {

@@ -1,26 +1,28 @@
 //! Networks of allocations whose group does not use the host's network.
 
 mod certificates;
+mod conditions;
 mod listeners;
 mod mesh;
+mod node_ports;
 mod port_quota;
 mod set_up;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 use std::time::Duration;
 
 use orch_driver::{Driver, TaskNetwork};
 use orch_failure::{ErrorChain, OutageLog};
 use orch_model::AllocId;
 use orch_model::job::DnsConfig;
-use orch_model::mesh::{INGRESS_MEMBER, MeshIdentity};
+use orch_model::mesh::{INGRESS_MEMBER, MeshCluster, MeshIdentity};
 use orch_model::node::NodeDescription;
-use orch_network::{Bridge, cni, namespace};
+use orch_network::{Bridge, FirewallWatch, FurtherAddresses, cni, namespace};
 use orch_relay::{Duties, RelayHandle};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -47,6 +49,8 @@ type Drivers = BTreeMap<String, Arc<dyn Driver>>;
 #[derive(Debug)]
 pub(crate) struct Networks {
     bridge: Arc<Bridge>,
+    bridge_name: String,
+    further_addresses: FurtherAddresses,
     cni: CniConfig,
     /// Some drivers create the namespace themselves, and have to remove it.
     drivers: Drivers,
@@ -59,8 +63,14 @@ pub(crate) struct Networks {
     pub(crate) mesh_certificates: MeshCertificates,
     pub(crate) relay: RelayHandle,
     ingress_socket: Mutex<Option<OwnedFd>>,
-    /// Warns once of a route into the range of the mesh.
-    route_check: Once,
+    /// `None` until the servers have sent it.
+    cluster: Mutex<Option<MeshCluster>>,
+    node_ports_file: PathBuf,
+    /// The node ports that could not be opened, each with its error.
+    closed_node_ports: Mutex<BTreeMap<SocketAddr, String>>,
+    /// Why the port for links could not be opened.
+    link_port_error: Mutex<Option<String>>,
+    firewall: Mutex<FirewallWatch>,
     /// Allocations that ended while the agent was away, or whose network could not be removed.
     leftovers: Mutex<BTreeSet<AllocId>>,
     /// Keep the namespaces open for the supervisor. It may not see their files, if it lives in the mount namespace of an
@@ -107,8 +117,11 @@ impl Networks {
             config.has_ingress && !mesh_certificates.is_due(INGRESS_MEMBER, &MeshIdentity::ingress(), None);
         let ingress_socket = had_ingress.then(|| listeners.open_for_ingress().ok()).flatten();
         let leftovers = allocs_in(&dir).chain(records.keys().copied()).filter(|id| !stored.allocs.contains_key(id));
-        Self {
+        let node_ports_file = config.state_dir.join(node_ports::NODE_PORTS_FILE);
+        let networks = Self {
             bridge: Arc::new(bridge),
+            bridge_name: config.bridge.name.clone(),
+            further_addresses: config.bridge.further_addresses,
             cni: config.cni.clone(),
             leftovers: Mutex::new(leftovers.collect()),
             drivers,
@@ -119,9 +132,16 @@ impl Networks {
             mesh_certificates,
             relay: RelayHandle::default(),
             ingress_socket: Mutex::new(ingress_socket),
-            route_check: Once::new(),
+            cluster: Mutex::new(node_ports::read_saved(&node_ports_file)),
+            node_ports_file,
+            closed_node_ports: Mutex::default(),
+            link_port_error: Mutex::default(),
+            firewall: Mutex::default(),
             open: Mutex::default(),
-        }
+        };
+        // Before the relay hears of this agent: it closes the ports that it is not told of.
+        networks.open_node_ports();
+        networks
     }
 
     fn read<T>(&self, alloc: AllocId, read: impl FnOnce(&StoredNetwork) -> T) -> Option<T> {
@@ -147,11 +167,19 @@ impl Networks {
         &self,
         alloc: AllocId,
         hostname: Option<String>,
+        full_name: Option<String>,
         task_names: Vec<String>,
     ) -> TaskNetwork {
         let is_bridged = self.read(alloc, |record| record.bridge.is_some()) == Some(true);
         let gateway = is_bridged.then(|| self.bridge.subnet().gateway().into());
-        TaskNetwork { namespace: self.shared_path(alloc), address: self.address(alloc), gateway, hostname, task_names }
+        TaskNetwork {
+            namespace: self.shared_path(alloc),
+            address: self.address(alloc),
+            gateway,
+            hostname,
+            full_name,
+            task_names,
+        }
     }
 
     /// A path of an allocation's network namespace for other processes. It stays valid as long as the network.
@@ -169,7 +197,7 @@ impl Networks {
 
     /// The namespace of the job that runs at an address.
     pub(crate) fn owner(&self, address: IpAddr) -> Option<String> {
-        self.listeners.duties.borrow().owners.get(&address).cloned()
+        self.listeners.duties.borrow().owners.get(&address).map(|owner| owner.namespace.clone())
     }
 
     /// The resolver settings that an allocation's network provides.
@@ -268,9 +296,11 @@ impl Networks {
         let mut duties = self.relay_duties();
         while duties.wait_for(|duties| self.listeners.takes_links(duties)).await.is_ok() {
             tokio::time::sleep(REPAIR_INTERVAL).await;
-            outage.record(&self.listeners.repair_link_ports(), |error| {
+            let repaired = self.listeners.repair_link_ports();
+            outage.record(&repaired, |error| {
                 warn!(error, "the mesh of other nodes cannot reach this one: free the port, or set another ports.mesh");
             });
+            *self.link_port_error.lock() = repaired.err();
         }
     }
 

@@ -7,14 +7,12 @@ use std::sync::Arc;
 
 use orch_driver::Driver;
 use orch_failure::ErrorChain;
-use orch_host::routes;
 use orch_model::job::NetworkMode;
-use orch_model::mesh::Ipv4Net;
+use orch_model::mesh::RELAY_MARK;
 use orch_model::{AllocId, Namespace};
 use orch_network::mesh::{self, MeshNetwork};
-use orch_network::{FURTHER, PortForward, cni, namespace};
+use orch_network::{FURTHER, PortForward, SingleTransports, cni, namespace};
 use orch_relay::{Destination, ExposedPaths, MemberSpec};
-use tracing::warn;
 
 use super::listeners::{CALLS, PRIVATE_DNS};
 use super::{Networks, blocking};
@@ -31,6 +29,7 @@ pub(crate) struct NetworkAsk {
     pub(crate) ports: Vec<(SocketAddr, u16)>,
     /// The ports that a bridge also opens at its further addresses.
     pub(crate) further_ports: Vec<(u16, u16)>,
+    pub(crate) transports: SingleTransports,
     /// Ports inside that lead on to another address there, usually one of the loopback interface.
     pub(crate) local_services: BTreeMap<u16, SocketAddr>,
     pub(crate) upstreams: Vec<(SocketAddr, Destination)>,
@@ -69,8 +68,10 @@ impl Networks {
                 let mut ports = ask.ports.clone();
                 ports.extend(ask.further_ports.iter().map(|(host, inside)| (SocketAddr::new(FURTHER, *host), *inside)));
                 let mesh_ip = record.mesh_address().map(|own| own.addr());
-                record.bridge =
-                    Some(blocking(move || bridge.attach_with(&alloc.to_string(), &path, ports, mesh_ip)).await?);
+                let transports = ask.transports.clone();
+                record.bridge = Some(
+                    blocking(move || bridge.attach_with(&alloc.to_string(), &path, ports, transports, mesh_ip)).await?,
+                );
             }
             NetworkMode::Cni(name) => record.cni = Some(self.join(name, &ask).await?),
         }
@@ -117,6 +118,7 @@ impl Networks {
             container_id: ask.alloc.to_string(),
             args: ask.cni_args.clone(),
             ports: ask.ports.clone(),
+            transports: ask.transports.clone(),
             result: serde_json::Value::Null,
         };
         // Before the first plugin runs, so that its work is undone after a failure or a crash.
@@ -125,31 +127,19 @@ impl Networks {
         Ok(member)
     }
 
-    fn mesh_network(&self, ask: &NetworkAsk, address: Ipv4Net) -> MeshNetwork {
-        self.route_check.call_once(|| {
-            if let Some(route) = routes::overlap(&routes::networks(), address) {
-                let range = address.trunc();
-                warn!(%route, %range, "a route overlaps the mesh, whose groups cannot reach those machines: set server.mesh_cidr");
-            }
-        });
-        let published =
-            ask.ports.iter().map(|(_, inside)| *inside).chain(ask.local_services.values().map(SocketAddr::port));
-        MeshNetwork {
-            address,
-            relay: CALLS,
-            open_ports: published.chain(ask.unguarded_ports.iter().copied()).collect(),
-        }
-    }
-
     /// Opens and redirects the ports inside the namespace.
     async fn open_ports(&self, ask: &NetworkAsk, record: StoredNetwork) -> Result<(), String> {
         let of_address = |own| {
-            ask.local_services.iter().map(move |(port, to)| PortForward { from: SocketAddr::new(own, *port), to: *to })
+            ask.local_services.iter().map(move |(port, to)| PortForward {
+                from: SocketAddr::new(own, *port),
+                to: *to,
+                only: None,
+            })
         };
         let mut redirected: Vec<_> =
             record.addresses().into_iter().filter(IpAddr::is_ipv4).flat_map(of_address).collect();
         redirected.extend(Some(PRIVATE_DNS).filter(|dns| record.name_server == Some(dns.from.ip())));
-        let in_mesh = record.mesh_address().map(|address| self.mesh_network(ask, address));
+        let in_mesh = mesh_network(ask, &record);
         let listeners = self.listeners.clone();
         let alloc = ask.alloc;
         let path = self.namespace(ask.alloc);
@@ -164,4 +154,18 @@ impl Networks {
         })
         .await
     }
+}
+
+/// `None` if the allocation has no address in the mesh.
+fn mesh_network(ask: &NetworkAsk, record: &StoredNetwork) -> Option<MeshNetwork> {
+    let published =
+        ask.ports.iter().map(|(_, inside)| *inside).chain(ask.local_services.values().map(SocketAddr::port));
+    Some(MeshNetwork {
+        address: record.mesh_address()?,
+        relay: CALLS,
+        relay_mark: RELAY_MARK,
+        bridge_address: record.bridge.as_ref()?.address,
+        open_ports: published.chain(ask.unguarded_ports.iter().copied()).collect(),
+        is_internal: record.member.as_ref()?.is_internal,
+    })
 }

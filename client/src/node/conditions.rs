@@ -1,4 +1,4 @@
-//! Measures the node's conditions again and again: its disks, its clock, and the limits that its host cannot enforce.
+//! Measures the node's conditions again and again: its disks, its clock, its networks, and the limits that its host cannot enforce.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -15,6 +15,7 @@ use tracing::{info, warn};
 use super::DescriptionSender;
 use crate::clock::Clock;
 use crate::config::Config;
+use crate::networks::Networks;
 
 const INTERVAL: Duration = Duration::from_secs(3);
 
@@ -46,12 +47,14 @@ impl Conditions {
     }
 
     /// Keeps the description current. Never returns.
-    pub(crate) async fn watch(mut self, description: DescriptionSender) {
+    pub(crate) async fn watch(mut self, description: DescriptionSender, networks: Arc<Networks>) {
         loop {
             tokio::time::sleep(INTERVAL).await;
             let node = Arc::clone(&description.borrow());
+            let networks = Arc::clone(&networks);
             // A file system may be slow to answer.
-            let measured = tokio::task::spawn_blocking(move || (self.measure(&node), self)).await;
+            let measured =
+                tokio::task::spawn_blocking(move || (self.measure(&node, networks.conditions(&node)), self)).await;
             let Ok((found, same)) = measured else { return };
             self = same;
             description.send_if_modified(|node| {
@@ -66,7 +69,7 @@ impl Conditions {
 
     /// The first measurement. Blocks.
     pub(crate) fn describe(&mut self, node: &mut NodeDescription) {
-        let found = self.measure(node);
+        let found = self.measure(node, Vec::new());
         Self::put(node, found);
     }
 
@@ -81,9 +84,13 @@ impl Conditions {
         node.resources.disk = disk;
     }
 
-    /// The conditions, and the room for allocations. Blocks.
-    fn measure(&mut self, node: &NodeDescription) -> (Vec<NodeCondition>, MebiBytes) {
-        let mut conditions = self.disks(node);
+    /// Adds to the `conditions` of the networks. Also returns the room for allocations. Blocks.
+    fn measure(
+        &mut self,
+        node: &NodeDescription,
+        mut conditions: Vec<NodeCondition>,
+    ) -> (Vec<NodeCondition>, MebiBytes) {
+        conditions.extend(self.disks(node));
         conditions.extend(self.wrong_clock());
         for (driver, info) in node.drivers.iter().filter(|(_, info)| info.healthy) {
             if let Some(limits) = info.attributes.get(&Fingerprint::unenforced_attribute(driver)) {

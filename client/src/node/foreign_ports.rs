@@ -1,4 +1,4 @@
-//! Ports that other programs were found to hold. They count as reserved, so that schedulers avoid them on this node.
+//! Ports that other programs were found to hold, and node ports. They count as reserved, so that schedulers avoid them on this node.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -31,7 +31,7 @@ impl ForeignPorts {
             let mut reserved = configured.clone();
             taken.iter().for_each(|address| reserved.insert(address.port()));
             if description.borrow().reserved.ports != reserved {
-                info!(ports = ?taken, "ports of other programs are reserved");
+                info!(ports = ?taken, "ports in use are reserved");
                 description.send_modify(|node| Arc::make_mut(node).reserved.ports = reserved);
             }
             tokio::select! {

@@ -38,7 +38,7 @@ pub(crate) async fn create(
         return Ok(namespace);
     }
     remove(docker, alloc).await?;
-    let body = holder(node_id, hostname.map_or_else(|| alloc.short(), str::to_owned));
+    let body = holder(node_id, hostname.map_or_else(|| alloc.default_hostname(), str::to_owned));
     let options = CreateContainerOptions { name: Some(name.clone()), ..CreateContainerOptions::default() };
     let mut created = docker.create_container(Some(options.clone()), body.clone()).await;
     if created.as_ref().is_err_and(engine::is_missing) {
@@ -197,7 +197,7 @@ pub(crate) fn mount_names(plan: &mut ContainerPlan, spec: &TaskSpec, task: &Netw
     };
     let dns = spec.dns.clone().or_else(|| (own != DnsConfig::default()).then_some(own));
     let resolver = dns.map(|dns| resolver::write(&dns, &spec.dirs)).transpose()?;
-    let hostname = network.hostname.clone().unwrap_or_else(|| spec.id.alloc_id.short());
+    let hostname = network.hostname.clone().unwrap_or_else(|| spec.id.alloc_id.default_hostname());
     let hosts = resolver::write_private("hosts", &hosts(network, &hostname, &task.extra_hosts), &spec.dirs)?;
     let mount = |source: PathBuf, target: &str| Mount {
         target: Some(target.to_owned()),
@@ -222,7 +222,8 @@ pub(crate) fn mount_names(plan: &mut ContainerPlan, spec: &TaskSpec, task: &Netw
 /// The lines of `/etc/hosts`. `extra` has entries such as `name:address`.
 fn hosts(network: &TaskNetwork, hostname: &str, extra: &[String]) -> String {
     let mut text = "127.0.0.1 localhost\n::1 localhost ip6-localhost ip6-loopback\n".to_owned();
-    let own = [(hostname, network.own_address().to_string())];
+    let names = network.own_names(hostname);
+    let own = [(names.as_str(), network.own_address().to_string())];
     let gateway = network.gateway.map(|address| address.to_string()).unwrap_or_default();
     let extra = extra.iter().filter_map(|entry| entry.split_once(['=', ':'])).map(|(name, address)| {
         (name, if address == "host-gateway" { gateway.clone() } else { address.trim_matches(['[', ']']).to_owned() })
@@ -245,6 +246,7 @@ mod tests {
             address: Some([10, 0, 0, 5].into()),
             gateway: Some([10, 0, 0, 1].into()),
             hostname: None,
+            full_name: None,
             task_names: Vec::new(),
         };
         let extra = ["db:192.0.2.7", "host.docker.internal:host-gateway", "six=[2001:db8::1]"].map(str::to_owned);

@@ -57,7 +57,7 @@ pub(crate) fn forwards_itself(task: &TaskConfig) -> bool {
     task.args.iter().any(|arg| arg.contains("hostfwd="))
 }
 
-/// The properties of `-netdev` that forward each port of `port_map` for UDP and TCP.
+/// The properties of `-netdev` that forward each port of `port_map` for its protocols.
 fn forwards(spec: &TaskSpec, task: &TaskConfig) -> Result<String, Error> {
     let mut properties = String::new();
     for (label, guest) in &task.port_map {
@@ -73,7 +73,14 @@ fn forwards(spec: &TaskSpec, task: &TaskConfig) -> Result<String, Error> {
                 return Err(Error::permanent(message));
             }
         };
-        properties.extend(["udp", "tcp"].map(|protocol| format!(",hostfwd={protocol}:{host}-:{guest}")));
+        properties.extend(
+            port.forwarding
+                .protocol
+                .names()
+                .iter()
+                .rev()
+                .map(|protocol| format!(",hostfwd={protocol}:{host}-:{guest}")),
+        );
     }
     Ok(properties)
 }
@@ -92,7 +99,13 @@ mod tests {
     use crate::Config;
 
     fn spec() -> TaskSpec {
-        let port = TaskPort { label: "ssh".to_owned(), host_ip: [10, 0, 0, 7].into(), host: 20_000, inside: 2222 };
+        let port = TaskPort {
+            label: "ssh".to_owned(),
+            host_ip: [10, 0, 0, 7].into(),
+            host: 20_000,
+            inside: 2222,
+            forwarding: Default::default(),
+        };
         let mut spec = TaskSpec { ports: vec![port], ..TaskSpec::default() };
         spec.limits.memory = MIN_MEMORY;
         spec
@@ -131,7 +144,8 @@ mod tests {
         assert!(line(&spec, config.clone()).unwrap_err().to_string().contains("only forwards IPv4"));
         let namespace = "/ns".into();
         let task_names = Vec::new();
-        spec.network = Some(TaskNetwork { namespace, address: None, gateway: None, hostname: None, task_names });
+        spec.network =
+            Some(TaskNetwork { namespace, address: None, gateway: None, hostname: None, full_name: None, task_names });
         assert!(line(&spec, config).unwrap().contains(",hostfwd=udp::2222-:22,hostfwd=tcp::2222-:22 "));
     }
 }

@@ -77,7 +77,8 @@ pub struct NetworkSpec {
 impl NetworkSpec {
     /// The network of a task with a sandbox, which has files of its own.
     pub fn of_sandbox(network: &orch_driver::TaskNetwork) -> Self {
-        let orch_driver::TaskNetwork { namespace, hostname, address: _, gateway: _, task_names: _ } = network.clone();
+        let orch_driver::TaskNetwork { namespace, hostname, address: _, gateway: _, full_name: _, task_names: _ } =
+            network.clone();
         Self { namespace, hostname, etc_files: Vec::new() }
     }
 

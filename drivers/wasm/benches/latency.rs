@@ -220,7 +220,13 @@ fn spec(root: &Path, config: &Value) -> (TaskSpec, u16) {
         config: serde_json::from_value(config.clone()).unwrap(),
         limits: TaskLimits { cpu: Mhz(500), node_cpu: Mhz(4000), memory: MebiBytes(64), ..TaskLimits::default() },
         logs: LogSpec { dir: dirs.shared.clone(), max_files: 1, max_file_bytes: 1 << 20, disabled: false },
-        ports: vec![TaskPort { label: "http".to_owned(), host_ip: [127, 0, 0, 1].into(), host: port, inside: port }],
+        ports: vec![TaskPort {
+            label: "http".to_owned(),
+            host_ip: [127, 0, 0, 1].into(),
+            host: port,
+            inside: port,
+            forwarding: Default::default(),
+        }],
         dirs,
         ..TaskSpec::default()
     };

@@ -125,7 +125,7 @@ pub(crate) fn refused(message: String) -> Error {
 /// The ports of the task by label, with the addresses that it can listen on.
 fn ports(spec: &TaskSpec) -> impl Iterator<Item = (&str, SocketAddr)> {
     let is_apart = spec.network.is_some();
-    spec.ports.iter().map(move |TaskPort { label, host_ip, host, inside }| {
+    spec.ports.iter().map(move |TaskPort { label, host_ip, host, inside, forwarding: _ }| {
         let address = if is_apart { (Ipv4Addr::UNSPECIFIED, *inside).into() } else { (*host_ip, *host).into() };
         (label.as_str(), address)
     })
@@ -282,6 +282,7 @@ mod tests {
                     host_ip: [127, 0, 0, 1].into(),
                     host: 8080,
                     inside: 80,
+                    forwarding: Default::default(),
                 }],
                 ..TaskSpec::default()
             };

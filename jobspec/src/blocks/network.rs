@@ -9,6 +9,8 @@ block!(
     NetworkResource {
         mode: "mode",
         hostname: "hostname",
+        subdomain: "subdomain",
+        internal: "internal",
         device: "device",
         cidr: "cidr",
         ip: "ip",
@@ -40,7 +42,8 @@ block!(Port {
     value: "static",
     to: "to",
     host_network: "host_network",
-    ignore_collision: "ignore_collision"
+    ignore_collision: "ignore_collision",
+    protocol: "protocol"
 });
 
 block!(DnsConfig { servers: "servers", searches: "searches", options: "options" });

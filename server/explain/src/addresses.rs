@@ -10,9 +10,10 @@ use orch_ingress_tags::{
 use orch_model::allocation::ClientStatus;
 use orch_model::job::TaskGroup;
 use orch_model::load::fixed_services;
+use orch_model::mesh::StandaloneService;
 use orch_model::node::NodeStatus;
 use orch_model::service::{DEFAULT_RULE_ATTRIBUTE, ENTRY_POINTS_ATTRIBUTE, MIDDLEWARES_ATTRIBUTE, RoutedHost};
-use orch_model::{Allocation, Job, Namespace};
+use orch_model::{Allocation, Job, Namespace, StateIndex};
 use orch_state::State;
 
 /// Allocations of a group whose port gets a URL, and proxies with different settings that are looked at.
@@ -42,6 +43,20 @@ enum Obstacle {
     /// The host has no holder yet, so each proxy leaves it to the namespace that it has served first.
     Contested(String),
 }
+
+/// The job or standalone service that declares routes.
+struct RouteOwner {
+    namespace: Namespace,
+    create_index: StateIndex,
+    modify_index: StateIndex,
+    /// The fields that its routes share.
+    common: ServiceRoute,
+    /// The status of a route without a ready instance.
+    idle_status: &'static str,
+}
+
+/// By whether a canary has it, name and tags, with whether an instance is ready.
+type TaggedServices = BTreeMap<(bool, String, Vec<String>), bool>;
 
 /// Finds the URLs of the jobs in a state.
 #[derive(Debug)]
@@ -84,6 +99,19 @@ impl<'s> Addresses<'s> {
         with_routes.flat_map(|group| self.routes_of_group(job, group)).take(MAX_ROUTES).collect()
     }
 
+    pub fn standalone_routes(&mut self, service: &StandaloneService) -> Vec<ServiceRoute> {
+        let owner = RouteOwner {
+            namespace: service.namespace.as_str().into(),
+            create_index: StateIndex(service.create_index),
+            modify_index: StateIndex(service.modify_index),
+            common: ServiceRoute { namespace: service.namespace.clone(), ..ServiceRoute::default() },
+            idle_status: "down",
+        };
+        let instances = self.state.standalone_instances(&owner.namespace, &service.name);
+        let is_ready = instances.iter().any(|instance| instance.status.is_ready());
+        self.routes_of_services(&owner, &[((false, service.name.clone(), service.tags.clone()), is_ready)].into())
+    }
+
     /// The routes of a job, followed by the web ports of the groups that no route reaches.
     pub fn routes_and_ports(&mut self, job: &Job) -> Vec<ServiceRoute> {
         let mut routes = self.routes(job);
@@ -104,8 +132,7 @@ impl<'s> Addresses<'s> {
     }
 
     fn routes_of_group(&mut self, job: &Job, group: &TaskGroup) -> Vec<ServiceRoute> {
-        // By whether a canary has it, name and tags, with whether an instance is ready.
-        let mut services = BTreeMap::<(bool, String, Vec<String>), bool>::new();
+        let mut services = TaggedServices::new();
         for alloc in self.live_allocs(job, group) {
             for instance in alloc.service_instances().filter(|instance| !instance.awaits_variables()) {
                 *services.entry((alloc.canary, instance.name(), instance.tags())).or_default() |=
@@ -115,14 +142,24 @@ impl<'s> Addresses<'s> {
         if services.is_empty() {
             services.extend(fixed_services(job, group).into_iter().map(|(name, tags)| ((false, name, tags), false)));
         }
-        let idle_status = if group.count == 0 && group.may_sleep() { "asleep" } else { "down" };
+        let owner = RouteOwner {
+            namespace: job.namespace.clone(),
+            create_index: job.create_index,
+            modify_index: job.job_modify_index,
+            common: route_of(job, group),
+            idle_status: if group.count == 0 && group.may_sleep() { "asleep" } else { "down" },
+        };
+        self.routes_of_services(&owner, &services)
+    }
+
+    fn routes_of_services(&mut self, owner: &RouteOwner, services: &TaggedServices) -> Vec<ServiceRoute> {
         let mut routes: Vec<ServiceRoute> = Vec::new();
         let mut established = BTreeSet::new();
         for ((is_canary, service, tags), is_ready) in services.iter().filter(|((.., tags), _)| ask_for_ingress(tags)) {
             if routes.len() >= MAX_ROUTES {
                 break;
             }
-            let of_proxies = self.routers_of_proxies(&job.namespace, service, tags);
+            let of_proxies = self.routers_of_proxies(&owner.namespace, service, tags);
             for router in orch_ingress_tags::declared(service, tags) {
                 // A canary takes part in a route of the old version, whatever its own rule for it is.
                 if !is_canary {
@@ -131,10 +168,12 @@ impl<'s> Addresses<'s> {
                     continue;
                 }
                 let (urls, obstacle) = match self.served(&of_proxies, &router) {
-                    Ok((served, entry_point)) => (served.urls(entry_point), self.rival(job, service, &router, served)),
+                    Ok((served, entry_point)) => {
+                        (served.urls(entry_point), self.rival(owner, service, &router, served))
+                    }
                     Err(reason) => (Vec::new(), Some(Obstacle::Unserved(reason))),
                 };
-                let status = if *is_ready { "ready" } else { idle_status };
+                let status = if *is_ready { "ready" } else { owner.idle_status };
                 let (urls, status, note) = match obstacle {
                     Some(Obstacle::Unserved(reason)) => (Vec::new(), "unserved", reason),
                     Some(Obstacle::Contested(reason)) => (urls, "contested", reason),
@@ -150,7 +189,7 @@ impl<'s> Addresses<'s> {
                     urls,
                     status: status.to_owned(),
                     note,
-                    ..route_of(job, group)
+                    ..owner.common.clone()
                 });
             }
         }
@@ -199,7 +238,7 @@ impl<'s> Addresses<'s> {
     }
 
     /// Another job that takes the requests of a route.
-    fn rival(&self, job: &Job, service: &str, declared: &Router, router: &Router) -> Option<Obstacle> {
+    fn rival(&self, owner: &RouteOwner, service: &str, declared: &Router, router: &Router) -> Option<Obstacle> {
         let routes = self.state.routes();
         let claim = Claim::of(router.clone());
         let by_default_rule =
@@ -207,30 +246,30 @@ impl<'s> Addresses<'s> {
         for host in &claim.hosts {
             let keys = [RoutedHost::Literal(host.clone())].into_iter().chain(by_default_rule.clone());
             if let Some(held) = keys.filter_map(|key| self.state.held_host(&key)).min_by_key(|held| held.since) {
-                if held.namespace != job.namespace {
+                if held.namespace != owner.namespace {
                     return Some(Obstacle::Unserved(format!("another namespace holds the host {host:?}")));
                 }
                 continue;
             }
-            let foreign = routes.claimants_of_host(host).filter(|claimant| claimant.job.namespace != job.namespace);
+            let foreign = routes.claimants_of_host(host).filter(|claimant| claimant.job.namespace != owner.namespace);
             let Some(rival) = foreign.min().and_then(|claimant| self.state.job(&claimant.job)) else { continue };
             // A job that has not changed since before the other existed was certainly the first to use the host.
-            if rival.job_modify_index < job.create_index {
+            if rival.job_modify_index < owner.create_index {
                 return Some(Obstacle::Unserved(format!("an older job of another namespace uses the host {host:?}")));
-            } else if job.job_modify_index > rival.create_index {
+            } else if owner.modify_index > rival.create_index {
                 let reason = format!("another namespace uses the host {host:?} too, and may get its requests");
                 return Some(Obstacle::Contested(reason));
             }
         }
-        let older = routes.collisions(&claim).take_while(|(claimant, _)| claimant.create_index < job.create_index);
+        let older = routes.collisions(&claim).take_while(|(claimant, _)| claimant.create_index < owner.create_index);
         // Jobs of one namespace can provide one service together.
         let mut rivals = older
             .take(MAX_RIVALS)
-            .filter(|(claimant, other)| claimant.job.namespace != job.namespace || other.service != service);
+            .filter(|(claimant, other)| claimant.job.namespace != owner.namespace || other.service != service);
         let holds_host =
             claim.hosts.iter().any(|host| self.state.held_host(&RoutedHost::Literal(host.clone())).is_some());
         rivals
-            .find(|(claimant, _)| !holds_host || claimant.job.namespace == job.namespace)
+            .find(|(claimant, _)| !holds_host || claimant.job.namespace == owner.namespace)
             .map(|_| Obstacle::Unserved("an older job has the same rule".to_owned()))
     }
 
@@ -271,7 +310,8 @@ fn key_of(router: &Router) -> (String, u8) {
 fn shared_middlewares(state: &State, namespace: &Namespace) -> Middlewares {
     let jobs = state.jobs().filter(|row| row.job.namespace == *namespace && !row.job.stop);
     let services = jobs.flat_map(|row| &row.job.task_groups).flat_map(TaskGroup::all_services);
-    services.flat_map(|(_, service)| middlewares_in(&service.tags)).collect()
+    let standalone = state.standalone_services_in(namespace.as_str()).map(|service| &service.tags);
+    services.map(|(_, service)| &service.tags).chain(standalone).flat_map(|tags| middlewares_in(tags)).collect()
 }
 
 impl Proxy<'_> {

@@ -123,6 +123,7 @@ mod tests {
             to: orch_model::job::PortTo::Unset,
             host_network: "default".into(),
             ignore_collision,
+            protocol: Default::default(),
         }
     }
 
@@ -175,6 +176,19 @@ mod tests {
             }
         }
         assert_eq!(address_on(&row, "10.0.0.2", 81), None);
+    }
+
+    #[test]
+    fn a_further_address_of_the_machine_has_ports_of_its_own_but_none_that_may_be_open_everywhere() {
+        let mut described = node(1).description();
+        described.attributes.insert(orch_model::job::FURTHER_ADDRESSES_ATTRIBUTE.into(), "192.0.2.1,192.0.2.2".into());
+        let node = Arc::new(node(1).described(described).build());
+        let view = UsageView::rebuild([&node].into_iter(), [].into_iter(), [].into_iter());
+        let mut row = view.row(&node.id).cloned().unwrap();
+        Arc::make_mut(&mut row.ports).insert("10.0.0.1".parse().unwrap(), 80);
+        Arc::make_mut(&mut row.ports).insert("192.0.2.2".parse().unwrap(), 81);
+        assert_eq!([80, 81].map(|port| address_on(&row, "192.0.2.1", port)), [None, Some("192.0.2.1".into())]);
+        assert_eq!(address_on(&row, "0.0.0.0", 81), None);
     }
 
     #[test]

@@ -15,7 +15,7 @@ mod replaced;
 /// One thing that a restore would touch.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Consequence {
-    /// `launch`, `disk`, `volume`, `node`, `region`, `intention`, `variable`, `source` or a kind of record of access control.
+    /// `launch`, `disk`, `volume`, `node`, `region`, `intention`, `service`, `variable`, `source` or a kind of record of access control.
     pub kind: &'static str,
     pub name: String,
     pub effect: String,
@@ -35,6 +35,7 @@ pub(super) fn find(current: &State, backup: &State, restored: &State) -> Vec<Con
     found.regions();
     found.access();
     found.intentions();
+    found.standalone_services();
     found.sources();
     found.all.into_iter().collect()
 }
@@ -105,6 +106,14 @@ impl Findings<'_> {
                 (Some(old), None) => self.add("intention", old, "is deleted"),
                 (None, None) => {}
             }
+        }
+    }
+
+    fn standalone_services(&mut self) {
+        for difference in self.restored.changed_standalone_services(self.current) {
+            let Some(service) = difference.new.or(difference.old) else { continue };
+            let effect = if difference.new.is_some() { "is written again as in the backup" } else { "is deleted" };
+            self.add("service", format!("{}/{}", service.namespace, service.name), effect);
         }
     }
 

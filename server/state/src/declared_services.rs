@@ -7,10 +7,10 @@ use std::collections::BTreeSet;
 
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
-use orch_model::load::fixed_variables;
+use orch_model::load::{ServiceName, fixed_variables};
 use orch_model::{Job, Namespace};
 
-/// The number of jobs for each name, in lower case, and namespace.
+/// The number of jobs and standalone services for each name, in lower case, and namespace.
 type JobCounts = OrdMap<(String, Namespace), u32>;
 
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -57,12 +57,34 @@ impl DeclaredServices {
         let old = old.map(declarations).unwrap_or_default();
         let new = new.map(declarations).unwrap_or_default();
         for key in old.symmetric_difference(&new) {
-            let counts = if key.0.contains("${") { &mut self.patterns } else { &mut self.names };
-            match (counts.get(key).copied().unwrap_or(0), new.contains(key)) {
-                (count, true) => counts.insert(key.clone(), count + 1),
-                (0 | 1, false) => counts.remove(key),
-                (count, false) => counts.insert(key.clone(), count - 1),
-            };
+            if new.contains(key) {
+                self.add(key.clone());
+            } else {
+                self.remove(key.clone());
+            }
+        }
+    }
+
+    pub(crate) fn add_standalone(&mut self, service: &ServiceName) {
+        self.add((service.name.clone(), service.namespace.as_str().into()));
+    }
+
+    pub(crate) fn remove_standalone(&mut self, service: &ServiceName) {
+        self.remove((service.name.clone(), service.namespace.as_str().into()));
+    }
+
+    fn counts_of(&mut self, name: &str) -> &mut JobCounts {
+        if name.contains("${") { &mut self.patterns } else { &mut self.names }
+    }
+
+    fn add(&mut self, key: (String, Namespace)) {
+        *self.counts_of(&key.0).entry(key).or_default() += 1;
+    }
+
+    fn remove(&mut self, key: (String, Namespace)) {
+        let counts = self.counts_of(&key.0);
+        if let Some(count @ 2..) = counts.remove(&key) {
+            counts.insert(key, count - 1);
         }
     }
 }

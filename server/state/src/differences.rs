@@ -8,7 +8,7 @@ use imbl::ordmap::DiffItem;
 use orch_model::acl::{AclPolicy, AclRole, AclToken};
 use orch_model::csi::CsiVolume;
 use orch_model::gitops::GitSource;
-use orch_model::mesh::Intention;
+use orch_model::mesh::{Intention, StandaloneService};
 use orch_model::namespace::NamespaceSpec;
 use orch_model::node_pool::NodePool;
 use orch_model::variable::Variable;
@@ -107,6 +107,14 @@ impl State {
     /// Intentions that differ from those in `old`.
     pub fn changed_intentions<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = Difference<'a, Intention>> {
         between(&old.intentions, &self.intentions)
+    }
+
+    /// Standalone services that differ from those in `old`.
+    pub fn changed_standalone_services<'a>(
+        &'a self,
+        old: &'a Self,
+    ) -> impl Iterator<Item = Difference<'a, StandaloneService>> {
+        between(&old.standalone.by_name, &self.standalone.by_name)
     }
 
     /// Sources that differ from those in `old`.

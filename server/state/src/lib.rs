@@ -66,6 +66,7 @@ pub use commands::{Command, Committed, Rejection, RejectionKind, Reply};
 pub use digest::CHECKPOINT_EVERY;
 pub use entry::Entry;
 pub use fits::fits;
+pub use mesh_records::MAX_DOTTED_NAMES;
 pub use proposal::{PROPOSAL_LIFETIME, ProposalId};
 pub use row::{GroupSummary, JobRow, RecommendationRow, Submission, Submitter};
 pub use rules::*;

@@ -4,10 +4,10 @@ use std::net::Ipv4Addr;
 use std::ops::Range;
 use std::sync::Arc;
 
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use orch_model::load::ServiceName;
-use orch_model::mesh::{MeshOffer, MeshSettings, RESERVED_ADDRESSES};
-use orch_model::{AllocId, Job, JobId, Nanos, Timestamp};
+use orch_model::mesh::{DottedNames, MeshOffer, MeshSettings, RESERVED_ADDRESSES};
+use orch_model::{AllocId, Job, JobId, JobKey, Nanos, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// How long a service keeps its address after its last job. Programs such as nginx resolve a name only once.
@@ -28,6 +28,10 @@ pub(crate) struct MeshAddresses {
     pub(crate) stopped_offers: OfferIndex,
     /// Derived. An allocation holds its address until it is collected, because a lost one may return.
     pub(crate) holders: OrdMap<Ipv4Addr, Holder>,
+    /// The allocations that may run, by namespace and short host name; derived.
+    pub(crate) hosts: OrdSet<(ServiceName, AllocId)>,
+    /// Of the jobs that have any; derived.
+    pub(crate) dotted_names: OrdMap<JobKey, Arc<DottedNames>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -139,3 +139,6 @@ pub const RULES_WITH_QUEUE: u16 = 11;
 
 /// A launch that makes up for an outage names the time that was due.
 pub const RULES_WITH_DUE_LAUNCHES: u16 = 11;
+
+/// Standalone services and node ports, and the keys `subdomain`, `internal` and `protocol` of networks.
+pub const RULES_WITH_STANDALONE_SERVICES: u16 = 11;

@@ -4,7 +4,7 @@
 //! a restore writes again, or facts, which it leaves alone. Under `gc`, it lists its reasons to keep a record.
 
 // All numbers are stored. So is the order of the entries, which is the order of the index records: add new entries at
-// the end. Jobs are saved first, because allocations refer to their versions.
+// the end. Jobs are saved early, because allocations refer to their versions.
 tables! {
     jobs {
         tables: [
@@ -410,5 +410,15 @@ tables! {
         restore: fact,
         load: backup,
         gc: [Alloc: has_done_work, Alloc: has_wanted_data since 11],
+    }
+    standalone_services {
+        tables: [StandaloneServices = 150],
+        digest: [StandaloneService = 150],
+        records: [StandaloneService = 150 => load],
+        save: 0,
+        check: [check],
+        restore: intent,
+        load: backup,
+        gc: [],
     }
 }

@@ -95,7 +95,7 @@ fn check(state: &State, format: u16) {
             check_volumes(state);
         }
         _ => {
-            check_deployments(state, StateIndex([57, 58, 65, 82, 133, 168, 217, 223][usize::from(format) - 4]));
+            check_deployments(state, StateIndex([57, 58, 65, 82, 133, 168, 217, 227][usize::from(format) - 4]));
             check_volumes(state);
             check_disconnect(state);
         }
@@ -170,6 +170,9 @@ fn check_names(state: &State, format: u16) {
     }
     assert_eq!(held, ["Literal(\"shop.example.com\") default", "OfService(\"shop\") default"]);
     assert_eq!(guessing, 1);
+    assert_eq!(state.standalone_services().map(|service| &service.name).collect::<Vec<_>>(), ["front", "legacy"]);
+    assert_eq!(state.node_port(30_080).unwrap().service.name, "front");
+    assert_eq!(state.standalone_instances(&"default".into(), "legacy")[0].address, "db.test");
 }
 
 fn check_jobs_per_node_and_drains(state: &State) {
@@ -187,7 +190,8 @@ fn check_services(state: &State, format: u16) {
     let (name, index, failure) =
         if format == 8 { ("shop-0", 133, "") } else { ("shop-own", 135, "check GET /health: 404") };
     let names: Vec<_> = state.services().map(|(namespace, name)| format!("{name}@{namespace}")).collect();
-    assert_eq!(names, [format!("{name}@default")]);
+    let standalone = (format >= 11).then_some("legacy");
+    assert_eq!(names, Vec::from_iter(standalone.into_iter().chain([name]).map(|name| format!("{name}@default"))));
     assert_eq!(state.service_index(&"default".into(), name), Some(StateIndex(index)));
     let instance = state.instances_of_service(&"default".into(), name).next().unwrap();
     assert_eq!(instance.report.failure, failure);

@@ -90,9 +90,9 @@ impl Site {
     }
 }
 
-/// Runs a command with the network and the resolver of an allocation's task. Needs no agent.
+/// Runs a command with the network, the host name and the resolver of an allocation's task. Needs no agent.
 pub(super) fn in_task(alloc: &Alloc, command: &str) -> Result<String> {
-    shell(&format!("nsenter --net --mount --target {} {command}", processes::of_alloc(&alloc.id)[0].pid))
+    shell(&format!("nsenter --net --mount --uts --target {} {command}", processes::of_alloc(&alloc.id)[0].pid))
 }
 
 #[track_caller]

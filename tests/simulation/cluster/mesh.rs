@@ -1,6 +1,9 @@
-//! Groups in the mesh, its settings, and intentions.
+//! Groups in the mesh, its settings, intentions, and standalone services.
 
-use orch_model::mesh::{Intention, IntentionAction, MeshName, MeshSettings};
+use orch_model::mesh::{
+    Intention, IntentionAction, MeshName, MeshSettings, ServicePort, ServiceSelector, StandaloneService,
+};
+use orch_state::commands::{ChangeService, StandaloneChange};
 
 use super::*;
 
@@ -15,7 +18,7 @@ impl Cluster {
     pub(super) fn random_mesh_settings(&mut self) -> MeshSettings {
         // The second range is the upper half of the first, so its reserved addresses may have holders.
         let range = if self.chance(50) { "10.112.0.0/26" } else { "10.112.0.32/27" }.parse().unwrap();
-        MeshSettings { range, isolates_namespaces: self.chance(50), closes_sidecar_ports: true }
+        MeshSettings { range, isolates_namespaces: self.chance(50), closes_sidecar_ports: true, node_ports: None }
     }
 
     pub(super) fn maintain_mesh(&mut self) -> String {
@@ -40,5 +43,30 @@ impl Cluster {
         };
         self.propose(Command::ChangeIntentions(ChangeIntentions { namespace, change }.into()), Proposer::User);
         Some(format!("intention {verb} {text}"))
+    }
+
+    /// Few names and node ports, so that tenants compete for ports, and one name is also that of a job's service.
+    pub(super) fn change_service(&mut self) -> Option<String> {
+        let namespace = self.random_tenant();
+        let name = self.random_item(&["front", "back", "db-0"])?.to_owned();
+        let jobs: Vec<_> = self.state.jobs_in(namespace.as_str()).map(|job| job.id.to_string()).collect();
+        let node_port = self.random_item(&[0, 30_000, 30_001])?;
+        let mut service = StandaloneService {
+            name: name.clone(),
+            namespace: namespace.to_string(),
+            ports: vec![ServicePort { name: "http".into(), port: 80, to: 8000, node_port }],
+            ..StandaloneService::default()
+        };
+        if self.chance(20) {
+            service.external = "db.test".into();
+        } else {
+            let job = self.random_item(&jobs.iter().collect::<Vec<_>>())?.clone();
+            service.select = Some(ServiceSelector { job, index: self.chance(30).then_some(0), ..Default::default() });
+        }
+        let change =
+            if self.chance(25) { StandaloneChange::Delete(name) } else { StandaloneChange::Put(service.into()) };
+        let text = format!("service {change:?}");
+        self.propose(Command::ChangeService(ChangeService { namespace, change }), Proposer::User);
+        Some(text)
     }
 }

@@ -22,7 +22,7 @@ enum Holder {
 
 #[derive(Debug, Default)]
 pub(super) struct MeshAddresses {
-    /// All services that jobs have declared. No run lasts for the day after which their addresses expire.
+    /// All services that jobs or users have declared. No run lasts for the day after which their addresses expire.
     services: BTreeSet<ServiceName>,
     holders: BTreeMap<Ipv4Addr, Holder>,
     /// The latest assignment of each address, since the range was set.
@@ -72,6 +72,7 @@ impl MeshAddresses {
             self.services
                 .extend(offered_services(job).iter().map(|name| ServiceName::new(job.namespace.as_str(), name)));
         }
+        self.services.extend(state.standalone_services().map(|service| service.key()));
         let of_service = |name: &ServiceName| Some((state.mesh_service_ip(name)?, Holder::Service(name.clone())));
         let of_allocs = state.allocs().filter_map(|alloc| Some((alloc.mesh_ip?.addr(), Holder::Alloc(alloc.id))));
         let mut holders = BTreeMap::new();

@@ -42,6 +42,7 @@ pub(crate) mod rolling_limits;
 mod scaling_bounds;
 mod serving_versions;
 mod sources;
+mod standalone_services;
 mod steps;
 mod sticky_disks;
 mod stopped_allocs_end;
@@ -66,6 +67,7 @@ pub(crate) struct Ledger {
     disks: sticky_disks::StickyDisks,
     hosts: held_hosts::AbandonedHosts,
     intentions: intentions::Intentions,
+    services: standalone_services::StandaloneServices,
     launches: launches_once::Launches,
     owners: tenants::DiskOwners,
     registrations: registrations::Registrations,
@@ -121,6 +123,7 @@ pub(crate) fn after_entry(cluster: &mut Cluster, before: &State, entry: &Entry, 
         ledger.stops.restore(&backup);
         restored_facts::check(&change);
         ledger.intentions.restore(backup.last_index(), after.last_index());
+        ledger.services.restore(backup.last_index(), after.last_index());
         readers::check(&change, Some(&backup));
         held_hosts::check_restore(&change, &backup);
     } else {
@@ -153,6 +156,7 @@ pub(crate) fn after_entry(cluster: &mut Cluster, before: &State, entry: &Entry, 
     if has_mesh {
         ledger.addresses.check(&change, coverage);
         ledger.intentions.check(&change);
+        ledger.services.check(&change, coverage);
     }
     ledger.messages.follow(&change);
     ledger.deletions.follow(&change);

@@ -151,6 +151,11 @@ pub(super) const SECTIONS: &[Section] = &[
                 "Addresses of the [mesh](mesh.md); default `10.112.0.0/12`, unless the leader has a route into that",
             ),
             supported(
+                "node_ports",
+                Kind::Text,
+                "Range in which services may open a [port on every node](standalone-services.md#a-port-on-every-node); default `30000-32767`",
+            ),
+            supported(
                 "open_sidecar_ports",
                 Kind::Bool,
                 "Whether services with a sidecar also get an unencrypted port on their node; default `false`, but `true` in \

@@ -4,7 +4,7 @@
 //! shows, which is Nomad's; each is derived from the written constraints.
 
 use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
+use std::net::Ipv6Addr;
 
 use crate::job::{ChangeMode, Constraint, Job, NetworkMode, Operator, Service, Task, TaskGroup};
 
@@ -88,7 +88,6 @@ enum Cause {
     TransparentProxy,
     Schedule,
     Identities,
-    PortAddress,
     /// Clients of an earlier orch would ignore a part of the job.
     OlderClients,
 }
@@ -156,13 +155,12 @@ fn group_constraints(group: &TaskGroup) -> Vec<Implied> {
 }
 
 fn add_address_constraints(group: &TaskGroup, implied: &mut Vec<Implied>) {
-    for address in group.chosen_addresses() {
+    let addresses = group.chosen_addresses();
+    if !addresses.is_empty() {
         implied.push(Implied::contains(Cause::OlderClients, "orch.features", "port_addresses"));
-        if !address.is_unspecified() && address != Ipv4Addr::LOCALHOST {
-            let constraint =
-                Constraint::new("${attr.unique.network.ip-address}", Operator::Equal, &address.to_string());
-            implied.push(Implied { cause: Cause::PortAddress, constraint, unless: Unless::Equal });
-        }
+    }
+    if group.has_network_keys() || addresses.contains(&Ipv6Addr::UNSPECIFIED.into()) {
+        implied.push(Implied::contains(Cause::OlderClients, "orch.features", crate::mesh::NETWORK_FEATURE));
     }
 }
 

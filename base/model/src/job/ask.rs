@@ -71,6 +71,7 @@ pub struct PortAsk {
     pub host_network: String,
     /// Whether other allocations on the same address may use the same port.
     pub ignore_collision: bool,
+    pub protocol: super::PortProtocol,
 }
 
 /// A port inside the allocation's network, as the job states it.
@@ -175,6 +176,7 @@ fn port_ask(port: &Port, is_static: bool) -> Result<PortAsk, AskError> {
         to,
         host_network: host_network.to_owned(),
         ignore_collision: port.ignore_collision,
+        protocol: super::PortProtocol::parse(&port.protocol).unwrap_or_default(),
     })
 }
 

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Nanos;
 use crate::job::Service;
+use crate::naming::is_dns_name;
 
 /// The network mode of a group that joins the mesh: `bridge`, plus an address in the mesh.
 pub const MESH_MODE: &str = "mesh";
@@ -14,6 +15,7 @@ pub const MESH_MODE: &str = "mesh";
 pub const MAX_SCOPES: usize = 32;
 const MAX_SCOPE_BYTES: usize = 128;
 const MAX_MAPPED_PORTS: usize = 100;
+const MAX_ALIASES: usize = 32;
 
 const HTTP_PROTOCOLS: [&str; 3] = ["http", "http2", "grpc"];
 
@@ -32,6 +34,9 @@ pub struct MeshOptions {
     pub is_local: bool,
     /// Set if calls to its port are balanced by request.
     pub http: Option<HttpOptions>,
+    /// Further names of the service, each with a dot.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub aliases: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,8 +49,16 @@ pub struct HttpOptions {
 }
 
 impl MeshOptions {
-    pub const KEYS: [&'static str; 7] =
-        ["orch_ports", "orch_scope", "orch_headless", "orch_local", "orch_protocol", "orch_retry", "orch_timeout"];
+    pub const KEYS: [&'static str; 8] = [
+        "orch_ports",
+        "orch_scope",
+        "orch_headless",
+        "orch_local",
+        "orch_protocol",
+        "orch_retry",
+        "orch_timeout",
+        "orch_aliases",
+    ];
 
     /// The error names the key.
     pub fn parse(service: &Service) -> Result<Self, String> {
@@ -63,12 +76,31 @@ impl MeshOptions {
             is_headless: flag(meta, "orch_headless")?,
             is_local: flag(meta, "orch_local")?,
             http: http(service)?,
+            aliases: Self::aliases_in(meta)?,
         })
     }
 
     pub fn scopes_in(meta: &Meta) -> BTreeSet<String> {
         // One more than the limit, so that admission notices it.
         list(meta, "orch_scope").take(MAX_SCOPES + 1).map(str::to_owned).collect()
+    }
+
+    pub fn aliases_in(meta: &Meta) -> Result<BTreeSet<String>, String> {
+        let mut aliases = BTreeSet::new();
+        for alias in list(meta, "orch_aliases").map(|alias| alias.to_ascii_lowercase().replace('_', "-")) {
+            let is_in_own_zone =
+                [".consul", ".nomad", ".svc", ".cluster.local"].iter().any(|zone| alias.ends_with(zone));
+            if !alias.contains('.') || !is_dns_name(&alias) || is_in_own_zone {
+                return Err("`orch_aliases` must list host names with a dot, outside the zones of the cluster: \
+                            for a name without a dot, add a service"
+                    .to_owned());
+            }
+            aliases.insert(alias);
+            if aliases.len() > MAX_ALIASES {
+                return Err(format!("`orch_aliases` lists at most {MAX_ALIASES} names"));
+            }
+        }
+        Ok(aliases)
     }
 
     pub fn is_local_in(meta: &Meta) -> bool {

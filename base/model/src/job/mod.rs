@@ -55,9 +55,11 @@ pub use kinds::{
     Reconcile, RestartMode, RestartOn, ServiceProvider,
 };
 pub use names::{MAX_JOB_NAME, MAX_TASK_NAME, check_hostname, check_task_name};
+pub use network::PortProtocol;
 pub use network::{CniConfig, DEFAULT_HOST_NETWORK, DnsConfig, NetworkResource, Port};
 pub use placement::{Affinity, Constraint, Spread, SpreadTarget};
 pub use policies::{MigrateStrategy, ReschedulePolicy, RestartPolicy, UpdateStrategy};
+pub use port_addresses::FURTHER_ADDRESSES_ATTRIBUTE;
 pub use resources::{Numa, RequestedDevice, Resources};
 pub use schedule::{Schedule, ScheduleError};
 pub use service::{CheckRestart, Service, ServiceCheck, ServiceWeights};

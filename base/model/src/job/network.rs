@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use orch_go_json::GoJson;
+use serde::{Deserialize, Serialize};
 
 use super::{NetworkMode, TaskGroup};
 
@@ -28,6 +29,12 @@ pub struct NetworkResource {
     /// Host name of the allocation in a bridge network.
     #[json(omit_empty)]
     pub hostname: String,
+    /// In the mesh, makes the allocation's full name `HOSTNAME.SUBDOMAIN.NAMESPACE.svc.cluster.local`.
+    #[json(omit_empty)]
+    pub subdomain: String,
+    /// Whether tasks reach only the mesh, and nothing outside it.
+    #[json(omit_empty)]
+    pub internal: bool,
     /// Bandwidth. Deprecated, has no effect.
     #[json(rename = "MBits", omit_empty)]
     pub mbits: i64,
@@ -64,6 +71,40 @@ pub struct Port {
     /// Whether other allocations on the host may use the same port.
     #[json(omit_empty)]
     pub ignore_collision: bool,
+    /// `tcp` or `udp`; default: both are forwarded.
+    #[json(omit_empty)]
+    pub protocol: String,
+}
+
+/// The protocols that a port forwards.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PortProtocol {
+    #[default]
+    Both,
+    Tcp,
+    Udp,
+}
+
+impl PortProtocol {
+    /// `None` if the text names none.
+    pub fn parse(text: &str) -> Option<Self> {
+        match text {
+            "" => Some(Self::Both),
+            "tcp" => Some(Self::Tcp),
+            "udp" => Some(Self::Udp),
+            _ => None,
+        }
+    }
+
+    /// `tcp`, `udp`, or both.
+    pub const fn names(self) -> &'static [&'static str] {
+        match self {
+            Self::Both => &["tcp", "udp"],
+            Self::Tcp => &["tcp"],
+            Self::Udp => &["udp"],
+        }
+    }
 }
 
 impl Port {
@@ -74,10 +115,22 @@ impl Port {
 }
 
 impl TaskGroup {
+    /// Its network, and those in the resources of its tasks.
+    pub fn all_networks(&self) -> impl Iterator<Item = &NetworkResource> {
+        let of_tasks = self.tasks.iter().flat_map(|task| &task.resources).flat_map(|resources| &resources.networks);
+        self.networks.iter().chain(of_tasks)
+    }
+
     /// The addresses that its ports give in place of a host network.
     pub fn chosen_addresses(&self) -> BTreeSet<IpAddr> {
-        let of_tasks = self.tasks.iter().flat_map(|task| &task.resources).flat_map(|resources| &resources.networks);
-        self.networks.iter().chain(of_tasks).flat_map(NetworkResource::ports).filter_map(Port::chosen_address).collect()
+        self.all_networks().flat_map(NetworkResource::ports).filter_map(Port::chosen_address).collect()
+    }
+
+    /// Whether it sets `subdomain`, `internal` or `protocol`, which agents of 0.4.0 do not know.
+    pub fn has_network_keys(&self) -> bool {
+        self.all_networks().any(|network| {
+            network.internal || !network.subdomain.is_empty() || network.ports().any(|port| !port.protocol.is_empty())
+        })
     }
 }
 

@@ -7,6 +7,9 @@ use crate::node::{NodeAddress, NodeDescription};
 
 const LOCALHOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
+/// The attribute with the machine's addresses beside the node's own and those of its host networks, with commas in between.
+pub const FURTHER_ADDRESSES_ATTRIBUTE: &str = "unique.network.further-addresses";
+
 impl NodeDescription {
     /// The addresses that a port with this `host_network` may get.
     ///
@@ -19,14 +22,29 @@ impl NodeDescription {
             move |address: &IpAddr| chosen.is_none_or(|chosen| chosen == *address || chosen.is_unspecified());
         let reported = self.addresses().filter(move |address| address.alias == alias).filter_map(parsed);
         let localhost = chosen.filter(|chosen| *chosen == LOCALHOST && !self.reports_localhost());
-        reported.filter(is_chosen).chain(localhost)
+        let further = chosen.filter(|chosen| self.has_further_address(*chosen));
+        reported.filter(is_chosen).chain(localhost).chain(further)
+    }
+
+    fn has_further_address(&self, address: IpAddr) -> bool {
+        let Some(listed) = self.attributes.get(FURTHER_ADDRESSES_ATTRIBUTE) else { return false };
+        listed.split(',').any(|text| text.parse() == Ok(address))
+    }
+
+    fn is_default_address(&self, address: IpAddr) -> bool {
+        self.port_addresses(DEFAULT_HOST_NETWORK).any(|default| default == address)
     }
 
     /// Whether two ports with the same number at these addresses collide.
     ///
     /// Ports without a host network are open at `127.0.0.1` too, unless the node reports that address as one of its own.
     pub fn ports_collide(&self, one: IpAddr, other: IpAddr) -> bool {
-        one == other || (one == LOCALHOST || other == LOCALHOST) && !self.reports_localhost()
+        if one == other || ((one == LOCALHOST || other == LOCALHOST) && !self.reports_localhost()) {
+            return true;
+        }
+        // A port at the default address may stand for all addresses.
+        (self.has_further_address(one) && self.is_default_address(other))
+            || (self.has_further_address(other) && self.is_default_address(one))
     }
 
     fn reports_localhost(&self) -> bool {

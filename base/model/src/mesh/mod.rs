@@ -8,29 +8,44 @@ use std::net::Ipv4Addr;
 pub use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
+mod host_names;
 mod identity;
 mod intention;
 mod policy;
 mod records;
 mod reports;
+mod standalone;
 
+pub use self::host_names::{name_in_services, name_of_address, normal_label};
 pub use self::identity::{INGRESS, INGRESS_MEMBER, MAX_GROUP_SERVICES, MeshIdentity};
 pub use self::intention::{Intention, IntentionAction, IntentionKey, MAX_INTENTIONS, MeshName};
 pub use self::policy::{MeshPolicy, Verdict};
 pub use self::records::{
-    MeshAlloc, MeshNode, MeshOffer, MeshRecord, MeshService, MeshTopic, offered_services, offers_of, services_in_scopes,
+    DottedNames, ExternalRules, MeshAlloc, MeshCluster, MeshNode, MeshOffer, MeshRecord, MeshService, MeshTopic,
+    NamedAlloc, NodePort, StandaloneRecord, offered_services, offers_of, services_in_scopes, sole_services,
 };
 pub use self::reports::{
     CheckStep, CheckStepKind, MAX_EDGES, MeshEdge, OTHER, RendezvousOrder, RendezvousRequest, RendezvousToken,
 };
+pub use self::standalone::{
+    DEFAULT_NODE_PORTS, MAX_NODE_PORTS, MAX_STANDALONE_SERVICES, SelectableAlloc, ServicePort, ServiceSelector,
+    StandaloneService, is_outside_address,
+};
 pub use crate::job::mesh_options::{HttpOptions, MAX_SCOPES, MESH_MODE, MeshOptions};
 use crate::job::{Service, TaskGroup};
+use crate::node::PortRange;
 
 /// The port at which a node takes links, unless its configuration names another.
 pub const DEFAULT_PORT: u16 = 4650;
 
 /// The user ID of the relay. A task with it could read the relay's keys, unless it runs in a container.
 pub const RELAY_USER: u32 = 65_531;
+
+/// The mark of the packets that the relay writes into the network of an allocation. Only a privileged process can set one.
+pub const RELAY_MARK: u32 = 0x6f72_6368;
+
+/// In `orch.features` of a node that knows standalone services, and the keys `subdomain`, `internal` and `protocol`.
+pub const NETWORK_FEATURE: &str = "network_keys";
 
 /// The attribute with the address and port at which a node takes links. A node on loopback has none.
 pub const ENDPOINT_ATTRIBUTE: &str = "unique.orch.mesh.endpoint";
@@ -51,12 +66,15 @@ pub struct MeshSettings {
     pub isolates_namespaces: bool,
     /// Whether services with a sidecar get no port on their node.
     pub closes_sidecar_ports: bool,
+    /// The range of node ports, unless it is [`DEFAULT_NODE_PORTS`]. Since rules 11.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node_ports: Option<PortRange>,
 }
 
 impl Default for MeshSettings {
     fn default() -> Self {
         let range = Ipv4Net::new_assert(Ipv4Addr::new(10, 112, 0, 0), 12);
-        Self { range, isolates_namespaces: false, closes_sidecar_ports: false }
+        Self { range, isolates_namespaces: false, closes_sidecar_ports: false, node_ports: None }
     }
 }
 

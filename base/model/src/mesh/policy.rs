@@ -6,12 +6,16 @@ use serde::{Deserialize, Serialize};
 
 use super::identity::MeshIdentity;
 use super::intention::{Intention, IntentionAction, MeshName};
+use super::standalone::ServiceSelector;
 
 /// The rules for calls to some groups of one namespace.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MeshPolicy {
     pub intentions: Vec<Intention>,
     pub isolates_namespaces: bool,
+    /// The standalone services that the intentions name. Each is a further name of the allocations that it selects.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub selectors: Vec<(String, ServiceSelector)>,
 }
 
 /// A decision with its reason. It is shown as a phrase that begins with `allowed` or `denied`.
@@ -110,7 +114,7 @@ mod tests {
             let source = MeshName::source(words[1], "shop");
             Intention { ports, ..Intention::new(action, source, MeshName::destination(words[2], "shop")) }
         };
-        MeshPolicy { intentions: rules.iter().map(read).collect(), isolates_namespaces: true }
+        MeshPolicy { intentions: rules.iter().map(read).collect(), isolates_namespaces: true, selectors: Vec::new() }
     }
 
     #[test]

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::identity::MeshIdentity;
 use super::policy::MeshPolicy;
-use super::{MeshName, MeshOptions};
+use super::{Ipv4Net, MeshName, MeshOptions};
 use crate::job::{Job, Service, TaskGroup};
 use crate::load::{ServiceName, ServiceOwner, fixed_service_blocks};
 use crate::{AllocId, NodeId};
@@ -30,6 +30,12 @@ pub enum MeshTopic {
     Policy(MeshName),
     /// Answered by [`MeshRecord::Node`].
     Node(NodeId),
+    /// The allocations of a namespace with a short host name. Answered by [`MeshRecord::Hosts`].
+    Host(ServiceName),
+    /// Of a namespace. Answered by [`MeshRecord::DottedNames`].
+    DottedNames(String),
+    /// Every node follows it. Answered by [`MeshRecord::Cluster`].
+    Cluster,
 }
 
 impl MeshTopic {
@@ -58,9 +64,73 @@ pub enum MeshRecord {
     Alloc(MeshAlloc),
     Policy(MeshPolicy),
     Node(MeshNode),
+    Hosts(Vec<NamedAlloc>),
+    DottedNames(DottedNames),
+    Cluster(MeshCluster),
 }
 
-/// A node, for those that have links with it.
+/// An allocation with a host name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NamedAlloc {
+    pub ip: Ipv4Addr,
+    pub job: String,
+    /// The scopes whose groups see it; empty if all do.
+    pub scopes: BTreeSet<String>,
+    pub subdomain: String,
+    /// Whether it has the name only while no other has: it is a canary, is being stopped, or its node is away.
+    pub gives_way: bool,
+}
+
+/// The names with dots that a namespace has. With them, a node need not ask the servers about each name of the internet.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DottedNames {
+    /// Each of `orch_aliases`, with the names of its services.
+    pub aliases: BTreeMap<String, BTreeSet<String>>,
+    pub subdomains: BTreeSet<String>,
+}
+
+impl DottedNames {
+    pub fn of_job(job: &Job) -> Self {
+        let mut names = Self::default();
+        for group in job.task_groups.iter().filter(|group| group.has_mesh_address()) {
+            let with_subdomain = group.networks.iter().filter(|network| !network.subdomain.is_empty());
+            names.subdomains.extend(with_subdomain.map(|network| network.subdomain.to_ascii_lowercase()));
+            for (name, service) in offered_blocks(job, group) {
+                for alias in MeshOptions::aliases_in(&service.meta).unwrap_or_default() {
+                    names.aliases.entry(alias).or_default().insert(name.clone());
+                }
+            }
+        }
+        names
+    }
+
+    pub fn count(&self) -> usize {
+        self.aliases.values().map(BTreeSet::len).sum::<usize>() + self.subdomains.len()
+    }
+
+    pub fn extend(&mut self, other: &Self) {
+        self.subdomains.extend(other.subdomains.iter().cloned());
+        for (alias, services) in &other.aliases {
+            self.aliases.entry(alias.clone()).or_default().extend(services.iter().cloned());
+        }
+    }
+}
+
+/// The part of the mesh that concerns every node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MeshCluster {
+    pub range: Ipv4Net,
+    pub node_ports: BTreeMap<u16, NodePort>,
+}
+
+/// The port of a standalone service to which a port of every node leads.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodePort {
+    pub service: ServiceName,
+    pub port: u16,
+}
+
+/// A node as the other ends of its links see it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MeshNode {
     /// Whether the servers have lost it. Other nodes may still reach it.
@@ -79,8 +149,25 @@ pub struct MeshService {
     pub offers: Vec<MeshOffer>,
     /// Stopped jobs, with the scopes in which they had the service. Their callers must not fall back to a stranger's.
     pub stopped: Vec<(String, BTreeSet<String>)>,
-    /// The rules for the groups of all offers; `None` if they are so many that only their nodes get them.
+    /// The rules for the groups of all offers; `None` if only their nodes get them, as when they are many.
     pub policy: Option<MeshPolicy>,
+    /// Set if a standalone service has the name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub standalone: Option<StandaloneRecord>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StandaloneRecord {
+    pub is_headless: bool,
+    pub external: Option<ExternalRules>,
+}
+
+/// No node stands before an external host, so the caller's node applies these.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExternalRules {
+    pub policy: MeshPolicy,
+    /// The range of the mesh, into which its name must not lead.
+    pub range: Ipv4Net,
 }
 
 /// A `service` block of a group in the mesh.
@@ -108,6 +195,9 @@ pub struct MeshAlloc {
     pub identity: MeshIdentity,
     /// As for a service. Also `None` if the group has a sidecar: only its node knows which service is at a port.
     pub policy: Option<MeshPolicy>,
+    /// Its full name, unless that follows from its address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
 }
 
 /// The names of the services that a job has in the mesh, in lower case.
@@ -121,6 +211,21 @@ pub fn services_in_scopes(job: &Job, scopes: &BTreeSet<String>) -> BTreeSet<Stri
     let blocks = groups.flat_map(|group| offered_blocks(job, group));
     let scoped = blocks.filter(|(_, service)| !MeshOptions::scopes_in(&service.meta).is_disjoint(scopes));
     scoped.map(|(name, _)| name).collect()
+}
+
+/// The scoped services of a group with one instance, if their address does nothing but lead to it.
+pub fn sole_services(job: &Job, group: &TaskGroup) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    if group.count != 1 || job.runs_on_every_node() || !group.has_mesh_address() {
+        return names;
+    }
+    for (name, service) in offered_blocks(job, group) {
+        let options = MeshOptions::parse(service).unwrap_or_default();
+        if !options.scopes.is_empty() && options.ports.is_empty() && !service.has_sidecar() {
+            names.insert(name);
+        }
+    }
+    names
 }
 
 /// The offers of a job, by the names of their services in lower case.

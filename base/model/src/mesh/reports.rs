@@ -85,5 +85,10 @@ pub enum RendezvousOrder {
     /// Connect to the endpoint, show the token, and serve a link.
     Dial { endpoint: SocketAddr, token: RendezvousToken },
     /// As a hub, join the two connections that show the token.
-    Join { token: RendezvousToken },
+    Join {
+        token: RendezvousToken,
+        /// Whether the hub probes idle connections every few seconds. It does not if an end has a `heartbeat_interval`.
+        #[serde(default)]
+        probes_often: bool,
+    },
 }

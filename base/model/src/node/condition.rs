@@ -21,6 +21,10 @@ pub enum ConditionKind {
     WrongClock,
     /// The host cannot enforce a limit of tasks.
     Unenforced,
+    /// The machine has a route into the range of the mesh.
+    MeshOverlap,
+    /// A firewall or another program keeps connections from the mesh's port, or from a node port.
+    MeshPortClosed,
 }
 
 impl ConditionKind {
@@ -31,11 +35,30 @@ impl ConditionKind {
             Self::DiskLow => "disk_low",
             Self::WrongClock => "wrong_clock",
             Self::Unenforced => "unenforced",
+            Self::MeshOverlap => "mesh_overlap",
+            Self::MeshPortClosed => "mesh_port_closed",
+        }
+    }
+
+    /// Whether it harms only the mesh, so that it is no problem for other work.
+    pub const fn is_of_mesh(self) -> bool {
+        match self {
+            Self::DiskFull | Self::DiskLow | Self::WrongClock | Self::Unenforced => false,
+            Self::MeshOverlap | Self::MeshPortClosed => true,
         }
     }
 }
 
 impl super::NodeDescription {
+    pub fn mesh_conditions(&self) -> impl Iterator<Item = &NodeCondition> {
+        self.conditions.iter().filter(|condition| condition.kind.is_of_mesh())
+    }
+
+    /// Whether `orch.features` lists `feature`.
+    pub fn has_feature(&self, feature: &str) -> bool {
+        self.attributes.get("orch.features").is_some_and(|listed| listed.split(',').any(|name| name == feature))
+    }
+
     pub fn has_full_disk(&self) -> bool {
         self.conditions.iter().any(|condition| condition.kind == ConditionKind::DiskFull)
     }

@@ -71,7 +71,7 @@ impl AuthClient {
         settings: &ForwardAuth,
         outgoing: &mut Outgoing<'_>,
     ) -> Result<(), Box<Reply>> {
-        let mut answer = self.ask(settings, &route.namespace, method, outgoing).await.map_err(|error| {
+        let mut answer = self.ask(settings, route, method, outgoing).await.map_err(|error| {
             if self.failures.check().is_ok() {
                 tracing::warn!(
                     service = route.service,
@@ -100,7 +100,7 @@ impl AuthClient {
     async fn ask(
         &self,
         settings: &ForwardAuth,
-        namespace: &str,
+        route: &RouteName,
         method: &Method,
         outgoing: &Outgoing<'_>,
     ) -> Result<Reply, String> {
@@ -121,11 +121,15 @@ impl AuthClient {
             let value = HeaderValue::from_str(value).map_err(|error| error.to_string())?;
             headers.insert(HeaderName::from_static(name), value);
         }
-        timeout(AUTH_TIMEOUT, self.send(question, namespace)).await.map_err(|_| "no answer in time")?
+        timeout(AUTH_TIMEOUT, self.send(question, route)).await.map_err(|_| "no answer in time")?
     }
 
     /// Sends a question to the first instance of the named service that accepts it, or else to an address from the machine's resolver.
-    async fn send(&self, question: Request<Empty<Bytes>>, namespace: &str) -> Result<Reply, String> {
+    async fn send(&self, question: Request<Empty<Bytes>>, route: &RouteName) -> Result<Reply, String> {
+        if let Some(answer) = self.send_by_mesh_name(&question, route).await {
+            return answer;
+        }
+        let namespace = &route.namespace;
         if let Some(answer) = self.send_in_mesh(&question, namespace).await {
             return answer;
         }
@@ -159,22 +163,47 @@ impl AuthClient {
         for instance in instances {
             let (address, dialer) =
                 mesh::way_to(&instance, url.port_u16().or(Some(80)), &self.config.addresses).ok()?;
-            let mut headers = question.headers().clone();
-            headers.insert(HOST, HeaderValue::from_str(url.authority()?.as_str()).ok()?);
-            let request = InstanceRequest {
-                remote: Remote { address: &address, dialer: dialer.as_deref() },
-                method: question.method(),
-                path: url.path_and_query()?,
-                headers: &headers,
-                body: &RequestBody::default(),
-            };
-            match self.mesh_clients.http1.send(request).await {
-                Ok(answer) => return Some(Ok(answer.map(Content::Http1))),
+            match self.send_to(question, Remote { address: &address, dialer: dialer.as_deref() }).await? {
+                Ok(answer) => return Some(Ok(answer)),
                 Err(error @ SendError::Refused(_)) => refused = Some(Err(format!("{address}: {error}"))),
                 Err(error @ SendError::Broken(_)) => return Some(Err(format!("{address}: {error}"))),
             }
         }
         refused
+    }
+
+    /// `None` if the host is no name of the mesh for the group behind the route.
+    async fn send_by_mesh_name(
+        &self,
+        question: &Request<Empty<Bytes>>,
+        route: &RouteName,
+    ) -> Option<Result<Reply, String>> {
+        let url = question.uri();
+        let host = url.host()?;
+        let is_address = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
+        if !route.may_be_in_mesh || is_address || orch_dns::ServiceName::of_host(host).is_some() {
+            return None;
+        }
+        let (address, dialer) = mesh::way_to_host(route, host, url.port_u16().unwrap_or(80))?;
+        match self.send_to(question, Remote { address: &address, dialer: Some(&dialer) }).await? {
+            Err(SendError::Refused(error)) if error.kind() == io::ErrorKind::NotFound => None,
+            answer => Some(answer.map_err(|error| format!("{host}: {error}"))),
+        }
+    }
+
+    /// `None` if the URL lacks a part.
+    async fn send_to(&self, question: &Request<Empty<Bytes>>, remote: Remote<'_>) -> Option<Result<Reply, SendError>> {
+        let url = question.uri();
+        let mut headers = question.headers().clone();
+        headers.insert(HOST, HeaderValue::from_str(url.authority()?.as_str()).ok()?);
+        let request = InstanceRequest {
+            remote,
+            method: question.method(),
+            path: url.path_and_query()?,
+            headers: &headers,
+            body: &RequestBody::default(),
+        };
+        Some(self.mesh_clients.http1.send(request).await.map(|answer| answer.map(Content::Http1)))
     }
 }
 

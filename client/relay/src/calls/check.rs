@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddrV4};
 use std::sync::Arc;
 
-use orch_dns::{MeshDirectory as _, MeshHost};
+use orch_dns::{MeshDirectory as _, MeshHost, Unavailable};
 use orch_model::mesh::CheckStepKind::{Link, Listener, Name, Rule};
 use orch_model::mesh::{CheckStep, CheckStepKind};
 use orch_proxy::backend::choose;
@@ -43,6 +43,15 @@ async fn try_call(caller: &Arc<Caller>, host: &str, port: u16, passed: &mut Vec<
         };
         return Err((Listener, format!("{} has no ready instance: {hint}", route.destination)));
     };
+    if let Some(external) = route.externals.get(&backend.id) {
+        passed.push((Link, format!("{} is an external host, which is called in plain text", external.host)));
+        external
+            .connect()
+            .await
+            .map_err(|error| (Listener, format!("cannot connect to {}: {error}", backend.address)))?;
+        passed.push((Listener, format!("{} accepts connections", backend.address)));
+        return Ok(());
+    }
     let outside =
         || (Link, format!("the instance at {} is outside the mesh, and is called in plain text", backend.address));
     let callee = route.callees.get(&backend.id).ok_or_else(outside)?;
@@ -52,7 +61,9 @@ async fn try_call(caller: &Arc<Caller>, host: &str, port: u16, passed: &mut Vec<
         Ok(_) => None,
         Err(CallError::Refused(reason)) => Some(reason),
         Err(CallError::Busy(reason)) => return Err((Listener, reason)),
-        Err(CallError::Link(error)) => return Err((Link, format!("no link to {alloc}: {error}"))),
+        Err(CallError::Link(error)) => {
+            return Err((Link, format!("no link to {alloc}: is the mesh's port open on its node? {error}")));
+        }
         Err(CallError::Denied(rule)) => {
             passed.pop();
             return Err((Rule, rule));
@@ -69,6 +80,19 @@ async fn try_call(caller: &Arc<Caller>, host: &str, port: u16, passed: &mut Vec<
     Ok(())
 }
 
+/// Resolves a name as a task's resolver would, with its search list.
+async fn resolve(caller: &Caller, host: &str) -> Result<IpAddr, String> {
+    let names = [host.to_owned(), format!("{host}.svc")];
+    let names: Vec<_> = names.iter().filter_map(|name| MeshHost::of_name(name, &caller.namespace())).collect();
+    for name in &names {
+        if let Some(address) = caller.resolve(name).await.map_err(|Unavailable| NO_SERVER)?.first() {
+            return Ok(*address);
+        }
+    }
+    let namespace = names.first().map_or_else(|| caller.namespace(), |name| name.namespace.clone());
+    Err(format!("the caller sees no such service or instance in the namespace {namespace}"))
+}
+
 /// Also returns where the name leads, in words.
 async fn find(caller: &Caller, host: &str, port: u16) -> Result<(TargetKind, String), String> {
     if caller.member.spec().address.is_none() {
@@ -78,13 +102,7 @@ async fn find(caller: &Caller, host: &str, port: u16) -> Result<(TargetKind, Str
     }
     let address = match host.parse() {
         Ok(address) => address,
-        Err(_) => {
-            let name = MeshHost::search(host, &caller.namespace())
-                .ok_or("use an address of the mesh, or a name such as `db` or `db.NAMESPACE.svc`")?;
-            let addresses = caller.resolve(&name).await.map_err(|_| NO_SERVER)?;
-            let missing = || format!("the caller sees no such service or instance in the namespace {}", name.namespace);
-            addresses.first().copied().ok_or_else(missing)?
-        }
+        Err(_) => resolve(caller, host).await?,
     };
     match address {
         IpAddr::V4(ip) if caller.is_in_range(ip) && port > 0 => {

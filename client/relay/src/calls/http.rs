@@ -29,6 +29,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::call::{Attempt, CallFailure, refusal};
+use super::heads::{HeadLimit, HeadProgress};
 use super::route::Route;
 use super::target::Target;
 use crate::mesh::stream::TaskStream;
@@ -96,6 +97,8 @@ struct OpenExchange {
     is_grpc: bool,
     /// Keeps a replaced relay running for a WebSocket, which outlives the task of its connection.
     _tracked: TaskTrackerToken,
+    /// From [`HeadProgress::begin_request`].
+    _open: Arc<()>,
 }
 
 impl RequestRecord for OpenExchange {
@@ -114,8 +117,16 @@ pub(super) async fn serve(target: Arc<Target>, task: TcpStream) {
     // Not shared, because an instance limits the streams of each connection.
     let http2 = Arc::default();
     let socket = task.as_raw_fd();
-    let service = service_fn(move |request| answer(Arc::clone(&target), Arc::clone(&http2), socket, request));
-    let task = CutAware::signalling(task, TaskStream::reset);
+    let progress = Arc::<HeadProgress>::default();
+    let owner = Arc::clone(&caller);
+    let task = HeadLimit {
+        stream: CutAware::signalling(task, TaskStream::reset),
+        progress: Arc::clone(&progress),
+        take_place: move || owner.context.large_heads.try_take(&owner.viewpoint().identity.namespace),
+    };
+    let service = service_fn(move |request| {
+        answer(Arc::clone(&target), Arc::clone(&http2), socket, progress.begin_request(), request)
+    });
     tokio::select! {
         biased;
         // An error means that the task has gone, or did not speak HTTP.
@@ -128,6 +139,7 @@ async fn answer(
     target: Arc<Target>,
     http2: Arc<http2::Pool>,
     socket: RawFd,
+    open: Arc<()>,
     mut request: Request<Incoming>,
 ) -> Result<Response<ResponseBody<OpenExchange>>, h2::Error> {
     if !is_plainly_coded(request.headers()) {
@@ -139,8 +151,12 @@ async fn answer(
     let upgrade = take_upgrade(&mut request);
     let request = TaskRequest::new(request, upgrade);
     let attempt = SendRequest { target: &target, http2, socket, request, was_retried: AtomicBool::new(false) };
-    let mut exchange =
-        OpenExchange { in_flight: InFlight::default(), is_grpc, _tracked: target.caller.context.tasks.token() };
+    let mut exchange = OpenExchange {
+        in_flight: InFlight::default(),
+        is_grpc,
+        _tracked: target.caller.context.tasks.token(),
+        _open: open,
+    };
     let route = target.known_route();
     // An error means that there is no debt.
     _ = target.retry_debt.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |debt| debt.checked_sub(1));

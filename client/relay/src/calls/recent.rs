@@ -1,6 +1,7 @@
 //! A map of limited size, for what a task can make the relay remember.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::hash::Hash;
 use std::time::Duration;
 
@@ -23,16 +24,29 @@ impl<K, V> Default for RecentMap<K, V> {
 impl<K: Hash + Eq, V> RecentMap<K, V> {
     /// `None` if the key is new and the map is full.
     pub(super) fn get_or_insert(&mut self, key: K, make: impl FnOnce() -> V) -> Option<&V> {
+        self.get_or_try_insert(key, || Some(make()))
+    }
+
+    /// Like [`Self::get_or_insert`], and also `None` if `make` has no value.
+    pub(super) fn get_or_try_insert(&mut self, key: K, make: impl FnOnce() -> Option<V>) -> Option<&V> {
         let now = Instant::now();
         if self.0.len() >= MAX_ENTRIES && !self.0.contains_key(&key) {
-            self.0.retain(|_, (_, used)| now - *used < PROTECTED_FOR);
+            self.forget_unused();
             if self.0.len() >= MAX_ENTRIES {
                 return None;
             }
         }
-        let (value, used) = self.0.entry(key).or_insert_with(|| (make(), now));
+        let (value, used) = match self.0.entry(key) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => new.insert((make()?, now)),
+        };
         *used = now;
         Some(value)
+    }
+
+    pub(super) fn forget_unused(&mut self) {
+        let now = Instant::now();
+        self.0.retain(|_, (_, used)| now - *used < PROTECTED_FOR);
     }
 }
 

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use orch_model::allocation::ServiceStatus;
 use orch_model::load::ServiceOwner;
-use orch_model::mesh::{HttpOptions, MeshAlloc, MeshName, MeshOffer, MeshOptions, Verdict};
+use orch_model::mesh::{
+    ExternalRules, HttpOptions, MeshAlloc, MeshIdentity, MeshName, MeshOffer, MeshOptions, Verdict,
+};
 use orch_model::service::ServiceRegistration;
 use orch_proxy::backend::Backend;
 use orch_proxy::connect::Dialer;
@@ -16,6 +18,7 @@ use tokio::time::Instant;
 
 use super::caller::Caller;
 use super::dialer::MeshDialer;
+use super::external::ExternalHost;
 use super::view::ServiceView;
 use crate::traffic::EdgeCounter;
 
@@ -25,6 +28,8 @@ pub(super) struct Route {
     pub(super) candidates: Candidates,
     /// The candidates that are in the mesh, by their IDs.
     pub(super) callees: BTreeMap<String, Callee>,
+    /// The candidates that are external hosts, by their IDs.
+    pub(super) externals: BTreeMap<String, ExternalHost>,
     /// The verdict of this node as a phrase; an error if all groups deny the caller.
     pub(super) rule: Result<String, String>,
     /// Whether an instance may still come, so that a call waits for one.
@@ -47,6 +52,7 @@ impl Route {
             destination,
             candidates: Candidates::default(),
             callees: BTreeMap::new(),
+            externals: BTreeMap::new(),
             rule: Ok("left to the callee's node".to_owned()),
             may_hold: false,
             awaits_listener: false,
@@ -101,7 +107,11 @@ impl Route {
         let wakeable = metered.iter().filter(|group| group.service.owner.as_ref().is_none_or(may_wake));
         route.candidates.awaited = Metered::awaited(wakeable).cloned();
 
-        view.instances.retain(|instance| is_allowed(&ServiceOwner::of(instance)) != Some(false));
+        let external_rules = view.service.and_then(|service| service.standalone.as_ref()?.external.as_ref());
+        if let Some((instance, rules)) = view.instances.iter().find(|instance| instance.external).zip(external_rules) {
+            route.add_external(caller, instance, port, rules);
+        }
+        view.instances.retain(|instance| !instance.external && is_allowed(&ServiceOwner::of(instance)) != Some(false));
         let port_of = |instance: &ServiceRegistration| {
             let has_sidecar = instance.mesh_ip.is_empty()
                 || offers.get(&ServiceOwner::of(instance)).is_some_and(|at| at.offer.has_sidecar);
@@ -151,12 +161,49 @@ impl Route {
                     Box::new(MeshDialer { caller: Arc::clone(caller), callee, edge: Arc::clone(&self.edge) });
                 Backend::new(instance, callee.address(), metered).with_dialer(Some(dialer))
             }
+            // The relay must not be the way out of a group that has none.
+            None if caller.member.spec().is_internal => return,
             None => {
                 let Ok(address) = caller.context.addresses.address_of(&instance.address, instance.port) else { return };
                 Backend::new(instance, address.to_string(), metered)
             }
         };
         self.candidates.backends.push(Arc::new(backend));
+    }
+
+    /// `called` is the port that was called; an upstream has none.
+    fn add_external(
+        &mut self,
+        caller: &Arc<Caller>,
+        instance: &ServiceRegistration,
+        called: Option<u16>,
+        rules: &ExternalRules,
+    ) {
+        let ports = MeshOptions::ports_in(&instance.meta).unwrap_or_default();
+        let port = called.map_or(instance.port, |called| mapped(&ports, called));
+        let callee = MeshIdentity {
+            namespace: instance.namespace.clone(),
+            services: vec![instance.service_name.clone()],
+            ..MeshIdentity::default()
+        };
+        let spec = caller.member.spec();
+        let rule = if spec.is_internal {
+            Err("denied, because the caller's network is `internal`".to_owned())
+        } else {
+            phrase(rules.policy.decide(&spec.identity, &callee, port))
+        };
+        let is_allowed = rule.is_ok();
+        // Groups that share the name have verdicts of their own.
+        if is_allowed || !self.may_hold {
+            self.rule = rule;
+        }
+        if is_allowed {
+            let host =
+                ExternalHost { caller: Arc::clone(caller), host: instance.address.clone(), port, range: rules.range };
+            let backend = Backend::new(instance, format!("{}:{port}", host.host), &[]);
+            self.candidates.backends.push(Arc::new(backend.with_dialer(Some(Box::new(host.clone())))));
+            self.externals.insert(instance.id.clone(), host);
+        }
     }
 
     /// Takes over the load and the failures of the instances that have not changed.

@@ -31,6 +31,8 @@ pub(super) const UNKNOWN: &str = "@unknown";
 #[derive(Debug)]
 pub(super) enum TargetKind {
     Address(SocketAddrV4),
+    /// A port of a service, for the ingress and for a node port.
+    Service(ServiceName, u16),
     Upstream(Destination),
 }
 
@@ -82,10 +84,18 @@ impl Target {
         Arc::new(Self::new(caller, TargetKind::Upstream(destination)))
     }
 
+    /// Follows the service at once, as [`Self::upstream`] does.
+    pub(crate) fn service(caller: Arc<Caller>, name: ServiceName, port: u16) -> Arc<Self> {
+        let target = Self::new(caller, TargetKind::Service(name, port));
+        target.known_route();
+        Arc::new(target)
+    }
+
     /// The target in a sentence, such as `default/db:5432`.
     pub(super) fn describe(&self, route: &Route) -> String {
         match &self.kind {
             TargetKind::Address(address) => format!("{}:{}", route.destination, address.port()),
+            TargetKind::Service(_, port) => format!("{}:{port}", route.destination),
             TargetKind::Upstream(_) => route.destination.to_string(),
         }
     }
@@ -93,7 +103,7 @@ impl Target {
     /// The present route. `None` if neither the servers nor the agent's disk know the target.
     pub(super) async fn route(&self) -> Option<Arc<Route>> {
         let limit = match self.kind {
-            TargetKind::Address(_) => UNKNOWN_TIMEOUT,
+            TargetKind::Address(_) | TargetKind::Service(..) => UNKNOWN_TIMEOUT,
             TargetKind::Upstream(_) => HOLD_TIMEOUT,
         };
         match self.known_route() {
@@ -131,6 +141,7 @@ impl Target {
                 };
                 name.clone()
             }
+            TargetKind::Service(name, _) => name.clone(),
             TargetKind::Upstream(destination) => self.service_of(destination)?,
         };
         let record = caller.record(&MeshTopic::Service(name.clone()));
@@ -171,11 +182,12 @@ impl Target {
             };
         };
         let destination = MeshName::new(namespace, name);
+        let at_port = |port| {
+            Route::to_service(caller, destination.clone(), Some(port), caller.view(service, record, instances), metered)
+        };
         match &self.kind {
-            TargetKind::Address(address) => {
-                let view = caller.view(service, record, instances);
-                Route::to_service(caller, destination, Some(address.port()), view, metered)
-            }
+            TargetKind::Address(address) => at_port(address.port()),
+            TargetKind::Service(_, port) => at_port(*port),
             TargetKind::Upstream(Destination { datacenter, .. }) => {
                 // An upstream is in no scope.
                 let mut view = ServiceView::new(&MemberSpec::default(), service, record, instances, &BTreeSet::new());

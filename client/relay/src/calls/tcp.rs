@@ -38,7 +38,7 @@ pub(crate) async fn pass_on(target: Arc<Target>, handshake: Handshake) {
         return Box::pin(http::serve(Arc::clone(&target), task)).await;
     }
     // Boxed, so that an open connection does not keep the memory of its handshake.
-    let attempt = Connect { caller: &target.caller, handshake: &handshake };
+    let attempt = Connect { caller: &target.caller, handshake: Some(&handshake) };
     let Some((connection, _in_flight)) = Box::pin(target.connect(&attempt, &route)).await else { return };
     let Some(mut task) = accept(handshake).await else { return connection.abort() };
     let edge = Arc::clone(&route.edge);
@@ -54,9 +54,10 @@ async fn accept(handshake: Handshake) -> Option<TcpStream> {
     Some(task)
 }
 
-struct Connect<'a> {
-    caller: &'a Caller,
-    handshake: &'a Handshake,
+pub(super) struct Connect<'a> {
+    pub(super) caller: &'a Caller,
+    /// The ingress has none. It sends nothing before its connection is open.
+    pub(super) handshake: Option<&'a Handshake>,
 }
 
 impl Attempt for Connect<'_> {
@@ -70,9 +71,10 @@ impl Attempt for Connect<'_> {
     ) -> Result<Connection, FailedAttempt<CallFailure>> {
         let Caller { member, context, .. } = self.caller;
         // A failed link never falls back to plain text: blocking one port would switch the encryption off.
-        let connected = match route.callees.get(&backend.id) {
-            Some(callee) => context.mesh.connect(member, callee, STREAM_LOST_AFTER).await.map_err(Into::into),
-            None => open_stream(&backend.address).await.map(Connection::Plain),
+        let connected = match (route.callees.get(&backend.id), route.externals.get(&backend.id)) {
+            (Some(callee), _) => context.mesh.connect(member, callee, STREAM_LOST_AFTER).await.map_err(Into::into),
+            (None, Some(external)) => Box::pin(external.connect()).await.map(Connection::Plain),
+            (None, None) => open_stream(&backend.address).await.map(Connection::Plain),
         };
         match connected {
             Ok(connection) => {
@@ -88,6 +90,6 @@ impl Attempt for Connect<'_> {
     }
 
     fn is_abandoned(&self) -> bool {
-        self.handshake.has_hung_up()
+        self.handshake.is_some_and(Handshake::has_hung_up)
     }
 }

@@ -96,6 +96,7 @@ impl Site {
             (MeshTopic::Service(name.clone()), MeshRecord::Service(self.service.clone())),
             (MeshTopic::Service(ServiceName::new("prod", "db")), MeshRecord::Missing),
             (MeshTopic::Address(SERVICE_IP), MeshRecord::ServiceAddress(name)),
+            (MeshTopic::DottedNames("default".into()), MeshRecord::Missing),
         ] {
             self.caller.record(&topic);
             changed
@@ -133,7 +134,7 @@ impl Site {
 
     /// The last numbers of the addresses of a name.
     async fn resolve(&self, name: &str) -> Vec<String> {
-        let addresses = self.caller.resolve(&MeshHost::search(name, "default").unwrap()).await.unwrap();
+        let addresses = self.caller.resolve(&MeshHost::of_name(name, "default").unwrap()).await.unwrap();
         addresses.iter().map(|address| address.to_string().replace("10.112.0.", "")).collect()
     }
 }

@@ -174,7 +174,11 @@ impl Channel {
             result.send_replace(Some(stream.as_ref().map(drop).map_err(ToString::to_string)));
             // Only replies pass: the callee must not reach other ports of its caller through the channel.
             let receive = |instance_port, task_port, payload: &[u8]| {
-                if let Some(((task, called), last)) = flows.lock().get_mut(&(task_port, instance_port)) {
+                if let Some(closed_port) = flows::refused_port(instance_port, payload) {
+                    if let Some(((task, called), _)) = flows.lock().get(&(task_port, closed_port)) {
+                        dialer.caller.member.flows.deliver_refusal(*task, *called);
+                    }
+                } else if let Some(((task, called), last)) = flows.lock().get_mut(&(task_port, instance_port)) {
                     *last = Instant::now();
                     dialer.caller.member.flows.deliver(*called, *task, payload);
                 }

@@ -1,6 +1,7 @@
 //! The part of a service that one caller sees. Names and routes use the same view, so they always agree.
 
 use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
 
 use orch_catalog::in_namespace;
 use orch_model::load::ServiceName;
@@ -12,10 +13,21 @@ use crate::mesh::member::MemberSpec;
 
 /// Only the nearest groups that offer a name count, so that each project gets its own `db`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Distance {
+pub(super) enum Distance {
     OwnJob,
     SharedScope,
     Unscoped,
+}
+
+impl Distance {
+    /// From `member` to a group of `job` with these scopes; `None` if it is hidden.
+    pub(super) fn of(member: &MemberSpec, namespace: &str, job: &str, scopes: &BTreeSet<String>) -> Option<Self> {
+        if scopes.is_empty() {
+            return Some(Self::Unscoped);
+        }
+        let distance = if job == member.job_id { Self::OwnJob } else { Self::SharedScope };
+        member.identity.is_in_scope(namespace, scopes).then_some(distance)
+    }
 }
 
 #[derive(Debug)]
@@ -41,12 +53,8 @@ impl<'a> ServiceView<'a> {
         let caller = &member.identity;
         let is_own = *namespace == caller.namespace && member.own_services.contains(name);
         let distance = |job: &str, scopes: &BTreeSet<String>| {
-            let scoped = if job == member.job_id { Distance::OwnJob } else { Distance::SharedScope };
-            if scopes.is_empty() {
-                (former_owners.is_empty() || former_owners.contains(job)).then_some(Distance::Unscoped)
-            } else {
-                caller.is_in_scope(namespace, scopes).then_some(scoped)
-            }
+            let is_stranger = scopes.is_empty() && !former_owners.is_empty() && !former_owners.contains(job);
+            if is_stranger { None } else { Distance::of(member, namespace, job, scopes) }
         };
         let offers = service.into_iter().flat_map(|service| &service.offers);
         let offers = offers.filter_map(|offer| Some((distance(&offer.owner.job, &offer.options.scopes)?, offer)));
@@ -71,6 +79,19 @@ impl<'a> ServiceView<'a> {
         }
     }
 
+    /// The address of the service; `None` if its name answers with the addresses of its instances.
+    pub(super) fn own_address(&self) -> Option<Ipv4Addr> {
+        let service = self.service?;
+        let standalone = if self.is_scoped { None } else { service.standalone.as_ref() };
+        // While a job leaves the mesh, its old instances are still reached at the service's address.
+        let is_in_mesh = standalone.is_some()
+            || !self.offers.is_empty()
+            || self.usable().iter().any(|instance| instance.is_in_mesh());
+        let is_headless = standalone.is_some_and(|record| record.is_headless)
+            || self.offers.iter().any(|offer| offer.options.is_headless);
+        if is_in_mesh && !is_headless { service.ip } else { None }
+    }
+
     /// The instances that should get calls. The names of Compose ignore health, so a scoped service falls back to all.
     pub(super) fn usable(&self) -> Vec<&ServiceRegistration> {
         let usable: Vec<_> = usable(&self.instances).collect();
@@ -89,7 +110,7 @@ impl Caller {
         let mut scoped_owners = self.scoped_owners.lock();
         let none = BTreeSet::new();
         let former_owners = scoped_owners.get(name).unwrap_or(&none);
-        let view = ServiceView::new(&self.member.spec(), name, record, instances, former_owners);
+        let view = ServiceView::new(&self.viewpoint(), name, record, instances, former_owners);
         let of_offers = view.offers.iter().map(|offer| offer.owner.job.clone());
         let owners: BTreeSet<_> = of_offers.chain(view.instances.iter().map(|it| it.job_id.clone())).collect();
         if view.is_scoped && !owners.is_empty() {

@@ -5,13 +5,10 @@ use std::net::Ipv4Addr;
 
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt::RcvBufForce;
-use orch_model::mesh::Ipv4Net;
+use orch_model::mesh::{Ipv4Net, RELAY_MARK};
 use socket2::{Domain, Protocol, SockFilter, Socket, Type};
 
 use super::segment::{ACK, FLAGS_AT, RST, SYN};
-
-/// The mark of the segments that the relay sends. Only a privileged process can set one.
-const RELAY_MARK: u32 = 0x6f72_6368;
 
 /// Room for the SYNs of a burst of about 10,000 connections. Further ones wait a second for their repetition.
 const RECEIVE_BUFFER: usize = 4 << 20;

@@ -2,6 +2,8 @@
 
 use std::net::SocketAddrV4;
 
+use crate::packets::{TCP, checksum, ip_header};
+
 /// The headers of IPv4 and of TCP, both with all options.
 pub(super) const MAX_HEADER_BYTES: usize = 120;
 
@@ -11,7 +13,6 @@ pub(super) const SYN: u8 = 0x02;
 pub(super) const RST: u8 = 0x04;
 pub(super) const ACK: u8 = 0x10;
 
-const TCP: u8 = 6;
 const CHECKSUM_AT: usize = 16;
 const SHORTEST_HEADER: usize = 20;
 
@@ -28,7 +29,10 @@ impl Segment {
     pub(super) fn parse(packet: &[u8]) -> Option<Self> {
         let (ip, tcp) = packet.split_at_checked(usize::from(packet.first()? & 0xf) * 4)?;
         let length = usize::from(tcp.get(12)? >> 4) * 4;
-        let header = tcp.get(..length).filter(|_| length >= SHORTEST_HEADER)?;
+        if length < SHORTEST_HEADER {
+            return None;
+        }
+        let header = tcp.get(..length)?;
         let address = |ip_at: usize, port_at: usize| {
             let port = u16::from_be_bytes(*header.get(port_at..)?.first_chunk()?);
             Some(SocketAddrV4::new((*ip.get(ip_at..)?.first_chunk::<4>()?).into(), port))
@@ -61,19 +65,8 @@ impl Segment {
         header[CHECKSUM_AT..][..2].fill(0);
         let sum = checksum(&[addresses.as_flattened(), &[0, TCP, 0, length], &header].concat());
         header[CHECKSUM_AT..][..2].copy_from_slice(&sum.to_be_bytes());
-        // IPv4 without options, and a TTL of 64. The kernel fills in length, ID and checksum.
-        [&[0x45, 0, 0, 0, 0, 0, 0, 0, 64, TCP, 0, 0], addresses.as_flattened(), &header].concat()
+        [ip_header(TCP, *self.source.ip(), *self.destination.ip()), header].concat()
     }
-}
-
-/// The checksum of RFC 1071, for an even number of bytes.
-fn checksum(bytes: &[u8]) -> u16 {
-    let mut sum: u16 = 0;
-    for pair in bytes.as_chunks().0 {
-        let (wrapped, has_carry) = sum.overflowing_add(u16::from_be_bytes(*pair));
-        sum = wrapped + u16::from(has_carry);
-    }
-    !sum
 }
 
 #[cfg(test)]

@@ -81,13 +81,13 @@ impl Mesh {
                 let stream = dial_with_token(endpoint, token).await?;
                 tasks.spawn(async move { self.serve(stream, draining).await });
             }
-            RendezvousOrder::Join { token } => {
+            RendezvousOrder::Join { token, probes_often } => {
                 let mut arrivals = self.rendezvous.expect(token);
                 let both = async move { arrivals.recv().await.zip(arrivals.recv().await) };
                 tasks.spawn(async move {
-                    let Ok(Some((mut one, mut other))) = timeout(RENDEZVOUS_TIMEOUT, both).await else { return };
-                    stream::join((&mut one, None), (&mut other, None), &AtomicU64::default(), std::future::pending())
-                        .await;
+                    let Ok(Some((one, other))) = timeout(RENDEZVOUS_TIMEOUT, both).await else { return };
+                    // Without descriptors, both ends see their connections close.
+                    drop(super::hub::join([one, other], self.stream_lost_after(), probes_often).await);
                 });
             }
         }

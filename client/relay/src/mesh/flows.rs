@@ -1,11 +1,12 @@
 //! Datagrams between two allocations, and their way into the network of one.
 //!
 //! All flows of a pair share a *channel*: a connection to [`DATAGRAM_PORT`], so a new flow needs no handshake. In it, a datagram
-//! is its source port, destination port and length, each in two big-endian bytes, and then its payload.
+//! is its source port, destination port and length, each in two big-endian bytes, and then its payload. The source
+//! port 0 says that a port is closed, and has that port as its payload.
 
 use std::collections::HashMap;
 use std::io;
-use std::net::SocketAddrV4;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +16,8 @@ use socket2::Socket;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::Instant;
+
+use crate::packets::{ICMP, PORT_UNREACHABLE, UDP, checksum, ip_header};
 
 pub(crate) const DATAGRAM_PORT: u16 = 0;
 
@@ -88,12 +91,34 @@ impl Flows {
     /// Gives a datagram to the tasks. It is lost if the kernel's buffer is full.
     pub(crate) fn deliver(&self, source: SocketAddrV4, destination: SocketAddrV4, payload: &[u8]) {
         let Ok(length) = u16::try_from(8 + payload.len()) else { return };
-        // IPv4 without options, a TTL of 64, UDP. The kernel fills in length, ID and checksum; UDP's checksum is optional.
-        let ip = [0x45, 0, 0, 0, 0, 0, 0, 0, 64, 17, 0, 0];
-        let udp = [source.port(), destination.port(), length, 0].map(u16::to_be_bytes);
-        let packet = [&ip[..], &source.ip().octets(), &destination.ip().octets(), udp.as_flattened(), payload].concat();
+        self.send(*destination.ip(), &[&udp_headers(source, destination, length), payload].concat());
+    }
+
+    /// Tells `task` that the port to which it has sent is closed.
+    pub(crate) fn deliver_refusal(&self, task: SocketAddrV4, called: SocketAddrV4) {
+        let body = [&[0; 4], &udp_headers(task, called, 8)[..]].concat();
+        self.deliver_icmp(*called.ip(), *task.ip(), PORT_UNREACHABLE, &body);
+    }
+
+    /// `body` is what follows the checksum.
+    pub(crate) fn deliver_icmp(&self, source: Ipv4Addr, destination: Ipv4Addr, kind: [u8; 2], body: &[u8]) {
+        // The last byte completes an odd length, and is left over otherwise.
+        let sum = checksum(&[&kind, body, &[0]].concat());
+        self.send(destination, &[&ip_header(ICMP, source, destination)[..], &kind, &sum.to_be_bytes(), body].concat());
+    }
+
+    fn send(&self, destination: Ipv4Addr, packet: &[u8]) {
         if let Some(raw) = &*self.raw.lock() {
-            drop(raw.send_to(&packet, &destination.into()));
+            drop(raw.send_to(packet, &SocketAddrV4::new(destination, 0).into()));
+        }
+    }
+
+    /// Tells `caller` that `port` is closed, if it has sent to that.
+    pub(crate) fn send_refusal(&self, port: u16, caller: SocketAddrV4) {
+        let channel = self.incoming.lock().channels.get(&(port, caller)).map(|(channel, _)| channel.clone());
+        let refusal = self.queued(SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 0), caller, &port.to_be_bytes());
+        if let Some((channel, refusal)) = channel.zip(refusal) {
+            drop(channel.queue.try_send(refusal));
         }
     }
 
@@ -120,6 +145,18 @@ impl Flows {
         *last = Instant::now();
         Some(channel.clone())
     }
+}
+
+/// The headers of IPv4 and of UDP, whose checksum is optional.
+fn udp_headers(source: SocketAddrV4, destination: SocketAddrV4, length: u16) -> Vec<u8> {
+    let mut headers = ip_header(UDP, *source.ip(), *destination.ip());
+    headers.extend([source.port(), destination.port(), length, 0].map(u16::to_be_bytes).as_flattened());
+    headers
+}
+
+/// The closed port, if a message in a channel is a refusal and no datagram.
+pub(crate) fn refused_port(source_port: u16, payload: &[u8]) -> Option<u16> {
+    if source_port == 0 { payload.first_chunk().copied().map(u16::from_be_bytes) } else { None }
 }
 
 /// Runs one end of a channel until it or `queue` is closed. `receive` gets source port, destination port and payload.

@@ -1,5 +1,6 @@
 //! An allocation of this node in the mesh, with the rules for calls to it.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
@@ -8,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use orch_model::AllocId;
-use orch_model::mesh::{Ipv4Net, MeshIdentity, MeshName, MeshRecord, MeshTopic, Verdict};
+use orch_model::mesh::{Ipv4Net, MeshIdentity, MeshName, MeshRecord, MeshTopic, SelectableAlloc, Verdict};
 use orch_tls::WorkloadCertificate;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -36,6 +37,12 @@ pub struct MemberSpec {
     pub job_id: String,
     /// The services of its own job that are in its scopes. They hide others also after the servers have forgotten the job.
     pub own_services: BTreeSet<String>,
+    /// The scoped services of which it is the only instance.
+    pub sole_services: BTreeSet<String>,
+    /// Set if standalone services can select it.
+    pub selectable: Option<SelectableAlloc>,
+    /// Whether it has no way out of the mesh.
+    pub is_internal: bool,
 }
 
 /// The port of services with a sidecar.
@@ -48,6 +55,12 @@ pub struct SidecarPort {
 }
 
 impl MemberSpec {
+    /// The description of a group that is not on this node, as far as it decides which names the group sees.
+    pub(crate) fn viewpoint(namespace: &str, job: &str, scopes: BTreeSet<String>) -> Self {
+        let identity = MeshIdentity { namespace: namespace.to_owned(), scopes, ..MeshIdentity::default() };
+        Self { identity, job_id: job.to_owned(), ..Self::default() }
+    }
+
     pub(crate) fn policy_topics(&self) -> impl Iterator<Item = MeshTopic> {
         let of_sidecars = self.sidecars.values().flat_map(|sidecar| sidecar.services.clone());
         let names: BTreeSet<_> = self.identity.names().chain(of_sidecars).chain([MeshName::ANY.to_owned()]).collect();
@@ -65,16 +78,33 @@ impl MemberSpec {
 struct Rules {
     spec: Arc<MemberSpec>,
     records: Vec<Arc<MeshRecord>>,
+    /// The standalone services that select the member and have intentions.
+    selected_by: Vec<String>,
 }
 
 impl Rules {
+    fn new(spec: Arc<MemberSpec>, records: Vec<Arc<MeshRecord>>) -> Self {
+        let mut selected_by = Vec::new();
+        for record in &records {
+            let (MeshRecord::Policy(policy), Some(own)) = (&**record, &spec.selectable) else { continue };
+            let selecting = policy.selectors.iter().filter(|(_, selector)| selector.selects_own(own));
+            selected_by.extend(selecting.map(|(name, _)| name.clone()));
+        }
+        Self { spec, records, selected_by }
+    }
+
     fn denial(&self, caller: &MeshIdentity, port: u16) -> Option<String> {
-        let narrowed = self.spec.sidecars.get(&port).map(|sidecar| self.spec.identity.narrowed_to(&sidecar.services));
-        let callee = narrowed.as_ref().unwrap_or(&self.spec.identity);
+        let mut callee = match self.spec.sidecars.get(&port) {
+            Some(sidecar) => Cow::Owned(self.spec.identity.narrowed_to(&sidecar.services)),
+            None => Cow::Borrowed(&self.spec.identity),
+        };
+        if !self.selected_by.is_empty() {
+            callee.to_mut().services.extend_from_slice(&self.selected_by);
+        }
         let verdicts = self.records.iter().filter_map(|record| {
             // Servers that send no policy know no intentions.
             let MeshRecord::Policy(policy) = &**record else { return None };
-            Some(policy.decide(caller, callee, port))
+            Some(policy.decide(caller, &callee, port))
         });
         verdicts.max_by_key(Verdict::precedence)?.denial()
     }
@@ -124,7 +154,7 @@ impl LocalMember {
 
     /// Takes the rules for the present description.
     pub(crate) fn set_rules(&self, records: Vec<Arc<MeshRecord>>) {
-        let rules = Some(Rules { spec: self.spec(), records });
+        let rules = Some(Rules::new(self.spec(), records));
         self.rules.send_if_modified(|current| std::mem::replace(current, rules) != *current);
     }
 

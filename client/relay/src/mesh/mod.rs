@@ -27,7 +27,7 @@ mod callee;
 mod direction;
 pub(crate) mod flows;
 mod frames;
-mod handshakes;
+mod hub;
 mod kept_links;
 mod link;
 mod liveness;
@@ -40,7 +40,6 @@ pub(crate) mod stream;
 #[cfg(test)]
 pub(crate) mod tests;
 
-use self::handshakes::Handshakes;
 use self::kept_links::{KeptLinks, Pair};
 use self::link::{LinkCredentials, MeshLink};
 use self::member::{LocalMember, MemberSpec};
@@ -48,6 +47,10 @@ use self::peer_nodes::PeerNodes;
 use self::rendezvous::Rendezvous;
 use self::socket_maker::SocketSource;
 use self::stream::{CallError, TaskStream};
+use crate::places::Places;
+
+/// Incoming links without a finished handshake: in all, and from one address.
+const MAX_HANDSHAKES: (usize, usize) = (1000, 250);
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -85,9 +88,9 @@ pub(crate) struct Mesh {
     sockets: Box<dyn SocketSource>,
     pub(crate) rendezvous: Rendezvous,
     kept: KeptLinks,
-    handshakes: Handshakes,
+    handshakes: Places,
     /// The connections for which the process has descriptors.
-    max_connections: usize,
+    pub(crate) max_connections: usize,
     /// A link counts as lost no sooner, because it is probed three times within that time.
     least_lost_after: Duration,
 }
@@ -110,7 +113,7 @@ impl Mesh {
             sockets,
             rendezvous,
             kept: KeptLinks::default(),
-            handshakes: Handshakes::default(),
+            handshakes: Places::new(MAX_HANDSHAKES),
             max_connections: descriptors / 2,
             least_lost_after: keep_alive.min(LONGEST_KEEP_ALIVE) * 3,
         }

@@ -52,10 +52,7 @@ pub(crate) fn identity(name: &str) -> MeshIdentity {
 
 pub(crate) fn deny(source: &str, destination: &str) -> MeshPolicy {
     let [source, destination] = [source, destination].map(|name| MeshName::new("default", name));
-    MeshPolicy {
-        intentions: vec![Intention::new(IntentionAction::Deny, source, destination)],
-        isolates_namespaces: false,
-    }
+    MeshPolicy { intentions: vec![Intention::new(IntentionAction::Deny, source, destination)], ..MeshPolicy::default() }
 }
 
 /// Adds an allocation whose `port` leads to `task`. It has no rules yet.
@@ -449,7 +446,7 @@ async fn a_callee_whose_address_leads_to_another_machine_dials_back_or_meets_at_
                 let token = request.token;
                 if request.via_hub == (way == Way::Hub) {
                     let place = request.via_hub.then_some(hub.endpoint);
-                    order(&hub, RendezvousOrder::Join { token }).await.unwrap();
+                    order(&hub, RendezvousOrder::Join { token, probes_often: false }).await.unwrap();
                     order(&db, RendezvousOrder::Dial { endpoint: place.unwrap_or(web.endpoint), token }).await.unwrap();
                     reply.send(Ok(place)).unwrap();
                 }

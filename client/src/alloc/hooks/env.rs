@@ -8,7 +8,7 @@ use orch_driver::{FsIsolation, TaskDirs};
 use orch_model::job::{NetworkResource, Service, Task, TaskGroup};
 use orch_model::node::NodeDescription;
 use orch_model::{Allocation, Job, Mhz, NodeId};
-use orch_network::namespace::INTERFACE;
+use orch_network::INTERFACE;
 
 use super::interpolate::{Variables, sanitize};
 use crate::alloc::ports::{LabelledPort, ports_of, ports_of_task};
@@ -172,9 +172,7 @@ fn mapped_port(task: &Task, label: &str) -> Option<u16> {
 
 fn ports(env: &mut BTreeMap<String, String>, inputs: &EnvInputs<'_>) {
     env.extend(inputs.own_address.map(|address| ("NOMAD_ALLOC_IP".to_owned(), address.to_string())));
-    for LabelledPort { label, host_ip, host_port, task_port, reach: _ } in
-        ports_of_task(inputs.alloc, &inputs.task.name)
-    {
+    for LabelledPort { label, host_ip, host_port, task_port, .. } in ports_of_task(inputs.alloc, &inputs.task.name) {
         let task_port = mapped_port(inputs.task, &label).unwrap_or(task_port);
         let name = sanitize(&label);
         let address = SocketAddr::new(host_ip, host_port).to_string();

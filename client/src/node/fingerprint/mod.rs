@@ -102,7 +102,7 @@ pub(crate) async fn follow_address(config: Config, description: DescriptionSende
     let mut is_described = network::has_address(&config);
     loop {
         tokio::time::sleep(if is_described { WITH_ADDRESS } else { WITHOUT_ADDRESS }).await;
-        let is_current = is_described && network::has_described_address(&config, &description.borrow());
+        let is_current = is_described && network::is_current(&config, &description.borrow());
         // While the link is down, the last address stays.
         if is_current || !network::has_address(&config) {
             continue;
@@ -132,7 +132,10 @@ fn describe_agent(config: &Config, node: &mut NodeDescription) {
     let mesh = if has_mesh.is_ok() { ",mesh" } else { "" };
     attributes.insert(
         "orch.features".to_owned(),
-        format!("depends_on,task_ports,port_addresses,container_options,mesh_links{mesh}"),
+        format!(
+            "depends_on,task_ports,port_addresses,container_options,mesh_links{mesh},{}",
+            orch_model::mesh::NETWORK_FEATURE
+        ),
     );
     attributes.extend(config.mesh.is_hub.then(|| (orch_model::mesh::HUB_ATTRIBUTE.to_owned(), "true".to_owned())));
     attributes.extend(config.ingress_default_rule.clone().map(|rule| (DEFAULT_RULE_ATTRIBUTE.to_owned(), rule)));

@@ -3,8 +3,10 @@
 use std::net::IpAddr;
 
 use orch_failure::ErrorChain;
+use orch_model::driver::CONTAINER_INTERFACES;
+use orch_model::job::FURTHER_ADDRESSES_ATTRIBUTE;
 use orch_model::mesh::ENDPOINT_ATTRIBUTE;
-use orch_model::node::{NodeAddress, NodeDescription, NodeNetwork};
+use orch_model::node::{HostNetwork, NodeAddress, NodeDescription, NodeNetwork};
 
 use super::host::text;
 use super::interfaces::{Interface, default_interface, interfaces};
@@ -26,10 +28,36 @@ pub(super) fn has_address(config: &Config) -> bool {
     config.network_address.is_some() || addresses().iter().any(|(name, ip)| *name == device && !is_link_local(*ip))
 }
 
-/// Whether the machine still has the address that the node offers. One from the configuration always counts.
-pub(super) fn has_described_address(config: &Config, node: &NodeDescription) -> bool {
+/// Whether the machine still has the address that the node offers, and the same further ones. One from the configuration always counts.
+pub(super) fn is_current(config: &Config, node: &NodeDescription) -> bool {
+    let all = addresses();
     let described = node.attributes.get("unique.network.ip-address");
-    config.network_address.is_some() || addresses().iter().any(|(_, ip)| Some(&ip.to_string()) == described)
+    let has_own = config.network_address.is_some() || all.iter().any(|(_, ip)| Some(&ip.to_string()) == described);
+    has_own && further_addresses(config, &all, node).as_ref() == node.attributes.get(FURTHER_ADDRESSES_ATTRIBUTE)
+}
+
+/// The addresses that a port can name beside those that the node offers; `None` if there are none.
+fn further_addresses(config: &Config, all: &[(String, IpAddr)], node: &NodeDescription) -> Option<String> {
+    const MAX_ADDRESSES: usize = 64;
+    let offered = || node.resources.networks.iter().flat_map(|network| &network.addresses);
+    let mut further = Vec::new();
+    for (interface, ip) in all {
+        // These come and go with containers, and each change would go through the servers' log.
+        let is_of_containers =
+            *interface == config.bridge.name || CONTAINER_INTERFACES.iter().any(|prefix| interface.starts_with(prefix));
+        let is_taken = offered().any(|offer| offer.address == ip.to_string())
+            || config.host_networks.values().any(|network| is_in_network(network, interface, *ip));
+        if !is_of_containers && !is_taken && !ip.is_loopback() && !is_link_local(*ip) {
+            further.push(*ip);
+        }
+    }
+    further.sort_unstable();
+    let listed: Vec<_> = further.iter().take(MAX_ADDRESSES).map(IpAddr::to_string).collect();
+    (!listed.is_empty()).then(|| listed.join(","))
+}
+
+fn is_in_network(network: &HostNetwork, interface: &str, ip: IpAddr) -> bool {
+    (network.interface.is_empty() || network.interface == interface) && in_block(ip, &network.cidr)
 }
 
 /// Describes a machine that has `all` these addresses, each with its interface.
@@ -58,9 +86,7 @@ fn describe_addresses(config: &Config, all: &[(String, IpAddr)], node: &mut Node
     };
     let mut addresses = vec![address(&first, "default")];
     for (name, network) in &config.host_networks {
-        let on = |(interface, ip): &&(String, IpAddr)| {
-            (network.interface.is_empty() || network.interface == *interface) && in_block(*ip, &network.cidr)
-        };
+        let on = |(interface, ip): &&(String, IpAddr)| is_in_network(network, interface, *ip);
         addresses.extend(
             all.iter()
                 .filter(on)
@@ -76,6 +102,9 @@ fn describe_addresses(config: &Config, all: &[(String, IpAddr)], node: &mut Node
         device,
         addresses,
     }];
+    node.attributes.remove(FURTHER_ADDRESSES_ATTRIBUTE);
+    let further = further_addresses(config, all, node);
+    node.attributes.extend(further.map(|listed| (FURTHER_ADDRESSES_ATTRIBUTE.to_owned(), listed)));
 }
 
 /// Adds the networks that CNI plugins provide.

@@ -38,7 +38,7 @@ pub(super) fn joins_allocation(spec: &TaskSpec, task: &Network) -> bool {
     spec.network.is_some() && task.mode.is_none()
 }
 
-/// Publishes each port of `ports` and `port_map` for TCP and UDP, on the host port that was allocated to the group.
+/// Publishes each port of `ports` and `port_map` for its protocols, on the host port that was allocated to the group.
 fn bindings(spec: &TaskSpec, task: &Network) -> Result<PortMap, String> {
     let mut published: BTreeMap<&str, Option<u16>> = task.ports.iter().map(|label| (label.as_str(), None)).collect();
     published.extend(task.port_map.iter().map(|(label, port)| (label.as_str(), Some(*port))));
@@ -47,10 +47,12 @@ fn bindings(spec: &TaskSpec, task: &Network) -> Result<PortMap, String> {
         let Some(port) = spec.ports.iter().find(|port| port.label == label) else {
             return Err(format!("Port {label:?} not found, check network block"));
         };
-        let binding = PortBinding { host_ip: Some(port.host_ip.to_string()), host_port: Some(port.host.to_string()) };
-        for protocol in ["tcp", "udp"] {
+        let hosts = [port.host_ip.to_string()].into_iter().chain(port.forwarding.is_on_ipv6.then(|| "::".to_owned()));
+        let of_port: Vec<_> =
+            hosts.map(|host| PortBinding { host_ip: Some(host), host_port: Some(port.host.to_string()) }).collect();
+        for protocol in port.forwarding.protocol.names() {
             let key = format!("{}/{protocol}", container_port.unwrap_or(port.inside));
-            bindings.entry(key).or_default().get_or_insert_default().push(binding.clone());
+            bindings.entry(key).or_default().get_or_insert_default().extend(of_port.clone());
         }
     }
     Ok(bindings)

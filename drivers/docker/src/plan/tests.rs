@@ -27,8 +27,20 @@ fn spec() -> TaskSpec {
         },
         logs: LogSpec { dir: alloc.join("alloc/logs"), max_files: 2, max_file_bytes: 1 << 20, disabled: false },
         ports: vec![
-            TaskPort { label: "http".to_owned(), host_ip: "10.0.0.7".parse().unwrap(), host: 20_000, inside: 80 },
-            TaskPort { label: "admin".to_owned(), host_ip: "::1".parse().unwrap(), host: 20_001, inside: 20_001 },
+            TaskPort {
+                label: "http".to_owned(),
+                host_ip: "10.0.0.7".parse().unwrap(),
+                host: 20_000,
+                inside: 80,
+                forwarding: Default::default(),
+            },
+            TaskPort {
+                label: "admin".to_owned(),
+                host_ip: "::1".parse().unwrap(),
+                host: 20_001,
+                inside: 20_001,
+                forwarding: Default::default(),
+            },
         ],
         ..TaskSpec::default()
     }
@@ -161,6 +173,17 @@ fn ports_are_published_on_those_of_the_group() {
         "Port \"metrics\" not found, check network block"
     );
     assert_eq!(host(json!({"image": "i"})).port_bindings, None);
+}
+
+#[test]
+fn a_port_is_published_for_its_protocol_and_on_ipv6_if_it_asks() {
+    let mut spec = spec();
+    spec.ports[0].forwarding =
+        orch_driver::Forwarding { protocol: orch_model::job::PortProtocol::Udp, is_on_ipv6: true };
+    let body = plan(&spec, json!({"image": "i", "ports": ["http"]}));
+    assert_eq!(body.exposed_ports, strings(["80/udp"]));
+    let bindings = body.host_config.unwrap().port_bindings.unwrap().remove("80/udp").flatten().unwrap();
+    assert_eq!(Vec::from_iter(bindings.into_iter().filter_map(|binding| binding.host_ip)), ["10.0.0.7", "::"]);
 }
 
 #[test]

@@ -28,7 +28,7 @@ pub(crate) fn plan_container(
         // Unlike Docker, Podman enters a namespace that it has not created.
         host.network_mode = Some(format!("ns:{}", network.namespace.display()));
         let hostname = task.network.hostname.clone().or_else(|| network.hostname.clone());
-        plan.body.hostname = Some(hostname.unwrap_or_else(|| spec.id.alloc_id.short()));
+        plan.body.hostname = Some(hostname.unwrap_or_else(|| spec.id.alloc_id.default_hostname()));
     }
     // The name of the default network differs from its mode.
     if let Some(endpoints) =

@@ -126,7 +126,13 @@ pub(crate) fn with_port(mut spec: TaskSpec) -> (TaskSpec, String) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     let host_ip = [127, 0, 0, 1].into();
-    spec.ports.push(TaskPort { label: "http".to_owned(), host_ip, host: port, inside: port });
+    spec.ports.push(TaskPort {
+        label: "http".to_owned(),
+        host_ip,
+        host: port,
+        inside: port,
+        forwarding: Default::default(),
+    });
     (spec, format!("http://127.0.0.1:{port}"))
 }
 

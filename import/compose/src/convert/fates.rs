@@ -13,7 +13,7 @@ pub(crate) const ROWS: &[(&str, Fate, &str)] = &[
     ("environment env_file", Translated, "`env`"),
     ("container_name links networks.aliases", Translated, "Further `service` blocks, so that these names resolve too. Containers keep the names that orch gives them"),
     ("hostname domainname", Translated, "`hostname` in `network`. The host name resolves too, unless it has a dot"),
-    ("networks networks.name networks.external", Translated, "The [scopes](mesh.md#names) of the service, with Compose's names for the networks. Projects meet in a network of the same name"),
+    ("networks networks.name networks.external", Translated, "The [scopes](mesh-names.md#scopes) of the service, with Compose's names for the networks. Projects meet in a network of the same name"),
     ("network_mode", Translated, "`host`, `none` and `bridge` are those modes. `service:NAME` makes a second task in the group of that service. Others are refused"),
     ("ports ports.name", Translated, "`port` blocks, each for TCP and UDP. Without an address, a port is open at all IPv4 addresses of its node"),
     ("dns dns_search dns_opt extra_hosts", Translated, "`dns_servers`, `dns_search_domains`, `dns_options`, `extra_hosts`. In the mesh, the first three are not used, because services would not find each other"),

@@ -265,6 +265,6 @@ impl Translator<'_> {
         let is_word =
             |name: &&str| !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
         let label = Some(item.text_at("name")).filter(is_word).map_or_else(|| format!("p{to}"), str::to_owned);
-        Some(Port { label, value, to, host_network: address.to_string(), ignore_collision: false })
+        Some(Port { label, value, to, host_network: address.to_string(), ..Port::default() })
     }
 }

@@ -98,7 +98,7 @@ impl<'a> Workload<'a> {
         let label = if port == 0 { format!("to{target}") } else { format!("p{port}") };
         let to = if is_in_mesh { target.into() } else { 0 };
         let host_network = if is_in_mesh { address } else { "" }.to_owned();
-        let wanted = Port { label: label.clone(), value: port.into(), to, host_network, ignore_collision: false };
+        let wanted = Port { label: label.clone(), value: port.into(), to, host_network, ..Port::default() };
         let ports = if port == 0 { &mut network.dynamic_ports } else { &mut network.reserved_ports };
         // One port serves TCP and UDP.
         match ports.iter().find(|other| other.label == label) {

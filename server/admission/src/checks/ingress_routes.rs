@@ -53,7 +53,10 @@ impl Rivals<'_> {
     /// Another namespace spells out the same host name.
     fn same_host(&self, name: &str) -> Option<String> {
         let host = RoutedHost::Literal(name.to_owned());
-        let holder = self.state.job_holding_host(&host)?;
+        let Some(holder) = self.state.job_holding_host(&host) else {
+            self.state.held_host(&host).filter(|held| held.namespace != self.job.namespace)?;
+            return Some(format!("another namespace holds the host name {name:?}, so this route is not served"));
+        };
         let (rival, outcome) = if self.is_foreign(holder) {
             (
                 holder,

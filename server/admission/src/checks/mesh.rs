@@ -6,8 +6,13 @@ use std::net::{Ipv4Addr, SocketAddr};
 use orch_model::admission::{self, Report};
 use orch_model::job::{Port, Service, TaskGroup};
 use orch_model::load::ServiceName;
-use orch_model::mesh::{DEFAULT_PORT, ENDPOINT_ATTRIBUTE, MAX_SERVICE_ADDRESSES, MeshOptions, offered_services};
+use orch_model::mesh::{
+    DEFAULT_PORT, DottedNames, ENDPOINT_ATTRIBUTE, MAX_SERVICE_ADDRESSES, MeshOptions, offered_services,
+};
+use orch_model::node::NodeStatus;
 use orch_model::{Job, Node};
+use orch_state::commands::TooNew;
+use orch_state::{MAX_DOTTED_NAMES, RULES_WITH_STANDALONE_SERVICES};
 
 use super::field_error;
 use crate::inputs::Inputs;
@@ -32,6 +37,55 @@ pub(super) fn check_addresses(&Inputs { state, .. }: &Inputs<'_>, job: &mut Job,
         );
         report.errors.push(field_error("namespace", message));
     }
+}
+
+/// Servers of 0.4.0 do not know `subdomain`, `internal` and `protocol`.
+pub(super) fn check_network_keys(&Inputs { state, .. }: &Inputs<'_>, job: &Job, report: &mut Report) {
+    if state.rules() < RULES_WITH_STANDALONE_SERVICES && job.task_groups.iter().any(TaskGroup::has_network_keys) {
+        report.errors.push(field_error("network", TooNew.to_string()));
+    }
+}
+
+pub(super) fn check_dotted_names(&Inputs { state, .. }: &Inputs<'_>, job: &mut Job, report: &mut Report) {
+    let mut names = DottedNames::of_job(job);
+    if names.count() == 0 {
+        return;
+    }
+    names.extend(&state.dotted_names(job.namespace.as_str(), Some(&job.key())));
+    if names.count() > MAX_DOTTED_NAMES {
+        let message = format!("a namespace has at most {MAX_DOTTED_NAMES} aliases and subdomains in the mesh");
+        report.errors.push(field_error("namespace", message));
+    }
+}
+
+/// Refuses a static port that a standalone service has on every node.
+pub(super) fn check_node_ports(&Inputs { state, .. }: &Inputs<'_>, job: &mut Job, report: &mut Report) {
+    let networks = job.task_groups.iter().flat_map(TaskGroup::all_networks);
+    for Port { label, value, .. } in networks.flat_map(|network| &network.reserved_ports) {
+        if u16::try_from(*value).is_ok_and(|port| state.node_port(port).is_some()) {
+            let message = format!("port {label:?}: {value} is the node port of a standalone service: choose another");
+            report.errors.push(field_error("network", message));
+        }
+    }
+}
+
+/// Names the conditions of nodes that would harm the job's groups in the mesh.
+pub(super) fn condition_warnings(&Inputs { state, .. }: &Inputs<'_>, job: &Job) -> Vec<String> {
+    const MAX_WARNINGS: usize = 3;
+    let mut warnings = Vec::new();
+    if !job.task_groups.iter().any(TaskGroup::is_in_mesh) {
+        return warnings;
+    }
+    for node in state.nodes().filter(|node| node.status == NodeStatus::Ready).map(|node| &node.described) {
+        if job.node_pool == "all" || job.node_pool == node.node_pool {
+            warnings
+                .extend(node.mesh_conditions().map(|condition| format!("node {:?}: {}", node.name, condition.text)));
+        }
+        if warnings.len() >= MAX_WARNINGS {
+            break;
+        }
+    }
+    warnings
 }
 
 /// The labels of the dynamic ports behind a `transparent_proxy` that the job has not exempted, apart from those of sidecars.
@@ -109,8 +163,7 @@ pub(super) fn reserved_port_warnings(&Inputs { state, .. }: &Inputs<'_>, job: &J
     };
     let mut warnings = Vec::new();
     for group in &job.task_groups {
-        let of_tasks = group.tasks.iter().flat_map(|task| &task.resources).flat_map(|resources| &resources.networks);
-        let ports = group.networks.iter().chain(of_tasks).flat_map(|network| &network.reserved_ports);
+        let ports = group.all_networks().flat_map(|network| &network.reserved_ports);
         for Port { label, value, .. } in ports.filter(|port| u16::try_from(port.value).is_ok_and(is_of_mesh)) {
             warnings.push(format!(
                 "group {:?} > port {label:?}: nodes reserve port {value} for the mesh, so the group is not placed on them: \

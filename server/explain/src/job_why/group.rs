@@ -73,6 +73,7 @@ impl Group<'_> {
         let mut reasons = Reasons::default();
         self.add_volume_notice(&mut reasons);
         self.add_loopback_notice(&mut reasons);
+        self.add_mesh_conditions(&mut reasons);
         failures.into_iter().for_each(|failure| reasons.push(Weight::Problem, failure.reason));
         if let Some(late) = late {
             reasons.push(Weight::Stuck, late_reason(late));

@@ -18,6 +18,7 @@ pub(crate) mod drain;
 mod failures;
 mod group;
 mod loopback;
+mod mesh;
 mod nodes;
 mod placement;
 mod tally;

@@ -53,7 +53,7 @@ pub(super) fn problems(state: &State, is_visible: &dyn Fn(&Namespace) -> bool) -
     let mut problems: Vec<_> =
         state.nodes().filter_map(|node| problem(node, loads.get(&node.id).copied().unwrap_or_default())).collect();
     let connected = state.nodes().filter(|node| node.status == NodeStatus::Ready);
-    problems.extend(connected.flat_map(|node| condition_problems(node)));
+    problems.extend(connected.flat_map(|node| condition_problems(state, node)));
     problems.sort_by(|(_, one), (_, other)| (one.name.len(), &one.name).cmp(&(other.name.len(), &other.name)));
     problems
 }
@@ -90,15 +90,20 @@ pub(super) fn node_problem(node: &Node, state: &str, text: String) -> ClusterPro
     }
 }
 
-/// One problem for the disks of a node, one for its clock, and one for its limits.
-fn condition_problems(node: &Node) -> Vec<(Severity, ClusterProblem)> {
+/// One problem for the disks of a node, one for its clock, one for its limits, and one for the mesh if that is used there.
+fn condition_problems(state: &State, node: &Node) -> Vec<(Severity, ClusterProblem)> {
     let mut problems: Vec<(Severity, ClusterProblem)> = Vec::new();
     for NodeCondition { kind, text } in &node.described.conditions {
+        if kind.is_of_mesh() && !uses_mesh(state, node) {
+            continue;
+        }
         let (severity, title, effect) = match kind {
             ConditionKind::DiskFull => (Severity::FullDisk, "Disk is full", ", so the node gets no new allocations"),
             ConditionKind::DiskLow => (Severity::LowDisk, "Disk is nearly full", ""),
             ConditionKind::WrongClock => (Severity::WrongClock, "Clock is wrong", ""),
             ConditionKind::Unenforced => (Severity::Unenforced, "Limits are not enforced", ""),
+            ConditionKind::MeshOverlap => (Severity::ImpairedMesh, "The mesh hides a network", ""),
+            ConditionKind::MeshPortClosed => (Severity::ImpairedMesh, "A port of the mesh is closed", ""),
         };
         if let Some((_, same)) = problems.iter_mut().find(|(other, _)| other.alert_kind() == severity.alert_kind()) {
             same.text = format!("{}. {text}", same.text);
@@ -108,6 +113,11 @@ fn condition_problems(node: &Node) -> Vec<(Severity, ClusterProblem)> {
         problems.push((severity, ClusterProblem { title: title.to_owned(), ..problem }));
     }
     problems
+}
+
+fn uses_mesh(state: &State, node: &Node) -> bool {
+    let mut live = state.allocs_of_node(&node.id).filter(|alloc| !alloc.is_terminal());
+    state.has_node_ports() || live.any(|alloc| alloc.task_group().is_some_and(|group| group.is_in_mesh()))
 }
 
 fn lost_node(node: &Node, status: &str, has: &str, allocs: usize) -> (Severity, &'static str, String) {

@@ -39,6 +39,7 @@ pub enum Severity {
     WrongClock,
     FullDisk,
     LowDisk,
+    ImpairedMesh,
     Unenforced,
     /// Backups cannot restore the secrets.
     NoRecoveryKey,
@@ -68,6 +69,7 @@ impl Severity {
             Self::FullNode => "NodeFull",
             Self::WrongClock => "ClockWrong",
             Self::FullDisk | Self::LowDisk => "DiskFull",
+            Self::ImpairedMesh => "MeshImpaired",
             Self::Unenforced => "LimitsUnenforced",
             Self::Open => "ClusterOpen",
             Self::NoRecoveryKey => "RecoveryKeyMissing",

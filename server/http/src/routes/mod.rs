@@ -64,6 +64,7 @@ mod services;
 mod simulation;
 mod sizes;
 mod sources;
+mod standalone_services;
 mod stats;
 mod status;
 mod usage;
@@ -136,7 +137,10 @@ pub(crate) static USERS: LazyLock<Vec<Section>> = LazyLock::new(|| {
         section("Variables", vec![variables::routes(), variable_use::routes()]),
         section("Workload identities", vec![identities::routes()]),
         section("Services", vec![services::routes()]),
-        section("Mesh", vec![intentions::routes(), mesh::routes(), mesh::routes_of_every_agent()]),
+        section(
+            "Mesh",
+            vec![intentions::routes(), standalone_services::routes(), mesh::routes(), mesh::routes_of_every_agent()],
+        ),
         section("Notifiers", vec![notifiers::routes()]),
         section("Events", vec![events::routes()]),
         section(

@@ -82,10 +82,12 @@ async fn meet_at_hub(
     hubs.retain(|hub| hub.status == NodeStatus::Ready);
     // The two ends come last, because they have just failed to reach each other.
     hubs.sort_by_cached_key(|hub| ([caller, callee].contains(&hub.id), Uuid::new_v4()));
+    let saves_traffic = |id| state.node(&id).is_none_or(|node| node.described.heartbeat_interval().is_some());
+    let probes_often = ![caller, callee].into_iter().any(saves_traffic);
     for hub in hubs {
         let Some(endpoint) = state.mesh_endpoint(&hub.id) else { continue };
         let dial = RendezvousOrder::Dial { endpoint, token };
-        let outcome = match send(control, hub.id, RendezvousOrder::Join { token }).await {
+        let outcome = match send(control, hub.id, RendezvousOrder::Join { token, probes_often }).await {
             Some(Ok(())) => send(control, callee, dial).await.ok_or(CALLEE_NOT_CONNECTED)?,
             Some(refusal) => refusal,
             None => Err("not connected to a server".to_owned()),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use orch_api::service::{NodeAddress, ServiceRoute, ServiceSummary};
 use orch_explain::Addresses;
-use orch_model::allocation::{ServiceInstance, ServiceStatus};
+use orch_model::allocation::ServiceInstance;
 use orch_model::service::{NamespaceServices, ServiceRegistration, choose};
 use orch_model::{AllocId, Allocation, Namespace};
 use orch_state::by_namespace;
@@ -118,13 +118,13 @@ async fn summaries(call: Call) -> Result<Response, Error> {
 }
 
 fn summary(view: &View, namespace: &Namespace, name: &str) -> ServiceSummary {
-    let instances: Vec<_> = view.instances_of_service(namespace, name).collect();
-    let is_ready = |status| matches!(status, ServiceStatus::Passing | ServiceStatus::Warning);
-    let ready: Vec<_> = instances.iter().filter(|instance| is_ready(instance.status())).collect();
-    let example = ready.first().copied().or(instances.first()).map(ServiceRegistration::of).unwrap_or_default();
-    let jobs: BTreeSet<_> = instances.iter().map(|instance| instance.alloc.job.id.as_str()).collect();
-    let resolved = instances.iter().filter(|instance| !instance.awaits_variables());
-    let tags: BTreeSet<_> = resolved.flat_map(|instance| instance.tags()).collect();
+    let of_jobs = view.instances_of_service(namespace, name).map(|instance| ServiceRegistration::of(&instance));
+    let instances: Vec<_> = of_jobs.chain(view.standalone_instances(namespace, name)).collect();
+    let ready: Vec<_> = instances.iter().filter(|instance| instance.status.is_ready()).collect();
+    let example = ready.first().copied().or(instances.first()).cloned().unwrap_or_default();
+    let allocs = instances.iter().filter(|instance| !instance.external);
+    let jobs: BTreeSet<_> = allocs.map(|instance| instance.job_id.as_str()).collect();
+    let tags: BTreeSet<_> = view.service_stubs(namespace, name).into_iter().flat_map(|stub| stub.tags).collect();
     ServiceSummary {
         namespace: namespace.to_string(),
         service_name: example.service_name,
@@ -142,7 +142,11 @@ async fn all_routes(call: Call) -> Result<Response, Error> {
     query::costly(&call, &scopes, |view, read| {
         let mut addresses = Addresses::new(view);
         let jobs = view.jobs().filter(|row| read.is_in(&row.job.namespace));
-        Ok(jobs.flat_map(|row| addresses.routes(&row.job)).collect::<Vec<_>>())
+        let mut routes: Vec<_> = jobs.flat_map(|row| addresses.routes(&row.job)).collect();
+        for service in view.standalone_services().filter(|service| read.is_in(&service.namespace.as_str().into())) {
+            routes.extend(addresses.standalone_routes(service));
+        }
+        Ok(routes)
     })
     .await
 }
@@ -166,7 +170,9 @@ async fn instances(call: Call, name: String) -> Result<Response, Error> {
             )?),
         };
     query::list(&call, &[Scope::service(&namespace, &name)], |view, read| {
-        let mut page = rows(read, registrations(view, view.instances_of_service(&namespace, &name)))?;
+        let mut instances = registrations(view, view.instances_of_service(&namespace, &name));
+        instances.extend(view.standalone_instances(&namespace, &name));
+        let mut page = rows(read, instances)?;
         if let Some((count, key)) = chosen {
             page.items = choose(page.items, count, key);
         }

@@ -194,7 +194,7 @@ async fn the_callee_dials_the_first_hub_that_takes_the_token() {
     // As an end of the link, this hub is tried last.
     add_attributes(&servers, 1, &[HUB, (ENDPOINT_ATTRIBUTE, "192.0.2.1:4650")]);
     assert_eq!(arranged(&servers, true).await, Ok(Some("192.0.2.1:4650".into())));
-    let join = RendezvousOrder::Join { token: TOKEN };
+    let join = RendezvousOrder::Join { token: TOKEN, probes_often: true };
     assert_eq!(*orders.lock(), [(3, join), (3, join), (1, join), (2, dial("192.0.2.1:4650"))]);
 }
 

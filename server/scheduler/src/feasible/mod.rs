@@ -67,6 +67,8 @@ pub(crate) struct GroupRules {
     checks: Vec<ClassCheck>,
     /// Constraints on attributes that are unique to a node.
     unique: Vec<CompiledConstraint>,
+    /// The addresses that ports name and only one machine has, each with the reason shown for the other nodes.
+    addresses: Vec<(String, String)>,
 }
 
 /// The allocations among which hosts or property values must be distinct.
@@ -129,7 +131,13 @@ impl GroupRules {
             datacenters: job.datacenters.clone(),
             checks: Vec::new(),
             unique: Vec::new(),
+            addresses: Vec::new(),
         };
+        for address in group.chosen_addresses() {
+            if !address.is_unspecified() && address != std::net::Ipv4Addr::LOCALHOST {
+                rules.addresses.push((address.to_string(), format!("missing address {address}")));
+            }
+        }
         rules.has_unique_devices = rules.devices.iter().any(DeviceRule::is_unique);
         for constraint in &job.constraints {
             rules.add(constraint, DistinctScope::Job);
@@ -154,7 +162,7 @@ impl GroupRules {
                 orch_model::mesh::MESH_MODE => "bridge",
                 other => other,
             };
-            // Nodes of one class differ in their addresses. An implied constraint asks for an address.
+            // Nodes of one class differ in their addresses. So `addresses` is checked for each.
             let named = rules.ask.ports.iter().filter(|port| port.host_network.parse::<std::net::IpAddr>().is_err());
             let ports = named.map(|port| (port.label.clone(), port.host_network.clone())).collect();
             rules.checks.push(ClassCheck::Network { mode: mode.to_owned(), ports });
@@ -188,7 +196,7 @@ impl GroupRules {
 
     /// Whether a constraint must be checked for each node, so that the verdict on a class is not final.
     pub(crate) fn escapes_classes(&self) -> bool {
-        !self.unique.is_empty() || self.has_unique_devices
+        !self.unique.is_empty() || self.has_unique_devices || !self.addresses.is_empty()
     }
 
     /// Checks what the nodes of a class have in common; `node` is any of them.
@@ -211,7 +219,12 @@ impl GroupRules {
     /// The first constraint on unique attributes that `node` does not satisfy.
     pub(crate) fn unmet_constraint(&self, node: &Node) -> Option<&str> {
         let unmet = self.unique.iter().find(|constraint| !constraint.holds(node)).map(CompiledConstraint::text);
+        let unmet = unmet.or_else(|| self.missing_address(node).map(|(_, reason)| reason.as_str()));
         unmet.or_else(|| (self.has_unique_devices && !self.has_devices(node)).then_some(MISSING_DEVICES))
+    }
+
+    fn missing_address(&self, node: &Node) -> Option<&(String, String)> {
+        self.addresses.iter().find(|(address, _)| node.described.port_addresses(address).next().is_none())
     }
 
     /// What would have to change for the nodes of a class, in words that follow "it would fit on 3 nodes"; empty if they
@@ -236,7 +249,11 @@ impl GroupRules {
     pub(crate) fn unmet_by_node(&self, node: &Node) -> impl Iterator<Item = String> {
         let constraints = self.unique.iter().filter(|constraint| !constraint.holds(node));
         let lacks_devices = self.has_unique_devices && !self.has_devices(node);
-        constraints.map(without).chain(lacks_devices.then(|| "if they had the requested devices".to_owned()))
+        let address = self.missing_address(node).map(|(address, _)| format!("if they had the address {address}"));
+        constraints
+            .map(without)
+            .chain(address)
+            .chain(lacks_devices.then(|| "if they had the requested devices".to_owned()))
     }
 
     /// Whether a node has enough healthy devices, in use or not.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use orch_model::mesh::{Ipv4Net, MeshSettings};
-use orch_state::{Command, Table, commands};
+use orch_state::{Command, RULES_WITH_STANDALONE_SERVICES, Table, commands};
 use tracing::warn;
 
 use super::{IDLE, Task};
@@ -54,6 +54,8 @@ impl Task for MaintainMesh {
             range: if must_wait { stored.range } else { range },
             isolates_namespaces: context.config.access_mode(&state) == orch_node_api::AccessMode::Secured,
             closes_sidecar_ports: config.opens_sidecar_ports.map_or(stored.closes_sidecar_ports, |opens| !opens),
+            // Older servers could not read it.
+            node_ports: if state.rules() >= RULES_WITH_STANDALONE_SERVICES { config.node_ports } else { None },
         };
         if settings != stored || state.has_expired_mesh_addresses(wall_clock()) {
             context.consensus.propose(Command::MaintainMesh(commands::MaintainMesh { settings })).await?;

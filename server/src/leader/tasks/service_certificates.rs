@@ -222,6 +222,8 @@ fn asked_for(state: &State, default_rules: &BTreeSet<String>, settings: &Setting
             }
         }
     }
+    let routed = state.standalone_services().filter(|service| orch_ingress_tags::ask_for_ingress(&service.tags));
+    tags.extend(routed.map(|service| ((service.name.clone(), service.tags.clone()), ())));
     // A service that sleeps has no instance, and the request that wakes it needs the certificate first.
     for JobRow { job, .. } in state.metered_jobs().map(AsRef::as_ref) {
         let asleep = job.task_groups.iter().filter(|group| group.is_autoscaled() && group.count == 0);

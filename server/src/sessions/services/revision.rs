@@ -6,7 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
-use orch_model::mesh::MeshTopic;
+use orch_model::load::ServiceName;
+use orch_model::mesh::{MeshTopic, StandaloneService};
 use orch_model::service::ServiceRegistration;
 use orch_model::{AllocId, Allocation, Namespace, NodeId, StateIndex, document};
 use orch_proto::v1::{NamespaceNames, ServiceChange, ServiceChanges};
@@ -39,7 +40,8 @@ pub(super) struct Revision {
 /// The instances that one allocation has of a service.
 #[derive(Debug, Clone)]
 struct EncodedInstances {
-    index: StateIndex,
+    /// The last changes of the allocation's instances, and of the standalone service with this name.
+    index: (StateIndex, u64),
     document: Bytes,
     /// The only node that gets them, if the service has `orch_local`.
     only_for: Option<NodeId>,
@@ -61,11 +63,24 @@ impl Revision {
             let Some(index) = state.service_index(namespace, name) else { continue };
             // Not the highest index: it stays the same when another namespace loses its last instance.
             hash = hash.wrapping_mul(0x0000_0100_0000_01b3).wrapping_add(index.0);
+            let standalone = state.standalone_service(&ServiceName::new(namespace.as_str(), name)).map(Arc::as_ref);
+            let service_index = standalone.map_or(0, |service| service.modify_index);
             for alloc in state.allocs_of_service(namespace, name) {
                 present.push(alloc.id);
-                if allocs.get(&alloc.id).is_none_or(|known| known.index != alloc.services_index) {
-                    allocs.extend(encode(state, alloc, name).map(|encoded| (alloc.id, encoded)));
+                let index = (alloc.services_index, service_index);
+                if allocs.get(&alloc.id).is_none_or(|known| known.index != index) {
+                    let instances = instances_in(state, alloc, name, standalone);
+                    let only_for = instances.iter().all(ServiceRegistration::is_node_local).then_some(alloc.node_id);
+                    let document = shared_document(&instances);
+                    allocs.extend(document.map(|document| (alloc.id, EncodedInstances { index, document, only_for })));
                 }
+            }
+            if let Some(service) = standalone.filter(|service| !service.external.is_empty())
+                && let Some(document) = shared_document(&service.external_instances())
+            {
+                let index = (StateIndex(0), service_index);
+                present.push(service.external_id());
+                allocs.insert(service.external_id(), EncodedInstances { index, document, only_for: None });
             }
         }
         present.sort_unstable();
@@ -107,11 +122,16 @@ fn declaring_namespaces(state: &State, name: &str) -> BTreeSet<Namespace> {
     all.filter(|namespace| namespace.as_str() != Namespace::DEFAULT).cloned().collect()
 }
 
-fn encode(state: &State, alloc: &Allocation, name: &str) -> Option<EncodedInstances> {
-    let instances = alloc.service_instances().filter(|instance| instance.name().eq_ignore_ascii_case(name));
-    let registrations: Vec<_> = instances.map(|instance| state.registration(&instance)).collect();
-    let only_for = registrations.iter().all(ServiceRegistration::is_node_local).then_some(alloc.node_id);
-    Some(EncodedInstances { index: alloc.services_index, document: shared_document(&registrations)?, only_for })
+/// `standalone` is the standalone service with this name.
+fn instances_in(
+    state: &State,
+    alloc: &Allocation,
+    name: &str,
+    standalone: Option<&StandaloneService>,
+) -> Vec<ServiceRegistration> {
+    let own = alloc.service_instances().filter(|instance| instance.name().eq_ignore_ascii_case(name));
+    let selected = standalone.into_iter().flat_map(|service| state.selected_instances(service, alloc));
+    own.map(|instance| state.registration(&instance)).chain(selected).collect()
 }
 
 /// Encodes a document that is kept for long. Failures are logged.

@@ -60,6 +60,7 @@ mod scale_job;
 mod scheduler_config;
 mod secure_cluster;
 mod signing_keys;
+mod standalone_services;
 mod step_clock;
 mod stop_alloc;
 mod tag_version;
@@ -113,6 +114,7 @@ pub use scale_job::ScaleJob;
 pub use scheduler_config::SetSchedulerConfig;
 pub use secure_cluster::CloseCluster;
 pub use signing_keys::AddSigningKey;
+pub use standalone_services::{ChangeService, StandaloneChange};
 pub use step_clock::StepClock;
 pub use stop_alloc::StopAlloc;
 pub use tag_version::{NewVersionTag, TagJobVersion};
@@ -275,6 +277,8 @@ commands! {
     StepClock(StepClock) = "step_clock", rules 11, |_| Cluster;
     /// Hold or resume the children of a job, or stop jobs that wait.
     ChangeQueue(ChangeQueue) = "change_queue", rules 11, |command| Namespace(&command.namespace);
+    /// Write or delete a standalone service.
+    ChangeService(ChangeService) = "change_service", rules 11, |command| Namespace(&command.namespace);
 }
 
 /// What a command changes. The HTTP API refuses a command about another subject than its request was authorised for.
@@ -299,6 +303,7 @@ impl Command {
                 | Self::ChangeLogin(_)
                 | Self::ChangeQuota(_)
                 | Self::ChangeIntentions(_)
+                | Self::ChangeService(_)
                 | Self::ChangeSource(_)
                 | Self::ChangeNotifier(_)
                 | Self::ChangeCsiVolume(_)

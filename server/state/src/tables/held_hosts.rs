@@ -1,6 +1,6 @@
 //! The table of host names, each with the namespace whose routes get its requests.
 //!
-//! A namespace holds a name while one of its stored jobs names it, so no other tenant takes it. A purge or garbage collection
+//! A namespace holds a name while one of its stored jobs or standalone services names it, so no other tenant takes it. A purge or garbage collection
 //! of the last such job frees it. A restore brings back the holders of the backup, with its jobs.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -74,10 +74,13 @@ impl State {
         let ranked = rows.map(|row| {
             let may_wake = row.job.task_groups.iter().any(TaskGroup::is_autoscaled);
             let is_idle = row.job.stop || (row.live_allocs == 0 && !may_wake);
-            (is_idle, row.job.stop, self.named_since(&row.job, host), &row.job.namespace)
+            (is_idle, row.job.stop, self.named_since(&row.job, host), row.job.namespace.as_str())
         });
-        let (_, _, since, namespace) = ranked.min()?;
-        Some(HeldHost { host: host.clone(), namespace: namespace.clone(), since })
+        let services = self.hosts.services_with(host).filter_map(|name| self.standalone_service(name));
+        let of_services =
+            services.map(|service| (false, false, StateIndex(service.modify_index), service.namespace.as_str()));
+        let (_, _, since, namespace) = ranked.chain(of_services).min()?;
+        Some(HeldHost { host: host.clone(), namespace: namespace.into(), since })
     }
 
     /// Index of the version from which on a job has named a host, as far as its history tells.
@@ -132,6 +135,7 @@ pub(crate) fn check(state: &State, breaches: &mut Vec<String>) {
     let mut rebuilt = HostIndex::default();
     state.held_hosts().for_each(|held| rebuilt.set_holder(&held.host, Some(held.clone())));
     state.jobs.iter().for_each(|(key, row)| rebuilt.put_job(key, Some(&row.job)));
+    state.standalone_services().for_each(|service| rebuilt.put_service(&service.key(), Some(service)));
     if rebuilt != state.hosts {
         breaches.push(format!("the index of hosts is {:?}, but should be {rebuilt:?}", state.hosts));
     }

@@ -52,7 +52,8 @@ impl State {
             ports: stored.ports.clone(),
             ..Intention::new(stored.action, stored.source.clone(), stored.destination.clone())
         });
-        MeshPolicy { intentions: bare.collect(), isolates_namespaces: self.mesh.settings.isolates_namespaces }
+        let isolates_namespaces = self.mesh.settings.isolates_namespaces;
+        MeshPolicy { intentions: bare.collect(), isolates_namespaces, selectors: Vec::new() }
     }
 
     /// The namespace to which an upstream leads, chosen as nodes do; `None` if it leads to no service.

@@ -494,6 +494,7 @@ pub(crate) fn check_routes(state: &State, breaches: &mut Vec<String>) {
 pub(crate) fn check_declared_services(state: &State, breaches: &mut Vec<String>) {
     let mut rebuilt = DeclaredServices::default();
     state.jobs().for_each(|row| rebuilt.replace(None, Some(&row.job)));
+    state.standalone_services().for_each(|service| rebuilt.add_standalone(&service.key()));
     if rebuilt != state.declared_services {
         breaches.push(format!("the declared services are {:?}, but should be {rebuilt:?}", state.declared_services));
     }

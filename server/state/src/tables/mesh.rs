@@ -5,14 +5,14 @@ use std::net::Ipv4Addr;
 
 use orch_model::allocation::ClientStatus;
 use orch_model::load::ServiceName;
-use orch_model::mesh::{Ipv4Net, MAX_SERVICE_ADDRESSES, MeshSettings, offered_services, offers_of};
+use orch_model::mesh::{DottedNames, Ipv4Net, MAX_SERVICE_ADDRESSES, MeshSettings, offered_services, offers_of};
 use orch_model::{AllocId, Allocation, Job, Timestamp};
 
 use super::SnapshotLoader;
 use crate::digest::DigestTag;
 use crate::mesh_addresses::{Holder, ServiceAddress};
 use crate::records::{RecordTag, RecordWriter, SnapshotError};
-use crate::rules::RULES_WITH_MESH;
+use crate::rules::{RULES_WITH_MESH, RULES_WITH_STANDALONE_SERVICES};
 use crate::scope::Table;
 use crate::state::State;
 use crate::tx::Tx;
@@ -43,17 +43,34 @@ impl State {
     /// Whether [`MaintainMesh`](crate::commands::MaintainMesh) would free the address of a service, or give an address that
     /// has become free to a service that found the range full.
     pub fn has_expired_mesh_addresses(&self, now: Timestamp) -> bool {
-        let waiting = self.mesh.offers.keys().filter(|(name, _)| !self.mesh.services.contains_key(name));
-        let namespaces: BTreeSet<_> = waiting.map(|(name, _)| name.namespace.as_str()).collect();
+        let waiting = self.wanted_service_names().filter(|name| !self.mesh.services.contains_key(*name));
+        let namespaces: BTreeSet<_> = waiting.map(|name| name.namespace.as_str()).collect();
         let has_room = |namespace: &str| self.mesh_service_count(namespace) < MAX_SERVICE_ADDRESSES;
         self.mesh.services.values().any(|address| address.has_expired(now))
             || namespaces.into_iter().any(has_room) && !self.mesh.is_full()
+    }
+
+    /// The services that should have an address. A name may come several times.
+    fn wanted_service_names(&self) -> impl Iterator<Item = &ServiceName> {
+        self.mesh.offers.keys().map(|(name, _)| name).chain(self.standalone.by_name.keys())
+    }
+
+    fn wants_address(&self, name: &ServiceName) -> bool {
+        self.mesh.is_offered(name) || self.standalone_service(name).is_some()
     }
 }
 
 /// A lost allocation may still run, and be taken back when its node returns.
 pub(crate) fn may_run(alloc: &Allocation) -> bool {
     !alloc.is_client_terminal() || alloc.client_status == ClientStatus::Lost
+}
+
+/// The entry of an allocation in the index of host names.
+fn host_entry(alloc: &Allocation) -> Option<(ServiceName, AllocId)> {
+    if alloc.mesh_ip.is_none() || !may_run(alloc) {
+        return None;
+    }
+    Some((ServiceName::new(alloc.job.namespace.as_str(), &alloc.host_label()?), alloc.id))
 }
 
 fn offered_names(job: &Job) -> BTreeSet<ServiceName> {
@@ -66,38 +83,43 @@ impl Tx<'_> {
     pub(crate) fn index_mesh_services(&mut self, old: Option<&Job>, new: Option<&Job>) {
         let mut names = new.map(offered_names).unwrap_or_default();
         if let Some(old) = old {
+            self.state.mesh.dotted_names.remove(&old.key());
             for name in offered_names(old) {
                 self.state.mesh.index_for(old).remove(&(name.clone(), old.id.clone()));
                 names.insert(name);
             }
         }
         if let Some(new) = new {
-            add_job(self.state, new);
+            add_own_offers(self.state, new);
+        }
+        if let Some(job) = new.or(old) {
+            self.index_selected_groups(&job.key(), new);
         }
         self.settle_addresses_of(names.iter());
     }
 
     /// Frees the addresses that have expired or are outside the range, and gives each offered service one.
     pub(crate) fn settle_mesh_services(&mut self) {
-        let mesh = self.state.mesh.clone();
+        let before = self.state.clone();
+        let mesh = &before.mesh;
         for (name, address) in &mesh.services {
-            let is_abandoned = address.has_expired(self.now) && !mesh.is_offered(name);
+            let is_abandoned = address.has_expired(self.now) && !before.wants_address(name);
             if is_abandoned || !mesh.assignable().contains(&address.ip) {
                 self.state.mesh.remove_service(name);
             }
         }
-        let names: BTreeSet<_> = mesh.services.keys().chain(mesh.offers.keys().map(|(name, _)| name)).collect();
+        let names: BTreeSet<_> = mesh.services.keys().chain(before.wanted_service_names()).collect();
         self.settle_addresses_of(names.into_iter());
     }
 
     /// `names` must be sorted, so that the addresses of each namespace are counted once.
-    fn settle_addresses_of<'n>(&mut self, names: impl Iterator<Item = &'n ServiceName>) {
+    pub(super) fn settle_addresses_of<'n>(&mut self, names: impl Iterator<Item = &'n ServiceName>) {
         if self.state.meta.version < RULES_WITH_MESH {
             return;
         }
         let mut room: Option<(&str, usize)> = None;
         for name in names {
-            let is_offered = self.state.mesh.is_offered(name);
+            let is_offered = self.state.wants_address(name);
             if let Some(address) = self.state.mesh.services.get_mut(name) {
                 address.idle_since = address.idle_since.or(Some(self.now)).filter(|_| !is_offered);
             } else if is_offered {
@@ -129,6 +151,10 @@ impl Tx<'_> {
         if let Some(ip) = old.and_then(|old| old.mesh_ip).filter(|_| new.is_none()) {
             self.state.mesh.holders.remove(&ip.addr());
         }
+        if let Some(entry) = old.and_then(host_entry) {
+            self.state.mesh.hosts.remove(&entry);
+        }
+        self.state.mesh.hosts.extend(new.and_then(host_entry));
         self.touch(Table::MeshAllocs, None);
     }
 
@@ -145,7 +171,11 @@ impl Tx<'_> {
             settings.range = former.range;
         }
         self.state.mesh.settings = settings;
-        let MeshSettings { range, isolates_namespaces, closes_sidecar_ports } = settings;
+        let MeshSettings { range, isolates_namespaces, closes_sidecar_ports, node_ports: _ } = settings;
+        if range != former.range && self.state.meta.version >= RULES_WITH_STANDALONE_SERVICES {
+            // Every node follows the range.
+            self.touch(Table::MeshServices, None);
+        }
         let fields = [range.addr().to_bits().into(), isolates_namespaces.into(), closes_sidecar_ports.into()];
         self.digest.number(DigestTag::Mesh, &fields);
         if isolates_namespaces != former.isolates_namespaces {
@@ -161,10 +191,19 @@ impl Tx<'_> {
     }
 }
 
-/// Adds the offers of a job that was written, or read from a snapshot.
+/// Adds a job that was read from a snapshot.
 pub(crate) fn add_job(state: &mut State, job: &Job) {
+    add_own_offers(state, job);
+    super::standalone_services::index_job(state, &job.key(), Some(job));
+}
+
+fn add_own_offers(state: &mut State, job: &Job) {
     if job.is_template() {
         return;
+    }
+    let names = DottedNames::of_job(job);
+    if names.count() > 0 {
+        state.mesh.dotted_names.insert(job.key(), names.into());
     }
     for (name, offers) in offers_of(job) {
         let key = (ServiceName::new(job.namespace.as_str(), &name), job.id.clone());
@@ -175,6 +214,7 @@ pub(crate) fn add_job(state: &mut State, job: &Job) {
 /// Adds an allocation that was read from a snapshot.
 pub(crate) fn add_alloc(state: &mut State, alloc: &Allocation) {
     state.mesh.holders.extend(alloc.mesh_ip.map(|ip| (ip.addr(), Holder::Alloc(alloc.id))));
+    state.mesh.hosts.extend(host_entry(alloc));
 }
 
 /// No address has two holders, and the indexes equal those that are computed from jobs and allocations.
@@ -188,8 +228,9 @@ pub(crate) fn check(state: &State, breaches: &mut Vec<String>) {
             breaches.push(format!("the mesh address {ip} is held by {other:?} and {holder:?}"));
         }
     }
-    let [kept, made] =
-        [state, &rebuilt].map(|state| (&state.mesh.holders, &state.mesh.offers, &state.mesh.stopped_offers));
+    rebuilt.mesh.hosts = state.allocs().filter_map(|alloc| host_entry(alloc)).collect();
+    let [kept, made] = [&state.mesh, &rebuilt.mesh]
+        .map(|mesh| (&mesh.holders, &mesh.offers, &mesh.stopped_offers, &mesh.hosts, &mesh.dotted_names));
     if kept != made {
         breaches.push(format!("the indexes of the mesh are {kept:?}, but should be {made:?}"));
     }

@@ -54,6 +54,7 @@ pub(crate) mod services;
 mod serving;
 pub(crate) mod signing_keys;
 pub(crate) mod sources;
+pub(crate) mod standalone_services;
 pub(crate) mod variables;
 
 pub(crate) use merges::Present;

@@ -43,6 +43,7 @@ impl Tx<'_> {
         if self.state.namespaces.remove(name).is_some() {
             self.digest.name(DigestTag::Gone, name.as_str(), &[]);
             self.remove_intentions_of(name);
+            self.remove_standalone_services_of(name);
             self.touch(Table::Namespaces, None);
         }
     }

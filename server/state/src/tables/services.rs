@@ -1,4 +1,5 @@
-//! The catalogue of services. It has no records of its own: instances follow from allocations and their job versions.
+//! The catalogue of services. It has no records of its own: instances follow from allocations, their job versions, and the
+//! standalone services that select them.
 //!
 //! A client reports only a change of an instance's status, and how a check fails. So checks that go on passing write
 //! nothing to the log.
@@ -8,12 +9,15 @@ use std::sync::Arc;
 
 use orch_model::allocation::{ClientStatus, ServiceInstance};
 use orch_model::job::Service;
+use orch_model::load::ServiceName;
+use orch_model::mesh::StandaloneService;
 use orch_model::service::{NamespaceServices, ServiceRegistration, ServiceStub};
-use orch_model::{Allocation, Namespace, StateIndex};
+use orch_model::{Allocation, JobKey, Namespace, StateIndex};
 
 use super::SnapshotLoader;
 use crate::digest::DigestTag;
 use crate::records::{RecordTag, RecordWriter, SnapshotError};
+use crate::row::ServiceRow;
 use crate::scope::{Scope, Table};
 use crate::state::State;
 use crate::tx::Tx;
@@ -36,7 +40,7 @@ impl State {
         self.services.get(&(namespace.clone(), name.to_ascii_lowercase())).map(|row| row.index)
     }
 
-    /// The instances of a service, by allocation.
+    /// The instances that the `service` blocks of jobs give a service, by allocation.
     pub fn instances_of_service<'a>(
         &'a self,
         namespace: &Namespace,
@@ -48,8 +52,29 @@ impl State {
 
     /// An instance as the API and nodes get it.
     pub fn registration(&self, instance: &ServiceInstance<'_>) -> ServiceRegistration {
-        let mut registration = ServiceRegistration::of(instance);
-        if let Some(node) = self.node(&instance.alloc.node_id) {
+        self.with_node(ServiceRegistration::of(instance), instance.alloc)
+    }
+
+    /// The instances that a standalone service has in an allocation.
+    pub fn selected_instances(&self, service: &StandaloneService, alloc: &Allocation) -> Vec<ServiceRegistration> {
+        let endpoint = self.mesh_endpoint(&alloc.node_id).map(|endpoint| endpoint.to_string()).unwrap_or_default();
+        let complete =
+            |instance| self.with_node(ServiceRegistration { mesh_endpoint: endpoint.clone(), ..instance }, alloc);
+        service.instances_in(alloc).into_iter().map(complete).collect()
+    }
+
+    /// All instances of the standalone service with this name, if there is one.
+    pub fn standalone_instances(&self, namespace: &Namespace, name: &str) -> Vec<ServiceRegistration> {
+        let Some(service) = self.standalone_service(&ServiceName::new(namespace.as_str(), name)) else {
+            return Vec::new();
+        };
+        let selected =
+            self.allocs_of_service(namespace, name).flat_map(|alloc| self.selected_instances(service, alloc));
+        selected.chain(service.external_instances()).collect()
+    }
+
+    fn with_node(&self, mut registration: ServiceRegistration, alloc: &Allocation) -> ServiceRegistration {
+        if let Some(node) = self.node(&alloc.node_id) {
             registration.node_name.clone_from(&node.described.name);
             registration.datacenter.clone_from(&node.described.datacenter);
         }
@@ -66,6 +91,11 @@ impl State {
                 of_name.extend(instance.tags());
             }
         }
+        if let Some(service) = self.standalone_service(&ServiceName::new(namespace.as_str(), name))
+            && self.service_index(namespace, name).is_some()
+        {
+            tags.entry(service.name.clone()).or_default().extend(service.tags.iter().cloned());
+        }
         let stub =
             |(service_name, tags): (_, BTreeSet<_>)| ServiceStub { service_name, tags: tags.into_iter().collect() };
         tags.into_iter().map(stub).collect()
@@ -77,8 +107,11 @@ impl State {
         if is_own { own.clone() } else { Namespace::new(Namespace::DEFAULT) }
     }
 
-    /// Whether a job that was not stopped has the service, so that it may get instances.
+    /// Whether a job that was not stopped has the service, or it is a standalone one, so that it may get instances.
     pub fn offers_service(&self, name: &str) -> bool {
+        if self.standalone_services().any(|service| service.name == name) {
+            return true;
+        }
         let is_named = |service: &Service| match service.name.split_once("${") {
             // What follows depends on the allocation.
             Some((before, _)) => name.get(..before.len()).is_some_and(|start| start.eq_ignore_ascii_case(before)),
@@ -111,8 +144,8 @@ impl Tx<'_> {
             }
             new.services_index = old.map_or(StateIndex(0), |old| old.services_index);
         }
-        let before = old.map(ServiceInputs::of);
-        let after = new.as_deref().map(ServiceInputs::of);
+        let before = old.map(|alloc| ServiceInputs::of(self.state, alloc));
+        let after = new.as_deref().map(|alloc| ServiceInputs::of(self.state, alloc));
         // Changes that the catalogue does not show must not raise its index, which would wake every reader.
         if before == after
             || !before.is_some_and(|instance| instance.is_listed) && !after.is_some_and(|instance| instance.is_listed)
@@ -126,25 +159,47 @@ impl Tx<'_> {
             new.services_index = self.index;
         }
         self.digest.id(DigestTag::Service, id.as_uuid(), &[self.index.0]);
-        let gone = old.map(names).unwrap_or_default();
-        let present = new.as_deref().map(names).unwrap_or_default();
+        let gone = old.map(|alloc| names(self.state, alloc)).unwrap_or_default();
+        let present = new.as_deref().map(|alloc| names(self.state, alloc)).unwrap_or_default();
         for name in gone.union(&present) {
             let key = (namespace.clone(), name.clone());
             let mut row = self.state.services.get(&key).map(|row| (**row).clone()).unwrap_or_default();
-            row.index = self.index;
             if present.contains(name) {
                 row.allocs.insert(id);
             } else {
                 row.allocs.remove(&id);
             }
-            if row.allocs.is_empty() {
-                self.state.services.remove(&key);
-            } else {
-                self.state.services.insert(key.clone(), Arc::new(row));
-            }
-            self.changes.scopes.insert(Scope::Service(key.0, key.1));
+            self.put_service_row(key, row);
         }
         self.touch(Table::Services, Some(&namespace));
+    }
+
+    /// Finds the allocations of a service again, after the standalone service of its name has changed.
+    pub(super) fn reindex_service(&mut self, name: &ServiceName) {
+        let namespace = Namespace::from(name.namespace.as_str());
+        let mut row = ServiceRow::default();
+        row.allocs.extend(self.state.instances_of_service(&namespace, &name.name).map(|instance| instance.alloc.id));
+        if let Some(service) = self.state.standalone_service(name) {
+            // By allocations, because those of a purged job may still run.
+            let jobs = self.state.allocs_by_job.range(JobKey::new(&namespace, &"".into())..);
+            let allocs = jobs.take_while(|(key, _)| key.namespace == namespace).flat_map(|(_, allocs)| allocs.values());
+            row.allocs
+                .extend(allocs.filter(|alloc| alloc.lists_services() && service.selects(alloc)).map(|alloc| alloc.id));
+        }
+        self.put_service_row((namespace.clone(), name.name.clone()), row);
+        self.touch(Table::Services, Some(&namespace));
+    }
+
+    /// Removes the row if the service has no instances.
+    fn put_service_row(&mut self, key: (Namespace, String), mut row: ServiceRow) {
+        row.index = self.index;
+        let standalone = self.state.standalone_service(&ServiceName::new(key.0.as_str(), &key.1));
+        if row.allocs.is_empty() && standalone.is_none_or(|service| service.external.is_empty()) {
+            self.state.services.remove(&key);
+        } else {
+            self.state.services.insert(key.clone(), Arc::new(row));
+        }
+        self.changes.scopes.insert(Scope::Service(key.0, key.1));
     }
 }
 
@@ -152,12 +207,15 @@ impl Tx<'_> {
 #[derive(Clone, Copy)]
 struct ServiceInputs<'a> {
     is_listed: bool,
+    /// Set if a standalone service selects it, whose instances follow the readiness of the whole allocation.
+    is_ready: Option<bool>,
     alloc: &'a Allocation,
 }
 
 impl<'a> ServiceInputs<'a> {
-    fn of(alloc: &'a Allocation) -> Self {
-        Self { is_listed: alloc.lists_services(), alloc }
+    fn of(state: &State, alloc: &'a Allocation) -> Self {
+        let is_ready = selecting(state, alloc).next().map(|_| alloc.is_ready());
+        Self { is_listed: alloc.lists_services(), is_ready, alloc }
     }
 }
 
@@ -169,7 +227,7 @@ impl PartialEq for ServiceInputs<'_> {
             let is_cut_off = alloc.client_status == ClientStatus::Unknown;
             (is_cut_off, alloc.canary, alloc.is_healthy(), alloc.deployment_id.is_none())
         };
-        self.is_listed == other.is_listed
+        (self.is_listed, self.is_ready) == (other.is_listed, other.is_ready)
             && flags(one) == flags(two)
             && Arc::ptr_eq(&one.job, &two.job)
             && one.services == two.services
@@ -177,8 +235,16 @@ impl PartialEq for ServiceInputs<'_> {
 }
 
 /// The names of its services, in lower case.
-fn names(alloc: &Allocation) -> BTreeSet<String> {
-    alloc.service_instances().map(|instance| instance.name().to_ascii_lowercase()).collect()
+fn names(state: &State, alloc: &Allocation) -> BTreeSet<String> {
+    let own = alloc.service_instances().map(|instance| instance.name().to_ascii_lowercase());
+    own.chain(selecting(state, alloc).map(|service| service.name.clone())).collect()
+}
+
+/// The standalone services that have an instance in the allocation.
+fn selecting<'a>(state: &'a State, alloc: &'a Allocation) -> impl Iterator<Item = &'a Arc<StandaloneService>> {
+    let may_be_selected = alloc.mesh_ip.is_some() && alloc.lists_services();
+    let services = may_be_selected.then(|| state.standalone_services_in(alloc.job.namespace.as_str()));
+    services.into_iter().flatten().filter(|service| service.selects(alloc))
 }
 
 /// Saves the index of the last change to each service.
@@ -189,10 +255,17 @@ pub(crate) fn save_indexes(state: &State, writer: &mut RecordWriter<'_>) -> Resu
 
 /// Adds the services of an allocation that was read from a snapshot.
 pub(crate) fn add(state: &mut State, alloc: &Allocation) {
-    for name in names(alloc) {
+    for name in names(state, alloc) {
         let key = (alloc.job.namespace.clone(), name);
         let row = state.services.entry(key).or_default();
         Arc::make_mut(row).allocs.insert(alloc.id);
+    }
+}
+
+/// Adds the row of a standalone service that was read from a snapshot, if it has an instance without any allocation.
+pub(crate) fn add_external(state: &mut State, service: &StandaloneService) {
+    if !service.external.is_empty() {
+        state.services.entry((service.namespace.as_str().into(), service.name.clone())).or_default();
     }
 }
 
@@ -204,7 +277,8 @@ pub(crate) fn load_index(loader: &mut SnapshotLoader, (namespace, name, index): 
 
 /// The catalogue equals one that is computed from the allocations.
 pub(crate) fn check(state: &State, breaches: &mut Vec<String>) {
-    let mut rebuilt = State::default();
+    let mut rebuilt = State { standalone: state.standalone.clone(), ..State::default() };
+    state.standalone_services().for_each(|service| add_external(&mut rebuilt, service));
     state.allocs().for_each(|alloc| add(&mut rebuilt, alloc));
     let rows =
         |state: &State| state.services.iter().map(|(key, row)| (key.clone(), row.allocs.clone())).collect::<Vec<_>>();

@@ -8,7 +8,7 @@ use super::*;
 /// `first` is the index of the first of them.
 pub(super) fn commands(first: u64) -> Vec<Command> {
     let range = "10.9.0.0/16".parse().unwrap();
-    let settings = MeshSettings { range, isolates_namespaces: true, closes_sidecar_ports: true };
+    let settings = MeshSettings { range, isolates_namespaces: true, closes_sidecar_ports: true, node_ports: None };
     let mut job = testing::job("meshed", 1);
     job.task_groups[0].services = vec![testing::mesh_service("db")];
     let created = StateIndex(first + 1);

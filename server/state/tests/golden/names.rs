@@ -1,7 +1,10 @@
 //! The commands and fields of rules 11.
 
+use orch_model::mesh::{ServicePort, ServiceSelector, StandaloneService};
 use orch_model::service::RoutedHost;
-use orch_state::commands::{ChangeQueue, HoldHosts, HolderChange, QueueChange, RaiseVersion, StepClock};
+use orch_state::commands::{
+    ChangeQueue, ChangeService, HoldHosts, HolderChange, QueueChange, RaiseVersion, StandaloneChange, StepClock,
+};
 
 use super::*;
 
@@ -18,6 +21,18 @@ pub(super) fn commands() -> Vec<Command> {
         health: None,
         services: None,
     };
+    let named = |name: &str| StandaloneService { name: name.into(), namespace: "default".into(), ..Default::default() };
+    let meta = [("color".to_owned(), "blue".to_owned())].into();
+    let selecting = StandaloneService {
+        select: Some(ServiceSelector { meta, job: "meshed".into(), group: "web".into(), index: Some(0) }),
+        ports: vec![ServicePort { name: "http".into(), port: 80, to: 8000, node_port: 30_080 }],
+        headless: true,
+        tags: vec!["public".into()],
+        ..named("front")
+    };
+    let external =
+        |name| StandaloneChange::Put(Box::new(StandaloneService { external: "db.test".into(), ..named(name) }));
+    let change = |change| Command::ChangeService(ChangeService { namespace: "default".into(), change });
     vec![
         Command::RaiseVersion(RaiseVersion { version: 11 }),
         Command::HoldHosts(HoldHosts { chosen_at: StateIndex(216), changes: hosts.map(hold).into() }),
@@ -25,5 +40,9 @@ pub(super) fn commands() -> Vec<Command> {
         Command::UpdateAllocs(UpdateAllocs { updates: vec![(node_id(5), guessing)], seed: 111 }),
         Command::StepClock(StepClock { from: Timestamp(9_000_000_000_000), to: Timestamp(1_000_000_000_000) }),
         Command::ChangeQueue(ChangeQueue { namespace: "default".into(), change: QueueChange::Hold("convert".into()) }),
+        change(StandaloneChange::Put(Box::new(selecting))),
+        change(external("legacy")),
+        change(external("gone")),
+        change(StandaloneChange::Delete("gone".into())),
     ]
 }

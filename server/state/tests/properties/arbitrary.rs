@@ -411,7 +411,8 @@ fn of_acl() -> impl Strategy<Value = Command> {
 pub(crate) fn of_mesh() -> impl Strategy<Value = Command> {
     let range = prop::sample::select(vec!["10.112.0.0/29", "10.112.0.4/30", "10.112.0.0/12", "255.255.255.255/32"]);
     let maintain = (range, any::<[bool; 2]>()).prop_map(|(range, [isolates_namespaces, closes_sidecar_ports])| {
-        let settings = MeshSettings { range: range.parse().unwrap(), isolates_namespaces, closes_sidecar_ports };
+        let settings =
+            MeshSettings { range: range.parse().unwrap(), isolates_namespaces, closes_sidecar_ports, node_ports: None };
         Command::MaintainMesh(MaintainMesh { settings })
     });
     let name =

@@ -1,8 +1,9 @@
 """Tells each caller who has called whom: by HTTP at 80, 81 and 127.0.0.1:82, and by UDP at 80. Port 7 echoes.
+Port 70 resets after the first byte, 71 never reads, and 72 says a word and closes.
 
 The argument is its version. `bad` answers with status 500, and `grpc` also serves gRPC at 90.
 """
-import http.server, json, os, socket, socketserver, sys, threading
+import http.server, json, os, socket, socketserver, struct, sys, threading
 
 VERSION = sys.argv[1]
 
@@ -39,6 +40,18 @@ class Echo(socketserver.StreamRequestHandler):
         self.wfile.write(self.rfile.read())
 
 
+class Reset(socketserver.BaseRequestHandler):
+    def handle(self) -> None:
+        self.request.recv(1)
+        self.request.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        self.request.close()
+
+
+class Greeting(socketserver.BaseRequestHandler):
+    def handle(self) -> None:
+        self.request.sendall(b"hello")
+
+
 def call(request, context):
     if request == b"fail":
         context.abort(grpc.StatusCode.NOT_FOUND, "no such thing")
@@ -54,7 +67,10 @@ if VERSION == "grpc":
     rpc.start()
 
 socket.getfqdn = str
-servers = [socketserver.UDPServer(("", 80), Datagram), socketserver.TCPServer(("", 7), Echo)]
+socketserver.TCPServer.allow_reuse_address = True
+deaf = socket.create_server(("", 71))
+servers = [socketserver.UDPServer(("", 80), Datagram)]
+servers += [socketserver.TCPServer(("", port), handler) for port, handler in [(7, Echo), (70, Reset), (72, Greeting)]]
 # Port 80 is the last, because it makes the instance ready.
 servers += [http.server.ThreadingHTTPServer(address, Http) for address in [("127.0.0.1", 82), ("", 81), ("", 80)]]
 for server in servers:

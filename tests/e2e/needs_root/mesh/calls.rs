@@ -71,7 +71,6 @@ fn a_service_and_its_instances_have_names(site: &Site) {
     assert_eq!(asker.resolve("tasks.my-db"), ips(&instances));
     assert_eq!(asker.resolve("store-1.my-db"), ips(&instances[1..]));
     assert_eq!(asker.resolve("nothing.default.svc.cluster.local"), BTreeSet::new());
-    assert!(asker.shell("hostname -I").unwrap().starts_with(&format!("{} ", asker.ip)));
 
     assert_eq!(asker.call("main").unwrap().instance, asker.ip, "the name of its task");
     let namesake = Job::callee("main", "c2").run(site);

@@ -1,8 +1,10 @@
 //! Calls from the network of an allocation.
 
 use std::collections::BTreeSet;
-use std::net::{SocketAddr, UdpSocket};
+use std::io::Read as _;
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::str::FromStr;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use orch_tests::api::{Alloc, text};
@@ -10,6 +12,7 @@ use orch_tests::http::Connection;
 use orch_tests::lan::Machine;
 use orch_tests::{processes, wait_for};
 use serde::Deserialize;
+use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::SOON;
 use crate::needs_root::site::{CURL, Site, in_task};
@@ -128,7 +131,19 @@ impl Member {
 
     /// Its address on the bridge of its node.
     pub(super) fn bridge_ip(&self) -> String {
-        self.shell("ip -o -4 address show eth0 | grep -o 'inet 172[0-9.]*' | cut -c6-").unwrap()
+        self.shell("ip route show table local | grep -o '^local 172[0-9.]*' | cut -c7-").unwrap()
+    }
+
+    /// Whether a ping gets its answer.
+    pub(super) fn pings(&self, ip: IpAddr, timeout: Duration) -> bool {
+        const ECHO_REQUEST: [u8; 8] = [8, 0, 0xf7, 0xff, 0, 0, 0, 0];
+        const IP_HEADER: usize = 20;
+        let mut socket = self.within(|| Socket::new(Domain::IPV4, Type::RAW, Some(Protocol::ICMPV4))).unwrap();
+        socket.connect(&SocketAddr::new(ip, 0).into()).unwrap();
+        socket.set_read_timeout(Some(timeout)).unwrap();
+        socket.send(&ECHO_REQUEST).unwrap();
+        let mut packet = [0xff; 64];
+        socket.read(&mut packet).is_ok() && packet[IP_HEADER] == 0
     }
 }
 

@@ -1,16 +1,21 @@
 //! The mesh, between machines.
 
 mod calls;
+mod conditions;
 mod intentions;
 mod jobs;
 mod member;
+mod names;
 mod nat;
 mod needs_docker;
 mod outages;
+mod ports;
+mod probe;
 mod requests;
 mod scaling;
 mod sidecars;
 mod sockets;
+mod standalone;
 mod tenants;
 
 use anyhow::Result;

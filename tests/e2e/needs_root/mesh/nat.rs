@@ -1,10 +1,14 @@
 //! Nodes that cannot be dialled.
 
+use std::io::ErrorKind;
+use std::net::TcpStream;
+
 use orch_tests::lan::{Capture, Lan, shell};
 use orch_tests::{Agent, wait_for};
 
 use super::jobs::Job;
 use super::member::{Answer, Member};
+use super::sockets::{end_of, keep_alive};
 use super::{INGRESS, failed_step, visit};
 use crate::SOON;
 use crate::needs_root::site::Site;
@@ -42,9 +46,15 @@ fn nodes_behind_nat_dial_back_or_meet_at_a_hub() {
 
     let mut kept = [home.connect("shop", 80), public.connect("home", 80)];
     assert!(kept.iter_mut().all(|connection| Answer::on(connection).is_ok()));
+    let address = home.address("shop", 7);
+    let probing = home.within(|| TcpStream::connect(address)).unwrap();
     site.cluster.servers[0].kill();
     assert!(kept.iter_mut().all(|connection| Answer::on(connection).is_ok()), "only a new link needs a server");
     assert_reaches(&home, "public");
+
+    keep_alive(&probing);
+    site.machines[2].router.as_ref().unwrap().unplug().unwrap();
+    assert_eq!(end_of(&probing), ErrorKind::TimedOut, "the hub does not answer in the place of a silent node");
 }
 
 #[track_caller]

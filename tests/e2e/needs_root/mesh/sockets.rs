@@ -91,8 +91,15 @@ fn a_burst_of_connections_is_accepted(site: &Site) {
     }
 }
 
+/// Lets a connection end after three seconds of silence.
+pub(super) fn keep_alive(stream: &TcpStream) {
+    let second = Duration::from_secs(1);
+    let keepalive = TcpKeepalive::new().with_time(second).with_interval(second).with_retries(2);
+    SockRef::from(stream).set_tcp_keepalive(&keepalive).unwrap();
+}
+
 /// Waits for the end of a connection to the echo port, which answers nothing before it.
-fn end_of(mut stream: &TcpStream) -> ErrorKind {
+pub(super) fn end_of(mut stream: &TcpStream) -> ErrorKind {
     stream.set_read_timeout(Some(2 * SOON)).unwrap();
     stream.read(&mut [0]).map_or_else(|error: io::Error| error.kind(), |_| ErrorKind::UnexpectedEof)
 }
@@ -109,11 +116,7 @@ fn a_connection_ends_with_its_peer_but_not_with_the_servers_of_its_peer() {
     let [plain, probing, idle, mut sending] =
         [at("10.77.0.2", 7), web.address("doomed", 7), web.address("doomed", 80), web.address("doomed", 81)].map(open);
     let mut lasting = web.connect("remote", 80);
-    let second = Duration::from_secs(1);
-    for stream in [&plain, &probing] {
-        let keepalive = TcpKeepalive::new().with_time(second).with_interval(second).with_retries(2);
-        SockRef::from(stream).set_tcp_keepalive(&keepalive).unwrap();
-    }
+    [&plain, &probing].into_iter().for_each(keep_alive);
 
     // The agent of `c2` still reaches its server.
     site.machines[0].shell("ip route add blackhole 10.77.0.3").unwrap();

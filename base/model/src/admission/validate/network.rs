@@ -3,17 +3,41 @@
 use std::collections::BTreeMap;
 
 use super::Checks;
-use super::text::{is_dns_name, is_interpolated};
-use crate::job::{NetworkMode, NetworkResource, Port, TaskGroup};
+use super::text::is_interpolated;
+use crate::job::{NetworkMode, NetworkResource, Port, PortProtocol, TaskGroup};
+use crate::load::fixed_variables;
+use crate::mesh::normal_label;
+use crate::naming::{is_dns_label, is_dns_name};
 
 pub(super) fn check(checks: &mut Checks<'_>, group: &TaskGroup) {
     if group.networks.len() > 1 {
         checks.refuse_block("a group has at most one network block");
     }
-    checks.each("network", &group.networks, check_network);
+    checks.each("network", &group.networks, |checks, network| {
+        check_network(checks, network);
+        check_mesh_keys(checks, group, network);
+    });
     let ports: Vec<&Port> = group.networks.iter().flat_map(NetworkResource::ports).collect();
     checks.unique("port", ports.iter().map(|port| port.label.as_str()));
     static_ports(checks, &ports);
+}
+
+fn check_mesh_keys(checks: &mut Checks<'_>, group: &TaskGroup, network: &NetworkResource) {
+    const NEEDS_MESH: &str = "needs `mode = \"mesh\"`";
+    checks.refuse_if(network.internal && !group.has_mesh_address(), "internal", NEEDS_MESH);
+    if network.subdomain.is_empty() {
+        return;
+    }
+    checks.refuse_if(!group.has_mesh_address(), "subdomain", NEEDS_MESH);
+    checks.refuse_if(!is_dns_label(&network.subdomain), "subdomain", "must have up to 63 letters, digits and `-`");
+    // The servers must be able to compute the name.
+    let mut example = fixed_variables(checks.job, group, None)(&network.hostname);
+    for variable in ["${NOMAD_ALLOC_INDEX}", "${NOMAD_ALLOC_ID}", "${NOMAD_SHORT_ALLOC_ID}"] {
+        example = example.replace(variable, "0");
+    }
+    let problem =
+        "needs a `hostname` without a dot, and without variables of the node, such as \"db-${NOMAD_ALLOC_INDEX}\"";
+    checks.refuse_if(!is_dns_label(&normal_label(&example)), "subdomain", problem);
 }
 
 /// Rules about one network, of a group or, in the deprecated form, of a task's resources.
@@ -51,6 +75,11 @@ fn port(checks: &mut Checks<'_>, port: &Port, mode: Option<&NetworkMode>) {
     checks.refuse_if(port.label.is_empty(), "label", "a port needs a label");
     checks.refuse_if(!(0..=65535).contains(&port.value), "static", "must be between 1 and 65535");
     checks.refuse_if(!(-1..=65535).contains(&port.to), "to", "must be between -1 and 65535");
+    checks.refuse_if(
+        PortProtocol::parse(&port.protocol).is_none(),
+        "protocol",
+        "must be tcp or udp: leave it out for both",
+    );
     let shared = port.ignore_collision && !matches!(mode, Some(NetworkMode::Host) | None);
     checks.refuse_if(shared, "ignore_collision", "is only possible in host mode");
 }

@@ -5,11 +5,12 @@ use std::net::Ipv4Addr;
 
 use orch_ingress_tags::{ANY_VALUE, Mistakes};
 
-use super::text::{is_dns_label, is_interpolated, without_interpolation};
+use super::text::{is_interpolated, without_interpolation};
 use super::{Checks, mesh};
 use crate::driver::Trait;
 use crate::interpolation::replace_variables;
 use crate::job::{MAX_JOB_NAME, NetworkMode, NetworkResource, Service, ServiceCheck, ServiceProvider, Task, TaskGroup};
+use crate::naming::is_dns_label;
 
 /// Rules about a group's own services, and rules that span its tasks' services too.
 pub(super) fn check_group(checks: &mut Checks<'_>, group: &TaskGroup) {

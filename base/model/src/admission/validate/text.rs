@@ -15,19 +15,6 @@ pub(super) fn is_word(text: &str) -> bool {
     (1..=128).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_')
 }
 
-/// Whether `text` is a DNS label: 1 to 63 letters, digits and `-`, without `-` at either end.
-pub(super) fn is_dns_label(text: &str) -> bool {
-    (1..=63).contains(&text.len())
-        && !text.starts_with('-')
-        && !text.ends_with('-')
-        && text.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-')
-}
-
-/// Whether `text` is a DNS name: labels separated by dots, at most 253 characters in all.
-pub(super) fn is_dns_name(text: &str) -> bool {
-    text.len() <= 253 && text.split('.').all(is_dns_label)
-}
-
 /// Whether the text has `${…}`, which the client replaces before the task starts.
 pub(super) fn is_interpolated(text: &str) -> bool {
     text.contains("${")
@@ -115,6 +102,7 @@ pub(super) fn cleaned(path: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::naming::is_dns_label;
 
     #[test]
     fn paths_that_leave_their_directory_are_recognised() {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use orch_model::mesh::HttpOptions;
-use orch_proxy::mesh::{Callee, Handover, HandoverSocket};
+use orch_proxy::mesh::{Callee, Handover, HandoverSocket, HandoverTarget};
 
 use super::*;
 use crate::calls::ingress;
@@ -74,7 +74,8 @@ async fn the_ingress_tells_a_reset_from_an_end_and_its_hop_is_not_metered() {
     tokio::spawn(ingress::serve(Arc::clone(&site.caller), HandoverSocket::new(far).unwrap()));
     let relay = HandoverSocket::new(near).unwrap();
     let callee = Callee::of(&site.instances[0], PORT).unwrap();
-    let handover = Handover { callee, service: identity("db").label(), lost_after: Duration::ZERO };
+    let target = HandoverTarget::Instance { callee, service: identity("db").label() };
+    let handover = Handover { target, lost_after: Duration::ZERO };
     for is_cut in [false, true] {
         let mut stream = relay.connect(&handover).await.unwrap();
         let (served, _) = instance.accept().await.unwrap();

@@ -80,7 +80,10 @@ fn network_ask(setup: &TaskSetup, network: &NetworkResource) -> Result<NetworkAs
     drivers.dedup_by_key(|driver| driver.name());
     let variables = setup.variables(&BTreeMap::new())?;
     let ports: Vec<_> = ports_of(alloc).collect();
-    let listen_address = |port: &LabelledPort| SocketAddr::new(port.listen_ip(&context.config), port.host_port);
+    let mut forwarded = Vec::new();
+    for port in &ports {
+        forwarded.extend(port.host_addresses(&context.config).map(|host| (host, port.task_port)));
+    }
     let upstreams = group.services.iter().flat_map(Service::upstreams);
     let transparent = group.services.iter().filter_map(|service| service.sidecar_proxy()?.transparent_proxy.as_ref());
     Ok(NetworkAsk {
@@ -88,7 +91,8 @@ fn network_ask(setup: &TaskSetup, network: &NetworkResource) -> Result<NetworkAs
         owner: alloc.job.namespace.clone(),
         mode: network.mode().unwrap_or(NetworkMode::None),
         hostname: hostname(network, &variables)?,
-        ports: ports.iter().map(|port| (listen_address(port), port.task_port)).collect(),
+        ports: forwarded,
+        transports: ports::single_transports(&ports, &context.config),
         further_ports: open_elsewhere(alloc, &context.config),
         local_services: group
             .services
@@ -211,6 +215,7 @@ mod tests {
             host_port: 1,
             task_port: 80,
             reach: ports::Reach::Default,
+            protocol: orch_model::job::PortProtocol::Both,
         }];
         let sidecar = |proxy| json!({"SidecarService": {"Proxy": proxy}});
         for (connect, expected) in [

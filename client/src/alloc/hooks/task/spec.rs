@@ -100,6 +100,7 @@ fn log_spec(dir: &AllocDir, config: Option<&LogConfig>) -> LogSpec {
 fn ports(alloc: &Allocation, task: &Task, config: &Config) -> Vec<TaskPort> {
     let port = |port: LabelledPort| TaskPort {
         host_ip: port.listen_ip(config),
+        forwarding: orch_driver::Forwarding { protocol: port.protocol, is_on_ipv6: port.is_on_ipv6(config) },
         label: port.label,
         host: port.host_port,
         inside: port.task_port,
@@ -114,7 +115,12 @@ fn task_network(setup: &TaskSetup, variables: &Variables) -> Result<Option<TaskN
     // In the mesh, DNS answers for them, after services of the same name.
     let tasks = group.tasks.iter().filter(|_| setup.alloc.mesh_ip.is_none());
     let names = tasks.map(|task| task.name.clone()).filter(|name| is_label(name)).collect();
-    Ok(Some(setup.context.networks.task_network(setup.alloc.id, hostname(network, variables)?, names)))
+    Ok(Some(setup.context.networks.task_network(
+        setup.alloc.id,
+        hostname(network, variables)?,
+        setup.alloc.full_name(),
+        names,
+    )))
 }
 
 /// Whether a name is one label of a host name. A task named `example.com` must not hide that site.

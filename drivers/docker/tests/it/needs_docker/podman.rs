@@ -35,8 +35,13 @@ async fn podman_applies_the_options_of_task_and_plugin_and_leaves_containers_to_
         "ports": ["a"], "port_map": {"b": 82},
     });
     let mut spec = node.spec(with(shell(script), &options));
-    let port =
-        |label: &str, host| TaskPort { label: label.to_owned(), host_ip: [127, 0, 0, 1].into(), host, inside: 81 };
+    let port = |label: &str, host| TaskPort {
+        label: label.to_owned(),
+        host_ip: [127, 0, 0, 1].into(),
+        host,
+        inside: 81,
+        forwarding: Default::default(),
+    };
     spec.ports = vec![port("a", 20_001), port("b", 20_002)];
     let handle = driver.start(spec.clone()).await.unwrap();
     let output =

@@ -10,7 +10,13 @@ use crate::node::{Node, eventually, shell, stdout};
 use orch_tests::engine::{IMAGE, shared};
 
 fn ports() -> Vec<TaskPort> {
-    vec![TaskPort { label: "http".to_owned(), host_ip: "127.0.0.1".parse().unwrap(), host: 23_456, inside: 80 }]
+    vec![TaskPort {
+        label: "http".to_owned(),
+        host_ip: "127.0.0.1".parse().unwrap(),
+        host: 23_456,
+        inside: 80,
+        forwarding: Default::default(),
+    }]
 }
 
 #[tokio::test]

@@ -1,9 +1,11 @@
 //! Decides about a call as nodes would, with the identities of the groups behind two names.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use orch_api::mesh::IntentionCheck;
 use orch_model::JobKey;
+use orch_model::job::TaskGroup;
 use orch_model::load::ServiceName;
 use orch_model::mesh::{INGRESS, MeshIdentity, MeshName, MeshOffer, Verdict};
 use orch_state::State;
@@ -25,11 +27,16 @@ pub(super) fn decide(
     // Otherwise a verdict would tell which names belong together in another tenant's jobs.
     let is_readable = visible.includes(&source.namespace.as_str().into());
     let callers = or_name_alone(if is_readable { groups_named(state, source) } else { Vec::new() }, source);
-    let mut callees = state.mesh_offers(&ServiceName::new(&destination.namespace, &destination.name));
+    let called = ServiceName::new(&destination.namespace, &destination.name);
+    let mut callees = state.mesh_offers(&called);
+    callees.extend(state.selected_offers(&called));
     if callees.is_empty() {
         let groups = or_name_alone(groups_named(state, destination), destination);
         callees
             .extend(groups.into_iter().map(|identity| MeshOffer { identity: identity.into(), ..MeshOffer::default() }));
+    }
+    for callee in &mut callees {
+        add_standalone_names(state, callee);
     }
     let names = callees.iter().flat_map(|callee| callee.identity.names());
     let policy = state.mesh_policy(&destination.namespace, names.collect());
@@ -47,10 +54,23 @@ pub(super) fn decide(
     if is_readable && is_unknown(state, source) {
         unknown_names.push(source.clone());
     }
-    if is_unknown(state, destination) {
+    if is_unknown(state, destination) && state.standalone_service(&called).is_none() {
         unknown_names.push(destination.clone());
     }
     Ok(IntentionCheck { allowed: verdict.is_allowed(), reason, unknown_names })
+}
+
+/// A standalone service is a further name of the groups that it selects.
+fn add_standalone_names(state: &State, callee: &mut MeshOffer) {
+    let key = JobKey::new(&callee.identity.namespace.as_str().into(), &callee.identity.job.as_str().into());
+    let Some(job) = state.job(&key) else { return };
+    for (name, selector) in state.guarded_selectors(&key) {
+        // A callee that was found by `job:ID` has no owner.
+        let is_callee = |group: &TaskGroup| callee.owner.group.is_empty() || callee.owner.group == group.name;
+        if selector.groups(job).any(is_callee) {
+            Arc::make_mut(&mut callee.identity).services.push(name);
+        }
+    }
 }
 
 fn is_unknown(state: &State, name: &MeshName) -> bool {

@@ -39,7 +39,7 @@ pub fn shared_cluster() -> Arc<Servers> {
     first.csi_plugins.push(plugin);
     for (number, mut description) in [(1, first), (2, testing::node(2).description())] {
         description.attributes.insert("plugins.host_volume.mkdir.version".into(), "1".into());
-        description.attributes.insert("orch.features".into(), "mesh_links".into());
+        description.attributes.insert("orch.features".into(), "mesh_links,network_keys".into());
         let node_id = testing::node(number).build().id;
         let description = Arc::new(description);
         servers.write(Command::RegisterNode(RegisterNode { node_id, description, server: RaftId(1), seed: 2 }));

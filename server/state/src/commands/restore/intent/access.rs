@@ -3,7 +3,7 @@
 use orch_model::acl::{AclPolicy, AclRole};
 use orch_model::acl_login::{AuthMethod, BindingRule};
 use orch_model::keyring::{RootKey, RootKeyState};
-use orch_model::mesh::Intention;
+use orch_model::mesh::{Intention, StandaloneService};
 
 use crate::state::State;
 use crate::tx::Tx;
@@ -52,6 +52,18 @@ pub(super) fn intentions(tx: &mut Tx<'_>, backup: &State) {
     // The isolation stays, and the backup's upstreams had needed no intentions.
     if tx.state.mesh_settings().isolates_namespaces && !backup.mesh_settings().isolates_namespaces {
         tx.allow_present_upstreams();
+    }
+}
+
+pub(super) fn standalone_services(tx: &mut Tx<'_>, backup: &State) {
+    // First all that may have a node port which the backup gives to another.
+    for present in tx.state.standalone.by_name.clone().values() {
+        if backup.standalone_service(&present.key()).is_none_or(|saved| saved.ports != present.ports) {
+            tx.remove_standalone_service(&present.key());
+        }
+    }
+    for saved in backup.standalone_services() {
+        tx.put_standalone_service(StandaloneService::clone(saved));
     }
 }
 

@@ -16,7 +16,7 @@ mod jobs;
 mod settings;
 mod variables;
 
-use access::{acl, intentions, logins, root_keys};
+use access::{acl, intentions, logins, root_keys, standalone_services};
 use jobs::{held_hosts, jobs, regions, sources};
 use settings::{csi_volumes, meta, namespaces, node_pools, notifiers, quotas};
 use variables::{named_items, variables};

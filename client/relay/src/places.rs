@@ -1,29 +1,34 @@
-//! Limits the incoming links without a finished handshake. Anybody who reaches the port can open them.
+//! Limits the connections that need no identity: links without a finished handshake, and those to an `expose` port.
 
 use std::net::IpAddr;
 
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-const MAX_HANDSHAKES: usize = 1000;
-/// So that one host cannot displace all others.
-const MAX_PER_SOURCE: usize = 250;
+#[derive(Debug)]
+pub(crate) struct Places {
+    max_places: usize,
+    /// So that one host cannot displace all others.
+    max_per_source: usize,
+    /// The source of each connection, the oldest first.
+    open: Mutex<Vec<(IpAddr, oneshot::Sender<()>)>>,
+}
 
-/// The source of each unfinished handshake, the oldest first.
-#[derive(Debug, Default)]
-pub(super) struct Handshakes(Mutex<Vec<(IpAddr, oneshot::Sender<()>)>>);
+impl Places {
+    pub(crate) fn new((max_places, max_per_source): (usize, usize)) -> Self {
+        Self { max_places, max_per_source, open: Mutex::default() }
+    }
 
-impl Handshakes {
-    /// Returns a place, which closes when a newer handshake takes it. Dropping it frees it.
+    /// Returns a place, which closes when a newer connection takes it. Dropping it frees it.
     ///
     /// The oldest gives way, not the newest: tasks share the address of their node, so idle connections of one tenant would
-    /// otherwise keep out the links of all.
-    pub(super) fn begin(&self, source: IpAddr) -> oneshot::Receiver<()> {
-        let mut open = self.0.lock();
+    /// otherwise keep out those of all.
+    pub(crate) fn begin(&self, source: IpAddr) -> oneshot::Receiver<()> {
+        let mut open = self.open.lock();
         open.retain(|(_, place)| !place.is_closed());
         let mut own = open.iter().enumerate().filter(|(_, (other, _))| *other == source).map(|(position, _)| position);
-        let oldest_own = own.next().filter(|_| own.count() + 1 >= MAX_PER_SOURCE);
-        if let Some(displaced) = oldest_own.or((open.len() >= MAX_HANDSHAKES).then_some(0)) {
+        let oldest_own = own.next().filter(|_| own.count() + 1 >= self.max_per_source);
+        if let Some(displaced) = oldest_own.or((open.len() >= self.max_places).then_some(0)) {
             open.remove(displaced);
         }
         let (place, holder) = oneshot::channel();
@@ -45,7 +50,7 @@ mod tests {
 
     #[test]
     fn a_new_handshake_displaces_the_oldest_of_its_source_or_else_of_all() {
-        let handshakes = Handshakes::default();
+        let handshakes = Places::new((1000, 250));
         let begin = |host, count| (0..count).map(|_| handshakes.begin([10, 0, 0, host].into())).collect::<Vec<_>>();
         let mut first = begin(1, 2);
         let mut flood = begin(2, 1250);
