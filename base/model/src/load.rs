@@ -228,10 +228,7 @@ pub fn fixed_services(job: &Job, group: &TaskGroup) -> Vec<(String, Vec<String>)
 }
 
 /// The names of [`fixed_services`], with their blocks.
-pub(crate) fn fixed_service_blocks<'a>(
-    job: &'a Job,
-    group: &'a TaskGroup,
-) -> impl Iterator<Item = (String, &'a Service)> {
+pub fn fixed_service_blocks<'a>(job: &'a Job, group: &'a TaskGroup) -> impl Iterator<Item = (String, &'a Service)> {
     let named = group.all_services().map(|(task, service)| (fixed_variables(job, group, task)(&service.name), service));
     named.filter(|(name, _)| !name.contains("${"))
 }

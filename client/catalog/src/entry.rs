@@ -18,6 +18,8 @@ pub(crate) struct Entry {
     /// heard of its end, they send nothing.
     ended: Vec<ServiceRegistration>,
     pub(crate) is_withdrawn: bool,
+    /// Whether the instances come from a snapshot, and the servers have not answered since.
+    pub(crate) is_restored: bool,
     pub(crate) declared_in: Arc<BTreeSet<String>>,
     pub(crate) mesh_record: Option<Arc<MeshRecord>>,
     pub(crate) version: u64,
@@ -33,6 +35,7 @@ impl Entry {
             instances: None,
             ended: Vec::new(),
             is_withdrawn: false,
+            is_restored: false,
             declared_in: Arc::default(),
             mesh_record: None,
             version: 0,
@@ -78,7 +81,7 @@ impl Entry {
             (Some(_), None) => return false,
         };
         sort(known);
-        (self.version, self.is_withdrawn) = (version, is_withdrawn);
+        (self.version, self.is_withdrawn, self.is_restored) = (version, is_withdrawn, false);
         has_loss
     }
 

@@ -152,6 +152,11 @@ impl Catalog {
         self.known.lock().names.get(&*lower_case(name)).is_some_and(|entry| entry.is_withdrawn)
     }
 
+    /// Whether only a snapshot tells of the service. A process that has outlived the agent may know better.
+    pub fn is_restored(&self, name: &str) -> bool {
+        self.known.lock().names.get(&*lower_case(name)).is_some_and(|entry| entry.is_restored)
+    }
+
     /// The namespaces other than `default` in which a stored job declares a followed service.
     pub fn declared_in(&self, name: &str) -> Arc<BTreeSet<String>> {
         self.known.lock().names.get(&*lower_case(name)).map(|entry| Arc::clone(&entry.declared_in)).unwrap_or_default()
@@ -341,6 +346,7 @@ impl Catalog {
             let entry = names.entry(name).or_insert_with(Entry::new);
             if entry.instances.is_none() {
                 entry.apply(saved, own);
+                entry.is_restored = true;
             }
         }
         known.follows_list |= list.is_some();
@@ -364,6 +370,8 @@ fn lower_case(name: &str) -> Cow<'_, str> {
 
 #[cfg(test)]
 mod tests {
+    use super::*;
+
     #[test]
     fn a_namespace_that_has_used_up_the_names_leaves_some_to_each_other() {
         let catalog = Catalog::default();
@@ -372,8 +380,6 @@ mod tests {
         }
         assert_eq!(catalog.followed().names.len(), MAX_NAMES + RESERVED_NAMES);
     }
-
-    use super::*;
 
     /// One instance for each letter, which is the ID of the instance and of its allocation.
     fn instances(ids: &str) -> Vec<ServiceRegistration> {
@@ -497,6 +503,9 @@ mod tests {
         restarted.restore(catalog.snapshot());
         assert_eq!(restarted.look_up("db").unwrap().len(), 1);
         assert_eq!(restarted.followed().names, [("db".to_owned(), 0), ("web".to_owned(), 9)].into());
+        assert_eq!(["db", "web"].map(|name| restarted.is_restored(name)), [true, false]);
+        restarted.apply(answer("db", 10));
+        assert!(!restarted.is_restored("db"));
     }
 
     #[test]

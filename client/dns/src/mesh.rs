@@ -84,8 +84,8 @@ impl MeshHost {
             _ => (labels, own_namespace, MeshZone::Bare),
         };
         let (port_name, host) = match host {
-            [port, "_tcp" | "_udp", service] => {
-                (Some(normal_label(port.strip_prefix('_')?)), std::slice::from_ref(service))
+            [port, "_tcp" | "_udp", service @ ..] if matches!(service, [_] | ["tasks", _]) => {
+                (Some(normal_label(port.strip_prefix('_')?)), service)
             }
             _ => (None, host),
         };
@@ -173,6 +173,7 @@ mod tests {
             ("db.virtual.bank.consul", "bank/db Services"),
             ("tasks.db.bank.svc", "bank/tasks.db Services"),
             ("_sql._tcp.db.bank.svc.cluster.local.", "bank/db Services sql"),
+            ("_peer._tcp.tasks.db", "Shop/tasks.db Bare peer"),
             ("10-112-0-5.bank.pod.cluster.local", "bank/10-112-0-5 Allocations"),
         ] {
             assert_eq!(read(name).as_deref(), Some(meaning), "{name}");

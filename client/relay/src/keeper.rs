@@ -289,12 +289,15 @@ impl RelaySession {
 
     async fn send_services(&mut self, Sources { catalog, .. }: &Sources) -> io::Result<()> {
         let mut changed = ChangedServices::default();
+        let mut saved = ChangedServices::default();
         for (name, (_, sent)) in &mut self.followed {
             let Some(instances) = catalog.look_up_with_scoped(name) else { continue };
+            // A later change of a saved service is news of an instance on this node.
+            let message = if sent.is_none() && catalog.is_restored(name) { &mut saved } else { &mut changed };
             if !sent.as_ref().is_some_and(|sent| Arc::ptr_eq(sent, &instances)) {
                 let is_withdrawn = catalog.is_withdrawn(name);
                 let mesh_record = catalog.mesh_record(name).filter(|_| MeshTopic::is_key(name));
-                changed.services.insert(
+                message.services.insert(
                     name.clone(),
                     ServiceChange {
                         replaced_allocs: None,
@@ -307,6 +310,9 @@ impl RelaySession {
                 );
                 *sent = Some(instances);
             }
+        }
+        if !saved.services.is_empty() {
+            self.link.send(&AgentMessage::SavedServices(saved), &[]).await?;
         }
         if changed.services.is_empty() { Ok(()) } else { self.link.send(&AgentMessage::Services(changed), &[]).await }
     }

@@ -67,6 +67,8 @@ pub(crate) enum AgentMessage {
     Trust(MeshTrust),
     Owners(BTreeMap<IpAddr, Owner>),
     Services(ChangedServices),
+    /// Services from the agent's disk. What the relay knows already may be newer, so it stays.
+    SavedServices(ChangedServices),
     /// The metered services that the relay follows.
     Metered(Vec<MeteredService>),
     NodeAddress {

@@ -210,9 +210,11 @@ impl Relay {
             AgentMessage::Owners(owners) => drop(self.listeners.directory.owners.send_replace(owners)),
             AgentMessage::Services(changed) => {
                 context.catalog.apply(changed);
-                context.mesh.peer_nodes.refresh();
-                self.members.values().for_each(ServedMember::update_rules);
-                context.mark_changed();
+                self.follow_services();
+            }
+            AgentMessage::SavedServices(saved) => {
+                context.catalog.restore(saved);
+                self.follow_services();
             }
             AgentMessage::Metered(services) => {
                 self.meters.configure(services);
@@ -226,6 +228,13 @@ impl Relay {
             }
             AgentMessage::Question(number, question) => self.answer(number, question),
         }
+    }
+
+    /// Applies a change of the catalogue.
+    fn follow_services(&self) {
+        self.context.mesh.peer_nodes.refresh();
+        self.members.values().for_each(ServedMember::update_rules);
+        self.context.mark_changed();
     }
 
     fn put_member(&mut self, alloc: AllocId, namespace: Option<OwnedFd>, spec: Arc<MemberSpec>) {

@@ -29,7 +29,9 @@ impl Networks {
         let mut node = self.listeners.node.clone();
         let mut must_open = true;
         loop {
-            if let Some(MeshRecord::Cluster(cluster)) = catalog.mesh_record(&key).as_deref() {
+            // The file of the node ports is written at once, so it is newer than that of the catalogue.
+            let is_outdated = catalog.is_restored(&key) && self.cluster.lock().is_some();
+            if !is_outdated && let Some(MeshRecord::Cluster(cluster)) = catalog.mesh_record(&key).as_deref() {
                 must_open |= self.take_cluster(cluster);
             }
             if must_open {

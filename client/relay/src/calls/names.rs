@@ -55,18 +55,24 @@ impl MeshDirectory for Caller {
     }
 
     fn service_targets(&self, host: &MeshHost) -> Vec<(String, u16)> {
-        if host.zone == MeshZone::Allocations || host.name.contains('.') {
+        // Members that become ready only together find each other by `tasks.db`.
+        let of_all = host.name.strip_prefix("tasks.");
+        let service = of_all.unwrap_or(&host.name);
+        if host.zone == MeshZone::Allocations || service.contains('.') {
             return Vec::new();
         }
-        let name = ServiceName::new(&host.namespace, &host.name);
+        let name = ServiceName::new(&host.namespace, service);
         let Some((record, instances)) = self.record(&MeshTopic::Service(name.clone())).zip(self.instances(&name.name))
         else {
             return Vec::new();
         };
         let view = self.view(&name, &record, &instances);
-        let has_own_address = view.own_address().is_some();
-        let mut listed =
-            if has_own_address { view.instances.iter().collect() } else { without_canaries(view.usable()) };
+        let has_own_address = of_all.is_none() && view.own_address().is_some();
+        let mut listed = if has_own_address || of_all.is_some() {
+            view.instances.iter().collect()
+        } else {
+            without_canaries(view.usable())
+        };
         // Ports without names answer to any.
         if let Some(asked) = &host.port_name
             && listed.iter().any(|instance| !instance.port_name.is_empty())
@@ -76,6 +82,9 @@ impl MeshDirectory for Caller {
         let mut targets = BTreeSet::new();
         for instance in listed {
             let port = if instance.is_in_mesh() { instance.mesh_port } else { instance.port };
+            if port == 0 {
+                continue;
+            }
             targets.insert(if has_own_address {
                 (name_in_services(&name.name, &name.namespace), instance.called_port(port))
             } else {

@@ -58,6 +58,10 @@ impl SocketMaker {
         let (sender, mut requests) = mpsc::channel::<Request>(QUEUE);
         let task = tokio::spawn(async move {
             while let Some((namespace, reply)) = requests.recv().await {
+                // Under overload, the queue is longer than callers wait, and no socket would go to one that is still there.
+                if reply.is_closed() {
+                    continue;
+                }
                 let namespace = std::slice::from_ref(&*namespace);
                 process.async_io(Interest::WRITABLE, || descriptors::send(process.as_fd(), &[0], namespace)).await?;
                 let (_, mut sockets) =
@@ -120,4 +124,22 @@ fn open_socket(namespace: &OwnedFd, home: &File) -> io::Result<OwnedFd> {
     // A process inside would keep the namespace alive after its allocation.
     move_into_link_name_space(home.as_fd(), Some(LinkNameSpaceType::Network))?;
     Ok(socket?.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_process_is_not_asked_for_a_caller_that_has_left() {
+        let (own, process) = UnixStream::pair().unwrap();
+        own.set_nonblocking(true).unwrap();
+        // Any request to it fails.
+        drop(process);
+        let (maker, task) = SocketMaker::connect(own).unwrap();
+        let namespace = Arc::new(File::open("/dev/null").unwrap().into());
+        maker.0.try_send((namespace, oneshot::channel().0)).unwrap();
+        drop(maker);
+        task.await.unwrap().unwrap();
+    }
 }

@@ -58,15 +58,9 @@ pub(super) fn check_dotted_names(&Inputs { state, .. }: &Inputs<'_>, job: &mut J
     }
 }
 
-/// Refuses a static port that a standalone service has on every node.
-pub(super) fn check_node_ports(&Inputs { state, .. }: &Inputs<'_>, job: &mut Job, report: &mut Report) {
-    let networks = job.task_groups.iter().flat_map(TaskGroup::all_networks);
-    for Port { label, value, .. } in networks.flat_map(|network| &network.reserved_ports) {
-        if u16::try_from(*value).is_ok_and(|port| state.node_port(port).is_some()) {
-            let message = format!("port {label:?}: {value} is the node port of a standalone service: choose another");
-            report.errors.push(field_error("network", message));
-        }
-    }
+/// The registration checks this again, as does a revert.
+pub(super) fn check_standalone_services(&Inputs { state, .. }: &Inputs<'_>, job: &mut Job, report: &mut Report) {
+    report.errors.extend(state.standalone_conflict(job).map(|message| field_error("group", message)));
 }
 
 /// Names the conditions of nodes that would harm the job's groups in the mesh.

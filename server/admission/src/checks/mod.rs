@@ -52,7 +52,7 @@ const CHECKS: &[Check] = &[
     IfValid(autoscaling::check),
     IfValid(mesh::check_addresses),
     IfValid(mesh::check_dotted_names),
-    IfValid(mesh::check_node_ports),
+    IfValid(mesh::check_standalone_services),
     IfValid(risks::check),
     // After the risks, which judge the modes that were sent.
     Rewrite(host_volumes::keep_stored_modes),

@@ -75,6 +75,9 @@ impl RevertJob {
         if let Some(message) = namespace_or_pool_error(tx, &wanted).or_else(|| tx.state.dependency_cycle(&wanted)) {
             return Reply::invalid(message);
         }
+        if let Some(message) = tx.state.standalone_conflict(&wanted) {
+            return Reply::invalid(message);
+        }
         let change = check_change(&current, &wanted);
         if tx.checks_job_changes() && !change.is_accepted() {
             return Reply::conflict(change.to_string());

@@ -39,6 +39,9 @@ impl RegisterJob {
         if let Some(message) = namespace_or_pool_error(tx, &self.job) {
             return Reply::invalid(message);
         }
+        if let Some(message) = tx.state.standalone_conflict(&self.job) {
+            return Reply::invalid(message);
+        }
         if let Some(message) = tx.state.dependency_cycle(&self.job) {
             return Reply::invalid(message);
         }

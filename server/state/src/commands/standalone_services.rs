@@ -1,11 +1,12 @@
 //! Writes and deletes standalone services.
 
-use orch_model::Namespace;
-use orch_model::load::ServiceName;
+use orch_model::job::TaskGroup;
+use orch_model::load::{ServiceName, fixed_service_blocks};
 use orch_model::mesh::{
-    DEFAULT_NODE_PORTS, MAX_NODE_PORTS, MAX_SERVICE_ADDRESSES, MAX_STANDALONE_SERVICES, StandaloneService,
+    DEFAULT_NODE_PORTS, MAX_NODE_PORTS, MAX_SERVICE_ADDRESSES, MAX_STANDALONE_SERVICES, MeshOptions, StandaloneService,
 };
 use orch_model::service::RoutedHost;
+use orch_model::{Job, Namespace};
 use serde::{Deserialize, Serialize};
 
 use super::{Rejection, RejectionKind, Reply};
@@ -60,6 +61,14 @@ impl ChangeService {
         if service.external.parse().is_ok_and(|ip: std::net::Ipv4Addr| range.contains(&ip)) {
             return Some(Reply::invalid(format!("`external` is in the mesh's range {range}: use `select`")));
         }
+        if !service.external.is_empty()
+            && let Some(job) = state.jobs_in(&service.namespace).find(|job| shared_names(job).contains(&service.name))
+        {
+            let (id, name) = (job.id.as_str(), &service.name);
+            return Some(Reply::conflict(format!(
+                "job {id:?} has a service {name:?} too, which would share the calls with the external host: rename one"
+            )));
+        }
         service.node_ports().find_map(|port| node_port_rejection(state, &service.key(), port.node_port))
     }
 }
@@ -98,11 +107,55 @@ fn node_port_rejection(state: &State, name: &ServiceName, port: u16) -> Option<R
             "node port {port} is outside {first}-{last}, the range in server.node_ports"
         )));
     }
-    let is_in_use = state.usage().rows().any(|(_, row)| row.ports.count_where(port, |_| true) > 0);
-    is_in_use.then(|| Reply::conflict(format!("an allocation has port {port} on its node: choose another node port")))
+    let is_in_use = state.usage().rows().any(|(_, row)| row.ports.count_where(port, |_| true) > 0)
+        || state.jobs().any(|row| static_ports(&row.job).contains(&port));
+    is_in_use.then(|| Reply::conflict(format!("a job has port {port}: choose another node port")))
+}
+
+/// The ports that a job takes on nodes, now or at its next start.
+fn static_ports(job: &Job) -> Vec<u16> {
+    if job.stop {
+        return Vec::new();
+    }
+    let networks = job.task_groups.iter().flat_map(TaskGroup::all_networks);
+    networks.flat_map(|network| &network.reserved_ports).filter_map(|port| port.value.try_into().ok()).collect()
+}
+
+/// The names of a job's services that every caller in its namespace sees.
+fn shared_names(job: &Job) -> Vec<String> {
+    let mut names = Vec::new();
+    if job.stop {
+        return names;
+    }
+    for group in &job.task_groups {
+        for (name, service) in fixed_service_blocks(job, group) {
+            if MeshOptions::scopes_in(&service.meta).is_empty() {
+                names.push(name.to_ascii_lowercase());
+            }
+        }
+    }
+    names
 }
 
 impl State {
+    /// Why a job cannot run beside the standalone services, if it cannot.
+    pub fn standalone_conflict(&self, job: &Job) -> Option<String> {
+        // Most clusters have none.
+        self.standalone_services().next()?;
+        if let Some(port) = static_ports(job).into_iter().find(|port| self.node_port(*port).is_some()) {
+            return Some(format!("port {port} is the node port of a standalone service: choose another"));
+        }
+        let is_external = |name: &String| {
+            let service = self.standalone_service(&ServiceName::new(job.namespace.as_str(), name));
+            service.is_some_and(|service| !service.external.is_empty())
+        };
+        let name = shared_names(job).into_iter().find(is_external)?;
+        Some(format!(
+            "the standalone service {name:?} leads to an external host, which would share the calls with this job's service \
+             of that name: rename the job's service, and then let the standalone one `select` the job"
+        ))
+    }
+
     /// A host in the routes of `service` that another namespace holds.
     pub fn foreign_host_of(&self, service: &StandaloneService) -> Option<RoutedHost> {
         let is_foreign =

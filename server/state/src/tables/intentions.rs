@@ -49,11 +49,21 @@ impl State {
     /// Descriptions and indexes are left out, because nodes do not need them.
     pub(crate) fn policy_of<'a>(&self, stored: impl Iterator<Item = &'a Arc<Intention>>) -> MeshPolicy {
         let bare = stored.map(|stored| Intention {
-            ports: stored.ports.clone(),
+            ports: self.guarded_ports(stored),
             ..Intention::new(stored.action, stored.source.clone(), stored.destination.clone())
         });
         let isolates_namespaces = self.mesh.settings.isolates_namespaces;
         MeshPolicy { intentions: bare.collect(), isolates_namespaces, selectors: Vec::new() }
+    }
+
+    /// Nodes judge a call by the port of the instance, but users also name the port of a standalone service.
+    fn guarded_ports(&self, Intention { destination, ports, .. }: &Intention) -> Vec<u16> {
+        let mut guarded = ports.clone();
+        if let Some(service) = self.standalone_service(&ServiceName::new(&destination.namespace, &destination.name)) {
+            let named = service.ports.iter().filter(|port| ports.contains(&port.port) && !ports.contains(&port.to));
+            guarded.extend(named.map(|port| port.to));
+        }
+        guarded
     }
 
     /// The namespace to which an upstream leads, chosen as nodes do; `None` if it leads to no service.

@@ -151,7 +151,7 @@ fn checks_and_port_forward_connect_inside(site: &Site) {
     let failing = site.cluster.api().wait_running("checked", 2, SOON).remove(1);
     site.cluster.cli().wait_shown(&["alloc", "checks", &failing.id], &["StatusCode = 503"]);
     let ready = Job { count: 1, ..job }.wait_ready(site).remove(0);
-    assert_eq!(ready.resolve("tasks.checked").len(), 2);
+    assert_eq!(["tasks.checked", "SRV _peer._tcp.tasks.checked"].map(|name| ready.resolve(name).len()), [2, 2]);
     (0..6).for_each(|_| assert_eq!(ready.call("checked").unwrap().instance, ready.ip));
 
     let mut forward =

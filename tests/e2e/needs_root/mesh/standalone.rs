@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
-use orch_tests::lan::shell;
+use orch_tests::lan::{Lan, shell};
 use orch_tests::{Output, wait_for};
 
 use super::jobs::Job;
@@ -35,7 +35,10 @@ fn at_node(node: u8, port: u16) -> Result<Answer> {
 fn a_standalone_service_leads_to_what_it_selects() {
     let mut site = Site::with_server("server { node_ports = \"40000-40100\" }");
     site.add_client("");
-    site.add_client(INGRESS);
+    site.add_client_on(Lan::machine, |agent| {
+        agent.configure(INGRESS);
+        agent.set_log_level("INFO");
+    });
     run_cases(
         &site,
         &[
@@ -45,9 +48,24 @@ fn a_standalone_service_leads_to_what_it_selects() {
             an_external_host_is_checked_at_each_connection,
         ],
     );
+    let saved = site.cluster.clients[1].data_dir().join("client/services.json");
+    wait_for_output("true", || Ok(std::fs::read_to_string(&saved)?.contains("gate").to_string()));
+    let outdated = std::fs::read(&saved).unwrap();
+    let next = Job::callee("next", "c2").run(&site);
+    apply(&site, "gate", &format!("select {{ job = \"next\" }}\n{}", port(80, 80, "node_port = 40080")));
+    wait_for_output(&next.ip, || Ok(at_node(3, 40080)?.instance));
+
+    // The agent dies before it has saved the change, and returns while no server answers.
+    site.cluster.servers[0].kill();
     site.cluster.clients[1].kill();
-    at_node(3, 40080).unwrap();
-    site.start_client(1);
+    std::fs::write(&saved, outdated).unwrap();
+    assert_eq!(at_node(3, 40080).unwrap().instance, next.ip);
+    site.machines[1].within(|| site.cluster.clients[1].boot()).unwrap();
+    wait_for_output("true", || Ok(site.cluster.clients[1].log().contains("the last known instances").to_string()));
+    (0..20).for_each(|_| assert_eq!(at_node(3, 40080).unwrap().instance, next.ip));
+
+    site.cluster.servers[0].start();
+    wait_for("the server leads", SOON, || site.cluster.api().leader());
     orch(&site, "service delete gate");
     for node in [2, 3] {
         wait_for_output("true", || Ok(format!("{:?}", at_node(node, 40080)).contains("curl: (7)").to_string()));

@@ -50,6 +50,7 @@ mod rollouts;
 mod root_keys;
 mod serving;
 mod signing_keys;
+mod standalone_services;
 mod succession;
 mod variables;
 mod versions;
