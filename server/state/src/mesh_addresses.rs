@@ -7,7 +7,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use orch_model::load::ServiceName;
 use orch_model::mesh::{DottedNames, MeshOffer, MeshSettings, RESERVED_ADDRESSES};
-use orch_model::{AllocId, Job, JobId, JobKey, Nanos, Timestamp};
+use orch_model::{AllocId, Job, JobId, JobKey, Namespace, Nanos, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// How long a service keeps its address after its last job. Programs such as nginx resolve a name only once.
@@ -32,6 +32,8 @@ pub(crate) struct MeshAddresses {
     pub(crate) hosts: OrdSet<(ServiceName, AllocId)>,
     /// Of the jobs that have any; derived.
     pub(crate) dotted_names: OrdMap<JobKey, Arc<DottedNames>>,
+    /// The allocations that may run and have such names, which may be those of an older version; derived.
+    pub(crate) dotted_allocs: OrdSet<(Namespace, AllocId)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -40,7 +40,7 @@ impl State {
             MeshTopic::Node(id) => MeshRecord::Node(self.mesh_node(id)),
             MeshTopic::Policy(destination) => MeshRecord::Policy(self.policy_for_callees(destination)),
             MeshTopic::Host(name) => MeshRecord::Hosts(self.named_allocs(name)),
-            MeshTopic::DottedNames(namespace) => MeshRecord::DottedNames(self.dotted_names(namespace, None)),
+            MeshTopic::DottedNames(namespace) => MeshRecord::DottedNames(self.dotted_names_in_use(namespace)),
             MeshTopic::Cluster => MeshRecord::Cluster(MeshCluster {
                 range: self.mesh.settings.range,
                 node_ports: self.standalone.node_ports.clone().into_iter().collect(),
@@ -70,6 +70,7 @@ impl State {
             }
             MeshTopic::DottedNames(namespace) => {
                 scopes.push(within(Table::Jobs, self.asked_namespace(&ServiceName::new(namespace, ""))));
+                scopes.push(Scope::Table(Table::MeshAllocs));
             }
             MeshTopic::Cluster => scopes.push(Scope::Table(Table::MeshServices)),
             MeshTopic::Service(name) => {
@@ -108,6 +109,20 @@ impl State {
         for (key, of_job) in from.take_while(|(key, _)| key.namespace == *namespace) {
             if except != Some(key) {
                 names.extend(of_job);
+            }
+        }
+        names
+    }
+
+    /// An allocation keeps its names while a newer version of its job waits, or is on trial.
+    fn dotted_names_in_use(&self, namespace: &str) -> DottedNames {
+        let mut names = self.dotted_names(namespace, None);
+        let Some(namespace) = self.asked_namespace(&ServiceName::new(namespace, "")) else { return names };
+        let from = self.mesh.dotted_allocs.range((namespace.clone(), AllocId::from_uuid(uuid::Uuid::nil()))..);
+        let mut versions = BTreeSet::new();
+        for alloc in from.take_while(|(other, _)| other == namespace).filter_map(|(_, id)| self.alloc(id)) {
+            if versions.insert(alloc.job.version_key()) {
+                names.extend(&DottedNames::of_job(&alloc.job));
             }
         }
         names

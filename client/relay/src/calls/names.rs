@@ -189,9 +189,7 @@ impl Caller {
         let (record, instances) = self.record(&MeshTopic::Service(name.clone())).zip(self.instances(&name.name))?;
         let view = self.view(name, &record, &instances);
         let selected = match selection {
-            Selection::Alias(alias) if !view.offers.iter().any(|offer| offer.options.aliases.contains(alias)) => {
-                Vec::new()
-            }
+            Selection::Alias(alias) if !view.has_alias(alias) => Vec::new(),
             Selection::Service | Selection::Alias(_) => {
                 if let Some(ip) = self.own_address_for(name, &view).or(view.own_address()) {
                     // The connection follows, so its record is asked for now.

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 
 use orch_catalog::in_namespace;
 use orch_model::load::ServiceName;
-use orch_model::mesh::{MeshOffer, MeshRecord, MeshService};
+use orch_model::mesh::{MeshOffer, MeshOptions, MeshRecord, MeshService};
 use orch_model::service::{ServiceRegistration, usable};
 
 use super::caller::Caller;
@@ -90,6 +90,14 @@ impl<'a> ServiceView<'a> {
         let is_headless = standalone.is_some_and(|record| record.is_headless)
             || self.offers.iter().any(|offer| offer.options.is_headless);
         if is_in_mesh && !is_headless { service.ip } else { None }
+    }
+
+    /// An instance of an older version keeps its aliases.
+    pub(super) fn has_alias(&self, alias: &str) -> bool {
+        let has_it = |instance: &ServiceRegistration| {
+            MeshOptions::aliases_in(&instance.meta).is_ok_and(|aliases| aliases.contains(alias))
+        };
+        self.offers.iter().any(|offer| offer.options.aliases.contains(alias)) || self.instances.iter().any(has_it)
     }
 
     /// The instances that should get calls. The names of Compose ignore health, so a scoped service falls back to all.

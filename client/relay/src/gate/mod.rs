@@ -64,6 +64,24 @@ struct Arrivals {
     syn: Option<(Segment, Arc<SegmentSocket>)>,
     stream: Option<TcpStream>,
     has_reset: bool,
+    /// When the first SYN and the newest have arrived.
+    syn_times: Option<(Instant, Instant)>,
+}
+
+impl Arrivals {
+    fn add_syn(&mut self, segment: Segment, socket: &Arc<SegmentSocket>) {
+        let now = Instant::now();
+        self.syn = Some((segment, Arc::clone(socket)));
+        self.syn_times = Some((self.syn_times.map_or(now, |(first, _)| first), now));
+    }
+
+    /// Whether the task has stopped repeating its SYN. A `connect()` that is given up sends nothing else.
+    fn is_silent(&self) -> bool {
+        let Some((first, newest)) = self.syn_times else { return false };
+        // The kernel at most doubles its pause, which begins with a second. Its timers may be late by an eighth.
+        let longest_pause = (newest - first + Duration::from_secs(1)).mul_f32(1.25);
+        newest.elapsed() > longest_pause
+    }
 }
 
 /// The unfinished handshakes at one listener. They outlast its sockets, which each start of the agent replaces.
@@ -85,11 +103,12 @@ impl Gate {
                 }
                 continue;
             }
-            let first = Arrivals { syn: Some((segment, Arc::clone(socket))), ..Arrivals::default() };
             if let Some(arrivals) = open.get(&addresses) {
-                arrivals.send_modify(|arrivals| arrivals.syn = first.syn);
+                arrivals.send_modify(|arrivals| arrivals.add_syn(segment, socket));
                 continue;
             }
+            let mut first = Arrivals::default();
+            first.add_syn(segment, socket);
             let arrivals = watch::Sender::new(first);
             open.insert(addresses, arrivals.clone());
             return Ok(Handshake { gate: Arc::clone(self), addresses, arrivals });
@@ -129,10 +148,13 @@ impl Handshake {
         }
     }
 
-    /// Whether the task was accepted early, and has closed its connection since.
+    /// Whether the task has given up its `connect()`, or was accepted early and has closed its connection since.
     pub(crate) fn has_hung_up(&self) -> bool {
         let arrivals = self.arrivals.borrow();
-        arrivals.stream.as_ref().is_some_and(|stream| orch_host::sockets::has_hung_up(stream.as_raw_fd()))
+        match &arrivals.stream {
+            Some(stream) => orch_host::sockets::has_hung_up(stream.as_raw_fd()),
+            None => arrivals.is_silent(),
+        }
     }
 
     /// Lets the task's `connect()` succeed. `None` if the task has given up.
@@ -140,7 +162,7 @@ impl Handshake {
         let deadline = Instant::now() + ACCEPT_TIMEOUT;
         let mut changes = self.arrivals.subscribe();
         loop {
-            let Arrivals { syn, stream, has_reset } = self.take_arrivals();
+            let Arrivals { syn, stream, has_reset, .. } = self.take_arrivals();
             if stream.is_some() {
                 return stream;
             }
@@ -172,11 +194,31 @@ impl Drop for Handshake {
             open.remove(&self.addresses);
         }
         drop(open);
-        let Arrivals { syn, stream, .. } = self.take_arrivals();
-        if let Some(stream) = stream {
+        let arrivals = self.take_arrivals();
+        // A silent task gets no refusal. If only its SYNs were lost, the next begins a new handshake.
+        let is_silent = arrivals.is_silent();
+        if let Some(stream) = arrivals.stream {
             stream.reset();
-        } else if let Some((syn, socket)) = syn {
+        } else if !is_silent && let Some((syn, socket)) = arrivals.syn {
             socket.send(&syn.refusal());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_task_has_given_up_when_it_misses_a_repetition_of_its_syn() {
+        let first = Instant::now();
+        let mut arrivals = Arrivals { syn_times: Some((first, first)), ..Arrivals::default() };
+        for pause in [1, 2, 4, 8] {
+            tokio::time::advance(Duration::from_secs(pause)).await;
+            assert!(!arrivals.is_silent(), "{pause}");
+            arrivals.syn_times = Some((first, Instant::now()));
+        }
+        tokio::time::advance(Duration::from_secs(21)).await;
+        assert!(arrivals.is_silent());
     }
 }

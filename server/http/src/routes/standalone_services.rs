@@ -2,7 +2,7 @@
 
 use orch_api::service::{AppliedService, StandaloneService};
 use orch_model::load::ServiceName;
-use orch_model::mesh::NETWORK_FEATURE;
+use orch_model::mesh::{MeshName, NETWORK_FEATURE};
 use orch_model::node::NodeStatus;
 use orch_model::service::RoutedHost;
 use orch_state::commands::{ChangeService, StandaloneChange};
@@ -93,11 +93,25 @@ fn check_cluster(state: &State, service: &StandaloneService) -> Result<(), Strin
     Ok(())
 }
 
+/// Warns of the intentions that name a port which the service has had so far.
+fn lapsing_intentions(state: &State, service: &StandaloneService) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let Some(stored) = state.standalone_service(&service.key()) else { return warnings };
+    for former in stored.ports.iter().filter(|former| service.ports.iter().all(|port| port.port != former.port)) {
+        let mut intentions = state.intentions_for(MeshName::new(&service.namespace, &service.name));
+        if intentions.any(|intention| intention.ports.contains(&former.port)) {
+            warnings.push(format!("an intention names port {}, which the service no longer has", former.port));
+        }
+    }
+    warnings
+}
+
 fn warnings(state: &State, service: &StandaloneService) -> Vec<String> {
     let mut warnings = Vec::new();
     if !state.mesh_offers(&service.key()).is_empty() {
         warnings.push(format!("a job has a service {:?} too, whose instances share the calls", service.name));
     }
+    warnings.extend(lapsing_intentions(state, service));
     let Some(selector) = &service.select else { return warnings };
     let mut selects_any = false;
     for job in state.jobs_in(&service.namespace).filter(|job| !job.stop && job.parent_id.is_empty()) {

@@ -1,5 +1,7 @@
 //! Writes and deletes standalone services.
 
+use std::sync::Arc;
+
 use orch_model::job::TaskGroup;
 use orch_model::load::{ServiceName, fixed_service_blocks};
 use orch_model::mesh::{
@@ -62,7 +64,10 @@ impl ChangeService {
             return Some(Reply::invalid(format!("`external` is in the mesh's range {range}: use `select`")));
         }
         if !service.external.is_empty()
-            && let Some(job) = state.jobs_in(&service.namespace).find(|job| shared_names(job).contains(&service.name))
+            && let Some(job) = state
+                .jobs_in(&service.namespace)
+                .flat_map(|job| versions_that_may_run(state, job))
+                .find(|job| shared_names(job).contains(&service.name))
         {
             let (id, name) = (job.id.as_str(), &service.name);
             return Some(Reply::conflict(format!(
@@ -108,8 +113,17 @@ fn node_port_rejection(state: &State, name: &ServiceName, port: u16) -> Option<R
         )));
     }
     let is_in_use = state.usage().rows().any(|(_, row)| row.ports.count_where(port, |_| true) > 0)
-        || state.jobs().any(|row| static_ports(&row.job).contains(&port));
+        || state
+            .jobs()
+            .flat_map(|row| versions_that_may_run(state, &row.job))
+            .any(|job| static_ports(job).contains(&port));
     is_in_use.then(|| Reply::conflict(format!("a job has port {port}: choose another node port")))
+}
+
+/// Until a version has proved itself, the one before it still serves, and may return by an automatic revert.
+fn versions_that_may_run<'a>(state: &'a State, job: &'a Arc<Job>) -> impl Iterator<Item = &'a Arc<Job>> {
+    let former = if job.stable || job.stop { None } else { state.stable_before(job) };
+    [job].into_iter().chain(former)
 }
 
 /// The ports that a job takes on nodes, now or at its next start.

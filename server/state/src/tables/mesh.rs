@@ -154,7 +154,12 @@ impl Tx<'_> {
         if let Some(entry) = old.and_then(host_entry) {
             self.state.mesh.hosts.remove(&entry);
         }
-        self.state.mesh.hosts.extend(new.and_then(host_entry));
+        if let Some(old) = old {
+            self.state.mesh.dotted_allocs.remove(&(old.job.namespace.clone(), old.id));
+        }
+        if let Some(new) = new {
+            add_names(self.state, new);
+        }
         self.touch(Table::MeshAllocs, None);
     }
 
@@ -214,7 +219,19 @@ fn add_own_offers(state: &mut State, job: &Job) {
 /// Adds an allocation that was read from a snapshot.
 pub(crate) fn add_alloc(state: &mut State, alloc: &Allocation) {
     state.mesh.holders.extend(alloc.mesh_ip.map(|ip| (ip.addr(), Holder::Alloc(alloc.id))));
+    add_names(state, alloc);
+}
+
+fn add_names(state: &mut State, alloc: &Allocation) {
     state.mesh.hosts.extend(host_entry(alloc));
+    if alloc.mesh_ip.is_none() || !may_run(alloc) {
+        return;
+    }
+    let Some(group) = alloc.task_group() else { return };
+    let has_aliases = group.all_services().any(|(_, service)| service.meta.contains_key("orch_aliases"));
+    if has_aliases || !alloc.subdomain().is_empty() {
+        state.mesh.dotted_allocs.insert((alloc.job.namespace.clone(), alloc.id));
+    }
 }
 
 /// No address has two holders, and the indexes equal those that are computed from jobs and allocations.
@@ -228,9 +245,10 @@ pub(crate) fn check(state: &State, breaches: &mut Vec<String>) {
             breaches.push(format!("the mesh address {ip} is held by {other:?} and {holder:?}"));
         }
     }
-    rebuilt.mesh.hosts = state.allocs().filter_map(|alloc| host_entry(alloc)).collect();
-    let [kept, made] = [&state.mesh, &rebuilt.mesh]
-        .map(|mesh| (&mesh.holders, &mesh.offers, &mesh.stopped_offers, &mesh.hosts, &mesh.dotted_names));
+    state.allocs().for_each(|alloc| add_names(&mut rebuilt, alloc));
+    let [kept, made] = [&state.mesh, &rebuilt.mesh].map(|mesh| {
+        (&mesh.holders, &mesh.offers, &mesh.stopped_offers, &mesh.hosts, &mesh.dotted_names, &mesh.dotted_allocs)
+    });
     if kept != made {
         breaches.push(format!("the indexes of the mesh are {kept:?}, but should be {made:?}"));
     }

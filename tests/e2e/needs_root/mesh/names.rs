@@ -16,7 +16,7 @@ fn a_name_means_the_same_to_its_owner_to_peers_and_to_the_ingress() {
         &[
             an_allocation_has_one_full_name,
             a_subdomain_gives_members_lasting_names,
-            an_alias_has_dots,
+            an_alias_and_a_full_name_last_while_a_canary_has_others,
             an_internal_group_reaches_only_the_mesh,
             forwardauth_finds_the_scoped_service_of_its_route,
             a_bridge_group_is_told_to_join_the_mesh,
@@ -66,9 +66,20 @@ fn a_subdomain_gives_members_lasting_names(site: &Site) {
     wait_for_output(&targets, || Ok(format!("{:?}", members[0].resolve("SRV ensemble.default.svc.cluster.local"))));
 }
 
-fn an_alias_has_dots(site: &Site) {
-    let storage = Job::callee("storage", "c2").meta(&["orch_aliases = \"photos.s3.test\""]).run(site);
-    assert_eq!(Job::caller("uploader", "c3").run(site).call("photos.s3.test").unwrap().instance, storage.ip);
+fn an_alias_and_a_full_name_last_while_a_canary_has_others(site: &Site) {
+    let version = |network, alias: &str| {
+        let job = Job { network, ..Job::callee("storage", "c2") }.meta(&[&format!("orch_aliases = {alias:?}")]);
+        job.group("update {\n canary = 1\n min_healthy_time = \"100ms\"\n}")
+    };
+    let first = version("hostname = \"store\"\nsubdomain = \"old\"", "old.s3.test");
+    let storage = first.run(site);
+    first.wait_deployment(site, 0, "successful");
+    let uploader = Job::caller("uploader", "c3").run(site);
+    version("hostname = \"store\"\nsubdomain = \"new\"", "new.s3.test").submit(site);
+    uploader.wait_allowed("store.new");
+    for name in ["old.s3.test", "store.old.default.svc.cluster.local"] {
+        assert_eq!(uploader.call(name).unwrap().instance, storage.ip, "{name}");
+    }
 }
 
 fn an_internal_group_reaches_only_the_mesh(site: &Site) {

@@ -67,6 +67,18 @@ fn an_external_host_shares_its_name_only_with_a_scoped_service() {
 }
 
 #[test]
+fn the_version_to_which_a_job_may_revert_keeps_its_port_and_its_name() {
+    let mut log = Log::of_cluster(1, RULES);
+    let mut job = mesh_job("shop", &["db"]);
+    job.task_groups[0].networks[0].reserved_ports.push(Port { label: "http".into(), value: 30_080, ..Port::default() });
+    assert!(log.accepts_job(job.clone()));
+    assert!(log.accepts(Command::SetJobStability(SetJobStability { key: job.key(), version: 0, stable: true })));
+    assert!(log.accepts_job(mesh_job("shop", &[])));
+    assert!(!log.accepts_service(selecting("front", 30_080)));
+    assert!(!log.accepts_service(external("db")));
+}
+
+#[test]
 fn an_intention_for_the_port_of_a_service_guards_the_port_of_its_instances() {
     let mut log = Log::of_cluster(1, RULES);
     let [source, destination] = ["web", "front"].map(|name| MeshName::new("default", name));
