@@ -30,7 +30,6 @@ use std::str::FromStr;
 
 use ipnet::IpNet;
 pub use ipnet::Ipv6Net;
-pub use links::INTERFACE;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 

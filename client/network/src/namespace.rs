@@ -12,7 +12,8 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, setns, unshare};
 
 use crate::PortForward;
-use crate::links::{INTERFACE, add_address, add_default_route, add_hidden_address, index_of, set_up};
+pub use crate::links::INTERFACE;
+use crate::links::{add_address, add_default_route, add_hidden_address, index_of, set_up};
 use crate::netlink::Netlink;
 use crate::table::Table;
 

@@ -1,4 +1,4 @@
-//! The addresses of the mesh, and their holders.
+//! The addresses of the mesh, their holders, and the indexes of the services that have them.
 
 use std::net::Ipv4Addr;
 use std::ops::Range;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use orch_model::load::ServiceName;
-use orch_model::mesh::{DottedNames, MeshOffer, MeshSettings, RESERVED_ADDRESSES};
+use orch_model::mesh::{DottedNames, MeshOffer, MeshSettings, NodePort, RESERVED_ADDRESSES, StandaloneService};
 use orch_model::{AllocId, Job, JobId, JobKey, Namespace, Nanos, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -34,6 +34,15 @@ pub(crate) struct MeshAddresses {
     pub(crate) dotted_names: OrdMap<JobKey, Arc<DottedNames>>,
     /// The allocations that may run and have such names, which may be those of an older version; derived.
     pub(crate) dotted_allocs: OrdSet<(Namespace, AllocId)>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct StandaloneServices {
+    pub(crate) by_name: OrdMap<ServiceName, Arc<StandaloneService>>,
+    /// Derived.
+    pub(crate) node_ports: OrdMap<u16, NodePort>,
+    /// The selected groups of the jobs that are not stopped; derived.
+    pub(crate) offers: OfferIndex,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -142,7 +142,7 @@ pub struct State {
     pub(crate) region_tokens: OrdMap<[u8; 32], RegionToken>,
     pub(crate) region_rollouts: OrdMap<JobKey, Arc<RegionRollout>>,
     pub(crate) mesh: MeshAddresses,
-    pub(crate) standalone: crate::tables::standalone_services::StandaloneServices,
+    pub(crate) standalone: crate::mesh_addresses::StandaloneServices,
     pub(crate) intentions: OrdMap<IntentionKey, Arc<Intention>>,
     pub(crate) sources: OrdMap<SourceKey, Arc<GitSource>>,
     pub(crate) managed_jobs: OrdMap<(SourceKey, JobKey), Arc<ManagedJob>>,

@@ -8,7 +8,7 @@ use orch_driver::{FsIsolation, TaskDirs};
 use orch_model::job::{NetworkResource, Service, Task, TaskGroup};
 use orch_model::node::NodeDescription;
 use orch_model::{Allocation, Job, Mhz, NodeId};
-use orch_network::INTERFACE;
+use orch_network::namespace::INTERFACE;
 
 use super::interpolate::{Variables, sanitize};
 use crate::alloc::ports::{LabelledPort, ports_of, ports_of_task};

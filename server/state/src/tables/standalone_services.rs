@@ -5,7 +5,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use imbl::OrdMap;
 use orch_model::load::ServiceName;
 use orch_model::mesh::{MeshName, NodePort, ServiceSelector, StandaloneService};
 use orch_model::{Job, JobKey, Namespace};
@@ -18,15 +17,6 @@ use crate::records::{RecordTag, RecordWriter, SnapshotError};
 use crate::scope::Table;
 use crate::state::State;
 use crate::tx::Tx;
-
-#[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct StandaloneServices {
-    pub(crate) by_name: OrdMap<ServiceName, Arc<StandaloneService>>,
-    /// Derived.
-    pub(crate) node_ports: OrdMap<u16, NodePort>,
-    /// The selected groups of the jobs that are not stopped; derived.
-    pub(crate) offers: OfferIndex,
-}
 
 impl State {
     /// By namespace and name.
