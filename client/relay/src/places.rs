@@ -27,9 +27,12 @@ impl Places {
         let mut open = self.open.lock();
         open.retain(|(_, place)| !place.is_closed());
         let mut own = open.iter().enumerate().filter(|(_, (other, _))| *other == source).map(|(position, _)| position);
-        let oldest_own = own.next().filter(|_| own.count() + 1 >= self.max_per_source);
-        if let Some(displaced) = oldest_own.or((open.len() >= self.max_places).then_some(0)) {
-            open.remove(displaced);
+        if let Some(oldest_own) = own.next()
+            && own.count() + 1 >= self.max_per_source
+        {
+            open.remove(oldest_own);
+        } else if open.len() >= self.max_places {
+            open.remove(0);
         }
         let (place, holder) = oneshot::channel();
         open.push((source, place));

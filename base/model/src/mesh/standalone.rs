@@ -258,9 +258,10 @@ impl StandaloneService {
 
     /// The instances that a selected allocation has, apart from what belongs to its node.
     pub fn instances_in(&self, alloc: &Allocation) -> Vec<ServiceRegistration> {
-        let Some(ip) = alloc.mesh_ip.filter(|_| alloc.lists_services() && self.selects(alloc)) else {
+        let Some(ip) = alloc.mesh_ip else { return Vec::new() };
+        if !alloc.lists_services() || !self.selects(alloc) {
             return Vec::new();
-        };
+        }
         let reports = || alloc.services.iter().flat_map(|reported| &reported.services);
         let has_failed = reports().any(|report| report.status == ServiceStatus::Critical);
         let status = if alloc.is_ready() {

@@ -127,7 +127,7 @@ impl Caller {
         let spec = self.viewpoint();
         let is_task = host.namespace == spec.identity.namespace
             && spec.task_names.iter().any(|task| normal_label(task) == host.name);
-        if let Some(own) = spec.identity.ip.filter(|_| is_task) {
+        if is_task && let Some(own) = spec.identity.ip {
             return Ok(vec![own.into()]);
         }
         of_service?;
