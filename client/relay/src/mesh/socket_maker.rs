@@ -3,6 +3,7 @@
 //! Entering a namespace takes `CAP_SYS_ADMIN`, which the relay must not have, because it reads from the network. The socket
 //! maker has only that capability, and reads only descriptors from the relay. It ends with the relay.
 
+use std::collections::VecDeque;
 use std::error::Error;
 use std::fs::File;
 use std::io;
@@ -24,7 +25,7 @@ use tokio::sync::{mpsc, oneshot};
 /// The only argument of a process that has to run [`socket_maker_main`].
 pub const SOCKET_MAKER: &str = "__socket-maker";
 
-/// Connections that wait for their socket.
+/// Requests that may arrive while one socket is made.
 const QUEUE: usize = 256;
 
 /// Opens sockets in other network namespaces.
@@ -35,6 +36,35 @@ pub(crate) trait SocketSource: std::fmt::Debug + Send + Sync {
 }
 
 type Request = (Arc<OwnedFd>, oneshot::Sender<io::Result<TcpSocket>>);
+
+/// Requests for sockets, at most one for each connection of the relay.
+struct Backlog {
+    arriving: mpsc::Receiver<Request>,
+    /// The oldest first.
+    waiting: VecDeque<Request>,
+}
+
+impl Backlog {
+    /// The newest request whose caller still waits. Under overload, the oldest is always about to time out, so in the order of
+    /// arrival no caller would be served.
+    async fn next(&mut self) -> Option<Request> {
+        loop {
+            while let Ok(request) = self.arriving.try_recv() {
+                self.waiting.push_back(request);
+            }
+            while self.waiting.front().is_some_and(|(_, reply)| reply.is_closed()) {
+                self.waiting.pop_front();
+            }
+            let (namespace, reply) = match self.waiting.pop_back() {
+                Some(request) => request,
+                None => self.arriving.recv().await?,
+            };
+            if !reply.is_closed() {
+                return Some((namespace, reply));
+            }
+        }
+    }
+}
 
 /// The relay's side.
 #[derive(Debug)]
@@ -55,13 +85,10 @@ impl SocketMaker {
     /// Callers do not read the replies themselves. If one gave up, the next would get a socket of another allocation.
     pub(crate) fn connect(process: UnixStream) -> io::Result<(Self, tokio::task::JoinHandle<io::Result<()>>)> {
         let process = tokio::net::UnixStream::from_std(process)?;
-        let (sender, mut requests) = mpsc::channel::<Request>(QUEUE);
+        let (sender, arriving) = mpsc::channel(QUEUE);
+        let mut backlog = Backlog { arriving, waiting: VecDeque::new() };
         let task = tokio::spawn(async move {
-            while let Some((namespace, reply)) = requests.recv().await {
-                // Under overload, the queue is longer than callers wait, and no socket would go to one that is still there.
-                if reply.is_closed() {
-                    continue;
-                }
+            while let Some((namespace, reply)) = backlog.next().await {
                 let namespace = std::slice::from_ref(&*namespace);
                 process.async_io(Interest::WRITABLE, || descriptors::send(process.as_fd(), &[0], namespace)).await?;
                 let (_, mut sockets) =
@@ -131,15 +158,19 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_process_is_not_asked_for_a_caller_that_has_left() {
-        let (own, process) = UnixStream::pair().unwrap();
-        own.set_nonblocking(true).unwrap();
-        // Any request to it fails.
-        drop(process);
-        let (maker, task) = SocketMaker::connect(own).unwrap();
-        let namespace = Arc::new(File::open("/dev/null").unwrap().into());
-        maker.0.try_send((namespace, oneshot::channel().0)).unwrap();
-        drop(maker);
-        task.await.unwrap().unwrap();
+    async fn the_newest_caller_that_still_waits_is_served_first() {
+        let (sender, arriving) = mpsc::channel(QUEUE);
+        let mut backlog = Backlog { arriving, waiting: VecDeque::new() };
+        let [_, (old, _old_caller), (new, _new_caller), _] = [(); 4].map(|()| {
+            let namespace: Arc<OwnedFd> = Arc::new(File::open("/dev/null").unwrap().into());
+            let (reply, caller) = oneshot::channel();
+            sender.try_send((Arc::clone(&namespace), reply)).unwrap();
+            (namespace, caller)
+        });
+        drop(sender);
+        for expected in [new, old] {
+            assert!(Arc::ptr_eq(&backlog.next().await.unwrap().0, &expected));
+        }
+        assert!(backlog.next().await.is_none());
     }
 }
