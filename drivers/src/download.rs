@@ -1,4 +1,4 @@
-//! Downloads that a driver makes before the start of a task.
+//! Downloads and checks that a driver makes before the start of a task.
 
 use std::fmt::Debug;
 
@@ -13,3 +13,11 @@ pub enum FetchFrom {
 
 /// Keeps a download on the node until it is dropped.
 pub type DownloadGuard = Box<dyn Debug + Send + Sync>;
+
+/// The result of [`Driver::check_program`](crate::Driver::check_program).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ProgramCheck {
+    Passed,
+    /// The program is not there, for this reason. A later step, such as a template, may still provide it.
+    Missing(String),
+}

@@ -24,6 +24,7 @@ fn artifacts(merged: &mut MergedSettings, config: &mut Config) {
         *timeout = merged.duration(path).unwrap_or(*timeout);
     }
     let sizes = [
+        ("client.artifact.cache_size", &mut own.cache_size),
         ("client.artifact.http_max_size", &mut own.http_max_size),
         ("client.artifact.decompression_size_limit", &mut own.decompression_size_limit),
     ];

@@ -101,8 +101,12 @@ impl EventLoop {
                 self.collection.last_run = now;
                 self.collection.next_run = now + self.context.config.gc.interval;
                 let dir = self.context.config.alloc_dir.clone();
+                let fetcher = self.context.fetcher.clone();
                 // A file system may be slow to answer.
-                self.collection.measuring.spawn_blocking(move || measure(&dir));
+                self.collection.measuring.spawn_blocking(move || {
+                    fetcher.relieve_disk();
+                    measure(&dir)
+                });
             }
             CollectionStep::Measured(Ok(Ok(fill))) => self.collect_by_policy(fill),
             CollectionStep::Measured(Ok(Err(error))) => {

@@ -22,6 +22,8 @@ pub struct Config {
     /// On the file system of the allocations, finished files are moved instead of copied. All parent directories need
     /// the mode bit `o+x`: below an agent that runs as root, the child runs as `nobody`.
     pub scratch: PathBuf,
+    /// Size of the artifacts that the node keeps for later starts, in bytes; 0 keeps none. Default 10 GB.
+    pub cache_size: u64,
     /// Maximum size of a download over HTTP or S3, in bytes; 0 is unlimited. Default 100 GB.
     pub http_max_size: u64,
     /// Timeout of one HTTP request, including its body. Default 30 minutes.
@@ -66,6 +68,7 @@ impl Config {
         Self {
             exe: exe.into(),
             scratch: scratch.into(),
+            cache_size: HUNDRED_GB / 10,
             http_max_size: HUNDRED_GB,
             http_read_timeout: HALF_AN_HOUR,
             git_timeout: HALF_AN_HOUR,

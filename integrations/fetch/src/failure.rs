@@ -14,7 +14,7 @@ pub(crate) struct Failure {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum FailureKind {
     Malformed,
-    /// Retried at once by the child.
+    /// The source is unreachable or overloaded. The child retries at once.
     Transient,
     Fetch,
     Checksum,

@@ -7,12 +7,14 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use nix::unistd::{Pid, Uid};
+use orch_host::checksum::{FileIdentity, remember_sha256};
 use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 use tokio::process::Command;
 use tracing::warn;
 
 use crate::aws::AwsKeys;
+use crate::cache::{ArtifactCache, CacheKey};
 use crate::config::Config;
 use crate::error::Error;
 use crate::failure::{Failure, FailureKind};
@@ -23,6 +25,7 @@ use crate::protocol::{Confinement, ConfinementGap, FetchOutput, FetchReport, Fet
 use crate::redact::redacted;
 use crate::request::{Mode, Request};
 use crate::source::{Location, Source};
+use crate::tree;
 use crate::workspace::Workspace;
 
 /// Maximum output of the child that is kept, per stream; the rest is read and dropped.
@@ -35,6 +38,7 @@ pub struct Fetcher(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     config: Config,
+    cache: ArtifactCache,
     /// Confinement gaps that were logged already. They are the same for every child, so each is logged once.
     logged_gaps: Mutex<Vec<ConfinementGap>>,
     /// Makes downloads run one at a time if the rate is limited, so that the first ends sooner.
@@ -49,19 +53,44 @@ pub struct Download {
     work: Workspace,
     output: FetchOutput,
     is_archive: bool,
+    /// The SHA-256 of a single file, if the cache knows it.
+    sha256: Option<String>,
+    /// Why the source did not answer, if this is the node's copy of an earlier download.
+    pub source_failure: Option<Error>,
 }
 
 impl Download {
     /// Moves the files to the destination. Existing ones are replaced one by one.
     pub async fn place(self) -> Result<(), Error> {
-        match tokio::task::spawn_blocking(move || self.place_blocking()).await {
-            Ok(result) => result,
-            Err(panicked) => std::panic::resume_unwind(panicked.into_panic()),
-        }
+        blocking(move || self.place_blocking()).await
+    }
+
+    /// Copies the files to where they would go if the allocation's directory were `root`.
+    pub async fn place_copy(&self, root: PathBuf) -> Result<(), Error> {
+        let below = self.request.destination.strip_prefix(&self.request.root).unwrap_or(&self.request.destination);
+        let request = Request { destination: root.join(below), root, ..self.request.clone() };
+        let scratch = &self.fetcher.0.config.scratch;
+        let work = Workspace::fresh(scratch).map_err(|source| Error::Scratch { path: scratch.clone(), source })?;
+        let from = self.work.path.join(OUT);
+        let (fetcher, output, sha256) = (self.fetcher.clone(), self.output.clone(), self.sha256.clone());
+        let copy = Self { fetcher, request, work, output, is_archive: self.is_archive, sha256, source_failure: None };
+        blocking(move || {
+            let to = copy.work.path.join(OUT);
+            tree::copy(&from, &to).map_err(|source| Error::Scratch { path: to, source })?;
+            copy.place_blocking()
+        })
+        .await
     }
 
     fn place_blocking(&self) -> Result<(), Error> {
-        let Self { fetcher, request, work, output, is_archive } = self;
+        let Self { fetcher, request, work, output, is_archive, sha256, source_failure: _ } = self;
+        // It stays the same file when it is moved.
+        let single_file = match (output, sha256) {
+            (FetchOutput::File { path }, Some(sha256)) => {
+                fs::File::open(work.path.join(OUT).join(path)).ok().zip(Some(sha256))
+            }
+            (FetchOutput::File { .. } | FetchOutput::Tree { .. }, _) => None,
+        };
         let placement = Placement {
             from: &work.path.join(OUT),
             output,
@@ -79,13 +108,21 @@ impl Download {
             PlacementError::Destination(source) => {
                 Error::Place { source_text, destination: request.destination.clone(), source }
             }
-        })
+        })?;
+        if let Some((file, sha256)) = single_file
+            && let Ok(metadata) = file.metadata()
+        {
+            // For a driver that looks up what it has made of the file before.
+            remember_sha256(FileIdentity::of(&metadata), sha256.clone());
+        }
+        Ok(())
     }
 }
 
 impl Fetcher {
     pub fn new(config: Config) -> Self {
-        Self(Arc::new(Inner { config, logged_gaps: Mutex::default(), turn: tokio::sync::Mutex::default() }))
+        let cache = ArtifactCache::new(config.scratch.join("kept"), config.cache_size);
+        Self(Arc::new(Inner { config, cache, logged_gaps: Mutex::default(), turn: tokio::sync::Mutex::default() }))
     }
 
     /// Fetches one artifact. Nothing is written to the destination before the download is complete and checked.
@@ -97,13 +134,67 @@ impl Fetcher {
     /// # Errors
     /// [`Error::is_recoverable`] tells whether the same request may succeed later.
     pub async fn fetch(&self, request: Request) -> Result<(), Error> {
-        self.download(request).await?.place().await
+        match self.find_kept(&request).await {
+            Some(kept) => kept.place().await,
+            None => self.download(request).await?.place().await,
+        }
     }
 
-    /// The first half of [`Self::fetch`], which leaves the destination alone.
+    /// The node's copy of an artifact with a checksum.
+    pub async fn find_kept(&self, request: &Request) -> Option<Download> {
+        let source = Source::parse(request, self.0.config.allow_file).ok()?;
+        let key = CacheKey::of(request, &source).filter(CacheKey::is_exact)?;
+        self.restore(request.clone(), key, source.archive.is_some()).await
+    }
+
+    /// Removes kept artifacts while the disk is short of room. Blocks.
+    pub fn relieve_disk(&self) {
+        self.0.cache.relieve_disk();
+    }
+
+    /// Downloads an artifact, keeps a copy, and leaves the destination alone. If the source is away, the copy of an earlier
+    /// download stands in.
     pub async fn download(&self, request: Request) -> Result<Download, Error> {
+        let mut spec = self.spec(&request, &redacted(request.source.trim()))?;
+        let Some(key) = CacheKey::of(&request, &spec.source) else {
+            return self.run_download(request, spec).await.map_err(|failed| failed.error);
+        };
+        let is_archive = spec.source.archive.is_some();
+        if self.0.cache.has(&key) {
+            // The task need not wait for retries.
+            spec.limits.attempts = 1;
+        }
+        match self.run_download(request.clone(), spec).await {
+            Ok(mut download) => Ok(blocking(move || {
+                let kept = download.fetcher.0.cache.keep(&key, &download.work.path.join(OUT), &download.output);
+                download.sha256 = kept.and_then(|manifest| manifest.digest.only_file);
+                download
+            })
+            .await),
+            Err(FailedDownload { error, is_source_away: true }) => match self.restore(request, key, is_archive).await {
+                Some(kept) => Ok(Download { source_failure: Some(error), ..kept }),
+                None => Err(error),
+            },
+            Err(FailedDownload { error, is_source_away: false }) => Err(error),
+        }
+    }
+
+    async fn restore(&self, request: Request, key: CacheKey, is_archive: bool) -> Option<Download> {
+        let fetcher = self.clone();
+        blocking(move || {
+            if !fetcher.0.cache.has(&key) {
+                return None;
+            }
+            let work = Workspace::fresh(&fetcher.0.config.scratch).ok()?;
+            let manifest = fetcher.0.cache.restore(&key, &work.path.join(OUT))?;
+            let (output, sha256) = (manifest.output, manifest.digest.only_file);
+            Some(Download { fetcher, request, work, output, is_archive, sha256, source_failure: None })
+        })
+        .await
+    }
+
+    async fn run_download(&self, request: Request, mut spec: FetchSpec) -> Result<Download, FailedDownload> {
         let shown_source = redacted(request.source.trim());
-        let mut spec = self.spec(&request, &shown_source)?;
         let _turn = if self.0.config.rate > 0 { Some(self.0.turn.lock().await) } else { None };
         let scratch = &self.0.config.scratch;
         let unusable = |source| Error::Scratch { path: scratch.clone(), source };
@@ -119,15 +210,30 @@ impl Fetcher {
             }
         }
         let mut progress = work.progress();
+        let mut is_source_away = false;
         let error = loop {
             work.clear().map_err(unusable)?;
             let report = self.run(&mut work, &spec, &shown_source).await.and_then(|report| {
                 self.log_gaps(report.notes);
-                report.result.map_err(|failure| to_error(failure, &shown_source))
+                report.result.map_err(|failure| {
+                    is_source_away = matches!(failure.kind, FailureKind::Transient | FailureKind::TooSlow { .. });
+                    to_error(failure, &shown_source)
+                })
             });
             let is_archive = spec.source.archive.is_some();
             match report {
-                Ok(output) => return Ok(Download { fetcher: self.clone(), request, work, output, is_archive }),
+                Ok(output) => {
+                    let fetcher = self.clone();
+                    return Ok(Download {
+                        fetcher,
+                        request,
+                        work,
+                        output,
+                        is_archive,
+                        sha256: None,
+                        source_failure: None,
+                    });
+                }
                 Err(error) if !error.is_recoverable() => {
                     work.abandon();
                     break error;
@@ -139,7 +245,7 @@ impl Fetcher {
         };
         // Removing a large download would block the runtime.
         drop(tokio::task::spawn_blocking(move || drop(work)).await);
-        Err(error)
+        Err(FailedDownload { error, is_source_away })
     }
 
     fn spec(&self, request: &Request, shown_source: &str) -> Result<FetchSpec, Error> {
@@ -241,6 +347,25 @@ impl Fetcher {
             }
             logged_gaps.push(note);
         }
+    }
+}
+
+struct FailedDownload {
+    error: Error,
+    /// Whether the source was unreachable or overloaded. One that refuses the request may have withdrawn the artifact.
+    is_source_away: bool,
+}
+
+impl From<Error> for FailedDownload {
+    fn from(error: Error) -> Self {
+        Self { error, is_source_away: false }
+    }
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    match tokio::task::spawn_blocking(work).await {
+        Ok(result) => result,
+        Err(panicked) => std::panic::resume_unwind(panicked.into_panic()),
     }
 }
 

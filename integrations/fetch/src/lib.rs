@@ -6,7 +6,7 @@
 //!
 //! Begin with `fetcher`, the whole path of one artifact. `protocol` holds the messages between the two processes,
 //! `child` the downloads, `unpack` the archive formats and `placement` the checks before anything reaches the
-//! allocation.
+//! allocation. `cache` keeps artifacts for later starts.
 //!
 //! [`repository`] follows a branch for the servers, with children that are confined in the same way.
 
@@ -15,6 +15,7 @@
 pub mod repository;
 
 mod aws;
+mod cache;
 mod child;
 mod config;
 mod dir;
@@ -29,6 +30,7 @@ mod redact;
 mod request;
 mod resume;
 mod source;
+mod tree;
 mod unpack;
 mod workspace;
 
@@ -37,7 +39,7 @@ pub use child::child_main;
 pub use config::{Config, ExtraPath};
 pub use error::Error;
 pub use fetcher::{Download, Fetcher};
-pub use request::{Mode, Request, destination};
+pub use request::{JobVersion, Mode, Request, Tenant, destination};
 
 /// First argument of the child process. A program that gets it must call [`child_main`].
 pub const CHILD: &str = "__artifact";

@@ -52,7 +52,7 @@ pub(crate) enum ConfinementGap {
 }
 
 /// The fetched files, by their path below [`OUT`].
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum FetchOutput {
     File {
         path: String,

@@ -30,6 +30,25 @@ pub struct Request {
     pub owner: Option<(u32, u32)>,
     /// Makes `owner` the owner of the files. Without effect unless the agent runs as root.
     pub chown: bool,
+    /// With whom the node's copy of the artifact is shared; `None` keeps no copy.
+    pub tenant: Option<Tenant>,
+}
+
+/// The owner of an artifact.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Tenant {
+    /// All jobs of a namespace share the copy of an artifact with a checksum.
+    pub namespace: String,
+    /// The only user of the copy of an artifact without one; `None` keeps no such copy.
+    pub job: Option<JobVersion>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JobVersion {
+    pub id: String,
+    /// Tells the job from a purged one with its ID.
+    pub create_index: u64,
+    pub version: u64,
 }
 
 /// Omits options and headers, which hold secrets.

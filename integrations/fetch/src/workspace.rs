@@ -36,15 +36,25 @@ pub(crate) struct Workspace {
 impl Workspace {
     /// The directory of the source with this `key`, or a new directory if another download is using it.
     pub(crate) fn new(scratch: &Path, key: &str) -> io::Result<Self> {
+        let path = scratch.join(format!("{RESUMABLE}{key}"));
+        let is_free = IN_USE.lock().insert(path.clone());
+        if is_free {
+            Self::create(scratch, Self { path, group: None, is_resumable: true })
+        } else {
+            Self::fresh(scratch)
+        }
+    }
+
+    /// A new directory, from which no later download resumes.
+    pub(crate) fn fresh(scratch: &Path) -> io::Result<Self> {
         static NUMBER: AtomicU64 = AtomicU64::new(0);
+        let path = scratch.join(format!("fetch-{}-{}", std::process::id(), NUMBER.fetch_add(1, Ordering::Relaxed)));
+        Self::create(scratch, Self { path, group: None, is_resumable: false })
+    }
+
+    fn create(scratch: &Path, work: Self) -> io::Result<Self> {
         DirBuilder::new().recursive(true).mode(0o711).create(scratch)?;
         fs::set_permissions(scratch, Permissions::from_mode(0o711))?;
-        let mut path = scratch.join(format!("{RESUMABLE}{key}"));
-        let is_resumable = IN_USE.lock().insert(path.clone());
-        if !is_resumable {
-            path = scratch.join(format!("fetch-{}-{}", std::process::id(), NUMBER.fetch_add(1, Ordering::Relaxed)));
-        }
-        let work = Self { path, group: None, is_resumable };
         remove_stale(scratch);
         DirBuilder::new().recursive(true).mode(0o700).create(&work.path)?;
         Ok(work)

@@ -25,6 +25,11 @@ pub(super) const SECTIONS: &[Section] = &[
                 Kind::Bytes,
                 "Size of a download over HTTP or S3; default `100GB`, `0` is no limit",
             ),
+            supported(
+                "cache_size",
+                Kind::Bytes,
+                "Size of the artifacts that the node keeps for later starts, within a fifth of the disk; default `10GB`, `0` keeps none",
+            ),
             ignored("gcs_timeout", Kind::Duration, NOT_FETCHED),
             supported("git_timeout", Kind::Duration, "Timeout of a download from git, with retries; default `30m`"),
             ignored("hg_timeout", Kind::Duration, NOT_FETCHED),

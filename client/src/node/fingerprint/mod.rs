@@ -133,7 +133,7 @@ fn describe_agent(config: &Config, node: &mut NodeDescription) {
     attributes.insert(
         "orch.features".to_owned(),
         format!(
-            "depends_on,task_ports,port_addresses,container_options,mesh_links{mesh},{}",
+            "depends_on,task_ports,port_addresses,container_options,wasm_options,mesh_links{mesh},{}",
             orch_model::mesh::NETWORK_FEATURE
         ),
     );

@@ -103,7 +103,6 @@ async fn read_body(
 /// reqwest's own redirects would send custom headers to other hosts.
 async fn get(spec: &FetchSpec, url: &str, from: Option<&Checkpoint>) -> Result<Response, Failure> {
     let malformed = |reason: String| Failure::new(FailureKind::Malformed, reason);
-    let client = client(spec)?;
     let headers = headers(spec)?;
     let source = match &spec.source.place {
         Location::Http { url } => Url::parse(url).ok(),
@@ -111,7 +110,7 @@ async fn get(spec: &FetchSpec, url: &str, from: Option<&Checkpoint>) -> Result<R
     };
     let mut url = Url::parse(url).map_err(|error| malformed(format!("it is not a URL ({error})")))?;
     for _ in 0..MAX_REDIRECTS {
-        let mut request = client.get(url.clone());
+        let mut request = client(spec, &url)?.get(url.clone());
         if source.as_ref().is_some_and(|source| may_receive_secrets(source, &url)) {
             request = request.headers(headers.clone());
             if let Some(login) = spec.source.login.as_ref().filter(|_| !headers.contains_key(AUTHORIZATION)) {
@@ -159,7 +158,7 @@ fn may_receive_secrets(source: &Url, url: &Url) -> bool {
             || (source.scheme() == url.scheme() && source.port_or_known_default() == url.port_or_known_default()))
 }
 
-fn client(spec: &FetchSpec) -> Result<Client, Failure> {
+fn client(spec: &FetchSpec, url: &Url) -> Result<Client, Failure> {
     let mut builder = Client::builder()
         .user_agent(concat!("orch/", env!("CARGO_PKG_VERSION")))
         .redirect(Policy::none())
@@ -167,9 +166,13 @@ fn client(spec: &FetchSpec) -> Result<Client, Failure> {
         .timeout(spec.limits.http_timeout)
         .no_proxy()
         .tls_danger_accept_invalid_certs(spec.insecure);
-    for proxy in
-        proxies().map_err(|error| Failure::new(FailureKind::Local, ErrorChain(&error.without_url()).to_string()))?
-    {
+    let proxies =
+        proxies().map_err(|error| Failure::new(FailureKind::Local, ErrorChain(&error.without_url()).to_string()))?;
+    if url.scheme() == "http" && proxies.is_empty() {
+        // A node without CA certificates could otherwise build no client.
+        builder = builder.tls_certs_only([]);
+    }
+    for proxy in proxies {
         builder = builder.proxy(proxy);
     }
     builder.build().map_err(|error| Failure::new(FailureKind::Local, ErrorChain(&error).to_string()))

@@ -34,7 +34,7 @@ where
     }
     let tries = if max_attempts == 1 { String::new() } else { format!(" (tried {max_attempts} times)") };
     attempt().await.map_err(|failure| match failure.kind {
-        FailureKind::Transient => Failure::fetch(format!("{}{tries}", failure.reason)),
+        FailureKind::Transient => Failure::new(FailureKind::Transient, format!("{}{tries}", failure.reason)),
         _other => failure,
     })
 }

@@ -6,6 +6,7 @@ mod mock_server;
 mod test_alloc;
 
 mod archives;
+mod cache;
 mod failures;
 mod git;
 mod http;

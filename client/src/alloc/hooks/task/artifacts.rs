@@ -6,9 +6,9 @@ use std::path::Path;
 use async_trait::async_trait;
 use futures::{FutureExt as _, StreamExt};
 use orch_failure::ErrorChain;
-use orch_fetch::{Mode, Request};
+use orch_fetch::{Download, JobVersion, Mode, Request, Tenant};
 use orch_model::allocation::EventKind;
-use orch_model::job::TaskArtifact;
+use orch_model::job::{Job, TaskArtifact};
 
 use super::{Prefetched, PrepareError, PreparedTask, TaskHook, TaskSetup};
 use crate::alloc::hooks::interpolate::Variables;
@@ -58,7 +58,7 @@ pub(super) async fn fetch(
         let prefetched = setup.prefetched.artifacts.lock().remove(&number);
         let download = match prefetched {
             Some(download) => download,
-            None => setup.in_download_window(|| setup.context.fetcher.download(request.clone())).await?,
+            None => obtain(setup, request).await?,
         };
         match aside {
             Some(aside) => drop(aside.artifacts.lock().insert(number, download)),
@@ -89,6 +89,20 @@ pub(super) async fn fetch(
         return Ok(());
     }
     Err(PrepareError::Artifacts { message: failures.join("; "), permanent })
+}
+
+/// The node's copy of an artifact, or else a download.
+async fn obtain(setup: &TaskSetup, request: Request) -> Result<Download, orch_fetch::Error> {
+    let fetcher = &setup.context.fetcher;
+    if let Some(kept) = fetcher.find_kept(&request).await {
+        return Ok(kept);
+    }
+    let download = setup.in_download_window(|| fetcher.download(request.clone())).await?;
+    if let Some(error) = &download.source_failure {
+        let text = format!("Using the node's copy of an earlier download: {}", ErrorChain(error));
+        setup.reporter.event(EventKind::TaskSetup(text.into()));
+    }
+    Ok(download)
 }
 
 /// Writes placed files to the disk before they are recorded as complete, if the task would start again after a power cut
@@ -148,7 +162,15 @@ fn request(
         root: setup.dir.root().to_owned(),
         owner,
         chown: *chown,
+        tenant: Some(tenant(&setup.alloc.job)),
     })
+}
+
+fn tenant(job: &Job) -> Tenant {
+    // Each launch of a periodic or parameterized job is a job of its own, so no later one could use its copy.
+    let is_launch = !job.parent_id.is_empty();
+    let version = JobVersion { id: job.id.to_string(), create_index: job.create_index.0, version: job.version };
+    Tenant { namespace: job.namespace.to_string(), job: (!is_launch).then_some(version) }
 }
 
 /// Translates `/alloc`, the shared directory as seen by isolated tasks, to its path on the host.
