@@ -167,3 +167,67 @@ fn the_commands_touch_neither_other_variables_nor_other_folders() {
     assert_eq!(cli.ok(["kv", "delete", "-recurse", "app"]), "Deleted app/a.b\n");
     assert_eq!(cli.ok(["kv", "get", "-recurse", "/"]), "apple:x\n");
 }
+
+#[test]
+fn only_the_runtime_of_a_wasm_task_gets_variables_and_keys_without_a_token() {
+    let cluster = Cluster::empty();
+    let mut agent = cluster.agent("both", address::claim(), Role::Both, "");
+    agent.start();
+    agent.api().wait_nodes(1, SOON);
+    let cli = agent.cli();
+    cli.ok(["var", "put", "nomad/jobs/app", "color=red", "size=3"]);
+    cli.ok(["var", "put", "nomad/jobs/app/main/guest", "color=blue"]);
+    cluster.run_job_on(
+        &agent,
+        r#"
+job "app" {
+  group "main" {
+    task "guest" {
+      driver = "wasm"
+      config { module = "sleep.wat" }
+      template {
+        destination = "local/sleep.wat"
+        data        = <<-EOT
+          (module
+            (import "wasi_snapshot_preview1" "poll_oneoff" (func $poll (param i32 i32 i32 i32) (result i32)))
+            (memory (export "memory") 1)
+            ;; A subscription to the monotonic clock, for three days.
+            (data (i32.const 16) "\01\00\00\00\00\00\00\00\00\00\00\00\00\00\01\00")
+            (func (export "_start") (drop (call $poll (i32.const 0) (i32.const 64) (i32.const 1) (i32.const 96)))))
+        EOT
+      }
+    }
+    task "process" {
+      driver = "raw_exec"
+      config {
+        command = "sleep"
+        args    = ["3600"]
+      }
+    }
+  }
+}
+"#,
+    );
+    let alloc = agent.api().wait_running("app", 1, SOON).remove(0).id;
+    let ask = |task: &str, route: &str, body: &str| {
+        // The whole path is too long for the address of a socket.
+        let mut curl = std::process::Command::new("curl");
+        curl.current_dir(agent.data_dir().join(format!("alloc/{alloc}/{task}/secrets")));
+        let url = format!("http://orch/v1/orch/task/{route}");
+        orch_tests::cli::output(curl.args(["-s", "--unix-socket", "api.sock", "-d", body, &url])).stdout
+    };
+    wait_for("the sockets answer", SOON, || {
+        for task in ["guest", "process"] {
+            ensure!(agent.data_dir().join(format!("alloc/{alloc}/{task}/secrets")).exists(), "{task} has no directory");
+        }
+        let answer = ask("guest", "variables", "");
+        ensure!(answer == r#"{"color":"blue","size":"3"}"#, "{answer}");
+        let answer = ask("process", "variables", "");
+        ensure!(answer.contains("needs a token"), "{answer}");
+        Ok(())
+    });
+    let increment = r#"{"increment": {"key": "shop/visits", "delta": 5}}"#;
+    assert!(ask("process", "keys", increment).contains("needs a token"));
+    assert_eq!(ask("guest", "keys", increment).trim(), r#"{"number":5}"#);
+    assert_eq!(cli.ok(["kv", "get", "shop/visits"]), "5\n");
+}

@@ -2,6 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
 use crate::variable::Items;
 
 /// The item that holds the value.
@@ -9,6 +12,9 @@ pub const VALUE: &str = "value";
 
 /// An item that opens the variable to all tasks of its namespace. Secrets that merely lie below `kv/` lack it.
 const MARK: &str = "orch-kv";
+
+/// An item that says that the value is binary data in Base64.
+const BASE64: &str = "orch-base64";
 
 const ROOT: &str = "kv/";
 
@@ -71,6 +77,67 @@ pub fn key_of(path: &str) -> Option<String> {
 /// The items of a key's variable.
 pub fn items_of(value: String) -> Items {
     [(VALUE.to_owned(), value), (MARK.to_owned(), "true".to_owned())].into()
+}
+
+/// The value of a key that a task reads or writes while it runs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct StoredValue {
+    pub text: String,
+    /// Whether `text` stands for bytes that are not UTF-8.
+    pub is_base64: bool,
+}
+
+impl StoredValue {
+    pub fn of(mut items: Items) -> Option<Self> {
+        Some(Self { text: items.remove(VALUE)?, is_base64: items.contains_key(BASE64) })
+    }
+
+    pub fn into_items(self) -> Items {
+        let mut items = items_of(self.text);
+        if self.is_base64 {
+            items.insert(BASE64.to_owned(), "true".to_owned());
+        }
+        items
+    }
+}
+
+/// What a running task does to the keys of its namespace.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum KeyOperation {
+    Get {
+        key: String,
+    },
+    Set {
+        key: String,
+        value: StoredValue,
+    },
+    Delete {
+        key: String,
+    },
+    /// Adds to a decimal number. A missing key counts as 0.
+    Increment {
+        key: String,
+        delta: u64,
+    },
+    /// `folder` ends with a slash, unless it is the root.
+    List {
+        folder: String,
+    },
+}
+
+/// The result of a [`KeyOperation`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum KeyAnswer {
+    Done,
+    Value(Option<StoredValue>),
+    Number(u64),
+    Keys(Vec<String>),
+    /// The task lacks the right. The text says how to give it.
+    Denied(String),
+    /// The operation is invalid, or exceeds a limit.
+    Refused(String),
 }
 
 /// Whether a variable was written as a key.

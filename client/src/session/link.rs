@@ -117,6 +117,20 @@ impl ServerLink {
         Ok((body, newest.unwrap_or(0)))
     }
 
+    /// Sends a PUT request for `what` of an allocation. Waits for a connection to a server first.
+    pub(crate) async fn put(
+        &self,
+        alloc: AllocId,
+        what: &str,
+        query: &str,
+        body: Vec<u8>,
+        limit: usize,
+        timeout: Duration,
+    ) -> Result<Bytes, ServerError> {
+        let path = format!("allocation/{alloc}/{what}?node_id={}&{query}", self.node_id);
+        self.send(&path, Some(body), limit, timeout).await.map(|(_, body)| body)
+    }
+
     /// Sends a GET request of the node itself.
     pub(crate) async fn get_own(
         &self,

@@ -67,6 +67,7 @@ mod sources;
 mod standalone_services;
 mod stats;
 mod status;
+mod task_keys;
 mod usage;
 mod variable_use;
 mod variables;
@@ -205,6 +206,7 @@ pub(crate) static CUT_OFF: LazyLock<Vec<Route>> = LazyLock::new(cut_off::routes)
 pub(crate) static CLIENTS: LazyLock<Vec<Route>> = LazyLock::new(|| {
     [
         workload::routes(),
+        task_keys::routes(),
         csi::routes_for_clients(),
         identities::routes_for_clients(),
         services::routes_for_clients(),

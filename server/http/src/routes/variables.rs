@@ -116,7 +116,12 @@ pub(super) fn opened_items(
     serde_json::from_slice(&plain).map_err(|_| Error::internal("the items of this variable are damaged"))
 }
 
-fn sealed(control: &dyn ControlPlane, namespace: &Namespace, path: &str, items: &Items) -> Result<Sealed, Error> {
+pub(super) fn sealed(
+    control: &dyn ControlPlane,
+    namespace: &Namespace,
+    path: &str,
+    items: &Items,
+) -> Result<Sealed, Error> {
     let plain = serde_json::to_vec(items).map_err(|error| Error::internal(error.to_string()))?;
     control.seal(&variable::Variable::seal_context(namespace, path), &plain)
 }
@@ -252,7 +257,7 @@ fn held_lock(given: Option<&VariableLock>) -> Result<Uuid, Error> {
 }
 
 /// Proposes a change. `None` is a conflict with the stored variable.
-async fn write(
+pub(super) async fn write(
     call: &Call,
     namespace: &Namespace,
     path: &str,

@@ -173,7 +173,7 @@ fn former_items<'a>(
 }
 
 /// A task as access control knows it.
-fn workload_of(alloc: &Allocation, task: &str) -> Result<Workload, Error> {
+pub(super) fn workload_of(alloc: &Allocation, task: &str) -> Result<Workload, Error> {
     let group = alloc.task_group().filter(|group| group.tasks.iter().any(|known| known.name == task));
     let group = group.ok_or_else(|| Error::not_found(format!("the allocation has no task {task:?}")))?;
     let job = &alloc.job;

@@ -42,6 +42,7 @@ mod services;
 mod simulation;
 mod sizing;
 mod stats;
+mod task_keys;
 mod tenants;
 mod ui;
 mod usage;

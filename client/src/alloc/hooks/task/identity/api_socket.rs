@@ -15,6 +15,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use orch_driver::start_step;
+use orch_driver::task_api::SOCKET_NAME;
 use orch_node_api::{AccessMode, Body, Response, token_of};
 use orch_tls::secret_hash;
 use parking_lot::Mutex;
@@ -25,13 +26,11 @@ use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
 
+use super::guest_data::GuestData;
 use super::hold;
 use super::tokens::Token;
 use crate::alloc::hooks::TaskReporter;
 use crate::context::Context;
-
-/// The name of the socket.
-pub(super) const NAME: &str = "api.sock";
 
 /// Connections that a task can have open. Further ones wait.
 const MAX_CONNECTIONS: usize = 64;
@@ -51,11 +50,12 @@ impl ApiSocket {
         context: Arc<Context>,
         tokens: Arc<Mutex<Vec<Token>>>,
         reporter: TaskReporter,
+        guest_data: Option<GuestData>,
     ) -> io::Result<Self> {
         let secrets = secrets.to_owned();
         let listener = start_step(move || bind(&secrets)).await.map_err(io::Error::other)??;
         let listener = UnixListener::from_std(listener)?;
-        let door = Arc::new(Door { context, tokens, reporter });
+        let door = Arc::new(Door { context, tokens, reporter, guest_data });
         Ok(Self { _task: AbortOnDropHandle::new(tokio::spawn(serve(listener, door))) })
     }
 }
@@ -64,15 +64,15 @@ impl ApiSocket {
 fn bind(secrets: &Path) -> io::Result<std::os::unix::net::UnixListener> {
     let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let dir = rustix::fs::openat(CWD, secrets, flags, Mode::empty())?;
-    match rustix::fs::unlinkat(&dir, NAME, AtFlags::empty()) {
+    match rustix::fs::unlinkat(&dir, SOCKET_NAME, AtFlags::empty()) {
         Ok(()) | Err(rustix::io::Errno::NOENT) => {}
         Err(errno) => return Err(errno.into()),
     }
     // A socket's path must be short, and the path by way of the descriptor is.
-    let listener = std::os::unix::net::UnixListener::bind(by_descriptor(&dir).join(NAME))?;
+    let listener = std::os::unix::net::UnixListener::bind(by_descriptor(&dir).join(SOCKET_NAME))?;
     listener.set_nonblocking(true)?;
     let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let socket = rustix::fs::openat(&dir, NAME, flags, Mode::empty())?;
+    let socket = rustix::fs::openat(&dir, SOCKET_NAME, flags, Mode::empty())?;
     if FileType::from_raw_mode(rustix::fs::fstat(&socket)?.st_mode) != FileType::Socket {
         return Err(io::Error::other("another file has taken its place"));
     }
@@ -132,12 +132,18 @@ struct Door {
     context: Arc<Context>,
     tokens: Arc<Mutex<Vec<Token>>>,
     reporter: TaskReporter,
+    guest_data: Option<GuestData>,
 }
 
 impl Door {
     async fn answer(&self, request: http::Request<Incoming>) -> Response {
         if request.uri().path() == hold::PATH {
             return hold::answer(request.map(Body::new), &self.reporter).await;
+        }
+        if let Some(guest_data) = &self.guest_data
+            && GuestData::serves(request.uri().path())
+        {
+            return guest_data.answer(request.map(Body::new)).await;
         }
         if let Some((status, reason)) = self.refusal(token_of(request.headers())) {
             return (status, reason).into_response();

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use orch_driver::start_step;
+use orch_driver::task_api::SOCKET_NAME;
 use orch_failure::OutageLog;
 use orch_model::Nanos;
 use orch_model::allocation::EventKind;
@@ -19,10 +20,12 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 
 mod api_socket;
+mod guest_data;
 mod hold;
 mod tokens;
 
 use self::api_socket::ApiSocket;
+use self::guest_data::GuestData;
 use self::tokens::{Token, TokenStore};
 use super::{Changed, Effects, PrepareError, PreparedTask, TaskHook, TaskReport, TaskSetup};
 use crate::alloc::hooks::interpolate::Variables;
@@ -91,9 +94,8 @@ impl TaskIdentity {
             return Ok(());
         }
         let secrets = setup.dir.task(&setup.task()?.name).secrets;
-        match ApiSocket::open(&secrets, Arc::clone(&setup.context), Arc::clone(&self.tokens), setup.reporter.clone())
-            .await
-        {
+        let (context, tokens) = (Arc::clone(&setup.context), Arc::clone(&self.tokens));
+        match ApiSocket::open(&secrets, context, tokens, setup.reporter.clone(), GuestData::of(setup)?).await {
             Ok(socket) => *self.socket.lock() = Some(socket),
             Err(error) => {
                 warn!(alloc_id = %setup.alloc.id, %error, "a task cannot reach the API: its socket is missing")
@@ -144,7 +146,7 @@ fn token_variables(task: &Task, tokens: &[Token], secrets_dir: &str) -> BTreeMap
         let Some(token) = tokens.iter().find(|token| token.name == identity.name) else { continue };
         let name = if is_default(identity) { "NOMAD_TOKEN".into() } else { format!("NOMAD_TOKEN_{}", identity.name) };
         env.insert(name, token.text.reveal().clone());
-        env.insert("NOMAD_UNIX_ADDR".into(), format!("unix://{secrets_dir}/{}", api_socket::NAME));
+        env.insert("NOMAD_UNIX_ADDR".into(), format!("unix://{secrets_dir}/{SOCKET_NAME}"));
     }
     env
 }
