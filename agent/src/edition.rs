@@ -51,10 +51,13 @@ fn server_metrics(server: &Server) -> ServerMetrics {
 pub struct WasmPart {
     pub(crate) driver: fn(orch_driver_wasm::Config, orch_supervisor::Handle, WasmPaths) -> Arc<dyn Driver>,
     pub(crate) task_main: fn() -> ExitCode,
+    /// Compiles a module ahead, with fuel or without.
+    pub precompile: fn(&mut dyn std::io::Read, bool) -> Result<Vec<u8>, String>,
 }
 
 impl WasmPart {
-    pub const LINKED: Self = Self { driver: wasm_driver, task_main: orch_driver_wasm::child_main };
+    pub const LINKED: Self =
+        Self { driver: wasm_driver, task_main: orch_driver_wasm::child_main, precompile: orch_driver_wasm::precompile };
 }
 
 fn wasm_driver(

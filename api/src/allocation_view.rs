@@ -256,6 +256,7 @@ impl TaskState {
             paused,
             staging: _,
             guesses_namespaces: _,
+            request_limit: _,
             hold,
             events,
         } = state;

@@ -138,6 +138,7 @@ pub(crate) struct Probes {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct ClientKind {
     is_grpc: bool,
+    is_tls: bool,
     skips_verification: bool,
 }
 
@@ -154,7 +155,7 @@ impl Probes {
                 },
                 Probe::Http(request) => self.http(request).await.unwrap_or_else(Outcome::critical),
                 Probe::Grpc { is_tls, host, port, service, skips_verification, server_name } => {
-                    let kind = ClientKind { is_grpc: true, skips_verification: *skips_verification };
+                    let kind = ClientKind { is_grpc: true, is_tls: *is_tls, skips_verification: *skips_verification };
                     let scheme = if *is_tls { "https" } else { "http" };
                     let answer = async {
                         let endpoint = self.endpoint(kind, scheme, host, *port, server_name)?;
@@ -198,7 +199,7 @@ impl Probes {
 
     async fn http(&self, probe: &HttpProbe) -> Result<Outcome, String> {
         let HttpProbe { is_https, host, port, path, method, headers, body, skips_verification, server_name } = probe;
-        let kind = ClientKind { is_grpc: false, skips_verification: *skips_verification };
+        let kind = ClientKind { is_grpc: false, is_tls: *is_https, skips_verification: *skips_verification };
         let scheme = if *is_https { "https" } else { "http" };
         let Endpoint { client, mut url, headers: own } = self.endpoint(kind, scheme, host, *port, server_name)?;
         let (path, query) = path.split_once('?').map_or((path.as_str(), None), |(path, query)| (path, Some(query)));
@@ -274,7 +275,9 @@ impl ClientKind {
         // A new connection each time: a kept one says nothing about whether the service accepts others.
         let builder = builder.pool_max_idle_per_host(0).no_proxy().redirect(redirect::Policy::custom(follow));
         // Hardened servers refuse requests without one.
-        let builder = builder.user_agent("orch health check");
+        let builder = builder.user_agent(orch_driver::task_api::CHECK_USER_AGENT);
+        // A node without CA certificates could otherwise build no client.
+        let builder = if self.is_tls { builder } else { builder.tls_certs_only([]) };
         if self.is_grpc { builder.http2_prior_knowledge() } else { builder }
     }
 }

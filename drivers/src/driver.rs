@@ -11,7 +11,7 @@ use orch_model::AllocId;
 use orch_model::driver::Permission;
 
 use crate::capabilities::Capabilities;
-use crate::download::{DownloadGuard, FetchFrom};
+use crate::download::{DownloadGuard, FetchFrom, ProgramCheck};
 use crate::error::Error;
 use crate::exec::{ExecSession, ExecSpec};
 use crate::handle::{ExitStatus, TaskHandle, TaskStats};
@@ -62,6 +62,18 @@ pub trait Driver: Send + Sync + std::fmt::Debug {
     async fn prefetch(&self, spec: &TaskSpec, from: FetchFrom) -> Result<Option<DownloadGuard>, Error> {
         let _unused = (spec, from);
         Ok(None)
+    }
+
+    /// Whether [`Self::check_program`] does anything.
+    fn checks_programs(&self) -> bool {
+        false
+    }
+
+    /// Does the slow work on the task's program that [`Self::start`] would do, such as compiling it, and fails if the
+    /// program cannot start. The task's artifacts are in place; otherwise `spec` is as for [`Self::prefetch`].
+    async fn check_program(&self, spec: &TaskSpec) -> Result<ProgramCheck, Error> {
+        let _unused = spec;
+        Ok(ProgramCheck::Passed)
     }
 
     /// Says whether the node is without a server. Then no start should wait for the network, and no download be removed.

@@ -95,4 +95,19 @@ pub struct TaskStats {
     pub log_bytes_dropped: u64,
     /// Running processes.
     pub processes: u32,
+    /// Set if the driver itself serves the task's HTTP requests.
+    pub requests: Option<RequestStats>,
+}
+
+/// The HTTP requests of a task since its start.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct RequestStats {
+    /// Requests that may run at once now.
+    pub limit: u16,
+    /// Requests that the task has failed to answer completely.
+    pub failed: u64,
+    /// Requests whose callers have left.
+    pub abandoned: u64,
+    /// Requests that have waited too long for their turn.
+    pub rejected: u64,
 }

@@ -19,16 +19,17 @@ pub mod handle;
 pub mod log_times;
 pub mod resolver;
 pub mod spec;
+pub mod task_api;
 
 mod start_step;
 
 pub use capabilities::{Capabilities, FsIsolation};
 pub use config::ConfigReader;
-pub use download::{DownloadGuard, FetchFrom};
+pub use download::{DownloadGuard, FetchFrom, ProgramCheck};
 pub use driver::{Driver, Fingerprint, Health};
 pub use error::Error;
 pub use exec::{ExecControl, ExecSession, ExecSpec, TerminalSize};
-pub use handle::{ExitStatus, TaskHandle, TaskStats};
+pub use handle::{ExitStatus, RequestStats, TaskHandle, TaskStats};
 pub use spec::{
     Forwarding, LogSpec, Progress, Propagation, StopSpec, TaskDevice, TaskDirs, TaskId, TaskLimits, TaskMount,
     TaskNetwork, TaskPort, TaskSpec,

@@ -48,6 +48,7 @@ mod ui;
 mod var;
 mod version;
 mod volume;
+mod wasm;
 
 pub(crate) use self::gitops::render::child_main as render_main;
 use std::ffi::OsStr;
@@ -243,6 +244,11 @@ enum Command {
         #[command(subcommand)]
         command: volume::VolumeCommand,
     },
+    /// Compile WebAssembly ahead, for nodes that are too small for that
+    Wasm {
+        #[command(subcommand)]
+        command: wasm::WasmCommand,
+    },
     /// Show the status of any object by its ID, or list the jobs
     Status(status::StatusArgs),
     /// Watch jobs, allocations and nodes in the terminal, with log, shell and restart on a key
@@ -309,6 +315,7 @@ pub(crate) fn run(cli: Cli, failure: u8) -> u8 {
         Command::Fmt(args) => fmt::run(&args),
         Command::Tls { command } => tls::run(*command, &general),
         Command::Dns { command } => dns::run(&command),
+        Command::Wasm { command } => wasm::run(command, crate::EDITION.wasm),
         Command::Migrate(args) => migrate::run(&general, &args),
         command => with_context(&general, async |context| dispatch(context, command).await),
     };
@@ -392,6 +399,7 @@ async fn dispatch(context: &Context, command: Command) -> CommandResult {
         | Command::Fmt(_)
         | Command::Migrate(_)
         | Command::Tls { .. }
+        | Command::Wasm { .. }
         | Command::Dns { .. } => {
             unreachable!("`run` handles these")
         }

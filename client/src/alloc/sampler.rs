@@ -232,6 +232,11 @@ async fn sample_all(
                     );
                     view.runner.iter().for_each(|runner| runner.note_problem(lost.clone()));
                 }
+                if let Some(requests) = stats.requests
+                    && view.task(&id.task).is_some_and(|state| state.request_limit != requests.limit)
+                {
+                    view.runner.iter().for_each(|runner| runner.set_request_limit(id.task.clone(), requests.limit));
+                }
                 // The task itself may survive the kill of one of its processes.
                 let has_lost_process = stats.oom_kills > baseline.oom_kills;
                 let (sample, khz) = baseline.advance(context.clock.now(), &stats, mhz_per_core);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use metrics::Unit;
 use orch_api::stats::ResourceUsage;
-use orch_driver::TaskStats;
+use orch_driver::{RequestStats, TaskStats};
 use orch_model::Allocation;
 use orch_model::job::Task;
 use orch_model::units::float;
@@ -19,14 +19,14 @@ use crate::alloc::registry::Registry;
 use crate::alloc::usage::{TaskMeter, TaskUsage};
 use crate::node_metrics::NodeMetrics;
 
-/// Number of metrics per task.
+/// Number of metrics that every task has.
 const METRICS: usize = 22;
 
 /// Labels of every metric of a task.
 const LABELS: [&str; 5] = ["job", "task_group", "alloc_id", "task", "namespace"];
 
 /// Name, unit and description of each metric.
-const GAUGES: [(&str, Unit, &str); METRICS] = [
+const GAUGES: [(&str, Unit, &str); METRICS + 4] = [
     ("nomad.client.allocs.cpu.allocated", Unit::Count, "CPU reserved for a task, in MHz"),
     ("nomad.client.allocs.cpu.system", Unit::Percent, "CPU use in kernel mode; 100 is one core"),
     ("nomad.client.allocs.cpu.user", Unit::Percent, "CPU use in user mode; 100 is one core"),
@@ -53,6 +53,10 @@ const GAUGES: [(&str, Unit, &str); METRICS] = [
     ("nomad.client.allocs.network.sent_bytes", Unit::Bytes, "Total sent from the task's own network"),
     ("nomad.client.allocs.oom_kills", Unit::Count, "Processes killed because the task ran out of memory"),
     ("nomad.client.allocs.processes", Unit::Count, "Running processes"),
+    ("nomad.client.allocs.requests.limit", Unit::Count, "Requests that a Wasm task serves at once"),
+    ("nomad.client.allocs.requests.failed", Unit::Count, "Total of requests that a Wasm task has failed"),
+    ("nomad.client.allocs.requests.abandoned", Unit::Count, "Total of requests whose callers left a Wasm task"),
+    ("nomad.client.allocs.requests.rejected", Unit::Count, "Total of requests that waited too long for a Wasm task"),
 ];
 
 /// Measures all running tasks every `period` and writes the metrics to `output`.
@@ -88,6 +92,12 @@ fn add_task(readings: &mut Readings, alloc: &Allocation, task: &Task, used: &Res
     let labels = Labels::of_job(job, LABELS.into_iter().zip(values));
     for (name, value) in metrics(task, used, stats) {
         readings.add(name, &labels, value);
+    }
+    if let Some(RequestStats { limit, failed, abandoned, rejected }) = stats.requests {
+        readings.add("nomad.client.allocs.requests.limit", &labels, f64::from(limit));
+        readings.add("nomad.client.allocs.requests.failed", &labels, float(failed));
+        readings.add("nomad.client.allocs.requests.abandoned", &labels, float(abandoned));
+        readings.add("nomad.client.allocs.requests.rejected", &labels, float(rejected));
     }
 }
 

@@ -34,6 +34,7 @@ pub(crate) fn convert(stats: ContainerStatsResponse) -> TaskStats {
         // Only known after the exit, see `exit_status`.
         oom_kills: 0,
         log_bytes_dropped: 0,
+        requests: None,
         processes: u32::try_from(stats.pids_stats.and_then(|pids| pids.current).unwrap_or(0)).unwrap_or(u32::MAX),
     }
 }

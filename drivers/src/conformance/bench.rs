@@ -106,7 +106,7 @@ impl<'f> Bench<'f> {
         let secrets = task.join("secrets");
         let shared = alloc.join("alloc");
         let logs = alloc.join("alloc/logs");
-        for directory in [&local, &secrets, &logs] {
+        for directory in [&local, &secrets, &logs, &task.join("tmp")] {
             std::fs::create_dir_all(directory)
                 .map_err(|error| EarlyExit::Broken(format!("cannot create {}: {error}", directory.display())))?;
         }

@@ -211,7 +211,7 @@ fn spec(root: &Path, config: &Value) -> (TaskSpec, u16) {
         shared: alloc.join("alloc"),
         task: task.clone(),
     };
-    for directory in [&dirs.local, &dirs.secrets, &dirs.shared] {
+    for directory in [&dirs.local, &dirs.secrets, &dirs.shared, &task.join("tmp")] {
         std::fs::create_dir_all(directory).unwrap();
     }
     let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();

@@ -3,6 +3,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use orch_driver::{ConfigReader, Error};
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::hosts::{HostPattern, InvalidEntry};
@@ -11,7 +12,7 @@ const DEFAULT_CACHE_MIB: u64 = 1024;
 const DEFAULT_CONCURRENCY: u32 = 64;
 /// Limited by the address space of a process, in which each instance reserves its memory.
 const MAX_CONCURRENCY: u32 = 1024;
-const DEFAULT_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const DEFAULT_REQUEST_TIMEOUT: Timeout = Timeout::Silence(Duration::from_secs(30));
 
 /// The node's settings for this driver: the `config` of `plugin "wasm"` in the agent's configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,10 +82,12 @@ pub(crate) struct TaskConfig {
     pub(crate) args: Vec<String>,
     pub(crate) dirs: Vec<ExtraDir>,
     pub(crate) http: Option<HttpConfig>,
-    /// Timeout of the program. `None` for servers, which have one per request.
-    pub(crate) timeout: Option<Duration>,
+    /// Timeout of the program or, for servers, of each request.
+    pub(crate) timeout: Option<Timeout>,
     pub(crate) fuel: Option<u64>,
     pub(crate) allowed_hosts: Vec<HostPattern>,
+    /// File with further CAs for outgoing requests.
+    pub(crate) ca_file: Option<String>,
     /// Whether the task is limited to its share of the CPU even if the CPU is idle.
     pub(crate) cpu_hard_limit: bool,
 }
@@ -92,11 +95,34 @@ pub(crate) struct TaskConfig {
 /// Settings of a module that serves HTTP requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct HttpConfig {
-    /// Label of the port.
+    /// Label or number of the port.
     pub(crate) port: String,
+    pub(crate) limits: RequestLimits,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RequestLimits {
     pub(crate) max_concurrency: u32,
-    /// Timeout of a request.
-    pub(crate) timeout: Duration,
+    /// Requests that one instance handles, one after the other.
+    pub(crate) per_instance: u64,
+    /// Memory of one request in bytes; `None` is the task's whole memory.
+    pub(crate) memory: Option<u64>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Timeout {
+    /// From the start to the end.
+    Whole(Duration),
+    /// Since the last bytes of the request or the response.
+    Silence(Duration),
+}
+
+impl Timeout {
+    pub(crate) const fn duration(self) -> Duration {
+        match self {
+            Self::Whole(duration) | Self::Silence(duration) => duration,
+        }
+    }
 }
 
 /// An entry of `dirs`: a directory that the program sees at the path `guest`.
@@ -112,32 +138,42 @@ impl TaskConfig {
         let mut reader = ConfigReader::new(config, OPTIONS);
         let module = reader.required_text("module");
         let port = reader.text("port").filter(|label| !label.is_empty());
-        let timeout = reader.duration("timeout").filter(|timeout| !timeout.is_zero());
-        let concurrency = positive(&mut reader, "max_concurrency");
-        if concurrency.is_some() && port.is_none() {
-            reader.refuse("max_concurrency", "is only valid together with port");
+        let mut timeout = reader.duration("timeout").filter(|timeout| !timeout.is_zero()).map(Timeout::Whole);
+        let limits = request_limits(&mut reader);
+        if port.is_some() {
+            timeout.get_or_insert(DEFAULT_REQUEST_TIMEOUT);
+        } else {
+            for key in ["max_concurrency", "max_request_memory", "requests_per_instance"] {
+                if reader.has(key) {
+                    reader.refuse(key, "is only valid together with port");
+                }
+            }
         }
-        let requested = concurrency.unwrap_or(u64::from(DEFAULT_CONCURRENCY));
-        let max_concurrency = u32::try_from(requested).ok().filter(|requested| *requested <= MAX_CONCURRENCY);
-        if max_concurrency.is_none() {
-            reader.refuse("max_concurrency", format_args!("must be at most {MAX_CONCURRENCY}, not {requested}"));
-        }
-        let http = port.map(|port| HttpConfig {
-            port,
-            max_concurrency: max_concurrency.unwrap_or(DEFAULT_CONCURRENCY),
-            timeout: timeout.unwrap_or(DEFAULT_REQUEST_TIMEOUT),
-        });
         let read = Self {
             module,
             args: reader.texts("args"),
             dirs: parse_list(&mut reader, "dirs", extra_dir),
-            timeout: if http.is_some() { None } else { timeout },
-            http,
+            timeout,
+            http: port.map(|port| HttpConfig { port, limits }),
+            ca_file: reader.text("ca_file").filter(|path| !path.is_empty()),
             fuel: positive(&mut reader, "fuel"),
             allowed_hosts: parse_list(&mut reader, "allowed_hosts", |text| text.parse::<HostPattern>()),
             cpu_hard_limit: reader.boolean("cpu_hard_limit"),
         };
         reader.finish(read)
+    }
+}
+
+fn request_limits(reader: &mut ConfigReader<'_>) -> RequestLimits {
+    let requested = positive(reader, "max_concurrency").unwrap_or(u64::from(DEFAULT_CONCURRENCY));
+    let max_concurrency = u32::try_from(requested).ok().filter(|requested| *requested <= MAX_CONCURRENCY);
+    if max_concurrency.is_none() {
+        reader.refuse("max_concurrency", format_args!("must be at most {MAX_CONCURRENCY}, not {requested}"));
+    }
+    RequestLimits {
+        max_concurrency: max_concurrency.unwrap_or(DEFAULT_CONCURRENCY),
+        per_instance: positive(reader, "requests_per_instance").unwrap_or(1),
+        memory: positive(reader, "max_request_memory").map(|mib| mib.saturating_mul(1 << 20)),
     }
 }
 
@@ -229,12 +265,15 @@ mod tests {
     }
 
     #[test]
-    fn the_timeout_of_a_server_applies_to_each_request() {
-        let served = task(serde_json::json!({"module": "a.wasm", "port": "http", "timeout": "2s"})).unwrap();
-        let http = HttpConfig { port: "http".to_owned(), max_concurrency: 64, timeout: Duration::from_secs(2) };
-        assert_eq!((served.http, served.timeout), (Some(http), None));
-        let program = task(serde_json::json!({"module": "a.wasm", "timeout": "2s", "dirs": ["x:/y:ro"]})).unwrap();
-        assert_eq!((program.http, program.timeout), (None, Some(Duration::from_secs(2))));
-        assert_eq!(program.dirs, [ExtraDir { host: "x".into(), guest: "/y".to_owned(), read_only: true }]);
+    fn only_the_default_timeout_of_a_server_is_for_silence() {
+        let two_seconds = Some(Timeout::Whole(Duration::from_secs(2)));
+        for (config, expected) in [
+            (serde_json::json!({"module": "a", "port": "http"}), Some(Timeout::Silence(Duration::from_secs(30)))),
+            (serde_json::json!({"module": "a", "port": "http", "timeout": "2s"}), two_seconds),
+            (serde_json::json!({"module": "a", "timeout": "2s"}), two_seconds),
+            (serde_json::json!({"module": "a"}), None),
+        ] {
+            assert_eq!(task(config.clone()).unwrap().timeout, expected, "{config}");
+        }
     }
 }

@@ -1,12 +1,13 @@
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use orch_driver::{
-    Capabilities, Driver, Error, ExitStatus, Fingerprint, FsIsolation, Health, Progress, TaskHandle, TaskId, TaskSpec,
-    TaskStats,
+    Capabilities, Driver, Error, ExitStatus, Fingerprint, FsIsolation, Health, ProgramCheck, Progress, TaskHandle,
+    TaskId, TaskSpec, TaskStats,
 };
 use orch_host::cgroup::{Limits, TaskCgroup};
 use orch_supervisor::{CgroupSpec, DriverTasks, Handle, LogSpec, NetworkSpec, SpawnSpec, TaskKey};
@@ -14,9 +15,12 @@ use parking_lot::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 
-use crate::cache::ModuleCache;
+use crate::cache::{self, ModuleCache};
+use crate::codegen::Codegen;
+use crate::compiler::Compiler;
 use crate::config::{Config, TaskConfig};
-use crate::plan::{self, PreparedTask, RunPlan, refused};
+use crate::limits;
+use crate::plan::{self, CodePlan, PreparedTask, RunPlan, refused};
 use crate::run_dir::{ChildStatus, ExitReason, RunDir, StatusReceiver};
 use crate::subcommands::{CHILD, RUN};
 
@@ -47,6 +51,7 @@ pub struct WasmDriver {
 struct DriverCore {
     config: Config,
     paths: WasmPaths,
+    compiler: Compiler,
     cache: ModuleCache,
     /// Runs that are being started. A sweep keeps their directories.
     starting: Mutex<BTreeSet<TaskKey>>,
@@ -79,8 +84,9 @@ impl WasmDriver {
     pub fn new(config: Config, supervisor: Handle, paths: WasmPaths) -> Self {
         let dir = config.cache_dir.clone().unwrap_or_else(|| paths.dir.join("cache"));
         let max_bytes = config.cache_max_mib.saturating_mul(1 << 20);
-        let cache = ModuleCache::new(dir, paths.exe.clone(), max_bytes, config.allow_precompiled);
+        let cache = ModuleCache::new(dir, max_bytes, config.allow_precompiled);
         let core = Arc::new(DriverCore {
+            compiler: Compiler::new(paths.exe.clone()),
             config,
             paths,
             cache,
@@ -94,11 +100,32 @@ impl WasmDriver {
         RunDir::at(self.core.paths.dir.join("run").join(key.as_str()))
     }
 
-    async fn prepare(&self, spec: &TaskSpec) -> Result<PreparedTask, Error> {
-        let core = Arc::clone(&self.core);
-        let spec = spec.clone();
-        let prepared = tokio::task::spawn_blocking(move || plan::prepare(&spec, &core.config)).await;
-        prepared.unwrap_or_else(|error| Err(Error::failed("preparing the task failed", error)))
+    /// Opens the task's module. The inner error says why it is not there.
+    async fn find_module(&self, spec: &TaskSpec, task: &TaskConfig) -> Result<Result<Arc<File>, String>, Error> {
+        let (core, spec, task) = (Arc::clone(&self.core), spec.clone(), task.clone());
+        blocking(move || plan::find_module(&task, &spec, &core.config.module_dirs).map(Arc::new)).await
+    }
+
+    /// Compiles the module unless the cache has it. Also returns its key in the cache.
+    async fn compile(
+        &self,
+        spec: &TaskSpec,
+        task: &TaskConfig,
+        module: &Arc<File>,
+    ) -> Result<(CodePlan, String), Error> {
+        // `orch wasm compile` cannot know whether a task will have a timeout.
+        let epochs = task.timeout.is_some() || cache::is_precompiled(module);
+        let codegen = Codegen { epochs, fuel: task.fuel.is_some() };
+        let compiled = self.core.cache.get_or_compile(&self.core.compiler, module, codegen, &spec.progress).await?;
+        let code = CodePlan {
+            path: compiled.path,
+            codegen,
+            initial_memory: compiled.initial_memory,
+            memory: limits::program_memory(&spec.limits),
+            requests: task.http.as_ref().map(|http| http.limits),
+        };
+        code.check_memory()?;
+        Ok((code, compiled.key))
     }
 
     /// Starts the process and waits until it runs its program. Cleans up on errors.
@@ -132,7 +159,7 @@ impl WasmDriver {
                     warn!(alloc_id = %spec.id.alloc_id, task = spec.id.task, warning, "cannot fully confine a task on this host");
                 }
                 handle.warnings.extend(warnings);
-                if plan.http.is_some() {
+                if plan.code.requests.is_some() {
                     self.report_faults(key, receiver, spec.progress.clone());
                 }
                 return Ok(handle);
@@ -236,11 +263,26 @@ impl Driver for WasmDriver {
         TaskConfig::read(config).map(drop)
     }
 
+    fn checks_programs(&self) -> bool {
+        self.core.config.enabled
+    }
+
+    async fn check_program(&self, spec: &TaskSpec) -> Result<ProgramCheck, Error> {
+        let task = TaskConfig::read(&spec.config)?;
+        let module = match self.find_module(spec, &task).await? {
+            Ok(module) => module,
+            Err(reason) => return Ok(ProgramCheck::Missing(reason)),
+        };
+        let (code, _) = self.compile(spec, &task, &module).await?;
+        self.core.compiler.check(&code).await?;
+        Ok(ProgramCheck::Passed)
+    }
+
     async fn start(&self, spec: TaskSpec) -> Result<TaskHandle, Error> {
         if !self.core.config.enabled {
             return Err(refused(format!("driver {NAME} is not enabled on this node")));
         }
-        TaskConfig::read(&spec.config)?;
+        let task = TaskConfig::read(&spec.config)?;
         let id = spec.id.clone();
         let key = DriverTasks::key(NAME, &id);
         let exists = || refused(format!("task {id} exists already: destroy it first"));
@@ -251,24 +293,27 @@ impl Driver for WasmDriver {
         if self.supervisor.find(&key).await.map_err(|error| failed("finding a task", error))?.is_some() {
             return Err(exists());
         }
-        let PreparedTask { module, codegen, mut plan, limits, network, warnings } = self.prepare(&spec).await?;
+        let module = self.find_module(&spec, &task).await?.map_err(refused)?;
         let mut may_recompile = true;
-        let mut handle = loop {
-            let compiled = self.core.cache.get_or_compile(&module, codegen, &spec.progress).await?;
-            (plan.artifact, plan.kind) = (compiled.path, compiled.kind);
+        loop {
+            let (code, cache_key) = self.compile(&spec, &task, &module).await?;
+            let (own_spec, own_task) = (spec.clone(), task.clone());
+            let prepared = blocking(move || plan::prepare(&own_spec, &own_task, code)).await??;
+            let PreparedTask { plan, limits, network, warnings } = prepared;
             match self.launch(&spec, &key, &plan, (&limits, &network)).await {
-                Ok(handle) => break handle,
+                Ok(mut handle) => {
+                    handle.warnings.extend(warnings);
+                    return Ok(handle);
+                }
                 Err(LaunchError::Failed(error)) => return Err(error),
                 Err(LaunchError::BadArtifact(message)) if may_recompile => {
                     warn!(task = id.task, message, "cannot use a compiled module, compiling it again");
-                    self.core.cache.discard(&compiled.key).await?;
+                    self.core.cache.discard(&cache_key).await?;
                     may_recompile = false;
                 }
                 Err(LaunchError::BadArtifact(message)) => return Err(refused(message)),
             }
-        };
-        handle.warnings.extend(warnings);
-        Ok(handle)
+        }
     }
 
     async fn recover(&self, handle: &TaskHandle) -> Result<(), Error> {
@@ -306,7 +351,8 @@ impl Driver for WasmDriver {
     }
 
     async fn stats(&self, task: &TaskId) -> Result<TaskStats, Error> {
-        self.tasks.stats(task).await
+        let stats = self.tasks.stats(task).await?;
+        Ok(TaskStats { requests: self.run_dir(&DriverTasks::key(NAME, task)).request_stats(), ..stats })
     }
 
     async fn destroy(&self, task: &TaskId) -> Result<(), Error> {
@@ -341,6 +387,10 @@ impl Driver for WasmDriver {
         }
         Ok(swept)
     }
+}
+
+async fn blocking<T: Send + 'static>(step: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
+    orch_driver::start_step(step).await.map_err(|error| Error::failed("preparing the task failed", error))
 }
 
 fn in_run_dir(dir: &RunDir, error: std::io::Error) -> Error {

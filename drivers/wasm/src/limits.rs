@@ -5,11 +5,19 @@ use orch_host::cgroup::Limits;
 use orch_model::MebiBytes;
 use orch_supervisor::{limits_of, quota_of};
 
+use crate::config::TaskConfig;
+
 /// Memory for the process itself, in bytes, in addition to the program's memory.
 ///
 /// The engine limits the program to the task's memory, and the cgroup has this much more. So a program that exceeds its
 /// memory traps with a backtrace before the kernel kills the process.
 const PROCESS_BYTES: u64 = 32 << 20;
+
+/// Memory that a server may keep from finished instances, so that the next ones need no page faults.
+pub(crate) fn resident_bytes(program_memory: Option<u64>) -> u64 {
+    const MAX_BYTES: u64 = 128 << 20;
+    program_memory.map_or(MAX_BYTES, |bytes| MAX_BYTES.min(bytes / 4))
+}
 
 /// Memory limit of the program in bytes; `None` if the task has none.
 pub(crate) fn program_memory(limits: &TaskLimits) -> Option<u64> {
@@ -17,11 +25,12 @@ pub(crate) fn program_memory(limits: &TaskLimits) -> Option<u64> {
     bytes(highest.unwrap_or(limits.memory))
 }
 
-/// Limits of the cgroup. `hard_cpu` limits the task to its share of the CPU even if the CPU is idle.
-pub(crate) fn cgroup(limits: &TaskLimits, hard_cpu: bool) -> Limits {
+/// Limits of the cgroup.
+pub(crate) fn cgroup(limits: &TaskLimits, task: &TaskConfig) -> Limits {
     let mut group = limits_of(limits.clone());
-    group.cpu_quota = if hard_cpu { quota_of(limits) } else { None };
-    group.memory_hard = group.memory_hard.and_then(|bytes| bytes.checked_add(PROCESS_BYTES));
+    group.cpu_quota = if task.cpu_hard_limit { quota_of(limits) } else { None };
+    let resident = if task.http.is_some() { resident_bytes(program_memory(limits)) } else { 0 };
+    group.memory_hard = group.memory_hard.and_then(|bytes| bytes.checked_add(PROCESS_BYTES + resident));
     group
 }
 
@@ -34,6 +43,11 @@ mod tests {
     use orch_model::Mhz;
 
     use super::*;
+
+    fn cgroup(limits: &TaskLimits, is_hard: bool) -> Limits {
+        let config = [("module".to_owned(), "a".into()), ("cpu_hard_limit".to_owned(), is_hard.into())];
+        super::cgroup(limits, &TaskConfig::read(&config.into()).unwrap())
+    }
 
     #[test]
     fn the_cgroup_has_memory_for_the_process_besides_the_program() {

@@ -1,9 +1,9 @@
 //! Plans the run of a task from its specification. Reads files of the host, but changes nothing.
 
 use std::fs::File;
+use std::io::Read as _;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use orch_driver::{Error, TaskMount, TaskPort, TaskSpec};
 use orch_host::cgroup::Limits;
@@ -12,42 +12,74 @@ use orch_supervisor::NetworkSpec;
 use serde::{Deserialize, Serialize};
 
 use crate::codegen::Codegen;
-use crate::config::{Config, ExtraDir, HttpConfig, TaskConfig};
+use crate::config::{ExtraDir, HttpConfig, RequestLimits, TaskConfig, Timeout};
 use crate::files::ConfinedPath;
 use crate::hosts::HostPattern;
 use crate::limits;
 
+/// Maximum size of `ca_file` in bytes.
+const MAX_CA_BYTES: u64 = 1 << 20;
+
+/// Compiled code, and how a process loads it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct CodePlan {
+    pub(crate) path: PathBuf,
+    pub(crate) codegen: Codegen,
+    /// Bytes of memory with which an instance starts.
+    pub(crate) initial_memory: u64,
+    /// Memory limit in bytes for all instances together.
+    pub(crate) memory: Option<u64>,
+    /// Set if the code serves HTTP requests.
+    pub(crate) requests: Option<RequestLimits>,
+}
+
+impl CodePlan {
+    /// Fails if not even one instance can start, for a clearer error than its first allocation would give.
+    pub(crate) fn check_memory(&self) -> Result<(), Error> {
+        let of_request = self.requests.and_then(|requests| requests.memory);
+        for (limit, source) in [(self.memory, "its resources allow"), (of_request, "max_request_memory allows")] {
+            if let Some(limit) = limit.filter(|limit| self.initial_memory > *limit) {
+                let needed = self.initial_memory.div_ceil(1 << 20);
+                let limit = limit >> 20;
+                return Err(refused(format!(
+                    "the module needs {needed} MiB of memory to start, but {source} {limit} MiB"
+                )));
+            }
+        }
+        Ok(())
+    }
+}
+
 /// Everything that the process of a task needs to run its program. Passed as JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RunPlan {
-    /// File with the compiled module.
-    pub(crate) artifact: PathBuf,
-    pub(crate) kind: ModuleKind,
-    pub(crate) codegen: Codegen,
+    pub(crate) code: CodePlan,
     /// Arguments of the program, starting with its name.
     pub(crate) args: Vec<String>,
     /// Environment of the program. The process's own environment is empty.
     pub(crate) env: Vec<(String, String)>,
     pub(crate) dirs: Vec<Preopen>,
-    /// Set if the module serves HTTP requests.
-    pub(crate) http: Option<HttpPlan>,
+    /// The directory with the agent's socket for the task.
+    pub(crate) secrets: PathBuf,
+    /// Where a server takes requests.
+    pub(crate) listen: Vec<SocketAddr>,
     /// Timeout of the program or, for servers, of each request.
-    pub(crate) timeout: Option<Duration>,
+    pub(crate) timeout: Option<Timeout>,
     pub(crate) fuel: Option<u64>,
-    /// Memory limit in bytes for all instances together.
-    pub(crate) memory: Option<u64>,
     pub(crate) allowed_hosts: Vec<HostPattern>,
+    /// CAs in PEM that outgoing requests trust besides those of the node.
+    pub(crate) authorities: Vec<u8>,
     /// Ports of the task, on which the program may listen.
     pub(crate) ports: Vec<u16>,
-    /// User of the task; `None` keeps the supervisor's user.
-    pub(crate) user: Option<UserIds>,
+    pub(crate) user: TaskUser,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum ModuleKind {
-    Module,
-    Component,
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum TaskUser {
+    /// The task names none.
+    Default,
+    /// `None` is the supervisor's own user.
+    Named(Option<UserIds>),
 }
 
 /// A directory that the program can access, which WASI calls a preopen.
@@ -61,18 +93,9 @@ pub(crate) struct Preopen {
     pub(crate) read_only: bool,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct HttpPlan {
-    pub(crate) listen: Vec<SocketAddr>,
-    pub(crate) max_concurrency: u32,
-}
-
-/// A task whose module is not compiled yet.
+/// A task that is ready for its process.
 #[derive(Debug)]
 pub(crate) struct PreparedTask {
-    pub(crate) module: File,
-    pub(crate) codegen: Codegen,
-    /// `artifact` and `kind` are set after compiling.
     pub(crate) plan: RunPlan,
     /// Limits of the cgroup.
     pub(crate) limits: Limits,
@@ -80,17 +103,16 @@ pub(crate) struct PreparedTask {
     pub(crate) warnings: Vec<String>,
 }
 
-/// Validates the task and opens its module. Blocking.
-pub(crate) fn prepare(spec: &TaskSpec, node: &Config) -> Result<PreparedTask, Error> {
-    let task = TaskConfig::read(&spec.config)?;
-    let none = IdRanges::default();
-    let user = users::resolve(spec.user.as_deref(), Denied { uids: &none, gids: &none });
-    let user = user.map_err(|error| refused(error.to_string()))?;
-    let module = find_module(&task.module, spec, &node.module_dirs)?;
-    let http = task.http.as_ref().map(|http| http_plan(http, spec)).transpose()?;
-    let timeout = task.http.as_ref().map(|http| http.timeout).or(task.timeout);
-    let codegen = Codegen { epochs: timeout.is_some(), fuel: task.fuel.is_some() };
-    let dirs = preopens(&task.dirs, spec)?;
+/// Validates a task whose module is compiled. Blocking.
+pub(crate) fn prepare(spec: &TaskSpec, task: &TaskConfig, code: CodePlan) -> Result<PreparedTask, Error> {
+    let user = match spec.user.as_deref() {
+        None => TaskUser::Default,
+        named @ Some(_) => {
+            let none = IdRanges::default();
+            let ids = users::resolve(named, Denied { uids: &none, gids: &none });
+            TaskUser::Named(ids.map_err(|error| refused(error.to_string()))?)
+        }
+    };
     let mut warnings = Vec::new();
     if spec.dns.is_some() && spec.network.is_none() {
         warnings.push("driver wasm uses the resolver of the host: the network's dns block has no effect".to_owned());
@@ -98,23 +120,25 @@ pub(crate) fn prepare(spec: &TaskSpec, node: &Config) -> Result<PreparedTask, Er
     let name =
         Path::new(&task.module).file_name().map_or_else(|| task.module.clone(), |name| name.to_string_lossy().into());
     let plan = RunPlan {
-        artifact: PathBuf::new(),
-        kind: ModuleKind::Module,
-        codegen,
-        args: std::iter::once(name).chain(task.args).collect(),
+        code,
+        args: std::iter::once(name).chain(task.args.iter().cloned()).collect(),
         env: spec.env.clone().into_iter().collect(),
-        dirs,
-        http,
-        timeout,
+        dirs: preopens(&task.dirs, spec)?,
+        secrets: spec.dirs.secrets.clone(),
+        listen: task.http.as_ref().map(|http| listen_addresses(http, spec)).transpose()?.unwrap_or_default(),
+        timeout: task.timeout,
         fuel: task.fuel,
-        memory: limits::program_memory(&spec.limits),
-        allowed_hosts: task.allowed_hosts,
+        allowed_hosts: task.allowed_hosts.clone(),
+        authorities: task.ca_file.as_ref().map(|path| read_authorities(path, spec)).transpose()?.unwrap_or_default(),
         ports: ports(spec).map(|(_, address)| address.port()).collect(),
         user,
     };
-    let limits = limits::cgroup(&spec.limits, task.cpu_hard_limit);
-    let network = NetworkSpec::of_task(spec)?;
-    Ok(PreparedTask { module, codegen, plan, limits, network, warnings })
+    Ok(PreparedTask {
+        plan,
+        limits: limits::cgroup(&spec.limits, task),
+        network: NetworkSpec::of_task(spec)?,
+        warnings,
+    })
 }
 
 /// A start error that is not recoverable.
@@ -131,14 +155,31 @@ fn ports(spec: &TaskSpec) -> impl Iterator<Item = (&str, SocketAddr)> {
     })
 }
 
-fn http_plan(http: &HttpConfig, spec: &TaskSpec) -> Result<HttpPlan, Error> {
+fn listen_addresses(http: &HttpConfig, spec: &TaskSpec) -> Result<Vec<SocketAddr>, Error> {
     let listen: Vec<_> = ports(spec).filter(|(label, _)| *label == http.port).map(|(_, address)| address).collect();
-    if listen.is_empty() {
-        let labels: Vec<&str> = ports(spec).map(|(label, _)| label).collect();
-        let labels = if labels.is_empty() { "none".to_owned() } else { labels.join(", ") };
-        return Err(refused(format!("the group has no port {:?} to serve on; its ports: {labels}", http.port)));
+    if !listen.is_empty() {
+        return Ok(listen);
     }
-    Ok(HttpPlan { listen, max_concurrency: http.max_concurrency })
+    // In the host's network, the scheduler has not reserved a port that the job gives only by its number.
+    if let Ok(number) = http.port.parse::<u16>()
+        && spec.network.is_some()
+    {
+        return Ok(vec![(Ipv4Addr::UNSPECIFIED, number).into()]);
+    }
+    let labels: Vec<&str> = ports(spec).map(|(label, _)| label).collect();
+    let labels = if labels.is_empty() { "none".to_owned() } else { labels.join(", ") };
+    Err(refused(format!("the group has no port {:?} to serve on; its ports: {labels}", http.port)))
+}
+
+fn read_authorities(path: &str, spec: &TaskSpec) -> Result<Vec<u8>, Error> {
+    let file = find_file(path, spec, &[]).map_err(|missing| refused(format!("ca_file {missing}")))?;
+    let mut pem = Vec::new();
+    let read = file.take(MAX_CA_BYTES + 1).read_to_end(&mut pem);
+    let bytes = read.map_err(|error| refused(format!("ca_file {path} cannot be read: {error}")))?;
+    if bytes as u64 > MAX_CA_BYTES {
+        return Err(refused(format!("ca_file {path} is larger than {} MiB", MAX_CA_BYTES >> 20)));
+    }
+    Ok(pem)
 }
 
 /// A directory with its path in the task and on the host.
@@ -150,7 +191,8 @@ struct TaskDir<'a> {
 
 /// Directories that every task has, and this task's volumes.
 fn task_dirs(spec: &TaskSpec) -> impl Iterator<Item = TaskDir<'_>> {
-    let standard = [("/alloc", &spec.dirs.shared), ("/local", &spec.dirs.local), ("/secrets", &spec.dirs.secrets)];
+    // Go takes the first as its working directory.
+    let standard = [("/local", &spec.dirs.local), ("/alloc", &spec.dirs.shared), ("/secrets", &spec.dirs.secrets)];
     let standard =
         standard.into_iter().map(|(guest, host)| TaskDir { guest: Path::new(guest), host, read_only: false });
     standard.chain(spec.mounts.iter().map(|TaskMount { host_path, task_path, read_only, .. }| TaskDir {
@@ -160,12 +202,33 @@ fn task_dirs(spec: &TaskSpec) -> impl Iterator<Item = TaskDir<'_>> {
     }))
 }
 
-fn find_module(module: &str, spec: &TaskSpec, module_dirs: &[PathBuf]) -> Result<File, Error> {
-    let path = Path::new(module);
+/// Opens the module of a task. Blocking.
+pub(crate) fn find_module(task: &TaskConfig, spec: &TaskSpec, module_dirs: &[PathBuf]) -> Result<File, String> {
+    find_file(&task.module, spec, module_dirs).map_err(|missing| match missing {
+        MissingFile::Outside(_) => format!(
+            "module {missing}: download it with an artifact block, or add its directory to module_dirs in the node's \
+             plugin \"wasm\""
+        ),
+        MissingFile::Unreadable(..) | MissingFile::NotFound(..) => format!("module {missing}"),
+    })
+}
+
+#[derive(Debug, thiserror::Error)]
+enum MissingFile {
+    #[error("{0} is outside the task's directories")]
+    Outside(String),
+    #[error("{0} cannot be read: {1}")]
+    Unreadable(String, std::io::Error),
+    #[error("{0} was not found in {1}")]
+    NotFound(String, String),
+}
+
+fn find_file(name: &str, spec: &TaskSpec, host_dirs: &[PathBuf]) -> Result<File, MissingFile> {
+    let path = Path::new(name);
     let candidates: Vec<ConfinedPath> = if path.is_absolute() {
         let in_task = task_dirs(spec).filter_map(|dir| ConfinedPath::translate(path, dir.guest, dir.host));
         let allowed = [&spec.dirs.task, &spec.dirs.local, &spec.dirs.secrets, &spec.dirs.shared];
-        let allowed = allowed.into_iter().chain(module_dirs);
+        let allowed = allowed.into_iter().chain(host_dirs);
         let on_host = allowed.filter_map(|base| ConfinedPath::translate(path, base, base));
         in_task.chain(on_host).collect()
     } else {
@@ -173,11 +236,7 @@ fn find_module(module: &str, spec: &TaskSpec, module_dirs: &[PathBuf]) -> Result
         bases.into_iter().map(|base| ConfinedPath { base: base.clone(), below: path.to_owned() }).collect()
     };
     if candidates.is_empty() {
-        let message = format!(
-            "module {module} is outside the task's directories: download it with an artifact block, or add its \
-             directory to module_dirs in the node's plugin \"wasm\""
-        );
-        return Err(refused(message));
+        return Err(MissingFile::Outside(name.to_owned()));
     }
     let mut reason = None;
     for candidate in &candidates {
@@ -187,18 +246,16 @@ fn find_module(module: &str, spec: &TaskSpec, module_dirs: &[PathBuf]) -> Result
             Err(error) => drop(reason.get_or_insert(error)),
         }
     }
-    Err(refused(match reason {
-        Some(error) => format!("cannot read module {module}: {error}"),
-        None => {
-            let bases: Vec<String> = candidates.iter().map(|path| path.base.display().to_string()).collect();
-            format!("module {module} was not found in {}", bases.join(", "))
-        }
-    }))
+    if let Some(error) = reason {
+        return Err(MissingFile::Unreadable(name.to_owned(), error));
+    }
+    let bases: Vec<String> = candidates.iter().map(|path| path.base.display().to_string()).collect();
+    Err(MissingFile::NotFound(name.to_owned(), bases.join(", ")))
 }
 
 fn preopens(extra_dirs: &[ExtraDir], spec: &TaskSpec) -> Result<Vec<Preopen>, Error> {
     let preopen = |path: ConfinedPath, guest: String, read_only: bool| {
-        // Opened only to report errors before the module is compiled. The process of the task opens it again.
+        // Opened only to report errors before a process starts. That process opens it again.
         path.open_directory().map_err(|error| refused(format!("cannot open directory {path}: {error}")))?;
         Ok(Preopen { path, guest, read_only })
     };
@@ -225,6 +282,10 @@ fn preopens(extra_dirs: &[ExtraDir], spec: &TaskSpec) -> Result<Vec<Preopen>, Er
         };
         preopens.push(preopen(path, guest.clone(), *read_only || is_read_only)?);
     }
+    if preopens.iter().all(|dir| Path::new(&dir.guest) != Path::new("/tmp")) {
+        let path = ConfinedPath { base: spec.dirs.task.clone(), below: "tmp".into() };
+        preopens.push(preopen(path, "/tmp".to_owned(), false)?);
+    }
     Ok(preopens)
 }
 
@@ -248,7 +309,7 @@ mod tests {
     impl Alloc {
         fn new() -> Self {
             let root = tempfile::tempdir().unwrap();
-            for directory in ["alloc", "web/local", "web/secrets", "store", "volume"] {
+            for directory in ["alloc", "web/local", "web/secrets", "web/tmp", "store", "volume"] {
                 std::fs::create_dir_all(root.path().join(directory)).unwrap();
             }
             Self { root }
@@ -286,7 +347,11 @@ mod tests {
                 }],
                 ..TaskSpec::default()
             };
-            prepare(&spec, &Config { module_dirs: vec![root.join("store")], ..Config::default() })
+            let task = TaskConfig::read(&spec.config)?;
+            find_module(&task, &spec, &[root.join("store")]).map_err(refused)?;
+            let codegen = Codegen { epochs: false, fuel: false };
+            let code = CodePlan { path: PathBuf::new(), codegen, initial_memory: 0, memory: None, requests: None };
+            prepare(&spec, &task, code)
         }
     }
 
@@ -321,6 +386,8 @@ mod tests {
             (json!({"module": "a.wasm", "dirs": [".:/t"]}), "has private/"),
             (json!({"module": "a.wasm", "dirs": ["none:/none"]}), "cannot open directory"),
             (json!({"module": "a.wasm", "port": "web"}), "no port \"web\" to serve on; its ports: http"),
+            (json!({"module": "a.wasm", "port": "8000"}), "no port \"8000\" to serve on"),
+            (json!({"module": "a.wasm", "ca_file": "/etc/passwd"}), "ca_file /etc/passwd is outside"),
             (json!({"module": "a.wasm"}), ""),
         ] {
             let prepared = alloc.prepare(config.clone());
@@ -342,10 +409,9 @@ mod tests {
             json!({"module": "a.wasm", "args": ["x"], "port": "http", "dirs": ["extra:/e:ro", "/data:/again"]});
         let plan = alloc.prepare(config).unwrap().plan;
         let seen: Vec<(&str, bool)> = plan.dirs.iter().map(|dir| (dir.guest.as_str(), dir.read_only)).collect();
-        let standard = [("/alloc", false), ("/local", false), ("/secrets", false)];
-        assert_eq!(seen, [&standard[..], &[("/data", true), ("/e", true), ("/again", true)]].concat());
+        let standard = [("/local", false), ("/alloc", false), ("/secrets", false)];
+        assert_eq!(seen, [&standard[..], &[("/data", true), ("/e", true), ("/again", true), ("/tmp", false)]].concat());
         assert_eq!(plan.args, ["a.wasm", "x"]);
-        assert_eq!(plan.http.unwrap().listen, ["127.0.0.1:8080".parse().unwrap()]);
-        assert!(plan.codegen.epochs && !plan.codegen.fuel);
+        assert_eq!(plan.listen, ["127.0.0.1:8080".parse().unwrap()]);
     }
 }

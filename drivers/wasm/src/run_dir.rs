@@ -1,6 +1,6 @@
 //! The run directory, through which the agent and a task's process communicate.
 //!
-//! It contains the plan, a pipe for status messages and the reason of the exit. Only the agent's user can access it,
+//! It contains the plan, a pipe for status messages, a server's counters and the reason of the exit. Only the agent's user can access it,
 //! and the program cannot. It exists as long as the supervisor has the run.
 
 use std::fs::{DirBuilder, File, OpenOptions};
@@ -8,6 +8,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use orch_driver::RequestStats;
 use rustix::fs::{FileType, Mode};
 use serde::{Deserialize, Serialize};
 use tokio::net::unix::pipe;
@@ -39,8 +40,8 @@ pub(crate) struct ExitReason {
     pub(crate) out_of_memory: bool,
 }
 
-/// Maximum size of the exit reason in bytes. A program controls the size of its backtrace.
-const MAX_REASON_BYTES: u64 = 64 << 10;
+/// Maximum size of a file that the process writes, in bytes. A program controls the size of its backtrace.
+const MAX_FILE_BYTES: u64 = 64 << 10;
 
 /// The directory of one run.
 #[derive(Debug, Clone)]
@@ -100,14 +101,32 @@ impl RunDir {
 
     /// Opens the file for the exit reason in the process of the task.
     pub(crate) fn create_exit_reason(&self) -> io::Result<File> {
-        OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(self.path.join("end"))
+        self.create_file("end")
     }
 
     /// The exit reason, if the process wrote one.
     pub(crate) fn exit_reason(&self) -> Option<ExitReason> {
+        self.read_file("end")
+    }
+
+    /// Opens the file for the counters of a server in the process of the task.
+    pub(crate) fn create_request_stats(&self) -> io::Result<File> {
+        self.create_file("requests")
+    }
+
+    /// `None` unless the task is a server.
+    pub(crate) fn request_stats(&self) -> Option<RequestStats> {
+        self.read_file("requests")
+    }
+
+    fn create_file(&self, name: &str) -> io::Result<File> {
+        OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(self.path.join(name))
+    }
+
+    fn read_file<T: serde::de::DeserializeOwned>(&self, name: &str) -> Option<T> {
         let mut text = Vec::new();
-        let file = File::open(self.path.join("end")).ok()?;
-        io::Read::read_to_end(&mut io::Read::take(file, MAX_REASON_BYTES), &mut text).ok()?;
+        let file = File::open(self.path.join(name)).ok()?;
+        io::Read::read_to_end(&mut io::Read::take(file, MAX_FILE_BYTES), &mut text).ok()?;
         serde_json::from_slice(&text).ok()
     }
 }

@@ -7,10 +7,13 @@ use orch_state::RULES_WITH_EXACT_NAMES;
 
 /// Removes what `rules` do not know. Returns the rules under which the client must report again, or 0.
 pub(super) fn remove_unknown(update: &mut AllocUpdate, rules: u16) -> u16 {
-    if rules >= RULES_WITH_EXACT_NAMES || !update.tasks.iter().any(|task| task.guesses_namespaces) {
+    // Both fields came with these rules.
+    let is_unknown = |task: &TaskState| task.guesses_namespaces || task.request_limit > 0;
+    if rules >= RULES_WITH_EXACT_NAMES || !update.tasks.iter().any(is_unknown) {
         return 0;
     }
-    update.tasks = update.tasks.iter().map(|task| TaskState { guesses_namespaces: false, ..task.clone() }).collect();
+    let known = |task: &TaskState| TaskState { guesses_namespaces: false, request_limit: 0, ..task.clone() };
+    update.tasks = update.tasks.iter().map(known).collect();
     RULES_WITH_EXACT_NAMES
 }
 

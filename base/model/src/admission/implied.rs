@@ -206,6 +206,9 @@ fn add_task_constraints(task: &Task, implied: &mut Vec<Implied>) {
     if task.has_recent_container_options() {
         implied.push(Implied::contains(Cause::OlderClients, "orch.features", "container_options"));
     }
+    if task.is_wasm() && task.has_recent_option() {
+        implied.push(Implied::contains(Cause::OlderClients, "orch.features", "wasm_options"));
+    }
     if task.schedule.is_some() {
         implied.push(Implied::at_least(Cause::Schedule, "nomad.version", "1.8.0-dev"));
     }

@@ -152,6 +152,9 @@ pub struct TaskState {
     /// Whether its templates still get a service of another namespace, as they did before their agent was upgraded.
     #[serde(skip_serializing_if = "is_default")]
     pub guesses_namespaces: bool,
+    /// Requests that it serves at once, if its driver limits them; else 0.
+    #[serde(skip_serializing_if = "is_default")]
+    pub request_limit: u16,
     /// The latest events, oldest first, at most [`TaskState::MAX_EVENTS`].
     pub events: Vec<TaskEvent>,
 }

@@ -263,11 +263,15 @@ pub const WASM: Description = Description {
         "dirs",
         "port",
         "max_concurrency",
+        "max_request_memory",
+        "requests_per_instance",
         "timeout",
         "fuel",
         "allowed_hosts",
+        "ca_file",
         "cpu_hard_limit",
     ],
+    recent_options: &["ca_file", "max_request_memory", "requests_per_instance"],
     required_option: Some("module"),
     ..Description::new("wasm", Isolation::Wasm)
 };

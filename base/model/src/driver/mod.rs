@@ -28,7 +28,7 @@ pub struct Description {
     /// The key that says what a task runs.
     pub program: Option<Program>,
     pub traits: &'static [Trait],
-    /// The keys that clients of 0.3.0 would refuse or ignore.
+    /// The keys that older clients would refuse or ignore.
     pub(crate) recent_options: &'static [&'static str],
     /// Finds the settings of a task that need the operator's permission.
     pub(crate) requests: fn(Settings<'_>) -> Vec<Request>,

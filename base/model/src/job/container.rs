@@ -43,15 +43,24 @@ impl Task {
         self.volume_mounts.iter().any(|mount| !mount.sub_path.is_empty())
     }
 
+    pub fn is_wasm(&self) -> bool {
+        self.isolation() == Some(Isolation::Wasm)
+    }
+
+    /// Whether it has an option of its driver that older clients would refuse or ignore.
+    pub(crate) fn has_recent_option(&self) -> bool {
+        let recent = self.built_in_driver().map_or(&[][..], |driver| driver.recent_options);
+        recent.iter().any(|key| self.config.contains_key(*key))
+    }
+
     /// Whether it has options that clients of 0.3.0 would refuse or ignore.
     pub(crate) fn has_recent_container_options(&self) -> bool {
         if !self.is_container() {
             return false;
         }
-        let recent = self.built_in_driver().map_or(&[][..], |driver| driver.recent_options);
         let mounts = ["mount", "mounts"].iter().filter_map(|key| self.config.get(*key)).flat_map(blocks);
         let mut bind_options = mounts.filter_map(|mount| mount.get("bind_options")).flat_map(blocks);
-        recent.iter().any(|key| self.config.contains_key(*key))
+        self.has_recent_option()
             || bind_options.any(|options| options.get("create").is_some())
             || self.has_unlimited_memory()
             || self.copies_image()

@@ -42,6 +42,11 @@ impl AllocRunner {
             AllocCommand::ExecTarget { task, reply } => self.exec_target(&task, reply),
             AllocCommand::AllTasks(input) => self.step_tasks(&input),
             AllocCommand::NoteProblem(message) => self.note_problem(message),
+            AllocCommand::SetRequestLimit { task, limit } => {
+                for index in self.running_indexes(Some(&task)).unwrap_or_default() {
+                    self.step(AllocInput::Task(index, TaskInput::RequestLimit(limit)));
+                }
+            }
         }
     }
 

@@ -88,6 +88,8 @@ pub(crate) enum AllocCommand {
     AllTasks(TaskInput),
     /// Adds an event about the group.
     NoteProblem(String),
+    /// Records how many requests a task serves at once.
+    SetRequestLimit { task: String, limit: u16 },
 }
 
 /// A running task.
@@ -182,6 +184,11 @@ impl RunnerHandle {
     /// Adds an event about the group. It is dropped if the runner is overloaded.
     pub(crate) fn note_problem(&self, message: String) {
         let _full_or_ended = self.commands.try_send(Box::new(AllocCommand::NoteProblem(message)));
+    }
+
+    /// It is dropped if the runner is overloaded.
+    pub(crate) fn set_request_limit(&self, task: String, limit: u16) {
+        let _full_or_ended = self.commands.try_send(Box::new(AllocCommand::SetRequestLimit { task, limit }));
     }
 
     /// Passes an input to all tasks. It is dropped if the runner is overloaded.

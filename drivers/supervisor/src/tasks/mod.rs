@@ -296,6 +296,7 @@ fn task_stats(stats: &TaskUsage) -> TaskStats {
         network_sent_bytes: 0,
         oom_kills: usage.oom_kills,
         log_bytes_dropped: *log_bytes_dropped,
+        requests: None,
         processes: u32::try_from(usage.processes.unwrap_or(0)).unwrap_or(u32::MAX),
     }
 }

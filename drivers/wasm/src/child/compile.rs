@@ -1,127 +1,142 @@
-//! Compiles modules into the cache. A process of its own keeps the memory that this needs out of the agent and the
-//! task.
+//! Compiles and checks modules. A confined process of its own keeps the compiler's faults and memory out of the agent and
+//! the task.
 
-use std::fs::{File, OpenOptions};
-use std::io::{self, Read};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
-use std::path::Path;
+use std::io::{self, Read as _, Write as _};
+use std::time::Duration;
 
-use orch_host::files::{self, Durability, Mode};
-use wasmtime::{Engine, Precompiled};
+use nix::sys::resource::{Resource, UsageWho, getrusage, setrlimit};
+use wasmtime::component::Component;
+use wasmtime::{Engine, Module, Precompiled};
 
-use crate::cache::{self, CacheEntry};
+use super::code::{CodeFile, CompiledCode};
+use super::confine::confine_compiler;
+use super::link::link;
+use super::status::log;
 use crate::codegen::Codegen;
-use crate::plan::ModuleKind;
-use crate::subcommands::{CompileRequest, CompileResult};
+use crate::plan::CodePlan;
+use crate::subcommands::{MAX_MODULE_BYTES, REFUSED};
 
-/// Maximum size of a module in bytes.
-const MAX_BYTES: u64 = 512 << 20;
+/// Limit of the compiler's memory, and of its output.
+const MAX_BYTES: u64 = 4 << 30;
+/// How often the compiler's memory is measured.
+const MEASURING_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Returns the hash of the engine in hexadecimal. `codegen` is a [`Codegen`] as JSON.
-pub(super) fn identify(codegen: &str) -> Result<String, String> {
-    let codegen: Codegen = serde_json::from_str(codegen).map_err(|error| error.to_string())?;
-    let hash = codegen.engine_hash().map_err(|error| format!("cannot create the Wasm engine: {error:#}"))?;
-    Ok(format!("{hash:016x}"))
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum CompilerError {
+    /// The module cannot run on any attempt.
+    Module(String),
+    /// The cause is on this node.
+    Local(String),
 }
 
-/// Compiles the module on standard input unless it is in the cache. `request` is a [`CompileRequest`] as JSON.
-///
-/// Returns a [`CompileResult`] as JSON, which reports an invalid module. An error is one of the compiler itself.
-pub(super) fn compile(request: &str) -> Result<String, String> {
-    let request: CompileRequest = serde_json::from_str(request).map_err(|error| error.to_string())?;
+fn local(error: impl std::fmt::Display) -> CompilerError {
+    CompilerError::Local(format!("{error:#}"))
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ModuleKind {
+    Module,
+    Component,
+}
+
+/// Prints the hash of the engine in hexadecimal. `codegen` is a [`Codegen`] as JSON.
+pub(super) fn identify(codegen: &str) -> Result<(), CompilerError> {
+    let codegen: Codegen = serde_json::from_str(codegen).map_err(local)?;
+    writeln!(io::stdout(), "{:016x}", codegen.engine_hash().map_err(local)?).map_err(local)
+}
+
+/// Runs [`COMPILE`](crate::subcommands::COMPILE). `codegen` is a [`Codegen`] as JSON.
+pub(super) fn compile(codegen: &str) -> Result<(), CompilerError> {
+    let codegen: Codegen = serde_json::from_str(codegen).map_err(local)?;
+    let engine = Engine::new(&codegen.config()).map_err(local)?;
+    limit_resources()?;
+    confine_compiler().map_err(local)?;
+    std::thread::Builder::new().spawn(watch_memory).map_err(local)?;
+
     let mut bytes = Vec::new();
-    io::stdin()
-        .lock()
-        .take(MAX_BYTES + 1)
-        .read_to_end(&mut bytes)
-        .map_err(|error| format!("cannot read the module: {error}"))?;
-    let result: CompileResult = if u64::try_from(bytes.len()).is_ok_and(|length| length > MAX_BYTES) {
-        Err(format!("the module is larger than {} MiB", MAX_BYTES >> 20))
+    io::stdin().lock().read_to_end(&mut bytes).map_err(local)?;
+    let code = if Engine::detect_precompiled(&bytes).is_some() {
+        bytes
     } else {
-        compile_into_cache(&request, &bytes)?
+        translate(&engine, &bytes).map_err(CompilerError::Module)?
     };
-    serde_json::to_string(&result).map_err(|error| error.to_string())
+    let initial_memory = load(&engine, &code).map_err(CompilerError::Module)?.initial_memory();
+    let mut output = io::stdout().lock();
+    output.write_all(&initial_memory.to_le_bytes()).map_err(local)?;
+    output.write_all(&code).and_then(|()| output.flush()).map_err(local)
 }
 
-fn compile_into_cache(request: &CompileRequest, bytes: &[u8]) -> Result<CompileResult, String> {
-    let dir = &request.cache;
-    let failed = |error: io::Error| format!("cannot write to the cache {}: {error}", dir.display());
-    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(failed)?;
-    let engine = request.codegen.engine_hash().map_err(|error| format!("cannot create the Wasm engine: {error:#}"))?;
-    let content = orch_host::checksum::sha256(&mut &bytes[..]).map_err(failed)?;
-    let key = cache::key_of(engine, &content);
-    let lock_file = cache::lock_file(dir, &key);
-    let _lock = lock(&lock_file).map_err(failed)?;
-    // Another agent or an earlier request may have compiled the module while this process waited for the lock.
-    if cache::exists(dir, &key) {
-        return Ok(Ok(key));
+/// Runs [`CHECK`](crate::subcommands::CHECK). `plan` is a [`CodePlan`] as JSON.
+pub(super) fn check(plan: &str) -> Result<(), CompilerError> {
+    let plan: CodePlan = serde_json::from_str(plan).map_err(local)?;
+    let code = CodeFile::open(&plan).and_then(|file| file.load()).map_err(local)?;
+    confine_compiler().map_err(local)?;
+    link(&code, &plan).map(drop).map_err(CompilerError::Module)
+}
+
+/// Compiles a module for nodes with `allow_precompiled`: for this build of the engine, and any CPU of this architecture.
+///
+/// `counts_fuel` is for tasks that set `fuel`.
+///
+/// # Errors
+/// The module is invalid.
+pub fn precompile(module: &mut dyn io::Read, counts_fuel: bool) -> Result<Vec<u8>, String> {
+    let mut bytes = Vec::new();
+    let length = module.take(MAX_MODULE_BYTES + 1).read_to_end(&mut bytes).map_err(|error| error.to_string())?;
+    if length as u64 > MAX_MODULE_BYTES {
+        return Err(format!("the module is larger than {} MiB", MAX_MODULE_BYTES >> 20));
     }
-    let (kind, code) = match translate(request, bytes) {
-        Ok(compiled) => compiled,
-        Err(reason) => return Ok(Err(reason)),
-    };
-    let entry = CacheEntry {
-        kind,
-        bytes: u64::try_from(code.len()).map_err(|error| error.to_string())?,
-        sha256: orch_host::checksum::sha256(&mut &code[..]).map_err(failed)?,
-    };
-    let entry = serde_json::to_vec(&entry).map_err(|error| error.to_string())?;
-    // The entry last: if it exists, the code is complete.
-    write_file(&cache::code_file(dir, &key), &code).map_err(failed)?;
-    write_file(&cache::entry_file(dir, &key), &entry).map_err(failed)?;
-    Ok(Ok(key))
+    let mut config = Codegen { epochs: true, fuel: counts_fuel }.config();
+    // With a target, the compiler assumes none of the extensions that this CPU has.
+    let target = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
+    let engine = config.target(&target).and_then(|config| Engine::new(config)).map_err(|error| format!("{error:#}"))?;
+    translate(&engine, &bytes)
 }
 
-/// A locked lock file, which is removed on drop.
-struct EntryLock<'a> {
-    path: &'a Path,
-    _file: File,
+/// Makes the compiler yield to the agent and to tasks, in CPU and in memory.
+fn limit_resources() -> Result<(), CompilerError> {
+    orch_host::oom::set_own(*orch_host::oom::RANGE.end()).map_err(local)?;
+    rustix::process::nice(5).map_err(local)?;
+    // Fails only if the limit is lower already.
+    let _lower = setrlimit(Resource::RLIMIT_FSIZE, MAX_BYTES, MAX_BYTES);
+    Ok(())
 }
 
-impl Drop for EntryLock<'_> {
-    fn drop(&mut self) {
-        let _absent = std::fs::remove_file(self.path);
+/// Ends the process at the limit of its memory. The kernel's limits count address space, of which the allocator reserves
+/// far more than it uses.
+fn watch_memory() {
+    let is_beyond =
+        || getrusage(UsageWho::RUSAGE_SELF).is_ok_and(|used| used.max_rss().unsigned_abs() << 10 > MAX_BYTES);
+    while !is_beyond() {
+        std::thread::sleep(MEASURING_INTERVAL);
     }
+    log(&format!("compiling the module needs more than {} GiB of memory", MAX_BYTES >> 30));
+    std::process::exit(REFUSED.into());
 }
 
-fn lock(path: &Path) -> io::Result<EntryLock<'_>> {
-    loop {
-        let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path)?;
-        file.lock()?;
-        // The previous holder removed the file, so this may be the lock of a deleted file while another process holds a
-        // new one.
-        let locked = file.metadata()?.ino();
-        if std::fs::metadata(path).is_ok_and(|current| current.ino() == locked) {
-            return Ok(EntryLock { path, _file: file });
-        }
-    }
-}
-
-/// Creates or replaces a file atomically.
-fn write_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    files::replace(path, bytes, Mode::OwnerOnly, Durability::Synced)
-}
-
-/// Compiles a module. The error says why it is invalid.
-fn translate(request: &CompileRequest, bytes: &[u8]) -> Result<(ModuleKind, Vec<u8>), String> {
-    if let Some(precompiled) = Engine::detect_precompiled(bytes) {
-        if !request.allow_precompiled {
-            return Err(cache::PRECOMPILED_REFUSED.to_owned());
-        }
-        let kind = match precompiled {
-            Precompiled::Module => ModuleKind::Module,
-            Precompiled::Component => ModuleKind::Component,
-        };
-        return Ok((kind, bytes.to_owned()));
-    }
-    let engine =
-        Engine::new(&request.codegen.config()).map_err(|error| format!("cannot create the Wasm engine: {error:#}"))?;
-    let kind = detect_kind(bytes)?;
-    let compiled = match kind {
+fn translate(engine: &Engine, bytes: &[u8]) -> Result<Vec<u8>, String> {
+    let compiled = match detect_kind(bytes)? {
         ModuleKind::Module => engine.precompile_module(bytes),
         ModuleKind::Component => engine.precompile_component(bytes),
     };
-    compiled.map(|code| (kind, code)).map_err(|error| format!("the module is not valid WebAssembly: {error:#}"))
+    compiled.map_err(|error| format!("the module is not valid WebAssembly: {error:#}"))
+}
+
+fn load(engine: &Engine, code: &[u8]) -> Result<CompiledCode, String> {
+    // SAFETY: the code is the output of this engine, or machine code that the node's configuration allows: the agent
+    // passes no other ELF file. It is not run.
+    let loaded = unsafe {
+        match Engine::detect_precompiled(code) {
+            Some(Precompiled::Component) => Component::deserialize(engine, code).map(CompiledCode::Component),
+            Some(Precompiled::Module) | None => Module::deserialize(engine, code).map(CompiledCode::Module),
+        }
+    };
+    loaded.map_err(|error| {
+        format!(
+            "the compiled module does not fit this node or task: compile it with `orch wasm compile` of the node's \
+             version, with -fuel if the task sets fuel: {error:#}"
+        )
+    })
 }
 
 /// Detects whether a binary or text file is a module or a component. Does not validate it.
@@ -162,14 +177,6 @@ fn first_keyword(mut text: &str) -> Option<&str> {
 mod tests {
     use super::*;
 
-    fn request(dir: &Path) -> CompileRequest {
-        CompileRequest {
-            cache: dir.to_owned(),
-            codegen: Codegen { epochs: false, fuel: false },
-            allow_precompiled: false,
-        }
-    }
-
     #[test]
     fn modules_and_components_are_detected_in_binary_and_text_files() {
         assert_eq!(detect_kind(b"\0asm\x01\0\0\0"), Ok(ModuleKind::Module));
@@ -182,24 +189,12 @@ mod tests {
     }
 
     #[test]
-    fn a_module_is_compiled_once_and_an_invalid_one_is_reported() {
-        let root = tempfile::tempdir().unwrap();
-        let request = request(root.path());
-        let compile = |bytes: &[u8]| compile_into_cache(&request, bytes).unwrap();
-        let key = compile(b"(module)").unwrap();
-        let file = cache::code_file(root.path(), &key);
-        let inode = std::fs::metadata(&file).unwrap().ino();
-        assert_eq!(compile(b"(module)").unwrap(), key);
-        assert_eq!(std::fs::metadata(&file).unwrap().ino(), inode);
-        let invalid = compile(b"(module (func unknown))").unwrap_err();
+    fn precompiled_code_loads_only_with_the_fuel_that_it_was_compiled_for() {
+        let code = precompile(&mut &b"(module (memory 2))"[..], false).unwrap();
+        let engine = |fuel| Engine::new(&Codegen { epochs: true, fuel }.config()).unwrap();
+        assert_eq!(load(&engine(false), &code).unwrap().initial_memory(), 128 << 10);
+        assert!(load(&engine(true), &code).is_err_and(|text| text.contains("-fuel")));
+        let invalid = precompile(&mut &b"(module (func unknown))"[..], false).unwrap_err();
         assert!(invalid.contains("not valid WebAssembly"), "{invalid}");
-        let code = std::fs::read(&file).unwrap();
-        let refused = compile(&code).unwrap_err();
-        assert!(refused.contains("allow_precompiled"), "{refused}");
-        let allowing = CompileRequest { allow_precompiled: true, ..request };
-        let accepted = compile_into_cache(&allowing, &code).unwrap().unwrap();
-        assert_eq!(std::fs::read(cache::code_file(root.path(), &accepted)).unwrap(), code);
-        let files = std::fs::read_dir(root.path()).unwrap().count();
-        assert_eq!(files, 4, "locks or temporary files are left");
     }
 }

@@ -1,110 +1,249 @@
-//! HTTP requests that components send (`wasi:http/outgoing-handler`).
+//! HTTP requests that components send. They leave as the guest wrote them: no header is added, and no path normalised.
 
+use std::error::Error as StdError;
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures::StreamExt as _;
-use http::header::HOST;
-use http_body_util::{BodyDataStream, BodyExt as _, StreamBody};
-use hyper::body::{Body as _, Frame};
+use futures::future::BoxFuture;
+use futures::{FutureExt as _, StreamExt as _};
+use http::uri::Scheme;
+use http_body_util::{BodyExt as _, StreamBody};
+use hyper::body::Incoming;
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy::connect::dns::Name;
+use hyper_util::client::legacy::connect::{HttpConnector, capture_connection};
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::{ClientConfig, RootCertStore};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
 use wasmtime_wasi_http::{Error, RequestOptions, WasiBody, WasiHttpHooks};
 
 use super::sockets::NetworkPolicy;
 
 /// Timeout of each phase of a request if the component sets none.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(600);
+/// Shorter than the time after which common servers close a connection, so that no request meets one that is closing.
+const KEEP_ALIVE: Duration = Duration::from_secs(1);
+/// Requests of one instance that await their responses. Further ones wait.
+const MAX_PENDING: usize = 64;
+
+type Client = hyper_util::client::legacy::Client<HttpsConnector<HttpConnector<Resolver>>, WasiBody>;
 
 /// Sends requests of components to hosts that the policy allows.
 #[derive(Debug)]
 pub(super) struct OutgoingHttp {
     policy: Arc<NetworkPolicy>,
-    /// Created for the first request, because most components send none.
-    client: OnceLock<Option<reqwest::Client>>,
+    /// The CAs of the task's `ca_file`.
+    own_roots: RootCertStore,
+    /// Each client is created for its first request. Only the one for TLS reads the node's CAs.
+    plain: OnceLock<Client>,
+    secure: OnceLock<Client>,
 }
 
 impl OutgoingHttp {
-    pub(super) fn new(policy: Arc<NetworkPolicy>) -> Arc<Self> {
-        Arc::new(Self { policy, client: OnceLock::new() })
+    /// `authorities` is PEM, or empty.
+    pub(super) fn new(policy: Arc<NetworkPolicy>, authorities: &[u8]) -> Result<Arc<Self>, String> {
+        let mut own_roots = RootCertStore::empty();
+        let pem = authorities.strip_prefix("\u{feff}".as_bytes()).unwrap_or(authorities);
+        for certificate in CertificateDer::pem_slice_iter(pem) {
+            let certificate = certificate.map_err(|error| format!("ca_file is not valid PEM: {error}"))?;
+            own_roots.add(certificate).map_err(|error| format!("ca_file has an invalid certificate: {error}"))?;
+        }
+        if own_roots.is_empty() && !authorities.is_empty() {
+            return Err("ca_file has no certificate in PEM".to_owned());
+        }
+        Ok(Arc::new(Self { policy, own_roots, plain: OnceLock::new(), secure: OnceLock::new() }))
     }
 
-    fn client(&self) -> Result<&reqwest::Client, Error> {
-        // Without redirects and proxies, which would bypass the policy. Components follow redirects themselves.
-        let build = || reqwest::Client::builder().redirect(reqwest::redirect::Policy::none()).no_proxy().build().ok();
-        self.client.get_or_init(build).as_ref().ok_or(Error::ConfigurationError)
+    fn client(&self, is_secure: bool) -> &Client {
+        if !is_secure {
+            return self.plain.get_or_init(|| new_client(RootCertStore::empty()));
+        }
+        self.secure.get_or_init(|| {
+            let mut roots = self.own_roots.clone();
+            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+            new_client(roots)
+        })
     }
 
     async fn send(
         &self,
-        request: http::Request<WasiBody>,
+        mut request: http::Request<WasiBody>,
         options: RequestOptions,
     ) -> Result<http::Response<WasiBody>, Error> {
-        let (parts, body) = request.into_parts();
-        let url = reqwest::Url::parse(&parts.uri.to_string()).map_err(|_| Error::HttpRequestUriInvalid)?;
-        // The policy checks the parsed URL, which is used for the connection, and not the text of the component.
-        let (Some(host), Some(port)) = (url.host_str(), url.port_or_known_default()) else {
-            return Err(Error::HttpRequestUriInvalid);
-        };
+        let uri = request.uri();
+        let is_secure = uri.scheme() == Some(&Scheme::HTTPS);
+        let host = uri.host().ok_or(Error::HttpRequestUriInvalid)?;
+        let port = uri.port_u16().unwrap_or(if is_secure { 443 } else { 80 });
+        let destination = format!("{host}:{port}");
         if !self.policy.allows(host, port) {
-            self.policy.log_denied(format_args!("{host}:{port}"));
+            self.policy.log_denied(destination);
             return Err(Error::HttpRequestDenied);
         }
-        let mut headers = parts.headers;
-        headers.remove(HOST);
-        let mut builder = self.client()?.request(parts.method, url).headers(headers);
-        if !body.is_end_stream() && body.size_hint().exact() != Some(0) {
-            builder = builder.body(reqwest::Body::wrap_stream(BodyDataStream::new(body)));
-        }
+
         let RequestOptions { connect_timeout, first_byte_timeout, between_bytes_timeout } = options;
-        let timeout =
-            connect_timeout.unwrap_or(DEFAULT_TIMEOUT).saturating_add(first_byte_timeout.unwrap_or(DEFAULT_TIMEOUT));
-        let response = tokio::time::timeout(timeout, builder.send()).await.map_err(|_| Error::HttpResponseTimeout)?;
-        let response: http::Response<reqwest::Body> = response.map_err(|error| convert_error(&error))?.into();
-        Ok(response.map(|body| with_timeout(body, between_bytes_timeout.unwrap_or(DEFAULT_TIMEOUT))))
+        let mut connection = capture_connection(&mut request);
+        let late = async {
+            let connected = connection.wait_for_connection_metadata().map(drop);
+            if timeout(connect_timeout.unwrap_or(DEFAULT_TIMEOUT), connected).await.is_err() {
+                return Error::ConnectionTimeout;
+            }
+            tokio::time::sleep(first_byte_timeout.unwrap_or(DEFAULT_TIMEOUT)).await;
+            Error::ConnectionReadTimeout
+        };
+        let (error, explanation) = tokio::select! {
+            biased;
+            response = self.client(is_secure).request(request) => match response {
+                Ok(response) => {
+                    let pause = between_bytes_timeout.unwrap_or(DEFAULT_TIMEOUT);
+                    return Ok(response.map(|body| with_timeout(body, pause)));
+                }
+                Err(error) => (cause_of(&error), chain(&error).last().map(ToString::to_string).unwrap_or_default()),
+            },
+            error = late => {
+                let explanation = error.to_string();
+                (error, explanation)
+            }
+        };
+        self.policy.log_once(format!("a request to {destination} failed: {explanation}"));
+        Err(error)
     }
 }
 
-/// A body that fails if the next frame does not arrive within `timeout`.
-fn with_timeout(body: reqwest::Body, timeout: Duration) -> WasiBody {
+/// It follows no redirect and uses no proxy, which would bypass the policy.
+fn new_client(roots: RootCertStore) -> Client {
+    let tls = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+    let mut tcp = HttpConnector::new_with_resolver(Resolver);
+    tcp.enforce_http(false);
+    tcp.set_nodelay(true);
+    let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_all_versions();
+    let mut builder = hyper_util::client::legacy::Client::builder(TokioExecutor::new());
+    builder.pool_timer(TokioTimer::new()).pool_idle_timeout(KEEP_ALIVE).build(connector.wrap_connector(tcp))
+}
+
+/// The system's resolver, with errors that can be told from those of a connection.
+#[derive(Debug, Clone, Copy)]
+struct Resolver;
+
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct LookupFailed(io::Error);
+
+impl tower_service::Service<Name> for Resolver {
+    type Response = std::vec::IntoIter<SocketAddr>;
+    type Error = LookupFailed;
+    type Future = BoxFuture<'static, Result<Self::Response, LookupFailed>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), LookupFailed>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, name: Name) -> Self::Future {
+        Box::pin(async move {
+            let found = tokio::net::lookup_host((name.as_str(), 0)).await.map_err(LookupFailed)?;
+            Ok(found.collect::<Vec<_>>().into_iter())
+        })
+    }
+}
+
+/// A body that fails if the next frame does not arrive within `pause`.
+fn with_timeout(body: Incoming, pause: Duration) -> WasiBody {
     let frames = futures::stream::unfold(Some(body), move |body| async move {
         let mut body = body?;
-        match tokio::time::timeout(timeout, body.frame()).await {
+        match timeout(pause, body.frame()).await {
             Ok(None) => None,
-            Ok(Some(Ok(frame))) => Some((Ok::<Frame<Bytes>, Error>(frame), Some(body))),
-            Ok(Some(Err(error))) => Some((Err(convert_error(&error)), None)),
+            Ok(Some(Ok(frame))) => Some((Ok(frame), Some(body))),
+            Ok(Some(Err(error))) => Some((Err(cause_of(&error)), None)),
             Err(_) => Some((Err(Error::ConnectionReadTimeout), None)),
         }
     });
     StreamBody::new(frames.boxed()).boxed_unsync()
 }
 
-fn convert_error(error: &reqwest::Error) -> Error {
-    if error.is_timeout() {
-        Error::ConnectionTimeout
-    } else if error.is_connect() {
-        Error::Connect(std::io::Error::other(error.to_string()))
-    } else {
-        Error::InternalError(Some(error.to_string()))
+/// An error and its causes, the outermost first.
+fn chain<'a>(error: &'a (dyn StdError + 'static)) -> impl Iterator<Item = &'a (dyn StdError + 'static)> {
+    std::iter::successors(Some(error), |&error| match error.downcast_ref::<io::Error>() {
+        // Its `source` would skip the error that it wraps.
+        Some(error) => error.get_ref().map(|inner| inner as &(dyn StdError + 'static)),
+        None => error.source(),
+    })
+}
+
+/// The code of `wasi:http` for the innermost cause that has one.
+fn cause_of(error: &(dyn StdError + 'static)) -> Error {
+    chain(error).filter_map(code_of).last().unwrap_or_else(|| Error::InternalError(Some(error.to_string())))
+}
+
+fn code_of(error: &(dyn StdError + 'static)) -> Option<Error> {
+    if error.is::<LookupFailed>() {
+        return Some(Error::DnsError { rcode: None, info_code: None });
+    }
+    if let Some(error) = error.downcast_ref::<rustls::Error>() {
+        return Some(match error {
+            rustls::Error::InvalidCertificate(_) | rustls::Error::NoCertificatesPresented => Error::TlsCertificateError,
+            rustls::Error::AlertReceived(alert) => {
+                Error::TlsAlertReceived { alert_id: Some((*alert).into()), alert_message: Some(format!("{alert:?}")) }
+            }
+            _ => Error::TlsProtocolError,
+        });
+    }
+    if let Some(error) = error.downcast_ref::<hyper::Error>() {
+        return Some(if error.is_incomplete_message() {
+            Error::HttpResponseIncomplete
+        } else {
+            Error::HttpProtocolError
+        });
+    }
+    match error.downcast_ref::<io::Error>()?.kind() {
+        ErrorKind::ConnectionRefused => Some(Error::ConnectionRefused),
+        ErrorKind::ConnectionReset | ErrorKind::ConnectionAborted | ErrorKind::BrokenPipe => {
+            Some(Error::ConnectionTerminated)
+        }
+        ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable => Some(Error::DestinationIpUnroutable),
+        ErrorKind::TimedOut => Some(Error::ConnectionTimeout),
+        ErrorKind::UnexpectedEof => Some(Error::HttpResponseIncomplete),
+        _ => None,
     }
 }
 
 /// Connects one instance with the shared client.
-#[derive(Debug, Clone)]
-pub(super) struct OutgoingHttpHooks(pub(super) Arc<OutgoingHttp>);
+#[derive(Debug)]
+pub(super) struct OutgoingHttpHooks {
+    http: Arc<OutgoingHttp>,
+    pending: Arc<Semaphore>,
+}
 
-type SendResult = Result<(http::Response<WasiBody>, Box<dyn Future<Output = Result<(), Error>> + Send>), Error>;
+impl OutgoingHttpHooks {
+    pub(super) fn new(http: Arc<OutgoingHttp>) -> Self {
+        Self { http, pending: Arc::new(Semaphore::new(MAX_PENDING)) }
+    }
+}
+
+type Processed = Box<dyn Future<Output = Result<(), Error>> + Send>;
 
 impl WasiHttpHooks for OutgoingHttpHooks {
+    /// The client adds it for HTTP/1. Some servers of HTTP/2 refuse a request that has one.
+    fn set_host_header(&mut self) -> bool {
+        false
+    }
+
     fn send_request(
         &mut self,
         request: http::Request<WasiBody>,
         options: Option<RequestOptions>,
-        _processed: Box<dyn Future<Output = Result<(), Error>> + Send>,
-    ) -> Box<dyn Future<Output = SendResult> + Send> {
-        let http = Arc::clone(&self.0);
+        _processed: Processed,
+    ) -> Box<dyn Future<Output = Result<(http::Response<WasiBody>, Processed), Error>> + Send> {
+        let http = Arc::clone(&self.http);
+        let pending = Arc::clone(&self.pending);
         Box::new(async move {
+            let _turn = pending.acquire().await;
             let response = http.send(request, options.unwrap_or_default()).await?;
-            Ok((response, Box::new(std::future::ready(Ok(()))) as Box<dyn Future<Output = Result<(), Error>> + Send>))
+            Ok((response, Box::new(std::future::ready(Ok(()))) as Processed))
         })
     }
 }

@@ -4,16 +4,28 @@ use std::fs::File;
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 
-use wasmtime::component::{Linker, ResourceTable};
+use wasmtime::component::ResourceTable;
+use wasmtime::{Engine, Store};
 use wasmtime_wasi::cli::OutputFile;
+use wasmtime_wasi::filesystem::WasiFilesystemCtx;
+use wasmtime_wasi::p1::WasiP1Ctx;
 use wasmtime_wasi::sockets::WasiSocketsCtxView;
 use wasmtime_wasi::{FsPerms, WasiCtx, WasiCtxBuilder, WasiCtxView, WasiView};
+use wasmtime_wasi_http::p2::body::{HostOutgoingBody, StreamContext};
 use wasmtime_wasi_http::{WasiHttpCtx, WasiHttpCtxView, WasiHttpView};
 
+use super::agent_socket::AgentSocket;
 use super::egress::{OutgoingHttp, OutgoingHttpHooks};
+use super::keyvalue::{KeyStore, KeyView};
 use super::memory::{MemoryBudget, MemoryMeter};
-use super::sockets::{NameLookup, NameLookupView, NetworkPolicy};
+use super::settings::Settings;
+use super::sockets::{NameLookupView, NetworkPolicy};
 use crate::plan::{Preopen, RunPlan};
+
+/// Files, sockets, streams and other resources that one instance of a server may have open.
+pub(super) const MAX_HANDLES: usize = 10_000;
+/// Bytes that one call of such an instance may copy to the host, or draw at random.
+const MAX_CALL_BYTES: u32 = 16 << 20;
 
 /// An open [`Preopen`](crate::plan::Preopen).
 #[derive(Debug)]
@@ -29,6 +41,14 @@ pub(super) struct Grants {
     args: Vec<String>,
     env: Vec<(String, String)>,
     pub(super) dirs: Vec<OpenDir>,
+    /// The same directories, as instances of a component share them.
+    filesystem: WasiFilesystemCtx,
+    is_server: bool,
+    /// Whether an instance may block its thread in system calls. That is faster, but delays others and its own timeout.
+    may_block: bool,
+    fuel: Option<u64>,
+    settings: Arc<Settings>,
+    keys: Arc<KeyStore>,
     stdout: OutputFile,
     stderr: OutputFile,
     network: Arc<NetworkPolicy>,
@@ -50,29 +70,36 @@ impl Grants {
             Ok::<_, String>(OutputFile::new(File::from(copy)))
         };
         let network = Arc::new(NetworkPolicy::new(plan.allowed_hosts.clone(), plan.ports.clone()));
+        let may_block = plan.timeout.is_none();
+        let mut builder = WasiCtx::builder();
+        builder.allow_blocking_current_thread(may_block);
+        preopen(&mut builder, &dirs).map_err(|error| format!("cannot open the task's directories: {error:#}"))?;
+        let agent = AgentSocket::new(&plan.secrets)?;
         Ok(Self {
             args: plan.args.clone(),
             env: plan.env.clone(),
             dirs,
+            filesystem: builder.build().filesystem().clone(),
+            is_server: plan.code.requests.is_some(),
+            may_block,
+            fuel: plan.fuel,
+            settings: Arc::new(Settings::new(&plan.env, agent.clone())),
+            keys: Arc::new(KeyStore::new(agent)),
             stdout: output(std::io::stdout().as_fd())?,
             stderr: output(std::io::stderr().as_fd())?,
-            http: OutgoingHttp::new(Arc::clone(&network)),
+            http: OutgoingHttp::new(Arc::clone(&network), &plan.authorities)?,
             network,
-            memory: MemoryBudget::new(plan.memory),
+            memory: MemoryBudget::new(&plan.code),
         })
     }
 
-    /// The WASI context of a new instance.
-    ///
-    /// `may_block` lets it block its thread in system calls, which is faster but delays other instances and its own
-    /// timeout.
-    pub(super) fn context(&self, may_block: bool) -> wasmtime::Result<WasiCtxBuilder> {
+    /// The WASI context of a new instance, without directories.
+    fn context(&self) -> WasiCtxBuilder {
         let mut builder = WasiCtx::builder();
-        builder.allow_blocking_current_thread(may_block).args(&self.args).envs(&self.env);
+        builder.allow_blocking_current_thread(self.may_block).args(&self.args).envs(&self.env).initial_cwd("/local");
         builder.stdout(self.stdout.clone()).stderr(self.stderr.clone());
-        for dir in &self.dirs {
-            let perms = if dir.read_only { FsPerms::ReadOnly } else { FsPerms::ReadWrite };
-            builder.preopened_dir(format!("/proc/self/fd/{}", dir.fd.as_raw_fd()), &dir.guest, perms)?;
+        if self.is_server {
+            builder.max_random_size(MAX_CALL_BYTES.into());
         }
         builder.allow_tcp(true).allow_udp(true).allow_ip_name_lookup(self.network.allows_any());
         let network = Arc::clone(&self.network);
@@ -80,20 +107,59 @@ impl Grants {
             let network = Arc::clone(&network);
             Box::pin(async move { network.allows_socket(address, operation).await })
         });
-        Ok(builder)
+        builder
     }
 
-    /// Store data for a new instance of a component; `may_block` as in [`context`](Self::context).
-    pub(super) fn state(&self, may_block: bool) -> wasmtime::Result<ComponentState> {
-        Ok(ComponentState {
-            wasi: self.context(may_block)?.build(),
+    /// The store for an instance of a module.
+    pub(super) fn module_store(&self, engine: &Engine, memory: MemoryMeter) -> wasmtime::Result<Store<ModuleState>> {
+        let mut builder = self.context();
+        preopen(&mut builder, &self.dirs)?;
+        let mut store = Store::new(engine, ModuleState { wasi: builder.build_p1(), memory });
+        store.limiter_async(|state| &mut state.memory);
+        Ok(store)
+    }
+
+    /// The store for a new instance of a component.
+    pub(super) fn component_store(&self, engine: &Engine, memory: MemoryMeter) -> Store<ComponentState> {
+        let mut wasi = self.context().build();
+        wasi.filesystem().clone_from(&self.filesystem);
+        let state = ComponentState {
+            wasi,
             table: ResourceTable::new(),
             http: WasiHttpCtx::new(),
-            hooks: OutgoingHttpHooks(Arc::clone(&self.http)),
+            hooks: OutgoingHttpHooks::new(Arc::clone(&self.http)),
             network: Arc::clone(&self.network),
-            memory: MemoryMeter::new(&self.memory),
-        })
+            settings: Arc::clone(&self.settings),
+            keys: Arc::clone(&self.keys),
+            memory,
+        };
+        let mut store = Store::new(engine, state);
+        store.limiter_async(|state| &mut state.memory);
+        if self.is_server {
+            store.data_mut().table.set_max_capacity(MAX_HANDLES);
+            store.set_hostcall_fuel(MAX_CALL_BYTES as usize);
+        }
+        store
     }
+
+    /// Gives a program or a request its fuel, if the task limits that.
+    pub(super) fn refuel<T>(&self, store: &mut Store<T>) -> wasmtime::Result<()> {
+        self.fuel.map_or(Ok(()), |fuel| store.set_fuel(fuel))
+    }
+}
+
+fn preopen(builder: &mut WasiCtxBuilder, dirs: &[OpenDir]) -> wasmtime::Result<()> {
+    for dir in dirs {
+        let perms = if dir.read_only { FsPerms::ReadOnly } else { FsPerms::ReadWrite };
+        builder.preopened_dir(format!("/proc/self/fd/{}", dir.fd.as_raw_fd()), &dir.guest, perms)?;
+    }
+    Ok(())
+}
+
+/// Store data of a module's instance.
+pub(super) struct ModuleState {
+    pub(super) wasi: WasiP1Ctx,
+    memory: MemoryMeter,
 }
 
 /// Store data of a component's instance.
@@ -102,8 +168,10 @@ pub(super) struct ComponentState {
     table: ResourceTable,
     http: WasiHttpCtx,
     hooks: OutgoingHttpHooks,
-    network: Arc<NetworkPolicy>,
-    pub(super) memory: MemoryMeter,
+    pub(super) network: Arc<NetworkPolicy>,
+    pub(super) settings: Arc<Settings>,
+    keys: Arc<KeyStore>,
+    memory: MemoryMeter,
 }
 
 impl WasiView for ComponentState {
@@ -118,24 +186,36 @@ impl WasiHttpView for ComponentState {
     }
 }
 
+impl KeyView for ComponentState {
+    fn keys(&mut self) -> (&Arc<KeyStore>, &mut ResourceTable) {
+        (&self.keys, &mut self.table)
+    }
+}
+
 impl ComponentState {
-    fn lookup(&mut self) -> NameLookupView<'_> {
+    /// Breaks off each body that the guest has neither finished nor dropped, of a response or of an outgoing request.
+    /// Returns whether there was one.
+    ///
+    /// wasmtime takes a body that is dropped with its store for complete.
+    pub(super) fn abort_bodies(&mut self) -> bool {
+        let mut has_aborted = false;
+        for body in self.table.iter_mut().filter_map(|entry| entry.downcast_mut::<HostOutgoingBody>()) {
+            let (unconnected, _) = HostOutgoingBody::new(StreamContext::Response, None, 1, 1);
+            std::mem::replace(body, unconnected).abort();
+            has_aborted = true;
+        }
+        has_aborted
+    }
+
+    pub(super) fn lookup(&mut self) -> NameLookupView<'_> {
         // Borrows the fields separately.
         let Self { wasi, table, network, .. } = self;
         NameLookupView { inner: WasiSocketsCtxView { ctx: wasi.sockets(), table }, policy: network }
     }
 }
 
-/// Adds the interfaces that components may import: WASI preview 2 and `wasi:http`.
-pub(super) fn add_to_linker(linker: &mut Linker<ComponentState>) -> wasmtime::Result<()> {
-    wasmtime_wasi::p2::add_to_linker_async(linker)?;
-    wasmtime_wasi_http::p2::add_only_http_to_linker_async(linker)?;
-    // Replaces the lookup of host names by one that checks the policy.
-    linker.allow_shadowing(true);
-    wasmtime_wasi::p2::bindings::sockets::ip_name_lookup::add_to_linker::<ComponentState, NameLookup>(
-        linker,
-        ComponentState::lookup,
-    )?;
-    linker.allow_shadowing(false);
-    Ok(())
+impl Drop for ComponentState {
+    fn drop(&mut self) {
+        self.abort_bodies();
+    }
 }

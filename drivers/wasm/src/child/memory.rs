@@ -1,110 +1,248 @@
-//! Limits the memory of all instances of a process together.
+//! Limits the memory of all instances of a process together, as the [`Ledger`] decides.
 
-use std::fmt;
+use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
-use wasmtime::ResourceLimiter;
+use async_trait::async_trait;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
+use tokio::time::{Instant, timeout_at};
+use wasmtime::ResourceLimiterAsync;
 
-/// Size of a page of Wasm memory.
-pub(super) const PAGE_BYTES: u64 = 64 << 10;
+use super::ledger::{AccountId, Growth, Ledger, MemoryLimits, Phase, Waited};
+use crate::plan::CodePlan;
+
 /// Estimated size of a table element in bytes.
 const ELEMENT_BYTES: u64 = 16;
+/// Time for which an instance waits for others to finish, before a larger one fails in its favour.
+const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Memory limit that all instances share, and their current use.
+/// An instance cannot have the memory that it wants.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(super) enum OutOfMemory {
+    #[error("out of memory: exceeded the {0} MiB of the task's resources")]
+    OfTask(u64),
+    #[error("out of memory: exceeded the {0} MiB of max_request_memory")]
+    OfRequest(u64),
+    #[error("out of memory: it was the largest request when all had used up the {0} MiB of the task's resources")]
+    Largest(u64),
+}
+
+/// The memory that all instances share.
 #[derive(Debug)]
 pub(super) struct MemoryBudget {
-    limit: Option<u64>,
-    used: AtomicU64,
+    limits: MemoryLimits,
+    ledger: Mutex<Ledger>,
+    /// Wakes the instance that the ledger has evicted.
+    evictions: Mutex<BTreeMap<AccountId, Arc<Notify>>>,
+    /// Tells that memory may have become available.
+    changed: Notify,
+    /// Tells the owner of idle instances to drop them.
+    pub(super) shortage: Notify,
 }
 
 impl MemoryBudget {
-    /// `limit` is in bytes; `None` means unlimited.
-    pub(super) fn new(limit: Option<u64>) -> Arc<Self> {
-        Arc::new(Self { limit, used: AtomicU64::new(0) })
+    pub(super) fn new(plan: &CodePlan) -> Arc<Self> {
+        let total = plan.memory.unwrap_or(u64::MAX);
+        let each = plan.requests.and_then(|requests| requests.memory).unwrap_or(total).min(total);
+        let limits = MemoryLimits { total, each, initial: plan.initial_memory };
+        Arc::new(Self {
+            limits,
+            ledger: Mutex::new(Ledger::new(limits)),
+            evictions: Mutex::default(),
+            changed: Notify::new(),
+            shortage: Notify::new(),
+        })
     }
 
-    fn take(&self, bytes: u64) -> Result<(), OutOfMemory> {
-        let Some(limit) = self.limit else { return Ok(()) };
-        let fits = |used: u64| used.checked_add(bytes).filter(|used| *used <= limit);
-        let taken = self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, fits);
-        taken.map(drop).map_err(|_| OutOfMemory { limit })
+    /// Opens an account, whether there is room or not.
+    pub(super) fn open(self: &Arc<Self>, phase: Phase) -> MemoryMeter {
+        let id = self.ledger.lock().open(phase);
+        let evicted = Arc::new(Notify::new());
+        self.evictions.lock().insert(id, Arc::clone(&evicted));
+        MemoryMeter(MemoryAccount { budget: Arc::clone(self), id, evicted })
+    }
+
+    /// Whether another request may start.
+    pub(super) fn has_room(&self) -> bool {
+        self.ledger.lock().has_room()
+    }
+
+    /// See [`Ledger::trusts_running`].
+    pub(super) fn trust_running(&self) {
+        self.ledger.lock().trusts_running = true;
+    }
+
+    /// See [`Ledger::capacity`].
+    pub(super) fn capacity(&self) -> u64 {
+        self.ledger.lock().capacity()
+    }
+
+    /// Completes at the first change after this call.
+    pub(super) fn changed(&self) -> Notified<'_> {
+        self.changed.notified()
+    }
+
+    /// Counts bytes that the host holds for a response, until the result is dropped.
+    pub(super) fn count_buffer(self: &Arc<Self>, bytes: u64) -> CountedBuffer {
+        self.ledger.lock().buffered += bytes;
+        CountedBuffer { budget: Arc::clone(self), bytes }
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Ledger)) {
+        change(&mut self.ledger.lock());
+        self.changed.notify_waiters();
+    }
+
+    fn evict(&self, id: AccountId) {
+        if let Some(evicted) = self.evictions.lock().get(&id) {
+            evicted.notify_one();
+        }
     }
 }
 
-/// The program exceeded its memory limit.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct OutOfMemory {
-    limit: u64,
+#[derive(Debug)]
+pub(super) struct CountedBuffer {
+    budget: Arc<MemoryBudget>,
+    pub(super) bytes: u64,
 }
 
-impl fmt::Display for OutOfMemory {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "out of memory: exceeded the {} MiB of the task's resources", self.limit >> 20)
+impl Drop for CountedBuffer {
+    fn drop(&mut self) {
+        self.budget.change(|ledger| ledger.buffered -= self.bytes);
     }
 }
 
-impl std::error::Error for OutOfMemory {}
+/// A handle to the memory of one instance.
+#[derive(Debug, Clone)]
+pub(super) struct MemoryAccount {
+    budget: Arc<MemoryBudget>,
+    id: AccountId,
+    evicted: Arc<Notify>,
+}
+
+impl MemoryAccount {
+    pub(super) fn used(&self) -> u64 {
+        self.budget.ledger.lock().used_by(self.id)
+    }
+
+    pub(super) fn set_phase(&self, phase: Phase) {
+        self.budget.change(|ledger| ledger.set_phase(self.id, phase));
+    }
+
+    /// See [`Ledger::record`].
+    pub(super) fn record_success(&self) {
+        self.budget.change(|ledger| ledger.record(self.id));
+    }
+
+    /// Waits until the instance must end for the sake of others.
+    pub(super) async fn evicted(&self) -> OutOfMemory {
+        self.evicted.notified().await;
+        OutOfMemory::Largest(self.budget.limits.total >> 20)
+    }
+
+    async fn take(&self, bytes: u64) -> Result<(), OutOfMemory> {
+        let budget = &self.budget;
+        let MemoryLimits { total, each, initial: _ } = budget.limits;
+        let mut patient_until = None;
+        let mut waited = Waited::Briefly;
+        loop {
+            let changed = pin!(budget.changed());
+            let growth = budget.ledger.lock().grow(self.id, bytes, waited);
+            match growth {
+                Growth::Granted => {
+                    if patient_until.is_some() {
+                        // No request was admitted while this one waited.
+                        budget.changed.notify_waiters();
+                    }
+                    return Ok(());
+                }
+                Growth::TooLarge if each < total => return Err(OutOfMemory::OfRequest(each >> 20)),
+                Growth::TooLarge => return Err(OutOfMemory::OfTask(total >> 20)),
+                Growth::Largest => return Err(OutOfMemory::Largest(total >> 20)),
+                Growth::Wait => {}
+                Growth::DropIdle => budget.shortage.notify_one(),
+                Growth::Evict(largest) => budget.evict(largest),
+            }
+            let until = patient_until.get_or_insert_with(|| Instant::now() + PATIENCE);
+            if timeout_at(*until, changed).await.is_err() {
+                *until += PATIENCE;
+                waited = Waited::Long;
+            }
+        }
+    }
+}
 
 /// Counts the memory of one instance against the budget until it is dropped.
 #[derive(Debug)]
-pub(super) struct MemoryMeter {
-    budget: Arc<MemoryBudget>,
-    used: u64,
-}
+pub(super) struct MemoryMeter(pub(super) MemoryAccount);
 
 impl MemoryMeter {
-    pub(super) fn new(budget: &Arc<MemoryBudget>) -> Self {
-        Self { budget: Arc::clone(budget), used: 0 }
-    }
-
     /// Growing beyond the task's limit aborts the program, as the kernel would kill a native one. Growing beyond the
     /// `maximum` that the module declares itself only fails, which the program can handle.
-    fn grow(&mut self, current: usize, desired: usize, maximum: Option<usize>, unit: u64) -> wasmtime::Result<bool> {
+    async fn grow(&self, current: usize, desired: usize, maximum: Option<usize>, unit: u64) -> wasmtime::Result<bool> {
         if maximum.is_some_and(|maximum| desired > maximum) {
             return Ok(false);
         }
         let more = u64::try_from(desired.saturating_sub(current)).unwrap_or(u64::MAX).saturating_mul(unit);
-        self.budget.take(more)?;
-        self.used = self.used.saturating_add(more);
+        self.0.take(more).await?;
         Ok(true)
     }
 }
 
-impl ResourceLimiter for MemoryMeter {
-    fn memory_growing(&mut self, current: usize, desired: usize, maximum: Option<usize>) -> wasmtime::Result<bool> {
-        self.grow(current, desired, maximum, 1)
+#[async_trait]
+impl ResourceLimiterAsync for MemoryMeter {
+    async fn memory_growing(
+        &mut self,
+        current: usize,
+        desired: usize,
+        maximum: Option<usize>,
+    ) -> wasmtime::Result<bool> {
+        self.grow(current, desired, maximum, 1).await
     }
 
-    fn table_growing(&mut self, current: usize, desired: usize, maximum: Option<usize>) -> wasmtime::Result<bool> {
-        self.grow(current, desired, maximum, ELEMENT_BYTES)
+    async fn table_growing(
+        &mut self,
+        current: usize,
+        desired: usize,
+        maximum: Option<usize>,
+    ) -> wasmtime::Result<bool> {
+        self.grow(current, desired, maximum, ELEMENT_BYTES).await
     }
 }
 
 impl Drop for MemoryMeter {
     fn drop(&mut self) {
-        if self.budget.limit.is_some() {
-            self.budget.used.fetch_sub(self.used, Ordering::Relaxed);
-        }
+        let MemoryAccount { budget, id, evicted: _ } = &self.0;
+        budget.evictions.lock().remove(id);
+        budget.change(|ledger| ledger.close(*id));
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::codegen::Codegen;
 
-    #[test]
-    fn instances_share_a_limit_and_release_their_memory_on_drop() {
-        let budget = MemoryBudget::new(Some(100));
-        let mut first = MemoryMeter::new(&budget);
-        let mut second = MemoryMeter::new(&budget);
-        assert!(first.memory_growing(0, 60, None).unwrap());
-        assert!(!second.memory_growing(0, 60, Some(50)).unwrap(), "growing beyond the module's own maximum only fails");
-        let error = second.memory_growing(0, 60, None).unwrap_err();
-        assert!(error.downcast_ref::<OutOfMemory>().is_some());
-        assert!(second.table_growing(1, 4, None).is_err() == (60 + 3 * 16 > 100));
-        drop(first);
-        assert!(second.memory_growing(0, 60, None).unwrap());
-        assert!(MemoryMeter::new(&MemoryBudget::new(None)).memory_growing(0, usize::MAX, None).unwrap());
+    #[tokio::test(start_paused = true)]
+    async fn an_instance_gets_the_memory_of_the_largest_once_that_has_ended() {
+        let codegen = Codegen { epochs: false, fuel: false };
+        let plan = CodePlan { path: "unused".into(), codegen, initial_memory: 0, memory: Some(100), requests: None };
+        let budget = MemoryBudget::new(&plan);
+        let mut large = budget.open(Phase::Handling);
+        let mut small = budget.open(Phase::Handling);
+        assert!(large.memory_growing(0, 90, None).await.unwrap());
+        assert!(!small.memory_growing(0, 20, Some(10)).await.unwrap(), "beyond its own maximum, growing only fails");
+        let end_large = async move {
+            let error = large.0.evicted().await;
+            drop(large);
+            error
+        };
+        let (grown, error) = tokio::join!(small.memory_growing(0, 20, None), end_large);
+        assert_eq!((grown.unwrap(), error), (true, OutOfMemory::Largest(0)));
+        assert!(small.memory_growing(20, 101, None).await.unwrap_err().is::<OutOfMemory>());
     }
 }

@@ -1,19 +1,24 @@
 //! The hidden subcommands: compiling modules and running tasks.
 //!
-//! Suggested reading order: `compile`; `run`, `status`, `confine`, `grants`, `memory`, `clock`; `link`, `program` and
-//! `server`; `sockets` and `egress`.
+//! Suggested reading order: `compile`; `run`, `status`, `code`, `confine`, `grants`, `ledger`, `memory`, `clock`; `link`,
+//! `program` and `server`; then what guests import: `sockets`, `egress`, `settings` and `keyvalue`.
 
+mod agent_socket;
 mod clock;
+mod code;
 mod compile;
 mod confine;
 mod egress;
 mod grants;
+mod keyvalue;
+mod ledger;
 mod link;
 mod memory;
 mod outcome;
 mod program;
 mod run;
 mod server;
+mod settings;
 mod sockets;
 mod status;
 
@@ -21,7 +26,9 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
-use crate::subcommands::{CHILD, COMPILE, IDENTIFY, RUN};
+use self::compile::CompilerError;
+pub use self::compile::precompile;
+use crate::subcommands::{CHECK, CHILD, COMPILE, IDENTIFY, REFUSED, RUN};
 
 /// Runs the subcommand in the arguments after [`CHILD`].
 ///
@@ -30,29 +37,16 @@ pub fn child_main() -> ExitCode {
     let args: Vec<OsString> = std::env::args_os().skip(2).collect();
     let result = match args.as_slice() {
         [subcommand, dir] if subcommand == RUN => return run::run(Path::new(dir)),
-        [subcommand, request] if subcommand == COMPILE => compile::compile(&request.to_string_lossy()),
+        [subcommand, codegen] if subcommand == COMPILE => compile::compile(&codegen.to_string_lossy()),
+        [subcommand, code] if subcommand == CHECK => compile::check(&code.to_string_lossy()),
         [subcommand, codegen] if subcommand == IDENTIFY => compile::identify(&codegen.to_string_lossy()),
-        _ => Err(format!("{CHILD} is for internal use by the agent")),
+        _ => Err(CompilerError::Local(format!("{CHILD} is for internal use by the agent"))),
     };
-    match result {
-        Ok(text) => write(std::io::stdout(), &text),
-        Err(text) => {
-            write(std::io::stderr(), &text);
-            ExitCode::FAILURE
-        }
-    }
-}
-
-/// Writes `text` and a newline directly to the descriptor, without the locks and buffers of the standard library.
-fn write(to: impl std::os::fd::AsFd, text: &str) -> ExitCode {
-    let line = format!("{text}\n");
-    let mut rest = line.as_bytes();
-    while !rest.is_empty() {
-        match rustix::io::write(&to, rest) {
-            Ok(written) => rest = rest.get(written..).unwrap_or_default(),
-            Err(rustix::io::Errno::INTR) => {}
-            Err(_) => return ExitCode::FAILURE,
-        }
-    }
-    ExitCode::SUCCESS
+    let (text, code) = match result {
+        Ok(()) => return ExitCode::SUCCESS,
+        Err(CompilerError::Module(text)) => (text, ExitCode::from(REFUSED)),
+        Err(CompilerError::Local(text)) => (text, ExitCode::FAILURE),
+    };
+    status::log(&status::truncate(text, status::MAX_ERROR_BYTES));
+    code
 }

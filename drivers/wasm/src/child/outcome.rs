@@ -1,9 +1,11 @@
 //! Exit codes and reasons of programs.
 
+use wasmtime::component::ResourceTableError;
 use wasmtime::{Trap, WasmBacktrace};
 use wasmtime_wasi::I32Exit;
 
 use super::clock::TimedOut;
+use super::grants::MAX_HANDLES;
 use super::memory::OutOfMemory;
 use crate::run_dir::ExitReason;
 
@@ -55,7 +57,10 @@ pub(super) fn describe(error: &wasmtime::Error) -> String {
             (_, Some(cause), _) => cause.to_string(),
             (_, _, Some(Trap::OutOfFuel)) => "trap: the program used up its fuel".to_owned(),
             (_, _, Some(trap)) => format!("trap: {trap}"),
-            (None, None, None) => error.root_cause().to_string(),
+            (None, None, None) => match error.downcast_ref::<ResourceTableError>() {
+                Some(ResourceTableError::Full) => format!("it has more than {MAX_HANDLES} open handles"),
+                Some(_) | None => error.root_cause().to_string(),
+            },
         };
     let mut text = match error.downcast_ref::<WasmBacktrace>() {
         Some(backtrace) if !backtrace.frames().is_empty() => format!("{cause}\n{backtrace}"),

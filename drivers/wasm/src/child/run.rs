@@ -1,34 +1,25 @@
 //! Runs a task: maps its module, opens its files and ports, drops privileges, links the module and runs it.
 
+use std::fs::File;
 use std::io::Write;
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::process::ExitCode;
-use std::sync::Arc;
 
-use wasmtime::component::Component;
-use wasmtime::{Engine, Module, PoolingAllocationConfig};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
+use super::code::CodeFile;
 use super::confine::confine;
 use super::grants::Grants;
-use super::link::{LinkInputs, LinkedProgram};
-use super::memory::PAGE_BYTES;
-use super::status::{FaultReporter, failed, send};
+use super::link::{Linked, link};
+use super::outcome::Outcome;
+use super::server::{Dispatcher, Reports};
+use super::status::{FaultReporter, failed, log, send};
 use super::{program, server};
-use crate::codegen::Codegen;
-use crate::plan::{HttpPlan, ModuleKind, RunPlan};
 use crate::run_dir::{ChildStatus, RunDir};
 
-/// Maximum size of a table in a pool of instances.
-const TABLE_ELEMENTS: usize = 100_000;
-/// Memory of an instance that stays resident in the pool for the next instance.
-const RESIDENT_BYTES: usize = 64 << 10;
-
-/// A mapped module.
-enum CompiledCode {
-    Module(Module),
-    Component(Component),
-}
+/// Runs the linked program or server until it exits.
+type Start = Box<dyn FnOnce() -> Outcome>;
 
 /// Runs the task with the run directory `dir`.
 pub(super) fn run(dir: &Path) -> ExitCode {
@@ -38,132 +29,56 @@ pub(super) fn run(dir: &Path) -> ExitCode {
     let (mut status, mut reason_file) = match files {
         Ok(files) => files,
         Err(error) => {
-            super::write(std::io::stderr(), &format!("cannot open the files in the run directory: {error}"));
+            log(&format!("cannot open the files in the run directory: {error}"));
             return ExitCode::FAILURE;
         }
     };
-    let plan = dir.take_plan().map_err(|error| failed(format!("cannot read the plan: {error}")));
-    let faults = status.try_clone().map_err(|error| failed(format!("cannot duplicate the status pipe: {error}")));
-    let faults = faults.map(FaultReporter::new);
-    match plan.and_then(|plan| prepare(plan, faults?)) {
-        Ok((program, warnings)) => {
-            send(&mut status, &ChildStatus::Ready { warnings });
-            drop(status);
-            let outcome = program();
-            if let Some(reason) = &outcome.reason {
-                super::write(std::io::stderr(), &reason.message);
-                // If this fails, the agent still has the exit code.
-                let json = serde_json::to_vec(reason).map_err(Into::into);
-                let _written = json.and_then(|json| reason_file.write_all(&json));
-            }
-            ExitCode::from(outcome.code)
-        }
+    let (start, warnings) = match prepare(&dir, &status) {
+        Ok(prepared) => prepared,
         Err(failure) => {
             send(&mut status, &failure);
-            ExitCode::FAILURE
+            return ExitCode::FAILURE;
         }
+    };
+    send(&mut status, &ChildStatus::Ready { warnings });
+    drop(status);
+    let outcome = start();
+    if let Some(reason) = &outcome.reason {
+        log(&reason.message);
+        // If this fails, the agent still has the exit code.
+        let json = serde_json::to_vec(reason).map_err(Into::into);
+        let _written = json.and_then(|json| reason_file.write_all(&json));
     }
+    ExitCode::from(outcome.code)
 }
 
-/// Opens everything that needs the agent's privileges, drops these, and links the module. Returns warnings besides the
-/// program.
-fn prepare(plan: RunPlan, faults: FaultReporter) -> Result<(LinkedProgram, Vec<String>), ChildStatus> {
-    let engine = engine(plan.codegen, plan.http.as_ref());
-    let engine = engine.map_err(|error| failed(format!("cannot create the Wasm engine: {error:#}")))?;
-    let code = map(&engine, &plan)?;
-    let listen = plan.http.as_ref().map(|http| http.listen.as_slice()).unwrap_or_default();
-    let listeners = listen.iter().map(bind).collect::<Result<Vec<_>, _>>().map_err(failed)?;
+/// Opens everything that needs the agent's privileges, drops these, and links the module. Also returns warnings.
+fn prepare(dir: &RunDir, status: &File) -> Result<(Start, Vec<String>), ChildStatus> {
+    let plan = dir.take_plan().map_err(|error| failed(format!("cannot read the plan: {error}")))?;
+    let unusable = |error| ChildStatus::BadArtifact { message: format!("cannot map the compiled module: {error:#}") };
+    let file = CodeFile::open(&plan.code).map_err(unusable)?;
+    let code = file.load().map_err(unusable)?;
+    let listeners = plan.listen.iter().map(bind).collect::<Result<Vec<_>, _>>().map_err(failed)?;
     let grants = Grants::open(&plan).map_err(failed)?;
-    let warnings = confine(&plan, &grants.dirs).map_err(failed)?;
-    check_memory(&code, plan.memory)?;
-    let http = plan.http.clone();
-    let inputs = LinkInputs { plan, engine, grants: Arc::new(grants), listeners, faults };
-    let program = match (code, http) {
-        (CompiledCode::Module(module), None) => program::link_module(inputs, &module)?,
-        (CompiledCode::Component(component), None) => program::link_component(inputs, &component)?,
-        (CompiledCode::Component(component), Some(http)) => server::link(inputs, &component, http.max_concurrency)?,
-        (CompiledCode::Module(_), Some(_)) => {
-            let message = "port is set, but the module is not a component that exports wasi:http/incoming-handler";
-            return Err(failed(message.to_owned()));
+    let report_files = status.try_clone().and_then(|pipe| Ok((pipe, dir.create_request_stats()?)));
+    let (pipe, stats) = report_files.map_err(|error| failed(format!("cannot open the files for reports: {error}")))?;
+    // Each connection and each file of an instance takes one. The usual soft limit protects only callers of `select`.
+    let _kept = getrlimit(Resource::RLIMIT_NOFILE).and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard));
+    let warnings = confine(&plan, &grants.dirs, &file).map_err(failed)?;
+
+    let start: Start = match link(&code, &plan.code).map_err(failed)? {
+        Linked::Program(linked) => Box::new(move || program::run(linked, &grants, plan.timeout)),
+        Linked::Server(handler) => {
+            let reports = Reports::new(FaultReporter::new(pipe), stats);
+            let dispatcher = Dispatcher::new(&plan, file, handler, grants, reports).map_err(failed)?;
+            Box::new(server::prepare(dispatcher, listeners).map_err(failed)?)
         }
     };
-    Ok((program, warnings))
-}
-
-/// Creates the engine. A server's engine allocates instances from a pool.
-fn engine(codegen: Codegen, http: Option<&HttpPlan>) -> wasmtime::Result<Engine> {
-    let Some(HttpPlan { listen: _, max_concurrency }) = http else { return Engine::new(&codegen.config()) };
-    let mut pool = PoolingAllocationConfig::new();
-    pool.total_component_instances(*max_concurrency)
-        .total_core_instances(max_concurrency.saturating_mul(16))
-        .total_memories(max_concurrency.saturating_mul(4))
-        .total_tables(max_concurrency.saturating_mul(16))
-        .total_stacks(max_concurrency.saturating_mul(2))
-        .total_gc_heaps(*max_concurrency)
-        .table_elements(TABLE_ELEMENTS)
-        .linear_memory_keep_resident(RESIDENT_BYTES)
-        .table_keep_resident(RESIDENT_BYTES);
-    let mut pooled = codegen.config();
-    pooled.allocation_strategy(pool);
-    // The pool reserves 4 GiB of address space per memory. Some arm64 kernels have too little; requests are slower
-    // without a pool.
-    Engine::new(&pooled).or_else(|_| Engine::new(&codegen.config()))
-}
-
-fn map(engine: &Engine, plan: &RunPlan) -> Result<CompiledCode, ChildStatus> {
-    // SAFETY: the file is an entry of the agent's cache, written by `compile` from a valid module or from machine code
-    // that the node's configuration allows. The agent has verified its hash. Only the agent's user can write to the
-    // directory, and files in it are replaced but never modified, so the mapping cannot change. wasmtime rejects code
-    // of other engine versions or CPUs by its header.
-    let code = unsafe {
-        match plan.kind {
-            ModuleKind::Module => Module::deserialize_file(engine, &plan.artifact).map(CompiledCode::Module),
-            ModuleKind::Component => Component::deserialize_file(engine, &plan.artifact).map(CompiledCode::Component),
-        }
-    };
-    code.map_err(|error| ChildStatus::BadArtifact { message: format!("cannot map the compiled module: {error:#}") })
+    Ok((start, warnings))
 }
 
 fn bind(address: &SocketAddr) -> Result<TcpListener, String> {
     let listener = TcpListener::bind(address).map_err(|error| format!("cannot listen on {address}: {error}"))?;
     listener.set_nonblocking(true).map_err(|error| format!("cannot listen on {address}: {error}"))?;
     Ok(listener)
-}
-
-/// Fails if the initial memory of the module exceeds the limit, for a clearer error than its first allocation would
-/// give.
-fn check_memory(code: &CompiledCode, limit: Option<u64>) -> Result<(), ChildStatus> {
-    let needed = match code {
-        CompiledCode::Module(module) => Some(module.resources_required()),
-        CompiledCode::Component(component) => component.resources_required(),
-    };
-    let pages = needed.and_then(|needed| needed.max_initial_memory_size).unwrap_or(0);
-    let bytes = pages.saturating_mul(PAGE_BYTES);
-    match limit {
-        Some(limit) if bytes > limit => {
-            let bytes = bytes.div_ceil(1 << 20);
-            let limit = limit >> 20;
-            Err(failed(format!("the module needs {bytes} MiB of memory to start, but its resources allow {limit} MiB")))
-        }
-        Some(_) | None => Ok(()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use nix::sys::resource::{Resource, getrlimit, setrlimit};
-
-    use super::*;
-
-    #[test]
-    fn a_server_runs_without_a_pool_if_the_address_space_is_too_small() {
-        let http = HttpPlan { listen: Vec::new(), max_concurrency: 64 };
-        let (soft, hard) = getrlimit(Resource::RLIMIT_AS).unwrap();
-        // The address space of arm64 kernels with 39-bit addresses.
-        setrlimit(Resource::RLIMIT_AS, 512 << 30, hard).unwrap();
-        let engine = engine(Codegen { epochs: true, fuel: false }, Some(&http));
-        setrlimit(Resource::RLIMIT_AS, soft, hard).unwrap();
-        let module = Module::new(&engine.unwrap(), "(module (memory 1))").unwrap();
-        wasmtime::Instance::new(&mut wasmtime::Store::new(module.engine(), ()), &module, &[]).unwrap();
-    }
 }

@@ -31,7 +31,7 @@ pub(super) struct NetworkPolicy {
     looked_up: Mutex<BTreeSet<String>>,
     /// Resolved addresses, by name.
     addresses: Mutex<HashMap<String, (Instant, Vec<IpAddr>)>>,
-    /// Denied destinations that were logged already.
+    /// Messages about destinations that were logged already.
     logged: Mutex<BTreeSet<String>>,
 }
 
@@ -47,11 +47,15 @@ impl NetworkPolicy {
 
     /// Logs a denied connection to the task's stderr, once per destination: the program only gets an error code.
     pub(super) fn log_denied(&self, destination: impl fmt::Display) {
-        let destination = destination.to_string();
+        self.log_once(format!("connection to {destination} denied: add it to allowed_hosts in the task's config"));
+    }
+
+    /// Logs a message unless it was logged before.
+    pub(super) fn log_once(&self, text: String) {
         let mut logged = self.logged.lock();
-        if logged.len() < MAX_NAMES && logged.insert(destination.clone()) {
-            let text = format!("connection to {destination} denied: add it to allowed_hosts in the task's config");
-            super::write(std::io::stderr(), &text);
+        if logged.len() < MAX_NAMES && !logged.contains(&text) {
+            super::status::log(&text);
+            logged.insert(text);
         }
     }
 
@@ -113,13 +117,15 @@ impl NetworkPolicy {
     }
 
     /// Whether `name` may be resolved. Remembers allowed names for later connections to their addresses.
-    fn allows_lookup(&self, name: &str) -> bool {
+    pub(super) fn allows_lookup(&self, name: &str) -> bool {
         let allowed = self.allowed.iter().any(|pattern| pattern.allows_lookup(name));
         if allowed {
             let mut looked_up = self.looked_up.lock();
             if looked_up.len() < MAX_NAMES {
                 looked_up.insert(name.to_ascii_lowercase());
             }
+        } else {
+            self.log_denied(name);
         }
         allowed
     }
@@ -161,7 +167,6 @@ impl ip_name_lookup::Host for NameLookupView<'_> {
         name: String,
     ) -> Result<Resource<ResolveAddressStream>, SocketError> {
         if !self.policy.allows_lookup(&name) {
-            self.policy.log_denied(&name);
             return Err(ErrorCode::AccessDenied.into());
         }
         self.inner.resolve_addresses(network, name)

@@ -1,4 +1,4 @@
-//! Status messages from the process of a task to the agent.
+//! Status messages from the process of a task to the agent, and lines for the task's log.
 
 use std::fs::File;
 use std::io::Write;
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use crate::run_dir::ChildStatus;
 
 /// Maximum size of an error message in bytes: the status has to fit into the pipe even if the agent does not read it.
-const MAX_ERROR_BYTES: usize = 8 << 10;
+pub(super) const MAX_ERROR_BYTES: usize = 8 << 10;
 /// Maximum size of a fault's message in bytes: its JSON has to fit into `PIPE_BUF`, so that it is written completely or
 /// not at all.
 const MAX_FAULT_BYTES: usize = 1 << 10;
@@ -55,7 +55,12 @@ pub(super) fn failed(message: String) -> ChildStatus {
     ChildStatus::Failed { message: truncate(message, MAX_ERROR_BYTES) }
 }
 
-fn truncate(mut text: String, max_bytes: usize) -> String {
+/// Writes `text` to standard error in one piece, so that it does not mix with the output of instances.
+pub(super) fn log(text: &str) {
+    let _without_log = std::io::stderr().write_all(format!("{text}\n").as_bytes());
+}
+
+pub(super) fn truncate(mut text: String, max_bytes: usize) -> String {
     text.truncate(text.floor_char_boundary(max_bytes));
     text
 }

@@ -110,6 +110,12 @@ __attribute__((export_name("wasi:http/incoming-handler@0.2.0#handle"))) void han
         sleep_ms(ms);
         return answer(out, (const u8 *)"slept\n", 6);
     }
+    if (begins(path, len, "/hold")) {
+        __builtin_wasm_memory_grow(0, 64);
+        sleep_ms(200);
+        return answer(out, (const u8 *)"held\n", 5);
+    }
+    if (begins(path, len, "/handles")) for (;;) fields_new();
     if (begins(path, len, "/spin")) for (volatile i32 i = 0;; i++) {}
     if (begins(path, len, "/trap")) __builtin_trap();
     if (begins(path, len, "/grow")) for (;;) __builtin_wasm_memory_grow(0, 16);

@@ -83,7 +83,7 @@ impl Node {
         let secrets = task.join("secrets");
         let shared = alloc.join("alloc");
         let logs = alloc.join("alloc/logs");
-        for directory in [&local, &secrets, &logs] {
+        for directory in [&local, &secrets, &logs, &task.join("tmp")] {
             std::fs::create_dir_all(directory).unwrap();
         }
         TaskSpec {

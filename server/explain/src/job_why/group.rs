@@ -84,6 +84,7 @@ impl Group<'_> {
         }
         self.standing.reasons.iter().for_each(|(weight, reason)| reasons.push(*weight, reason.clone()));
         self.add_progress(&mut reasons);
+        self.add_request_limits(&mut reasons);
         if let Some(reason) = &failing_deployment {
             reasons.push(Weight::Waiting, reason.clone());
         }

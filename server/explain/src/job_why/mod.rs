@@ -21,6 +21,7 @@ mod loopback;
 mod mesh;
 mod nodes;
 mod placement;
+mod requests;
 mod tally;
 mod warm_up;
 

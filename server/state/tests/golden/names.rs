@@ -13,7 +13,7 @@ pub(super) fn commands() -> Vec<Command> {
     let freed = || RoutedHost::Literal("old.example.com".into());
     let hosts = [RoutedHost::Literal("shop.example.com".into()), RoutedHost::OfService("shop".into()), freed()];
     let free = HolderChange { host: freed(), from: Some("default".into()), to: None };
-    let task = TaskState { guesses_namespaces: true, ..TaskState::default() };
+    let task = TaskState { guesses_namespaces: true, request_limit: 16, ..TaskState::default() };
     let guessing = AllocUpdate {
         id: AllocId::from_uuid(uuid(10)),
         client_status: ClientStatus::Running,

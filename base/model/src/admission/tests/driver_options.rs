@@ -54,3 +54,23 @@ fn the_options_of_a_container_are_checked_for_every_engine() {
         assert!(report.contains("`ports` takes labels"), "{driver}: {report}");
     }
 }
+
+#[test]
+fn a_wasm_task_needs_a_port_and_a_module_that_a_node_can_find() {
+    let ctx = AdmissionContext { drivers: &crate::driver::names(), ..ctx() };
+    let mesh = json!([{"Mode": "mesh"}]);
+    for (config, networks, expected) in [
+        (json!({"port": "http"}), http_network(), None),
+        (json!({"port": "${NOMAD_META_port}"}), http_network(), None),
+        (json!({"port": 8000}), mesh.clone(), None),
+        (json!({"port": "web"}), mesh, Some("no port \"web\"")),
+        (json!({"port": "8000"}), http_network(), Some("static = 8000")),
+        (json!({"module": "oci://example.com/app:1"}), json!([]), Some("not a URL")),
+    ] {
+        let settings = [("t/Driver", json!("wasm")), ("t/Config", config.clone()), ("g/Networks", networks)];
+        let errors = validate(&canonical(with("service", &settings)), None, &ctx).errors;
+        let error = errors.first().map(ToString::to_string);
+        assert_eq!(error.is_some(), expected.is_some(), "{config}: {error:?}");
+        assert!(error.unwrap_or_default().contains(expected.unwrap_or_default()), "{config}: {errors:?}");
+    }
+}

@@ -17,6 +17,7 @@ mod task;
 mod task_files;
 mod text;
 mod volume;
+mod wasm;
 
 pub use host_volume::validate_host_volume;
 pub use job::check_change;

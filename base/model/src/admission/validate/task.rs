@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::text::{escapes, escapes_allocation, invalid_name, is_identifier, is_word};
-use super::{Checks, container, group, placement, policies, resources, service, task_files};
+use super::{Checks, container, group, placement, policies, resources, service, task_files, wasm};
 use crate::admission::canonicalize::DEFAULT_IDENTITY;
 use crate::driver::Description;
 use crate::interpolation::replace_variables;
@@ -31,6 +31,9 @@ pub(super) fn check(checks: &mut Checks<'_>, group: &TaskGroup, task: &Task) {
     shell_variables(checks, task);
     if task.is_container() {
         container::check(checks, group, task);
+    }
+    if task.is_wasm() {
+        wasm::check(checks, group, task);
     }
     checks.refuse_if(task.kill_timeout.0 < 0, "kill_timeout", "must not be negative");
     checks.refuse_if(task.shutdown_delay.0 < 0, "shutdown_delay", "must not be negative");

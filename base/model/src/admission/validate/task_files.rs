@@ -91,6 +91,8 @@ fn template(checks: &mut Checks<'_>, template: &Template) {
 
 fn artifact(checks: &mut Checks<'_>, artifact: &TaskArtifact) {
     checks.refuse_if(artifact.getter_source.is_empty(), "source", "an artifact needs a source");
+    let is_oci = ["oci://", "oci::"].iter().any(|scheme| artifact.getter_source.trim_start().starts_with(scheme));
+    checks.refuse_if(is_oci, "source", "OCI artifacts are not supported: use http, https, git or s3");
     checks.choice("mode", &artifact.getter_mode, &["any", "file", "dir"]);
     checks.refuse_if(escapes_allocation(&artifact.relative_dest), "destination", OUTSIDE);
     let (directory, place) = place_in_allocation(&artifact.relative_dest);

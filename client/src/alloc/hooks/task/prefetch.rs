@@ -1,9 +1,9 @@
-//! Downloads what a task needs before its start is due, so that its predecessor can run meanwhile.
+//! Downloads and checks what a task needs before its start is due, so that its predecessor can run meanwhile.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use orch_driver::{DownloadGuard, FetchFrom, TaskSpec};
+use orch_driver::{DownloadGuard, FetchFrom, ProgramCheck, TaskSpec};
 use orch_failure::ErrorChain;
 use orch_fetch::Download;
 use orch_model::Allocation;
@@ -17,6 +17,7 @@ use super::directories::DirectoriesHook;
 use super::environment::EnvironmentHook;
 use super::users::UserHook;
 use super::{PrepareError, PreparedTask, TaskHook, TaskSetup, artifacts, identity, spec};
+use crate::alloc::dir::AllocDir;
 use crate::alloc::hooks::allocation;
 use crate::context::Context;
 
@@ -33,11 +34,12 @@ pub(crate) struct Prefetched {
     image: Mutex<Option<DownloadGuard>>,
 }
 
-/// Whether a task of the allocation has artifacts, or a driver that downloads.
+/// Whether a task of the allocation has artifacts, or a driver that downloads or checks its program.
 pub(crate) fn has_downloads(context: &Context, alloc: &Allocation) -> bool {
     let mut tasks = alloc.task_group().into_iter().flat_map(|group| &group.tasks);
     tasks.any(|task| {
-        !task.artifacts.is_empty() || context.node.drivers.get(&task.driver).is_some_and(|driver| driver.downloads())
+        let driver = context.node.drivers.get(&task.driver);
+        !task.artifacts.is_empty() || driver.is_some_and(|driver| driver.downloads() || driver.checks_programs())
     })
 }
 
@@ -53,7 +55,7 @@ pub(crate) fn needs_link(alloc: &Allocation) -> bool {
     })
 }
 
-/// Downloads and verifies the artifacts and the image of a task. The error is the event with which the task fails.
+/// Downloads and verifies the artifacts, the image and the program of a task. The error is the event with which the task fails.
 pub(crate) async fn prefetch(setup: TaskSetup) -> Result<(), EventKind> {
     let mut attempts = 0;
     loop {
@@ -80,7 +82,7 @@ async fn attempt(setup: &TaskSetup) -> Result<(), PrepareError> {
     check_task_name(&task.name).map_err(|problem| PrepareError::Invalid(problem.to_owned()))?;
     // Of the allocation's hooks only this one runs: the predecessor still has the ports and the volumes.
     allocation::create_directory(setup).await?;
-    if task.artifacts.is_empty() && !driver.downloads() {
+    if task.artifacts.is_empty() && !driver.downloads() && !driver.checks_programs() {
         return Ok(());
     }
     let mut prepared = PreparedTask::default();
@@ -91,10 +93,53 @@ async fn attempt(setup: &TaskSetup) -> Result<(), PrepareError> {
     artifacts::fetch(setup, &prepared, takes_over_data.then_some(&setup.prefetched)).await?;
     // An image that a template names is only known at the start.
     let is_known = !(task.templates.iter().any(|template| template.envvars) && has_variables(task.config.get("image")));
-    match prepared.variables.interpolate_config(&task.config) {
-        Ok(config) if is_known && driver.downloads() => image(setup, &spec::for_download(setup, config)?).await,
-        Ok(_) | Err(_) => Ok(()),
+    let Ok(config) = prepared.variables.interpolate_config(&task.config) else { return Ok(()) };
+    let spec = spec::for_download(setup, config)?;
+    if is_known && driver.downloads() {
+        image(setup, &spec).await?;
     }
+    if !driver.checks_programs() {
+        return Ok(());
+    }
+    if takes_over_data { check_in_preview(setup, spec).await } else { check_program(setup, &spec).await }
+}
+
+/// Artifacts that wait for the predecessor's data are checked in a directory of their own.
+async fn check_in_preview(setup: &TaskSetup, spec: TaskSpec) -> Result<(), PrepareError> {
+    let failed = |error: &dyn std::error::Error| PrepareError::Setup(ErrorChain(error).to_string());
+    let root = spec.dirs.task.join("private/preview");
+    let preview = AllocDir::new(&root, setup.alloc.id);
+    std::fs::create_dir_all(preview.root()).map_err(|error| failed(&error))?;
+    // Taken, because the lock cannot be held while they are copied. If this is cancelled, they are fetched again.
+    let downloads = std::mem::take(&mut *setup.prefetched.artifacts.lock());
+    let check = async {
+        for download in downloads.values() {
+            download.place_copy(preview.root().to_owned()).await.map_err(|error| failed(&error))?;
+        }
+        check_program(setup, &TaskSpec { dirs: preview.task(&spec.id.task), ..spec.clone() }).await
+    };
+    let checked = check.await;
+    *setup.prefetched.artifacts.lock() = downloads;
+    drop(tokio::task::spawn_blocking(move || orch_host::tree::remove(&root)).await);
+    checked
+}
+
+async fn check_program(setup: &TaskSetup, spec: &TaskSpec) -> Result<(), PrepareError> {
+    let (group, task) = (setup.group()?, setup.task()?);
+    let reason = match super::driver(&setup.context, task)?.check_program(spec).await.map_err(driver_failure)? {
+        ProgramCheck::Passed => return Ok(()),
+        ProgramCheck::Missing(reason) => reason,
+    };
+    let may_come_later = !task.templates.is_empty()
+        || !task.volume_mounts.is_empty()
+        || task.dispatch_payload.is_some()
+        || group.tasks.len() > 1
+        || (group.has_sticky_disk() && task.artifacts.is_empty());
+    if may_come_later { Ok(()) } else { Err(PrepareError::Driver { message: reason, permanent: true }) }
+}
+
+fn driver_failure(error: orch_driver::Error) -> PrepareError {
+    PrepareError::Driver { message: ErrorChain(&error).to_string(), permanent: !error.is_recoverable() }
 }
 
 fn has_variables(value: Option<&serde_json::Value>) -> bool {
@@ -107,10 +152,6 @@ async fn image(setup: &TaskSetup, spec: &TaskSpec) -> Result<(), PrepareError> {
         Ok(None) => setup.in_download_window(|| driver.prefetch(spec, FetchFrom::Network)).await,
         cached => cached,
     };
-    let failed = |error: orch_driver::Error| PrepareError::Driver {
-        message: ErrorChain(&error).to_string(),
-        permanent: !error.is_recoverable(),
-    };
-    *setup.prefetched.image.lock() = fetched.map_err(failed)?;
+    *setup.prefetched.image.lock() = fetched.map_err(driver_failure)?;
     Ok(())
 }

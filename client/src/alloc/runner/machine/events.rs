@@ -58,6 +58,8 @@ pub(crate) enum TaskInput {
     Staging(bool),
     /// Whether its templates still get services of other namespaces, as they did under an older agent.
     GuessesNamespaces(bool),
+    /// The requests that it serves at once.
+    RequestLimit(u16),
     /// Hold off restarts and updates, or with `None` end that.
     Hold(Option<Box<TaskHold>>),
 }

@@ -229,6 +229,7 @@ impl TaskMachine {
             TaskInput::Note(kind) => self.note(now, kind),
             TaskInput::Staging(is_staging) => self.state.staging = is_staging,
             TaskInput::GuessesNamespaces(guesses) => self.state.guesses_namespaces = guesses,
+            TaskInput::RequestLimit(limit) => self.state.request_limit = limit,
             TaskInput::Hold(hold) => self.set_hold(now, hold, &mut actions),
             // Late results of actions that no longer matter.
             TaskInput::Prepared

@@ -71,7 +71,7 @@ async fn a_damaged_module_in_the_cache_is_compiled_again() {
     }
     // With a matching entry, only the engine notices that this is not code.
     let invalid = b"not even code".to_vec();
-    let entry = json!({"kind": "module", "bytes": invalid.len(), "sha256": sha256(&invalid)});
+    let entry = json!({"initial_memory": 0, "bytes": invalid.len(), "sha256": sha256(&invalid)});
     std::fs::write(file, invalid).unwrap();
     std::fs::write(file.with_extension("json"), entry.to_string()).unwrap();
     assert_eq!(node.run(&driver, spec()).await.status.code, Some(4));
@@ -87,14 +87,10 @@ fn sha256(bytes: &[u8]) -> String {
 async fn compiled_modules_of_tasks_have_to_be_allowed_by_the_node() {
     let node = Node::new();
     let driver = node.driver().await;
-    assert_eq!(
-        node.run(&driver, node.spec(json!({"module": guests::program(), "args": ["exit", "4"]}))).await.status.code,
-        Some(4)
-    );
-    let [(file, _)] = &compiled(&node)[..] else { panic!("one is compiled") };
+    let code = orch_driver_wasm::precompile(&mut std::fs::File::open(guests::program()).unwrap(), false).unwrap();
     let spec = || {
         let spec = node.spec(json!({"module": "app.cwasm", "args": ["exit", "4"]}));
-        std::fs::copy(file, spec.dirs.local.join("app.cwasm")).unwrap();
+        std::fs::write(spec.dirs.local.join("app.cwasm"), &code).unwrap();
         spec
     };
     let message = driver.start(spec()).await.unwrap_err().to_string();

@@ -19,6 +19,8 @@ async fn a_program_can_only_access_its_directories_and_volumes() {
             "/alloc/new",
             "write",
             "/secrets/new",
+            "write",
+            "/tmp/new",
             "read",
             "/data/volume",
             "write",
@@ -48,8 +50,14 @@ async fn a_program_can_only_access_its_directories_and_volumes() {
         let task = node.run(&driver, spec).await;
         assert!(task.status.success(), "{:?} {}", task.status, task.stderr);
         let lines: Vec<&str> = task.stdout.lines().collect();
-        let accessible =
-            ["/local/own: mine", "/alloc/new: ok", "/secrets/new: ok", "/data/volume: kept", "/extra/file: more"];
+        let accessible = [
+            "/local/own: mine",
+            "/alloc/new: ok",
+            "/secrets/new: ok",
+            "/tmp/new: ok",
+            "/data/volume: kept",
+            "/extra/file: more",
+        ];
         for line in accessible {
             assert!(lines.contains(&line), "{line:?} in {lines:?}");
         }
@@ -96,11 +104,12 @@ fn prepare(spec: &mut TaskSpec, volume: &std::path::Path) {
 }
 
 #[tokio::test]
-async fn the_process_runs_as_the_tasks_user_without_capabilities() {
+async fn the_process_runs_as_nobody_or_without_capabilities_as_the_tasks_user() {
     use orch_driver::Driver as _;
     let node = Node::new();
     let driver = node.driver().await;
-    for (user, uid) in [(None, "0"), (Some("65534:65534"), "65534")] {
+    const DAC_OVERRIDE: u64 = 2;
+    for (user, uid, capabilities) in [(None, "65534", DAC_OVERRIDE), (Some("root"), "0", 0), (Some("70:70"), "70", 0)] {
         let mut spec = node.spec(json!({"module": guests::program(), "args": ["forever"]}));
         spec.user = user.map(str::to_owned);
         let handle = driver.start(spec).await.unwrap();
@@ -115,7 +124,7 @@ async fn the_process_runs_as_the_tasks_user_without_capabilities() {
         assert_eq!(field("Uid:"), uid);
         assert_eq!(
             (field("CapEff:"), field("CapPrm:"), field("NoNewPrivs:")),
-            ("0".repeat(16), "0".repeat(16), "1".to_owned())
+            (format!("{capabilities:016x}"), format!("{capabilities:016x}"), "1".to_owned())
         );
         assert_eq!(std::fs::read(format!("/proc/{pid}/environ")).unwrap(), b"");
         driver.destroy(&handle.id).await.unwrap();

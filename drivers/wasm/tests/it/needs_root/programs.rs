@@ -105,3 +105,16 @@ async fn a_stop_ends_a_program_and_exit_reasons_survive_a_restart_of_the_agent()
     assert_eq!(std::fs::read_dir(node.driver_dir().join("run")).unwrap().count(), 0);
     node.close().await;
 }
+
+#[tokio::test]
+async fn garbage_is_collected() {
+    // A GiB of arrays, none of which is kept, in 32 MiB.
+    let module = r#"(module (type $bytes (array (mut i8))) (memory (export "memory") 1)
+        (func (export "_start") (local $round i32) (loop $again
+            (drop (array.new_default $bytes (i32.const 1048576)))
+            (br_if $again (i32.lt_u (local.tee $round (i32.add (local.get $round) (i32.const 1))) (i32.const 1024))))))"#;
+    let node = Node::new();
+    let task = node.run(&node.driver().await, node.spec(json!({"module": guests::text("garbage", module)}))).await;
+    assert!(task.status.success(), "{:?}", task.status);
+    node.close().await;
+}

@@ -1,6 +1,6 @@
 //! Errors of tasks that cannot be started.
 
-use orch_driver::{Driver, Error};
+use orch_driver::{Driver, Error, ProgramCheck};
 use orch_driver_wasm::Config;
 use serde_json::{Value, json};
 
@@ -26,10 +26,12 @@ async fn link_errors_name_the_unknown_imports_or_the_missing_export() {
     let imports = r#"(module (import "env" "one" (func)) (import "wasi_snapshot_preview1" "proc_exit" (func (param i32)))
         (import "other" "two" (global i32)) (func (export "_start")))"#;
     let foreign = r#"(component (import "acme:things/stuff@1.0.0" (instance (export "f" (func)))))"#;
+    let candidate = r#"(component (import "wasi:cli/exit@0.3.0-rc-2026-03-15" (instance (export "f" (func async)))))"#;
     let nothing = r#"(module (memory (export "memory") 1))"#;
     for (config, parts) in [
         (json!({"module": guests::text("imports", imports)}), &["env.one", "other.two", "WASI preview 1"][..]),
-        (json!({"module": guests::text("foreign", foreign)}), &["acme:things/stuff@1.0.0", "WASI preview 2"]),
+        (json!({"module": guests::text("foreign", foreign)}), &["acme:things/stuff@1.0.0", "WASI 0.2"]),
+        (json!({"module": guests::text("candidate", candidate)}), &["exit@0.3.0-rc-2026-03-15", "release candidates"]),
         (json!({"module": guests::text("no-start", nothing)}), &["exports no _start"]),
         (json!({"module": guests::text("empty", "(component)")}), &["exports no wasi:cli/run"]),
         (
@@ -44,7 +46,12 @@ async fn link_errors_name_the_unknown_imports_or_the_missing_export() {
             assert!(message.contains(part), "{part:?} in {message:?} for {config}");
         }
         assert!(!message.contains("proc_exit"), "{message}");
+        let ahead = driver.check_program(&node.spec(config)).await.unwrap_err();
+        assert_eq!(ahead.to_string(), Error::permanent(message).to_string());
     }
+    let check = async |config| driver.check_program(&node.spec(config)).await.unwrap();
+    assert_eq!(check(json!({"module": guests::service(), "port": "http"})).await, ProgramCheck::Passed);
+    assert!(matches!(check(json!({"module": "later.wasm"})).await, ProgramCheck::Missing(_)));
     node.close().await;
 }
 

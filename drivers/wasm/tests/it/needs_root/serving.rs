@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use orch_driver::{Driver, Progress, TaskHandle};
+use orch_driver::task_api::CHECK_USER_AGENT;
+use orch_driver::{Driver, Progress, RequestStats, TaskHandle};
 use orch_driver_wasm::WasmDriver;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -41,6 +42,14 @@ impl Service {
         get(&reqwest::Client::new(), &self.url, path).await
     }
 
+    async fn stats(&self) -> RequestStats {
+        self.driver.stats(&self.handle.id).await.unwrap().requests.unwrap()
+    }
+
+    async fn wait_logged(&self, part: &str) {
+        eventually(part, || std::fs::read_to_string(&self.stderr).ok().filter(|text| text.contains(part))).await;
+    }
+
     async fn end(self) {
         self.driver.destroy(&self.handle.id).await.unwrap();
         self.node.close().await;
@@ -74,7 +83,8 @@ async fn a_failed_request_does_not_affect_others_and_is_reported() {
     }
     eventually("the errors in the log", || {
         let text = std::fs::read_to_string(&service.stderr).unwrap_or_default();
-        let parts = ["a request failed: trap: wasm trap", "wasm backtrace:", "out of memory", "timeout of 100ms"];
+        let parts =
+            ["a request failed: GET /trap: trap: wasm trap", "wasm backtrace:", "out of memory", "timeout of 100ms"];
         parts.iter().all(|part| text.contains(part)).then_some(())
     })
     .await;
@@ -84,6 +94,56 @@ async fn a_failed_request_does_not_affect_others_and_is_reported() {
     })
     .await;
     assert_eq!(events.iter().filter(|text| text.contains("a request failed")).count(), 1, "{events:?}");
+    assert_eq!(service.stats().await.failed, 5);
+    service.end().await;
+}
+
+#[tokio::test]
+async fn an_instance_is_reused_as_often_as_the_task_says_but_not_after_a_failure() {
+    // With one slot, a request finds the instance of the one before.
+    let service = Service::start(json!({"requests_per_instance": 3, "max_concurrency": 1})).await;
+    let mut answers = Vec::new();
+    for path in ["/count", "/count", "/count", "/count", "/trap", "/count"] {
+        answers.push(service.get(path).await.1);
+    }
+    assert_eq!(answers, ["1", "2", "3", "1", "Internal Server Error", "1"]);
+    service.end().await;
+}
+
+#[tokio::test]
+async fn a_burst_waits_for_memory_and_only_the_request_that_leaks_fails() {
+    let service = Service::start(json!({})).await;
+    // Each holds 4 of the 32 MiB. None has run before.
+    let paths = (0..24).map(|number| if number == 12 { "/grow" } else { "/hold" });
+    let answers = join_all(paths.clone().map(|path| service.get(path))).await;
+    for (path, (status, _)) in paths.zip(answers) {
+        assert_eq!(status, if path == "/grow" { 507 } else { 200 }, "{path}");
+    }
+    assert_eq!(service.stats().await, RequestStats { limit: 7, failed: 1, abandoned: 0, rejected: 0 });
+    service.end().await;
+}
+
+#[tokio::test]
+async fn a_request_has_limits_of_its_own() {
+    let service = Service::start(json!({"max_request_memory": 2})).await;
+    assert_eq!((service.get("/hold").await.0, service.get("/handles").await.0), (507, 500));
+    service.wait_logged("exceeded the 2 MiB of max_request_memory").await;
+    service.wait_logged("more than 10000 open handles").await;
+    service.end().await;
+}
+
+#[tokio::test]
+async fn a_health_check_gets_in_while_requests_wait_and_a_request_whose_caller_leaves_is_counted() {
+    let service = Service::start(json!({"max_concurrency": 1, "timeout": "1h"})).await;
+    let impatient = reqwest::Client::builder().timeout(Duration::from_millis(500)).build().unwrap();
+    let leave = async |path: &str| impatient.get(format!("{}{path}", service.url)).send().await.unwrap_err();
+    leave("/sleep/3600000").await;
+    service.wait_logged("GET /sleep/3600000: its caller left before the response").await;
+    leave("/hello?secret").await;
+    service.wait_logged("GET /hello: its caller left while it waited for its turn").await;
+    let checker = reqwest::Client::builder().user_agent(CHECK_USER_AGENT).build().unwrap();
+    assert_eq!(get(&checker, &service.url, "/hello").await.0, 200);
+    assert_eq!(service.stats().await, RequestStats { limit: 1, failed: 0, abandoned: 2, rejected: 0 });
     service.end().await;
 }
 
