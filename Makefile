@@ -13,7 +13,7 @@ DEBUG_BIN := $(CARGO_TARGET_DIR)/debug/orch
 RELEASE_BIN := $(CARGO_TARGET_DIR)/release/orch
 PACKAGES ?= $(CARGO_TARGET_DIR)/packages
 
-.PHONY: help setup setup-tests setup-system check advisories doc test test-system cost test-wasm-toolchains test-guest test-reboot test-engines soak test-kms test-upgrade test-limits compare fuzz dist test-dist weight bench bench-mesh bench-nomad bench-queue bench-ui ui-long simulate test-mutants chaos churn density edge demo demo-stop clean
+.PHONY: help setup setup-tests setup-system check advisories doc test test-system cost test-wasm-toolchains test-guest test-reboot test-engines soak test-kms test-upgrade test-limits compare fuzz dist test-dist weight bench bench-mesh bench-wasm bench-nomad bench-queue bench-ui ui-long simulate test-mutants chaos churn density edge demo demo-stop clean
 
 define HELP
 Try it
@@ -28,7 +28,7 @@ Before each commit (`bash .ci/run` is CI: these three, and the limits in .ci/lim
 Further checks (CONTRIBUTING.md says which change needs which)
   make advisories            known vulnerabilities of the crates in Cargo.lock; needs the internet
   make doc                   the documentation of all crates; fails at a broken link
-  make test-wasm-toolchains  components built by the toolchains of Python and JavaScript
+  make test-wasm-toolchains  components in Rust, Python and JavaScript, under orch and under `wasmtime serve`
   make test-guest            sandboxes and limits with only cgroups v2, and mounts of NFS and SMB, in an emulated machine
   make test-reboot           reboots and power cuts in that machine: without a server in 1970, and with systemd, Docker and Podman
   make test-engines          the tests of containers on the newest Docker, with both image stores, and Podman of Debian; needs root
@@ -50,6 +50,7 @@ Measure
   make bench                 the benchmarks, with a release build; each of the following runs one
   make bench-nomad           the README's table: start of an agent and of tasks, memory, registrations and lists, beside Nomad
   make bench-queue           the cost of a queue of 100,000 jobs, the same beside Nomad, and its order through a lost leader
+  make bench-wasm            CPU time of a request to a component beside `wasmtime serve`, its wake, its memory at rest
   make bench-mesh            CPU time of the mesh beside two HAProxy with mutual TLS, memory of the relay, start of an allocation
   make bench-ui              sizes, times and memory of the web UI with 10,000 allocations, beside Nomad's
   make ui-long               the same, with 10 minutes of changes before the heap is measured
@@ -196,6 +197,11 @@ bench-mesh: setup-system
 	@.ci/setup haproxy
 	cargo build --release --locked -p orch
 	ORCH_BIN=$(RELEASE_BIN) cargo bench --locked -p orch-tests --bench mesh
+
+bench-wasm: setup-system
+	@.ci/setup toolchains
+	cargo build --release --locked -p orch
+	ORCH_BIN=$(RELEASE_BIN) cargo bench --locked -p orch-tests --bench wasm
 
 bench-nomad bench-queue bench-ui: setup-system
 	@.ci/setup peers

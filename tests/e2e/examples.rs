@@ -61,6 +61,9 @@ fn every_example_file_is_tested() {
             .into()
     );
     assert_eq!(files(&directory().join("compose")), ["compose.yaml", "visits.nomad.hcl"].map(str::to_owned).into());
+    // `toolchains` runs them.
+    let function = ["Cargo.toml", "app.js", "app.py", "job.hcl"];
+    assert_eq!(files(&directory().join("function")), function.map(str::to_owned).into());
     assert_eq!(files(&directory().join("kube")), ["visits.yaml".to_owned()].into());
     let pack = ["metadata.hcl", "outputs.tpl", "prod.hcl", "variables.hcl"];
     assert_eq!(files(&directory().join("pack")), pack.map(str::to_owned).into());

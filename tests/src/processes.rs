@@ -279,6 +279,10 @@ impl Running {
         let path = std::env::var_os("PATH").unwrap_or_default();
         Ok(Self(command.env_clear().env("PATH", path).stdin(Stdio::null()).spawn()?))
     }
+
+    pub fn pid(&self) -> i32 {
+        self.0.id().cast_signed()
+    }
 }
 
 impl Drop for Running {

@@ -1,157 +1,85 @@
-//! WebAssembly components from Python and JavaScript, run as tasks.
+//! WebAssembly components from real toolchains, run as tasks.
 //!
-//! `make test-wasm-toolchains` runs these tests. They are not part of `make test-system`, because `build` downloads the
-//! toolchains.
+//! `make test-system` runs those in Rust. `make test-wasm-toolchains` also runs `large`, which needs the toolchains of Python
+//! and JavaScript, and `wasmtime serve`.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
-use std::net::SocketAddr;
-use std::path::Path;
-use std::process::{Command, Stdio};
-use std::time::Duration;
+mod comparison;
+mod functions;
+mod hosts;
+mod probe;
 
-use anyhow::{Context as _, ensure};
-use orch_tests::processes::{self, Process};
-use orch_tests::{Cluster, Role, address, api, http, wait_for};
+mod needs_root {
+    use crate::{comparison, functions, hosts};
 
-/// Timeout of everything except compilation. Generous, for machines under load.
-const SOON: Duration = Duration::from_secs(60);
-/// A debug build needs a minute or two to compile a component of 18 MB, and compiles one at a time.
-const COMPILE_TIMEOUT: Duration = Duration::from_secs(600);
+    #[test]
+    fn a_component_of_wasi_2_is_served_as_by_wasmtime_or_as_the_manual_says() {
+        comparison::with_record("wasi2", &hosts::rust("wasi2"));
+    }
 
-/// The task of each service, which is also the label of its port, and its response to `GET /cart`.
-const SERVICES: [(&str, &str); 2] = [("python", "Python at /cart\n"), ("javascript", "JavaScript at /cart\n")];
+    #[test]
+    fn a_component_of_wasi_3_is_served_as_by_wasmtime_or_as_the_manual_says() {
+        comparison::with_record("wasi3", &hosts::rust("wasi3"));
+    }
 
-/// Builds the components, and starts an agent that may run them. Returns the directory of the components.
-#[track_caller]
-fn cluster() -> (Cluster, String) {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("toolchains/build");
-    let built = Command::new(script).stderr(Stdio::inherit()).output().unwrap();
-    assert!(built.status.success(), "toolchains/build failed: {}", built.status);
-    let modules = String::from_utf8(built.stdout).unwrap().trim_end().to_owned();
+    #[test]
+    fn a_failed_body_breaks_off_through_the_ingress_and_the_mesh() {
+        functions::break_off(&hosts::rust("wasi2"));
+    }
 
-    let mut cluster = Cluster::empty();
-    let mut agent = cluster.agent("both", address::claim(), Role::Both, "");
-    // The cache is kept for the next run.
-    agent.configure(&format!(
-        r#"
-plugin "wasm" {{
-  config {{
-    module_dirs = ["{modules}"]
-    cache_dir   = "{modules}/compiled"
-  }}
-}}
-"#
-    ));
-    agent.start();
-    cluster.servers.push(agent);
-    cluster.api().wait_nodes(1, SOON);
-    (cluster, modules)
-}
+    #[test]
+    fn a_component_trusts_the_ca_of_its_task() {
+        functions::trust_own_ca(&hosts::rust("wasi2"));
+    }
 
-#[test]
-fn a_python_program_gets_its_arguments_and_environment_and_completes() {
-    let (cluster, modules) = cluster();
-    cluster.run_job(&format!(
-        r#"
-job "command" {{
-  type = "batch"
-  group "main" {{
-    task "python" {{
-      driver = "wasm"
-      config {{
-        module = "{modules}/command.py.wasm"
-        args   = ["one", "two"]
-      }}
-      env {{
-        GREETING = "hello"
-      }}
-    }}
-  }}
-}}
-"#
-    ));
-    let api = cluster.api().with_timeout(SOON);
-    let ended = wait_for("the program has exited", COMPILE_TIMEOUT, || {
-        let allocs = api.allocs("command")?;
-        let ended = allocs.iter().find(|alloc| ["complete", "failed"].contains(&alloc.client.as_str())).cloned();
-        ended.with_context(|| api::list(&allocs))
-    });
-    let alloc = api.get(&format!("/v1/allocation/{}", ended.id)).unwrap();
-    assert_eq!(ended.client, "complete", "{}", alloc["TaskStates"]);
-    assert_eq!(api.stdout(&ended.id, "python").unwrap(), "one two hello\n");
-}
+    #[test]
+    fn updates_to_a_new_and_to_a_broken_component_fail_no_request() {
+        functions::update(&hosts::rust("example"), "Rust", "");
+    }
 
-#[test]
-fn web_services_in_python_and_javascript_respond_with_and_without_their_agent() {
-    let (mut cluster, modules) = cluster();
-    cluster.run_job(&format!(
-        r#"
-job "services" {{
-  group "main" {{
-    network {{
-      port "python" {{}}
-      port "javascript" {{}}
-    }}
-    task "python" {{
-      driver = "wasm"
-      config {{
-        module = "{modules}/service.py.wasm"
-        port   = "python"
-      }}
-    }}
-    task "javascript" {{
-      driver = "wasm"
-      config {{
-        module = "{modules}/service.js.wasm"
-        port   = "javascript"
-      }}
-    }}
-  }}
-}}
-"#
-    ));
-    let api = cluster.api().with_timeout(SOON);
-    let alloc = api.wait_running("services", 1, COMPILE_TIMEOUT).remove(0);
-    wait_for("both tasks are running", COMPILE_TIMEOUT, || {
-        let alloc = api.get(&format!("/v1/allocation/{}", alloc.id))?;
-        let states = &alloc["TaskStates"];
-        ensure!(SERVICES.iter().all(|(task, _)| states[*task]["State"] == "running"), "{states}");
-        Ok(())
-    });
-    let services = SERVICES.map(|(label, text)| (api.port(&alloc.id, label).unwrap(), text));
-    wait_for_responses(&services);
-    let before = tasks(&cluster, &alloc.id);
-    assert_eq!(before.len(), services.len(), "{before:?}");
-
-    cluster.servers[0].kill();
-    wait_for_responses(&services);
-    cluster.servers[0].start();
-    wait_for("the agent has restored the tasks", SOON, || {
-        let now = api.allocs("services")?;
-        ensure!(now.len() == 1 && now[0].runs() && now[0].restarts == 0, "{}", api::list(&now));
-        Ok(())
-    });
-    wait_for_responses(&services);
-    assert_eq!(tasks(&cluster, &alloc.id), before, "the restart of the agent replaced tasks");
-}
-
-/// Waits until each service sends the expected response.
-#[track_caller]
-fn wait_for_responses(services: &[(SocketAddr, &str)]) {
-    for (address, expected) in services {
-        wait_for(&format!("{address} responds {expected:?}"), SOON, || {
-            let text = http::get(*address, "/cart", SOON)?;
-            ensure!(text == *expected, "{text}");
-            Ok(())
-        });
+    #[test]
+    fn a_component_is_checked_ahead_although_its_artifact_waits_for_a_sticky_disk() {
+        functions::update(&hosts::rust("example"), "Rust", "ephemeral_disk { sticky = true }");
     }
 }
 
-/// The processes that run the components of an allocation. Their environment is empty, so they are found by their
-/// arguments.
-fn tasks(cluster: &Cluster, alloc: &str) -> Vec<Process> {
-    let mut all = processes::of_directory(cluster.dir());
-    all.retain(|process| process.command.contains(alloc));
-    all
+mod large {
+    use crate::{comparison, functions, hosts};
+
+    #[test]
+    fn wasmtime_and_orch_serve_rust_as_recorded() {
+        comparison::with_peer("wasi2", &hosts::rust("wasi2"));
+        comparison::with_peer("wasi3", &hosts::rust("wasi3"));
+    }
+
+    #[test]
+    fn wasmtime_and_orch_serve_python_as_recorded() {
+        comparison::with_peer("python", &hosts::script("probe.py"));
+    }
+
+    #[test]
+    fn wasmtime_and_orch_serve_javascript_as_recorded() {
+        comparison::with_peer("javascript", &hosts::script("probe.js"));
+    }
+
+    #[test]
+    fn updates_to_a_new_and_to_a_broken_python_component_fail_no_request() {
+        functions::update(&hosts::script("app.py"), "Python", "");
+    }
+
+    #[test]
+    fn a_python_program_gets_its_arguments_and_environment_and_completes() {
+        functions::run_program(&hosts::script("command.py"));
+    }
+
+    #[test]
+    fn a_python_service_has_its_settings_keys_and_temporary_files() {
+        functions::use_data(&hosts::script("data.py"));
+    }
+
+    #[test]
+    fn a_javascript_service_responds_with_and_without_its_agent() {
+        functions::outlive_agent(&hosts::script("app.js"), "JavaScript");
+    }
 }

@@ -30,7 +30,7 @@ fn assert_round_trip(original: &Job) {
 fn each_job_file_of_the_repository_survives_a_round_trip() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     // The variables of the examples that have no default.
-    let environment = ["repository", "python"].map(|name| (name.to_owned(), format!("/{name}"))).to_vec();
+    let environment = ["repository", "python", "sha256"].map(|name| (name.to_owned(), format!("/{name}"))).to_vec();
     let variables = Variables { environment, ..Variables::default() };
     for (place, least) in [("examples", 25), ("jobspec/tests", 6), ("tests/options/job.hcl", 1)] {
         let mut jobs = 0;

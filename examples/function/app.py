@@ -2,11 +2,11 @@
 
 from componentize_py_types import Ok
 from wit_world import exports
-from wit_world.imports.types import Fields, OutgoingBody, OutgoingResponse, ResponseOutparam
+from wit_world.imports.types import Fields, IncomingRequest, OutgoingBody, OutgoingResponse, ResponseOutparam
 
 
 class IncomingHandler(exports.IncomingHandler):
-    def handle(self, request, response_out) -> None:
+    def handle(self, request: IncomingRequest, response_out: ResponseOutparam) -> None:
         response = OutgoingResponse(Fields())
         body = response.body()
         ResponseOutparam.set(response_out, Ok(response))
