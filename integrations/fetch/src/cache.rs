@@ -148,6 +148,13 @@ impl ArtifactCache {
         Ok(Some(manifest))
     }
 
+    /// Removes an entry that only stands in for its source.
+    pub(crate) fn forget(&self, key: &CacheKey) {
+        if !key.is_exact() && self.has(key) {
+            self.remove(&key.name);
+        }
+    }
+
     /// Removes entries while the disk has a shortage, and all if the cache is switched off.
     pub(crate) fn relieve_disk(&self) {
         if self.max_bytes == 0 || DiskRoom::of(&self.dir).is_some_and(|room| room.shortage(None).is_some()) {

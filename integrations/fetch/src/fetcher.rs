@@ -175,7 +175,12 @@ impl Fetcher {
                 Some(kept) => Ok(Download { source_failure: Some(error), ..kept }),
                 None => Err(error),
             },
-            Err(FailedDownload { error, is_source_away: false }) => Err(error),
+            Err(FailedDownload { error, is_source_away: false }) => {
+                // A withdrawn file must not come back when its source is away later.
+                let fetcher = self.clone();
+                blocking(move || fetcher.0.cache.forget(&key)).await;
+                Err(error)
+            }
         }
     }
 

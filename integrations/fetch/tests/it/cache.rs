@@ -63,8 +63,12 @@ async fn the_copy_of_an_artifact_without_a_checksum_serves_only_its_version_whil
     assert!(fetch(&alloc, of("a", 4)).await.is_err());
     assert!(fetch(&alloc, of("b", 3)).await.is_err());
     for withdrawn in [403, 404] {
-        status.store(withdrawn, Ordering::Relaxed);
-        assert!(fetch(&alloc, of("a", 3)).await.is_err(), "{withdrawn}");
+        status.store(200, Ordering::Relaxed);
+        fetch(&alloc, of("a", 3)).await.unwrap();
+        for answer in [withdrawn, 503] {
+            status.store(answer, Ordering::Relaxed);
+            assert!(fetch(&alloc, of("a", 3)).await.is_err(), "{answer} after {withdrawn}");
+        }
     }
 }
 
