@@ -15,7 +15,7 @@ use hyper::body::Incoming;
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::connect::dns::Name;
 use hyper_util::client::legacy::connect::{HttpConnector, capture_connection};
-use hyper_util::rt::{TokioExecutor, TokioTimer};
+use hyper_util::rt::TokioExecutor;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::{ClientConfig, RootCertStore};
@@ -27,8 +27,6 @@ use super::sockets::NetworkPolicy;
 
 /// Timeout of each phase of a request if the component sets none.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(600);
-/// Shorter than the time after which common servers close a connection, so that no request meets one that is closing.
-const KEEP_ALIVE: Duration = Duration::from_secs(1);
 /// Requests of one instance that await their responses. Further ones wait.
 const MAX_PENDING: usize = 64;
 
@@ -79,7 +77,7 @@ impl OutgoingHttp {
         let uri = request.uri();
         let is_secure = uri.scheme() == Some(&Scheme::HTTPS);
         let host = uri.host().ok_or(Error::HttpRequestUriInvalid)?;
-        let port = uri.port_u16().unwrap_or(if is_secure { 443 } else { 80 });
+        let port = port_of(uri).ok_or(Error::HttpRequestUriInvalid)?;
         let destination = format!("{host}:{port}");
         if !self.policy.allows(host, port) {
             self.policy.log_denied(destination);
@@ -115,6 +113,16 @@ impl OutgoingHttp {
     }
 }
 
+/// `None` if what stands for the port is no port.
+fn port_of(uri: &http::Uri) -> Option<u16> {
+    let host_and_port = uri.authority()?.as_str().rsplit('@').next()?;
+    match host_and_port.strip_prefix(uri.host()?)? {
+        "" | ":" if uri.scheme() == Some(&Scheme::HTTPS) => Some(443),
+        "" | ":" => Some(80),
+        _ => uri.port_u16(),
+    }
+}
+
 /// It follows no redirect and uses no proxy, which would bypass the policy.
 fn new_client(roots: RootCertStore) -> Client {
     let tls = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
@@ -123,7 +131,8 @@ fn new_client(roots: RootCertStore) -> Client {
     tcp.set_nodelay(true);
     let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_all_versions();
     let mut builder = hyper_util::client::legacy::Client::builder(TokioExecutor::new());
-    builder.pool_timer(TokioTimer::new()).pool_idle_timeout(KEEP_ALIVE).build(connector.wrap_connector(tcp))
+    // A request on a kept connection fails if the server is just closing that, and its body cannot be sent again.
+    builder.pool_max_idle_per_host(0).build(connector.wrap_connector(tcp))
 }
 
 /// The system's resolver, with errors that can be told from those of a connection.
@@ -245,5 +254,24 @@ impl WasiHttpHooks for OutgoingHttpHooks {
             let response = http.send(request, options.unwrap_or_default()).await?;
             Ok((response, Box::new(std::future::ready(Ok(()))) as Processed))
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_missing_port_is_that_of_the_scheme() {
+        for (uri, port) in [
+            ("http://a/", Some(80)),
+            ("https://[::1]/", Some(443)),
+            ("http://a:/", Some(80)),
+            ("http://1:81/", Some(81)),
+            ("http://a:99999/", None),
+            ("http://a:aba/", None),
+        ] {
+            assert_eq!(port_of(&uri.parse().unwrap()), port, "{uri}");
+        }
     }
 }

@@ -124,12 +124,9 @@ impl Dispatcher {
         caller.reason = Some("its caller left before the response; the component runs on");
         let (exchange, response) = Exchange::new(verdict, Deadline::new(self.timeout), Arc::clone(&self.grants.memory));
         let deadline = Arc::clone(&exchange.deadline);
-        let note_progress = move |frame| {
-            deadline.note_progress(Awaited::Guest);
-            frame
-        };
+        let note_progress = move |_: &_| deadline.note_progress(Awaited::Guest);
         let scheme = scheme_of(&request);
-        let request = request.map(|body| body.map_frame(note_progress).map_err(Into::into).boxed_unsync());
+        let request = request.map(|body| body.inspect_frame(note_progress).map_err(Into::into).boxed_unsync());
         self.running.spawn(Arc::clone(&self).run(admission, GuestRequest { request, scheme, authority }, exchange));
         let response = response.await;
         caller.reason = None;

@@ -119,7 +119,8 @@ impl Exchange {
             drop(caller.send(Response::from_parts(head, Empty::new().map_err(Error::from).boxed_unsync())));
             return;
         }
-        let remaining = head.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+        let stated = head.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+        let remaining = stated.or(body.size_hint().exact());
         let reason = (remaining != Some(0)).then_some("its caller left during the response");
         let body = WatchedBody {
             body,
@@ -157,7 +158,7 @@ pub(super) fn status_response(status: StatusCode) -> HttpResponse {
 /// The body of a response, on its way to the caller.
 struct WatchedBody {
     body: WasiBody,
-    /// By `Content-Length`. The server does not ask for the end of a body that has reached it.
+    /// If the length is known. The server does not ask for the end of a body that has reached it.
     remaining: Option<u64>,
     caller: AwaitingCaller,
     deadline: Arc<Deadline>,

@@ -132,11 +132,10 @@ async fn call_wasi3(
             Ok(response) => Ok(accessor.with(|store| response.into_http(store, processed))?),
             Err(code) => Err(code),
         };
-        let hold = move |frame| {
+        let hold = move |_: &_| {
             let _until_dropped = &body_alive;
-            frame
         };
-        responder.send(answer.map(|response| response.map(|body| body.map_frame(hold).boxed_unsync())));
+        responder.send(answer.map(|response| response.map(|body| body.inspect_frame(hold).boxed_unsync())));
         // The store moves the body even after the guest's tasks have ended.
         let _dropped = body_dropped.await;
         poll_fn(|cx| accessor.poll_no_interesting_tasks(cx)).await;
