@@ -111,6 +111,7 @@ fn watch_memory() {
         std::thread::sleep(MEASURING_INTERVAL);
     }
     log(&format!("compiling the module needs more than {} GiB of memory", MAX_BYTES >> 30));
+    #[expect(clippy::disallowed_methods, reason = "a compilation cannot be interrupted")]
     std::process::exit(REFUSED.into());
 }
 
