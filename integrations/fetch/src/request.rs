@@ -30,7 +30,7 @@ pub struct Request {
     pub owner: Option<(u32, u32)>,
     /// Makes `owner` the owner of the files. Without effect unless the agent runs as root.
     pub chown: bool,
-    /// With whom the node's copy of the artifact is shared; `None` keeps no copy.
+    /// The namespace and job that may use the cached artifact; `None` keeps no copy.
     pub tenant: Option<Tenant>,
 }
 

@@ -41,7 +41,7 @@ struct KeyResponse {
 #[derive(Debug)]
 pub(super) struct KeyStore {
     agent: AgentSocket,
-    /// Increments take turns: the servers would have to repeat those that overlap.
+    /// Serialises increments: the servers would have to retry concurrent ones.
     incrementing: tokio::sync::Mutex<()>,
 }
 

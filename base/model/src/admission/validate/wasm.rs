@@ -35,5 +35,8 @@ fn option(task: &Task, key: &str) -> Option<String> {
         Value::Number(number) => number.to_string(),
         Value::Null | Value::Bool(_) | Value::Array(_) | Value::Object(_) => return None,
     };
-    (!text.is_empty() && !text.contains("${")).then_some(text)
+    if text.is_empty() || text.contains("${") {
+        return None;
+    }
+    Some(text)
 }

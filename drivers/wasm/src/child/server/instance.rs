@@ -16,7 +16,7 @@ use crate::child::ledger::Phase;
 use crate::child::link::Handler;
 use crate::child::memory::{MemoryAccount, MemoryMeter};
 
-/// A request with what its guest is told of its origin.
+/// A request, with the scheme and the authority that its guest sees.
 pub(super) struct GuestRequest {
     pub(super) request: Request<WasiBody>,
     pub(super) scheme: Scheme,
