@@ -24,6 +24,7 @@ use crate::netlink::Netlink;
 pub const INTERFACE: &str = "eth0";
 
 const NEW: u16 = NLM_F_CREATE | NLM_F_EXCL;
+const LOCAL_TABLE: u8 = 255;
 
 /// The number of an interface; `None` if there is none of this name.
 pub(crate) fn index(name: &str) -> io::Result<Option<u32>> {
@@ -152,7 +153,6 @@ pub(crate) fn add_default_route(netlink: &mut Netlink, gateway: IpAddr) -> io::R
 
 /// A route to the network of `address`: one of the type `Local`, or else one to the neighbours on the link.
 fn route_to(address: Ipv4Net, index: u32, kind: RouteType) -> RouteMessage {
-    const LOCAL_TABLE: u8 = 255;
     let is_local = kind == RouteType::Local;
     let mut message = RouteMessage::default();
     message.header = RouteHeader {
@@ -179,9 +179,13 @@ pub(crate) fn add_hidden_address(netlink: &mut Netlink, index: u32, address: Ipv
     Ok(())
 }
 
-/// `ip route add local NETWORK dev INDEX src ADDRESS`: all addresses of the network count as this namespace's.
-pub(crate) fn add_local_route(netlink: &mut Netlink, index: u32, address: Ipv4Net) -> io::Result<()> {
-    let message = route_to(address, index, RouteType::Local);
+/// `ip route add NETWORK dev lo src ADDRESS table local`: the namespace itself gets all packets for the network.
+///
+/// With a route of the type `Local`, a task could bind any address of the network, and would wait there for calls in vain.
+pub(crate) fn add_loopback_route(netlink: &mut Netlink, address: Ipv4Net) -> io::Result<()> {
+    let mut message = route_to(address, index_of("lo")?, RouteType::Unicast);
+    // The main table has the route that the address brings to its interface.
+    message.header.table = LOCAL_TABLE;
     // The first route goes with the interface that has the address. The last bytes of an ended task take the second.
     for attribute in [RouteAttribute::PrefSource(RouteAddress::Inet(address.addr())), RouteAttribute::Priority(1)] {
         let mut route = message.clone();

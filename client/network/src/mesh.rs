@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::Path;
 use std::{fs, io};
 
-use crate::links::{add_local_route, index_of};
+use crate::links::add_loopback_route;
 use crate::namespace;
 use crate::netlink::Netlink;
 use crate::table::Table;
@@ -15,7 +15,7 @@ pub use crate::table::mesh::MeshNetwork;
 pub fn join(namespace: &Path, network: MeshNetwork) -> io::Result<()> {
     namespace::enter(namespace, move || {
         Table::without_bridge("orch-mesh").rebuild_for_mesh(&network)?;
-        add_local_route(&mut Netlink::route()?, index_of("lo")?, network.address)?;
+        add_loopback_route(&mut Netlink::route()?, network.address)?;
         // Lets tasks without privileges use `ping`, as Docker does. Where the kernel refuses the range, they need `NET_RAW`.
         drop(fs::write("/proc/sys/net/ipv4/ping_group_range", "0 2147483647"));
         // Calls never leave the loopback interface, so a port can be used again at once.

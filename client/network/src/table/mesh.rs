@@ -72,8 +72,9 @@ impl Table<'_> {
 
         add("prerouting", &[&from_outside, &in_range, &drop]);
         add("prerouting", &[&IPV4.rule([destination(), equals(own.addr().octets().into())]), &accept]);
-        add("prerouting", &[&in_range, &opens_connection(), &to_relay(network), &accept]);
-        // The whole range is local. Without a relay, a call would otherwise reach the caller's own port.
+        // Later segments too: only the relay's listener can reset a connection that the relay no longer has.
+        add("prerouting", &[&in_range, &has_protocol(TCP), &to_relay(network), &accept]);
+        // Without a relay, a call would otherwise reach the caller's own port.
         add("prerouting", &[&in_range, &opens_connection(), &reset()]);
         add("prerouting", &[&in_range, &has_protocol(TCP), &accept]);
         add("prerouting", &[&in_range, &has_protocol(UDP), &to_relay(network), &accept]);
@@ -103,7 +104,7 @@ impl Table<'_> {
             add("way_out", &[&to_outside, &drop]);
         }
 
-        // The kernel would answer a ping for each address of the range. Only the relay knows which of them run.
+        // Only the relay knows which addresses of the range run, so the kernel must not answer a ping for one.
         let from_other = [source(), compare(Operator::NotEqual, own.addr().octets().into())];
         let is_unmarked = [meta(MetaKey::Mark), compare(Operator::NotEqual, network.relay_mark.to_ne_bytes().into())];
         add("output", &[&has_protocol(ICMP), &is_in_range(source()), &from_other, &is_unmarked, &drop]);

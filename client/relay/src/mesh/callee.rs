@@ -121,7 +121,7 @@ impl Mesh {
         }
     }
 
-    /// Connects within the network of `member`. Any address of the mesh can be the `source`, because all are local there.
+    /// Connects within the network of `member`. Any address of the mesh can be the `source`.
     pub(crate) async fn connect_inside(
         &self,
         member: &LocalMember,

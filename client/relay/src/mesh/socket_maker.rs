@@ -1,7 +1,8 @@
 //! The socket maker: a process that opens sockets in the network namespaces of allocations, for the relay.
 //!
-//! Entering a namespace takes `CAP_SYS_ADMIN`, which the relay must not have, because it reads from the network. The socket
-//! maker has only that capability, and reads only descriptors from the relay. It ends with the relay.
+//! Entering a namespace takes `CAP_SYS_ADMIN`, and a socket that may use a caller's address `CAP_NET_RAW`. The relay must have
+//! neither, because it reads from the network. The socket maker has only these, and reads only descriptors from the relay. It
+//! ends with the relay.
 
 use std::collections::VecDeque;
 use std::error::Error;
@@ -128,7 +129,7 @@ fn serve() -> Result<(), Box<dyn Error>> {
     let home = File::open("/proc/self/ns/net")?;
     rustix::thread::set_keep_capabilities(true)?;
     orch_host::confine::become_relay()?;
-    let kept = rustix::thread::capabilities(None)?.permitted & CapabilitySet::SYS_ADMIN;
+    let kept = rustix::thread::capabilities(None)?.permitted & (CapabilitySet::SYS_ADMIN | CapabilitySet::NET_RAW);
     let sets = CapabilitySets { effective: kept, permitted: kept, inheritable: CapabilitySet::empty() };
     rustix::thread::set_capabilities(None, sets)?;
     let relay = io::stdin();
@@ -150,7 +151,9 @@ fn open_socket(namespace: &OwnedFd, home: &File) -> io::Result<OwnedFd> {
     let socket = Socket::new(Domain::IPV4, Type::STREAM.nonblocking(), None);
     // A process inside would keep the namespace alive after its allocation.
     move_into_link_name_space(home.as_fd(), Some(LinkNameSpaceType::Network))?;
-    Ok(socket?.into())
+    let socket = socket?;
+    socket.set_ip_transparent_v4(true)?;
+    Ok(socket.into())
 }
 
 #[cfg(test)]

@@ -59,7 +59,7 @@ fn upstreams_are_encrypted_between_nodes() {
     let socket_maker = shell(&format!("pgrep -P {relay}")).unwrap();
     let privileges = |pid: &str| shell(&format!("awk '/^(Uid|CapPrm)/ {{ print $2 }}' /proc/{pid}/status")).unwrap();
     assert_eq!(privileges(&relay.to_string()), "65531\n0000000000000000");
-    assert_eq!(privileges(&socket_maker), "65531\n0000000000200000", "only CAP_SYS_ADMIN");
+    assert_eq!(privileges(&socket_maker), "65531\n0000000000202000", "only CAP_SYS_ADMIN and CAP_NET_RAW");
     let key = site.cluster.clients[0].data_dir().join("client/mesh.json");
     for command in [format!("kill -0 {relay}"), format!(": < /proc/{relay}/mem"), format!(": < {}", key.display())] {
         let as_user = |id| shell(&format!("setpriv --reuid {id} --regid {id} --clear-groups sh -c '{command}'"));

@@ -1,9 +1,11 @@
 //! What a socket observes in the mesh, beside what it observes at a published port of the same task.
 
 use std::io::{self, ErrorKind, Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
 
+use nix::sys::socket::setsockopt;
+use nix::sys::socket::sockopt::TcpRepair;
 use orch_tests::http::Connection;
 use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
 
@@ -32,6 +34,8 @@ fn connect_succeeds_only_when_an_instance_has_accepted() {
             a_closed_port_a_denial_and_a_stopped_service_refuse,
             a_caller_waits_inside_connect_for_an_instance_that_starts,
             a_burst_of_connections_is_accepted,
+            a_task_can_bind_only_its_own_address,
+            a_connection_that_the_relay_does_not_know_is_reset,
         ],
     );
 }
@@ -89,6 +93,30 @@ fn a_burst_of_connections_is_accepted(site: &Site) {
         socket.set_nonblocking(false).and_then(|()| socket.set_read_timeout(Some(SOON))).unwrap();
         socket.read_exact(&mut [0]).unwrap();
     }
+}
+
+fn a_task_can_bind_only_its_own_address(site: &Site) {
+    let member = Job::callee("binder", "c2").run(site);
+    let bind = |address| {
+        let both = member.within(|| [TcpListener::bind(address).map(drop), UdpSocket::bind(address).map(drop)]);
+        both.map(|bound| bound.map_err(|error| error.kind()))
+    };
+    assert_eq!(bind(at(&member.ip, 8000)), [Ok(()); 2]);
+    assert_eq!(bind(member.address("binder", 8000)), [Err(ErrorKind::AddrNotAvailable); 2]);
+}
+
+/// As if the relay had closed its end long ago.
+fn a_connection_that_the_relay_does_not_know_is_reset(site: &Site) {
+    let member = Job::callee("forgotten", "c2").run(site);
+    let address = member.address("forgotten", 7);
+    let socket = member.within(|| Socket::new(Domain::IPV4, Type::STREAM, None)).unwrap();
+    // In repair mode, `connect` sends nothing.
+    setsockopt(&socket, TcpRepair, &1).unwrap();
+    socket.connect(&address.into()).unwrap();
+    setsockopt(&socket, TcpRepair, &0).unwrap();
+    let mut stream = TcpStream::from(socket);
+    let ended = stream.write_all(b"late").map_or_else(|error| error.kind(), |()| end_of(&stream));
+    assert_eq!(ended, ErrorKind::ConnectionReset);
 }
 
 /// Lets a connection end after three seconds of silence.

@@ -1,9 +1,13 @@
 //! Namespaces under access control.
 
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+
 use anyhow::ensure;
 use orch_tests::api::text;
 use orch_tests::wait_for;
 use serde_json::json;
+use socket2::{Domain, Socket, Type};
 
 use super::jobs::Job;
 use super::{INGRESS, PROMETHEUS, assert_fails, edge, metric, orch, run_cases, visit};
@@ -72,7 +76,11 @@ fn names_and_reports_belong_to_their_namespace(site: &Site) {
     assert_eq!(metric(&site.cluster.clients[1], "connections", &[("source", "web")]).unwrap(), "0");
 
     assert!(red.is_reset("db.blue") && red.is_reset(&blue_db.ip));
-    assert!(red.is_reset(&format!("db.blue --interface {}", blue.ip)), "a source address is no identity");
+    let forged = red.within(|| Socket::new(Domain::IPV4, Type::STREAM, None)).unwrap();
+    forged.set_ip_transparent_v4(true).unwrap();
+    forged.bind(&SocketAddr::new(blue.ip.parse().unwrap(), 0).into()).unwrap();
+    let refused = forged.connect_timeout(&SocketAddr::new(blue_db.ip.parse().unwrap(), 80).into(), SOON).unwrap_err();
+    assert_eq!(refused.kind(), ErrorKind::ConnectionRefused, "a source address is no identity");
     red.wait_event(site, "no intention allows this call from another namespace");
     orch(site, "intention create -namespace blue -allow red/web db");
     assert_eq!(red.wait_allowed("db.blue").caller, red.ip);
