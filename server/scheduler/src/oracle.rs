@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use orch_model::allocation::{AllocDevice, AllocPort, ClientStatus, StopReason};
+use orch_model::allocation::{AllocDevice, AllocPort, ClientStatus};
 use orch_model::csi::CsiAsk;
 use orch_model::job::{PortAsk, TaskGroup};
 use orch_model::node::{DeviceModel, NodeAddress};
@@ -18,6 +18,7 @@ use orch_state::State;
 
 use crate::feasible::{DeviceChoice, DistinctScope, GroupRules, SpreadRule, Target, affinity_of};
 use crate::overlay::Overlay;
+use crate::place::NewInstance;
 use crate::points::{Points, Total};
 use crate::rank::{Scores, fit};
 
@@ -43,6 +44,8 @@ struct PlacementQuery<'q> {
     csi: &'q [CsiAsk],
     /// The only node allowed, for jobs that run on every node.
     pinned_to: Option<NodeId>,
+    /// The node that is chosen whenever it has room.
+    home: Option<NodeId>,
 }
 
 /// The cluster while the placements of a plan are applied one after the other.
@@ -88,6 +91,15 @@ pub fn check(state: &State, overlay: &Overlay, seed: Seed, now: Timestamp, plan:
         let volumes = state.volume_asks(&job.key(), group, placement.index);
         let pinned_to = job.runs_on_every_node().then_some(placement.node_id);
         let csi: Vec<_> = group.csi_volumes(&job.namespace, placement.index).collect();
+        let stop = plan.stops.iter().find(|stop| Some(stop.alloc_id) == placement.previous);
+        let instance = NewInstance {
+            job: current,
+            group: current.group(group_name).unwrap_or(group),
+            index: placement.index,
+            previous: previous.map(|previous| &**previous),
+            stop_previous: stop.map(|stop| stop.reason),
+            is_sticky: rules.is_sticky,
+        };
         let query = PlacementQuery {
             rules: &rules,
             group: group_name,
@@ -96,6 +108,7 @@ pub fn check(state: &State, overlay: &Overlay, seed: Seed, now: Timestamp, plan:
             volumes: &volumes,
             csi: &csi,
             pinned_to,
+            home: instance.home(state),
         };
         let name = format!("{}[{}]", group.name, placement.index);
         if claimed.contains(&placement.node_id) {
@@ -219,17 +232,7 @@ impl<'a> Cluster<'a> {
             .filter(|node| node.is_ready() && query.rules.accepts(node))
             .filter_map(|node| Some((self.score(query, node)?, self.seed.rank(node.id.as_uuid()), node.id)))
             .collect();
-        let is_updated = |old: &Allocation| {
-            query.plan.stops.iter().any(|stop| stop.alloc_id == old.id && stop.reason == StopReason::Updated)
-        };
-        let is_all_at_once = self.state.job(&query.plan.job.job).is_some_and(|job| job.all_at_once);
-        let home = match query.previous {
-            Some(old) if old.keeps_node() && is_updated(old) => Some(old.node_id),
-            Some(old) if query.rules.is_sticky || self.state.has_data_on_node(old) => Some(self.state.home_after(old)),
-            Some(old) if is_updated(old) && is_all_at_once => Some(old.node_id),
-            Some(_) | None => None,
-        };
-        let sticks = |id: &NodeId| home == Some(*id);
+        let sticks = |id: &NodeId| query.home == Some(*id);
         let stuck = scored.iter().find(|(.., node)| sticks(node));
         let (total, _, node) = stuck.or_else(|| scored.iter().max())?;
         Some((total.to_f64(), *node))
@@ -322,7 +325,7 @@ impl<'a> Cluster<'a> {
 
     /// The final score of a node; `None` if it has no room.
     fn score(&self, query: &PlacementQuery<'_>, node: &Node) -> Option<Total> {
-        let PlacementQuery { rules, group, plan: _, previous, volumes, csi, pinned_to: _ } = *query;
+        let PlacementQuery { rules, group, plan: _, previous, volumes, csi, pinned_to: _, home: _ } = *query;
         let leaving = self.leaving(query);
         let others = || self.live.iter().filter(|(id, (_, at))| *at == node.id && Some(**id) != leaving);
         let collisions = others().filter(|(_, (other, _))| other == group).count();
@@ -445,6 +448,7 @@ impl<'a> Cluster<'a> {
                     volumes: &volumes,
                     csi: &csi,
                     pinned_to: None,
+                    home: None,
                 };
                 let may_take = node.is_ready() && !(job.runs_on_every_node() && has_instance(node));
                 may_take && rules.accepts(node) && self.score(&query, node).is_some()

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use orch_model::allocation::{AllocPort, ScoreEntry, StopReason};
+use orch_model::allocation::{AllocPort, ScoreEntry};
 use orch_model::csi::{VolumeKey, VolumeUse};
 use orch_model::operator::Algorithm;
 use orch_model::plan::{Placement, Stop};
@@ -27,6 +27,7 @@ mod assignments;
 mod evaluate;
 mod excluded_nodes;
 mod group_context;
+mod home;
 mod near_misses;
 mod pinned;
 mod preemption;
@@ -43,6 +44,7 @@ mod volumes;
 
 use evaluate::{FitCache, NodeAdjustment, evaluate, room, usage_on};
 use group_context::{GroupContext, NodeRef};
+pub(crate) use home::NewInstance;
 use quota::QuotaBudget;
 use reserved::ReservedRoom;
 pub(crate) use reserved::{binding_holders, lends_to, quota_usage};
@@ -197,7 +199,7 @@ impl<'a> Placer<'a> {
         if requests.iter().any(|request| request.node.is_some()) {
             return self.place_pinned(&mut context, feasibility, requests, result);
         }
-        let has_home = |request| self.home_of(context.rules, request).is_some();
+        let has_home = |request| self.home_of(&context, request).is_some();
         let prunes = pruning::applies(&context, self.algorithm, &requests) && !requests.iter().any(has_home);
         // Each instance with its own host volume needs a scan. Only the scan for the group's metrics counts all nodes.
         let only = volumes.holders.filter(|_| result.placed.is_some() || result.failed.is_some());
@@ -288,14 +290,14 @@ impl<'a> Placer<'a> {
         request: &PlacementRequest<'a>,
         ranking: &mut Ranking<'a, '_>,
     ) -> PlaceOutcome {
-        let mut adjusted = self.adjusted_nodes(context.rules, request, ranking);
+        let mut adjusted = self.adjusted_nodes(context, request, ranking);
         let stopping = self.stopping_predecessor(request);
         if let Some(node_ref) = stopping {
             // The predecessor stops, so it must not count against its replacement in spreads and distinct properties.
             context.remove_alloc(node_ref, ranking);
         }
         context.spreads.refresh();
-        let mut sticky = self.home_of(context.rules, request).and_then(|node| self.candidate_on(ranking, &node));
+        let mut sticky = self.home_of(context, request).and_then(|node| self.candidate_on(ranking, &node));
         loop {
             let preferred = sticky.take().and_then(|number| self.choose_adjusted(context, ranking, &adjusted, number));
             let choice = preferred.or_else(|| self.choose(context, ranking, &adjusted));
@@ -320,21 +322,16 @@ impl<'a> Placer<'a> {
     }
 
     /// The node to which the new allocation goes whenever it fits.
-    fn home_of(&self, rules: &GroupRules, request: &PlacementRequest<'a>) -> Option<NodeId> {
-        let previous = request.previous?;
-        let is_update = request.stop_previous == Some(StopReason::Updated);
-        // Only on its own node can the old version run during the downloads, or again after a failure.
-        if is_update && previous.keeps_node() {
-            return Some(previous.node_id);
-        }
-        if rules.is_sticky || self.state.has_data_on_node(previous) {
-            return Some(self.state.home_after(previous));
-        }
-        // On another node it could take the only room of a later placement, without which none is made.
-        if is_update && self.job.all_at_once {
-            return Some(previous.node_id);
-        }
-        None
+    fn home_of(&self, context: &GroupContext<'_>, request: &PlacementRequest<'a>) -> Option<NodeId> {
+        let instance = NewInstance {
+            job: self.job,
+            group: self.job.task_groups.get(usize::from(context.group))?,
+            index: request.index,
+            previous: request.previous.map(|previous| &**previous),
+            stop_previous: request.stop_previous,
+            is_sticky: context.rules.is_sticky,
+        };
+        instance.home(self.state)
     }
 
     /// Index of the candidate on a node.
@@ -356,7 +353,7 @@ impl<'a> Placer<'a> {
     /// The nodes of the predecessor, of its data and of earlier failures, with their adjustments.
     fn adjusted_nodes(
         &self,
-        rules: &GroupRules,
+        context: &GroupContext<'_>,
         request: &PlacementRequest<'a>,
         ranking: &Ranking<'a, '_>,
     ) -> AdjustedNodes<'a> {
@@ -384,8 +381,9 @@ impl<'a> Placer<'a> {
                 adjusted.push((number, adjustment));
             }
         }
-        if let Some(home) = self.home_of(rules, request).and_then(|node| self.candidate_on(ranking, &node)) {
-            let is_home = rules.is_sticky || request.previous.is_some_and(|old| self.state.has_data_on_node(old));
+        if let Some(home) = self.home_of(context, request).and_then(|node| self.candidate_on(ranking, &node)) {
+            let is_home =
+                context.rules.is_sticky || request.previous.is_some_and(|old| self.state.has_data_on_node(old));
             match adjusted.iter_mut().find(|(number, _)| *number == home) {
                 Some((_, adjustment)) => adjustment.is_home = is_home,
                 None => adjusted.push((home, NodeAdjustment { is_home, ..NodeAdjustment::default() })),

@@ -16,6 +16,7 @@ use proptest::prelude::*;
 
 use crate::world::World;
 
+mod homes;
 mod sleep;
 
 fn on(group: &str, condition: &str) -> Dependency {
