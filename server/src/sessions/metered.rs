@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use orch_model::allocation::{ClientStatus, EventKind, TaskRunState};
 use orch_model::deployment::DeploymentStatus;
-use orch_model::job::TaskGroup;
+use orch_model::job::{ReschedulePolicy, TaskGroup};
 use orch_model::load::{MeteredService, OnDemand, ServiceOwner, fixed_services};
 use orch_model::scaling::Policy;
 use orch_model::{Allocation, JobKey, document};
@@ -132,6 +132,8 @@ fn start_failure(state: &State, row: &JobRow, group: &TaskGroup, autoscaler: &Au
     let mut failure = None;
     for alloc in state.allocs_of_job(&key).filter(is_wanted).filter(|_| group.count > 0) {
         match task_failure(alloc) {
+            // The request waits for the serving version, which replaces it.
+            Some(_) if is_replaced_by_serving(row, alloc) => {}
             Some(reason) => failure = Some(reason),
             None if alloc.is_client_terminal() => {}
             None => return None,
@@ -150,6 +152,16 @@ fn start_failure(state: &State, row: &JobRow, group: &TaskGroup, autoscaler: &Au
         None => (is_queued && !autoscaler.pools.contains_key(&row.job.node_pool)).then_some("no node has room for it"),
     };
     failure.or(halt.map(str::to_owned))
+}
+
+/// Whether an allocation has failed in a version that the group gives up for an older one.
+fn is_replaced_by_serving(row: &JobRow, alloc: &Allocation) -> bool {
+    let Some(serving) = row.serving.of_group(alloc.group_name()) else { return false };
+    let policy = alloc.task_group().and_then(|group| group.reschedule_policy.as_ref());
+    alloc.tasks.iter().any(|task| task.failed)
+        && serving.version < alloc.job.version
+        && !alloc.may_mount_data()
+        && policy.is_some_and(ReschedulePolicy::is_enabled)
 }
 
 /// How a task of an allocation has failed, unless it runs again.

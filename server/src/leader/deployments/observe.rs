@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use orch_model::allocation::{ClientStatus, StopReason};
 use orch_model::deployment::{Deployment, DeploymentStatus};
-use orch_model::job::{HealthCheck, UpdateStrategy};
+use orch_model::job::{HealthCheck, TaskGroup, UpdateStrategy};
 use orch_model::node::NodeStatus;
 use orch_model::{Allocation, Nanos};
 use orch_scheduler::reconcile::reschedule_due;
@@ -31,7 +31,7 @@ pub fn observe(state: &State, deployment: &Deployment) -> DeploymentSummary {
         }
     }
     let mut unhealthy: Vec<_> =
-        failing.iter().map(|alloc| UnhealthyAlloc { id: alloc.id, remedy: remedy(deployment, alloc) }).collect();
+        failing.iter().map(|alloc| UnhealthyAlloc { id: alloc.id, remedy: remedy(state, deployment, alloc) }).collect();
     let one_of_each_group: BTreeMap<_, _> = tolerant.iter().map(|alloc| (alloc.group, *alloc)).collect();
     let excess = one_of_each_group.values().filter(|alloc| has_too_many_failures(state, deployment, alloc));
     unhealthy.extend(excess.map(|alloc| UnhealthyAlloc { id: alloc.id, remedy: Remedy::None }));
@@ -95,9 +95,24 @@ fn is_unhealthy(alloc: &Allocation) -> bool {
     !alloc.desired.is_stop() && alloc.next.is_none() && (is_reported || alloc.client_status == ClientStatus::Failed)
 }
 
-fn remedy(deployment: &Deployment, alloc: &Allocation) -> Remedy {
+/// Whether a group that may sleep has nothing that answers, although an older version could.
+///
+/// A version that is submitted during the sleep first runs when a request waits, and so has no old instance beside it.
+fn has_failed_wake(state: &State, failed: &Allocation) -> bool {
+    if failed.client_status != ClientStatus::Failed || !failed.task_group().is_some_and(TaskGroup::may_sleep) {
+        return false;
+    }
+    let key = failed.job_key();
+    let serving = state.job_row(&key).and_then(|row| row.serving.of_group(failed.group_name()));
+    if serving.is_none_or(|serving| serving.version >= failed.job.version) {
+        return false;
+    }
+    !state.allocs_of_job(&key).any(|alloc| alloc.group_name() == failed.group_name() && !alloc.is_client_terminal())
+}
+
+fn remedy(state: &State, deployment: &Deployment, alloc: &Allocation) -> Remedy {
     let rollout = deployment.groups.get(alloc.group_name());
-    if rollout.is_some_and(|rollout| rollout.progress_deadline <= Nanos::ZERO) {
+    if rollout.is_some_and(|rollout| rollout.progress_deadline <= Nanos::ZERO) || has_failed_wake(state, alloc) {
         return Remedy::None;
     }
     let policy = alloc.task_group().and_then(|group| group.reschedule_policy.as_ref());
