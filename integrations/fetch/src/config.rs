@@ -106,6 +106,7 @@ impl Config {
             git_timeout: self.git_timeout,
             s3_timeout: self.s3_timeout,
             rate: self.rate,
+            silence: None,
             attempts: self.attempts,
             backoff: self.backoff,
         }
@@ -131,6 +132,8 @@ pub(crate) struct Limits {
     pub(crate) s3_timeout: Duration,
     /// Bytes per second; 0 is unlimited.
     pub(crate) rate: u64,
+    /// Time without a byte after which the source counts as away, if that is sooner than the other timeouts.
+    pub(crate) silence: Option<Duration>,
     pub(crate) attempts: u32,
     pub(crate) backoff: Duration,
 }

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::os::unix::fs::chown;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 use std::{fs, io};
 
 use nix::unistd::{Pid, Uid};
@@ -30,6 +31,8 @@ use crate::workspace::Workspace;
 
 /// Maximum output of the child that is kept, per stream; the rest is read and dropped.
 const MAX_OUTPUT_BYTES: usize = 1024 * 1024;
+/// How long a source may be silent if the node has a copy. The ingress holds the request that wakes a job for longer.
+const SILENCE_WITH_COPY: Duration = Duration::from_secs(10);
 
 /// Fetches artifacts, each in a child process of its own. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -161,7 +164,8 @@ impl Fetcher {
         };
         let is_archive = spec.source.archive.is_some();
         if self.0.cache.has(&key) {
-            // The task need not wait for retries.
+            // The task need not wait for retries, or for a source that hangs.
+            spec.limits.silence = Some(SILENCE_WITH_COPY);
             spec.limits.attempts = 1;
         }
         match self.run_download(request.clone(), spec).await {

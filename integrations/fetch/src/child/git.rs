@@ -14,7 +14,8 @@ use crate::protocol::{FetchSpec, OUT};
 use crate::source::GitLocation;
 
 /// Parts of git's messages for errors that a retry may fix.
-const TRANSIENT: [&str; 12] = [
+const TRANSIENT: [&str; 13] = [
+    "Operation too slow",
     "Could not resolve host",
     "Couldn't connect",
     "Failed to connect",
@@ -93,6 +94,9 @@ fn write_config(spec: &FetchSpec, git: &GitLocation) -> Result<(), Failure> {
             }
             write_line(&mut config, &format!("\textraHeader = {}", quoted(&format!("{name}: {value}"))));
         }
+    }
+    if let Some(silence) = spec.limits.silence {
+        config.push_str(&format!("[http]\n\tlowSpeedLimit = 1\n\tlowSpeedTime = {}\n", silence.as_secs()));
     }
     write_private("home/.gitconfig", &config)?;
     if let (Some(login), Some(host)) = (&spec.source.login, url.host_str()) {

@@ -166,6 +166,9 @@ fn client(spec: &FetchSpec, url: &Url) -> Result<Client, Failure> {
         .timeout(spec.limits.http_timeout)
         .no_proxy()
         .tls_danger_accept_invalid_certs(spec.insecure);
+    if let Some(silence) = spec.limits.silence {
+        builder = builder.read_timeout(silence);
+    }
     let proxies =
         proxies().map_err(|error| Failure::new(FailureKind::Local, ErrorChain(&error.without_url()).to_string()))?;
     if url.scheme() == "http" && proxies.is_empty() {
@@ -215,7 +218,7 @@ fn headers(spec: &FetchSpec) -> Result<HeaderMap, Failure> {
 fn request_failure(error: reqwest::Error, spec: &FetchSpec) -> Failure {
     let error = error.without_url();
     let kind = if error.is_timeout() && !error.is_connect() {
-        FailureKind::TooSlow { limit: spec.limits.http_timeout }
+        FailureKind::TooSlow { limit: spec.limits.silence.unwrap_or(Duration::MAX).min(spec.limits.http_timeout) }
     } else if error.is_builder() {
         FailureKind::Malformed
     } else {

@@ -192,6 +192,7 @@ fn build_store(spec: &FetchSpec, s3: &S3Location) -> Result<AmazonS3, Failure> {
         .with_allow_http(true)
         .with_allow_invalid_certificates(spec.insecure)
         .with_connect_timeout(CONNECT_TIMEOUT)
+        .with_read_timeout(spec.limits.silence.unwrap_or(spec.limits.s3_timeout))
         .with_timeout(spec.limits.s3_timeout);
     // `with_retries` retries.
     let retry = RetryConfig { max_retries: 0, ..RetryConfig::default() };

@@ -17,6 +17,7 @@ const NO_LIMITS: Limits = Limits {
     http_timeout: Duration::ZERO,
     git_timeout: Duration::ZERO,
     s3_timeout: Duration::ZERO,
+    silence: None,
     attempts: 1,
     backoff: Duration::ZERO,
 };

@@ -2,11 +2,11 @@
 
 use std::fs;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 
 use orch_fetch::{Error, Fetcher, JobVersion, Request, Tenant};
 
-use crate::mock_server::{MockResponse, MockServer};
+use crate::mock_server::{BodyEnd, MockResponse, MockServer};
 use crate::test_alloc::{TestAlloc, files, options};
 
 /// Answers with the path, or with the status in the second result.
@@ -69,6 +69,19 @@ async fn the_copy_of_an_artifact_without_a_checksum_serves_only_its_version_whil
             status.store(answer, Ordering::Relaxed);
             assert!(fetch(&alloc, of("a", 3)).await.is_err(), "{answer} after {withdrawn}");
         }
+    }
+}
+
+#[tokio::test]
+async fn the_copy_serves_while_the_source_hangs() {
+    let alloc = TestAlloc::new();
+    let has_answered = AtomicBool::new(false);
+    let server = MockServer::start(move |_| {
+        let end = if has_answered.swap(true, Ordering::Relaxed) { BodyEnd::Stalled } else { BodyEnd::Complete };
+        MockResponse { end, ..MockResponse::ok("app") }
+    });
+    for _ in 0..2 {
+        assert_eq!(fetch(&alloc, request(&alloc, server.url("app"), "a", 0)).await.unwrap(), "app");
     }
 }
 
