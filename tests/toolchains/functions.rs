@@ -1,6 +1,7 @@
 //! What users do with components, whatever their language.
 
-use std::path::Path;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -133,7 +134,9 @@ job "{name}" {{
             ensure!(answer.ends_with("first second"), "{answer}");
             Ok(())
         });
-        assert_eq!(call(ingress, host, "GET /trap-late HTTP/1.1", ""), "broken", "{host}");
+        for request in ["GET /trap-late HTTP/1.1", "GET /trap-late HTTP/1.0"] {
+            assert_eq!(call(ingress, host, request, ""), "broken", "{host}: {request}");
+        }
     }
     for (caller, callee) in [("bytes.test", "requests:8000"), ("requests.test", "bytes:8000")] {
         let answer =
@@ -144,43 +147,65 @@ job "{name}" {{
     cluster.cli().wait_shown(&why, &["Task \"guest\" serves 64 requests at a time"]);
 }
 
-/// Runs the job of the guide with `component`, an example in `language`, and more `blocks` in its group. Updates it under load.
-pub(crate) fn update(component: &Path, language: &str, blocks: &str) {
-    let (cluster, ingress) = hosts::cluster(component);
-    let job = include_str!("../../examples/function/job.hcl");
-    let blocks = format!("{blocks}\nupdate {{ min_healthy_time = \"1s\" }}\nnetwork {{");
-    let job = cluster.write_job(&job.replace("network {", &blocks));
-    let deploy = |module: &[u8]| {
+/// The job of the guide, in a cluster of its own.
+struct GuideJob {
+    cluster: Cluster,
+    ingress: SocketAddr,
+    file: PathBuf,
+}
+
+impl GuideJob {
+    /// With more `blocks` in its group, which sleeps after `idle`.
+    fn start(component: &Path, blocks: &str, idle: &str) -> Self {
+        let (cluster, ingress) = hosts::cluster(component);
+        let job = include_str!("../../examples/function/job.hcl").replace("\"1m\"", &format!("{idle:?}"));
+        let blocks = format!("{blocks}\nupdate {{ min_healthy_time = \"1s\" }}\nnetwork {{");
+        let file = cluster.write_job(&job.replace("network {", &blocks));
+        Self { cluster, ingress, file }
+    }
+
+    fn deploy(&self, module: &[u8]) {
         let source = format!("-var=source=http://{}/app.wasm", FileServer::start(module).unwrap().address);
         let sha256 = format!("-var=sha256={}", orch_host::checksum::sha256(&mut &module[..]).unwrap());
-        cluster.cli().ok(["job", "run", "-detach", &source, &sha256, job.to_str().unwrap()]);
-    };
-    let wait_version = |version: u64, expected: &str| {
+        self.cluster.cli().ok(["job", "run", "-detach", &source, &sha256, self.file.to_str().unwrap()]);
+    }
+
+    fn wait_version(&self, version: u64, expected: &str) {
         wait_for(&format!("version {version} is {expected}"), COMPILE_TIMEOUT, || {
-            let deployment = cluster.api().get("/v1/job/app/deployment")?;
+            let deployment = self.cluster.api().get("/v1/job/app/deployment")?;
             ensure!(deployment["JobVersion"] == version && deployment["Status"] == expected, "{deployment}");
             Ok(())
         });
-    };
+    }
+}
+
+fn get_cart(ingress: SocketAddr) -> String {
+    call(ingress, "app.localhost", "GET /cart HTTP/1.1", "")
+}
+
+/// Runs the job of the guide with `component`, an example in `language`, and more `blocks` in its group. Updates it under load.
+pub(crate) fn update(component: &Path, language: &str, blocks: &str) {
+    let guide = GuideJob::start(component, blocks, "1m");
+    let (cluster, ingress) = (&guide.cluster, guide.ingress);
     let first = std::fs::read(component).unwrap();
-    deploy(&first);
-    wait_version(0, "successful");
+    guide.deploy(&first);
+    guide.wait_version(0, "successful");
 
     let is_done = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let load = scope.spawn(|| {
             let mut answers = Vec::new();
             while !is_done.load(Ordering::Relaxed) {
-                answers.push(call(ingress, "app.localhost", "GET /cart HTTP/1.1", ""));
+                answers.push(get_cart(ingress));
                 std::thread::sleep(Duration::from_millis(5));
             }
             answers
         });
         let _stop_load = Finally(|| is_done.store(true, Ordering::Relaxed));
         // With a custom section whose name no earlier run has compiled.
-        deploy(&[&first[..], &[0, 37, 36], uuid::Uuid::new_v4().to_string().as_bytes()].concat());
-        wait_version(1, "successful");
-        deploy(&first[..first.len() / 2]);
+        guide.deploy(&[&first[..], &[0, 37, 36], uuid::Uuid::new_v4().to_string().as_bytes()].concat());
+        guide.wait_version(1, "successful");
+        guide.deploy(&first[..first.len() / 2]);
         wait_for("the broken version has failed", COMPILE_TIMEOUT, || {
             let allocs = cluster.api().allocs("app")?;
             ensure!(allocs.iter().any(|alloc| alloc.client == "failed"), "{}", api::list(&allocs));
@@ -192,6 +217,23 @@ pub(crate) fn update(component: &Path, language: &str, blocks: &str) {
         failed.retain(|answer| !answer.contains(&format!("{language} at /cart")));
         assert_eq!(failed, [""; 0]);
     });
+}
+
+/// Deploys a broken module while the job of the guide sleeps. `component` is an example in `language`.
+pub(crate) fn wake_after_broken_update(component: &Path, language: &str) {
+    let guide = GuideJob::start(component, "", "3s");
+    let module = std::fs::read(component).unwrap();
+    guide.deploy(&module);
+    guide.wait_version(0, "successful");
+    wait_for("the job sleeps", SOON, || {
+        let allocs = guide.cluster.api().allocs("app")?;
+        ensure!(allocs.iter().all(|alloc| alloc.client == "complete"), "{}", api::list(&allocs));
+        Ok(())
+    });
+    guide.deploy(&module[..module.len() / 2]);
+    let answer = get_cart(guide.ingress);
+    assert!(answer.contains(&format!("{language} at /cart")), "{answer}");
+    guide.wait_version(1, "failed");
 }
 
 /// Runs a function when it is dropped, also by a panic.

@@ -39,6 +39,11 @@ mod needs_root {
     }
 
     #[test]
+    fn a_request_wakes_the_old_version_if_the_new_one_is_broken() {
+        functions::wake_after_broken_update(&hosts::rust("example"), "Rust");
+    }
+
+    #[test]
     fn a_component_is_checked_ahead_although_its_artifact_waits_for_a_sticky_disk() {
         functions::update(&hosts::rust("example"), "Rust", "ephemeral_disk { sticky = true }");
     }

@@ -80,6 +80,16 @@ pub fn has_hung_up(socket: RawFd) -> bool {
     asked.revents & libc::POLLRDHUP != 0
 }
 
+/// Makes closing a connection reset it. In HTTP/1.0, which nginx speaks by default, only that shows a body to be incomplete.
+///
+/// It takes the number of the descriptor, because an HTTP server owns the socket while it sends the body.
+pub fn reset_on_close(socket: RawFd) {
+    const LENGTH: libc::socklen_t = size_of::<libc::linger>() as libc::socklen_t;
+    let linger = libc::linger { l_onoff: 1, l_linger: 0 };
+    // SAFETY: the kernel only reads `linger`, which outlives the call. It checks the descriptor itself.
+    unsafe { libc::setsockopt(socket, libc::SOL_SOCKET, libc::SO_LINGER, (&raw const linger).cast(), LENGTH) };
+}
+
 /// Makes a TCP socket of IPv4 ignore the packets with a lower TTL. Unlike a socket filter, that needs no privilege.
 pub fn set_least_ttl(socket: BorrowedFd<'_>, ttl: u8) -> io::Result<()> {
     // SAFETY: the kernel reads one byte from `ttl`, which outlives the call.

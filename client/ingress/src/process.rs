@@ -10,8 +10,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use futures::FutureExt as _;
+use futures::{FutureExt as _, TryFutureExt as _};
+use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
 use hyper::service::service_fn;
+use hyper::{Request, Version};
 use orch_host::udp::ServerSocket;
 use orch_http_server::FIRST_REQUEST_TIMEOUT;
 use orch_proxy::child;
@@ -311,7 +314,17 @@ async fn serve_stream<S>(
         return stream::pass_on(table, &proxy.traffic, &from, hello, stream).await;
     }
     let from = Arc::new(HttpConnection::new(from));
-    let service = service_fn(move |request| Arc::clone(&proxy).serve(Arc::clone(&from), request));
+    let service = service_fn(move |request: Request<Incoming>| {
+        let socket_to_reset = if request.version() == Version::HTTP_10 { from.from.socket } else { None };
+        let break_off = move |error| {
+            if let Some(socket) = socket_to_reset {
+                orch_host::sockets::reset_on_close(socket);
+            }
+            error
+        };
+        let response = Arc::clone(&proxy).serve(Arc::clone(&from), request);
+        response.map_ok(move |response| response.map(|body| body.map_err(break_off)))
+    });
     // The client has gone, or did not speak HTTP.
     drop(orch_http_server::serve(stream, service, &stop).await);
 }
