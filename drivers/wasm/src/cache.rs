@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use orch_driver::{Error, Progress};
+use orch_driver::Error;
 use orch_host::checksum::{self, FileIdentity};
 use orch_host::files::{self, Durability, Mode};
 use parking_lot::Mutex;
@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use crate::codegen::Codegen;
-use crate::compiler::Compiler;
+use crate::compiler::{Compiler, Requester};
 use crate::plan::refused;
 use crate::subcommands::MAX_MODULE_BYTES;
 
@@ -71,7 +71,7 @@ impl ModuleCache {
         compiler: &Compiler,
         module: &Arc<File>,
         codegen: Codegen,
-        progress: &Progress,
+        requester: Requester<'_>,
     ) -> Result<CompiledModule, Error> {
         let source = Arc::clone(module);
         let allow_precompiled = self.allow_precompiled;
@@ -88,13 +88,12 @@ impl ModuleCache {
             return Ok(found);
         }
 
-        progress.report("Compiling the module");
         let (source, dir) = (Arc::clone(module), self.dir.clone());
         let copied = blocking(move || private_copy(&source, &dir, &hash, allow_precompiled));
         let (input, bytes) = copied.await??;
         let output = tempfile::tempfile_in(&self.dir).map_err(|error| unwritable(&self.dir, error))?;
         let written = output.try_clone().map_err(|error| unwritable(&self.dir, error))?;
-        compiler.compile(input, bytes, codegen, written).await?;
+        compiler.compile(requester, input, bytes, codegen, written).await?;
         let (dir, newest, max_bytes) = (self.dir.clone(), key.clone(), self.max_bytes);
         let stored = blocking(move || {
             store(&dir, &newest, output).map_err(|error| unwritable(&dir, error))?;
@@ -320,7 +319,8 @@ mod tests {
         let compiler = Compiler::new("/no/program".into());
         let module = Arc::new(File::open(&path).unwrap());
         let codegen = Codegen { epochs: false, fuel: false };
-        let refused = cache.get_or_compile(&compiler, &module, codegen, &Progress::default()).await.unwrap_err();
+        let requester = Requester { namespace: "default", progress: &orch_driver::Progress::default() };
+        let refused = cache.get_or_compile(&compiler, &module, codegen, requester).await.unwrap_err();
         assert!(refused.to_string().contains("allow_precompiled"), "{refused}");
     }
 

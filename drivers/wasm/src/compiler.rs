@@ -1,14 +1,18 @@
 //! Runs the subcommands that read a module. The agent itself never parses one, and initialises no engine.
 
+use std::collections::HashMap;
 use std::fs::File;
 use std::path::PathBuf;
 use std::process::Stdio;
+use std::sync::Arc;
 use std::time::Duration;
 
-use orch_driver::Error;
+use futures::FutureExt as _;
+use orch_driver::{Error, Progress};
+use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::process::Command;
-use tokio::sync::{OnceCell, Semaphore};
+use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 
 use crate::codegen::Codegen;
 use crate::plan::{CodePlan, refused};
@@ -19,6 +23,38 @@ const TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// Modules up to this size compile within about a second.
 const SMALL_MODULE_BYTES: u64 = 1 << 20;
 
+/// The task that needs a module compiled.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Requester<'a> {
+    pub(crate) namespace: &'a str,
+    pub(crate) progress: &'a Progress,
+}
+
+/// Turns at the compiler, which the namespaces get in rotation.
+#[derive(Debug)]
+struct CompileQueue {
+    turns: Arc<Semaphore>,
+    /// Each namespace has one place in the line for `turns`.
+    places: Mutex<HashMap<String, Arc<Semaphore>>>,
+}
+
+impl CompileQueue {
+    fn new(turns: usize) -> Self {
+        Self { turns: Arc::new(Semaphore::new(turns)), places: Mutex::default() }
+    }
+
+    /// The turn lasts until the result is dropped.
+    async fn wait_turn(&self, namespace: &str) -> [Option<OwnedSemaphorePermit>; 2] {
+        let place = {
+            let mut places = self.places.lock();
+            places.retain(|_, place| Arc::strong_count(place) > 1);
+            Arc::clone(places.entry(namespace.to_owned()).or_insert_with(|| Arc::new(Semaphore::new(1))))
+        };
+        let place = place.acquire_owned().await.ok();
+        [Arc::clone(&self.turns).acquire_owned().await.ok(), place]
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Compiler {
     /// The agent's program.
@@ -26,14 +62,14 @@ pub(crate) struct Compiler {
     /// Hashes of the engines, by [`Codegen::index`].
     engines: [OnceCell<u64>; Codegen::VARIANTS],
     /// One large module at a time, because each takes all cores and much memory.
-    large: Semaphore,
+    large: CompileQueue,
     /// Small modules do not wait for large ones.
-    small: Semaphore,
+    small: CompileQueue,
 }
 
 impl Compiler {
     pub(crate) fn new(exe: PathBuf) -> Self {
-        Self { exe, engines: Default::default(), large: Semaphore::new(1), small: Semaphore::new(2) }
+        Self { exe, engines: Default::default(), large: CompileQueue::new(1), small: CompileQueue::new(2) }
     }
 
     /// Hash of the engine with the settings of `codegen`.
@@ -50,9 +86,23 @@ impl Compiler {
     }
 
     /// Compiles `module`, which has `bytes`, into `output`; see [`COMPILE`] for the format.
-    pub(crate) async fn compile(&self, module: File, bytes: u64, codegen: Codegen, output: File) -> Result<(), Error> {
-        let turns = if bytes <= SMALL_MODULE_BYTES { &self.small } else { &self.large };
-        let _turn = turns.acquire().await;
+    pub(crate) async fn compile(
+        &self,
+        requester: Requester<'_>,
+        module: File,
+        bytes: u64,
+        codegen: Codegen,
+        output: File,
+    ) -> Result<(), Error> {
+        let queue = if bytes <= SMALL_MODULE_BYTES { &self.small } else { &self.large };
+        let _turn = match queue.wait_turn(requester.namespace).now_or_never() {
+            Some(turn) => turn,
+            None => {
+                requester.progress.report("Waiting until the node has compiled other modules");
+                queue.wait_turn(requester.namespace).await
+            }
+        };
+        requester.progress.report("Compiling the module");
         self.run(COMPILE, &codegen, module.into(), output.into()).await.map(drop)
     }
 
@@ -89,5 +139,25 @@ impl Compiler {
             None => format!("the Wasm compiler ended with {}: the node may lack memory for it", output.status),
         };
         Err(Error::StartFailed { message, recoverable: true })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::future::join_all;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_backlog_of_one_namespace_does_not_hold_up_another() {
+        let queue = CompileQueue::new(1);
+        let order = Mutex::new(Vec::new());
+        let compile = async |namespace| {
+            let _turn = queue.wait_turn(namespace).await;
+            order.lock().push(namespace);
+            tokio::task::yield_now().await;
+        };
+        join_all(["a", "a", "a", "b"].map(compile)).await;
+        assert_eq!(*order.lock(), ["a", "b", "a", "a"]);
     }
 }

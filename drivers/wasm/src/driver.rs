@@ -17,7 +17,7 @@ use tracing::warn;
 
 use crate::cache::{self, ModuleCache};
 use crate::codegen::Codegen;
-use crate::compiler::Compiler;
+use crate::compiler::{Compiler, Requester};
 use crate::config::{Config, TaskConfig};
 use crate::limits;
 use crate::plan::{self, CodePlan, PreparedTask, RunPlan, refused};
@@ -72,6 +72,24 @@ impl Drop for StartGuard<'_> {
     }
 }
 
+/// A process that has started. It is destroyed unless the caller of `start`, which may have given up, takes its handle.
+struct Launched {
+    driver: WasmDriver,
+    handle: Option<TaskHandle>,
+}
+
+impl Drop for Launched {
+    fn drop(&mut self) {
+        let (Some(handle), Ok(runtime)) = (self.handle.take(), tokio::runtime::Handle::try_current()) else { return };
+        let driver = self.driver.clone();
+        runtime.spawn(async move {
+            if let Err(error) = driver.destroy(&handle.id).await {
+                warn!(%error, alloc_id = %handle.id.alloc_id, "cannot remove a task whose start was cancelled");
+            }
+        });
+    }
+}
+
 /// Why a process did not start its program.
 enum LaunchError {
     /// The compiled module cannot be used. Compiling it again may help.
@@ -116,7 +134,8 @@ impl WasmDriver {
         // `orch wasm compile` cannot know whether a task will have a timeout.
         let epochs = task.timeout.is_some() || cache::is_precompiled(module);
         let codegen = Codegen { epochs, fuel: task.fuel.is_some() };
-        let compiled = self.core.cache.get_or_compile(&self.core.compiler, module, codegen, &spec.progress).await?;
+        let requester = Requester { namespace: &spec.namespace, progress: &spec.progress };
+        let compiled = self.core.cache.get_or_compile(&self.core.compiler, module, codegen, requester).await?;
         let code = CodePlan {
             path: compiled.path,
             codegen,
@@ -126,6 +145,21 @@ impl WasmDriver {
         };
         code.check_memory()?;
         Ok((code, compiled.key))
+    }
+
+    /// [`Self::launch`] in a task of its own, so that a cancelled start leaves no process behind.
+    async fn launch_detached(&self, spec: &TaskSpec, prepared: PreparedTask) -> Result<TaskHandle, LaunchError> {
+        let (driver, spec) = (self.clone(), spec.clone());
+        let launching = tokio::spawn(async move {
+            let PreparedTask { plan, limits, network, warnings } = prepared;
+            let key = DriverTasks::key(NAME, &spec.id);
+            let mut handle = driver.launch(&spec, &key, &plan, (&limits, &network)).await?;
+            handle.warnings.extend(warnings);
+            Ok(Launched { driver, handle: Some(handle) })
+        });
+        let lost = || LaunchError::Failed(Error::Failed { message: "starting the task failed".into(), source: None });
+        let mut launched = launching.await.map_err(|_panicked| lost())??;
+        launched.handle.take().ok_or_else(lost)
     }
 
     /// Starts the process and waits until it runs its program. Cleans up on errors.
@@ -263,6 +297,10 @@ impl Driver for WasmDriver {
         TaskConfig::read(config).map(drop)
     }
 
+    fn gives_up_starts(&self) -> bool {
+        true
+    }
+
     fn checks_programs(&self) -> bool {
         self.core.config.enabled
     }
@@ -275,7 +313,11 @@ impl Driver for WasmDriver {
         };
         let (code, _) = self.compile(spec, &task, &module).await?;
         self.core.compiler.check(&code).await?;
-        Ok(ProgramCheck::Passed)
+        let spec = spec.clone();
+        Ok(match blocking(move || plan::read_authorities(&task, &spec)).await? {
+            Ok(_) => ProgramCheck::Passed,
+            Err(reason) => ProgramCheck::Missing(reason),
+        })
     }
 
     async fn start(&self, spec: TaskSpec) -> Result<TaskHandle, Error> {
@@ -299,12 +341,8 @@ impl Driver for WasmDriver {
             let (code, cache_key) = self.compile(&spec, &task, &module).await?;
             let (own_spec, own_task) = (spec.clone(), task.clone());
             let prepared = blocking(move || plan::prepare(&own_spec, &own_task, code)).await??;
-            let PreparedTask { plan, limits, network, warnings } = prepared;
-            match self.launch(&spec, &key, &plan, (&limits, &network)).await {
-                Ok(mut handle) => {
-                    handle.warnings.extend(warnings);
-                    return Ok(handle);
-                }
+            match self.launch_detached(&spec, prepared).await {
+                Ok(handle) => return Ok(handle),
                 Err(LaunchError::Failed(error)) => return Err(error),
                 Err(LaunchError::BadArtifact(message)) if may_recompile => {
                     warn!(task = id.task, message, "cannot use a compiled module, compiling it again");

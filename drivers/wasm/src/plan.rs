@@ -129,7 +129,7 @@ pub(crate) fn prepare(spec: &TaskSpec, task: &TaskConfig, code: CodePlan) -> Res
         timeout: task.timeout,
         fuel: task.fuel,
         allowed_hosts: task.allowed_hosts.clone(),
-        authorities: task.ca_file.as_ref().map(|path| read_authorities(path, spec)).transpose()?.unwrap_or_default(),
+        authorities: read_authorities(task, spec).map_err(refused)?,
         ports: ports(spec).map(|(_, address)| address.port()).collect(),
         user,
     };
@@ -171,13 +171,15 @@ fn listen_addresses(http: &HttpConfig, spec: &TaskSpec) -> Result<Vec<SocketAddr
     Err(refused(format!("the group has no port {:?} to serve on; its ports: {labels}", http.port)))
 }
 
-fn read_authorities(path: &str, spec: &TaskSpec) -> Result<Vec<u8>, Error> {
-    let file = find_file(path, spec, &[]).map_err(|missing| refused(format!("ca_file {missing}")))?;
+/// The content of the task's `ca_file`; empty without one. Blocking.
+pub(crate) fn read_authorities(task: &TaskConfig, spec: &TaskSpec) -> Result<Vec<u8>, String> {
+    let Some(path) = &task.ca_file else { return Ok(Vec::new()) };
+    let file = find_file(path, spec, &[]).map_err(|missing| format!("ca_file {missing}"))?;
     let mut pem = Vec::new();
     let read = file.take(MAX_CA_BYTES + 1).read_to_end(&mut pem);
-    let bytes = read.map_err(|error| refused(format!("ca_file {path} cannot be read: {error}")))?;
+    let bytes = read.map_err(|error| format!("ca_file {path} cannot be read: {error}"))?;
     if bytes as u64 > MAX_CA_BYTES {
-        return Err(refused(format!("ca_file {path} is larger than {} MiB", MAX_CA_BYTES >> 20)));
+        return Err(format!("ca_file {path} is larger than {} MiB", MAX_CA_BYTES >> 20));
     }
     Ok(pem)
 }

@@ -51,7 +51,9 @@ async fn link_errors_name_the_unknown_imports_or_the_missing_export() {
     }
     let check = async |config| driver.check_program(&node.spec(config)).await.unwrap();
     assert_eq!(check(json!({"module": guests::service(), "port": "http"})).await, ProgramCheck::Passed);
-    assert!(matches!(check(json!({"module": "later.wasm"})).await, ProgramCheck::Missing(_)));
+    for config in [json!({"module": "later.wasm"}), json!({"module": guests::program(), "ca_file": "later.pem"})] {
+        assert!(matches!(check(config).await, ProgramCheck::Missing(_)));
+    }
     node.close().await;
 }
 
