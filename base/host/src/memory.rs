@@ -1,6 +1,7 @@
-//! The allocator, and the return of unused memory to the system.
+//! The allocator, the growth of its heap, and the return of unused memory to the system.
 
 use std::alloc::{GlobalAlloc, Layout};
+use std::sync::atomic::{AtomicBool, AtomicIsize, Ordering};
 
 use libmimalloc_sys as mimalloc;
 
@@ -10,6 +11,27 @@ use libmimalloc_sys as mimalloc;
 /// alignment to it, and so take a slow path to a block of the next larger size.
 #[derive(Debug, Clone, Copy)]
 pub struct Allocator;
+
+/// Off by default, because threads that allocate much would contend for the counter.
+static IS_METERED: AtomicBool = AtomicBool::new(false);
+static GROWTH: AtomicIsize = AtomicIsize::new(0);
+
+/// Makes [`heap_growth`] count from now on.
+pub fn meter_heap() {
+    IS_METERED.store(true, Ordering::Relaxed);
+}
+
+/// Bytes that [`Allocator`] has handed out since [`meter_heap`], less those that were freed.
+pub fn heap_growth() -> u64 {
+    GROWTH.load(Ordering::Relaxed).try_into().unwrap_or(0)
+}
+
+#[inline]
+fn meter(allocated: usize, freed: usize) {
+    if IS_METERED.load(Ordering::Relaxed) {
+        GROWTH.fetch_add(allocated.cast_signed() - freed.cast_signed(), Ordering::Relaxed);
+    }
+}
 
 /// Whether every block of mimalloc is aligned well enough.
 const fn is_ordinary(layout: Layout) -> bool {
@@ -21,6 +43,7 @@ const fn is_ordinary(layout: Layout) -> bool {
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        meter(layout.size(), 0);
         // SAFETY: the alignment of a layout is a power of two.
         unsafe {
             match is_ordinary(layout) {
@@ -32,6 +55,7 @@ unsafe impl GlobalAlloc for Allocator {
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        meter(layout.size(), 0);
         // SAFETY: the alignment of a layout is a power of two.
         unsafe {
             match is_ordinary(layout) {
@@ -43,6 +67,7 @@ unsafe impl GlobalAlloc for Allocator {
 
     #[inline]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        meter(size, layout.size());
         // SAFETY: the caller has the block from this allocator.
         unsafe {
             match is_ordinary(layout) {
@@ -53,7 +78,8 @@ unsafe impl GlobalAlloc for Allocator {
     }
 
     #[inline]
-    unsafe fn dealloc(&self, block: *mut u8, _: Layout) {
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        meter(0, layout.size());
         // SAFETY: the caller has the block from this allocator, and uses it no more.
         unsafe { mimalloc::mi_free(block.cast()) }
     }

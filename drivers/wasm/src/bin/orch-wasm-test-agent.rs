@@ -3,7 +3,11 @@
 
 use std::process::ExitCode;
 
+use orch_host::memory::Allocator;
 use orch_supervisor::{SupervisorArgs, run_supervisor};
+
+#[global_allocator]
+static ALLOCATOR: Allocator = Allocator;
 
 #[expect(clippy::print_stderr, reason = "a program prints its errors to stderr")]
 fn main() -> ExitCode {

@@ -17,13 +17,15 @@ use wasmtime_wasi_http::{WasiHttpCtx, WasiHttpCtxView, WasiHttpView};
 use super::agent_socket::AgentSocket;
 use super::egress::{OutgoingHttp, OutgoingHttpHooks};
 use super::keyvalue::{KeyStore, KeyView};
-use super::memory::{MemoryBudget, MemoryMeter};
+use super::memory::{MemoryBudget, MemoryMeter, OutOfMemory};
 use super::settings::Settings;
 use super::sockets::{NameLookupView, NetworkPolicy};
 use crate::plan::{Preopen, RunPlan};
 
 /// Files, sockets, streams and other resources that one instance of a server may have open.
 pub(super) const MAX_HANDLES: usize = 10_000;
+/// An instance with more handles is taken to be the cause of a large heap.
+const ORDINARY_HANDLES: usize = 64;
 /// Bytes that one call of such an instance may copy to the host, or draw at random.
 const MAX_CALL_BYTES: u32 = 16 << 20;
 
@@ -132,6 +134,7 @@ impl Grants {
             settings: Arc::clone(&self.settings),
             keys: Arc::clone(&self.keys),
             memory,
+            out_of_memory: None,
         };
         let mut store = Store::new(engine, state);
         store.limiter_async(|state| &mut state.memory);
@@ -172,16 +175,20 @@ pub(super) struct ComponentState {
     pub(super) settings: Arc<Settings>,
     keys: Arc<KeyStore>,
     memory: MemoryMeter,
+    /// Why the instance gets no further handles.
+    pub(super) out_of_memory: Option<OutOfMemory>,
 }
 
 impl WasiView for ComponentState {
     fn ctx(&mut self) -> WasiCtxView<'_> {
+        self.charge_handles();
         WasiCtxView { ctx: &mut self.wasi, table: &mut self.table }
     }
 }
 
 impl WasiHttpView for ComponentState {
     fn http(&mut self) -> WasiHttpCtxView<'_> {
+        self.charge_handles();
         WasiHttpCtxView { ctx: &mut self.http, table: &mut self.table, hooks: &mut self.hooks }
     }
 }
@@ -193,6 +200,18 @@ impl KeyView for ComponentState {
 }
 
 impl ComponentState {
+    /// Counts what handles hold on the host, such as headers and buffers, as the instance's memory. Runs at each call of WASI.
+    fn charge_handles(&mut self) {
+        if !MemoryBudget::is_heap_large() || self.table.iter_mut().nth(ORDINARY_HANDLES).is_none() {
+            return;
+        }
+        if let Err(error) = self.memory.0.charge_heap() {
+            // This call cannot fail, so the next one that needs a handle does.
+            self.table.set_max_capacity(0);
+            self.out_of_memory = Some(error);
+        }
+    }
+
     /// Breaks off each body that the guest has neither finished nor dropped, of a response or of an outgoing request.
     /// Returns whether there was one.
     ///

@@ -8,6 +8,10 @@ const SAMPLES: usize = 32;
 const CHECK_OVERDRAFT: u64 = 16 << 20;
 /// Requests that start together before any has shown what it needs.
 const FIRST_REQUESTS: u64 = 4;
+/// How far the handles of one instance may exceed the task's memory, while a larger instance ends.
+const HEAP_OVERDRAFT: u64 = 2 << 20;
+/// The part of the host's heap that does not count against the task's memory.
+pub(super) const FREE_HEAP: u64 = 16 << 20;
 
 /// In bytes.
 #[derive(Debug, Clone, Copy)]
@@ -38,6 +42,8 @@ pub(super) enum Phase {
 #[derive(Debug)]
 struct Account {
     used: u64,
+    /// The part of `used` that its handles take on the host's heap.
+    on_heap: u64,
     /// Bytes for which it waits.
     wanted: u64,
     phase: Phase,
@@ -87,6 +93,8 @@ pub(super) struct Ledger {
     pub(super) trusts_running: bool,
     /// Bytes of responses on their way to callers, which outlast their instances.
     pub(super) buffered: u64,
+    /// Bytes on the host's heap: those responses, connections, and what the handles of instances hold.
+    pub(super) heap: u64,
 }
 
 impl Ledger {
@@ -99,12 +107,13 @@ impl Ledger {
             usual_size: None,
             trusts_running: false,
             buffered: 0,
+            heap: 0,
         }
     }
 
     pub(super) fn open(&mut self, phase: Phase) -> AccountId {
         self.next_id += 1;
-        self.accounts.insert(self.next_id, Account { used: 0, wanted: 0, phase, is_evicted: false });
+        self.accounts.insert(self.next_id, Account { used: 0, on_heap: 0, wanted: 0, phase, is_evicted: false });
         self.next_id
     }
 
@@ -157,7 +166,46 @@ impl Ledger {
             is_alone = false;
         }
         let needed = if is_alone { expected.min(self.limits.total / 2) } else { expected };
-        committed.saturating_add(self.buffered).saturating_add(needed) <= self.limits.total
+        let on_host = self.buffered + self.unowned_heap().saturating_sub(FREE_HEAP);
+        committed.saturating_add(on_host).saturating_add(needed) <= self.limits.total
+    }
+
+    /// The part of the heap that no account and no response has. It is mostly that of connections.
+    fn unowned_heap(&self) -> u64 {
+        let owned: u64 = self.accounts.values().map(|account| account.on_heap).sum();
+        self.heap.saturating_sub(owned + self.buffered)
+    }
+
+    /// Bytes that connections may still take, and may take in all.
+    pub(super) fn connection_room(&self) -> (u64, u64) {
+        let allowed = FREE_HEAP + self.limits.total / 4;
+        (allowed.saturating_sub(self.unowned_heap()), allowed)
+    }
+
+    /// Charges an instance with many handles for the heap that has no owner. It cannot wait, because it has that already.
+    pub(super) fn charge_heap(&mut self, id: AccountId) -> Growth {
+        let more = self.unowned_heap().saturating_sub(FREE_HEAP);
+        let Some(account) = self.accounts.get_mut(&id) else { return Growth::Largest };
+        account.used += more;
+        account.on_heap += more;
+        if account.used > self.limits.each {
+            return Growth::TooLarge;
+        }
+        let used: u64 = self.accounts.values().map(|account| account.used).sum();
+        if used <= self.limits.total {
+            return Growth::Granted;
+        }
+        if used - self.limits.total > HEAP_OVERDRAFT {
+            return Growth::Largest;
+        }
+        let Some((&largest_id, largest)) = self.accounts.iter_mut().max_by_key(|(_, account)| account.used) else {
+            return Growth::Largest;
+        };
+        largest.is_evicted = true;
+        if largest_id == id {
+            return Growth::Largest;
+        }
+        if largest.phase == Phase::Idle { Growth::DropIdle } else { Growth::Evict(largest_id) }
     }
 
     fn expected_size(&self) -> u64 {
@@ -174,6 +222,7 @@ impl Ledger {
         // Checks do not count against requests, and have some memory of their own.
         let counted = self.accounts.values().filter(|account| is_check || account.phase != Phase::Checking);
         let used: u64 = counted.map(|account| account.used).sum();
+        let used = used + self.unowned_heap().saturating_sub(FREE_HEAP);
         let overdraft = if is_check { self.limits.initial + CHECK_OVERDRAFT } else { 0 };
         let Some(account) = self.accounts.get_mut(&id) else { return Growth::Largest };
         if account.is_evicted {
@@ -323,6 +372,26 @@ mod tests {
         assert_eq!(ledger.grow(first, MIB, Waited::Briefly), Growth::Wait);
         assert_eq!(ledger.grow(second, MIB, Waited::Briefly), Growth::Wait);
         assert_eq!(ledger.grow(third, MIB, Waited::Briefly), Growth::Evict(first));
+    }
+
+    #[test]
+    fn the_heap_counts_once_against_the_instance_that_is_charged_with_it() {
+        let mut ledger = ledger();
+        let [hoarder, other] = [1, 100].map(|mib| start(&mut ledger, Phase::Handling, mib));
+        ledger.heap = FREE_HEAP + 150 * MIB;
+        assert_eq!([hoarder, other].map(|id| ledger.charge_heap(id)), [Growth::Granted; 2]);
+        assert_eq!([hoarder, other].map(|id| ledger.used_by(id) / MIB), [151, 100]);
+        ledger.heap += 50 * MIB;
+        assert_eq!(ledger.charge_heap(other), Growth::Evict(hoarder));
+        assert_eq!(ledger.charge_heap(hoarder), Growth::Largest);
+    }
+
+    #[test]
+    fn connections_take_memory_from_requests_up_to_a_quarter() {
+        let mut ledger = ledger();
+        finish(&mut ledger, 10);
+        ledger.heap = FREE_HEAP + 75 * MIB;
+        assert_eq!((ledger.connection_room().0, fill(&mut ledger)), (0, 22));
     }
 
     #[test]

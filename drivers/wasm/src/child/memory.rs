@@ -6,13 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use parking_lot::Mutex;
+use orch_host::memory::heap_growth;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 use tokio::time::{Instant, timeout_at};
 use wasmtime::ResourceLimiterAsync;
 
-use super::ledger::{AccountId, Growth, Ledger, MemoryLimits, Phase, Waited};
+use super::ledger::{AccountId, FREE_HEAP, Growth, Ledger, MemoryLimits, Phase, Waited};
 use crate::plan::CodePlan;
 
 /// Estimated size of a table element in bytes.
@@ -58,6 +59,30 @@ impl MemoryBudget {
         })
     }
 
+    /// The ledger, with the present size of the heap.
+    fn current_ledger(&self) -> MutexGuard<'_, Ledger> {
+        let mut ledger = self.ledger.lock();
+        ledger.heap = heap_growth();
+        ledger
+    }
+
+    /// Whether the heap may have outgrown the part that is free. Cheap enough for each call of a guest.
+    pub(super) fn is_heap_large() -> bool {
+        heap_growth() > FREE_HEAP
+    }
+
+    /// Whether another connection may be accepted.
+    pub(super) fn has_room_for_connection(&self) -> bool {
+        let (room, _) = self.current_ledger().connection_room();
+        room > 0
+    }
+
+    /// Whether a connection may go on with a large head. Half of the room stays for ordinary requests.
+    pub(super) fn has_room_for_large_head(&self) -> bool {
+        let (room, allowed) = self.current_ledger().connection_room();
+        room > allowed / 2
+    }
+
     /// Opens an account, whether there is room or not.
     pub(super) fn open(self: &Arc<Self>, phase: Phase) -> MemoryMeter {
         let id = self.ledger.lock().open(phase);
@@ -68,7 +93,7 @@ impl MemoryBudget {
 
     /// Whether another request may start.
     pub(super) fn has_room(&self) -> bool {
-        self.ledger.lock().has_room()
+        self.current_ledger().has_room()
     }
 
     /// See [`Ledger::trusts_running`].
@@ -95,6 +120,20 @@ impl MemoryBudget {
     fn change(&self, change: impl FnOnce(&mut Ledger)) {
         change(&mut self.ledger.lock());
         self.changed.notify_waiters();
+    }
+
+    /// Tells the instances that must end. Fails if the one that wants to grow is among them.
+    fn carry_out(&self, growth: Growth) -> Result<(), OutOfMemory> {
+        let MemoryLimits { total, each, initial: _ } = self.limits;
+        match growth {
+            Growth::TooLarge if each < total => return Err(OutOfMemory::OfRequest(each >> 20)),
+            Growth::TooLarge => return Err(OutOfMemory::OfTask(total >> 20)),
+            Growth::Largest => return Err(OutOfMemory::Largest(total >> 20)),
+            Growth::Granted | Growth::Wait => {}
+            Growth::DropIdle => self.shortage.notify_one(),
+            Growth::Evict(largest) => self.evict(largest),
+        }
+        Ok(())
     }
 
     fn evict(&self, id: AccountId) {
@@ -144,28 +183,26 @@ impl MemoryAccount {
         OutOfMemory::Largest(self.budget.limits.total >> 20)
     }
 
+    /// See [`Ledger::charge_heap`].
+    pub(super) fn charge_heap(&self) -> Result<(), OutOfMemory> {
+        let growth = self.budget.current_ledger().charge_heap(self.id);
+        self.budget.carry_out(growth)
+    }
+
     async fn take(&self, bytes: u64) -> Result<(), OutOfMemory> {
         let budget = &self.budget;
-        let MemoryLimits { total, each, initial: _ } = budget.limits;
         let mut patient_until = None;
         let mut waited = Waited::Briefly;
         loop {
             let changed = pin!(budget.changed());
-            let growth = budget.ledger.lock().grow(self.id, bytes, waited);
-            match growth {
-                Growth::Granted => {
-                    if patient_until.is_some() {
-                        // No request was admitted while this one waited.
-                        budget.changed.notify_waiters();
-                    }
-                    return Ok(());
+            let growth = budget.current_ledger().grow(self.id, bytes, waited);
+            budget.carry_out(growth)?;
+            if growth == Growth::Granted {
+                if patient_until.is_some() {
+                    // No request was admitted while this one waited.
+                    budget.changed.notify_waiters();
                 }
-                Growth::TooLarge if each < total => return Err(OutOfMemory::OfRequest(each >> 20)),
-                Growth::TooLarge => return Err(OutOfMemory::OfTask(total >> 20)),
-                Growth::Largest => return Err(OutOfMemory::Largest(total >> 20)),
-                Growth::Wait => {}
-                Growth::DropIdle => budget.shortage.notify_one(),
-                Growth::Evict(largest) => budget.evict(largest),
+                return Ok(());
             }
             let until = patient_until.get_or_insert_with(|| Instant::now() + PATIENCE);
             if timeout_at(*until, changed).await.is_err() {

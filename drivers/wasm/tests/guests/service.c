@@ -7,6 +7,7 @@ typedef long long i64;
 #define TYPES "wasi:http/types@0.2.0"
 
 IMPORT(TYPES, "[constructor]fields") i32 fields_new(void);
+IMPORT(TYPES, "[method]fields.append") void fields_append(i32, const u8 *, i32, const u8 *, i32, void *);
 IMPORT(TYPES, "[method]incoming-request.path-with-query") void request_path(i32, void *);
 IMPORT(TYPES, "[constructor]outgoing-response") i32 response_new(i32);
 IMPORT(TYPES, "[method]outgoing-response.body") void response_body(i32, void *);
@@ -116,6 +117,11 @@ __attribute__((export_name("wasi:http/incoming-handler@0.2.0#handle"))) void han
         return answer(out, (const u8 *)"held\n", 5);
     }
     if (begins(path, len, "/handles")) for (;;) fields_new();
+    if (begins(path, len, "/headers")) {
+        static u8 value[60000];
+        for (volatile u8 *byte = value; byte < value + sizeof value; byte++) *byte = 'a';
+        for (;;) fields_append(fields_new(), (const u8 *)"a", 1, value, sizeof value, ret);
+    }
     if (begins(path, len, "/spin")) for (volatile i32 i = 0;; i++) {}
     if (begins(path, len, "/trap")) __builtin_trap();
     if (begins(path, len, "/grow")) for (;;) __builtin_wasm_memory_grow(0, 16);

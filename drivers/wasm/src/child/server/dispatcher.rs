@@ -20,12 +20,13 @@ use tokio_util::task::TaskTracker;
 use super::exchange::{AwaitingCaller, Exchange, HttpResponse, Verdict, status_response};
 use super::instance::{GuestRequest, Instance};
 use super::reports::{Mishap, Reports};
-use crate::child::clock::{Awaited, Deadline, EpochTicker, TimedOut};
+use super::upload::Upload;
+use crate::child::clock::{Deadline, EpochTicker, TimedOut};
 use crate::child::code::{CHECK_SLOTS, CodeFile};
 use crate::child::grants::Grants;
 use crate::child::ledger::Phase;
 use crate::child::link::{Handler, Linked, link};
-use crate::child::memory::OutOfMemory;
+use crate::child::memory::{MemoryBudget, OutOfMemory};
 use crate::child::outcome::describe;
 use crate::config::{RequestLimits, Timeout};
 use crate::plan::RunPlan;
@@ -91,6 +92,14 @@ impl Dispatcher {
         Ok(dispatcher)
     }
 
+    pub(super) fn memory(&self) -> &MemoryBudget {
+        &self.grants.memory
+    }
+
+    pub(super) fn report_large_head(&self) {
+        self.reports.report(Mishap::Rejected, "a request was rejected: its head is large, and memory is short");
+    }
+
     /// The requests that run at once.
     fn limit(&self) -> u16 {
         self.grants.memory.capacity().min(self.limits.max_concurrency.into()).try_into().unwrap_or(u16::MAX)
@@ -124,9 +133,8 @@ impl Dispatcher {
         caller.reason = Some("its caller left before the response; the component runs on");
         let (exchange, response) = Exchange::new(verdict, Deadline::new(self.timeout), Arc::clone(&self.grants.memory));
         let deadline = Arc::clone(&exchange.deadline);
-        let note_progress = move |_: &_| deadline.note_progress(Awaited::Guest);
         let scheme = scheme_of(&request);
-        let request = request.map(|body| body.inspect_frame(note_progress).map_err(Into::into).boxed_unsync());
+        let request = request.map(|body| Upload::new(body, deadline).map_err(Into::into).boxed_unsync());
         self.running.spawn(Arc::clone(&self).run(admission, GuestRequest { request, scheme, authority }, exchange));
         let response = response.await;
         caller.reason = None;
@@ -193,6 +201,10 @@ impl Dispatcher {
             evicted = account.evicted() => Err(evicted.into()),
         };
         drop(ticking);
+        let result = match instance.store.data().out_of_memory {
+            Some(error) => Err(error.into()),
+            None => result,
+        };
         let is_reusable = match result {
             Ok(()) => {
                 account.record_success();
@@ -210,7 +222,12 @@ impl Dispatcher {
             account.set_phase(Phase::Idle);
             idle.push(instance);
         } else {
+            let has_filled_heap = instance.store.data().out_of_memory.is_some();
             drop(instance);
+            if has_filled_heap {
+                // The ledger gives that memory to others at once.
+                orch_host::memory::release_free_heap();
+            }
         }
         // Last: the pool has no slot for another instance before this one is gone.
         drop(slot);

@@ -128,6 +128,7 @@ impl Exchange {
             caller: AwaitingCaller { verdict: Arc::clone(&self.verdict), reason },
             deadline: Arc::clone(&self.deadline),
             is_callers_turn: false,
+            may_end_early: head.status.is_server_error() && remaining.is_none(),
             budget: Arc::clone(&self.budget),
             buffer: None,
         };
@@ -164,6 +165,8 @@ struct WatchedBody {
     deadline: Arc<Deadline>,
     /// Whether the server has got a frame and not asked for the next.
     is_callers_turn: bool,
+    /// Whether the status shows a failure and no byte has followed. A broken body would only hide that status.
+    may_end_early: bool,
     budget: Arc<MemoryBudget>,
     buffer: Option<CountedBuffer>,
 }
@@ -171,6 +174,7 @@ struct WatchedBody {
 impl WatchedBody {
     fn note_data(&mut self, bytes: u64) {
         self.is_callers_turn = true;
+        self.may_end_early = false;
         self.deadline.note_progress(Awaited::Caller);
         self.remaining = self.remaining.map(|remaining| remaining.saturating_sub(bytes));
         if self.remaining == Some(0) {
@@ -203,6 +207,9 @@ impl Body for WatchedBody {
             Some(Err(error)) => {
                 let cause = format!("the component did not finish the body of its response: {error}");
                 self.caller.verdict.report_if_first(Mishap::Failed, &cause);
+                if self.may_end_early {
+                    return Poll::Ready(None);
+                }
             }
         }
         Poll::Ready(frame)

@@ -1,39 +1,37 @@
 //! Serves HTTP requests with a component.
 //!
-//! This file accepts connections. `dispatcher` admits each request and gives it an `instance`; `exchange` follows its
+//! This file accepts connections, and `connection` serves one. `dispatcher` admits each request and gives it an `instance`; `exchange` follows its
 //! response to the caller; `reports` counts and explains what went wrong.
 
+mod connection;
 mod dispatcher;
 mod exchange;
 mod instance;
 mod reports;
+mod upload;
 
-use std::convert::Infallible;
 use std::net::TcpListener;
-use std::os::fd::AsFd as _;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use hyper::body::Incoming;
-use rustix::net::sockopt;
-use tokio::net::TcpStream;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 pub(super) use self::dispatcher::Dispatcher;
 pub(super) use self::reports::Reports;
-use super::clock::CALLER_TIMEOUT;
 use super::outcome::Outcome;
 
 /// Maximum number of threads. Each needs memory, and hosts with more cores run more tasks.
 const MAX_THREADS: usize = 4;
 /// Maximum number of open connections per port. Further ones wait in the kernel's backlog.
 const MAX_CONNECTIONS: usize = 4096;
-/// Delay after a failed `accept`, for example because the process has no file descriptors left.
+/// Delay while the process has no memory or no file descriptor for another connection.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
+/// Time without room for another connection, after which the open ones are no longer kept alive.
+const FULL_FOR: Duration = Duration::from_secs(1);
 
 /// Returns the function that serves until the process gets a signal.
 pub(super) fn prepare(
@@ -47,6 +45,7 @@ pub(super) fn prepare(
     });
     let [mut terminate, mut interrupt] = signals.map_err(|error| format!("cannot install signal handlers: {error}"))?;
     Ok(move || {
+        orch_host::memory::meter_heap();
         let outcome = runtime.block_on(serve(Arc::new(dispatcher), listeners, async move {
             tokio::select! {
                 _ = terminate.recv() => {}
@@ -96,9 +95,16 @@ async fn serve(dispatcher: Arc<Dispatcher>, listeners: Vec<TcpListener>, stop: i
 async fn accept(dispatcher: Arc<Dispatcher>, listener: tokio::net::TcpListener, stopping: CancellationToken) {
     let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let mut connections = JoinSet::new();
+    let mut closing = stopping.child_token();
     loop {
         let accepted = async {
-            let permit = Arc::clone(&permits).acquire_owned().await;
+            let permit = loop {
+                if let Ok(permit) = timeout(FULL_FOR, wait_for_room(&dispatcher, &permits)).await {
+                    break permit;
+                }
+                // Idle connections close now, and the others after their requests.
+                std::mem::replace(&mut closing, stopping.child_token()).cancel();
+            };
             (permit, listener.accept().await)
         };
         let (permit, stream) = tokio::select! {
@@ -111,7 +117,7 @@ async fn accept(dispatcher: Arc<Dispatcher>, listener: tokio::net::TcpListener, 
             tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             continue;
         };
-        let connection = converse(Arc::clone(&dispatcher), stream, stopping.child_token());
+        let connection = connection::serve(Arc::clone(&dispatcher), stream, closing.child_token());
         connections.spawn(async move {
             connection.await;
             drop(permit);
@@ -121,25 +127,9 @@ async fn accept(dispatcher: Arc<Dispatcher>, listener: tokio::net::TcpListener, 
     while connections.join_next().await.is_some() {}
 }
 
-/// Serves one connection.
-async fn converse(dispatcher: Arc<Dispatcher>, stream: TcpStream, stopping: CancellationToken) {
-    orch_http_server::configure(&stream);
-    // A caller that stops reading would hold the buffers of a finished response for ever.
-    let _unlimited = sockopt::set_tcp_user_timeout(&stream, CALLER_TIMEOUT.as_millis().try_into().unwrap_or(u32::MAX));
-    let socket = stream.as_fd().try_clone_to_owned();
-    let is_http_10 = Arc::new(AtomicBool::new(false));
-    let version_mark = Arc::clone(&is_http_10);
-    let service = hyper::service::service_fn(move |request: http::Request<Incoming>| {
-        version_mark.store(request.version() == http::Version::HTTP_10, Ordering::Relaxed);
-        let dispatcher = Arc::clone(&dispatcher);
-        async move { Ok::<_, Infallible>(dispatcher.respond(request).await) }
-    });
-    let has_broken = orch_http_server::serve(stream, service, &stopping).await.is_err();
-    // In HTTP/1.0, which nginx speaks by default, closing the connection ends a body properly. Only a reset does not.
-    if let Ok(socket) = socket
-        && has_broken
-        && is_http_10.load(Ordering::Relaxed)
-    {
-        let _closed = sockopt::set_socket_linger(socket, Some(Duration::ZERO));
+async fn wait_for_room(dispatcher: &Dispatcher, permits: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
+    while !dispatcher.memory().has_room_for_connection() {
+        tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
     }
+    Arc::clone(permits).acquire_owned().await.ok()
 }

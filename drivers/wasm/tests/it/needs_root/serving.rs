@@ -9,6 +9,8 @@ use orch_driver::{Driver, Progress, RequestStats, TaskHandle};
 use orch_driver_wasm::WasmDriver;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::TcpStream;
 
 use crate::guests;
 use crate::node::{Node, eventually, log, with_port};
@@ -129,6 +131,32 @@ async fn a_request_has_limits_of_its_own() {
     assert_eq!((service.get("/hold").await.0, service.get("/handles").await.0), (507, 500));
     service.wait_logged("exceeded the 2 MiB of max_request_memory").await;
     service.wait_logged("more than 10000 open handles").await;
+    service.end().await;
+}
+
+#[tokio::test]
+async fn what_a_request_makes_the_host_hold_counts_as_its_memory() {
+    let service = Service::start(json!({})).await;
+    for (status, _) in join_all((0..4).map(|_| service.get("/headers"))).await {
+        assert_eq!(status, 507);
+    }
+    assert_eq!(service.get("/hold").await.0, 200);
+    service.end().await;
+}
+
+#[tokio::test]
+async fn unfinished_heads_leave_room_for_requests() {
+    let service = Service::start(json!({})).await;
+    let head = format!("GET /hello HTTP/1.1\r\nHost: a\r\nA: {}", "a".repeat(300_000));
+    let mut callers = Vec::new();
+    // Together they have more bytes than the process may.
+    for _ in 0..400 {
+        let mut caller = TcpStream::connect(service.url.trim_start_matches("http://")).await.unwrap();
+        let _maybe_refused = caller.write_all(head.as_bytes()).await;
+        callers.push(caller);
+    }
+    service.wait_logged("its head is large, and memory is short").await;
+    assert_eq!(service.get("/hold").await.0, 200);
     service.end().await;
 }
 
