@@ -109,6 +109,7 @@ fn attempt(
         without_room,
         earlier_version: &|version| state.earlier_version(job?, version).map(Arc::as_ref),
         has_stand_in: &|ended| state.stand_in_for(ended).is_some(),
+        has_lost_stand_in: &|successor| state.has_lost_stand_in(successor),
         is_latest: &|alloc| state.is_latest(alloc),
         has_done_work: &|alloc| state.has_done_work(alloc),
         allocs: &allocs,

@@ -1,9 +1,10 @@
-//! Old allocations that keep running after a revert.
+//! Old allocations that run in place of their successors, and keep running after a revert.
 
 use std::sync::Arc;
 
 use orch_model::Allocation;
 use orch_model::allocation::{ClientStatus, DesiredStatus, EventKind, StopReason, TaskState};
+use orch_model::node::NodeStatus;
 use orch_model::quota::QuotaUsage;
 
 use crate::fits::{Demand, TakenOver, fits};
@@ -26,6 +27,25 @@ impl State {
         })?;
         let is_running = stand_in.client_status == ClientStatus::Running && !stand_in.tasks.iter().any(is_being_killed);
         (is_running && self.has_room_again(stand_in, successor)).then_some(stand_in)
+    }
+
+    /// Whether the old version that ran in place of `successor` was drained, was stopped by a user, or has lost its node.
+    pub fn has_lost_stand_in(&self, successor: &Allocation) -> bool {
+        let has_needed_one = successor.is_staging() || successor.client_status == ClientStatus::Failed;
+        if !has_needed_one || successor.previous.is_none() || successor.is_healthy() || successor.keeps_node() {
+            return false;
+        }
+        let older = self.allocs_of_node(&successor.node_id).filter(|old| {
+            old.is_same_instance(successor)
+                && old.job.create_index == successor.job.create_index
+                && old.job.version < successor.job.version
+        });
+        let Some(old) = older.max_by_key(|old| old.create_index) else { return false };
+        if matches!(old.stop_reason, Some(StopReason::NodeTainted | StopReason::StoppedByUser)) {
+            return true;
+        }
+        let is_node_gone = self.node(&old.node_id).is_none_or(|node| node.status == NodeStatus::Down || node.given_up);
+        is_node_gone && (old.may_stand_in() || old.client_status == ClientStatus::Lost)
     }
 
     /// Whether a stand-in still fits. Other allocations may have taken the resources that its successor did not need.

@@ -41,6 +41,10 @@ impl NewInstance<'_> {
         if state.stand_in_for(previous).is_some() {
             return Some(previous.node_id);
         }
+        // The serving version follows a new one that has failed its first wake.
+        if previous.deployment_id.is_some() && !previous.is_healthy() {
+            return self.node_before_sleep(state);
+        }
         None
     }
 

@@ -78,6 +78,8 @@ pub struct ReconcileInput<'s, 'a> {
     pub moves_with_overlap: &'s dyn Fn(&Allocation) -> bool,
     /// Whether the node of an ended allocation runs an older one in its place.
     pub has_stand_in: &'s dyn Fn(&Allocation) -> bool,
+    /// Whether such an older one was drained or stopped, or has lost its node.
+    pub has_lost_stand_in: &'s dyn Fn(&Allocation) -> bool,
     /// Whether no other allocation has taken over the instance of this one.
     pub is_latest: &'s dyn Fn(&Allocation) -> bool,
     /// Whether an allocation has done the work of its instance.

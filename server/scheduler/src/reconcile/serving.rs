@@ -87,8 +87,9 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
             return PlacedVersion::Canary;
         }
         let is_in_progress = self.canaries.is_none() && !self.pace.is_held() && !self.waits_for_proof();
-        // An instance keeps the new version until that has failed.
-        if is_in_progress || (is_current && !self.pace.has_failed()) {
+        // An instance keeps the new version until that has failed, unless the old one has still been doing its work.
+        let keeps_version = is_in_progress || (is_current && !self.pace.has_failed());
+        if keeps_version && !(self.input.has_lost_stand_in)(previous) {
             return PlacedVersion::Current;
         }
         let own = if is_current { PlacedVersion::Current } else { PlacedVersion::like(previous) };
@@ -153,13 +154,14 @@ impl<'s, 'a> GroupReconciler<'s, 'a> {
         !self.pace.has_failed() || (self.serving().is_none() && self.version_before_renaming().is_none())
     }
 
-    /// Whether a failed allocation is replaced at once, because its version was given up and the serving one is not it.
+    /// Whether a failed allocation is replaced at once, because the serving version must do the work of its instance.
     pub(super) fn returns_to_serving(&self, failed: &'a Arc<Allocation>) -> bool {
         // A node that has gone back by itself runs the older version already.
-        self.pace.has_failed()
-            && self.number_of(self.version_after(failed)) < failed.job.version
+        let is_given_up = self.pace.has_failed()
             && self.policy().is_some_and(|policy| policy.is_enabled())
-            && !(self.input.has_stand_in)(failed)
+            && !(self.input.has_stand_in)(failed);
+        (is_given_up || (self.input.has_lost_stand_in)(failed))
+            && self.number_of(self.version_after(failed)) < failed.job.version
     }
 
     pub(super) fn number_of(&self, version: PlacedVersion<'_>) -> u64 {

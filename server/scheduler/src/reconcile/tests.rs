@@ -45,6 +45,7 @@ fn reconcile_with<'a>(
         without_room: &std::collections::BTreeSet::new(),
         earlier_version: &|_| None,
         has_stand_in: &|_| false,
+        has_lost_stand_in: &|_| false,
         is_latest: &|alloc| alloc.next.is_none(),
         has_done_work: &Allocation::has_done_its_part,
         allocs,

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Reply;
 use super::register_node::event;
-use crate::rules::{RULES_WITH_FLEETS, RULES_WITH_OVERLAPPING_MOVES};
+use crate::rules::{RULES_WITH_FLEETS, RULES_WITH_OVERLAPPING_MOVES, RULES_WITH_SERVING_VERSIONS};
 use crate::state::State;
 use crate::tx::Tx;
 
@@ -172,8 +172,12 @@ impl MigrateAllocs {
                 continue;
             }
             if old.may_stand_in() {
-                // Its instance belongs to its successor, so nothing replaces it.
                 tx.put_alloc_and_notify(Allocation { stop_reason: Some(StopReason::NodeTainted), ..(*old).clone() });
+                // Its instance belongs to its successor. If that has failed, no drain moves it.
+                if tx.rules >= RULES_WITH_SERVING_VERSIONS {
+                    tx.invalidate_plans(&old.job_key());
+                    jobs.insert(old.job_key(), Trigger::NodeDrain);
+                }
                 continue;
             }
             let mut alloc = (*old).clone();

@@ -2,6 +2,8 @@
 
 use orch_model::NodeId;
 use orch_model::job::{Affinity, ScalingPolicy, TaskArtifact};
+use orch_model::node::{DrainDeadline, NodeStatus};
+use orch_state::commands::{DeploymentFailure, DrainRequest};
 
 use super::*;
 use crate::world::node_id;
@@ -37,8 +39,12 @@ impl World {
         world
     }
 
+    fn function(&self) -> Arc<Allocation> {
+        self.alive().into_iter().find(|alloc| alloc.group_name() == "web").unwrap()
+    }
+
     fn node_of_function(&self) -> NodeId {
-        self.alive().iter().find(|alloc| alloc.group_name() == "web").unwrap().node_id
+        self.function().node_id
     }
 }
 
@@ -47,11 +53,46 @@ fn a_refused_module_is_tried_again_where_the_old_version_still_runs() {
     let mut world = World::with_function();
     assert_eq!(world.run(function("2")), ["web:2"]);
     assert_eq!(world.node_of_function(), node_id(1));
-    let refused = world.alive().into_iter().find(|alloc| alloc.group_name() == "web").unwrap();
+    let refused = world.function();
     world.report_failed_setup(&refused);
     world.mark_for_reschedule(vec![refused.id]);
     assert_eq!(world.advance(), ["web:2"]);
     assert_eq!(world.node_of_function(), node_id(1));
+}
+
+#[test]
+fn the_old_version_returns_at_once_if_it_is_displaced_while_it_stands_in() {
+    let drain: fn(&mut World, &Allocation) = |world, _| {
+        world.drain(1, Some(DrainRequest { deadline: DrainDeadline::Never, ignore_system_jobs: false }));
+        world.step_drains();
+    };
+    let displacements = [drain, |world, _| world.silence_node(1, NodeStatus::Down), World::stop_alloc];
+    for (number, displace) in displacements.into_iter().enumerate() {
+        for has_deployment_failed in [false, true] {
+            let mut world = World::with_function();
+            let old = world.function();
+            world.run(function("2"));
+            world.report_failed_setup(&world.function());
+            if has_deployment_failed {
+                world.change_deployment(&key("app"), DeploymentChange::Fail(DeploymentFailure::ProgressDeadline));
+            }
+            assert_eq!(world.advance(), NOTHING);
+            displace(&mut world, &old);
+            assert_eq!(world.advance(), ["web:1"], "displacement {number}, {has_deployment_failed}");
+        }
+    }
+}
+
+#[test]
+fn after_a_failed_wake_the_old_version_returns_to_the_node_that_has_its_artifact() {
+    let mut world = World::with_function();
+    world.scale("app", "web", 0);
+    world.clients_obey();
+    world.advance();
+    assert_eq!(world.run(function("2")), ["web:2"]);
+    world.report_failed_setup(&world.function());
+    world.change_deployment(&key("app"), DeploymentChange::Fail(DeploymentFailure::UnhealthyAllocs));
+    assert_eq!((world.advance(), world.node_of_function()), (vec!["web:1".to_owned()], node_id(1)));
 }
 
 #[test]
