@@ -165,8 +165,13 @@ impl GuideJob {
     }
 
     fn deploy(&self, module: &[u8]) {
-        let source = format!("-var=source=http://{}/app.wasm", FileServer::start(module).unwrap().address);
-        let sha256 = format!("-var=sha256={}", orch_host::checksum::sha256(&mut &module[..]).unwrap());
+        self.deploy_expecting(module, module);
+    }
+
+    /// With the checksum of `expected`.
+    fn deploy_expecting(&self, served: &[u8], mut expected: &[u8]) {
+        let source = format!("-var=source=http://{}/app.wasm", FileServer::start(served).unwrap().address);
+        let sha256 = format!("-var=sha256={}", orch_host::checksum::sha256(&mut expected).unwrap());
         self.cluster.cli().ok(["job", "run", "-detach", &source, &sha256, self.file.to_str().unwrap()]);
     }
 
@@ -219,21 +224,26 @@ pub(crate) fn update(component: &Path, language: &str, blocks: &str) {
     });
 }
 
-/// Deploys a broken module while the job of the guide sleeps. `component` is an example in `language`.
+/// Deploys a broken module, and then one that cannot be downloaded, while the job of the guide sleeps. `component` is an
+/// example in `language`.
 pub(crate) fn wake_after_broken_update(component: &Path, language: &str) {
     let guide = GuideJob::start(component, "", "3s");
     let module = std::fs::read(component).unwrap();
+    let broken = &module[..module.len() / 2];
     guide.deploy(&module);
     guide.wait_version(0, "successful");
-    wait_for("the job sleeps", SOON, || {
-        let allocs = guide.cluster.api().allocs("app")?;
-        ensure!(allocs.iter().all(|alloc| alloc.client == "complete"), "{}", api::list(&allocs));
-        Ok(())
-    });
-    guide.deploy(&module[..module.len() / 2]);
-    let answer = get_cart(guide.ingress);
-    assert!(answer.contains(&format!("{language} at /cart")), "{answer}");
-    guide.wait_version(1, "failed");
+    for (version, served, expected) in [(1, broken, broken), (2, broken, b"another")] {
+        wait_for("the job sleeps", SOON, || {
+            let allocs = guide.cluster.api().allocs("app")?;
+            let has_ended = allocs.iter().all(|alloc| ["complete", "failed"].contains(&alloc.client.as_str()));
+            ensure!(has_ended, "{}", api::list(&allocs));
+            Ok(())
+        });
+        guide.deploy_expecting(served, expected);
+        let answer = get_cart(guide.ingress);
+        assert!(answer.contains(&format!("{language} at /cart")), "version {version}: {answer}");
+        guide.wait_version(version, "failed");
+    }
 }
 
 /// Runs a function when it is dropped, also by a panic.

@@ -56,6 +56,7 @@ impl EventLoop {
         let may_run_on = |entry: &AllocEntry| {
             entry.runner.as_ref().is_some_and(|runner| !runner.is_stopping())
                 && entry.alloc.stop_reason == Some(StopReason::Updated)
+                && entry.tasks().iter().any(|task| !task.started_at.is_none())
                 && (entry.is_held() || has_downloads(&self.context, new) || !self.can_create_directory(new))
         };
         let id = inherited

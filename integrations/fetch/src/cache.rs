@@ -36,6 +36,7 @@ const DISK_SHARE: u64 = 5;
 pub(crate) struct CacheKey {
     /// Of the entry's directory.
     name: String,
+    namespace: String,
     /// The version of the job, unless a checksum says what the content is. A job's next version replaces the entry.
     version: Option<u64>,
 }
@@ -56,7 +57,7 @@ impl CacheKey {
                 (serde_json::to_vec(&(namespace, &job.id, job.create_index, named)), Some(job.version))
             }
         };
-        Some(Self { name: hex::encode(Sha256::digest(identity.ok()?)), version })
+        Some(Self { name: hex::encode(Sha256::digest(identity.ok()?)), namespace: namespace.clone(), version })
     }
 
     /// Whether the entry is as good as a new download.
@@ -69,7 +70,17 @@ impl CacheKey {
 pub(crate) struct Manifest {
     pub(crate) output: FetchOutput,
     pub(crate) digest: TreeDigest,
+    namespace: String,
     version: Option<u64>,
+}
+
+/// An entry that may have to make room.
+#[derive(Debug)]
+struct ListedEntry {
+    name: String,
+    namespace: String,
+    bytes: u64,
+    used: SystemTime,
 }
 
 /// All methods block.
@@ -127,13 +138,14 @@ impl ArtifactCache {
             self.remove(&key.name);
             return Ok(None);
         };
-        let manifest = Manifest { output: output.clone(), digest, version: key.version };
+        let manifest =
+            Manifest { output: output.clone(), digest, namespace: key.namespace.clone(), version: key.version };
         if self.verified.lock().get(&key.name) == Some(&manifest) {
             return Ok(Some(manifest));
         }
         self.remove(&key.name);
         DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
-        if !self.make_room(manifest.digest.bytes) {
+        if !self.make_room(Some(&key.namespace), manifest.digest.bytes) {
             return Ok(None);
         }
         let unfinished =
@@ -158,17 +170,19 @@ impl ArtifactCache {
     /// Removes entries while the disk has a shortage, and all if the cache is switched off.
     pub(crate) fn relieve_disk(&self) {
         if self.max_bytes == 0 || DiskRoom::of(&self.dir).is_some_and(|room| room.shortage(None).is_some()) {
-            self.make_room(0);
+            self.make_room(None, 0);
         }
     }
 
-    /// Removes the least recently used entries until `bytes` more fit into the cache, and leave the disk no shortage.
-    /// Returns whether they do.
-    fn make_room(&self, bytes: u64) -> bool {
+    /// Removes entries until `bytes` more of a namespace fit into the cache, and leave the disk no shortage. Returns whether
+    /// they do.
+    ///
+    /// The namespace that has the most gives up its least recently used entry, so that no tenant displaces a smaller one.
+    fn make_room(&self, namespace: Option<&str>, bytes: u64) -> bool {
         let Some(disk) = DiskRoom::of(&self.dir) else { return false };
         let max_bytes = self.max_bytes.min(disk.size / DISK_SHARE);
         let mut entries = self.list();
-        let total: u64 = entries.iter().map(|(_, size, _)| size).sum();
+        let total: u64 = entries.iter().map(|entry| entry.bytes).sum();
         let fits = |freed: u64| {
             let after = DiskRoom { free: (disk.free + freed).saturating_sub(bytes), ..disk };
             total - freed + bytes <= max_bytes && after.shortage(None).is_none()
@@ -176,18 +190,25 @@ impl ArtifactCache {
         if bytes > 0 && !fits(total) {
             return false;
         }
-        entries.sort_by(|a, b| b.cmp(a));
+        entries.sort_by_key(|entry| entry.used);
+        let mut shares: BTreeMap<String, u64> = namespace.map(|name| (name.to_owned(), bytes)).into_iter().collect();
+        for entry in &entries {
+            *shares.entry(entry.namespace.clone()).or_default() += entry.bytes;
+        }
         let mut freed = 0;
         while !fits(freed) || entries.len() >= MAX_ENTRIES {
-            let Some((_, size, name)) = entries.pop() else { return false };
-            self.remove(&name);
-            freed += size;
+            let Some((largest, share)) = shares.iter_mut().max_by_key(|(_, share)| **share) else { return false };
+            let Some(oldest) = entries.iter().position(|entry| entry.namespace == *largest) else { return false };
+            let entry = entries.remove(oldest);
+            self.remove(&entry.name);
+            *share -= entry.bytes;
+            freed += entry.bytes;
         }
         true
     }
 
-    /// The entries with their last use and their size. Removes what an earlier agent has left unfinished.
-    fn list(&self) -> Vec<(SystemTime, u64, String)> {
+    /// Also removes what an earlier agent has left unfinished.
+    fn list(&self) -> Vec<ListedEntry> {
         let own_unfinished = format!("{UNFINISHED}{}-", std::process::id());
         let mut entries = Vec::new();
         for entry in fs::read_dir(&self.dir).into_iter().flatten().flatten() {
@@ -198,7 +219,12 @@ impl ArtifactCache {
             let used = fs::metadata(entry.path().join(MANIFEST)).and_then(|file| file.modified());
             match (used, self.manifest(&name)) {
                 (Ok(used), Ok(manifest)) if !name.starts_with(UNFINISHED) => {
-                    entries.push((used, manifest.digest.bytes, name))
+                    entries.push(ListedEntry {
+                        name,
+                        namespace: manifest.namespace,
+                        bytes: manifest.digest.bytes,
+                        used,
+                    });
                 }
                 _ => self.remove(&name),
             }

@@ -31,8 +31,8 @@ use crate::workspace::Workspace;
 
 /// Maximum output of the child that is kept, per stream; the rest is read and dropped.
 const MAX_OUTPUT_BYTES: usize = 1024 * 1024;
-/// How long a source may be silent if the node has a copy. The ingress holds the request that wakes a job for longer.
-const SILENCE_WITH_COPY: Duration = Duration::from_secs(10);
+/// How long a source may be silent if a copy or another version can stand in. The ingress holds a request for longer.
+const SHORT_SILENCE: Duration = Duration::from_secs(10);
 
 /// Fetches artifacts, each in a child process of its own. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -159,15 +159,15 @@ impl Fetcher {
     /// download stands in.
     pub async fn download(&self, request: Request) -> Result<Download, Error> {
         let mut spec = self.spec(&request, &redacted(request.source.trim()))?;
-        let Some(key) = CacheKey::of(&request, &spec.source) else {
+        let key = CacheKey::of(&request, &spec.source);
+        if request.has_alternative || key.as_ref().is_some_and(|key| self.0.cache.has(key)) {
+            spec.limits.silence = Some(SHORT_SILENCE);
+            spec.limits.attempts = 1;
+        }
+        let Some(key) = key else {
             return self.run_download(request, spec).await.map_err(|failed| failed.error);
         };
         let is_archive = spec.source.archive.is_some();
-        if self.0.cache.has(&key) {
-            // The task need not wait for retries, or for a source that hangs.
-            spec.limits.silence = Some(SILENCE_WITH_COPY);
-            spec.limits.attempts = 1;
-        }
         match self.run_download(request.clone(), spec).await {
             Ok(mut download) => Ok(blocking(move || {
                 let kept = download.fetcher.0.cache.keep(&key, &download.work.path.join(OUT), &download.output);

@@ -32,6 +32,8 @@ pub struct Request {
     pub chown: bool,
     /// The namespace and job that may use the cached artifact; `None` keeps no copy.
     pub tenant: Option<Tenant>,
+    /// Whether the caller can do without the artifact, and so waits neither for retries nor for a silent source.
+    pub has_alternative: bool,
 }
 
 /// The owner of an artifact.

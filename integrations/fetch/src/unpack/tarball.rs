@@ -1,7 +1,8 @@
 //! Unpacks tar archives.
 
+use std::cell::Cell;
 use std::ffi::{OsStr, OsString};
-use std::io::Read;
+use std::io::{self, Read};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -12,11 +13,36 @@ use super::TreeWriter;
 use super::sparse::SparseHeader;
 use crate::failure::Failure;
 
+/// Limit of what stands before the content of an entry, such as a long name. `tar` holds all of that in memory.
+const MAX_HEADER_BYTES: usize = 16 << 20;
+
+/// A reader that fails when its allowance is used up.
+struct Rationed<'a, R> {
+    packed: R,
+    allowance: &'a Cell<usize>,
+}
+
+impl<R: Read> Read for Rationed<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.packed.read(buffer)?;
+        let Some(left) = self.allowance.get().checked_sub(count) else {
+            return Err(io::Error::other(format!("an entry's header has more than {} MiB", MAX_HEADER_BYTES >> 20)));
+        };
+        self.allowance.set(left);
+        Ok(count)
+    }
+}
+
 pub(super) fn unpack(packed: impl Read, tree: &mut TreeWriter<'_>) -> Result<(), Failure> {
-    let damaged = |error: std::io::Error| Failure::content(format!("it is not a valid tar archive ({error})"));
-    let mut archive = tar::Archive::new(packed);
-    for entry in archive.entries().map_err(damaged)? {
+    let damaged = |error: io::Error| Failure::content(format!("it is not a valid tar archive ({error})"));
+    let allowance = Cell::new(0);
+    let mut archive = tar::Archive::new(Rationed { packed, allowance: &allowance });
+    let mut entries = archive.entries().map_err(damaged)?;
+    loop {
+        allowance.set(MAX_HEADER_BYTES);
+        let Some(entry) = entries.next() else { break };
         let mut entry = entry.map_err(damaged)?;
+        allowance.set(usize::MAX);
         let extensions = entry.pax_extensions().map_err(damaged)?;
         let sparse = extensions.map(SparseHeader::read).transpose()?.flatten();
         let name = entry.path_bytes().into_owned();

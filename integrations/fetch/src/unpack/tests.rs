@@ -300,6 +300,13 @@ fn unpacking_stops_at_the_limits() {
 }
 
 #[test]
+fn a_huge_header_is_rejected() {
+    let tar = Tarball::default().entry(tar::EntryType::GNULongName, "long", "", 0o644, &vec![b'a'; 17 << 20]);
+    let failure = UnpackDir::new().unpack(Archive::Tar, &tar.file("short", "").end(), NO_LIMITS).unwrap_err();
+    assert!(failure.reason.contains("header has more than 16 MiB"), "{failure:?}");
+}
+
+#[test]
 fn damaged_archives_are_rejected() {
     let whole = Tarball::default().file("f", &"content".repeat(1000)).end();
     let packed = zstd::encode_all(&whole[..], 1).unwrap();

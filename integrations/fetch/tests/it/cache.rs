@@ -114,6 +114,18 @@ async fn a_kept_archive_has_the_same_files() {
 }
 
 #[tokio::test]
+async fn a_namespace_that_fills_the_cache_displaces_its_own_artifacts() {
+    let mut alloc = TestAlloc::new();
+    // Three small files.
+    alloc.config.cache_size = 3 * 4096;
+    let (server, _) = server();
+    for (namespace, name) in [("modest", "a"), ("greedy", "b"), ("greedy", "c"), ("greedy", "d"), ("modest", "a")] {
+        fetch(&alloc, with_checksum(request(&alloc, server.url(name), namespace, 0), name)).await.unwrap();
+    }
+    assert_eq!(server.requests().len(), 4);
+}
+
+#[tokio::test]
 async fn the_least_recently_used_artifact_leaves_a_full_cache() {
     let mut alloc = TestAlloc::new();
     // Two small files.

@@ -7,8 +7,9 @@ use async_trait::async_trait;
 use futures::{FutureExt as _, StreamExt};
 use orch_failure::ErrorChain;
 use orch_fetch::{Download, JobVersion, Mode, Request, Tenant};
+use orch_model::Allocation;
 use orch_model::allocation::EventKind;
-use orch_model::job::{Job, TaskArtifact};
+use orch_model::job::{Job, TaskArtifact, TaskGroup};
 
 use super::{Prefetched, PrepareError, PreparedTask, TaskHook, TaskSetup};
 use crate::alloc::hooks::interpolate::Variables;
@@ -88,7 +89,14 @@ pub(super) async fn fetch(
     if failures.is_empty() {
         return Ok(());
     }
+    let permanent = permanent || is_woken_untried(&setup.alloc);
     Err(PrepareError::Artifacts { message: failures.join("; "), permanent })
+}
+
+/// Whether a request waits for the first start of a new version. The old version answers it once that has failed.
+fn is_woken_untried(alloc: &Allocation) -> bool {
+    let is_on_trial = alloc.job.version > 0 && alloc.deployment_id.is_some() && !alloc.is_healthy();
+    is_on_trial && alloc.previous.is_none() && alloc.task_group().is_some_and(TaskGroup::may_sleep)
 }
 
 /// The node's copy of an artifact, or else a download.
@@ -163,6 +171,7 @@ fn request(
         owner,
         chown: *chown,
         tenant: Some(tenant(&setup.alloc.job)),
+        has_alternative: is_woken_untried(&setup.alloc),
     })
 }
 
