@@ -1,6 +1,7 @@
 //! The allocator, the growth of its heap, and the return of unused memory to the system.
 
 use std::alloc::{GlobalAlloc, Layout};
+use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, AtomicIsize, Ordering};
 
 use libmimalloc_sys as mimalloc;
@@ -16,7 +17,11 @@ pub struct Allocator;
 static IS_METERED: AtomicBool = AtomicBool::new(false);
 static GROWTH: AtomicIsize = AtomicIsize::new(0);
 
-/// Makes [`heap_growth`] count from now on.
+thread_local! {
+    static THREAD_GROWTH: Cell<isize> = const { Cell::new(0) };
+}
+
+/// Makes [`heap_growth`] and [`take_thread_growth`] count from now on.
 pub fn meter_heap() {
     IS_METERED.store(true, Ordering::Relaxed);
 }
@@ -26,10 +31,17 @@ pub fn heap_growth() -> u64 {
     GROWTH.load(Ordering::Relaxed).try_into().unwrap_or(0)
 }
 
+/// The part of [`heap_growth`] that this thread has caused since the last call.
+pub fn take_thread_growth() -> i64 {
+    THREAD_GROWTH.take() as i64
+}
+
 #[inline]
 fn meter(allocated: usize, freed: usize) {
     if IS_METERED.load(Ordering::Relaxed) {
-        GROWTH.fetch_add(allocated.cast_signed() - freed.cast_signed(), Ordering::Relaxed);
+        let growth = allocated.cast_signed() - freed.cast_signed();
+        GROWTH.fetch_add(growth, Ordering::Relaxed);
+        THREAD_GROWTH.set(THREAD_GROWTH.get().wrapping_add(growth));
     }
 }
 

@@ -32,15 +32,23 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 /// Size limit of the headers of an HTTP/2 request. hyper's 16 KiB are too few for the cookies of some logins.
 const MAX_HTTP2_HEADERS: u32 = 64 << 10;
 
-/// Unread bytes that a client of HTTP/2 may send: in one request, and in all of a connection.
+/// Limits of what a connection holds for its client.
 #[derive(Debug, Clone, Copy)]
-pub struct Windows {
-    pub stream: u32,
-    pub connection: u32,
+pub struct Buffers {
+    /// Unread bytes of one request of HTTP/2.
+    pub stream_window: u32,
+    /// Unread bytes of all requests of a connection.
+    pub connection_window: u32,
+    /// Open requests of a connection.
+    pub streams: u32,
+    /// Unread bytes of HTTP/1, and so the size of a head.
+    pub http1: usize,
 }
 
-/// Enough for an upload from far away, and little for each of many clients.
-const USUAL_WINDOWS: Windows = Windows { stream: 1 << 20, connection: 1 << 20 };
+impl Buffers {
+    /// Enough for an upload from far away, and little for each of many clients.
+    pub const USUAL: Self = Self { stream_window: 1 << 20, connection_window: 1 << 20, streams: 200, http1: 408 << 10 };
+}
 
 pub type BoxError = Box<dyn Error + Send + Sync>;
 
@@ -62,10 +70,10 @@ where
     S: Service<Request<Incoming>, Response = Response<B>, Error: Into<BoxError>, Future: Send + 'static>,
     B: Body<Data: Send, Error: Into<BoxError>> + Send + 'static,
 {
-    serve_with(stream, service, stop, USUAL_WINDOWS).await
+    serve_with(stream, service, stop, Buffers::USUAL).await
 }
 
-/// [`serve`] with other windows.
+/// [`serve`] with other buffers.
 ///
 /// # Errors
 /// As for [`serve`].
@@ -73,7 +81,7 @@ pub async fn serve_with<I, S, B>(
     stream: I,
     service: S,
     stop: &CancellationToken,
-    windows: Windows,
+    buffers: Buffers,
 ) -> Result<(), BoxError>
 where
     I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -86,7 +94,7 @@ where
         mark.store(true, Ordering::Relaxed);
         service.call(request)
     });
-    let builder = builder(windows);
+    let builder = builder(buffers);
     let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
     tokio::select! {
         biased;
@@ -98,12 +106,12 @@ where
     connection.await
 }
 
-fn builder(windows: Windows) -> Builder<TokioExecutor> {
+fn builder(buffers: Buffers) -> Builder<TokioExecutor> {
     let mut builder = Builder::new(TokioExecutor::new());
-    builder.http1().timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT);
+    builder.http1().timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT).max_buf_size(buffers.http1);
     let mut http2 = builder.http2();
-    http2.timer(TokioTimer::new()).max_header_list_size(MAX_HTTP2_HEADERS);
-    http2.initial_stream_window_size(windows.stream).initial_connection_window_size(windows.connection);
+    http2.timer(TokioTimer::new()).max_header_list_size(MAX_HTTP2_HEADERS).max_concurrent_streams(buffers.streams);
+    http2.initial_stream_window_size(buffers.stream_window).initial_connection_window_size(buffers.connection_window);
     // A graceful shutdown of HTTP/2 waits for the client's answer.
     http2.keep_alive_interval(2 * PROBE_INTERVAL).keep_alive_timeout(2 * PROBE_INTERVAL);
     builder

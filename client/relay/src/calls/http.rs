@@ -10,7 +10,7 @@ use http::{Request, Response, StatusCode, Version};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper::upgrade::OnUpgrade;
-use orch_http_server::Windows;
+use orch_http_server::Buffers;
 use orch_proxy::backend::Backend;
 use orch_proxy::body::{RequestBody, is_grpc};
 use orch_proxy::connect::{Remote, SendError};
@@ -39,7 +39,7 @@ const RETRY_COST: u32 = 5;
 /// The retries of a burst, which a service with few requests needs.
 const MAX_RETRY_DEBT: u32 = 10 * RETRY_COST;
 /// With them, 31 uploads that their instances do not read stall no other request of a connection.
-const WINDOWS: Windows = Windows { stream: 128 << 10, connection: 4 << 20 };
+const BUFFERS: Buffers = Buffers { stream_window: 128 << 10, connection_window: 4 << 20, ..Buffers::USUAL };
 
 /// A request as all its attempts share it.
 pub(crate) struct TaskRequest {
@@ -130,7 +130,7 @@ pub(super) async fn serve(target: Arc<Target>, task: TcpStream) {
     tokio::select! {
         biased;
         // An error means that the task has gone, or did not speak HTTP.
-        _ = orch_http_server::serve_with(task, service, &caller.context.draining, WINDOWS) => {}
+        _ = orch_http_server::serve_with(task, service, &caller.context.draining, BUFFERS) => {}
         () = caller.member.ended() => {}
     }
 }

@@ -23,12 +23,17 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use wasmtime_wasi_http::{Error, RequestOptions, WasiBody, WasiHttpHooks};
 
+use super::memory::{MemoryAccount, heap_of_headers};
 use super::sockets::NetworkPolicy;
 
 /// Timeout of each phase of a request if the component sets none.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(600);
-/// Requests of one instance that await their responses. Further ones wait.
-const MAX_PENDING: usize = 64;
+/// Requests of one instance that connect at once. Further ones wait.
+const MAX_CONNECTING: usize = 64;
+/// Unread bytes of a response, and so the size of its head.
+const BUFFER_BYTES: usize = 128 << 10;
+/// Estimated heap of a connection.
+const CONNECTION_BYTES: i64 = 32 << 10;
 
 type Client = hyper_util::client::legacy::Client<HttpsConnector<HttpConnector<Resolver>>, WasiBody>;
 
@@ -73,6 +78,7 @@ impl OutgoingHttp {
         &self,
         mut request: http::Request<WasiBody>,
         options: RequestOptions,
+        connecting: &Semaphore,
     ) -> Result<http::Response<WasiBody>, Error> {
         let uri = request.uri();
         let is_secure = uri.scheme() == Some(&Scheme::HTTPS);
@@ -85,12 +91,15 @@ impl OutgoingHttp {
         }
 
         let RequestOptions { connect_timeout, first_byte_timeout, between_bytes_timeout } = options;
+        let turn = connecting.acquire().await;
         let mut connection = capture_connection(&mut request);
         let late = async {
             let connected = connection.wait_for_connection_metadata().map(drop);
             if timeout(connect_timeout.unwrap_or(DEFAULT_TIMEOUT), connected).await.is_err() {
                 return Error::ConnectionTimeout;
             }
+            // The guest may finish this request only after it has begun further ones.
+            drop(turn);
             tokio::time::sleep(first_byte_timeout.unwrap_or(DEFAULT_TIMEOUT)).await;
             Error::ConnectionReadTimeout
         };
@@ -131,6 +140,7 @@ fn new_client(roots: RootCertStore) -> Client {
     tcp.set_nodelay(true);
     let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_all_versions();
     let mut builder = hyper_util::client::legacy::Client::builder(TokioExecutor::new());
+    builder.http1_max_buf_size(BUFFER_BYTES);
     // A request on a kept connection fails if the server is just closing that, and its body cannot be sent again.
     builder.pool_max_idle_per_host(0).build(connector.wrap_connector(tcp))
 }
@@ -224,12 +234,13 @@ fn code_of(error: &(dyn StdError + 'static)) -> Option<Error> {
 #[derive(Debug)]
 pub(super) struct OutgoingHttpHooks {
     http: Arc<OutgoingHttp>,
-    pending: Arc<Semaphore>,
+    connecting: Arc<Semaphore>,
+    account: MemoryAccount,
 }
 
 impl OutgoingHttpHooks {
-    pub(super) fn new(http: Arc<OutgoingHttp>) -> Self {
-        Self { http, pending: Arc::new(Semaphore::new(MAX_PENDING)) }
+    pub(super) fn new(http: Arc<OutgoingHttp>, account: MemoryAccount) -> Self {
+        Self { http, connecting: Arc::new(Semaphore::new(MAX_CONNECTING)), account }
     }
 }
 
@@ -248,10 +259,13 @@ impl WasiHttpHooks for OutgoingHttpHooks {
         _processed: Processed,
     ) -> Box<dyn Future<Output = Result<(http::Response<WasiBody>, Processed), Error>> + Send> {
         let http = Arc::clone(&self.http);
-        let pending = Arc::clone(&self.pending);
+        let connecting = Arc::clone(&self.connecting);
+        let account = self.account.clone();
+        let request = request.map(|body| account.credit_frames(body));
         Box::new(async move {
-            let _turn = pending.acquire().await;
-            let response = http.send(request, options.unwrap_or_default()).await?;
+            account.charge_heap_from_outside(CONNECTION_BYTES);
+            let response = http.send(request, options.unwrap_or_default(), &connecting).await?;
+            account.charge_heap_from_outside(heap_of_headers(response.headers()).cast_signed());
             Ok((response, Box::new(std::future::ready(Ok(()))) as Processed))
         })
     }

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 
+use orch_host::memory::take_thread_growth;
 use wasmtime::component::ResourceTable;
 use wasmtime::{Engine, Store};
 use wasmtime_wasi::cli::OutputFile;
@@ -24,8 +25,6 @@ use crate::plan::{Preopen, RunPlan};
 
 /// Files, sockets, streams and other resources that one instance of a server may have open.
 pub(super) const MAX_HANDLES: usize = 10_000;
-/// An instance with more handles is taken to be the cause of a large heap.
-const ORDINARY_HANDLES: usize = 64;
 /// Bytes that one call of such an instance may copy to the host, or draw at random.
 const MAX_CALL_BYTES: u32 = 16 << 20;
 
@@ -129,7 +128,7 @@ impl Grants {
             wasi,
             table: ResourceTable::new(),
             http: WasiHttpCtx::new(),
-            hooks: OutgoingHttpHooks::new(Arc::clone(&self.http)),
+            hooks: OutgoingHttpHooks::new(Arc::clone(&self.http), memory.0.clone()),
             network: Arc::clone(&self.network),
             settings: Arc::clone(&self.settings),
             keys: Arc::clone(&self.keys),
@@ -200,12 +199,9 @@ impl KeyView for ComponentState {
 }
 
 impl ComponentState {
-    /// Counts what handles hold on the host, such as headers and buffers, as the instance's memory. Runs at each call of WASI.
+    /// Runs at each call of WASI, because a guest can fill the heap without ever yielding.
     fn charge_handles(&mut self) {
-        if !MemoryBudget::is_heap_large() || self.table.iter_mut().nth(ORDINARY_HANDLES).is_none() {
-            return;
-        }
-        if let Err(error) = self.memory.0.charge_heap() {
+        if let Err(error) = self.memory.0.charge_heap(take_thread_growth()) {
             // This call cannot fail, so the next one that needs a handle does.
             self.table.set_max_capacity(0);
             self.out_of_memory = Some(error);

@@ -8,10 +8,12 @@ const SAMPLES: usize = 32;
 const CHECK_OVERDRAFT: u64 = 16 << 20;
 /// Requests that start together before any has shown what it needs.
 const FIRST_REQUESTS: u64 = 4;
-/// How far the handles of one instance may exceed the task's memory, while a larger instance ends.
-const HEAP_OVERDRAFT: u64 = 2 << 20;
 /// The part of the host's heap that does not count against the task's memory.
-pub(super) const FREE_HEAP: u64 = 16 << 20;
+pub(super) const FREE_HEAP: u64 = 8 << 20;
+/// How far the heap may exceed the task's memory while evicted instances end.
+const HEAP_OVERDRAFT: u64 = 4 << 20;
+/// An instance with less of the heap is never the one that overdraws it.
+const ORDINARY_HEAP: u64 = 1 << 20;
 
 /// In bytes.
 #[derive(Debug, Clone, Copy)]
@@ -42,7 +44,7 @@ pub(super) enum Phase {
 #[derive(Debug)]
 struct Account {
     used: u64,
-    /// The part of `used` that its handles take on the host's heap.
+    /// Its estimated part of the host's heap. It only decides which instance is the largest.
     on_heap: u64,
     /// Bytes for which it waits.
     wanted: u64,
@@ -52,8 +54,12 @@ struct Account {
 }
 
 impl Account {
+    const fn held(&self) -> u64 {
+        self.used + self.on_heap
+    }
+
     const fn size(&self) -> u64 {
-        self.used.saturating_add(self.wanted)
+        self.held().saturating_add(self.wanted)
     }
 }
 
@@ -91,10 +97,8 @@ pub(super) struct Ledger {
     usual_size: Option<u64>,
     /// Whether the first requests have run for long enough that their present sizes say something.
     pub(super) trusts_running: bool,
-    /// Bytes of responses on their way to callers, which outlast their instances.
-    pub(super) buffered: u64,
-    /// Bytes on the host's heap: those responses, connections, and what the handles of instances hold.
-    pub(super) heap: u64,
+    /// Bytes of the host's heap beyond [`FREE_HEAP`]: connections, bodies on their way, and what handles hold.
+    heap: u64,
 }
 
 impl Ledger {
@@ -106,7 +110,6 @@ impl Ledger {
             samples: VecDeque::new(),
             usual_size: None,
             trusts_running: false,
-            buffered: 0,
             heap: 0,
         }
     }
@@ -166,46 +169,54 @@ impl Ledger {
             is_alone = false;
         }
         let needed = if is_alone { expected.min(self.limits.total / 2) } else { expected };
-        let on_host = self.buffered + self.unowned_heap().saturating_sub(FREE_HEAP);
-        committed.saturating_add(on_host).saturating_add(needed) <= self.limits.total
+        committed.saturating_add(self.heap).saturating_add(needed) <= self.limits.total
     }
 
-    /// The part of the heap that no account and no response has. It is mostly that of connections.
-    fn unowned_heap(&self) -> u64 {
-        let owned: u64 = self.accounts.values().map(|account| account.on_heap).sum();
-        self.heap.saturating_sub(owned + self.buffered)
+    pub(super) const fn has_heap(&self) -> bool {
+        self.heap > 0
     }
 
-    /// Bytes that connections may still take, and may take in all.
-    pub(super) fn connection_room(&self) -> (u64, u64) {
-        let allowed = FREE_HEAP + self.limits.total / 4;
-        (allowed.saturating_sub(self.unowned_heap()), allowed)
+    pub(super) fn set_heap(&mut self, bytes: u64) {
+        let heap = bytes.saturating_sub(FREE_HEAP);
+        if heap < self.heap {
+            // An estimate misses what other tasks of the runtime have freed.
+            self.accounts.values_mut().for_each(|account| account.on_heap = account.on_heap.min(heap));
+        }
+        self.heap = heap;
     }
 
-    /// Charges an instance with many handles for the heap that has no owner. It cannot wait, because it has that already.
-    pub(super) fn charge_heap(&mut self, id: AccountId) -> Growth {
-        let more = self.unowned_heap().saturating_sub(FREE_HEAP);
-        let Some(account) = self.accounts.get_mut(&id) else { return Growth::Largest };
-        account.used += more;
-        account.on_heap += more;
-        if account.used > self.limits.each {
+    /// Takes note that the heap has changed by `growth` for an instance. That cannot wait, because it has happened.
+    pub(super) fn charge_heap(&mut self, id: AccountId, growth: i64) -> Growth {
+        let Some(account) = self.accounts.get_mut(&id) else { return Growth::Granted };
+        account.on_heap = account.on_heap.saturating_add_signed(growth).min(self.heap);
+        if account.is_evicted {
+            return Growth::Largest;
+        }
+        if account.held() > self.limits.each {
             return Growth::TooLarge;
         }
-        let used: u64 = self.accounts.values().map(|account| account.used).sum();
-        if used <= self.limits.total {
+        let is_filling_heap = growth > 0 && account.on_heap > ORDINARY_HEAP;
+        let requests = || self.accounts.values().filter(|account| account.phase != Phase::Checking);
+        let used: u64 = requests().map(|account| account.used).sum();
+        let excess = (used + self.heap).saturating_sub(self.limits.total);
+        let about_to_be_free: u64 = requests().filter(|account| account.is_evicted).map(Account::held).sum();
+        if excess > HEAP_OVERDRAFT && is_filling_heap {
+            return Growth::Largest;
+        }
+        if excess <= about_to_be_free {
             return Growth::Granted;
         }
-        if used - self.limits.total > HEAP_OVERDRAFT {
-            return Growth::Largest;
+        if requests().any(|account| account.phase == Phase::Idle) {
+            return Growth::DropIdle;
         }
-        let Some((&largest_id, largest)) = self.accounts.iter_mut().max_by_key(|(_, account)| account.used) else {
-            return Growth::Largest;
-        };
+        self.evict_largest(id)
+    }
+
+    fn evict_largest(&mut self, asking: AccountId) -> Growth {
+        let candidates = self.accounts.iter_mut().filter(|(_, account)| !account.is_evicted);
+        let Some((&id, largest)) = candidates.max_by_key(|(_, account)| account.held()) else { return Growth::Wait };
         largest.is_evicted = true;
-        if largest_id == id {
-            return Growth::Largest;
-        }
-        if largest.phase == Phase::Idle { Growth::DropIdle } else { Growth::Evict(largest_id) }
+        if id == asking { Growth::Largest } else { Growth::Evict(id) }
     }
 
     fn expected_size(&self) -> u64 {
@@ -222,7 +233,7 @@ impl Ledger {
         // Checks do not count against requests, and have some memory of their own.
         let counted = self.accounts.values().filter(|account| is_check || account.phase != Phase::Checking);
         let used: u64 = counted.map(|account| account.used).sum();
-        let used = used + self.unowned_heap().saturating_sub(FREE_HEAP);
+        let used = used + self.heap;
         let overdraft = if is_check { self.limits.initial + CHECK_OVERDRAFT } else { 0 };
         let Some(account) = self.accounts.get_mut(&id) else { return Growth::Largest };
         if account.is_evicted {
@@ -253,16 +264,13 @@ impl Ledger {
         let is_deadlock = self.accounts.values().all(|account| account.wanted > 0 || account.used == 0);
         let held_by_waiting: u64 =
             self.accounts.values().filter(|account| account.wanted > 0).map(|account| account.used).sum();
-        let Some((&largest_id, largest)) = self.accounts.iter_mut().max_by_key(|(_, account)| account.used) else {
-            return Growth::Wait;
-        };
+        let largest = self.accounts.values().map(Account::held).max().unwrap_or(0);
         // Among equals, each that finishes makes room for one that waits.
-        let is_hopeless = waited == Waited::Long && (largest.used / 2 >= own || held_by_waiting > half);
+        let is_hopeless = waited == Waited::Long && (largest / 2 >= own || held_by_waiting > half);
         if !is_offender && !is_deadlock && !is_hopeless {
             return Growth::Wait;
         }
-        largest.is_evicted = true;
-        if largest_id == id { Growth::Largest } else { Growth::Evict(largest_id) }
+        self.evict_largest(id)
     }
 }
 
@@ -333,7 +341,7 @@ mod tests {
         assert!(!ledger.has_room());
         ledger.set_phase(stream, Phase::Responding);
         assert!(ledger.has_room());
-        ledger.buffered = 100 * MIB;
+        ledger.set_heap(FREE_HEAP + 100 * MIB);
         assert!(!ledger.has_room(), "slow callers have the rest");
     }
 
@@ -374,24 +382,27 @@ mod tests {
         assert_eq!(ledger.grow(third, MIB, Waited::Briefly), Growth::Evict(first));
     }
 
-    #[test]
-    fn the_heap_counts_once_against_the_instance_that_is_charged_with_it() {
-        let mut ledger = ledger();
-        let [hoarder, other] = [1, 100].map(|mib| start(&mut ledger, Phase::Handling, mib));
-        ledger.heap = FREE_HEAP + 150 * MIB;
-        assert_eq!([hoarder, other].map(|id| ledger.charge_heap(id)), [Growth::Granted; 2]);
-        assert_eq!([hoarder, other].map(|id| ledger.used_by(id) / MIB), [151, 100]);
-        ledger.heap += 50 * MIB;
-        assert_eq!(ledger.charge_heap(other), Growth::Evict(hoarder));
-        assert_eq!(ledger.charge_heap(hoarder), Growth::Largest);
+    fn fill_heap(ledger: &mut Ledger, id: AccountId, mib: u64) -> Growth {
+        ledger.set_heap(FREE_HEAP + ledger.heap + mib * MIB);
+        ledger.charge_heap(id, (mib * MIB).cast_signed())
     }
 
     #[test]
-    fn connections_take_memory_from_requests_up_to_a_quarter() {
+    fn the_instance_that_has_filled_the_heap_fails_and_not_the_one_that_adds_the_last_of_it() {
         let mut ledger = ledger();
-        finish(&mut ledger, 10);
-        ledger.heap = FREE_HEAP + 75 * MIB;
-        assert_eq!((ledger.connection_room().0, fill(&mut ledger)), (0, 22));
+        let [hoarder, other] = [1, 100].map(|mib| start(&mut ledger, Phase::Handling, mib));
+        assert_eq!(fill_heap(&mut ledger, hoarder, 199), Growth::Granted);
+        assert_eq!(fill_heap(&mut ledger, other, 1), Growth::Evict(hoarder));
+        assert_eq!(fill_heap(&mut ledger, other, 1), Growth::Granted, "one is enough");
+        assert_eq!(fill_heap(&mut ledger, other, 8), Growth::Largest, "the hoarder's memory is not free yet");
+    }
+
+    #[test]
+    fn a_stream_is_not_charged_for_more_than_the_heap_has() {
+        let mut ledger = ledger();
+        let stream = start(&mut ledger, Phase::Responding, 1);
+        ledger.set_heap(FREE_HEAP + MIB);
+        assert_eq!(ledger.charge_heap(stream, i64::MAX), Growth::Granted);
     }
 
     #[test]

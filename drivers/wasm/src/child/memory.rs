@@ -1,17 +1,22 @@
 //! Limits the memory of all instances of a process together, as the [`Ledger`] decides.
 
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use orch_host::memory::heap_growth;
+use bytes::Bytes;
+use http_body_util::BodyExt as _;
+use hyper::body::Frame;
+use orch_host::memory::{heap_growth, take_thread_growth};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 use tokio::time::{Instant, timeout_at};
 use wasmtime::ResourceLimiterAsync;
+use wasmtime_wasi_http::WasiBody;
 
 use super::ledger::{AccountId, FREE_HEAP, Growth, Ledger, MemoryLimits, Phase, Waited};
 use crate::plan::CodePlan;
@@ -20,6 +25,12 @@ use crate::plan::CodePlan;
 const ELEMENT_BYTES: u64 = 16;
 /// Time for which an instance waits for others to finish, before a larger one fails in its favour.
 const PATIENCE: Duration = Duration::from_secs(1);
+
+/// Estimated heap of a set of headers.
+pub(super) fn heap_of_headers(headers: &http::HeaderMap) -> u64 {
+    const ENTRY_BYTES: usize = 160;
+    headers.iter().map(|(name, value)| (ENTRY_BYTES + name.as_str().len() + value.len()) as u64).sum()
+}
 
 /// An instance cannot have the memory that it wants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -62,25 +73,20 @@ impl MemoryBudget {
     /// The ledger, with the present size of the heap.
     fn current_ledger(&self) -> MutexGuard<'_, Ledger> {
         let mut ledger = self.ledger.lock();
-        ledger.heap = heap_growth();
+        ledger.set_heap(heap_growth());
         ledger
     }
 
-    /// Whether the heap may have outgrown the part that is free. Cheap enough for each call of a guest.
-    pub(super) fn is_heap_large() -> bool {
-        heap_growth() > FREE_HEAP
+    /// The task's memory in bytes.
+    pub(super) const fn total(&self) -> u64 {
+        self.limits.total
     }
 
-    /// Whether another connection may be accepted.
-    pub(super) fn has_room_for_connection(&self) -> bool {
-        let (room, _) = self.current_ledger().connection_room();
-        room > 0
-    }
-
-    /// Whether a connection may go on with a large head. Half of the room stays for ordinary requests.
-    pub(super) fn has_room_for_large_head(&self) -> bool {
-        let (room, allowed) = self.current_ledger().connection_room();
-        room > allowed / 2
+    /// Tells those that wait for memory that a part of the heap is free again.
+    pub(super) fn note_freed_heap(&self) {
+        if self.ledger.lock().has_heap() {
+            self.changed.notify_waiters();
+        }
     }
 
     /// Opens an account, whether there is room or not.
@@ -111,12 +117,6 @@ impl MemoryBudget {
         self.changed.notified()
     }
 
-    /// Counts bytes that the host holds for a response, until the result is dropped.
-    pub(super) fn count_buffer(self: &Arc<Self>, bytes: u64) -> CountedBuffer {
-        self.ledger.lock().buffered += bytes;
-        CountedBuffer { budget: Arc::clone(self), bytes }
-    }
-
     fn change(&self, change: impl FnOnce(&mut Ledger)) {
         change(&mut self.ledger.lock());
         self.changed.notify_waiters();
@@ -140,18 +140,6 @@ impl MemoryBudget {
         if let Some(evicted) = self.evictions.lock().get(&id) {
             evicted.notify_one();
         }
-    }
-}
-
-#[derive(Debug)]
-pub(super) struct CountedBuffer {
-    budget: Arc<MemoryBudget>,
-    pub(super) bytes: u64,
-}
-
-impl Drop for CountedBuffer {
-    fn drop(&mut self) {
-        self.budget.change(|ledger| ledger.buffered -= self.bytes);
     }
 }
 
@@ -183,10 +171,44 @@ impl MemoryAccount {
         OutOfMemory::Largest(self.budget.limits.total >> 20)
     }
 
-    /// See [`Ledger::charge_heap`].
-    pub(super) fn charge_heap(&self) -> Result<(), OutOfMemory> {
-        let growth = self.budget.current_ledger().charge_heap(self.id);
+    /// See [`Ledger::charge_heap`]. Cheap while the heap is small.
+    pub(super) fn charge_heap(&self, bytes: i64) -> Result<(), OutOfMemory> {
+        if heap_growth() <= FREE_HEAP {
+            return Ok(());
+        }
+        let growth = self.budget.current_ledger().charge_heap(self.id, bytes);
         self.budget.carry_out(growth)
+    }
+
+    /// Like [`Self::charge_heap`], for a task of the runtime other than the instance's. The instance ends if that fails.
+    pub(super) fn charge_heap_from_outside(&self, bytes: i64) {
+        if self.charge_heap(bytes).is_err() {
+            self.evicted.notify_one();
+        }
+    }
+
+    /// For a body that the instance writes: another task of the runtime frees its frames.
+    pub(super) fn credit_frames(&self, body: WasiBody) -> WasiBody {
+        let account = self.clone();
+        let credit = move |frame: &Frame<Bytes>| {
+            let bytes = frame.data_ref().map_or(0, Bytes::len) as u64;
+            account.charge_heap_from_outside(-bytes.cast_signed());
+        };
+        body.inspect_frame(credit).boxed_unsync()
+    }
+
+    /// Runs `work`, and charges the instance with what it leaves on the heap.
+    pub(super) async fn metered<T>(&self, work: impl Future<Output = wasmtime::Result<T>>) -> wasmtime::Result<T> {
+        let mut work = pin!(work);
+        poll_fn(|cx| {
+            let _of_other_tasks = take_thread_growth();
+            let polled = work.as_mut().poll(cx);
+            if polled.is_pending() {
+                self.charge_heap(take_thread_growth())?;
+            }
+            polled
+        })
+        .await
     }
 
     async fn take(&self, bytes: u64) -> Result<(), OutOfMemory> {

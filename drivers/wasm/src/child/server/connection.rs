@@ -1,93 +1,108 @@
-//! Serves one connection, within the memory that connections may take.
+//! Serves one connection.
 
 use std::convert::Infallible;
-use std::os::fd::AsRawFd as _;
+use std::os::fd::{AsRawFd as _, RawFd};
 use std::sync::Arc;
 
 use http::{Request, Version};
 use http_body_util::BodyExt as _;
-use hyper::body::Incoming;
-use parking_lot::Mutex;
+use hyper::body::{Body as _, Incoming};
+use orch_http_server::Buffers;
 use rustix::net::sockopt;
 use tokio::net::TcpStream;
 use tokio_util::io::InspectReader;
 use tokio_util::sync::CancellationToken;
 
 use super::Dispatcher;
+use super::callers::{Caller, OpenRequest};
+use super::dispatcher::is_health_check;
+use super::exchange::HttpResponse;
 use crate::child::clock::CALLER_TIMEOUT;
+use crate::child::memory::{MemoryBudget, heap_of_headers};
 
-/// A larger head is read only while memory is plentiful.
-const ORDINARY_HEAD_BYTES: usize = 16 << 10;
+const STREAMS: u32 = 100;
+const STREAM_WINDOW: u32 = 64 << 10;
+/// The connection's window has room for all streams. Otherwise the bodies of requests that wait would fill it, and those that
+/// run would never get theirs.
+const BUFFERS: Buffers = Buffers {
+    stream_window: STREAM_WINDOW,
+    connection_window: (STREAMS + 1) * STREAM_WINDOW,
+    streams: STREAMS,
+    http1: 128 << 10,
+};
+/// Estimated heap of a request that waits, without its head and its body.
+const REQUEST_BYTES: u64 = 4 << 10;
 
-/// Tells the bytes of a head from those of a body.
-#[derive(Debug, Default)]
-struct HeadMeter {
-    open_requests: usize,
-    /// Bytes that were read since the last request, while none was open.
-    head_bytes: usize,
-}
-
-/// A request from the end of its head to the end of its response.
-struct OpenRequest(Arc<Mutex<HeadMeter>>);
-
-impl OpenRequest {
-    fn new(meter: &Arc<Mutex<HeadMeter>>) -> Self {
-        let mut locked = meter.lock();
-        locked.open_requests += 1;
-        locked.head_bytes = 0;
-        Self(Arc::clone(meter))
-    }
-}
-
-impl Drop for OpenRequest {
-    fn drop(&mut self) {
-        self.0.lock().open_requests -= 1;
-    }
-}
-
-pub(super) async fn serve(dispatcher: Arc<Dispatcher>, stream: TcpStream, stopping: CancellationToken) {
+pub(super) async fn serve(
+    dispatcher: Arc<Dispatcher>,
+    caller: Arc<Caller>,
+    stream: TcpStream,
+    stopping: CancellationToken,
+) {
     orch_http_server::configure(&stream);
     // A caller that stops reading would hold the buffers of a finished response for ever.
     let _unlimited = sockopt::set_tcp_user_timeout(&stream, CALLER_TIMEOUT.as_millis().try_into().unwrap_or(u32::MAX));
     let socket = stream.as_raw_fd();
-    let meter = Arc::<Mutex<HeadMeter>>::default();
-    let refusal = CancellationToken::new();
-    let stream = InspectReader::new(stream, head_guard(Arc::clone(&dispatcher), Arc::clone(&meter), refusal.clone()));
+    let closing = caller.closing.clone();
+    let stream = InspectReader::new(stream, read_observer(Arc::clone(&dispatcher), Arc::clone(&caller)));
+    let service = hyper::service::service_fn(move |request| answer(Arc::clone(&dispatcher), &caller, socket, request));
+    // An error means that the caller has gone, or did not speak HTTP.
+    drop(closing.run_until_cancelled(orch_http_server::serve_with(stream, service, &stopping, BUFFERS)).await);
+}
 
-    let service = hyper::service::service_fn(move |request: Request<Incoming>| {
-        let open = OpenRequest::new(&meter);
+fn read_observer(dispatcher: Arc<Dispatcher>, caller: Arc<Caller>) -> impl FnMut(&[u8]) {
+    move |read| {
+        if !caller.note_read(read.len() as u64) && !caller.closing.is_cancelled() {
+            dispatcher.report_large_head();
+            caller.closing.cancel();
+        }
+    }
+}
+
+/// Not async, so that a request without room is dropped at once.
+fn answer(
+    dispatcher: Arc<Dispatcher>,
+    caller: &Arc<Caller>,
+    socket: RawFd,
+    request: Request<Incoming>,
+) -> impl Future<Output = Result<HttpResponse, Infallible>> + use<> {
+    let admitted = match caller.open_request(heap_of(&request), is_health_check(&request)) {
+        Some(open) => Ok((open, request)),
+        None => Err(dispatcher.reject(&request)),
+    };
+    async move {
+        let (open, request) = match admitted {
+            Ok(admitted) => admitted,
+            Err(rejection) => return Ok(rejection),
+        };
         let is_http_10 = request.version() == Version::HTTP_10;
-        let response = Arc::clone(&dispatcher).respond(request);
+        let sending = Sending { _open: open, memory: Arc::clone(dispatcher.memory()) };
         let break_off = move |error| {
-            let _until_the_body_is_dropped = &open;
+            let _until_the_body_is_dropped = &sending;
             if is_http_10 {
                 orch_host::sockets::reset_on_close(socket);
             }
             error
         };
-        async move { Ok::<_, Infallible>(response.await.map(|body| body.map_err(break_off))) }
-    });
-    // The caller has gone, or did not speak HTTP.
-    drop(refusal.run_until_cancelled(orch_http_server::serve(stream, service, &stopping)).await);
+        Ok(dispatcher.respond(request).await.map(|body| body.map_err(break_off).boxed_unsync()))
+    }
 }
 
-/// Looks at each read. Cancels `refusal` if a head is large and memory is short.
-fn head_guard(
-    dispatcher: Arc<Dispatcher>,
-    meter: Arc<Mutex<HeadMeter>>,
-    refusal: CancellationToken,
-) -> impl FnMut(&[u8]) {
-    move |read| {
-        let mut meter = meter.lock();
-        if meter.open_requests > 0 {
-            return;
-        }
-        // The last read of a head may bring much of the body, so only the earlier ones count.
-        let is_large = meter.head_bytes > ORDINARY_HEAD_BYTES;
-        meter.head_bytes += read.len();
-        if is_large && !dispatcher.memory().has_room_for_large_head() {
-            dispatcher.report_large_head();
-            refusal.cancel();
-        }
+fn heap_of(request: &Request<Incoming>) -> u64 {
+    let has_window = request.version() == Version::HTTP_2 && !request.body().is_end_stream();
+    let window = if has_window { STREAM_WINDOW.into() } else { 0 };
+    let target = request.uri().path_and_query().map_or(0, |target| target.as_str().len());
+    REQUEST_BYTES + heap_of_headers(request.headers()) + target as u64 + window
+}
+
+/// Lasts as long as the body of a response, whose frames are on the heap.
+struct Sending {
+    _open: OpenRequest,
+    memory: Arc<MemoryBudget>,
+}
+
+impl Drop for Sending {
+    fn drop(&mut self) {
+        self.memory.note_freed_heap();
     }
 }

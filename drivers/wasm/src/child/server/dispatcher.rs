@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use http::header::{HOST, USER_AGENT};
+use http::header::{CONNECTION, HOST, USER_AGENT};
 use http::uri::{Authority, Scheme};
-use http::{Request, StatusCode};
+use http::{HeaderValue, Request, StatusCode, Version};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use orch_driver::task_api::CHECK_USER_AGENT;
@@ -92,12 +92,23 @@ impl Dispatcher {
         Ok(dispatcher)
     }
 
-    pub(super) fn memory(&self) -> &MemoryBudget {
+    pub(super) const fn memory(&self) -> &Arc<MemoryBudget> {
         &self.grants.memory
     }
 
     pub(super) fn report_large_head(&self) {
         self.reports.report(Mishap::Rejected, "a request was rejected: its head is large, and memory is short");
+    }
+
+    /// The answer to a request that has no room to wait.
+    pub(super) fn reject(&self, request: &Request<Incoming>) -> HttpResponse {
+        let verdict = Verdict::new(request, Arc::clone(&self.reports));
+        verdict.report(Mishap::Rejected, "the requests that wait have taken their part of the task's memory");
+        let mut response = status_response(StatusCode::SERVICE_UNAVAILABLE);
+        if request.version() < Version::HTTP_2 {
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        response
     }
 
     /// The requests that run at once.
@@ -131,7 +142,7 @@ impl Dispatcher {
         };
 
         caller.reason = Some("its caller left before the response; the component runs on");
-        let (exchange, response) = Exchange::new(verdict, Deadline::new(self.timeout), Arc::clone(&self.grants.memory));
+        let (exchange, response) = Exchange::new(verdict, Deadline::new(self.timeout));
         let deadline = Arc::clone(&exchange.deadline);
         let scheme = scheme_of(&request);
         let request = request.map(|body| Upload::new(body, deadline).map_err(Into::into).boxed_unsync());
@@ -196,7 +207,7 @@ impl Dispatcher {
         };
         let result = tokio::select! {
             biased;
-            result = handling => result,
+            result = account.metered(handling) => result,
             timed_out = exchange.deadline.passed() => Err(timed_out.into()),
             evicted = account.evicted() => Err(evicted.into()),
         };
@@ -205,6 +216,7 @@ impl Dispatcher {
             Some(error) => Err(error.into()),
             None => result,
         };
+        let was_out_of_memory = result.as_ref().is_err_and(wasmtime::Error::is::<OutOfMemory>);
         let is_reusable = match result {
             Ok(()) => {
                 account.record_success();
@@ -222,12 +234,11 @@ impl Dispatcher {
             account.set_phase(Phase::Idle);
             idle.push(instance);
         } else {
-            let has_filled_heap = instance.store.data().out_of_memory.is_some();
             drop(instance);
-            if has_filled_heap {
-                // The ledger gives that memory to others at once.
-                orch_host::memory::release_free_heap();
-            }
+        }
+        if was_out_of_memory {
+            // The ledger gives its part of the heap to others at once.
+            orch_host::memory::release_free_heap();
         }
         // Last: the pool has no slot for another instance before this one is gone.
         drop(slot);
@@ -294,8 +305,8 @@ fn scheme_of<B>(request: &Request<B>) -> Scheme {
 }
 
 /// A request through a proxy is none, whatever it says.
-fn is_health_check<B>(request: &Request<B>) -> bool {
+pub(super) fn is_health_check<B>(request: &Request<B>) -> bool {
     let headers = request.headers();
-    let is_checker = |agent: &http::HeaderValue| agent == CHECK_USER_AGENT || agent == "Consul Health Check";
+    let is_checker = |agent: &HeaderValue| agent == CHECK_USER_AGENT || agent == "Consul Health Check";
     headers.get(USER_AGENT).is_some_and(is_checker) && !headers.contains_key("x-forwarded-for")
 }

@@ -16,17 +16,12 @@ use wasmtime_wasi_http::{Error, WasiBody};
 
 use super::reports::{Mishap, Reports};
 use crate::child::clock::{Awaited, Deadline};
-use crate::child::memory::{CountedBuffer, MemoryBudget};
 use crate::child::status::log;
 
 pub(super) type HttpResponse = Response<WasiBody>;
 
 /// Characters of a path that a message shows.
 const MAX_SHOWN_PATH: usize = 200;
-/// Frames of a response that the host holds at once: two in wasmtime's queue, and one in the connection.
-const BUFFERED_FRAMES: u64 = 3;
-/// Smaller frames are not worth counting.
-const LARGE_FRAME_BYTES: u64 = 16 << 10;
 
 /// A request in messages and counters. Of all that goes wrong with it, only the first counts.
 #[derive(Debug)]
@@ -87,19 +82,14 @@ impl Drop for AwaitingCaller {
 pub(super) struct Exchange {
     verdict: Arc<Verdict>,
     pub(super) deadline: Arc<Deadline>,
-    budget: Arc<MemoryBudget>,
     /// `None` once the caller has its response.
     caller: Mutex<Option<oneshot::Sender<HttpResponse>>>,
 }
 
 impl Exchange {
-    pub(super) fn new(
-        verdict: Arc<Verdict>,
-        deadline: Deadline,
-        budget: Arc<MemoryBudget>,
-    ) -> (Arc<Self>, oneshot::Receiver<HttpResponse>) {
+    pub(super) fn new(verdict: Arc<Verdict>, deadline: Deadline) -> (Arc<Self>, oneshot::Receiver<HttpResponse>) {
         let (caller, response) = oneshot::channel();
-        (Arc::new(Self { verdict, deadline: Arc::new(deadline), budget, caller: Mutex::new(Some(caller)) }), response)
+        (Arc::new(Self { verdict, deadline: Arc::new(deadline), caller: Mutex::new(Some(caller)) }), response)
     }
 
     pub(super) fn has_responded(&self) -> bool {
@@ -129,8 +119,6 @@ impl Exchange {
             deadline: Arc::clone(&self.deadline),
             is_callers_turn: false,
             may_end_early: head.status.is_server_error() && remaining.is_none(),
-            budget: Arc::clone(&self.budget),
-            buffer: None,
         };
         drop(caller.send(Response::from_parts(head, body.boxed_unsync())));
     }
@@ -167,8 +155,6 @@ struct WatchedBody {
     is_callers_turn: bool,
     /// Whether the status shows a failure and no byte has followed. A broken body would only hide that status.
     may_end_early: bool,
-    budget: Arc<MemoryBudget>,
-    buffer: Option<CountedBuffer>,
 }
 
 impl WatchedBody {
@@ -179,10 +165,6 @@ impl WatchedBody {
         self.remaining = self.remaining.map(|remaining| remaining.saturating_sub(bytes));
         if self.remaining == Some(0) {
             self.caller.reason = None;
-        }
-        let held = bytes * BUFFERED_FRAMES;
-        if bytes >= LARGE_FRAME_BYTES && self.buffer.as_ref().is_none_or(|buffer| buffer.bytes < held) {
-            self.buffer = Some(self.budget.count_buffer(held));
         }
     }
 

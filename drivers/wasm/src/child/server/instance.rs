@@ -93,7 +93,7 @@ impl Responder {
     fn send(self, answer: Result<Response<WasiBody>, impl std::fmt::Debug>) {
         self.account.set_phase(Phase::Responding);
         match answer {
-            Ok(response) => self.exchange.respond(response),
+            Ok(response) => self.exchange.respond(response.map(|body| self.account.credit_frames(body))),
             Err(code) => {
                 let cause = format!("the component returned an error: {code:?}");
                 self.exchange.fail(StatusCode::INTERNAL_SERVER_ERROR, &cause);

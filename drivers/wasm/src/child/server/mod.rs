@@ -1,8 +1,9 @@
 //! Serves HTTP requests with a component.
 //!
-//! This file accepts connections, and `connection` serves one. `dispatcher` admits each request and gives it an `instance`; `exchange` follows its
-//! response to the caller; `reports` counts and explains what went wrong.
+//! This file accepts connections, `connection` serves one, and `callers` limits their memory. `dispatcher` admits each
+//! request and gives it an `instance`; `upload` and `exchange` follow its bodies; `reports` counts and explains what went wrong.
 
+mod callers;
 mod connection;
 mod dispatcher;
 mod exchange;
@@ -15,23 +16,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+use self::callers::Callers;
 pub(super) use self::dispatcher::Dispatcher;
 pub(super) use self::reports::Reports;
 use super::outcome::Outcome;
 
 /// Maximum number of threads. Each needs memory, and hosts with more cores run more tasks.
 const MAX_THREADS: usize = 4;
-/// Maximum number of open connections per port. Further ones wait in the kernel's backlog.
-const MAX_CONNECTIONS: usize = 4096;
 /// Delay while the process has no memory or no file descriptor for another connection.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
-/// Time without room for another connection, after which the open ones are no longer kept alive.
-const FULL_FOR: Duration = Duration::from_secs(1);
 
 /// Returns the function that serves until the process gets a signal.
 pub(super) fn prepare(
@@ -72,10 +68,13 @@ fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
 /// Serves until `stop` completes. Then finishes open requests and returns.
 async fn serve(dispatcher: Arc<Dispatcher>, listeners: Vec<TcpListener>, stop: impl Future<Output = ()>) -> Outcome {
     let stopping = CancellationToken::new();
+    let callers = Arc::new(Callers::new(dispatcher.memory().total()));
     let mut acceptors = JoinSet::new();
     for listener in listeners {
         match tokio::net::TcpListener::from_std(listener) {
-            Ok(listener) => drop(acceptors.spawn(accept(Arc::clone(&dispatcher), listener, stopping.clone()))),
+            Ok(listener) => {
+                acceptors.spawn(accept(Arc::clone(&dispatcher), Arc::clone(&callers), listener, stopping.clone()));
+            }
             Err(error) => return Outcome::of(&error.into()),
         }
     }
@@ -92,44 +91,37 @@ async fn serve(dispatcher: Arc<Dispatcher>, listeners: Vec<TcpListener>, stop: i
 }
 
 /// Accepts connections until `stopping` is cancelled, then waits for the open ones.
-async fn accept(dispatcher: Arc<Dispatcher>, listener: tokio::net::TcpListener, stopping: CancellationToken) {
-    let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+async fn accept(
+    dispatcher: Arc<Dispatcher>,
+    callers: Arc<Callers>,
+    listener: tokio::net::TcpListener,
+    stopping: CancellationToken,
+) {
     let mut connections = JoinSet::new();
-    let mut closing = stopping.child_token();
     loop {
         let accepted = async {
-            let permit = loop {
-                if let Ok(permit) = timeout(FULL_FOR, wait_for_room(&dispatcher, &permits)).await {
-                    break permit;
-                }
-                // Idle connections close now, and the others after their requests.
-                std::mem::replace(&mut closing, stopping.child_token()).cancel();
-            };
-            (permit, listener.accept().await)
+            while !callers.make_room() {
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
+            }
+            listener.accept().await
         };
-        let (permit, stream) = tokio::select! {
+        let accepted = tokio::select! {
             biased;
             () = stopping.cancelled() => break,
             Some(_) = connections.join_next() => continue,
             accepted = accepted => accepted,
         };
-        let Ok((stream, _)) = stream else {
+        let Ok((stream, _)) = accepted else {
             tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             continue;
         };
-        let connection = connection::serve(Arc::clone(&dispatcher), stream, closing.child_token());
-        connections.spawn(async move {
-            connection.await;
-            drop(permit);
-        });
+        connections.spawn(connection::serve(
+            Arc::clone(&dispatcher),
+            callers.connect(),
+            stream,
+            stopping.child_token(),
+        ));
     }
     drop(listener);
     while connections.join_next().await.is_some() {}
-}
-
-async fn wait_for_room(dispatcher: &Dispatcher, permits: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
-    while !dispatcher.memory().has_room_for_connection() {
-        tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
-    }
-    Arc::clone(permits).acquire_owned().await.ok()
 }

@@ -147,16 +147,30 @@ async fn what_a_request_makes_the_host_hold_counts_as_its_memory() {
 #[tokio::test]
 async fn unfinished_heads_leave_room_for_requests() {
     let service = Service::start(json!({})).await;
-    let head = format!("GET /hello HTTP/1.1\r\nHost: a\r\nA: {}", "a".repeat(300_000));
+    let head = format!("GET /hello HTTP/1.1\r\nHost: a\r\nA: {}", "a".repeat(120_000));
     let mut callers = Vec::new();
     // Together they have more bytes than the process may.
-    for _ in 0..400 {
+    for _ in 0..800 {
         let mut caller = TcpStream::connect(service.url.trim_start_matches("http://")).await.unwrap();
         let _maybe_refused = caller.write_all(head.as_bytes()).await;
         callers.push(caller);
     }
-    service.wait_logged("its head is large, and memory is short").await;
     assert_eq!(service.get("/hold").await.0, 200);
+    service.end().await;
+}
+
+#[tokio::test]
+async fn a_health_check_gets_in_when_no_further_request_may_wait() {
+    let service = Service::start(json!({"timeout": "1h"})).await;
+    let mut callers = Vec::new();
+    for _ in 0..800 {
+        let mut caller = TcpStream::connect(service.url.trim_start_matches("http://")).await.unwrap();
+        caller.write_all(b"GET /sleep/3600000 HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
+        callers.push(caller);
+    }
+    service.wait_logged("the requests that wait have taken their part of the task's memory").await;
+    let checker = reqwest::Client::builder().user_agent(CHECK_USER_AGENT).build().unwrap();
+    assert_eq!(get(&checker, &service.url, "/hello").await.0, 200);
     service.end().await;
 }
 
