@@ -106,6 +106,17 @@ pub fn release_free_heap() {
     unsafe { mimalloc::mi_collect(true) };
 }
 
+/// Whether freed pages go back to the system at once. By default they stay for a second, which is faster.
+pub fn release_pages_at_once(is_wanted: bool) {
+    /// `mi_option_purge_delay`, in milliseconds, which the bindings lack.
+    const PURGE_DELAY: mimalloc::mi_option_t = 15;
+    static IS_SET: AtomicBool = AtomicBool::new(false);
+    if IS_SET.swap(is_wanted, Ordering::Relaxed) != is_wanted {
+        // SAFETY: the option is a number that mimalloc reads anew for each page, and any value of it is valid.
+        unsafe { mimalloc::mi_option_set(PURGE_DELAY, if is_wanted { 0 } else { 1000 }) };
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -130,6 +141,25 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn a_freed_block_can_leave_the_process_at_once() {
+        let resident_pages = || {
+            let sizes = std::fs::read_to_string("/proc/self/statm").unwrap();
+            sizes.split(' ').nth(1).unwrap().parse::<u64>().unwrap()
+        };
+        let layout = Layout::from_size_align(32 << 20, 8).unwrap();
+        release_pages_at_once(true);
+        // SAFETY: the block is used within its size, and freed once with its layout.
+        let with_block = unsafe {
+            let block = Allocator.alloc(layout);
+            block.write_bytes(1, layout.size());
+            let pages = resident_pages();
+            Allocator.dealloc(block, layout);
+            pages
+        };
+        assert!(resident_pages() < with_block / 2);
     }
 
     #[test]

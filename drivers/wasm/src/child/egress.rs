@@ -13,14 +13,15 @@ use http::uri::Scheme;
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Incoming;
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::dns::Name;
 use hyper_util::client::legacy::connect::{HttpConnector, capture_connection};
-use hyper_util::rt::TokioExecutor;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::{ClientConfig, RootCertStore};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 use wasmtime_wasi_http::{Error, RequestOptions, WasiBody, WasiHttpHooks};
 
 use super::memory::{MemoryAccount, heap_of_headers};
@@ -35,7 +36,7 @@ const BUFFER_BYTES: usize = 128 << 10;
 /// Estimated heap of a connection.
 const CONNECTION_BYTES: i64 = 32 << 10;
 
-type Client = hyper_util::client::legacy::Client<HttpsConnector<HttpConnector<Resolver>>, WasiBody>;
+type Connector = HttpsConnector<HttpConnector<Resolver>>;
 
 /// Sends requests of components to hosts that the policy allows.
 #[derive(Debug)]
@@ -43,9 +44,9 @@ pub(super) struct OutgoingHttp {
     policy: Arc<NetworkPolicy>,
     /// The CAs of the task's `ca_file`.
     own_roots: RootCertStore,
-    /// Each client is created for its first request. Only the one for TLS reads the node's CAs.
-    plain: OnceLock<Client>,
-    secure: OnceLock<Client>,
+    /// Each connector is created for its first request. Only the one for TLS reads the node's CAs.
+    plain: OnceLock<Connector>,
+    secure: OnceLock<Connector>,
 }
 
 impl OutgoingHttp {
@@ -63,14 +64,14 @@ impl OutgoingHttp {
         Ok(Arc::new(Self { policy, own_roots, plain: OnceLock::new(), secure: OnceLock::new() }))
     }
 
-    fn client(&self, is_secure: bool) -> &Client {
+    fn connector(&self, is_secure: bool) -> &Connector {
         if !is_secure {
-            return self.plain.get_or_init(|| new_client(RootCertStore::empty()));
+            return self.plain.get_or_init(|| new_connector(RootCertStore::empty()));
         }
         self.secure.get_or_init(|| {
             let mut roots = self.own_roots.clone();
             roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-            new_client(roots)
+            new_connector(roots)
         })
     }
 
@@ -79,6 +80,7 @@ impl OutgoingHttp {
         mut request: http::Request<WasiBody>,
         options: RequestOptions,
         connecting: &Semaphore,
+        executor: InstanceExecutor,
     ) -> Result<http::Response<WasiBody>, Error> {
         let uri = request.uri();
         let is_secure = uri.scheme() == Some(&Scheme::HTTPS);
@@ -91,6 +93,10 @@ impl OutgoingHttp {
         }
 
         let RequestOptions { connect_timeout, first_byte_timeout, between_bytes_timeout } = options;
+        let mut builder = Client::builder(executor);
+        // A request on a kept connection fails if the server is just closing that, and its body cannot be sent again.
+        builder.pool_max_idle_per_host(0).http1_max_buf_size(BUFFER_BYTES);
+        let client = builder.build(self.connector(is_secure).clone());
         let turn = connecting.acquire().await;
         let mut connection = capture_connection(&mut request);
         let late = async {
@@ -105,7 +111,7 @@ impl OutgoingHttp {
         };
         let (error, explanation) = tokio::select! {
             biased;
-            response = self.client(is_secure).request(request) => match response {
+            response = client.request(request) => match response {
                 Ok(response) => {
                     let pause = between_bytes_timeout.unwrap_or(DEFAULT_TIMEOUT);
                     return Ok(response.map(|body| with_timeout(body, pause)));
@@ -133,16 +139,24 @@ fn port_of(uri: &http::Uri) -> Option<u16> {
 }
 
 /// It follows no redirect and uses no proxy, which would bypass the policy.
-fn new_client(roots: RootCertStore) -> Client {
+fn new_connector(roots: RootCertStore) -> Connector {
     let tls = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
     let mut tcp = HttpConnector::new_with_resolver(Resolver);
     tcp.enforce_http(false);
     tcp.set_nodelay(true);
+    tcp.set_tcp_user_timeout(Some(DEFAULT_TIMEOUT));
     let connector = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_all_versions();
-    let mut builder = hyper_util::client::legacy::Client::builder(TokioExecutor::new());
-    builder.http1_max_buf_size(BUFFER_BYTES);
-    // A request on a kept connection fails if the server is just closing that, and its body cannot be sent again.
-    builder.pool_max_idle_per_host(0).build(connector.wrap_connector(tcp))
+    connector.wrap_connector(tcp)
+}
+
+/// Runs connections until their instance fails. One with a slow server would keep memory that others wait for.
+#[derive(Debug, Clone)]
+struct InstanceExecutor(CancellationToken);
+
+impl<F: Future<Output: Send> + Send + 'static> hyper::rt::Executor<F> for InstanceExecutor {
+    fn execute(&self, connection: F) {
+        tokio::spawn(self.0.clone().run_until_cancelled_owned(connection));
+    }
 }
 
 /// The system's resolver, with errors that can be told from those of a connection.
@@ -230,17 +244,23 @@ fn code_of(error: &(dyn StdError + 'static)) -> Option<Error> {
     }
 }
 
-/// Connects one instance with the shared client.
+/// Connects one instance with the shared connectors.
 #[derive(Debug)]
 pub(super) struct OutgoingHttpHooks {
     http: Arc<OutgoingHttp>,
     connecting: Arc<Semaphore>,
     account: MemoryAccount,
+    failed: CancellationToken,
 }
 
 impl OutgoingHttpHooks {
     pub(super) fn new(http: Arc<OutgoingHttp>, account: MemoryAccount) -> Self {
-        Self { http, connecting: Arc::new(Semaphore::new(MAX_CONNECTING)), account }
+        Self { http, connecting: Arc::new(Semaphore::new(MAX_CONNECTING)), account, failed: CancellationToken::new() }
+    }
+
+    /// Closes the connections of an instance that has failed. Those of others go on until they have sent their last bytes.
+    pub(super) fn close_connections(&self) {
+        self.failed.cancel();
     }
 }
 
@@ -261,10 +281,11 @@ impl WasiHttpHooks for OutgoingHttpHooks {
         let http = Arc::clone(&self.http);
         let connecting = Arc::clone(&self.connecting);
         let account = self.account.clone();
+        let executor = InstanceExecutor(self.failed.clone());
         let request = request.map(|body| account.credit_frames(body));
         Box::new(async move {
             account.charge_heap_from_outside(CONNECTION_BYTES);
-            let response = http.send(request, options.unwrap_or_default(), &connecting).await?;
+            let response = http.send(request, options.unwrap_or_default(), &connecting, executor).await?;
             account.charge_heap_from_outside(heap_of_headers(response.headers()).cast_signed());
             Ok((response, Box::new(std::future::ready(Ok(()))) as Processed))
         })

@@ -169,7 +169,7 @@ pub(super) struct ComponentState {
     wasi: WasiCtx,
     table: ResourceTable,
     http: WasiHttpCtx,
-    hooks: OutgoingHttpHooks,
+    pub(super) hooks: OutgoingHttpHooks,
     pub(super) network: Arc<NetworkPolicy>,
     pub(super) settings: Arc<Settings>,
     keys: Arc<KeyStore>,

@@ -12,6 +12,8 @@ const FIRST_REQUESTS: u64 = 4;
 pub(super) const FREE_HEAP: u64 = 8 << 20;
 /// How far the heap may exceed the task's memory while evicted instances end.
 const HEAP_OVERDRAFT: u64 = 4 << 20;
+/// Resident bytes of a heap that has shrunk, for each byte in use.
+const FRAGMENTATION: u64 = 3;
 /// An instance with less of the heap is never the one that overdraws it.
 const ORDINARY_HEAP: u64 = 1 << 20;
 
@@ -99,6 +101,8 @@ pub(super) struct Ledger {
     pub(super) trusts_running: bool,
     /// Bytes of the host's heap beyond [`FREE_HEAP`]: connections, bodies on their way, and what handles hold.
     heap: u64,
+    /// Its largest size since it was 0.
+    peak_heap: u64,
 }
 
 impl Ledger {
@@ -111,6 +115,7 @@ impl Ledger {
             usual_size: None,
             trusts_running: false,
             heap: 0,
+            peak_heap: 0,
         }
     }
 
@@ -183,6 +188,12 @@ impl Ledger {
             self.accounts.values_mut().for_each(|account| account.on_heap = account.on_heap.min(heap));
         }
         self.heap = heap;
+        self.peak_heap = if heap == 0 { 0 } else { self.peak_heap.max(heap) };
+    }
+
+    /// The heap with the holes that ended instances have left in its pages. It can reuse them, but guests cannot.
+    fn resident_heap(&self) -> u64 {
+        self.peak_heap.min(self.heap * FRAGMENTATION)
     }
 
     /// Takes note that the heap has changed by `growth` for an instance. That cannot wait, because it has happened.
@@ -233,7 +244,7 @@ impl Ledger {
         // Checks do not count against requests, and have some memory of their own.
         let counted = self.accounts.values().filter(|account| is_check || account.phase != Phase::Checking);
         let used: u64 = counted.map(|account| account.used).sum();
-        let used = used + self.heap;
+        let used = used + self.resident_heap();
         let overdraft = if is_check { self.limits.initial + CHECK_OVERDRAFT } else { 0 };
         let Some(account) = self.accounts.get_mut(&id) else { return Growth::Largest };
         if account.is_evicted {
@@ -395,6 +406,16 @@ mod tests {
         assert_eq!(fill_heap(&mut ledger, other, 1), Growth::Evict(hoarder));
         assert_eq!(fill_heap(&mut ledger, other, 1), Growth::Granted, "one is enough");
         assert_eq!(fill_heap(&mut ledger, other, 8), Growth::Largest, "the hoarder's memory is not free yet");
+    }
+
+    #[test]
+    fn a_guest_does_not_get_the_holes_of_the_heap() {
+        let mut ledger = ledger();
+        let [survivor, _] = [1, 1].map(|mib| start(&mut ledger, Phase::Handling, mib));
+        [290, 90].into_iter().for_each(|mib| ledger.set_heap(FREE_HEAP + mib * MIB));
+        assert_eq!(ledger.grow(survivor, 100 * MIB, Waited::Briefly), Growth::Wait);
+        ledger.set_heap(FREE_HEAP + 10 * MIB);
+        assert_eq!(ledger.grow(survivor, 100 * MIB, Waited::Briefly), Growth::Granted);
     }
 
     #[test]

@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use hyper::body::Frame;
-use orch_host::memory::{heap_growth, take_thread_growth};
+use orch_host::memory::{heap_growth, release_pages_at_once, take_thread_growth};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
@@ -74,6 +74,8 @@ impl MemoryBudget {
     fn current_ledger(&self) -> MutexGuard<'_, Ledger> {
         let mut ledger = self.ledger.lock();
         ledger.set_heap(heap_growth());
+        // The ledger gives what is freed to others at once, and the kernel would count it twice.
+        release_pages_at_once(ledger.has_heap());
         ledger
     }
 

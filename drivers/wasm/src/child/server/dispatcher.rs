@@ -216,7 +216,6 @@ impl Dispatcher {
             Some(error) => Err(error.into()),
             None => result,
         };
-        let was_out_of_memory = result.as_ref().is_err_and(wasmtime::Error::is::<OutOfMemory>);
         let is_reusable = match result {
             Ok(()) => {
                 account.record_success();
@@ -226,6 +225,7 @@ impl Dispatcher {
             // Before the instance is dropped, which breaks off the body: the first report is the one that counts.
             Err(error) => {
                 exchange.fail(status_of(&error), &describe(&error));
+                instance.store.data().hooks.close_connections();
                 false
             }
         };
@@ -235,10 +235,6 @@ impl Dispatcher {
             idle.push(instance);
         } else {
             drop(instance);
-        }
-        if was_out_of_memory {
-            // The ledger gives its part of the heap to others at once.
-            orch_host::memory::release_free_heap();
         }
         // Last: the pool has no slot for another instance before this one is gone.
         drop(slot);
