@@ -102,6 +102,10 @@ fn has_failed_wake(state: &State, failed: &Allocation) -> bool {
     if failed.client_status != ClientStatus::Failed || !failed.task_group().is_some_and(TaskGroup::may_sleep) {
         return false;
     }
+    // The new version may have migrated the data, so the instance never returns.
+    if failed.may_mount_data() {
+        return false;
+    }
     let key = failed.job_key();
     let serving = state.job_row(&key).and_then(|row| row.serving.of_group(failed.group_name()));
     if serving.is_none_or(|serving| serving.version >= failed.job.version) {
