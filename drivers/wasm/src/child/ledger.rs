@@ -46,7 +46,7 @@ pub(super) enum Phase {
 #[derive(Debug)]
 struct Account {
     used: u64,
-    /// Its estimated part of the host's heap. It only decides which instance is the largest.
+    /// Its estimated part of the host's heap. The task's total counts the measured heap instead.
     on_heap: u64,
     /// Bytes for which it waits.
     wanted: u64,

@@ -13,6 +13,8 @@ use tokio_util::sync::CancellationToken;
 
 /// Estimated heap of a connection, without large reads.
 const CONNECTION_BYTES: u64 = 24 << 10;
+/// The most that a connection holds of what it has read.
+pub(super) const MAX_BUFFER_BYTES: u32 = 128 << 10;
 /// A larger head is read only while there is room for it.
 const ORDINARY_HEAD_BYTES: u64 = 16 << 10;
 /// Time that a connection has for its next request, however short memory is.
@@ -135,7 +137,8 @@ impl Caller {
         // The last read of a head may bring much of the body, so only the earlier ones count.
         let is_large = *head_bytes > ORDINARY_HEAD_BYTES;
         *head_bytes += bytes;
-        state.buffer_bytes = state.buffer_bytes.max(*head_bytes);
+        // A guest may read a body of any size after its response.
+        state.buffer_bytes = state.buffer_bytes.max(*head_bytes).min(MAX_BUFFER_BYTES.into());
         self.callers.usage.lock().resize_idle(*ticket, CONNECTION_BYTES + state.buffer_bytes);
         !is_large || self.callers.make_room()
     }
@@ -209,6 +212,13 @@ mod tests {
         tokio::time::advance(GRACE).await;
         assert!(callers.make_room());
         assert_eq!([&busy, &idle[0], &idle[2]].map(|caller| caller.closing.is_cancelled()), [false, true, false]);
+    }
+
+    #[test]
+    fn a_body_that_is_read_after_its_response_takes_no_more_than_a_buffer() {
+        let caller = Arc::new(Callers::new(0)).connect();
+        drop(caller.open_request(0, false));
+        assert!((0..1000).all(|_| caller.note_read(64 << 10)));
     }
 
     #[test]

@@ -14,7 +14,7 @@ use tokio_util::io::InspectReader;
 use tokio_util::sync::CancellationToken;
 
 use super::Dispatcher;
-use super::callers::{Caller, OpenRequest};
+use super::callers::{Caller, MAX_BUFFER_BYTES, OpenRequest};
 use super::dispatcher::is_health_check;
 use super::exchange::HttpResponse;
 use crate::child::clock::CALLER_TIMEOUT;
@@ -28,7 +28,7 @@ const BUFFERS: Buffers = Buffers {
     stream_window: STREAM_WINDOW,
     connection_window: (STREAMS + 1) * STREAM_WINDOW,
     streams: STREAMS,
-    http1: 128 << 10,
+    http1: MAX_BUFFER_BYTES as usize,
 };
 /// Estimated heap of a request that waits, without its head and its body.
 const REQUEST_BYTES: u64 = 4 << 10;
