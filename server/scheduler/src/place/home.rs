@@ -1,7 +1,8 @@
 //! The node to which a new allocation goes whenever it fits, whatever the scores.
 
 use orch_model::allocation::StopReason;
-use orch_model::job::TaskGroup;
+use orch_model::driver::{Description, Isolation};
+use orch_model::job::{Task, TaskGroup};
 use orch_model::{Allocation, Job, NodeId};
 use orch_state::State;
 
@@ -33,8 +34,7 @@ impl NewInstance<'_> {
             return Some(previous.node_id);
         }
         // The node checks a module while the old version still answers.
-        let has_module = self.group.tasks.iter().any(|task| task.driver == orch_model::driver::WASM.name);
-        if is_update && has_module && self.has_preferences_of(previous) {
+        if is_update && self.group.tasks.iter().any(runs_module) && self.has_preferences_of(previous) {
             return Some(previous.node_id);
         }
         // The old version runs in place of the failed one, and would stop if the instance left its node.
@@ -70,4 +70,8 @@ impl NewInstance<'_> {
             && (&group.affinities, &group.spreads) == (&self.group.affinities, &self.group.spreads)
             && of_tasks.eq(self.group.tasks.iter().flat_map(|task| &task.affinities))
     }
+}
+
+fn runs_module(task: &Task) -> bool {
+    Description::of(&task.driver).is_some_and(|driver| driver.isolation == Isolation::Wasm)
 }
