@@ -84,6 +84,7 @@ pub fn has_hung_up(socket: RawFd) -> bool {
 ///
 /// It takes the number of the descriptor, because an HTTP server owns the socket while it sends the body.
 pub fn reset_on_close(socket: RawFd) {
+    #[expect(clippy::cast_possible_truncation, reason = "two integers")]
     const LENGTH: libc::socklen_t = size_of::<libc::linger>() as libc::socklen_t;
     let linger = libc::linger { l_onoff: 1, l_linger: 0 };
     // SAFETY: the kernel only reads `linger`, which outlives the call. It checks the descriptor itself.
