@@ -5,7 +5,7 @@ use std::fmt;
 use orch_go_json::GoJson;
 use serde::{Deserialize, Serialize};
 
-use super::url::{RepositoryUrl, is_same_repository};
+use super::url::{RepositoryUrl, is_same_repository, without_http_user};
 use crate::driver::{Description, Isolation};
 use crate::ids::AclRoleId;
 use crate::namespace::NamespaceSpec;
@@ -81,6 +81,7 @@ pub struct SourceSettings {
 impl SourceSettings {
     /// Checks submitted settings, and returns them in the form in which they are stored.
     pub fn canonical(mut self) -> Result<Self, String> {
+        self.url = without_http_user(&self.url);
         RepositoryUrl::parse(&self.url)?;
         if self.reference.is_empty() {
             "HEAD".clone_into(&mut self.reference);
@@ -205,6 +206,20 @@ impl GitSource {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_user_in_a_url_for_https_is_not_stored() {
+        let stored =
+            |url: &str| SourceSettings { url: url.into(), ..SourceSettings::default() }.canonical().map(|s| s.url);
+        assert_eq!(
+            stored("https://ada@bitbucket.org/shop/deploy.git").unwrap(),
+            "https://bitbucket.org/shop/deploy.git"
+        );
+        for unchanged in ["ssh://git@a/x", "https://a/x@y"] {
+            assert_eq!(stored(unchanged).unwrap(), unchanged);
+        }
+        assert!(stored("https://ada:hunter@a/x").unwrap_err().contains("credentials"));
+    }
 
     #[test]
     fn settings_get_their_defaults_and_cannot_leave_the_repository() {

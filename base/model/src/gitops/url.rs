@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv6Addr};
 
 const MAX_BYTES: usize = 1024;
 const SCHEMES: [(&str, u16); 4] = [("https", 443), ("http", 80), ("ssh", 22), ("git", 9418)];
+const PATH_SIGNS: &str = "/-_.~+@=,()[]";
 /// The metadata service of AWS for IPv6, which is not in the link-local range.
 const AWS_METADATA: Ipv6Addr = Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254);
 
@@ -74,11 +75,11 @@ impl<'a> RepositoryUrl<'a> {
         if host.parse().is_ok_and(is_link_local) {
             return Err("the host of a repository must not be link-local".to_owned());
         }
-        // Of all escapes only that of a space is common, and others could hide a `..` or a `/`.
-        let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/-_.~+@=,".contains(letter);
         let is_odd = |segment: &str| [".", ".."].contains(&segment) || segment.starts_with('-');
-        if !path.replace("%20", "").chars().all(is_plain) || path.split('/').any(is_odd) {
-            return Err("the path of the URL takes letters, digits, `%20` and `/-_.~+@=,`, and no `..`".to_owned());
+        if !is_plain_path(path) || path.split('/').any(is_odd) {
+            return Err(format!(
+                "the path of the URL takes digits, `{PATH_SIGNS}`, letters (escaped unless they are ASCII) and `%20`, and no `..`"
+            ));
         }
         Ok(Self { scheme, host, port, path: path.split('/').filter(|segment| !segment.is_empty()).collect() })
     }
@@ -88,6 +89,35 @@ impl<'a> RepositoryUrl<'a> {
         (self.scheme, self.port) == (prefix.scheme, prefix.port)
             && self.host.eq_ignore_ascii_case(prefix.host)
             && self.path.starts_with(&prefix.path)
+    }
+}
+
+/// Whether a server finds the same segments in the path as this module, however often it decodes the escapes.
+fn is_plain_path(path: &str) -> bool {
+    let mut bytes = path.bytes();
+    while let Some(byte) = bytes.next() {
+        let is_plain = if byte == b'%' {
+            let digits = [bytes.next(), bytes.next()].map(|digit| char::from(digit?).to_digit(16));
+            let [Some(high), Some(low)] = digits else { return false };
+            // ASCII other than these could hide a `..`, a `/` or an option. C0 and C1 begin overlong forms of ASCII.
+            matches!(high * 16 + low, 0x20 | 0x28 | 0x29 | 0x5b | 0x5d | 0x80..=0xbf | 0xc2..=0xf4)
+        } else {
+            byte.is_ascii_alphanumeric() || PATH_SIGNS.as_bytes().contains(&byte)
+        };
+        if !is_plain {
+            return false;
+        }
+    }
+    true
+}
+
+/// `url` without the user that Azure DevOps and Bitbucket put into their URLs for HTTPS. Others put a token there, which
+/// must not be stored. A URL with a password stays as it is, and is refused.
+pub(super) fn without_http_user(url: &str) -> String {
+    let Some((scheme @ ("https" | "http"), rest)) = url.split_once("://") else { return url.to_owned() };
+    match rest.split_once('@') {
+        Some((user, rest)) if is_plain_name(user) => format!("{scheme}://{rest}"),
+        Some(_) | None => url.to_owned(),
     }
 }
 
@@ -118,6 +148,8 @@ mod tests {
             "git@a.example:x/y.git",
             "git://[::1]:9/x",
             "http://a/My%20App",
+            "https://dev.azure.com/shop/B%C3%BCro%20(alt)/_git/deploy",
+            "git@ssh.dev.azure.com:v3/shop/%5BOld%5D%20Shop/deploy",
         ] {
             assert!(RepositoryUrl::parse(url).is_ok(), "{url}");
         }
@@ -132,6 +164,11 @@ mod tests {
             "https://a/x?token=hunter",
             "https://a/x/../y",
             "https://a/x/%2e%2e/y",
+            "https://a/x%2Fy",
+            "https://a/%252e",
+            "https://a/%c0%ae",
+            "https://a/x%0a",
+            "https://a/x%2",
             "https://a\\@b/x",
             "http://169.254.169.254/x",
             "http://[::ffff:169.254.169.254]/x",
