@@ -60,9 +60,9 @@ impl Project {
         warnings.into_iter().map(|warning| warning.describe(Severity::Warning, &self.sources)).collect()
     }
 
-    /// Whether a file of this name, in whatever folder, is part of the project.
-    pub fn has_read(&self, name: &str) -> bool {
-        self.sources.iter().any(|source| source.name().rsplit('/').next() == Some(name))
+    /// The files that the project was read from, as messages name them.
+    pub fn file_names(&self) -> impl Iterator<Item = &str> {
+        self.sources.iter().map(|source| source.name())
     }
 
     /// The variables that were taken for empty, because they have neither a value nor a default.

@@ -85,6 +85,7 @@ impl ProjectFlags {
             services: selection.named.clone(),
             skips_dependencies: selection.skips_dependencies,
             running: selection.running.clone(),
+            names_from: None,
         };
         Ok(orch_compose::load(&Disk, &options)?)
     }

@@ -40,7 +40,7 @@ pub struct ListedFile {
 pub(super) struct Inputs<'a> {
     files: &'a dyn Files,
     /// Messages name the files below it by their relative paths.
-    working_directory: &'a Path,
+    names_from: &'a Path,
     numbers: BTreeMap<PathBuf, usize>,
     peeked: BTreeMap<usize, Vec<Node>>,
     bytes_left: usize,
@@ -51,10 +51,10 @@ pub(super) struct Inputs<'a> {
 }
 
 impl<'a> Inputs<'a> {
-    pub(super) fn new(files: &'a dyn Files, working_directory: &'a Path) -> Self {
+    pub(super) fn new(files: &'a dyn Files, names_from: &'a Path) -> Self {
         Self {
             files,
-            working_directory,
+            names_from,
             numbers: BTreeMap::new(),
             peeked: BTreeMap::new(),
             bytes_left: MAX_BYTES,
@@ -103,7 +103,7 @@ impl<'a> Inputs<'a> {
         if path == Path::new("-") {
             return "<stdin>".to_owned();
         }
-        path.strip_prefix(self.working_directory).unwrap_or(path).display().to_string()
+        path.strip_prefix(self.names_from).unwrap_or(path).display().to_string()
     }
 
     pub(super) fn text(&self, file: usize) -> &str {

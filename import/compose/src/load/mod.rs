@@ -36,6 +36,8 @@ use crate::Project;
 pub struct LoadOptions {
     /// Absolute. The other paths may be relative to it.
     pub working_directory: PathBuf,
+    /// Messages name files by their paths below it; default: the working directory.
+    pub names_from: Option<PathBuf>,
     /// The variables of the shell.
     pub environment: BTreeMap<String, String>,
     /// Without any, `compose.yaml` and its override are searched for.
@@ -61,7 +63,7 @@ pub struct LoadOptions {
 /// # Errors
 /// The first mistake in the files, or the first limit that they exceed.
 pub fn load(files: &dyn Files, options: &LoadOptions) -> Result<Project, Message> {
-    let mut inputs = Inputs::new(files, &options.working_directory);
+    let mut inputs = Inputs::new(files, options.names_from.as_ref().unwrap_or(&options.working_directory));
     match read(&mut inputs, options) {
         Ok(project) => Ok(Project {
             sources: inputs.sources,

@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
-use orch_compose::{ConvertOptions, Files, ListedFile, LoadOptions, Project};
+use orch_compose::{ConvertOptions, Files, ListedFile, LoadOptions};
 use orch_hcl::Source;
 use orch_model::Namespace;
 use orch_model::gitops::NeededItems;
@@ -16,8 +16,6 @@ use crate::commands::job::file::read_text;
 
 /// Compose works with absolute paths. It sees the checkout in a folder below this, which has the name of the source.
 const VIRTUAL_PARENT: &str = "/orch-checkout";
-
-const MAX_UNREAD_BYTES: usize = 1 << 20;
 
 struct VirtualFiles<'a> {
     repository: &'a Repository<'a>,
@@ -47,15 +45,17 @@ impl Files for VirtualFiles<'_> {
     }
 }
 
-pub(super) fn project(repository: &Repository<'_>, folder: &Path, output: &mut Output) -> anyhow::Result<()> {
+/// Returns the files that it has read.
+pub(super) fn project(repository: &Repository<'_>, folder: &Path, output: &mut Output) -> anyhow::Result<Vec<PathBuf>> {
     let files = VirtualFiles { repository, root: Path::new(VIRTUAL_PARENT).join(&repository.request.name) };
     let main =
         orch_compose::FILE_NAMES.iter().map(|name| folder.join(name)).find(|path| path.symlink_metadata().is_ok());
     let origin = main.unwrap_or_default().display().to_string();
     let namespace = output.namespace.clone();
     let load = LoadOptions {
-        // Messages name files by their paths below it.
-        working_directory: files.root.clone(),
+        working_directory: files.root.join(folder),
+        names_from: Some(files.root.clone()),
+        // Also if `COMPOSE_FILE` begins with a file of another folder.
         project_directory: Some(files.root.join(folder)),
         namespace: if namespace == Namespace::DEFAULT { String::new() } else { namespace.clone() },
         ..LoadOptions::default()
@@ -68,7 +68,6 @@ pub(super) fn project(repository: &Repository<'_>, folder: &Path, output: &mut O
              values in `.env`, or write ${{{name}:-}} if it may be empty"
         );
     }
-    warn_of_unread_files(&files, folder, &project, output);
     if let Some(service) =
         project.services().iter().find(|service| project.is_built(service) && !project.names_image(service))
     {
@@ -99,23 +98,6 @@ pub(super) fn project(repository: &Repository<'_>, folder: &Path, output: &mut O
         rendering.needed_items =
             of_job.map(|secrets| NeededItems { path: secrets.path.clone(), keys: secrets.external.clone() }).collect();
     }
-    output.declare_translated(&namespace, &origin, conversion.volumes)
-}
-
-/// Users name a file such as `prod.yaml` with `-f` or in their shell, and the servers know of neither.
-fn warn_of_unread_files(files: &VirtualFiles<'_>, folder: &Path, project: &Project, output: &mut Output) {
-    let entries = std::fs::read_dir(Path::new(".").join(folder)).into_iter().flatten().flatten();
-    let mut names: Vec<_> = entries.filter_map(|entry| entry.file_name().into_string().ok()).collect();
-    names.retain(|name| [".yaml", ".yml"].iter().any(|ending| name.ends_with(ending)) && !project.has_read(name));
-    names.sort();
-    for name in names {
-        let text = files.read(&files.root.join(folder).join(&name), MAX_UNREAD_BYTES).unwrap_or_default();
-        if String::from_utf8_lossy(&text).lines().any(|line| line.starts_with("services:")) {
-            let path = folder.join(&name);
-            output.warn(format!(
-                "{} is not read: to add it, commit a `.env` with COMPOSE_FILE=compose.yaml:{name}",
-                path.display()
-            ));
-        }
-    }
+    output.declare_translated(&namespace, &origin, conversion.volumes)?;
+    Ok(project.file_names().map(PathBuf::from).collect())
 }

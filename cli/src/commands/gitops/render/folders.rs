@@ -35,18 +35,26 @@ pub(super) enum Unit {
     },
 }
 
+pub(super) struct Found {
+    pub(super) units: Vec<Unit>,
+    /// The files whose names make no unit.
+    pub(super) others: Vec<PathBuf>,
+}
+
 struct Search<'a> {
     repository: &'a Repository<'a>,
     entries_left: usize,
     units: Vec<Unit>,
+    others: Vec<PathBuf>,
     /// The files with values or intentions, each with the stem of its job.
     companions: Vec<(PathBuf, PathBuf)>,
 }
 
 /// In the order of their paths. A folder that does not exist is an empty one, because git stores no other.
-pub(super) fn find(repository: &Repository<'_>) -> anyhow::Result<Vec<Unit>> {
+pub(super) fn find(repository: &Repository<'_>) -> anyhow::Result<Found> {
     let start = Path::new(&repository.request.path);
-    let mut search = Search { repository, entries_left: MAX_ENTRIES, units: Vec::new(), companions: Vec::new() };
+    let mut search =
+        Search { repository, entries_left: MAX_ENTRIES, units: Vec::new(), others: Vec::new(), companions: Vec::new() };
     if let Ok(metadata) = Path::new(".").join(start).symlink_metadata() {
         ensure!(!metadata.is_file(), "{} is a file, and the path of a source is a folder", start.display());
         search.visit(start)?;
@@ -60,7 +68,7 @@ pub(super) fn find(repository: &Repository<'_>) -> anyhow::Result<Vec<Unit>> {
     if let Some((file, _)) = search.companions.iter().find(|(_, stem)| !stems.contains(stem)) {
         bail!("{}: no job file or pack beside it has its name: rename it with its job, or remove it", file.display());
     }
-    Ok(search.units)
+    Ok(Found { units: search.units, others: search.others })
 }
 
 fn stem(path: &Path, ending: &str) -> Option<PathBuf> {
@@ -120,6 +128,8 @@ impl Search<'_> {
                 self.companions.push((file, stem));
             } else if stem(&file, VOLUME_ENDING).is_some() {
                 self.units.push(Unit::Volume(file));
+            } else {
+                self.others.push(file);
             }
         }
         folders.iter().try_for_each(|folder| self.visit(folder))

@@ -7,6 +7,7 @@ mod folders;
 mod job_files;
 mod kube;
 mod output;
+mod skipped;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,7 +19,7 @@ use orch_hcl::{Confinement, Source};
 use orch_import::Engine;
 use orch_pack::{Host as _, MAX_BYTES};
 
-use self::folders::Unit;
+use self::folders::{Found, Unit};
 use self::output::Output;
 use crate::commands::imported::confined::{ConfinedHost, Environment};
 use crate::terminal;
@@ -39,16 +40,29 @@ struct Repository<'a> {
 fn render(root: &Path, request: &RenderRequest) -> anyhow::Result<RenderedCommit> {
     let repository = Repository { root, request };
     let mut output = Output::new(&request.namespace);
-    for unit in folders::find(&repository)? {
+    let Found { units, others } = folders::find(&repository)?;
+    // Such as the target of a link, or a file that a Compose project includes.
+    let mut read = Vec::new();
+    for unit in units {
         match unit {
-            Unit::Job { file, stem } => job_files::job(&repository, &file, &stem, &mut output)?,
-            Unit::Volume(file) => output.declare_volume(repository.read(&file)?)?,
+            Unit::Job { file, stem } => {
+                job_files::job(&repository, &file, &stem, &mut output)?;
+                read.push(file);
+            }
+            Unit::Volume(file) => {
+                output.declare_volume(repository.read(&file)?)?;
+                read.push(file);
+            }
             Unit::Submodule(folder) => output.add_submodule(&folder),
             Unit::Pack(folder) => job_files::pack(&repository, &folder, &mut output)?,
-            Unit::Compose(folder) => compose::project(&repository, &folder, &mut output)?,
-            Unit::Manifests { folder, files } => kube::manifests(&repository, &folder, &files, &mut output)?,
+            Unit::Compose(folder) => read.extend(compose::project(&repository, &folder, &mut output)?),
+            Unit::Manifests { folder, files } => {
+                kube::manifests(&repository, &folder, &files, &mut output)?;
+                read.extend(files);
+            }
         }
     }
+    skipped::warn(&repository, &others, &read, &mut output);
     Ok(output.finish())
 }
 
