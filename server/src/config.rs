@@ -79,11 +79,14 @@ pub struct Config {
     pub initial_scheduler: Option<SchedulerConfig>,
 }
 
+pub use orch_fetch::repository::Proxy as GitProxy;
+
 /// What the servers need to follow sources.
 #[derive(Debug, Clone, Default)]
 pub struct GitOpsConfig {
     /// Under access control, a source of a tenant must have a URL below one of these.
     pub allowed_urls: Vec<String>,
+    pub proxy: Option<GitProxy>,
     /// The program of the children that fetch and render.
     pub exe: PathBuf,
     /// The same as for the jobs in requests.

@@ -81,9 +81,10 @@ impl Repositories {
         let state = self.store.snapshot();
         orch_gitops::permit_fetch(&state, self.cluster(&state), source)?;
         let url = source.settings.url.clone();
+        let proxy = self.config.gitops.proxy.clone();
         let path = &source.settings.credentials;
         if path.is_empty() {
-            return Ok(Remote { url, login: Login::default() });
+            return Ok(Remote { url, login: Login::default(), proxy });
         }
         let mut items = self
             .items(&state, &source.key.namespace, path)?
@@ -94,7 +95,7 @@ impl Repositories {
         }
         let [username, password, ca_cert, ssh_key, known_hosts] =
             names.map(|name| items.remove(name).unwrap_or_default());
-        Ok(Remote { url, login: Login { username, password, ca_cert, ssh_key, known_hosts } })
+        Ok(Remote { url, login: Login { username, password, ca_cert, ssh_key, known_hosts }, proxy })
     }
 
     fn turns_of(&self, namespace: &Namespace) -> Arc<Turns> {

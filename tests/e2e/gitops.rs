@@ -11,6 +11,7 @@ use serde_json::Value;
 use super::SOON;
 
 mod logins;
+mod proxies;
 
 const QUICK: &str = "update {\n min_healthy_time = \"0s\"\n progress_deadline = \"0s\"\n auto_revert = true\n}";
 
@@ -155,6 +156,27 @@ fn packs_compose_projects_and_manifests_become_jobs_once_their_secrets_exist() {
     repository.commit(&[("store/compose.yaml", COMPOSE), ("store/prod.yaml", "services: {}")]);
     cli.run(["gitops", "sync", "-timeout", "1s", "shop"]);
     cli.wait_shown(&["gitops", "status", "shop"], &["store/prod.yaml is not read"]);
+}
+
+#[test]
+fn a_source_names_what_looks_deployable_unless_it_has_read_it() {
+    let (cluster, repository) = server();
+    let cli = cluster.cli();
+    symlink("linked.hcl", repository.path.join("linked.nomad")).unwrap();
+    repository.commit(&[
+        ("linked.hcl", &template("linked", "1")),
+        ("store/dump.hcl", &template("dump", "1")),
+        ("store/compose.yaml", "services:\n  web:\n    image: web\n"),
+        ("store/prod.yaml", "services:\n  web:\n    deploy: {replicas: 3}\n"),
+        ("store/.env", "COMPOSE_FILE=compose.yaml:prod.yaml\n"),
+        ("other/prod.yaml", "services: {}\n"),
+    ]);
+    apply(&cli, &repository, &[]);
+    cli.wait_shown(&["job", "status"], &["linked", "store"]);
+    assert_eq!(job(&cluster.servers[0], "store")["TaskGroups"][0]["Count"], 3);
+    let status = cli.ok(["gitops", "status", "shop"]);
+    let skipped: Vec<_> = status.lines().filter_map(|line| Some(line.split_once(" is not read")?.0)).collect();
+    assert_eq!(skipped, ["warning: other/prod.yaml", "warning: store/dump.hcl"]);
 }
 
 #[test]

@@ -101,7 +101,23 @@ fn gitops(merged: &mut MergedSettings) -> orch_server::config::GitOpsConfig {
     for problem in allowed_urls.iter().filter_map(|url| orch_model::gitops::RepositoryUrl::parse(url).err()) {
         merged.reject(URLS, problem);
     }
-    orch_server::config::GitOpsConfig { allowed_urls, ..Default::default() }
+    orch_server::config::GitOpsConfig { allowed_urls, proxy: git_proxy(merged), ..Default::default() }
+}
+
+fn git_proxy(merged: &mut MergedSettings) -> Option<orch_server::config::GitProxy> {
+    const PROXY: &str = "server.gitops_proxy";
+    const EXCEPTIONS: &str = "server.gitops_no_proxy";
+    let exceptions = merged.list(EXCEPTIONS);
+    let Some(url) = merged.text(PROXY).map(str::to_owned) else {
+        if !exceptions.is_empty() {
+            merged.reject(EXCEPTIONS, "it needs gitops_proxy");
+        }
+        return None;
+    };
+    if !url.starts_with("http://") || url.contains(char::is_whitespace) {
+        merged.reject(PROXY, "it must be a URL such as http://proxy.example.com:3128");
+    }
+    Some(orch_server::config::GitProxy { url, exceptions })
 }
 
 fn mesh(merged: &mut MergedSettings) -> MeshConfig {

@@ -31,6 +31,12 @@ pub(super) const SECTIONS: &[Section] = &[
                 Kind::Text,
                 "Directory of the server, an absolute path; default `server` in the agent's `data_dir`",
             ),
+            supported("gitops_no_proxy", Kind::List, "Hosts and domains that sources reach without `gitops_proxy`"),
+            supported(
+                "gitops_proxy",
+                Kind::Text,
+                "[Proxy](gitops.md#behind-a-proxy) for sources over HTTP and HTTPS, such as `http://proxy.example.com:3128`; default none",
+            ),
             supported(
                 "gitops_urls",
                 Kind::List,

@@ -10,7 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use orch_model::gitops::{RepositoryUrl, is_link_local};
 
-use super::protocol::{GitOperation, GitRequest, Login};
+use super::protocol::{GitOperation, GitRequest, Login, Proxy, Remote};
 use crate::child::git::{isolated_command, isolated_config, last_lines, quoted, write_private};
 use crate::protocol::OUT;
 
@@ -26,7 +26,8 @@ pub(super) fn is_commit_id(text: &str) -> bool {
 
 /// Returns the ID of the commit. The working directory is `scratch`.
 pub(super) fn run(scratch: &Path, request: &GitRequest) -> Result<String, String> {
-    let git = Git { home: scratch.join("home"), url: &request.remote.url, login: &request.remote.login };
+    let Remote { url, login, proxy } = &request.remote;
+    let git = Git { home: scratch.join("home"), url, login, proxy: proxy.as_ref() };
     git.configure()?;
     let result = match request.operation {
         GitOperation::LookUp => git.find(&request.reference).map(|(_, commit)| commit),
@@ -41,6 +42,7 @@ struct Git<'a> {
     home: PathBuf,
     url: &'a str,
     login: &'a Login,
+    proxy: Option<&'a Proxy>,
 }
 
 /// The password, and the form in which a request has it.
@@ -55,16 +57,22 @@ impl Git<'_> {
     fn configure(&self) -> Result<(), String> {
         let login = self.login;
         let url = RepositoryUrl::parse(self.url)?;
-        let addresses: Vec<SocketAddr> = (url.host, url.port)
-            .to_socket_addrs()
-            .map_err(|error| format!("cannot resolve {}: {error}", url.host))?
-            .collect();
+        let proxy = if matches!(url.scheme, "http" | "https") { self.proxy } else { None };
+        let addresses: Vec<SocketAddr> = match (url.host, url.port).to_socket_addrs() {
+            Ok(addresses) => addresses.collect(),
+            // In many networks only the proxy knows outside names.
+            Err(_) if proxy.is_some() => Vec::new(),
+            Err(error) => return Err(format!("cannot resolve {}: {error}", url.host)),
+        };
         if addresses.iter().any(|address| is_link_local(address.ip())) {
             return Err(format!("{} has a link-local address", url.host));
         }
         // With one pack, the limit on the size of a file bounds the whole fetch.
         let mut config = isolated_config() + "[fetch]\n\tunpackLimit = 1\n[http]\n\tfollowRedirects = false\n";
-        if !url.host.contains(':') {
+        if let Some(proxy) = proxy {
+            config += &format!("\tproxy = {}\n\tproxyAuthMethod = basic\n", quoted(&proxy.url));
+        }
+        if !url.host.contains(':') && !addresses.is_empty() {
             // So that curl does not ask DNS again, which could answer otherwise.
             let without_port = |address: &SocketAddr| address.to_string().rsplit_once(':').map(|(ip, _)| ip.to_owned());
             let checked: Vec<String> = addresses.iter().filter_map(without_port).collect();
@@ -101,6 +109,9 @@ impl Git<'_> {
              -o IdentitiesOnly=yes -i {key}"
         );
         let mut command = isolated_command(&self.home, &ssh);
+        if let Some(proxy) = self.proxy {
+            command.env("no_proxy", proxy.exceptions.join(","));
+        }
         // Otherwise a repository above the scratch directory would give its configuration.
         command.env("GIT_CEILING_DIRECTORIES", self.home.ancestors().nth(2).unwrap_or(&self.home)).args(arguments);
         command
@@ -212,7 +223,10 @@ fn explain(stderr: &str, status: &str, login: &Login) -> String {
             "the item `ssh_key` of the credentials must be a key of the repository, without a passphrase",
         ),
         ("certificate", "for a CA of your own, put its certificate into the item `ca_cert` of the credentials"),
-        ("returned error: 30", "redirects are not followed: use the final URL, which often ends with .git"),
+        (
+            "returned error: 30",
+            "redirects are not followed: use the final URL, which often ends with .git; some hosts also redirect a wrong or missing login",
+        ),
         ("dumb http", "the server must speak git's own protocol"),
         ("invalid index-pack output", "the commit may have more than 256 MiB"),
         ("unadvertised object", "this server gives only the commits of branches and tags: name a tag"),

@@ -22,7 +22,7 @@ use tracing::warn;
 
 pub use self::child::{git_main, reader_main};
 use self::protocol::{GitOperation, GitRequest, Order, Report};
-pub use self::protocol::{Login, Remote};
+pub use self::protocol::{Login, Proxy, Remote};
 use crate::process::{self, CHILD_PATH, NOBODY};
 use crate::protocol::{Confinement, OUT};
 

@@ -12,6 +12,22 @@ pub struct Remote {
     /// In a form that `RepositoryUrl` accepts.
     pub url: String,
     pub login: Login,
+    pub proxy: Option<Proxy>,
+}
+
+/// For repositories behind HTTP and HTTPS.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Proxy {
+    /// It may have a password.
+    pub url: String,
+    /// Hosts, domains and networks that are reached without it.
+    pub exceptions: Vec<String>,
+}
+
+impl fmt::Debug for Proxy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Proxy").field("exceptions", &self.exceptions).finish_non_exhaustive()
+    }
 }
 
 /// Empty texts are not set.
