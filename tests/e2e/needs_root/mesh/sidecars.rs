@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use nix::sys::signal::Signal;
+use orch_model::mesh::{MeshName, MeshTopic};
 use orch_tests::api::Alloc;
 use orch_tests::http::{self, Connection};
 use orch_tests::lan::{Capture, shell};
@@ -123,6 +124,10 @@ fn new_agents_and_relays_open_links_without_a_server() {
     wait_for("the nodes have saved what they know", SOON, || {
         let services = state_file(&site.cluster.clients[1], "services.json")?;
         ensure!(services.contains("10.77.0.2:4650") && services.contains("passing"), "{services}");
+        // Each node saves at its own time, and a callee admits no call without its intentions.
+        let of_callee = state_file(&site.cluster.clients[0], "services.json")?;
+        let intentions = Value::from(MeshTopic::Policy(MeshName::new("default", "count-db")).key());
+        ensure!(of_callee.contains(&intentions.to_string()), "{of_callee}");
         for client in &site.cluster.clients {
             ensure!(state_file(client, "mesh.json")?.contains("BEGIN CERTIFICATE"));
         }
