@@ -81,6 +81,11 @@ impl<'a> RepositoryUrl<'a> {
                 "the path of the URL takes digits, `{PATH_SIGNS}`, letters (escaped unless they are ASCII) and `%20`, and no `..`"
             ));
         }
+        // For its own transports, git decodes the whole URL, and takes brackets anywhere in it for those of the host.
+        let has_brackets = ["[", "]", "%5b", "%5d"].iter().any(|bracket| path.to_ascii_lowercase().contains(bracket));
+        if has_brackets && !matches!(scheme, "https" | "http") {
+            return Err("only the path of a URL for HTTPS or HTTP can have square brackets".to_owned());
+        }
         Ok(Self { scheme, host, port, path: path.split('/').filter(|segment| !segment.is_empty()).collect() })
     }
 
@@ -149,7 +154,7 @@ mod tests {
             "git://[::1]:9/x",
             "http://a/My%20App",
             "https://dev.azure.com/shop/B%C3%BCro%20(alt)/_git/deploy",
-            "git@ssh.dev.azure.com:v3/shop/%5BOld%5D%20Shop/deploy",
+            "https://dev.azure.com/shop/%5BOld%5D%20Shop/_git/[deploy]",
         ] {
             assert!(RepositoryUrl::parse(url).is_ok(), "{url}");
         }
@@ -164,6 +169,9 @@ mod tests {
             "https://a/x?token=hunter",
             "https://a/x/../y",
             "https://a/x/%2e%2e/y",
+            "ssh://git@a/x@[b]/y",
+            "ssh://git@a/x@%5Bb%5D/y",
+            "git://a/x@%5bb%5d/y",
             "https://a/x%2Fy",
             "https://a/%252e",
             "https://a/%c0%ae",
