@@ -177,6 +177,7 @@ fn a_source_names_what_looks_deployable_unless_it_has_read_it() {
     let status = cli.ok(["gitops", "status", "shop"]);
     let skipped: Vec<_> = status.lines().filter_map(|line| Some(line.split_once(" is not read")?.0)).collect();
     assert_eq!(skipped, ["warning: other/prod.yaml", "warning: store/dump.hcl"]);
+    assert!(cli.run(["gitops", "diff", "shop"]).stderr.contains("store/dump.hcl is not read"));
 }
 
 #[test]

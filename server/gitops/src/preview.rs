@@ -43,7 +43,7 @@ pub fn preview(
             let wanted = state.managed_jobs(&source.key).filter(|managed| managed.is_wanted());
             CheckedCommit {
                 renderings: wanted.map(|managed| Arc::clone(&managed.rendering)).collect(),
-                warnings: Vec::new(),
+                warnings: source.warnings.clone(),
             }
         }
     };
