@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::{Output, Repository};
 
-/// `others` are the files whose names give no job. `read` are those that were read all the same, under whatever name.
+/// Warns of each deployable file in `others`, unless `read` has it or a link to it.
 pub(super) fn warn(repository: &Repository<'_>, others: &[PathBuf], read: &[PathBuf], output: &mut Output) {
     let mut seen: BTreeSet<PathBuf> = read.iter().filter_map(|path| path.canonicalize().ok()).collect();
     for file in others {
