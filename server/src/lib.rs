@@ -26,6 +26,7 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 
+mod apps;
 pub mod backup;
 pub mod clock;
 pub mod cluster;
@@ -35,7 +36,6 @@ pub mod control_plane;
 pub mod data_dir;
 pub mod enrolment;
 pub mod federation;
-mod gitops;
 pub mod keyring;
 pub mod leader;
 mod receivers;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
+use orch_apps::{Cluster, RenderRequest, RenderedCommit};
 use orch_fetch::repository::{self, Checkout, Login, Remote};
-use orch_gitops::{Cluster, RenderRequest, RenderedCommit};
 use orch_model::Namespace;
 use orch_model::gitops::GitSource;
 use orch_model::variable::{Items, Variable};
@@ -79,7 +79,7 @@ impl Repositories {
 
     fn remote(&self, source: &GitSource) -> Result<Remote, String> {
         let state = self.store.snapshot();
-        orch_gitops::permit_fetch(&state, self.cluster(&state), source)?;
+        orch_apps::permit_fetch(&state, self.cluster(&state), source)?;
         let url = source.settings.url.clone();
         let proxy = self.config.gitops.proxy.clone();
         let path = &source.settings.credentials;

@@ -288,7 +288,7 @@ impl Server {
         let nodes = Arc::clone(&self.control_plane) as _;
         let federation = Arc::clone(&self.control_plane.federation);
         self.spawn_loop(leader::run(leader_context, nodes, federation, self.serving.clone()));
-        self.spawn_loop(crate::gitops::run(Arc::clone(&self.control_plane), self.serving.clone()));
+        self.spawn_loop(crate::apps::run(Arc::clone(&self.control_plane), self.serving.clone()));
         let divergence = DivergenceWatcher {
             departure: self.departure(),
             record: rejoin,

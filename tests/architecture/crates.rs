@@ -58,11 +58,11 @@ pub(crate) const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-admission", &["orch-acl", "orch-ingress-tags", "orch-model", "orch-scheduler", "orch-state"]),
     // Admits jobs with the policies of a source, tries its writes on a copy of the state, and reports in the types of the API.
     (
-        "orch-gitops",
+        "orch-apps",
         &["orch-acl", "orch-admission", "orch-api", "orch-explain", "orch-model", "orch-scheduler", "orch-state"],
     ),
     // Reports the problems of the overview, among which are those of sources. The server sends its messages.
-    ("orch-notify", &["orch-api", "orch-explain", "orch-gitops", "orch-model", "orch-scheduler", "orch-state"]),
+    ("orch-notify", &["orch-api", "orch-explain", "orch-apps", "orch-model", "orch-scheduler", "orch-state"]),
     // Tokens depend on keys and the clock only; the servers store the keys.
     ("orch-identity", &["orch-model"]),
     // Speaks with identity providers, and knows nothing of tokens and the state.
@@ -89,7 +89,7 @@ pub(crate) const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             // When a failed allocation is replaced.
             "orch-scheduler",
             "orch-explain",
-            "orch-gitops",
+            "orch-apps",
             "orch-node-api",
             "orch-tls",
             "orch-http-server",
@@ -124,7 +124,7 @@ pub(crate) const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             // The leader follows sources. A child renders their files, so there is no edge to `import/`.
             "orch-admission",
             "orch-fetch",
-            "orch-gitops",
+            "orch-apps",
             "orch-notify",
             // Garbage collection leaves a deployment that the overview still tells of.
             "orch-explain",
@@ -300,7 +300,7 @@ pub(crate) const BANNED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("orch-compose", &["tokio", "rand"]),
     ("orch-kube", &["tokio", "rand"]),
     ("orch-pack", &["tokio", "rand"]),
-    ("orch-gitops", &["tokio", "axum", "openraft", "rand"]),
+    ("orch-apps", &["tokio", "axum", "openraft", "rand"]),
     ("orch-notify", &["tokio", "axum", "openraft", "rand"]),
     ("orch-api", &["axum"]),
 ];
@@ -351,7 +351,7 @@ pub(crate) const WITHOUT_CYCLES: &[&str] = &[
     "import/compose",
     "import/kube",
     "import/pack",
-    "server/gitops",
+    "server/apps",
     "proto",
     "server",
     "server/acl",

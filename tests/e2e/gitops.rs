@@ -1,4 +1,4 @@
-//! `orch gitops` with real agents and `git daemon`. The rules themselves are tested in `server/gitops`.
+//! `orch gitops` with real agents and `git daemon`. The rules themselves are tested in `server/apps`.
 
 use std::fs;
 use std::os::unix::fs::symlink;

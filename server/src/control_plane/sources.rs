@@ -1,7 +1,7 @@
 //! What the API needs of repositories.
 
 use async_trait::async_trait;
-use orch_gitops::RenderedCommit;
+use orch_apps::RenderedCommit;
 use orch_http::control::SourceRepositories;
 use orch_model::gitops::GitSource;
 

@@ -1,6 +1,6 @@
 //! A repository that users push to, and the leader's two loops for the sources that follow it.
 
-use orch_gitops::{RenderedCommit, SecretStore};
+use orch_apps::{RenderedCommit, SecretStore};
 use orch_model::acl::SecretHash;
 use orch_model::gitops::{GitSource, Rendering, SourceKey, SourceSettings, SyncRequest};
 
@@ -93,10 +93,10 @@ impl Cluster {
         Some(format!("commit {} {verb} {folder}/{id}", self.repository.0.len() - 1))
     }
 
-    fn with_settings<T>(&self, run: impl FnOnce(orch_gitops::Cluster<'_>) -> T) -> T {
+    fn with_settings<T>(&self, run: impl FnOnce(orch_apps::Cluster<'_>) -> T) -> T {
         let settings = orch_admission::Settings { drivers: vec!["mock_driver"], ..Default::default() };
         let now = self.now().wall.max(self.state.now());
-        run(orch_gitops::Cluster {
+        run(orch_apps::Cluster {
             settings: &settings,
             region: "global",
             requires_tokens: false,
@@ -112,7 +112,7 @@ impl Cluster {
         if is_known {
             return None;
         }
-        let step = match self.with_settings(|cluster| orch_gitops::accept(&self.state, cluster, source, &commit)) {
+        let step = match self.with_settings(|cluster| orch_apps::accept(&self.state, cluster, source, &commit)) {
             _ if source.has_rendered(&commit.id) => SourceStep::Report { commit: commit.id, error: String::new() },
             Ok(mut steps) => steps.remove(0),
             Err(error) => SourceStep::Report { commit: commit.id, error },
@@ -121,7 +121,7 @@ impl Cluster {
     }
 
     fn next_step(&self, source: &GitSource, seed: Seed) -> Option<AdvanceSource> {
-        self.with_settings(|cluster| orch_gitops::plan(&self.state, cluster, source, &NoSecrets, seed))
+        self.with_settings(|cluster| orch_apps::plan(&self.state, cluster, source, &NoSecrets, seed))
             .steps
             .into_iter()
             .next()

@@ -1,7 +1,7 @@
 //! The repositories of sources.
 
 use async_trait::async_trait;
-use orch_gitops::RenderedCommit;
+use orch_apps::RenderedCommit;
 use orch_model::gitops::GitSource;
 
 use crate::error::Error;

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context as _, ensure};
-use orch_gitops::{RenderRequest, RenderedCommit};
+use orch_apps::{RenderRequest, RenderedCommit};
 use orch_hcl::{Confinement, Source};
 use orch_import::Engine;
 use orch_pack::{Host as _, MAX_BYTES};

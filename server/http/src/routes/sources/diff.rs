@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use orch_api::gitops::{SourceDiff, SourceJobDiff};
 use orch_api::job::JobPlanResponse;
-use orch_gitops::{Cluster, JobPreview, Preview};
+use orch_apps::{Cluster, JobPreview, Preview};
 use orch_model::gitops::check_reference;
 
 use super::{key, may_read, not_found, permit_further_namespaces};
@@ -51,7 +51,7 @@ pub(super) async fn read(call: Call, name: String) -> Result<Response, Error> {
             allowed_urls: &[],
             now: now(),
         };
-        orch_gitops::preview(&view, cluster, &source, commit.as_ref())
+        orch_apps::preview(&view, cluster, &source, commit.as_ref())
     });
     let Preview { jobs, warnings } =
         preview.await.map_err(|error| Error::internal(error.to_string()))?.map_err(Error::invalid)?;

@@ -90,7 +90,7 @@ pub(super) fn visible_error<'a>(acl: &Acl, source: &orch_model::gitops::GitSourc
 
 /// Without the jobs in namespaces that the caller may not read.
 pub(super) fn report(call: &Call, view: &View, source: &orch_model::gitops::GitSource) -> GitSource {
-    let mut report = orch_gitops::report(view, source, now());
+    let mut report = orch_apps::report(view, source, now());
     report.jobs.retain(|job| may_read(call, &job.namespace));
     report.error = visible_error(&call.acl(), source, &report.error).to_owned();
     if !reads_all(&call.acl(), source) {
@@ -134,7 +134,7 @@ async fn origin(call: Call, id: String) -> Result<Response, Error> {
         Ok(JobOrigin {
             source: source.key.name.clone(),
             source_namespace: source.key.namespace.to_string(),
-            job: orch_gitops::report_job(view, source, managed, now()),
+            job: orch_apps::report_job(view, source, managed, now()),
         })
     })
     .await

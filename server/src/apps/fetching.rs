@@ -106,7 +106,7 @@ impl Fetcher<'_> {
         let id = commit.id.clone();
         let state = self.runner.server.node.store().snapshot();
         let checked = Arc::clone(source);
-        let accept = move || orch_gitops::accept(&state, repositories.cluster(&state), &checked, &commit);
+        let accept = move || orch_apps::accept(&state, repositories.cluster(&state), &checked, &commit);
         let steps = match tokio::task::spawn_blocking(accept).await {
             Ok(Ok(steps)) => steps,
             Ok(Err(error)) => return Ok(Err(error)),

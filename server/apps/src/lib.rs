@@ -6,7 +6,7 @@
 //!                     └──────── preview ◀─────────────┴── report ──▶ status
 //! ```
 //!
-//! Everything here is a function of a state snapshot and the time. The leader (`server/src/gitops`) fetches, renders and
+//! Everything here is a function of a state snapshot and the time. The leader (`server/src/apps`) fetches, renders and
 //! proposes; it keeps nothing that its successor needs.
 //!
 //! Reading order: `rights`, `commit`, `health`, `orphans`, `standing`, `plan`, `preview`.

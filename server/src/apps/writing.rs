@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use orch_gitops::{Plan, SecretStore};
+use orch_apps::{Plan, SecretStore};
 use orch_model::Namespace;
 use orch_model::acl::SecretHash;
 use orch_model::gitops::GitSource;
@@ -64,7 +64,7 @@ async fn plan(runner: &SourceRunner, state: Arc<State>, source: &Arc<GitSource>)
     let source = Arc::clone(source);
     let plan = move || {
         let secrets = Variables { repositories: &repositories, state: &state, source: &source };
-        orch_gitops::plan(&state, repositories.cluster(&state), &source, &secrets, Seed::new(rand::random()))
+        orch_apps::plan(&state, repositories.cluster(&state), &source, &secrets, Seed::new(rand::random()))
     };
     tokio::task::spawn_blocking(plan).await.unwrap_or_default()
 }
@@ -112,7 +112,7 @@ impl SecretStore for Variables<'_> {
     }
 
     fn token(&self) -> Option<SecretHash> {
-        orch_gitops::permit_fetch(self.state, self.repositories.cluster(self.state), self.source).ok()?;
+        orch_apps::permit_fetch(self.state, self.repositories.cluster(self.state), self.source).ok()?;
         let items = self
             .repositories
             .items(self.state, &self.source.key.namespace, &self.source.settings.credentials)

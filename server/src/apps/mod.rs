@@ -1,4 +1,4 @@
-//! The leader's half of GitOps. `orch_gitops` decides; this fetches, proposes and creates volumes.
+//! The leader's half of GitOps. `orch_apps` decides; this fetches, proposes and creates volumes.
 //!
 //! Each source has two loops of its own, which meet only in the state: `fetching` stores commits, and `writing` makes
 //! the jobs follow them. So a repository that hangs delays neither healing nor another source.
