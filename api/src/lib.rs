@@ -33,6 +33,7 @@ pub mod acl;
 pub mod acl_login;
 pub mod agent;
 pub mod allocation;
+pub mod apps;
 pub mod certificate;
 pub mod csi;
 pub mod deployment;

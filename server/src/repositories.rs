@@ -6,7 +6,8 @@ use std::sync::{Arc, Weak};
 use orch_apps::{Cluster, RenderRequest, RenderedCommit};
 use orch_fetch::repository::{self, Checkout, Login, Remote};
 use orch_model::Namespace;
-use orch_model::gitops::GitSource;
+use orch_model::apps::App;
+use orch_model::gitops::SourceSettings;
 use orch_model::variable::{Items, Variable};
 use orch_state::State;
 use parking_lot::Mutex;
@@ -54,19 +55,20 @@ impl Repositories {
     }
 
     /// The commit that the source's reference names now.
-    pub(crate) async fn look_up(&self, source: &GitSource, has_failed: bool) -> Result<String, String> {
-        let turns = self.turns_of(&source.key.namespace);
+    pub(crate) async fn look_up(&self, app: &App, has_failed: bool) -> Result<String, String> {
+        let turns = self.turns_of(&app.key.namespace);
         let _failing_turn = if has_failed { Some(turns.failing_lookups.acquire().await) } else { None };
         let _turn = turns.lookups.acquire().await;
-        repository::look_up(&self.config.gitops.exe, &self.remote(source)?, &source.settings.reference).await
+        repository::look_up(&self.config.gitops.exe, &self.remote(app)?, &settings_of(app)?.reference).await
     }
 
-    pub(crate) async fn render(&self, source: &GitSource, reference: &str) -> Result<RenderedCommit, String> {
-        let turns = self.turns_of(&source.key.namespace);
+    pub(crate) async fn render(&self, app: &App, reference: &str) -> Result<RenderedCommit, String> {
+        let turns = self.turns_of(&app.key.namespace);
         let _turn = turns.checkouts.acquire().await;
-        let checkout = Checkout::new(&self.config.gitops.exe, &self.remote(source)?, reference).await?;
-        let rendered = checkout.read(&RenderRequest::of(source)).await?;
-        Ok(RenderedCommit { id: checkout.commit.clone(), ..rendered })
+        let checkout = Checkout::new(&self.config.gitops.exe, &self.remote(app)?, reference).await?;
+        let rendered = checkout.read(&RenderRequest::of(app, settings_of(app)?)).await?;
+        let Checkout { commit, author, subject, .. } = &checkout;
+        Ok(RenderedCommit { id: commit.clone(), author: author.clone(), subject: subject.clone(), ..rendered })
     }
 
     /// The decrypted items of a variable; `None` if it does not exist.
@@ -77,20 +79,21 @@ impl Repositories {
         serde_json::from_slice(&plain).map_err(|_| format!("the items of the variable {path} are damaged"))
     }
 
-    fn remote(&self, source: &GitSource) -> Result<Remote, String> {
+    fn remote(&self, app: &App) -> Result<Remote, String> {
         let state = self.store.snapshot();
-        orch_apps::permit_fetch(&state, self.cluster(&state), source)?;
-        let url = source.settings.url.clone();
+        orch_apps::permit_fetch(&state, self.cluster(&state), app)?;
+        let settings = settings_of(app)?;
+        let url = settings.url.clone();
         let proxy = self.config.gitops.proxy.clone();
-        let path = &source.settings.credentials;
+        let path = &settings.credentials;
         if path.is_empty() {
             return Ok(Remote { url, login: Login::default(), proxy });
         }
         let mut items = self
-            .items(&state, &source.key.namespace, path)?
+            .items(&state, &app.key.namespace, path)?
             .ok_or_else(|| format!("the variable {path}, for the credentials, does not exist"))?;
         let names = ["username", "password", "ca_cert", "ssh_key", "known_hosts"];
-        if !names.iter().chain(&["token"]).any(|name| items.contains_key(*name)) {
+        if !names.iter().chain(&["token", "webhook_secret"]).any(|name| items.contains_key(*name)) {
             return Err(format!("the variable {path} needs `username` and `password`, or `ssh_key` and `known_hosts`"));
         }
         let [username, password, ca_cert, ssh_key, known_hosts] =
@@ -108,4 +111,8 @@ impl Repositories {
             turns
         })
     }
+}
+
+fn settings_of(app: &App) -> Result<&SourceSettings, &'static str> {
+    app.source.as_ref().map(|source| &source.settings).ok_or("the application has no source")
 }

@@ -31,6 +31,7 @@ use crate::node::{AllocRun, Client, Content, Mount, Phase, VolumeCopy, is_migrat
 use crate::scenario::{Action, Feature, Scenario, Step};
 use crate::trace::{Trace, node_name, summary};
 
+pub(crate) use apps::{CONFIRMED, SERVICE, is_of_store};
 pub(crate) use backlogs::BACKLOG_JOBS;
 pub(crate) use controllers::Controllers;
 use csi::Storage;
@@ -38,6 +39,7 @@ use events::{Damage, Event, Proposer, TaskChange};
 pub(crate) use regions::REGIONS;
 pub(crate) use sources::Repository;
 
+mod apps;
 mod backlogs;
 mod backups;
 mod controllers;
@@ -76,6 +78,7 @@ pub(crate) struct Cluster {
     pub(crate) clients: Vec<Client>,
     pub(crate) storage: Storage,
     pub(crate) repository: Repository,
+    app_files: apps::AppFiles,
     pub(crate) ledger: Ledger,
     pub(crate) trace: Trace,
     pub(crate) coverage: Coverage,
@@ -172,6 +175,7 @@ impl Cluster {
             clients: Vec::new(),
             storage: Storage::default(),
             repository: Repository::default(),
+            app_files: apps::AppFiles::default(),
             ledger: Ledger::default(),
             trace: Trace::default(),
             coverage: Coverage::default(),
@@ -253,6 +257,7 @@ impl Cluster {
             Action::MaintainMesh => Some(self.maintain_mesh()),
             Action::ChangeIntentions => self.change_intentions(),
             Action::ChangeService => self.change_service(),
+            Action::App(action) => self.act_on_app(action),
             Action::Source(action) => self.act_on_source(action),
             Action::Notifier(action) => Some(self.act_on_notifier(action)),
             Action::Backlog(action) => self.act_on_backlog(action),

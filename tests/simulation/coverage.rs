@@ -9,12 +9,15 @@ use orch_model::deployment::DeploymentStatus;
 use orch_model::evaluation::EvalStatus;
 use orch_model::job::JobType;
 use orch_model::plan::PlanResult;
-use orch_state::commands::{MoveStep, MoveVolumes, NotifierStep, SourceStep, VariableChange, WriteCause};
+use orch_state::commands::{AppStep, MoveStep, MoveVolumes, NotifierStep, VariableChange, WriteCause};
 use orch_state::{Command, Reply, State};
 
 /// Situations that every full simulation must reach: invariants that hold without them prove little.
 const EXPECTED: &[&str] = &[
     "log entry",
+    "submission",
+    "question about data",
+    "handover",
     "repeated log entry",
     "change of leader",
     "placement",
@@ -168,10 +171,12 @@ impl Coverage {
             Command::RetryJob(_) => "retry",
             Command::AdvanceNotifier(it) if matches!(it.step, NotifierStep::Delivered(_)) => "delivered message",
             Command::AdvanceNotifier(it) if matches!(it.step, NotifierStep::Failed(_)) => "failed delivery",
-            Command::AdvanceSource(it) => match it.step {
-                SourceStep::Write { cause: WriteCause::Commit, .. } => "job of a commit",
-                SourceStep::Write { cause: WriteCause::Heal, .. } => "healed job",
-                SourceStep::Write { cause: WriteCause::Prune, .. } => "pruned job",
+            Command::SubmitApp(_) => "submission",
+            Command::AdvanceApp(it) => match it.step {
+                AppStep::Write { cause: WriteCause::Commit, .. } => "job of a commit",
+                AppStep::Write { cause: WriteCause::Heal, .. } => "healed job",
+                AppStep::Write { cause: WriteCause::Prune, .. } => "pruned job",
+                AppStep::Yield { .. } => "handover",
                 _ => return,
             },
             _ => return,

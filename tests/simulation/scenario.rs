@@ -63,6 +63,8 @@ pub(crate) enum Feature {
     Mesh,
     /// Two sources of each tenant follow folders of one repository. Their jobs have the names of the users' own.
     GitOps,
+    /// The revisions of an application rename, move and drop its data. With `GitOps` they are commits, and else submissions.
+    AppData,
     /// Each tenant has a notifier, whose receiver sometimes fails.
     Notifiers,
     /// Jobs have routes for a few host names.
@@ -100,6 +102,7 @@ pub(crate) enum Action {
     ChangeIntentions,
     ChangeService,
     Source(SourceAction),
+    App(AppAction),
     Notifier(NotifierAction),
     Backlog(BacklogAction),
     SaveBackup,
@@ -218,6 +221,16 @@ pub(crate) enum SourceAction {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AppAction {
+    Edit,
+    Submit,
+    /// Two commands submit different files at once.
+    Race,
+    Stop,
+    Remove,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NotifierAction {
     Add,
     Mute,
@@ -310,6 +323,14 @@ const SOURCES: &Menu = &[
     (Action::User(UserAction::StopJob), 3),
 ];
 
+const APPS: &Menu = &[
+    (Action::App(AppAction::Edit), 24),
+    (Action::App(AppAction::Submit), 24),
+    (Action::App(AppAction::Race), 6),
+    (Action::App(AppAction::Stop), 2),
+    (Action::App(AppAction::Remove), 2),
+];
+
 const NOTIFIERS: &Menu = &[
     (Action::Notifier(NotifierAction::Add), 4),
     (Action::Notifier(NotifierAction::Mute), 1),
@@ -330,7 +351,7 @@ impl Scenario {
         let chosen = FEATURES.into_iter().filter(|(_, percent)| seed.below(100) < *percent);
         // By number: one more draw would change the course of every seed, and the manual cites some.
         let mesh = (number % 100 >= 80).then_some(Feature::Mesh);
-        let gitops = (number % 100 >= 90).then_some(Feature::GitOps);
+        let gitops = (number % 100 >= 90 || (30..35).contains(&(number % 100))).then_some(Feature::GitOps);
         let notifiers = (70..80).contains(&(number % 100)).then_some(Feature::Notifiers);
         let routes = (60..70).contains(&(number % 100)).then_some([Feature::Routes, Feature::Tenants]);
         let backlog = (35..45).contains(&(number % 100)).then_some([Feature::Backlog, Feature::Tenants]);
@@ -338,6 +359,7 @@ impl Scenario {
             .map(|(feature, _)| feature)
             .chain(mesh)
             .chain(gitops)
+            .chain((25..35).contains(&(number % 100)).then_some(Feature::AppData))
             .chain(notifiers)
             .chain((45..60).contains(&(number % 100)).then_some(Feature::Endurance))
             .chain(routes.into_iter().chain(backlog).flatten())
@@ -384,7 +406,9 @@ fn random_menu(features: &BTreeSet<Feature>, seed: &mut Seed) -> Vec<(Action, u6
     if has_mesh {
         menu.extend([(Action::MaintainMesh, 1), (Action::ChangeIntentions, 4), (Action::ChangeService, 4)]);
     }
-    if features.contains(&Feature::GitOps) {
+    if features.contains(&Feature::AppData) {
+        menu.extend(APPS);
+    } else if features.contains(&Feature::GitOps) {
         menu.extend(SOURCES);
     }
     if features.contains(&Feature::Endurance) {

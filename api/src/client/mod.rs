@@ -22,6 +22,7 @@ mod watch;
 
 mod acl;
 mod allocations;
+mod apps;
 mod certificates;
 mod cluster;
 mod csi;

@@ -41,6 +41,7 @@ pub mod keyring;
 
 pub mod acl;
 pub mod acl_login;
+pub mod apps;
 pub mod gitops;
 pub mod kv;
 pub mod load;

@@ -7,6 +7,7 @@ mod acl;
 mod agent;
 mod agent_info;
 mod alloc;
+mod app;
 mod completion;
 mod compose;
 mod config;
@@ -110,6 +111,11 @@ enum Command {
     Pack {
         #[command(subcommand)]
         command: Box<pack::PackCommand>,
+    },
+    /// Show and revert applications: Compose projects, packs, sources and plain jobs
+    App {
+        #[command(subcommand)]
+        command: Box<app::AppCommand>,
     },
     /// Have the cluster follow a folder of a git repository
     Gitops {
@@ -346,6 +352,7 @@ async fn dispatch(context: &Context, command: Command) -> CommandResult {
         Command::Deployment { command } => deployment::run(context, command).await,
         Command::Eval { command } => eval::run(context, command).await,
         Command::Notify { command } => notify::run(context, *command).await,
+        Command::App { command } => app::run(context, *command).await,
         Command::Gitops { command } => gitops::run(context, *command).await,
         Command::Intention { command } => intention::run(context, command).await,
         Command::Job { command } => job::run(context, *command).await,

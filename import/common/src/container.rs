@@ -12,9 +12,6 @@ pub const MHZ_OF_CORE: i32 = 1000;
 
 pub const RESTART_DELAY: Nanos = Nanos::from_secs(1);
 
-/// The attribute of the constraint that keeps a group on the node with a project's files.
-pub const HOME_ATTRIBUTE: &str = "${node.unique.name}";
-
 /// The driver of the tasks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Engine {

@@ -1,11 +1,11 @@
-//! How a job stands that a source has written: whether it is still that job, and whether it works.
+//! How a job stands that an application has written: whether it is still that job, and whether it works.
 
 use orch_api::gitops::SourceJobStatus::{self, Failed, Healthy, Progressing, Waiting};
 use orch_api::why::JobHealth;
 use orch_explain::command;
+use orch_model::apps::{AppliedJob, ManagedJob};
 use orch_model::deployment::DeploymentStatus;
 use orch_model::evaluation::EvalStatus;
-use orch_model::gitops::{AppliedJob, ManagedJob};
 use orch_model::job::JobStatus;
 use orch_model::{Job, Timestamp};
 use orch_state::{JobRow, State};
@@ -18,7 +18,7 @@ pub(crate) fn is_in_service(row: &JobRow) -> bool {
     !row.job.stop && (row.status != JobStatus::Dead || !row.job.is_batch())
 }
 
-/// What somebody has done to the job or its intentions since the source wrote it.
+/// What somebody has done to the job or its intentions since its application wrote it.
 pub(crate) fn drift(state: &State, managed: &ManagedJob, applied: &AppliedJob) -> Option<String> {
     // To undo a change of a batch job would do its work again.
     if applied.is_completed {
@@ -59,12 +59,13 @@ pub(crate) fn of_applied(state: &State, managed: &ManagedJob, applied: &AppliedJ
             (Failed, format!("The deployment has failed, and the job has gone back to an earlier version: {next}"))
         }
         (Some(drift), _) => (SourceJobStatus::Drifted, drift),
-        (None, Some(row)) if !applied.is_completed => health(state, row, now),
+        (None, Some(row)) if !applied.is_completed => of_row(state, row, now),
         (None, _) => (Healthy, String::new()),
     }
 }
 
-fn health(state: &State, row: &JobRow, now: Timestamp) -> Standing {
+/// Whether a stored job works.
+pub(crate) fn of_row(state: &State, row: &JobRow, now: Timestamp) -> Standing {
     let job = &row.job;
     if job.is_template() || job.stop {
         return (Healthy, String::new());

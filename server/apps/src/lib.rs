@@ -1,27 +1,36 @@
-//! GitOps: decides what a source accepts, writes and shows.
+//! Applications: the one place where the jobs of sources, Compose projects and packs are owned, ordered and pruned.
 //!
 //! ```text
-//! repository ─▶ RenderedCommit ── accept ──▶ renderings in the state ── plan ──▶ writes of jobs
-//!                     │                               │
-//!                     └──────── preview ◀─────────────┴── report ──▶ status
+//! commit ────── accept ──┐
+//!                        ├──▶ renderings in the state ── plan ──▶ writes of jobs
+//! submission ── submit ──┘               │
+//!                                        ├── preview ──▶ diff
+//!                                        └── report ───▶ status
 //! ```
 //!
-//! Everything here is a function of a state snapshot and the time. The leader (`server/src/apps`) fetches, renders and
-//! proposes; it keeps nothing that its successor needs.
+//! Everything here is a function of a state snapshot and the time. The leader (`server/src/apps`) fetches, creates volumes
+//! and proposes; it keeps nothing that its successor needs. A revision is checked on a copy of the state that has accepted it,
+//! so its check, its dry run and the leader's plan ask the same questions.
 //!
-//! Reading order: `rights`, `commit`, `health`, `orphans`, `standing`, `plan`, `preview`.
+//! Reading order: `rights`, `ownership`, `data`, `check`, `commit`, `submit`, `health`, `orphans`, `plan`, `standing`.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 #![warn(clippy::wildcard_enum_match_arm)]
 
 mod order;
+mod ownership;
 mod rights;
 
+mod data;
+
+mod check;
 mod commit;
+mod submit;
 
 mod health;
 mod orphans;
 mod standing;
+mod status;
 
 mod plan;
 mod preview;
@@ -31,7 +40,11 @@ mod writes;
 mod tests;
 
 pub use commit::{RenderRequest, RenderedCommit, accept};
-pub use plan::{Plan, SecretStore, plan};
+pub use data::volume_obstacle;
+pub use ownership::{all_apps, exists};
+pub use plan::{Plan, SecretStore, is_at_rest, plan};
 pub use preview::{JobPreview, Preview, preview};
 pub use rights::{Cluster, permit_fetch};
 pub use standing::{report, report_job};
+pub use status::{Detail, history, status};
+pub use submit::{CheckedSubmission, Submission, SubmittedBy, submit};

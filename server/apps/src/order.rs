@@ -1,4 +1,4 @@
-//! The order in which the jobs of a commit are registered.
+//! The order in which the jobs of a revision are registered.
 
 use std::collections::{BTreeMap, BTreeSet};
 

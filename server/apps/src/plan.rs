@@ -1,26 +1,27 @@
-//! The steps that bring the jobs of a source to their stored renderings.
+//! The steps that bring the jobs of an application to their stored renderings.
 //!
 //! Nothing here waits: what cannot be written now gets a note, and the next plan looks again.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use orch_acl::NamespaceCapability;
 use orch_api::gitops::SourceJobStatus;
 use orch_model::acl::SecretHash;
-use orch_model::diff::same_spec;
-use orch_model::gitops::{GitSource, ManagedJob, NeededItems, Obstacle, WantedVolume};
+use orch_model::apps::{App, ManagedJob, NeededItems, Obstacle, Rendering, WantedVolume};
 use orch_model::job::{Condition, Dependency, JobStatus};
 use orch_model::seed::Seed;
 use orch_model::{Job, JobKey, Namespace, StateIndex};
 use orch_scheduler::what_if;
-use orch_state::commands::{AdvanceSource, JobWrite, SourceStep, WriteCause};
-use orch_state::{Command, Reply, State};
+use orch_state::commands::{AdvanceApp, AppStep, JobWrite, WriteCause};
+use orch_state::{Command, Rejection, Reply, State};
 
-use crate::commit::{admit, has_volume};
+use crate::check::admit;
+use crate::data::{self, DataSurvey, has_volume, volume_obstacle};
 use crate::health;
 use crate::order::{targets, targets_first};
 use crate::orphans::{self, Fate};
+use crate::ownership::conflict;
 use crate::rights::{Cluster, Rights};
 use crate::writes::Writer;
 
@@ -39,14 +40,15 @@ pub trait SecretStore {
 #[derive(Debug, Default)]
 pub struct Plan {
     /// To be proposed in this order, up to the first that fails.
-    pub steps: Vec<AdvanceSource>,
+    pub steps: Vec<AdvanceApp>,
     /// The volumes that a job lacks. It is written once they exist.
     pub missing_volumes: Vec<(JobKey, Vec<WantedVolume>)>,
 }
 
 struct Planner<'a> {
     state: &'a State,
-    source: &'a GitSource,
+    app: &'a App,
+    data: &'a DataSurvey<'a>,
     cluster: Cluster<'a>,
     secrets: &'a dyn SecretStore,
     /// The state after the steps so far. Each write is tried on it, so that one which would be rejected holds up no other.
@@ -54,68 +56,99 @@ struct Planner<'a> {
     plan: Plan,
 }
 
-pub fn plan(state: &State, cluster: Cluster<'_>, source: &GitSource, secrets: &dyn SecretStore, seed: Seed) -> Plan {
-    // The fetch that was asked for may bring other renderings.
-    if source.is_paused || source.fetched < source.requested {
+/// Whether a plan would be empty, as far as that is cheap to tell. A source is never at rest, because it may have to heal.
+pub fn is_at_rest(state: &State, app: &App) -> bool {
+    let is_done = |managed: &Arc<ManagedJob>| {
+        let Some(applied) = managed.current().filter(|_| managed.is_wanted()) else { return false };
+        let may_complete = applied.job.is_batch() && !applied.job.is_template() && !applied.job.stop;
+        !may_complete || applied.is_completed
+    };
+    app.is_submitted()
+        && app.settled >= app.requested
+        && state.managed_jobs(&app.key).all(is_done)
+        && !has_lost_all_jobs(state, app)
+}
+
+/// A purge, or garbage collection, makes the cluster forget a job. So the revisions that have its text go too.
+fn has_lost_all_jobs(state: &State, app: &App) -> bool {
+    let is_gone = |managed: &Arc<ManagedJob>| {
+        managed.is_wanted() && managed.current().is_some() && state.job(&managed.key()).is_none()
+    };
+    app.is_submitted() && state.managed_jobs(&app.key).all(is_gone)
+}
+
+/// The question that holds a commit back, because it leaves data behind.
+pub(crate) fn open_question(app: &App, data: &DataSurvey<'_>) -> Option<String> {
+    if app.confirmed == app.accepted || app.sync.is_some_and(|sync| sync.is_confirmed) {
+        return None;
+    }
+    data::question(&data.losses(&[]), &app.key.command("sync -confirm"))
+}
+
+pub fn plan(state: &State, cluster: Cluster<'_>, app: &App, secrets: &dyn SecretStore, seed: Seed) -> Plan {
+    if app.is_paused || app.awaits_fetch() {
         return Plan::default();
     }
-    let mut planner = Planner { state, source, cluster, secrets, future: state.clone(), plan: Plan::default() };
+    let data = DataSurvey::new(state, app);
+    let mut planner =
+        Planner { state, app, data: &data, cluster, secrets, future: state.clone(), plan: Plan::default() };
+    if has_lost_all_jobs(state, app) {
+        state.managed_jobs(&app.key).for_each(|managed| planner.push(AppStep::Release { job: managed.key() }));
+        return planner.plan;
+    }
+    let is_held = open_question(app, &data).is_some();
     let mut due = Vec::new();
     let mut completed = BTreeSet::new();
-    for managed in state.managed_jobs(&source.key) {
+    for managed in state.managed_jobs(&app.key) {
         if planner.has_completed(managed) {
-            planner.push(SourceStep::Complete { job: managed.key() });
+            planner.push(AppStep::Complete { job: managed.key() });
             completed.insert(managed.key());
         } else if !managed.is_wanted() {
             continue;
-        } else if state.ownership(&managed.key()).is_some_and(|owned| !owned.is_wanted()) {
-            planner.push(SourceStep::Inherit { job: managed.key() });
-        } else {
+        } else if planner.inherits(managed) {
+            planner.push(AppStep::Inherit { job: managed.key() });
+        } else if !is_held || managed.current().is_some() {
             due.extend(planner.cause(managed).map(|cause| (managed, cause)));
         }
     }
     let mut due = targets_first(due, |(managed, _)| &managed.rendering.job);
-    for (managed, fate) in orphans::judge(state, source, cluster.now).fates {
+    let mut released = Vec::new();
+    for (managed, fate) in orphans::judge(state, app, &data, cluster.now).fates {
         match fate {
-            Fate::Prune => due.push((managed, WriteCause::Prune)),
-            Fate::Release if !completed.contains(&managed.key()) => {
-                planner.push(SourceStep::Release { job: managed.key() })
-            }
-            Fate::Release | Fate::Remember | Fate::Keep(_) => {}
+            // Those that go at once may hold a port or a name that a new job needs.
+            Fate::Prune if app.is_submitted() => due.insert(0, (managed, WriteCause::Prune)),
+            Fate::Prune if !is_held => due.push((managed, WriteCause::Prune)),
+            Fate::Release if !completed.contains(&managed.key()) => released.push(managed.key()),
+            Fate::Prune | Fate::Release | Fate::Remember | Fate::Keep(_) => {}
         }
     }
-    if !due.is_empty() {
-        planner.write_all(due, seed);
+    let givers = if is_held { BTreeMap::new() } else { data.due_givers() };
+    if !due.is_empty() || !givers.is_empty() {
+        planner.write_all(due, givers, seed);
     }
     // An inherited job may have to be written, which the next plan finds.
-    let inherits = planner.plan.steps.iter().any(|step| matches!(step.step, SourceStep::Inherit { .. }));
-    if source.settled < source.requested && !inherits {
-        planner.push(SourceStep::Settle);
+    let inherits = planner.plan.steps.iter().any(|step| matches!(step.step, AppStep::Inherit { .. }));
+    if app.settled < app.requested && !inherits {
+        planner.push(AppStep::Settle);
     }
+    // Last, because a submitted application ends with its last job.
+    released.into_iter().for_each(|job| planner.push(AppStep::Release { job }));
     planner.plan
 }
 
-/// The conflict with the job that has the ID of `admitted`, if the source may not replace it.
-pub(crate) fn conflict(state: &State, source: &GitSource, admitted: &Job) -> Option<String> {
-    let key = admitted.key();
-    if let Some(owned) = state.ownership(&key) {
-        let is_held = owned.source != source.key && owned.is_wanted();
-        return is_held.then(|| format!("The job belongs to the source {}", owned.source));
-    }
-    let stored = state.job_row(&key).filter(|row| health::is_in_service(row))?;
-    let mut written = admitted.clone();
-    ManagedJob::keep_scaled_counts(&mut written, &stored.job);
-    let mut found = Job::clone(&stored.job);
-    [&mut written, &mut found].into_iter().for_each(|job| job.pin_variables(|_, _| Default::default()));
-    (!source.settings.adopt && !same_spec(&written, &found)).then(|| {
-        "A job of this name exists, differs, and has no source. Read `orch gitops diff` for what would change; to replace it, \
-         apply the source with -adopt".to_owned()
-    })
+fn refused(rejection: Rejection) -> Obstacle {
+    Obstacle::Refusal(rejection.message)
 }
 
 impl Planner<'_> {
-    fn push(&mut self, step: SourceStep) {
-        self.plan.steps.push(AdvanceSource::new(self.source, step));
+    fn push(&mut self, step: AppStep) {
+        self.plan.steps.push(AdvanceApp::new(self.app, step));
+    }
+
+    /// Whether its file has come from another source.
+    fn inherits(&self, managed: &ManagedJob) -> bool {
+        let owned = self.state.ownership(&managed.key());
+        !self.app.is_submitted() && owned.is_some_and(|owned| !owned.is_wanted() && owned.app.kind.is_git())
     }
 
     fn has_completed(&self, managed: &ManagedJob) -> bool {
@@ -130,9 +163,13 @@ impl Planner<'_> {
     /// Why a job is to be written, if it is.
     fn cause(&self, managed: &ManagedJob) -> Option<WriteCause> {
         let Some(applied) = managed.current() else { return Some(WriteCause::Commit) };
+        // Only the next submission undoes drift, or tries again.
+        if self.app.is_submitted() {
+            return None;
+        }
         let now = self.cluster.now;
         let status = || health::of_applied(self.state, managed, applied, now).0;
-        let is_synced = self.source.sync.is_some() && applied.index < self.source.requested;
+        let is_synced = self.app.sync.is_some() && applied.index < self.app.requested;
         // An obstacle stands for a sync or a heal that could not be carried out.
         if managed.obstacle.is_some()
             || is_synced && [SourceJobStatus::Drifted, SourceJobStatus::Failed].contains(&status())
@@ -147,38 +184,79 @@ impl Planner<'_> {
         if targets(&managed.rendering.job).any(is_mended) && status() == SourceJobStatus::Failed {
             return Some(WriteCause::Commit);
         }
+        if self.data.has_found_home(managed) && status() == SourceJobStatus::Healthy {
+            return Some(WriteCause::Commit);
+        }
         // `drift` first, because it is much cheaper than the status.
-        let may_heal = self.source.settings.heal && managed.may_heal(now);
+        let may_heal = self.app.heals() && managed.may_heal(now);
         let needs_healing =
             may_heal && health::drift(self.state, managed, applied).is_some() && status() == SourceJobStatus::Drifted;
         needs_healing.then_some(WriteCause::Heal)
     }
 
-    fn write_all(&mut self, due: Vec<(&Arc<ManagedJob>, WriteCause)>, seed: Seed) {
-        let Self { state, cluster, source, .. } = *self;
-        let rights = Rights::new(state, cluster, source);
-        let mut writer = Writer { state, cluster, source, author: self.secrets.token(), seed };
+    fn write_all(
+        &mut self,
+        due: Vec<(&Arc<ManagedJob>, WriteCause)>,
+        givers: BTreeMap<JobKey, BTreeSet<String>>,
+        seed: Seed,
+    ) {
+        let Self { state, cluster, app, .. } = *self;
+        let rights = Rights::new(state, cluster, app);
+        let author = if app.is_submitted() { app.author } else { self.secrets.token() };
+        let mut writer = Writer { state, cluster, app, author, seed };
         for (managed, cause) in due {
             let rights = rights.as_ref().map_err(|reason| Obstacle::Refusal(reason.clone()));
-            let written = rights.and_then(|rights| match cause {
-                WriteCause::Prune => self.prune(rights, &mut writer, managed),
-                WriteCause::Commit | WriteCause::Sync | WriteCause::Heal => {
-                    self.register(rights, &mut writer, managed, cause)
+            let written = rights.and_then(|rights| {
+                if cause == WriteCause::Prune || (app.is_submitted() && managed.rendering.job.stop) {
+                    return self.stop(rights, &mut writer, managed, cause);
                 }
+                self.register(rights, &mut writer, managed, cause)
             });
             if let Err(obstacle) = written
                 && managed.obstacle.as_ref() != Some(&obstacle)
             {
-                self.push(SourceStep::Note { job: managed.key(), obstacle });
+                self.push(AppStep::Note { job: managed.key(), obstacle });
             }
+        }
+        // A taker that is no longer ready gets another obstacle above, and the next plan asks again.
+        if self.plan.steps.iter().any(|step| matches!(step.step, AppStep::Note { .. } | AppStep::Write { .. })) {
+            return;
+        }
+        let Ok(rights) = rights else { return };
+        for (job, groups) in givers {
+            self.stop_groups(&rights, &mut writer, job, groups);
         }
     }
 
-    fn prune(&mut self, rights: &Rights<'_>, writer: &mut Writer<'_>, managed: &ManagedJob) -> Result<(), Obstacle> {
+    /// Stops the groups of a job that stays, because others take their data. A job that leaves is pruned instead.
+    fn stop_groups(&mut self, rights: &Rights<'_>, writer: &mut Writer<'_>, job: JobKey, groups: BTreeSet<String>) {
+        let stays = self.state.managed_job(&self.app.key, &job).is_some_and(|managed| managed.is_wanted());
+        let Some(stored) = self.state.job(&job).filter(|_| stays) else { return };
+        // A new version would run a batch job again. Its next version is written without waiting, or its run ends.
+        if stored.is_batch() && !stored.is_template() {
+            return;
+        }
+        if rights.permit(&job.namespace, &[NamespaceCapability::SubmitJob]).is_ok() {
+            let (seen, eval_id) = (stored.job_modify_index, writer.eval_id());
+            self.push(AppStep::Yield { job, seen, groups: groups.into_iter().collect(), eval_id });
+        }
+    }
+
+    fn stop(
+        &mut self,
+        rights: &Rights<'_>,
+        writer: &mut Writer<'_>,
+        managed: &ManagedJob,
+        cause: WriteCause,
+    ) -> Result<(), Obstacle> {
         let job = &managed.rendering.job;
-        rights.permit(&job.namespace, &[NamespaceCapability::SubmitJob]).map_err(Obstacle::Refusal)?;
-        rights.permit_regions(self.state, job).map_err(Obstacle::Refusal)?;
-        self.try_write(managed, WriteCause::Prune, writer.stop(managed).map_err(Obstacle::Refusal)?)
+        if self.state.job(&job.key()).is_none() {
+            self.push(AppStep::Release { job: job.key() });
+            return Ok(());
+        }
+        rights.permit(&job.namespace, &[NamespaceCapability::SubmitJob]).map_err(refused)?;
+        rights.permit_regions(self.state, job).map_err(refused)?;
+        self.try_write(managed, cause, writer.stop(managed).map_err(Obstacle::Refusal)?)
     }
 
     fn register(
@@ -188,15 +266,18 @@ impl Planner<'_> {
         managed: &ManagedJob,
         cause: WriteCause,
     ) -> Result<(), Obstacle> {
-        let admitted = admit(&self.future, rights, &managed.rendering).map_err(Obstacle::Refusal)?;
-        if let Some(reason) = conflict(self.state, self.source, admitted.job()) {
-            let owner =
-                self.lagging_owner(&managed.key(), managed).filter(|owner| !owner.is_paused && owner.error.is_empty());
-            return Err(if owner.is_some() { Obstacle::Wait(reason) } else { Obstacle::Conflict(reason) });
+        let rendering = self.data.localized(managed);
+        let admitted = admit(&self.future, rights, self.data, &rendering).map_err(refused)?;
+        if let Some(reason) = conflict(self.state, self.app, managed, admitted.job()) {
+            let owner = self.lagging_owner(&managed.key(), managed);
+            let may_pass = owner.is_some_and(|owner| !owner.is_paused && owner.fetch_error().is_empty());
+            return Err(if may_pass { Obstacle::Wait(reason) } else { Obstacle::Conflict(reason) });
         }
         self.await_targets(managed)?;
         self.await_secrets(managed)?;
-        self.await_volumes(managed)?;
+        self.await_siblings(managed, &rendering.job)?;
+        self.await_volumes(managed, &rendering)?;
+        self.await_givers(&rendering.job)?;
         let mut command = admitted.into_command(writer.eval_id());
         self.drop_met_dependencies(&mut command.job);
         if self.has_done(managed, &command.job) {
@@ -209,7 +290,10 @@ impl Planner<'_> {
         if is_unchanged && self.try_write(managed, cause, writer.retry(managed)).is_ok() {
             return Ok(());
         }
-        managed.keep_own_decisions(&mut command.job, self.state.job(&managed.key()).map(Arc::as_ref));
+        // A command has flags for that.
+        if !self.app.is_submitted() {
+            managed.keep_own_decisions(&mut command.job, self.state.job(&managed.key()).map(Arc::as_ref));
+        }
         self.try_write(managed, cause, writer.register(managed, command).map_err(Obstacle::Refusal)?)
     }
 
@@ -227,9 +311,9 @@ impl Planner<'_> {
     fn try_write(&mut self, managed: &ManagedJob, cause: WriteCause, write: JobWrite) -> Result<(), Obstacle> {
         let job = managed.key();
         let seen = self.state.job(&job).map(|stored| stored.job_modify_index).unwrap_or_default();
-        let step = AdvanceSource::new(self.source, SourceStep::Write { job, seen, cause, write });
+        let step = AdvanceApp::new(self.app, AppStep::Write { job, seen, cause, write });
         if let Reply::Rejected(rejection) =
-            what_if::commit(&mut self.future, Command::AdvanceSource(Box::new(step.clone())))
+            what_if::commit(&mut self.future, Command::AdvanceApp(Box::new(step.clone())))
         {
             return Err(Obstacle::Refusal(rejection.message));
         }
@@ -238,10 +322,10 @@ impl Planner<'_> {
     }
 
     /// The source of `job`, if it has yet to read the commit that has changed `managed`.
-    fn lagging_owner(&self, job: &JobKey, managed: &ManagedJob) -> Option<&Arc<GitSource>> {
-        let owner = self.state.source(&self.state.ownership(job)?.source)?;
+    fn lagging_owner(&self, job: &JobKey, managed: &ManagedJob) -> Option<&Arc<App>> {
+        let owner = self.state.app(&self.state.ownership(job)?.app)?;
         let is_lagging = managed.current().is_none() && !owner.has_looked_since(managed.changed);
-        (is_lagging && owner.is_sibling_of(self.source)).then_some(owner)
+        (is_lagging && owner.is_sibling_of(self.app)).then_some(owner)
     }
 
     /// A job must not start on the success of a version of its target that is about to be replaced.
@@ -250,9 +334,9 @@ impl Planner<'_> {
             let Some(owned) = self.future.ownership(&target) else { continue };
             let id = target.job_id.as_str();
             if owned.is_wanted() && owned.current().is_none() || self.lagging_owner(&target, managed).is_some() {
-                let owner = &owned.source.name;
+                let (kind, owner) = (owned.app.kind.noun(), &owned.app.name);
                 return Err(Obstacle::Wait(format!(
-                    "It depends on the job {id:?}, which the source {owner} has yet to update"
+                    "It depends on the job {id:?}, which the {kind} {owner} has yet to update"
                 )));
             }
         }
@@ -292,19 +376,55 @@ impl Planner<'_> {
         }
     }
 
-    fn await_volumes(&mut self, managed: &ManagedJob) -> Result<(), Obstacle> {
-        let job = &managed.rendering.job;
-        let missing: Vec<_> = managed
-            .rendering
-            .volumes
-            .iter()
-            .filter(|volume| !has_volume(self.state, job, &volume.name))
-            .cloned()
-            .collect();
-        let Some(first) = missing.first() else { return Ok(()) };
-        let obstacle = Obstacle::for_volume(&first.name, "");
+    /// The same commit may have taken the data's former writer out of a sibling's folder.
+    fn await_siblings(&self, managed: &ManagedJob, job: &Job) -> Result<(), Obstacle> {
+        if managed.current().is_some() || !self.data.has_new_uses(job) {
+            return Ok(());
+        }
+        for sibling in self.state.apps_in(&self.app.key.namespace).filter(|other| other.is_sibling_of(self.app)) {
+            let is_working = !sibling.is_paused && sibling.fetch_error().is_empty();
+            let has_commit =
+                sibling.has_rendered(self.app.applied_commit()) || sibling.has_looked_since(managed.changed);
+            if !has_commit && (is_working || self.data.has_writer_in(&sibling.key, job)) {
+                let name = &sibling.key.name;
+                return Err(Obstacle::Wait(format!(
+                    "It may take data of the source {name}, which has yet to read this commit"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    fn await_volumes(&mut self, managed: &ManagedJob, rendering: &Rendering) -> Result<(), Obstacle> {
+        let job = &rendering.job;
+        let mut missing = rendering.volumes.clone();
+        missing.retain(|volume| !has_volume(self.state, &job.namespace, &volume.name));
+        if missing.is_empty() {
+            return Ok(());
+        }
+        let waits: Vec<_> = missing.iter().map(|volume| volume_obstacle(self.app, &volume.name, None)).collect();
         self.plan.missing_volumes.push((job.key(), missing));
-        // The leader may have added why it cannot create the volume.
-        Err(managed.obstacle.clone().filter(|noted| noted.details(&obstacle)).unwrap_or(obstacle))
+        // The leader may have added why it cannot create one of them.
+        let has_cause = |noted: &&Obstacle| waits.iter().any(|wait| noted.reason().starts_with(wait.reason()));
+        Err(managed.obstacle.as_ref().filter(has_cause).unwrap_or(&waits[0]).clone())
+    }
+
+    fn await_givers(&self, job: &Job) -> Result<(), Obstacle> {
+        let givers = self.data.givers_of(job);
+        for giver in givers.iter().filter(|giver| giver.is_stored) {
+            let is_orphan = self.state.managed_job(&giver.app, &giver.job).is_some_and(|managed| !managed.is_wanted());
+            if is_orphan && self.state.app(&giver.app).is_some_and(|app| !app.prunes()) {
+                let (store, id) = (&giver.store, giver.job.job_id.as_str());
+                return Err(Obstacle::Conflict(format!(
+                    "The job {id:?}, whose file is gone, still writes to {store}. Stop that job, or apply its source with -prune"
+                )));
+            }
+        }
+        match givers.first() {
+            Some(giver) => {
+                Err(Obstacle::Handover(format!("It takes {} once {} has ended", giver.store, giver.described())))
+            }
+            None => Ok(()),
+        }
     }
 }

@@ -3,14 +3,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use orch_model::apps::{App, ManagedJob, Rendering, Resize};
 use orch_model::diff::same_spec;
-use orch_model::gitops::{GitSource, ManagedJob, Rendering, Resize};
-use orch_model::{Job, JobKey, StateIndex};
+use orch_model::{Job, JobKey};
 use orch_state::State;
 
-use crate::commit::{CheckedCommit, RenderedCommit, admit, check, has_volume};
+use crate::check::admit;
+use crate::commit::{RenderedCommit, check};
+use crate::data::{DataSurvey, has_volume};
 use crate::health::is_in_service;
-use crate::plan::conflict;
+use crate::ownership::conflict;
 use crate::rights::{Cluster, Rights};
 
 #[derive(Debug)]
@@ -33,35 +35,33 @@ pub struct JobPreview {
 pub fn preview(
     state: &State,
     cluster: Cluster<'_>,
-    source: &GitSource,
+    app: &App,
     commit: Option<&RenderedCommit>,
 ) -> Result<Preview, String> {
-    let rights = Rights::new(state, cluster, source)?;
-    let CheckedCommit { renderings, warnings } = match commit {
-        Some(commit) => check(state, &rights, commit)?,
-        None => {
-            let wanted = state.managed_jobs(&source.key).filter(|managed| managed.is_wanted());
-            CheckedCommit {
-                renderings: wanted.map(|managed| Arc::clone(&managed.rendering)).collect(),
-                warnings: source.warnings.clone(),
-            }
-        }
+    let rights = Rights::new(state, cluster, app)?;
+    let checked = commit.map(|commit| check(state, &rights, commit)).transpose()?;
+    let (state, warnings) = match &checked {
+        Some(checked) => (&checked.accepted, checked.warnings().to_vec()),
+        None => (state, app.warnings.clone()),
     };
-    let keys: BTreeSet<JobKey> = renderings.iter().map(|rendering| rendering.job.key()).collect();
-    let mut jobs: Vec<_> = renderings.into_iter().map(|rendering| of_wanted(state, &rights, rendering)).collect();
-    let gone =
-        state.managed_jobs(&source.key).filter(|managed| managed.applied.is_some() && !keys.contains(&managed.key()));
-    for managed in gone {
-        if state.job_row(&managed.key()).is_some_and(|row| is_in_service(row)) {
-            let fate =
-                if source.settings.prune { "it would be stopped" } else { "it would go on running, as an orphan" };
-            let notes = vec![format!("Its file is gone, so {fate}")];
+    let data = DataSurvey::new(state, state.app(&app.key).map_or(app, Arc::as_ref));
+    let losses = data.losses(&[]);
+    let mut jobs = Vec::new();
+    for managed in state.managed_jobs(&app.key) {
+        if managed.is_wanted() {
+            let mut job = of_wanted(state, &rights, &data, managed);
+            for loss in losses.iter().filter(|loss| loss.heir.job == job.key) {
+                job.notes.insert(0, format!("{}. Otherwise the commit waits for `sync -confirm`", loss.sentence()));
+            }
+            jobs.push(job);
+        } else if state.job_row(&managed.key()).is_some_and(|row| is_in_service(row)) {
+            let fate = if app.prunes() { "it would be stopped" } else { "it would go on running, as an orphan" };
             jobs.push(JobPreview {
                 key: managed.key(),
                 file: managed.rendering.file.clone(),
                 changed_job: None,
                 differs: true,
-                notes,
+                notes: vec![format!("Its file is gone, so {fate}")],
             });
         }
     }
@@ -69,24 +69,26 @@ pub fn preview(
     Ok(Preview { jobs, warnings })
 }
 
-fn of_wanted(state: &State, rights: &Rights<'_>, rendering: Arc<Rendering>) -> JobPreview {
-    let key = rendering.job.key();
-    let source = rights.source;
-    let later = StateIndex(state.last_index().0 + 1);
-    let stored = state.managed_job(&source.key, &key).map(|stored| ManagedJob::clone(stored));
-    let mut managed = stored.unwrap_or_else(|| ManagedJob::new(source.key.clone(), Arc::clone(&rendering), later));
-    managed.follow(Arc::clone(&rendering), later);
-    let mut preview =
-        JobPreview { key, file: rendering.file.clone(), changed_job: None, differs: false, notes: Vec::new() };
+/// Whose data a job takes.
+pub(crate) fn handover_notes(data: &DataSurvey<'_>, job: &Job) -> Vec<String> {
+    let givers = data.givers_of(job).into_iter();
+    givers.map(|giver| format!("It takes {} from {}, which is stopped first", giver.store, giver.described())).collect()
+}
+
+fn of_wanted(state: &State, rights: &Rights<'_>, data: &DataSurvey<'_>, managed: &ManagedJob) -> JobPreview {
+    let file = managed.rendering.file.clone();
+    let mut preview = JobPreview { key: managed.key(), file, changed_job: None, differs: false, notes: Vec::new() };
     if managed.current().is_some_and(|applied| applied.is_completed) {
         return preview;
     }
 
-    preview.notes = side_effects(state, &managed);
-    match admit(state, rights, &rendering) {
+    let rendering = data.localized(managed);
+    preview.notes = side_effects(state, managed, &rendering);
+    preview.notes.extend(handover_notes(data, &rendering.job));
+    match admit(state, rights, data, &rendering) {
         Ok(admitted) => {
-            preview.notes.extend(conflict(state, source, admitted.job()));
-            preview.changed_job = changed_job(state, &managed, admitted.job().clone());
+            preview.notes.extend(conflict(state, rights.app, managed, admitted.job()));
+            preview.changed_job = changed_job(state, managed, admitted.job().clone());
         }
         Err(cause) => preview.notes.push(format!("It would be refused: {cause}")),
     }
@@ -107,10 +109,10 @@ fn changed_job(state: &State, managed: &ManagedJob, mut job: Job) -> Option<Job>
 }
 
 /// The changes of volumes and intentions.
-fn side_effects(state: &State, managed: &ManagedJob) -> Vec<String> {
-    let Rendering { job, intentions, volumes, .. } = &*managed.rendering;
+fn side_effects(state: &State, managed: &ManagedJob, rendering: &Rendering) -> Vec<String> {
+    let Rendering { job, intentions, volumes, .. } = rendering;
     let mut notes = Vec::new();
-    for volume in volumes.iter().filter(|volume| !has_volume(state, job, &volume.name)) {
+    for volume in volumes.iter().filter(|volume| !has_volume(state, &job.namespace, &volume.name)) {
         notes.push(format!("The volume {:?} would be created", volume.name));
     }
     for intention in intentions {

@@ -1,26 +1,56 @@
-//! The status of a source and of its jobs. It is computed for each request, so drift shows at once.
+//! The status of a recorded application and of its jobs. It is computed for each request, so drift shows at once.
+
+use std::sync::Arc;
 
 use orch_api::gitops::{self as api, SourceJob, SourceJobStatus, SourceStatus};
 use orch_model::Timestamp;
-use orch_model::gitops::{GitSource, ManagedJob, Obstacle};
+use orch_model::apps::{App, ManagedJob, Obstacle};
 use orch_state::State;
 
+use crate::data::DataSurvey;
 use crate::health::{self, Standing};
 use crate::orphans::{self, Fate};
+use crate::plan::open_question;
 
-pub fn report(state: &State, source: &GitSource, now: Timestamp) -> api::GitSource {
-    let orphans = orphans::judge(state, source, now);
-    let wanted = state.managed_jobs(&source.key).filter(|managed| managed.is_wanted());
-    let mut jobs: Vec<SourceJob> = wanted.map(|managed| row(managed, of_wanted(state, source, managed, now))).collect();
-    jobs.extend(orphans.fates.into_iter().filter_map(|(managed, fate)| Some(row(managed, of_orphan(managed, fate)?))));
-    jobs.sort_by(|one, other| (&one.namespace, &one.id).cmp(&(&other.namespace, &other.id)));
+pub(crate) struct AppStanding<'a> {
+    /// By namespace and ID.
+    pub(crate) jobs: Vec<(&'a Arc<ManagedJob>, SourceJob)>,
+    pub(crate) error: String,
+    pub(crate) is_pending: bool,
+}
 
-    let error = Some(source.error.clone()).filter(|error| !error.is_empty()).or(orphans.question).unwrap_or_default();
-    let pending = source.settled < source.requested && !source.is_paused;
+pub(crate) fn of_app<'a>(state: &'a State, app: &App, now: Timestamp) -> AppStanding<'a> {
+    let data = DataSurvey::new(state, app);
+    let question = open_question(app, &data);
+    let orphans = orphans::judge(state, app, &data, now);
+    let mut jobs = Vec::new();
+    for managed in state.managed_jobs(&app.key).filter(|managed| managed.is_wanted()) {
+        let standing = if question.is_some() && managed.current().is_none() {
+            (SourceJobStatus::Waiting, "It is registered after `sync -confirm`".to_owned())
+        } else {
+            of_wanted(state, app, managed, now)
+        };
+        jobs.push((managed, row(managed, standing)));
+    }
+    for (managed, fate) in orphans.fates {
+        jobs.extend(of_orphan(managed, fate).map(|standing| (managed, row(managed, standing))));
+    }
+    jobs.sort_by_key(|(managed, _)| managed.key());
+    let error = match app.fetch_error() {
+        "" => question.or(orphans.question).unwrap_or_default(),
+        error => error.to_owned(),
+    };
+    AppStanding { jobs, error, is_pending: app.settled < app.requested && !app.is_paused }
+}
+
+/// An application as a source.
+pub fn report(state: &State, app: &App, now: Timestamp) -> api::GitSource {
+    let AppStanding { jobs, error, is_pending } = of_app(state, app, now);
+    let jobs: Vec<SourceJob> = jobs.into_iter().map(|(_, job)| job).collect();
     let own = [
-        source.is_paused.then_some(SourceStatus::Paused),
+        app.is_paused.then_some(SourceStatus::Paused),
         (!error.is_empty()).then_some(SourceStatus::Failed),
-        pending.then_some(SourceStatus::Syncing),
+        is_pending.then_some(SourceStatus::Syncing),
     ];
     let of_jobs = jobs.iter().map(|job| match job.status {
         SourceJobStatus::Failed | SourceJobStatus::Conflict => SourceStatus::Failed,
@@ -28,25 +58,26 @@ pub fn report(state: &State, source: &GitSource, now: Timestamp) -> api::GitSour
         SourceJobStatus::Drifted | SourceJobStatus::Orphaned => SourceStatus::Drifted,
         SourceJobStatus::Healthy => SourceStatus::Synced,
     });
+    let source = app.source.clone().unwrap_or_default();
     api::GitSource {
-        name: source.key.name.clone(),
-        namespace: source.key.namespace.to_string(),
+        name: app.key.name.clone(),
+        namespace: app.key.namespace.to_string(),
         status: own.into_iter().flatten().chain(of_jobs).min().unwrap_or(SourceStatus::Synced),
-        pending,
-        commit: source.commit.clone(),
-        applied_commit: source.applied_commit.clone(),
+        pending: is_pending,
+        commit: source.commit,
+        applied_commit: source.applied_commit,
         error,
-        warnings: source.warnings.clone(),
-        settings: source.settings.clone(),
+        warnings: app.warnings.clone(),
+        settings: source.settings,
         jobs,
-        modify_index: source.modify_index.0,
+        modify_index: app.modify_index.0,
     }
 }
 
 /// One job as [`report`] lists it, without the rules of pruning.
-pub fn report_job(state: &State, source: &GitSource, managed: &ManagedJob, now: Timestamp) -> SourceJob {
+pub fn report_job(state: &State, app: &App, managed: &ManagedJob, now: Timestamp) -> SourceJob {
     if managed.is_wanted() {
-        return row(managed, of_wanted(state, source, managed, now));
+        return row(managed, of_wanted(state, app, managed, now));
     }
     row(managed, (SourceJobStatus::Orphaned, "Its file is gone".to_owned()))
 }
@@ -66,18 +97,18 @@ fn of_obstacle(obstacle: &Obstacle) -> Standing {
     match obstacle {
         Obstacle::Conflict(reason) => (SourceJobStatus::Conflict, reason.clone()),
         Obstacle::Refusal(reason) => (SourceJobStatus::Failed, reason.clone()),
-        Obstacle::Wait(reason) => (SourceJobStatus::Waiting, reason.clone()),
+        Obstacle::Wait(reason) | Obstacle::Handover(reason) => (SourceJobStatus::Waiting, reason.clone()),
     }
 }
 
-fn of_wanted(state: &State, source: &GitSource, managed: &ManagedJob, now: Timestamp) -> Standing {
+fn of_wanted(state: &State, app: &App, managed: &ManagedJob, now: Timestamp) -> Standing {
     let applied = match (&managed.obstacle, managed.current()) {
         (Some(obstacle), _) => return of_obstacle(obstacle),
         (None, None) => return (SourceJobStatus::Progressing, "It has yet to be registered".to_owned()),
         (None, Some(applied)) => applied,
     };
     let (status, mut reason) = health::of_applied(state, managed, applied, now);
-    if status == SourceJobStatus::Drifted && source.settings.heal && !managed.may_heal(now) {
+    if status == SourceJobStatus::Drifted && app.heals() && !managed.may_heal(now) {
         reason.push_str(". Healing pauses, because that has happened more than three times in ten minutes");
     }
     (status, reason)

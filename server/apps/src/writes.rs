@@ -1,11 +1,11 @@
-//! The commands with which a source registers and stops jobs, also in several regions.
+//! The commands with which an application registers and stops jobs, also in several regions.
 
 use std::sync::Arc;
 
 use orch_api::JobSubmission;
 use orch_api::job::JobRegisterRequest;
 use orch_model::acl::SecretHash;
-use orch_model::gitops::{GitSource, ManagedJob};
+use orch_model::apps::{App, ManagedJob, Removal};
 use orch_model::region::{OnFailure, OrderedRequest, RolloutId, RolloutOrder};
 use orch_model::seed::Seed;
 use orch_model::{EvalId, Job};
@@ -18,7 +18,7 @@ use crate::rights::Cluster;
 pub(crate) struct Writer<'a> {
     pub(crate) state: &'a State,
     pub(crate) cluster: Cluster<'a>,
-    pub(crate) source: &'a GitSource,
+    pub(crate) app: &'a App,
     /// The token with which other regions authorise a rollout.
     pub(crate) author: Option<SecretHash>,
     pub(crate) seed: Seed,
@@ -30,11 +30,13 @@ impl Writer<'_> {
     }
 
     fn submitter(&self, managed: &ManagedJob) -> Option<Submitter> {
-        let GitSource { key, applied_commit, .. } = self.source;
-        Some(Submitter {
-            name: format!("source {}, {} at {applied_commit}", key.name, managed.rendering.file),
-            accessor: None,
-        })
+        let Some(source) = &self.app.source else {
+            let revision = self.state.revisions(&self.app.key).next_back()?;
+            let submitter = Submitter { name: revision.author.clone(), accessor: revision.accessor };
+            return (submitter != Submitter::default()).then_some(submitter);
+        };
+        let name = format!("source {}, {} at {}", self.app.key.name, managed.rendering.file, source.applied_commit);
+        Some(Submitter { name, accessor: None })
     }
 
     pub(crate) fn register(&mut self, managed: &ManagedJob, mut command: RegisterJob) -> Result<JobWrite, String> {
@@ -46,8 +48,9 @@ impl Writer<'_> {
             ..JobSubmission::default()
         };
         let JobSubmission { source, format, variables, .. } = sent.clone();
-        command.submission =
-            Some(Submission { source, format, variables, submitter: self.submitter(managed), ..Submission::default() });
+        let submission =
+            Submission { source, format, variables, submitter: self.submitter(managed), ..Submission::default() };
+        command.submission = (submission != Submission::default()).then_some(submission);
         if rendering.job.regions().next().is_none() {
             return Ok(JobWrite::Register(Box::new(command)));
         }
@@ -68,11 +71,12 @@ impl Writer<'_> {
         JobWrite::Retry(RetryJob { key: managed.key(), eval_id: self.eval_id(), submitter: self.submitter(managed) })
     }
 
-    /// Never a purge: the job's versions and logs stay.
+    /// Only a command asks for a purge. Otherwise the job's versions and logs stay.
     pub(crate) fn stop(&mut self, managed: &ManagedJob) -> Result<JobWrite, String> {
+        let purge = managed.removal() == Some(Removal::Purge);
         let command = DeregisterJob {
             job: managed.key(),
-            purge: false,
+            purge,
             eval_id: self.eval_id(),
             eval_priority: None,
             no_shutdown_delay: false,
@@ -81,8 +85,7 @@ impl Writer<'_> {
         if managed.rendering.job.regions().next().is_none() {
             return Ok(JobWrite::Stop(command));
         }
-        let order =
-            self.order(&managed.rendering.job, OrderedRequest::Stop { purge: false, no_shutdown_delay: false })?;
+        let order = self.order(&managed.rendering.job, OrderedRequest::Stop { purge, no_shutdown_delay: false })?;
         Ok(self.rollout(order, RegionalChange::Stop(command)))
     }
 

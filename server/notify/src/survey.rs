@@ -24,9 +24,9 @@ pub fn survey(state: &State, now: Timestamp) -> Vec<Alert> {
     let all = |_: &Namespace| true;
     let rows = orch_explain::examined_jobs(state, &all, now);
     let reasons = explain_jobs(state, &rows, now);
-    let report = |source: &orch_model::gitops::GitSource| {
+    let report = |source: &orch_model::apps::App| {
         let mut report = orch_apps::report(state, source, now);
-        if !source.settings.namespaces.is_empty() {
+        if !source.further_namespaces().is_empty() {
             // Its errors may quote the files of other namespaces than the one whose notifiers get them.
             let hidden = "the cause may concern other namespaces, so only the status shows it";
             report.error = if report.error.is_empty() { String::new() } else { hidden.to_owned() };

@@ -1,39 +1,71 @@
-//! The audit records of a source's writes, in the form of the requests that would have made them.
+//! The audit records of an application's writes, in the form of the requests that would have made them.
 
 use orch_http::AuditStage;
 use orch_model::JobKey;
-use orch_model::gitops::GitSource;
-use orch_state::commands::WriteCause;
+use orch_model::apps::App;
+use orch_state::commands::{AppStep, WriteCause};
 use serde_json::{Map, json};
 use uuid::Uuid;
 
-use super::SourceRunner;
+use super::AppRunner;
 use crate::consensus::ConsensusError;
+
+const PRUNE: &str = "prune";
+
+/// A step that changes a job.
+pub(super) struct Write {
+    pub(super) job: JobKey,
+    pub(super) cause: &'static str,
+}
+
+impl Write {
+    pub(super) fn of(step: &AppStep) -> Option<Self> {
+        if let AppStep::Yield { job, .. } = step {
+            return Some(Self { job: job.clone(), cause: "handover" });
+        }
+        let AppStep::Write { job, cause, .. } = step else { return None };
+        let cause = match cause {
+            WriteCause::Commit => "commit",
+            WriteCause::Sync => "sync",
+            WriteCause::Heal => "heal",
+            WriteCause::Prune => PRUNE,
+        };
+        Some(Self { job: job.clone(), cause })
+    }
+}
 
 /// Carries `write` out between its two records. As for a request, nothing is written unless the first record is.
 pub(super) async fn recorded(
-    runner: &SourceRunner,
-    source: &GitSource,
-    job: &JobKey,
-    cause: WriteCause,
+    runner: &AppRunner,
+    app: &App,
+    Write { job, cause }: &Write,
     write: impl Future<Output = Result<(), ConsensusError>>,
 ) -> Result<(), ConsensusError> {
     let Some(trail) = &runner.server.config.gitops.audit else { return write.await };
-    let file = runner
-        .server
-        .node
-        .store()
-        .snapshot()
-        .managed_job(&source.key, job)
-        .map(|managed| managed.rendering.file.clone());
-    let request = json!({
+    let state = runner.server.node.store().snapshot();
+    let file = state.managed_job(&app.key, job).map(|managed| managed.rendering.file.clone());
+    let revision = state.revisions(&app.key).next_back().cloned();
+    drop(state);
+    let mut request = json!({
         "id": Uuid::new_v4(),
-        "operation": if cause == WriteCause::Prune { "DELETE" } else { "PUT" },
+        "operation": if *cause == PRUNE { "DELETE" } else { "PUT" },
         "endpoint": format!("/v1/job/{}", job.job_id),
         "namespace": { "id": job.namespace },
         "node_meta": { "ip": trail.address },
-        "source": { "name": source.key.name, "namespace": source.key.namespace, "file": file, "commit": source.applied_commit, "cause": cause },
     });
+    let (name, namespace) = (&app.key.name, &app.key.namespace);
+    let by = if let Some(revision) = revision.filter(|_| app.is_submitted()) {
+        let (number, accessor) = (revision.number, revision.accessor);
+        request["application"] = json!({
+            "name": name, "kind": app.key.kind, "revision": number, "accessor_id": accessor, "cause": cause,
+        });
+        format!("revision {number} of {}", app.key.described())
+    } else {
+        let commit = app.applied_commit();
+        request["source"] =
+            json!({ "name": name, "namespace": namespace, "file": file, "commit": commit, "cause": cause });
+        format!("source {name} at {commit}")
+    };
     let unrecorded = |error| ConsensusError::Internal(format!("cannot write the audit log: {error}"));
     trail.write(AuditStage::OperationReceived, &request, Map::new()).await.map_err(unrecorded)?;
     let result = write.await;
@@ -43,10 +75,7 @@ pub(super) async fn recorded(
         Err(_) => 500,
     };
     let details = [
-        (
-            "decision".to_owned(),
-            json!({ "allowed": true, "by": format!("source {} at {}", source.key.name, source.applied_commit) }),
-        ),
+        ("decision".to_owned(), json!({ "allowed": true, "by": by })),
         ("response".to_owned(), json!({ "status_code": status_code })),
     ];
     trail.write(AuditStage::OperationComplete, &request, Map::from_iter(details)).await.map_err(unrecorded)?;

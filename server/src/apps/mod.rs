@@ -1,7 +1,8 @@
-//! The leader's half of GitOps. `orch_apps` decides; this fetches, proposes and creates volumes.
+//! The leader's half of applications. `orch_apps` decides; this fetches, proposes and creates volumes.
 //!
-//! Each source has two loops of its own, which meet only in the state: `fetching` stores commits, and `writing` makes
-//! the jobs follow them. So a repository that hangs delays neither healing nor another source.
+//! Each application has a loop, `writing`, that makes its jobs follow the stored revision. A source has a second one,
+//! `fetching`, that stores commits. They meet only in the state, so a repository that hangs delays neither healing nor another
+//! application.
 
 mod audit;
 mod fetching;
@@ -12,8 +13,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use orch_model::StateIndex;
-use orch_model::gitops::{GitSource, SourceKey};
-use orch_state::commands::AdvanceSource;
+use orch_model::apps::{App, AppKey};
+use orch_state::commands::AdvanceApp;
 use orch_state::{Command, OLDEST_SHARED_RULES, Scope, State, Table};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -22,16 +23,16 @@ use crate::consensus::{Consensus as _, ConsensusError};
 use crate::control_plane::ServerControlPlane;
 use crate::leader::while_leading;
 
-/// One source with one set of settings, in one term.
+/// One application with one set of settings, in one term.
 #[derive(Clone)]
-struct SourceRunner {
+struct AppRunner {
     server: Arc<ServerControlPlane>,
     term: u64,
-    key: SourceKey,
+    key: AppKey,
     configured: StateIndex,
 }
 
-/// Follows all sources whenever this server leads, until `shutdown`.
+/// Follows all applications whenever this server leads, until `shutdown`.
 pub(crate) async fn run(server: Arc<ServerControlPlane>, shutdown: CancellationToken) {
     let lead = |term, mut leadership: tokio::sync::watch::Receiver<crate::consensus::Leadership>| {
         let server = &server;
@@ -47,7 +48,7 @@ pub(crate) async fn run(server: Arc<ServerControlPlane>, shutdown: CancellationT
     while_leading(server.node.leadership(), &shutdown, lead).await;
 }
 
-/// Keeps a runner for each source that is not paused. New settings end the fetch for the former ones.
+/// Keeps a runner for each application that is not paused. New settings end the fetch for the former ones.
 async fn supervise(server: &Arc<ServerControlPlane>, term: u64) {
     let store = server.node.store();
     store.wait_rules(OLDEST_SHARED_RULES).await;
@@ -59,15 +60,11 @@ async fn supervise(server: &Arc<ServerControlPlane>, term: u64) {
     loop {
         let state = store.snapshot();
         let mut former = std::mem::take(&mut runners);
-        for source in state.sources().filter(|source| !source.is_paused) {
-            let id = (source.key.clone(), source.configured);
+        for app in state.apps().filter(|app| !app.is_paused) {
+            let id = (app.key.clone(), app.configured);
             let runner = former.remove(&id).unwrap_or_else(|| {
-                let runner = SourceRunner {
-                    server: Arc::clone(server),
-                    term,
-                    key: source.key.clone(),
-                    configured: source.configured,
-                };
+                let runner =
+                    AppRunner { server: Arc::clone(server), term, key: app.key.clone(), configured: app.configured };
                 AbortOnDropHandle::new(tokio::spawn(async move {
                     tokio::join!(fetching::run(&runner), writing::run(&runner))
                 }))
@@ -76,24 +73,23 @@ async fn supervise(server: &Arc<ServerControlPlane>, term: u64) {
         }
         let seen = state.highest_scope_index();
         drop((state, former));
-        store.changed(&[Scope::Table(Table::Sources)], seen).await;
+        store.changed(&[Scope::Table(Table::Apps)], seen).await;
     }
 }
 
-impl SourceRunner {
-    /// The state and the source in it. It waits while the source has other settings, or is paused or gone.
-    async fn read(&self) -> (Arc<State>, Arc<GitSource>) {
+impl AppRunner {
+    /// The state and the application in it. It waits while that has other settings, or is paused or gone.
+    async fn read(&self) -> (Arc<State>, Arc<App>) {
         loop {
             let state = self.server.node.store().snapshot();
-            let source =
-                state.source(&self.key).filter(|source| source.configured == self.configured && !source.is_paused);
-            if let Some(source) = source.cloned() {
-                return (state, source);
+            let app = state.app(&self.key).filter(|app| app.configured == self.configured && !app.is_paused);
+            if let Some(app) = app.cloned() {
+                return (state, app);
             }
             // The supervisor may not see a short pause, and so keeps this runner.
             let seen = state.highest_scope_index();
             drop(state);
-            self.server.node.store().changed(&[self.scope(Table::Sources)], seen).await;
+            self.server.node.store().changed(&[self.scope(Table::Apps)], seen).await;
         }
     }
 
@@ -101,7 +97,7 @@ impl SourceRunner {
         Scope::Namespace(table, self.key.namespace.clone())
     }
 
-    async fn propose(&self, step: AdvanceSource) -> Result<(), ConsensusError> {
-        self.server.node.propose_in_term(self.term, Command::AdvanceSource(Box::new(step))).await.map(drop)
+    async fn propose(&self, step: AdvanceApp) -> Result<(), ConsensusError> {
+        self.server.node.propose_in_term(self.term, Command::AdvanceApp(Box::new(step))).await.map(drop)
     }
 }

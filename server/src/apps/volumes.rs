@@ -1,51 +1,51 @@
-//! Creates the host volumes that the jobs of a source lack.
+//! Creates the host volumes that the jobs of an application lack.
 
 use std::time::Duration;
 
-use orch_http::control::VolumeManagement as _;
-use orch_model::JobKey;
-use orch_model::gitops::{GitSource, Obstacle, WantedVolume};
+use orch_http::control::{PutHostVolume, VolumeManagement as _};
+use orch_model::apps::{App, Obstacle, WantedVolume};
+use orch_model::seed::Seed;
+use orch_model::volume::VolumeState;
+use orch_model::{JobKey, StateIndex};
 use orch_node_api::volume_definition::{self, VolumeOrigin};
-use orch_state::commands::{AdvanceSource, SourceStep};
+use orch_scheduler::{VolumeRequirements, volume_node};
+use orch_state::State;
+use orch_state::commands::{AdvanceApp, AppStep};
 use tokio::time::Instant;
 use tracing::{debug, info};
 
-use super::SourceRunner;
+use super::AppRunner;
 
 const RETRY_AFTER: Duration = Duration::from_secs(4);
 
 #[derive(Default)]
 pub(super) struct VolumeProvider {
-    /// Set after a failure. An attempt can write to the log, which would start the next at once.
-    retry_at: Option<Instant>,
+    /// Set after a failure, with the application's `accepted`. An attempt can write to the log, which would start the next at once.
+    retry: Option<(Instant, StateIndex)>,
 }
 
 impl VolumeProvider {
     /// Returns whether it has created one.
     pub(super) async fn provide(
         &mut self,
-        runner: &SourceRunner,
-        source: &GitSource,
+        runner: &AppRunner,
+        app: &App,
         missing: Vec<(JobKey, Vec<WantedVolume>)>,
     ) -> bool {
-        if self.retry_at.is_some_and(|at| Instant::now() < at) {
+        // A new revision may have mended the cause.
+        if self.retry.is_some_and(|(at, accepted)| Instant::now() < at && accepted == app.accepted) {
             return false;
         }
         let mut has_created = false;
-        for (job, volumes) in missing {
+        for (job, mut volumes) in missing {
+            volumes.sort_by_cached_key(freedom);
             for volume in volumes {
                 let Err(error) = create(runner, &job, &volume).await else {
                     has_created = true;
                     continue;
                 };
-                self.retry_at = Some(Instant::now() + RETRY_AFTER);
-                note(
-                    runner,
-                    source,
-                    job,
-                    Obstacle::for_volume(&volume.name, &format!(", which cannot be created: {error}")),
-                )
-                .await;
+                self.retry = Some((Instant::now() + RETRY_AFTER, app.accepted));
+                note(runner, app, job, orch_apps::volume_obstacle(app, &volume.name, Some(&error))).await;
                 break;
             }
         }
@@ -53,39 +53,59 @@ impl VolumeProvider {
     }
 }
 
-async fn create(runner: &SourceRunner, job: &JobKey, wanted: &WantedVolume) -> Result<(), String> {
+/// New volumes follow their neighbours, so those with the least choice of a node come first.
+fn freedom(wanted: &WantedVolume) -> (bool, bool) {
+    let definition: orch_api::HostVolume = serde_json::from_str(&wanted.definition).unwrap_or_default();
+    (definition.node_id.is_empty(), definition.constraints.is_empty())
+}
+
+async fn create(runner: &AppRunner, job: &JobKey, wanted: &WantedVolume) -> Result<(), String> {
+    let Some(request) = request(&runner.server.node.store().snapshot(), job, wanted)? else { return Ok(()) };
+    runner.server.put_host_volume(request).await.map_err(|error| error.to_string())?;
+    info!(app = %runner.key, volume = wanted.name, "application created a volume");
+    Ok(())
+}
+
+/// `None` if the volume exists by now, because another job of the plan mounts it too.
+fn request(state: &State, job: &JobKey, wanted: &WantedVolume) -> Result<Option<PutHostVolume>, String> {
     let mut definition: orch_api::HostVolume =
         serde_json::from_str(&wanted.definition).map_err(|error| error.to_string())?;
     definition.namespace = job.namespace.to_string();
     definition.name.clone_from(&wanted.name);
     definition.id.clear();
-    let state = runner.server.node.store().snapshot();
+    let origin = if definition.host_path.is_empty() { VolumeOrigin::Created } else { VolumeOrigin::Registered };
+    let validate = |definition| volume_definition::validate(definition, origin).map_err(|error| error.to_string());
     let named =
         |name: &str| state.host_volumes().find(|volume| volume.name == name && volume.namespace == job.namespace);
     match named(&wanted.name) {
-        // Another job of the plan mounts it too.
-        Some(volume) if volume.state != orch_model::volume::VolumeState::Pending => return Ok(()),
+        Some(volume) if volume.state != VolumeState::Pending => return Ok(None),
         // A former leader has begun it.
         Some(volume) => definition.id = volume.id.to_string(),
-        None if let Some(neighbour) =
-            wanted.neighbours.iter().find_map(|name| named(name)).filter(|_| definition.node_id.is_empty()) =>
-        {
+        None if !definition.node_id.is_empty() => {}
+        None if let Some(neighbour) = wanted.neighbours.iter().find_map(|name| named(name)) => {
             definition.node_id = neighbour.node_id.to_string();
+        }
+        None if let Ok(home) = wanted.home.parse() => {
+            let volume = validate(definition.clone())?.volume;
+            let is_suitable = |constraints| {
+                let requirements = VolumeRequirements { constraints, ..VolumeRequirements::of(&volume, Some(home)) };
+                volume_node(state, &requirements, Seed::new(0)).is_ok()
+            };
+            // Only its constraints send it elsewhere. A home that is down is an error.
+            if is_suitable(&volume.constraints) || !is_suitable(&[]) {
+                definition.node_id.clone_from(&wanted.home);
+            }
         }
         None => {}
     }
-    drop(state);
-    let request = volume_definition::validate(definition, VolumeOrigin::Created).map_err(|error| error.to_string())?;
-    runner.server.put_host_volume(request).await.map_err(|error| error.to_string())?;
-    info!(source = %runner.key, volume = wanted.name, "source created a volume");
-    Ok(())
+    validate(definition).map(Some)
 }
 
-async fn note(runner: &SourceRunner, source: &GitSource, job: JobKey, obstacle: Obstacle) {
+async fn note(runner: &AppRunner, app: &App, job: JobKey, obstacle: Obstacle) {
     let state = runner.server.node.store().snapshot();
-    if state.managed_job(&source.key, &job).is_some_and(|managed| managed.obstacle.as_ref() != Some(&obstacle))
-        && let Err(error) = runner.propose(AdvanceSource::new(source, SourceStep::Note { job, obstacle })).await
+    if state.managed_job(&app.key, &job).is_some_and(|managed| managed.obstacle.as_ref() != Some(&obstacle))
+        && let Err(error) = runner.propose(AdvanceApp::new(app, AppStep::Note { job, obstacle })).await
     {
-        debug!(source = %source.key, %error, "cannot record why a volume is missing");
+        debug!(app = %app.key, %error, "cannot record why a volume is missing");
     }
 }

@@ -118,7 +118,11 @@ impl Findings<'_> {
     }
 
     fn sources(&mut self) {
-        for difference in self.restored.changed_sources(self.current) {
+        for difference in self.restored.changed_apps(self.current) {
+            // The jobs of the others are listed by themselves.
+            if difference.new.or(difference.old).is_some_and(|app| app.is_submitted()) {
+                continue;
+            }
             match (difference.old, difference.new) {
                 (_, Some(new)) => {
                     self.add("source", &new.key, "is paused: `orch gitops resume` lets it follow git again")

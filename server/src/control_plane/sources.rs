@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use orch_apps::RenderedCommit;
 use orch_http::control::SourceRepositories;
-use orch_model::gitops::GitSource;
+use orch_model::apps::App;
 
 use super::{HttpResult, ServerControlPlane};
 
@@ -17,7 +17,7 @@ impl SourceRepositories for ServerControlPlane {
         &self.config.gitops.allowed_urls
     }
 
-    async fn render_commit(&self, source: &GitSource, reference: &str) -> HttpResult<RenderedCommit> {
-        self.repositories.render(source, reference).await.map_err(orch_http::Error::invalid)
+    async fn render_commit(&self, app: &App, reference: &str) -> HttpResult<RenderedCommit> {
+        self.repositories.render(app, reference).await.map_err(orch_http::Error::invalid)
     }
 }

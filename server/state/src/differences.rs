@@ -6,8 +6,8 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use orch_model::acl::{AclPolicy, AclRole, AclToken};
+use orch_model::apps::App;
 use orch_model::csi::CsiVolume;
-use orch_model::gitops::GitSource;
 use orch_model::mesh::{Intention, StandaloneService};
 use orch_model::namespace::NamespaceSpec;
 use orch_model::node_pool::NodePool;
@@ -117,9 +117,9 @@ impl State {
         between(&old.standalone.by_name, &self.standalone.by_name)
     }
 
-    /// Sources that differ from those in `old`.
-    pub fn changed_sources<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = Difference<'a, GitSource>> {
-        between(&old.sources, &self.sources)
+    /// Applications that differ from those in `old`.
+    pub fn changed_apps<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = Difference<'a, App>> {
+        between(&old.apps, &self.apps)
     }
 
     /// Variables that differ from those in `old`.

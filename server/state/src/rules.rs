@@ -142,3 +142,6 @@ pub const RULES_WITH_DUE_LAUNCHES: u16 = 11;
 
 /// Standalone services and node ports, and the keys `subdomain`, `internal` and `protocol` of networks.
 pub const RULES_WITH_STANDALONE_SERVICES: u16 = 11;
+
+/// Commands submit applications. Revisions are recorded, and judged by what they do to data.
+pub const RULES_WITH_APPS: u16 = 11;

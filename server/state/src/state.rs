@@ -5,10 +5,10 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use orch_model::acl::{AclPolicy, AclRole, AclToken, SecretHash};
 use orch_model::acl_login::{AuthMethod, BindingRule, OneTimeToken};
+use orch_model::apps::{App, AppKey, LeftData, ManagedJob, Rendering, Revision};
 use orch_model::clock_steps::ClockSteps;
 use orch_model::csi::{Attachment, CsiVolume, ExternalKey, Ownership, VolumeKey};
 use orch_model::enrolment::{AgentId, CertificateAuthority, CertificatesRequired, EnrolledAgent, JoinToken};
-use orch_model::gitops::{GitSource, ManagedJob, Rendering, SourceKey};
 use orch_model::identity::SigningKey;
 use orch_model::ids::{AclBindingRuleId, AclRoleId, AclTokenId, ClusterId, SigningKeyId};
 use orch_model::keyring::{RecoverableKey, RootKey};
@@ -144,12 +144,14 @@ pub struct State {
     pub(crate) mesh: MeshAddresses,
     pub(crate) standalone: crate::mesh_addresses::StandaloneServices,
     pub(crate) intentions: OrdMap<IntentionKey, Arc<Intention>>,
-    pub(crate) sources: OrdMap<SourceKey, Arc<GitSource>>,
-    pub(crate) managed_jobs: OrdMap<(SourceKey, JobKey), Arc<ManagedJob>>,
-    /// The source that has written each job; derived.
-    pub(crate) job_owners: OrdMap<JobKey, SourceKey>,
+    pub(crate) apps: OrdMap<AppKey, Arc<App>>,
+    pub(crate) revisions: OrdMap<(AppKey, u64), Arc<Revision>>,
+    pub(crate) left_data: OrdMap<Namespace, Arc<[LeftData]>>,
+    pub(crate) managed_jobs: OrdMap<(AppKey, JobKey), Arc<ManagedJob>>,
+    /// The application that has written each job; derived.
+    pub(crate) job_owners: OrdMap<JobKey, AppKey>,
     /// The received renderings of a commit that is not accepted yet.
-    pub(crate) staged_renderings: OrdMap<SourceKey, Vec<Arc<Rendering>>>,
+    pub(crate) staged_renderings: OrdMap<AppKey, Vec<Arc<Rendering>>>,
     pub(crate) notifiers: OrdMap<NotifierKey, Arc<Notifier>>,
     /// By kind and subject.
     pub(crate) faults: OrdMap<(FaultKind, String), Fault>,

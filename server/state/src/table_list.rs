@@ -362,17 +362,22 @@ tables! {
         load: merge(mesh),
         gc: [],
     }
-    sources {
+    apps {
         tables: [
-            /// The sources of GitOps, with the jobs that they manage.
-            Sources = 110,
+            /// Applications, with their sources, jobs and revisions.
+            Apps = 110,
         ],
-        digest: [Source = 110, ManagedJob = 111],
-        records: [Source = 110 => load, ManagedJob = 111 => load_managed_job, StagedRendering = 112 => load_staged],
+        digest: [App = 110, ManagedJob = 111, Revision = 112],
+        records: [
+            App = 110 => load,
+            ManagedJob = 111 => load_managed_job,
+            StagedRendering = 112 => load_staged,
+            Revision = 113 => load_revision,
+        ],
         save: 27,
         check: [check],
         restore: intent,
-        load: merge(sources),
+        load: merge(apps),
         gc: [Job: has_unread_result, Job: is_managed],
     }
     notifiers {
@@ -418,6 +423,15 @@ tables! {
         save: 0,
         check: [check],
         restore: intent,
+        load: backup,
+        gc: [],
+    }
+    left_data {
+        tables: [],
+        digest: [LeftData = 160],
+        records: [LeftData = 160 => load],
+        save: 31,
+        restore: fact,
         load: backup,
         gc: [],
     }

@@ -56,7 +56,7 @@ impl Cluster {
         })
     }
 
-    fn store_volume(&mut self, volume: &HostVolume, state: VolumeState) {
+    pub(super) fn store_volume(&mut self, volume: &HostVolume, state: VolumeState) {
         let volume = HostVolume { state, ..volume.clone() };
         self.propose(Command::PutHostVolume(PutHostVolume { volume }.into()), Proposer::User);
     }

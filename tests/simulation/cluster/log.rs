@@ -38,7 +38,8 @@ impl Cluster {
                 | Command::ChangeRollout(_)
                 | Command::LaunchJob(_)
                 | Command::ChangeSource(_)
-                | Command::AdvanceSource(_)
+                | Command::AdvanceApp(_)
+                | Command::SubmitApp(_)
                 | Command::ChangeNotifier(_)
                 | Command::AdvanceNotifier(_)
         );

@@ -18,7 +18,7 @@ impl Cluster {
     }
 
     fn random_job_where(&mut self, is_fit: fn(&Job) -> bool) -> Option<JobKey> {
-        let is_fit = |job: &Job| is_fit(job) && job.id.as_str() != csi::PLUGIN_JOB;
+        let is_fit = |job: &Job| is_fit(job) && job.id.as_str() != csi::PLUGIN_JOB && !is_of_store(job);
         self.pick(|state| state.jobs().filter(|row| is_fit(&row.job)).map(|row| row.job.key()).collect())
     }
 

@@ -2,7 +2,8 @@
 
 use orch_apps::{RenderedCommit, SecretStore};
 use orch_model::acl::SecretHash;
-use orch_model::gitops::{GitSource, Rendering, SourceKey, SourceSettings, SyncRequest};
+use orch_model::apps::{App, AppKey, Rendering, SyncRequest};
+use orch_model::gitops::SourceSettings;
 
 use super::*;
 use crate::jobs::JobKind;
@@ -25,7 +26,12 @@ impl Repository {
         Some(self.0[commit.parse::<usize>().ok()?].get(job.job_id.as_str())?.0)
     }
 
-    fn render(&self, source: &SourceKey) -> Option<RenderedCommit> {
+    /// Adds a commit with these jobs, each in its folder.
+    pub(super) fn commit(&mut self, jobs: Vec<(&'static str, Job)>) {
+        self.0.push(jobs.into_iter().map(|(folder, job)| (job.id.to_string(), (folder, job))).collect());
+    }
+
+    fn render(&self, source: &AppKey) -> Option<RenderedCommit> {
         let rendering = |job: &Job| {
             let job = Job { namespace: source.namespace.clone(), ..job.clone() };
             Arc::new(Rendering { file: format!("{}/{}", source.name, job.id), job, ..Rendering::default() })
@@ -50,7 +56,7 @@ impl SecretStore for NoSecrets {
 
 impl Cluster {
     pub(super) fn act_on_source(&mut self, action: SourceAction) -> Option<String> {
-        let key = SourceKey { namespace: self.random_tenant(), name: self.random_item(&FOLDERS)?.to_owned() };
+        let key = AppKey::of_source(&self.random_tenant(), self.random_item(&FOLDERS)?);
         let change = match action {
             SourceAction::Push => return self.push(),
             SourceAction::Apply => {
@@ -93,7 +99,7 @@ impl Cluster {
         Some(format!("commit {} {verb} {folder}/{id}", self.repository.0.len() - 1))
     }
 
-    fn with_settings<T>(&self, run: impl FnOnce(orch_apps::Cluster<'_>) -> T) -> T {
+    pub(super) fn with_settings<T>(&self, run: impl FnOnce(orch_apps::Cluster<'_>) -> T) -> T {
         let settings = orch_admission::Settings { drivers: vec!["mock_driver"], ..Default::default() };
         let now = self.now().wall.max(self.state.now());
         run(orch_apps::Cluster {
@@ -106,21 +112,21 @@ impl Cluster {
     }
 
     /// What a look at the repository would store now.
-    fn fetched(&self, source: &GitSource) -> Option<AdvanceSource> {
-        let commit = self.repository.render(&source.key).filter(|_| !source.is_paused)?;
-        let is_known = source.fetched >= source.requested && source.commit == commit.id;
+    fn fetched(&self, source: &App) -> Option<AdvanceApp> {
+        let commit = self.repository.render(&source.key).filter(|_| !source.is_paused && !source.is_submitted())?;
+        let is_known = !source.awaits_fetch() && source.source.as_ref()?.commit == commit.id;
         if is_known {
             return None;
         }
         let step = match self.with_settings(|cluster| orch_apps::accept(&self.state, cluster, source, &commit)) {
-            _ if source.has_rendered(&commit.id) => SourceStep::Report { commit: commit.id, error: String::new() },
+            _ if source.has_rendered(&commit.id) => AppStep::Report { commit: commit.id, error: String::new() },
             Ok(mut steps) => steps.remove(0),
-            Err(error) => SourceStep::Report { commit: commit.id, error },
+            Err(error) => AppStep::Report { commit: commit.id, error },
         };
-        Some(AdvanceSource::new(source, step))
+        Some(AdvanceApp::new(source, step))
     }
 
-    fn next_step(&self, source: &GitSource, seed: Seed) -> Option<AdvanceSource> {
+    fn next_step(&self, source: &App, seed: Seed) -> Option<AdvanceApp> {
         self.with_settings(|cluster| orch_apps::plan(&self.state, cluster, source, &NoSecrets, seed))
             .steps
             .into_iter()
@@ -134,23 +140,21 @@ impl Cluster {
             return;
         }
         if let Some(step) = self.random_item(&sources).and_then(|source| self.fetched(&source)) {
-            self.propose_for(LeaderTask::Fetches, Command::AdvanceSource(step.into()));
+            self.propose_for(LeaderTask::Fetches, Command::AdvanceApp(step.into()));
         }
     }
 
     /// One step of a plan, as if the leader could be lost after each.
     pub(super) fn advance_sources(&mut self) {
-        if !self.has(Feature::GitOps) {
+        if !self.has(Feature::GitOps) && !self.has(Feature::AppData) {
             return;
         }
         let seed = Seed::new(self.seed.next_u64());
-        let step = self.state.sources().find_map(|source| self.next_step(source, seed));
-        step.into_iter().for_each(|step| self.propose_for(LeaderTask::Sources, Command::AdvanceSource(step.into())));
+        let step = self.state.apps().find_map(|source| self.next_step(source, seed));
+        step.into_iter().for_each(|step| self.propose_for(LeaderTask::Sources, Command::AdvanceApp(step.into())));
     }
 
     pub(super) fn has_due_source(&self) -> bool {
-        self.state
-            .sources()
-            .any(|source| self.fetched(source).is_some() || self.next_step(source, Seed::new(1)).is_some())
+        self.state.apps().any(|source| self.fetched(source).is_some() || self.next_step(source, Seed::new(1)).is_some())
     }
 }

@@ -2,7 +2,7 @@
 
 use orch_model::csi::CsiVolume;
 use orch_model::{AllocId, HostVolumeId, JobKey};
-use orch_state::commands::ChangeRollout;
+use orch_state::commands::{AppStep, ChangeRollout, JobWrite};
 use orch_state::region_rollout::RegionalChange;
 use orch_state::{Command, Entry, Reply, State, snapshot};
 
@@ -10,6 +10,7 @@ use crate::cluster::Cluster;
 use crate::node::Content;
 use crate::scenario::Feature;
 
+mod app_data;
 pub(crate) mod availability;
 mod clock_steps;
 pub(crate) mod consistent_state;
@@ -62,6 +63,7 @@ pub(crate) struct Ledger {
     pub(crate) forecast: Forecast,
     pub(crate) locks: locks::Locks,
     pub(crate) messages: messages::ReceivedMessages,
+    app_data: app_data::AppData,
     addresses: mesh_addresses::MeshAddresses,
     deletions: deletions::Deletions,
     disks: sticky_disks::StickyDisks,
@@ -98,6 +100,10 @@ impl Change<'_> {
     fn purges(&self, key: &JobKey) -> bool {
         let pending = match self.command {
             Command::DeregisterJob(stop) => return stop.purge && stop.job == *key,
+            Command::AdvanceApp(advance) => {
+                let AppStep::Write { write: JobWrite::Stop(stop), .. } = &advance.step else { return false };
+                return stop.purge && stop.job == *key;
+            }
             Command::ChangeRollout(ChangeRollout::Begin { rollout, .. }) => rollout.pending.as_ref(),
             Command::ChangeRollout(ChangeRollout::Advance { job, .. }) => {
                 self.before.region_rollout(job).and_then(|rollout| rollout.pending.as_ref())
@@ -146,6 +152,7 @@ pub(crate) fn after_entry(cluster: &mut Cluster, before: &State, entry: &Entry, 
     }
     tenants::check_records(&change);
     sources::check(&change, repository);
+    ledger.app_data.check(&change);
     ledger.terminal_allocs.check(after);
     ledger.registrations.check(&change);
     ledger.launches.check_entry(&change);

@@ -45,11 +45,11 @@ impl Stops {
             let is_asked = match command {
                 Command::RegisterJob(_) | Command::RevertJob(_) | Command::DispatchJob(_) => true,
                 // For a commit, a sync, or because its user has asked for healing.
-                Command::AdvanceSource(advance) => {
-                    let source = before.source(&advance.key).unwrap();
+                Command::AdvanceApp(advance) => {
+                    let source = before.app(&advance.key).unwrap();
                     let managed = before.managed_job(&advance.key, &key).unwrap();
                     let is_due = managed.current().is_none() || managed.obstacle.is_some();
-                    is_due || source.sync.is_some() || source.settings.heal
+                    is_due || source.sync.is_some() || source.heals()
                 }
                 // A clock that is set back repeats a time, and with it a name. `launches_once` allows no other repeat.
                 Command::LaunchJob(_) => was_forgotten,

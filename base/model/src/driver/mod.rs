@@ -10,7 +10,7 @@ mod requests;
 
 pub use built_in::{AGENT_UPGRADE, BUILT_IN, DOCKER, EXEC, JAVA, MOCK, PODMAN, QEMU, RAW_EXEC, WASM};
 pub use permission::{Permission, Request, USUAL_CAPABILITIES};
-pub(crate) use requests::{Settings, has_writable_mount};
+pub(crate) use requests::{Settings, engine_mounts, has_writable_mount};
 
 /// How the names of the network interfaces begin that engines and CNI plugins create for containers.
 pub const CONTAINER_INTERFACES: [&str; 5] = ["docker", "br-", "podman", "cni", "veth"];

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::permission::{Permission, Request, USUAL_CAPABILITIES};
+use crate::apps::DataStore;
 use crate::interpolation::replace_variables;
 
 /// With these, a user of the node reaches no files, processes or traffic of others.
@@ -168,22 +169,47 @@ fn of_any_container(task: Settings<'_>) -> Vec<Request> {
     requests
 }
 
-/// Whether the settings of a container mount anything writable that outlasts the allocation.
-pub(crate) fn has_writable_mount(config: &BTreeMap<String, Value>) -> bool {
+/// A mount in the settings of a container.
+pub(crate) struct EngineMount {
+    /// `None` if it ends with the allocation.
+    pub(crate) store: Option<DataStore>,
+    pub(crate) target: String,
+    pub(crate) is_read_only: bool,
+}
+
+pub(crate) fn engine_mounts(config: &BTreeMap<String, Value>) -> Vec<EngineMount> {
     let task = Settings { config, user: "" };
+    let of_node = |path: &str| {
+        let trimmed = if path == "/" { path } else { path.trim_end_matches('/') };
+        leaves_allocation(path).then(|| DataStore::Path(trimmed.to_owned()))
+    };
     // With a driver, the source in the short form is the name of a volume.
     let has_driver = !task.texts("volume_driver").is_empty();
-    let is_writable_entry = |entry: &String| {
-        let options = entry.splitn(3, ':').nth(2).unwrap_or_default();
-        (has_driver || leaves_allocation(source_of(entry))) && options.split(',').all(|option| option != "ro")
-    };
-    let is_writable_mount = |mount: &Value| {
-        let Some(source) = text(&mount["source"]) else { return false };
-        let is_lasting = if mount["type"] == "bind" { leaves_allocation(&source) } else { mount["type"] != "tmpfs" };
-        is_lasting && text(&mount["readonly"]).is_none_or(|flag| flag != "true")
-    };
-    task.texts("volumes").iter().any(is_writable_entry)
-        || task.items("mount").iter().chain(task.items("mounts")).any(is_writable_mount)
+    let mut mounts = Vec::new();
+    for entry in task.texts("volumes") {
+        let mut parts = entry.splitn(3, ':');
+        let [source, target, options] = std::array::from_fn(|_| parts.next().unwrap_or_default());
+        mounts.push(EngineMount {
+            store: of_node(source).or_else(|| has_driver.then(|| DataStore::EngineVolume(source.to_owned()))),
+            target: target.to_owned(),
+            is_read_only: options.split(',').any(|option| option == "ro"),
+        });
+    }
+    for mount in task.items("mount").iter().chain(task.items("mounts")) {
+        let store = match text(&mount["source"]) {
+            Some(source) if mount["type"] == "bind" => of_node(&source),
+            Some(source) if mount["type"] != "tmpfs" => Some(DataStore::EngineVolume(source)),
+            Some(_) | None => None,
+        };
+        let is_read_only = text(&mount["readonly"]).is_some_and(|flag| flag == "true");
+        mounts.push(EngineMount { store, target: text(&mount["target"]).unwrap_or_default(), is_read_only });
+    }
+    mounts
+}
+
+/// Whether the settings of a container mount anything writable that outlasts the allocation.
+pub(crate) fn has_writable_mount(config: &BTreeMap<String, Value>) -> bool {
+    engine_mounts(config).iter().any(|mount| mount.store.is_some() && !mount.is_read_only)
 }
 
 fn security_option(option: &str) -> (&str, &str) {

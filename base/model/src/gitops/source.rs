@@ -1,16 +1,12 @@
-//! A source: its settings, the rights that it acts with, and how far the leader has got with it.
-
-use std::fmt;
+//! A source: its settings, and the results of its fetches.
 
 use orch_go_json::GoJson;
-use serde::{Deserialize, Serialize};
 
-use super::url::{RepositoryUrl, is_same_repository, without_http_user};
+use super::url::{RepositoryUrl, without_http_user};
 use crate::driver::{Description, Isolation};
-use crate::ids::AclRoleId;
 use crate::namespace::NamespaceSpec;
 use crate::naming::check_name;
-use crate::{Namespace, Nanos, StateIndex, variable};
+use crate::{Nanos, StateIndex, variable};
 
 const DEFAULT_INTERVAL: Nanos = Nanos::from_secs(60);
 const MIN_INTERVAL: Nanos = Nanos::from_secs(1);
@@ -19,34 +15,6 @@ const MAX_REFERENCE_BYTES: usize = 255;
 const MAX_PATH_BYTES: usize = 1024;
 /// Of the namespaces of a source, and of its policies.
 const MAX_NAMES: usize = 100;
-
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct SourceKey {
-    pub namespace: Namespace,
-    pub name: String,
-}
-
-impl SourceKey {
-    pub fn check(&self) -> Result<(), String> {
-        let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter);
-        check_name("source", &self.name, is_plain, "letters, digits, `-` and `_`")
-    }
-
-    /// `orch gitops VERB NAME`, as it can be pasted into a shell.
-    pub fn command(&self, verb: &str) -> String {
-        let Self { namespace, name } = self;
-        if namespace.as_str() == Namespace::DEFAULT {
-            return format!("orch gitops {verb} {name}");
-        }
-        format!("orch gitops {verb} -namespace={namespace} {name}")
-    }
-}
-
-impl fmt::Display for SourceKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.namespace, self.name)
-    }
-}
 
 /// Where the files of a source are, and what the cluster may do to follow them.
 #[derive(Debug, Clone, PartialEq, Eq, GoJson)]
@@ -131,75 +99,24 @@ pub fn check_reference(reference: &str) -> Result<(), String> {
     if is_valid { Ok(()) } else { Err("the ref must be a branch, a tag or the whole ID of a commit".to_owned()) }
 }
 
-/// The policies and roles of the token that applied a source. They are stored by name, so a change of a policy or role takes effect.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Grant {
-    pub policies: Vec<String>,
-    pub roles: Vec<AclRoleId>,
-    /// Whether an operator has chosen the URL and the credentials, so that neither is checked again.
-    pub is_of_operator: bool,
-}
-
-/// A `sync` that the leader has yet to carry out.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SyncRequest {
-    /// Whether it may stop any number of jobs.
-    pub is_confirmed: bool,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// The fetcher of an application.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct GitSource {
-    pub key: SourceKey,
     pub settings: SourceSettings,
-    /// `None` if it was applied without access control, and names no policies.
-    pub grant: Option<Grant>,
-    pub is_paused: bool,
     /// The newest commit that was seen.
     pub commit: String,
     /// The newest valid commit, whose renderings are stored.
     pub applied_commit: String,
     /// Why the last round has failed.
     pub error: String,
-    /// About the applied commit.
-    pub warnings: Vec<String>,
-    pub sync: Option<SyncRequest>,
-    /// Index of the last change of its settings or its grant. Work for other settings is rejected.
-    pub configured: StateIndex,
-    /// Index at which renderings were last accepted.
-    pub accepted: StateIndex,
-    /// Index of the last `apply`, `sync`, `resume`, or new commit of a sibling. Each asks for a look at the repository.
-    pub requested: StateIndex,
-    /// The last request after which the leader has looked.
+    /// The last request of its application after which the leader has looked at the repository.
     pub fetched: StateIndex,
-    /// The last request after which the leader has also written what it could.
-    pub settled: StateIndex,
-    pub create_index: StateIndex,
-    pub modify_index: StateIndex,
 }
 
 impl GitSource {
-    /// Whether the stored renderings are those of `commit`, with the present settings.
-    pub fn has_rendered(&self, commit: &str) -> bool {
-        self.applied_commit == commit && self.accepted > self.configured
-    }
-
-    /// Whether both may follow one branch or tag for one namespace, so that a commit can move a job from one to the other.
-    pub fn is_sibling_of(&self, other: &Self) -> bool {
-        let branches = [self, other]
-            .map(|source| source.settings.reference.trim_start_matches("refs/heads/").trim_start_matches("refs/tags/"));
-        self.key != other.key
-            && self.key.namespace == other.key.namespace
-            && (branches[0] == branches[1] || branches.contains(&"HEAD"))
-            && is_same_repository(&self.settings.url, &other.settings.url)
-    }
-
-    /// Whether its renderings are those of a look at the repository that has begun after `index`.
-    pub fn has_looked_since(&self, index: StateIndex) -> bool {
-        self.fetched >= index.max(self.configured) && self.error.is_empty()
-    }
-
-    pub fn covers(&self, namespace: &Namespace) -> bool {
-        self.key.namespace == *namespace || self.settings.namespaces.iter().any(|name| name == namespace.as_str())
+    /// The name of its branch or tag.
+    pub(crate) fn branch(&self) -> &str {
+        self.settings.reference.trim_start_matches("refs/heads/").trim_start_matches("refs/tags/")
     }
 }
 

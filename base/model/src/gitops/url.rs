@@ -35,7 +35,7 @@ pub fn is_allowed_url(url: &str, prefixes: &[String]) -> bool {
 }
 
 /// Whether two URLs are likely to be spellings of one repository, such as those for HTTPS and for SSH.
-pub(super) fn is_same_repository(one: &str, other: &str) -> bool {
+pub(crate) fn is_same_repository(one: &str, other: &str) -> bool {
     let [Ok(one), Ok(other)] = [one, other].map(RepositoryUrl::parse) else { return one == other };
     let place = |url: &RepositoryUrl<'_>| {
         let path = url.path.join("/");

@@ -241,6 +241,21 @@ impl Job {
         }
     }
 
+    /// Copies the counts of its groups, and the resources of its tasks, from the stored job.
+    pub fn preserve(&mut self, stored: &Self, counts: bool, resources: bool) {
+        for group in &mut self.task_groups {
+            let Some(old) = stored.group(&group.name) else { continue };
+            if counts {
+                group.count = old.count;
+            }
+            for task in &mut group.tasks {
+                if resources && let Some(old) = old.task(&task.name) {
+                    task.resources.clone_from(&old.resources);
+                }
+            }
+        }
+    }
+
     pub fn is_stopped(&self) -> bool {
         self.stop
     }

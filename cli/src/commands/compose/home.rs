@@ -10,6 +10,7 @@ use orch_model::node::NodeStatus;
 
 use super::project::TranslationFlags;
 use super::running::Deployed;
+use super::volumes::is_named;
 use crate::commands::imported::{available_engine, has_engine, secrets};
 use crate::context::Context;
 use crate::resolve;
@@ -53,9 +54,9 @@ impl Home {
                 named(&name).with_context(|| format!("the project's node {name:?} is gone: choose another with -node"))
             });
             let wanted = deployed.project.volume_names();
-            let of_volumes = volumes
-                .iter()
-                .find(|volume| wanted.contains(&volume.name) || deployed.project.is_unnamed_volume(&volume.name));
+            let of_volumes = volumes.iter().find(|volume| {
+                wanted.iter().any(|name| is_named(volume, name)) || deployed.project.is_unnamed_volume(&volume.name)
+            });
             (of_files.transpose()?)
                 .or_else(|| with_id(own.as_ref()?).filter(|node| has_engine(node, engine)))
                 .or_else(|| with_id(&of_volumes?.node_id))

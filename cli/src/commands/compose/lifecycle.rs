@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use orch_api::allocation::{AllocRestartRequest, AllocSignalRequest};
-use orch_api::client::DeregisterOptions;
+use orch_api::apps::{AppSubmission, Removal, SubmittedVariable};
 use orch_compose::{PROJECT_META, Project, mark_recreated};
 use orch_model::Job;
 use orch_model::job::JobStatus;
@@ -13,13 +13,11 @@ use orch_model::job::JobStatus;
 use super::home::Home;
 use super::progress::{self, Goal};
 use super::project::{ProjectFlags, Selection, TranslationFlags};
-use super::registration::{ensure_unchanged, register};
-use super::running::{Deployed, Instance, allocations, has_ended, instances_of, jobs_with_prefix, stored_jobs};
-use super::{Services, report, rivals, run, volumes};
-use crate::commands::imported::{self, secrets};
+use super::running::{Deployed, Instance, allocations, has_ended, instances_of, jobs_with_prefix, read_jobs};
+use super::{Services, report, rivals, run, submit, volumes};
+use crate::commands::imported;
 use crate::context::Context;
 use crate::exit::{CommandResult, FAILURE, SUCCESS};
-use crate::retry;
 
 #[derive(Debug, Clone, Copy, Default, clap::Args)]
 pub(super) struct Grace {
@@ -53,18 +51,15 @@ pub(super) async fn down(context: &Context, args: &DownArgs, flags: &ProjectFlag
     if !args.remove_orphans {
         deployed.refuse_orphans()?;
     }
-    let Deployed { project, mut jobs } = deployed;
-    jobs.extend(abandoned_runs(context, &project, args).await?);
-    stop_jobs(context, &jobs, args.grace).await?;
-    let mut items = project.own_items();
-    for job in &jobs {
-        purge(context, job.id.as_str()).await?;
-        report(context, "Job", &job.name, "Removed");
-        items.extend(project.items_of_run(job));
+    let project = &deployed.project;
+    stop_jobs(context, project.name(), &deployed.jobs, "down", args.grace).await?;
+    for job in abandoned_runs(context, project, args).await? {
+        stop_jobs(context, &job.name, std::slice::from_ref(&job), "down", args.grace).await?;
+        remove(context, &job.name, Vec::from_iter(project.items_of_run(&job))).await?;
     }
-    secrets::delete(context, items).await?;
+    remove(context, project.name(), project.own_items()).await?;
     let named = if args.volumes { project.own_volume_names() } else { Vec::new() };
-    volumes::delete(context, &project, &named).await?;
+    volumes::delete(context, project, &named).await?;
     Ok(SUCCESS)
 }
 
@@ -78,24 +73,30 @@ async fn abandoned_runs(context: &Context, project: &Project, args: &DownArgs) -
     Ok(found.into_iter().map(|(_, job)| job).collect())
 }
 
-/// Stops the jobs, and waits until their tasks have ended.
-async fn stop_jobs(context: &Context, jobs: &[Job], grace: Grace) -> anyhow::Result<()> {
-    for job in jobs {
-        deregister(context, job.id.as_str(), DeregisterOptions::default()).await?;
-    }
+/// Stops the jobs of the application `name`, and waits until their tasks have ended.
+async fn stop_jobs(context: &Context, name: &str, jobs: &[Job], verb: &str, grace: Grace) -> anyhow::Result<()> {
+    let stop = jobs.iter().map(|job| job.name.clone()).collect();
+    let submission = AppSubmission { subject: format!("compose {verb}"), stop, partial: true, ..Default::default() };
+    submit::carry_out(context, name, &submission).await?;
     for job in jobs {
         wait_ended(context, job, job.task_groups.iter().map(|group| group.name.as_str()).collect(), grace).await?;
     }
     Ok(())
 }
 
-pub(super) async fn purge(context: &Context, job: &str) -> anyhow::Result<()> {
-    deregister(context, job, DeregisterOptions { purge: true, ..DeregisterOptions::default() }).await
+/// The revision that ends an application, and removes these items of each variable.
+pub(super) fn removal(items: Vec<(String, Vec<String>)>) -> AppSubmission {
+    let variables = items.into_iter().map(|(path, removed)| SubmittedVariable { path, removed, ..Default::default() });
+    AppSubmission {
+        subject: "compose down".to_owned(),
+        removal: Removal::Purge,
+        variables: variables.collect(),
+        ..AppSubmission::default()
+    }
 }
 
-async fn deregister(context: &Context, job: &str, options: DeregisterOptions) -> anyhow::Result<()> {
-    let stopped = retry::idempotent_write(async || context.client.deregister_job(job, options).await).await;
-    stopped.map(drop).with_context(|| format!("cannot stop the job {job:?}"))
+async fn remove(context: &Context, name: &str, items: Vec<(String, Vec<String>)>) -> anyhow::Result<()> {
+    submit::carry_out(context, name, &removal(items)).await.map(drop)
 }
 
 async fn wait_ended(context: &Context, job: &Job, mut groups: Vec<&str>, grace: Grace) -> anyhow::Result<()> {
@@ -146,33 +147,39 @@ pub(super) async fn stop_services(
     grace: Grace,
 ) -> anyhow::Result<()> {
     if services.is_empty() {
-        return stop_jobs(context, &deployed.jobs, grace).await;
+        return stop_jobs(context, deployed.project.name(), &deployed.jobs, "stop", grace).await;
     }
     // An attached `up` has read the job long ago.
-    let mut jobs = stored_jobs(context, &deployed.project).await?;
-    stop_groups(context, &deployed.project, &mut jobs, services, grace).await
+    let (revision, jobs) = read_jobs(context, &deployed.project).await?;
+    scale_to_zero(context, &deployed.project, revision, &jobs, services, grace).await
 }
 
-/// Sets the count of `services` to 0, in the cluster and in `jobs`. Fails if the cluster no longer has `jobs` as they are.
+/// Stops `services`, and updates `deployed`. Fails if the project has changed since that was read.
 pub(super) async fn stop_groups(
     context: &Context,
-    project: &Project,
-    jobs: &mut [Job],
+    deployed: &mut Deployed,
     services: &[String],
     grace: Grace,
 ) -> anyhow::Result<()> {
-    for job in jobs.iter_mut().filter(|job| job.name == project.name()) {
-        if job.stop {
-            ensure_unchanged(context, job).await?;
-            continue;
-        }
-        let mut scaled = job.clone();
-        scaled.task_groups.iter_mut().filter(|group| services.contains(&group.name)).for_each(|group| group.count = 0);
-        register(context, scaled.clone(), Some(job), None).await?;
-        wait_ended(context, job, services.iter().map(String::as_str).collect(), grace).await?;
-        *job = scaled;
-    }
-    Ok(())
+    scale_to_zero(context, &deployed.project, deployed.revision, &deployed.jobs, services, grace).await?;
+    deployed.refresh(context).await
+}
+
+async fn scale_to_zero(
+    context: &Context,
+    project: &Project,
+    revision: u64,
+    jobs: &[Job],
+    services: &[String],
+    grace: Grace,
+) -> anyhow::Result<()> {
+    let Some(job) = jobs.iter().find(|job| job.name == project.name() && !job.stop) else { return Ok(()) };
+    let mut scaled = job.clone();
+    scaled.task_groups.iter_mut().filter(|group| services.contains(&group.name)).for_each(|group| group.count = 0);
+    let submission =
+        AppSubmission { jobs: vec![submit::edited(scaled)], ..submit::revision(revision, "stop", services) };
+    submit::carry_out(context, project.name(), &submission).await?;
+    wait_ended(context, job, services.iter().map(String::as_str).collect(), grace).await
 }
 
 pub(super) async fn start(context: &Context, services: &[String], flags: &ProjectFlags) -> CommandResult {
@@ -188,7 +195,7 @@ pub(super) async fn start(context: &Context, services: &[String], flags: &Projec
     ended.retain(|service, has_failed| {
         services.is_empty() || services.contains(service) || *has_failed && wanted.contains(service)
     });
-    let mut evaluations = Vec::new();
+    let mut submission = submit::revision(deployed.revision, "start", services);
     for stored in &deployed.jobs {
         let mut job = Job { stop: false, ..stored.clone() };
         let tasks = job.task_groups.iter_mut().flat_map(|group| &mut group.tasks);
@@ -206,21 +213,13 @@ pub(super) async fn start(context: &Context, services: &[String], flags: &Projec
             // An earlier release has stored the job without modes, and a service that starts may be a second writer.
             let shared = orch_import::volumes_of_several_groups(&deployed.jobs);
             orch_import::state_several_writers(&mut job, &shared);
-            evaluations.push(register(context, job, Some(stored), None).await?);
+            submission.jobs.push(submit::edited(job));
         }
     }
-    deployed.refresh(context).await?;
-    Ok(
-        if progress::follow(context, &deployed, &evaluations, &|service| {
-            wanted.iter().any(|name| name == service).then_some(Goal::Started)
-        })
-        .await?
-        {
-            SUCCESS
-        } else {
-            FAILURE
-        },
-    )
+    let evaluations = submit::change(context, &mut deployed, &submission).await?;
+    let goals = |service: &str| wanted.iter().any(|name| name == service).then_some(Goal::Started);
+    let has_started = progress::follow(context, &deployed, &evaluations, &goals).await?;
+    Ok(if has_started { SUCCESS } else { FAILURE })
 }
 
 async fn refuse_rivals(context: &Context, deployed: &Deployed, services: &[String]) -> anyhow::Result<()> {

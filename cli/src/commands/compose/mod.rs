@@ -13,10 +13,10 @@ mod prepare;
 mod progress;
 mod project;
 mod ps;
-mod registration;
 mod rivals;
 mod run;
 mod running;
+mod submit;
 mod up;
 mod volumes;
 

@@ -3,21 +3,22 @@
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
-use orch_api::{HostVolumeStub, Variable};
+use orch_api::HostVolumeStub;
+use orch_api::apps::{AppSubmission, SubmittedJob, SubmittedVariable};
 use orch_compose::ConvertOptions;
+use orch_import::Secrets;
 use orch_model::Job;
 
 use super::engine::{ImageFlags, LocalEngine};
 use super::home::{self, Home};
 use super::project::{Translation, TranslationFlags};
 use super::running::Deployed;
-use super::volumes::find_missing;
-use super::{report, rivals};
-use crate::commands::imported::{secrets, volumes};
+use super::{report, rivals, submit, volumes};
+use crate::commands::imported;
 use crate::context::Context;
 use crate::terminal;
 
-/// A translation that the cluster accepts, and whose images exist. Nothing is written yet.
+/// A translation whose images exist. Nothing is written yet.
 pub(super) struct Prepared {
     pub(super) translation: Translation,
     /// The host volumes of the namespace.
@@ -25,7 +26,9 @@ pub(super) struct Prepared {
     /// `None` if the images are out of sight.
     pub(super) engine: Option<LocalEngine>,
     home: Home,
-    changed_variables: Vec<Variable>,
+    variables: Vec<Secrets>,
+    /// The first of the project's files.
+    file: String,
 }
 
 pub(super) async fn prepare(
@@ -36,7 +39,7 @@ pub(super) async fn prepare(
     mut options: ConvertOptions,
 ) -> anyhow::Result<Prepared> {
     let project = &deployed.project;
-    let existing = volumes::list(context).await?;
+    let existing = imported::volumes::list(context).await?;
     let home = Home::choose(context, deployed, flags, &existing).await?;
     if home.is_this_machine {
         rivals::refuse(&rivals::find(home.engine, project, &project.services()).await)?;
@@ -75,22 +78,45 @@ pub(super) async fn prepare(
     let jobs: Vec<Job> = translation.jobs.iter().map(|read| read.job.clone()).collect();
     let mut variables = translation.conversion.secrets.clone();
     variables.extend(home::record(project, &jobs));
-    for job in jobs {
-        let name = job.name.clone();
-        let verdict = context.client.validate_job(Arc::new(job)).await.context("cannot check the job")?;
-        ensure!(verdict.error.is_empty(), "the cluster refuses the job {name:?}: {}", verdict.error.trim_end());
-    }
-    let changed_variables = secrets::find_changed(context, &variables).await?;
-    Ok(Prepared { translation, existing, engine, home, changed_variables })
+    let file = project.file_names().find(|name| name.ends_with("ml")).unwrap_or("compose.yaml").to_owned();
+    Ok(Prepared { translation, existing, engine, home, variables, file })
 }
 
 impl Prepared {
-    /// Writes the volumes and secrets that the jobs need.
-    pub(super) async fn provide(self, context: &Context) -> anyhow::Result<Translation> {
-        let Self { translation, existing, engine, home, changed_variables } = self;
-        let missing = find_missing(context, &translation.conversion.volumes, &existing, &home, engine).await?;
-        volumes::provide(context, missing, &existing, &|name, action| report(context, "Volume", name, action)).await?;
-        secrets::write_unless_changed(context, &changed_variables).await?;
-        Ok(translation)
+    /// Adds the jobs with their volumes and secrets to `submission`, which is for the application `name`.
+    ///
+    /// Shares are registered here, once the servers would accept the rest: a revision must not keep their passwords.
+    pub(super) async fn fill(
+        &self,
+        context: &Context,
+        name: &str,
+        submission: &mut AppSubmission,
+    ) -> anyhow::Result<()> {
+        let wanted = &self.translation.conversion.volumes;
+        let missing = volumes::find_missing(context, wanted, &self.existing, &self.home, self.engine).await?;
+        for read in &self.translation.jobs {
+            let mut volumes = missing.on_hosts.clone();
+            volumes.retain(|it| it.volume.as_ref().is_some_and(|volume| volumes::mounts(&read.job, &volume.name)));
+            submission.jobs.push(SubmittedJob {
+                job: Some(Arc::new(read.job.clone())),
+                file: self.file.clone(),
+                submission: Some(read.submission.clone()),
+                volumes,
+                check_index: None,
+            });
+        }
+        for Secrets { path, items, external } in self.variables.iter().cloned() {
+            submission.variables.push(SubmittedVariable { path, items, external, removed: Vec::new() });
+        }
+        if !missing.shares.is_empty() {
+            submit::app(context, name).plan(submission).await?;
+        }
+        for share in missing.shares {
+            let id = share.id.clone();
+            let registered = context.client.register_csi_volume(share).await;
+            registered.with_context(|| format!("cannot provide the volume {id:?}"))?;
+            report(context, "Volume", &id, "Registered");
+        }
+        Ok(())
     }
 }

@@ -1,8 +1,11 @@
 //! Loads and translates the project that the flags name.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
+use std::time::UNIX_EPOCH;
 
 use anyhow::Context as _;
+use orch_api::apps::SubmittedFolder;
 use orch_compose::{Conversion, ConvertOptions, LoadOptions, Project};
 use orch_hcl::Source;
 use orch_import::Engine;
@@ -59,6 +62,20 @@ impl Selection {
 impl ProjectFlags {
     pub(super) fn add_files(&mut self, files: FileFlag) {
         self.files.paths.extend(files.paths);
+    }
+
+    /// The project's directory and first file, by which the servers recognise it under another name.
+    pub(super) fn folder(&self, project: &Project) -> Option<SubmittedFolder> {
+        let directory = project.directory().metadata().ok()?;
+        // A new directory may get the number of one that was deleted.
+        let born = directory.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok()).unwrap_or_default();
+        let file = self.files.paths.first().and_then(|path| path.file_name()).unwrap_or_default().to_string_lossy();
+        let file = if orch_compose::FILE_NAMES.contains(&&*file) { "" } else { &file };
+        Some(SubmittedFolder {
+            id: format!("{} {} {file}", directory.ino(), born.as_nanos()),
+            path: project.directory().display().to_string(),
+            copy: self.project_name.is_some() || std::env::vars_os().any(|(name, _)| name == "COMPOSE_PROJECT_NAME"),
+        })
     }
 
     /// Loads the project with only `services` and their dependencies, if any are named. Prints its warnings.

@@ -5,6 +5,7 @@ use std::io::{self, IsTerminal as _};
 use std::os::fd::AsFd as _;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
+use orch_api::apps::AppSubmission;
 use orch_api::client::LogOptions;
 use orch_compose::{ConvertOptions, OneOff, Project, split_command};
 use orch_model::Job;
@@ -16,13 +17,11 @@ use super::input::Input;
 use super::prepare::prepare;
 use super::progress::{self, Goal};
 use super::project::{ProjectFlags, Selection, TranslationFlags};
-use super::registration::register;
 use super::running::{Deployed, Instance, allocations, has_ended, instances_of};
-use super::{lifecycle, up, volumes};
+use super::{lifecycle, submit, up, volumes};
 use crate::commands::alloc::follow::{Destination, Tail};
 use crate::commands::alloc::logs::TaskLogs;
 use crate::commands::alloc::target;
-use crate::commands::imported::secrets;
 use crate::context::Context;
 use crate::exit::{CommandResult, FAILURE, INTERRUPTED};
 use crate::terminal;
@@ -88,15 +87,17 @@ pub(super) async fn run(context: &Context, args: RunArgs, flags: &ProjectFlags) 
         working_directory: args.workdir,
     };
     let options = ConvertOptions { one_off: Some(one_off), ..args.translation.options() };
-    let translation =
-        prepare(context, &deployed, &args.translation, &args.images, options).await?.provide(context).await?;
-    let read = translation.jobs.into_iter().next().context("the service gives no job")?;
-    let job = read.job.clone();
+    let prepared = prepare(context, &deployed, &args.translation, &args.images, options).await?;
+    let job = prepared.translation.jobs.first().context("the service gives no job")?.job.clone();
+    // An application of its own, so that it also runs beside a project that a source owns.
+    let mut submission = submit::revision(0, "run", service);
+    prepared.fill(context, &name, &mut submission).await?;
     let running = async {
         // A program such as `pg_dump` may have begun to write to the pipe meanwhile.
         refuse_input(&args.service)?;
-        let evaluation = register(context, read.job, None, Some(read.submission)).await?;
-        progress::wait_scheduled(context, &evaluation).await?;
+        for evaluation in submit::carry_out(context, &name, &submission).await? {
+            progress::wait_scheduled(context, &evaluation).await?;
+        }
         let code = attach(context, &job).await?;
         match Input::peek(io::stdin().as_fd()) {
             Input::Nothing => {}
@@ -113,8 +114,9 @@ pub(super) async fn run(context: &Context, args: RunArgs, flags: &ProjectFlags) 
         _ = terminate.recv() => Ok(INTERRUPTED),
         _ = hang_up.recv() => Ok(INTERRUPTED),
     };
-    lifecycle::purge(context, &name).await?;
-    secrets::delete(context, Vec::from_iter(deployed.project.items_of_run(&job))).await?;
+    let app = submit::app(context, &name);
+    app.submit(&lifecycle::removal(Vec::from_iter(deployed.project.items_of_run(&job)))).await?;
+    app.written().await?;
     result
 }
 
@@ -159,7 +161,12 @@ async fn start_missing(
         let prepared = prepare(context, deployed, &args.translation, &args.images, args.translation.options()).await?;
         volumes::check_unnamed(deployed, &prepared)?;
         let kept = up::other_groups(deployed);
-        evaluations = up::submit(context, deployed, prepared.provide(context).await?, &kept).await?;
+        let revision = AppSubmission {
+            folder: flags.folder(&deployed.project),
+            ..submit::revision(deployed.revision, "up", dependencies)
+        };
+        let submission = up::with_jobs(context, deployed, &prepared, revision, &kept).await?;
+        evaluations = submit::change(context, deployed, &submission).await?;
     }
     progress::follow(context, deployed, &evaluations, &|service| goals.get(service).copied()).await
 }

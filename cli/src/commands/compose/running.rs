@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use orch_api::allocation::{AllocatedPortMapping, TaskState};
 use orch_api::client::QueryOptions;
@@ -14,13 +14,17 @@ use orch_model::allocation::{ClientStatus, DesiredStatus, TaskRunState};
 use orch_model::job::NetworkResource;
 
 use super::project::{ProjectFlags, Selection};
+use super::submit;
 use crate::context::Context;
 use crate::retry;
 
 /// A project, with the jobs that `up` has made of it.
 pub(super) struct Deployed {
     pub(super) project: Project,
+    /// As the cluster has them, or as it is about to write them.
     pub(super) jobs: Vec<Job>,
+    /// The number of the project's revision; 0 if it has none.
+    pub(super) revision: u64,
 }
 
 /// The task of a service in one allocation.
@@ -33,14 +37,14 @@ impl Deployed {
     /// Loads the project with `services` and all that run, so that a command without `-profile` still sees those.
     pub(super) async fn find(context: &Context, flags: &ProjectFlags, services: &[String]) -> anyhow::Result<Self> {
         let mut project = flags.load(services)?;
-        let jobs = stored_jobs(context, &project).await?;
+        let (revision, jobs) = read_jobs(context, &project).await?;
         let tasks = jobs.iter().flat_map(|job| &job.task_groups).flat_map(|group| &group.tasks);
         let running: Vec<String> = tasks.map(|task| task.name.clone()).collect();
         let loaded = project.services();
         if running.iter().any(|service| !loaded.contains(service)) {
             project = flags.load_with(&Selection { running, ..Selection::named(services) })?;
         }
-        Ok(Self { project, jobs })
+        Ok(Self { project, jobs, revision })
     }
 
     /// Like [`Self::find`], for a command that needs the project to be up.
@@ -93,7 +97,7 @@ impl Deployed {
 
     /// Reads the jobs again, after a change.
     pub(super) async fn refresh(&mut self, context: &Context) -> anyhow::Result<()> {
-        self.jobs = stored_jobs(context, &self.project).await?;
+        (self.revision, self.jobs) = read_jobs(context, &self.project).await?;
         Ok(())
     }
 
@@ -127,18 +131,24 @@ impl Deployed {
     }
 }
 
-pub(super) async fn stored_jobs(context: &Context, project: &Project) -> anyhow::Result<Vec<Job>> {
+/// The revision of a project, and its jobs. Those may belong to a source, which only a submission minds.
+pub(super) async fn read_jobs(context: &Context, project: &Project) -> anyhow::Result<(u64, Vec<Job>)> {
+    // The revision first: a change after it is a conflict, whichever jobs this has read.
+    let app = submit::app(context, project.name()).read().await?.unwrap_or_default();
     let mut jobs = Vec::new();
     for name in project.job_names() {
+        if let Some(job) = app.jobs.iter().find(|job| job.id == name).and_then(|job| job.unwritten.as_deref()) {
+            jobs.push(job.clone());
+            continue;
+        }
         match context.client.job(&name, &QueryOptions::default()).await {
             Ok((job, _)) if job.meta.get(PROJECT_META).is_some_and(|owner| owner == project.name()) => jobs.push(job),
-            Ok(_) if project.services().iter().all(|service| project.location(service).0 != name) => {}
-            Ok(_) => bail!("the job {name:?} exists, and does not come from this project: choose another name with -p"),
+            Ok(_) => {}
             Err(error) if error.is_not_found() => {}
             Err(error) => return Err(error.into()),
         }
     }
-    Ok(jobs)
+    Ok((app.revision.map_or(0, |revision| revision.number), jobs))
 }
 
 /// The jobs of the namespace whose ID begins with `prefix`, without the children of other jobs.

@@ -1,8 +1,10 @@
 //! `orch compose up`.
 
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use orch_api::apps::AppSubmission;
 use orch_compose::{ConvertOptions, Project};
 use orch_model::Job;
 use orch_model::job::TaskGroup;
@@ -10,15 +12,16 @@ use orch_model::job::TaskGroup;
 use super::engine::ImageFlags;
 use super::exits::Exits;
 use super::lifecycle::Grace;
-use super::prepare::prepare;
+use super::prepare::{Prepared, prepare};
 use super::progress::{self, Goal};
-use super::project::{ProjectFlags, Selection, Translation, TranslationFlags};
-use super::registration::{ensure_unchanged, register};
+use super::project::{ProjectFlags, Selection, TranslationFlags};
 use super::running::Deployed;
-use super::{Services, lifecycle, logs, report, volumes};
+use super::{Services, lifecycle, logs, submit, volumes};
 use crate::context::Context;
 use crate::exit::{CommandResult, FAILURE, INTERRUPTED, SUCCESS};
 use crate::terminal;
+
+const TOO_LATE: &str = "the services have not started within -wait-timeout";
 
 #[derive(Debug, clap::Args)]
 pub(super) struct UpArgs {
@@ -56,6 +59,12 @@ pub(super) struct UpArgs {
     /// Remove the services that the files no longer have
     #[arg(long)]
     remove_orphans: bool,
+    /// Go on although a service starts without its data, such as after its volume was renamed
+    #[arg(long)]
+    confirm: bool,
+    /// Take the project over from a source, a pack or a plain job of its name, or from its former name
+    #[arg(long)]
+    deploy_override: bool,
     #[command(flatten)]
     translation: TranslationFlags,
 }
@@ -100,23 +109,36 @@ pub(super) async fn run(context: &Context, args: &UpArgs, flags: &ProjectFlags) 
     ended.retain(|_, has_failed| *has_failed);
     let options = args.options(&deployed.project, &Vec::from_iter(ended.into_keys()))?;
     let mut prepared = prepare(context, &deployed, &args.translation, &args.images, options).await?;
+    let mut submission = AppSubmission {
+        folder: flags.folder(&deployed.project),
+        confirm: args.confirm,
+        take_over: args.deploy_override,
+        ..submit::revision(deployed.revision, "up", &args.only.names)
+    };
     if args.renew_anon_volumes {
+        // Nothing is discarded for a revision that the servers would refuse.
+        let trial = with_jobs(context, &deployed, &prepared, submission.clone(), &kept).await?;
+        submit::app(context, deployed.project.name()).plan(&trial).await?;
         volumes::discard_unnamed(context, &mut deployed, &mut prepared).await?;
+        submission.expected_revision = Some(deployed.revision);
     } else {
         volumes::check_unnamed(&deployed, &prepared)?;
     }
-    let translation = prepared.provide(context).await?;
+    let submission = with_jobs(context, &deployed, &prepared, submission, &kept).await?;
     let since = jiff::Timestamp::now();
     let aborts = args.abort_on_container_exit || args.exit_code_from.is_some();
     let earlier = if aborts { Exits::before(context, &deployed).await? } else { Exits::default() };
-    let evaluations = submit(context, &mut deployed, translation, &kept).await?;
+    let began = Instant::now();
+    let limit = args.wait_timeout.filter(|seconds| *seconds > 0).map_or(Duration::MAX, Duration::from_secs);
+    let written = tokio::time::timeout(limit, submit::change(context, &mut deployed, &submission)).await;
+    let evaluations = written.context(TOO_LATE)??;
 
     let goal = if args.wait { Goal::Healthy } else { Goal::Started };
     let goals = |_: &str| Some(goal);
     let start = async {
-        let limit = args.wait_timeout.filter(|seconds| *seconds > 0).map_or(Duration::MAX, Duration::from_secs);
+        let limit = limit.saturating_sub(began.elapsed());
         let followed = tokio::time::timeout(limit, progress::follow(context, &deployed, &evaluations, &goals)).await;
-        let has_started = followed.context("the services have not started within -wait-timeout")??;
+        let has_started = followed.context(TOO_LATE)??;
         if has_started {
             print_addresses(context, &deployed).await?;
         }
@@ -165,30 +187,27 @@ pub(super) fn other_groups(deployed: &Deployed) -> Vec<String> {
     groups.filter(|group| !selected.contains(group)).collect()
 }
 
-/// Registers the jobs with the stored groups in `kept`, and returns the evaluations. Updates `deployed`.
-pub(super) async fn submit(
+/// `submission` with all that the project is to have: the prepared jobs, and the stored groups in `kept`.
+pub(super) async fn with_jobs(
     context: &Context,
-    deployed: &mut Deployed,
-    translation: Translation,
+    deployed: &Deployed,
+    prepared: &Prepared,
+    mut submission: AppSubmission,
     kept: &[String],
-) -> anyhow::Result<Vec<String>> {
-    let names: Vec<String> = translation.jobs.iter().map(|read| read.job.name.clone()).collect();
-    let has_kept = |job: &Job| job.task_groups.iter().any(|group| kept.contains(&group.name));
-    let mut evaluations = Vec::new();
-    for read in translation.jobs {
-        let base = deployed.jobs.iter().find(|stored| stored.name == read.job.name);
-        evaluations.push(match base.filter(|stored| has_kept(stored)) {
-            Some(stored) => register(context, with_other_groups(read.job, stored, kept), base, None).await?,
-            None => register(context, read.job, base, Some(read.submission)).await?,
-        });
+) -> anyhow::Result<AppSubmission> {
+    submission.partial = false;
+    prepared.fill(context, deployed.project.name(), &mut submission).await?;
+    for stored in deployed.jobs.iter().filter(|job| job.task_groups.iter().any(|group| kept.contains(&group.name))) {
+        let is_same = |job: &Arc<Job>| job.name == stored.name;
+        let Some(sent) = submission.jobs.iter_mut().find(|sent| sent.job.as_ref().is_some_and(is_same)) else {
+            submission.keep.push(stored.name.clone());
+            continue;
+        };
+        sent.job = sent.job.take().map(|job| Arc::new(with_other_groups(Arc::unwrap_or_clone(job), stored, kept)));
+        // The text has only the selected services.
+        sent.submission = None;
     }
-    for job in deployed.jobs.iter().filter(|job| !names.contains(&job.name) && !has_kept(job)) {
-        ensure_unchanged(context, job).await?;
-        lifecycle::purge(context, job.id.as_str()).await?;
-        report(context, "Job", &job.name, "Removed");
-    }
-    deployed.refresh(context).await?;
-    Ok(evaluations)
+    Ok(submission)
 }
 
 /// `job` with the groups of `stored` that are `kept`, running or stopped as they are.

@@ -1,15 +1,18 @@
-//! Creates, takes over and deletes the volumes of a project.
+//! Finds, takes over and deletes the volumes of a project.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{bail, ensure};
+use orch_api::apps::SubmittedVolume;
 use orch_api::client::{Error, QueryOptions};
+use orch_api::csi::CsiVolume;
 use orch_api::{HostVolume, HostVolumeStub};
 use orch_compose::Project;
 use orch_hcl::Source;
 use orch_import::{Volume, VolumeKind};
 use orch_model::Job;
+use orch_model::apps::volume_alias;
 
 use super::engine::LocalEngine;
 use super::home::Home;
@@ -17,11 +20,28 @@ use super::lifecycle::{self, Grace};
 use super::prepare::Prepared;
 use super::report;
 use super::running::{Deployed, jobs_with_prefix};
-use crate::commands::imported::volumes::{Missing, delete_host_volume, list};
+use crate::commands::imported::volumes::{delete_host_volume, list};
 use crate::commands::volume::spec::{self, VolumeSpec};
 use crate::commands::volume::{erasing_command, is_erased_by_deletion};
 use crate::context::Context;
 use crate::terminal;
+
+/// The volumes of a project that the cluster lacks.
+#[derive(Default)]
+pub(super) struct Missing {
+    pub(super) on_hosts: Vec<SubmittedVolume>,
+    pub(super) shares: Vec<CsiVolume>,
+}
+
+/// Whether `volume` is the one that the files call `name`. It has an alias if another namespace had that name first.
+pub(super) fn is_named(volume: &HostVolumeStub, name: &str) -> bool {
+    volume.name == name || volume.name == volume_alias(name, &volume.namespace)
+}
+
+pub(super) fn mounts(job: &Job, name: &str) -> bool {
+    let mut requests = job.task_groups.iter().flat_map(|group| group.volumes.values());
+    requests.any(|request| request.source == name && request.r#type != "csi")
+}
 
 /// Decides about all volumes, before anything is written.
 pub(super) async fn find_missing(
@@ -30,21 +50,21 @@ pub(super) async fn find_missing(
     existing: &[HostVolumeStub],
     home: &Home,
     engine: Option<LocalEngine>,
-) -> anyhow::Result<Vec<Missing>> {
-    let mut missing = Vec::new();
+) -> anyhow::Result<Missing> {
+    let mut missing = Missing::default();
     for volume in wanted {
         let name = &volume.name;
-        let mut spec = match spec::decode(Source::new(format!("{name}.volume.hcl"), &volume.text))? {
+        let spec = match spec::decode(Source::new(format!("{name}.volume.hcl"), &volume.text))? {
             VolumeSpec::Host(spec) => spec,
             VolumeSpec::Csi(share) => {
                 match context.client.csi_volume(name, &QueryOptions::default()).await {
-                    Err(error) if error.is_not_found() => missing.push(Missing::Share(share)),
+                    Err(error) if error.is_not_found() => missing.shares.push(*share),
                     found => drop(found?),
                 }
                 continue;
             }
         };
-        match existing.iter().filter(|existing| existing.name == *name).collect::<Vec<_>>()[..] {
+        match existing.iter().filter(|existing| is_named(existing, name)).collect::<Vec<_>>()[..] {
             [] => {}
             [stored] if volume.kind == VolumeKind::Registered => {
                 let path = context.client.host_volume(&stored.id, &QueryOptions::default()).await?.0.host_path;
@@ -58,7 +78,6 @@ pub(super) async fn find_missing(
             // The service would start on either, with different data.
             _ => bail!("several nodes have a volume {name:?}: `orch volume status` lists them"),
         }
-        spec.node_id.clone_from(&home.node.id);
         let of_engine = match engine.filter(|_| volume.kind != VolumeKind::Registered) {
             Some(engine) => engine.volume_directory(name).await?,
             None => None,
@@ -69,25 +88,20 @@ pub(super) async fn find_missing(
                 "warning: {name:?} starts empty on node {node:?}, without the data in this machine's engine"
             ));
         }
-        missing.push(match (of_engine, volume.kind) {
+        let node_id = home.node.id.clone();
+        let definition = match (of_engine, volume.kind) {
             (Some(host_path), _) => {
-                let HostVolume { name, node_id, requested_capabilities, .. } = *spec;
-                Missing::TakeOver(Box::new(HostVolume {
-                    name,
-                    node_id,
-                    requested_capabilities,
-                    host_path,
-                    ..Default::default()
-                }))
+                let HostVolume { name, requested_capabilities, .. } = *spec;
+                HostVolume { name, node_id, requested_capabilities, host_path, ..Default::default() }
             }
             (None, VolumeKind::External) => {
                 bail!("the external volume {name:?} does not exist: `orch volume create` makes one")
             }
-            (None, VolumeKind::Registered) => Missing::Register(spec),
-            (None, VolumeKind::Created | VolumeKind::Share | VolumeKind::Provisioned) => {
-                Missing::Create(spec, volume.neighbours.clone())
-            }
-        });
+            (None, VolumeKind::Registered) => HostVolume { node_id, ..*spec },
+            (None, VolumeKind::Created | VolumeKind::Share | VolumeKind::Provisioned) => *spec,
+        };
+        let (neighbours, home) = (volume.neighbours.clone(), home.node.id.clone());
+        missing.on_hosts.push(SubmittedVolume { volume: Some(definition), neighbours, home });
     }
     Ok(missing)
 }
@@ -123,7 +137,7 @@ pub(super) async fn discard_unnamed(
     let services = discarded.iter().filter_map(|volume| project.service_of_volume(&volume.name));
     let groups: BTreeSet<String> = services.map(|service| project.location(service).1.to_owned()).collect();
     if !groups.is_empty() {
-        lifecycle::stop_groups(context, project, &mut deployed.jobs, &Vec::from_iter(groups), Grace::default()).await?;
+        lifecycle::stop_groups(context, deployed, &Vec::from_iter(groups), Grace::default()).await?;
     }
     for volume in &discarded {
         report(context, "Volume", &volume.name, &delete_host_volume(context, volume).await?);
@@ -138,7 +152,12 @@ pub(super) async fn delete(context: &Context, project: &Project, named: &[String
         Err(error) if named.is_empty() && error.downcast_ref().is_some_and(Error::is_refusal) => Vec::new(),
         listed => listed?,
     };
-    volumes.retain(|volume| named.contains(&volume.name) || project.is_unnamed_volume(&volume.name));
+    // A file can keep the data of a volume without a name by declaring it under the name that it has.
+    let declared = project.volume_names();
+    volumes.retain(|volume| {
+        let is_unnamed = project.is_unnamed_volume(&volume.name) && !declared.contains(&volume.name);
+        is_unnamed || named.iter().any(|name| is_named(volume, name))
+    });
     if volumes.is_empty() {
         return Ok(());
     }
@@ -148,11 +167,7 @@ pub(super) async fn delete(context: &Context, project: &Project, named: &[String
         let name = &volume.name;
         let twins = volumes.iter().filter(|other| other.name == *name).count();
         ensure!(twins == 1, "several nodes have a volume {name:?}: delete them by their IDs");
-        let mounts = |job: &Job| {
-            let mut requests = job.task_groups.iter().flat_map(|group| group.volumes.values());
-            requests.any(|request| request.source == *name && request.r#type != "csi")
-        };
-        if let Some((_, user)) = others.iter().find(|(_, job)| mounts(job)) {
+        if let Some((_, user)) = others.iter().find(|(_, job)| mounts(job, name)) {
             terminal::err(format!(" ! Volume  {name}  Kept, because the job {:?} uses it", user.id.as_str()));
             continue;
         }

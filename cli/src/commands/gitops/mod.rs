@@ -9,8 +9,9 @@ use anyhow::Context as _;
 use clap::{Subcommand, ValueEnum as _};
 use orch_api::gitops::{SourceSettings, SourceWriteResponse};
 use orch_model::Nanos;
-use orch_model::gitops::SourceKey;
+use orch_model::apps::AppKey;
 
+pub(super) use self::status::one_line;
 use super::imported::Driver;
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
@@ -64,7 +65,7 @@ pub(crate) struct ApplyArgs {
     /// Undo changes by others at once
     #[arg(long)]
     heal: bool,
-    /// Replace a job that exists, differs and has no source
+    /// Replace a job that exists, differs and is no other source's
     #[arg(long)]
     adopt: bool,
     /// Variable with `username` and `password`, or with `ssh_key` and `known_hosts`
@@ -91,7 +92,7 @@ fn positive_duration(text: &str) -> Result<Nanos, &'static str> {
 }
 
 fn next_command(context: &Context, verb: &str, name: &str) -> String {
-    SourceKey { namespace: context.namespace().into(), name: name.to_owned() }.command(verb)
+    AppKey::of_source(&context.namespace().into(), name).command(verb)
 }
 
 pub(crate) async fn run(context: &Context, command: GitOpsCommand) -> CommandResult {

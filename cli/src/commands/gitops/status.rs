@@ -107,6 +107,6 @@ pub(super) fn job_name(source: &GitSource, job: &SourceJob) -> String {
     if job.namespace == source.namespace { job.id.clone() } else { format!("{}/{}", job.namespace, job.id) }
 }
 
-pub(super) fn one_line(text: &str) -> String {
+pub(crate) fn one_line(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }

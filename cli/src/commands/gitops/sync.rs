@@ -21,7 +21,7 @@ const PAUSE: std::time::Duration = std::time::Duration::from_millis(100);
 pub(crate) struct SyncArgs {
     #[command(flatten)]
     source: SourceName,
-    /// Also prune if that stops all jobs, or more than five
+    /// Go on although a task starts without its data, or a prune stops all jobs or more than five
     #[arg(long)]
     confirm: bool,
     /// Return at once

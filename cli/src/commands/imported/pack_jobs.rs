@@ -5,14 +5,12 @@ use std::collections::BTreeMap;
 use anyhow::ensure;
 use orch_hcl::{FileAccess, Source};
 use orch_jobspec::ParseOptions;
+use orch_model::apps::AppKey;
+pub(crate) use orch_model::apps::marks::{DEPLOYMENT as DEPLOYMENT_KEY, PACK as NAME_KEY, REGISTRY as REGISTRY_KEY};
 use orch_pack::RenderedFile;
 
 use super::confined::ConfinedHost;
 use crate::commands::job::file::{ReadJob, read_with};
-
-pub(crate) const NAME_KEY: &str = "pack.name";
-pub(crate) const REGISTRY_KEY: &str = "pack.registry";
-pub(crate) const DEPLOYMENT_KEY: &str = "pack.deployment_name";
 
 /// Where a pack comes from, and which of its deployments is meant.
 #[derive(Debug, Clone)]
@@ -30,10 +28,15 @@ impl PackOrigin {
         Self {
             name: name.to_owned(),
             path: path.to_owned(),
-            registry: "<<local folder>>".to_owned(),
+            registry: orch_model::apps::marks::NO_REGISTRY.to_owned(),
             reference: "<<none>>".to_owned(),
             deployment: name.to_owned(),
         }
+    }
+
+    /// That of its application.
+    pub(crate) fn app_name(&self) -> String {
+        AppKey::name_of_pack(&self.registry, &self.name, &self.deployment)
     }
 
     /// Whether a job with this `meta` is of the same pack, registry and deployment.

@@ -1,8 +1,8 @@
 //! The variables from which tasks get their secrets.
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, bail};
 use orch_api::Variable;
-use orch_api::client::{QueryOptions, VariableWritten};
+use orch_api::client::QueryOptions;
 use orch_import::Secrets;
 
 use crate::context::Context;
@@ -35,22 +35,6 @@ pub(crate) async fn write(context: &Context, variables: &[Variable]) -> anyhow::
     for variable in variables {
         let written = retry::idempotent_write(async || context.client.put_variable(variable, None).await).await;
         written.with_context(|| format!("cannot write the variable {}", variable.path))?;
-    }
-    Ok(())
-}
-
-/// Writes the result of [`find_changed`]. Fails at a variable that another command has changed since.
-pub(crate) async fn write_unless_changed(context: &Context, variables: &[Variable]) -> anyhow::Result<()> {
-    for variable in variables {
-        let Variable { path, items, modify_index, .. } = variable;
-        let put = async || context.client.put_variable(variable, Some(*modify_index)).await;
-        let written =
-            retry::idempotent_write(put).await.with_context(|| format!("cannot write the variable {path}"))?;
-        if let VariableWritten::Conflict(_) = written {
-            // An attempt whose response was lost may have succeeded.
-            let is_written = read(context, path).await?.items == *items;
-            ensure!(is_written, "the variable {path} is locked, or has changed while this command ran: run it again");
-        }
     }
     Ok(())
 }

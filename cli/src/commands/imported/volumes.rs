@@ -19,8 +19,6 @@ pub(crate) enum Missing {
     /// With the names of its neighbours.
     Create(Box<HostVolume>, Vec<String>),
     Register(Box<HostVolume>),
-    /// The engine's volume of the same name.
-    TakeOver(Box<HostVolume>),
     Share(Box<orch_api::csi::CsiVolume>),
     Provision(Box<orch_api::csi::CsiVolume>),
 }
@@ -28,7 +26,7 @@ pub(crate) enum Missing {
 impl Missing {
     pub(crate) fn name(&self) -> &str {
         match self {
-            Self::Create(spec, _) | Self::Register(spec) | Self::TakeOver(spec) => &spec.name,
+            Self::Create(spec, _) | Self::Register(spec) => &spec.name,
             Self::Share(spec) | Self::Provision(spec) => &spec.id,
         }
     }
@@ -47,7 +45,7 @@ pub(crate) async fn provide(
     // New volumes follow those whose node is given.
     missing.sort_by_key(|volume| match volume {
         Missing::Create(spec, _) => 1 + u8::from(spec.constraints.is_empty()),
-        Missing::Register(_) | Missing::TakeOver(_) | Missing::Share(_) | Missing::Provision(_) => 0,
+        Missing::Register(_) | Missing::Share(_) | Missing::Provision(_) => 0,
     });
     for volume in missing {
         let (name, action, written) = match volume {
@@ -57,9 +55,6 @@ pub(crate) async fn provide(
             }
             Missing::Register(spec) => {
                 (spec.name.clone(), "Registered", client.register_host_volume(*spec).await.map(|done| done.volume))
-            }
-            Missing::TakeOver(spec) => {
-                (spec.name.clone(), "Taken over", client.register_host_volume(*spec).await.map(|done| done.volume))
             }
             Missing::Provision(spec) => {
                 (spec.id.clone(), "Created", client.create_csi_volume(*spec).await.map(|_| None))

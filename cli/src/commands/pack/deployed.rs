@@ -4,9 +4,11 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, bail, ensure};
 use orch_api::JobListStub;
-use orch_api::client::{DeregisterOptions, QueryOptions};
+use orch_api::apps::{AppKind, AppSubmission, Removal};
+use orch_api::client::QueryOptions;
 
 use super::input::PackArgs;
+use crate::commands::app::AppHandle;
 use crate::commands::imported::pack_jobs::{DEPLOYMENT_KEY, NAME_KEY, PackOrigin, REGISTRY_KEY};
 use crate::commands::job::file::ReadJob;
 use crate::context::Context;
@@ -53,9 +55,15 @@ pub(crate) struct StopArgs {
 }
 
 /// A job of a pack, with the context of its namespace and region.
-pub(super) struct DeployedJob {
-    pub(super) context: Context,
-    pub(super) stub: JobListStub,
+struct DeployedJob {
+    context: Context,
+    stub: JobListStub,
+}
+
+impl DeployedJob {
+    fn place(&self) -> (&str, &str) {
+        (&self.stub.namespace, &self.context.client.config().region)
+    }
 }
 
 /// The jobs of all packs. Launches have the meta keys of their periodic job, and are left out.
@@ -69,11 +77,7 @@ async fn of_packs(context: &Context) -> anyhow::Result<Vec<JobListStub>> {
 /// The jobs of a deployment in the namespaces and regions of `rendered`; without any, in those of the command.
 ///
 /// A deployment of the same name in another namespace is another one, such as that of production.
-pub(super) async fn find(
-    context: &Context,
-    origin: &PackOrigin,
-    rendered: &[ReadJob],
-) -> anyhow::Result<Vec<DeployedJob>> {
+async fn find(context: &Context, origin: &PackOrigin, rendered: &[ReadJob]) -> anyhow::Result<Vec<DeployedJob>> {
     let mut contexts = Vec::from_iter(rendered.is_empty().then(|| context.clone()));
     for read in rendered {
         contexts.push(context.for_job(&read.job).await);
@@ -157,24 +161,30 @@ pub(super) async fn stop(context: &Context, StopArgs { common: args, purge }: &S
         origin.name,
         origin.deployment
     );
-    let options = DeregisterOptions { purge: *purge, ..DeregisterOptions::default() };
     let mut worst = SUCCESS;
-    for DeployedJob { context, stub } in &jobs {
-        if let Ok(origin) = context.client.job_origin(&stub.id).await {
-            terminal::err(format!(
-                "warning: the job {:?} belongs to the source {}, which may run it again",
-                stub.id, origin.source
-            ));
-        }
-        let stopped = if args.global {
-            context.client.deregister_job_globally(&stub.id, options).await
+    let name = origin.app_name();
+    for of_place in jobs.chunk_by(|one, other| one.place() == other.place()) {
+        let context = &of_place[0].context;
+        let ids: Vec<String> = of_place.iter().map(|job| job.stub.id.clone()).collect();
+        let mut submission = AppSubmission { partial: true, global: args.global, ..AppSubmission::default() };
+        if *purge {
+            submission =
+                AppSubmission { subject: "pack destroy".into(), drop: ids, removal: Removal::Purge, ..submission };
         } else {
-            context.client.deregister_job(&stub.id, options).await
-        };
-        let evaluation = stopped.with_context(|| format!("cannot stop the job {:?}", stub.id))?.eval_id;
-        terminal::line(format!("Job {:?} is {}", stub.id, if *purge { "purged" } else { "stopped" }));
-        if !args.detach && !evaluation.is_empty() {
-            worst = worst.max(monitor::evaluation(context, &evaluation, args.verbose).await?);
+            submission = AppSubmission { subject: "pack stop".into(), stop: ids, ..submission };
+        }
+        let app = AppHandle { context, kind: AppKind::Pack, name: &name };
+        app.submit(&submission).await?;
+        app.written().await?;
+        for DeployedJob { stub, .. } in of_place {
+            terminal::line(format!("Job {:?} is {}", stub.id, if *purge { "purged" } else { "stopped" }));
+            if args.detach {
+                continue;
+            }
+            let (evaluations, _) = context.client.job_evaluations(&stub.id, &QueryOptions::default()).await?;
+            if let Some(newest) = evaluations.iter().max_by_key(|evaluation| evaluation.create_index) {
+                worst = worst.max(monitor::evaluation(context, &newest.id, args.verbose).await?);
+            }
         }
     }
     Ok(worst)

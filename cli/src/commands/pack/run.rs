@@ -1,29 +1,26 @@
 //! `orch pack plan` and `orch pack run`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use anyhow::{Context as _, bail, ensure};
-use orch_api::client::{DeregisterOptions, QueryOptions};
-use orch_api::job::{JobPlanRequest, JobPlanResponse, JobRegisterRequest};
-use orch_model::diff::DiffType;
+use anyhow::{bail, ensure};
+use orch_api::apps::{App, AppChange, AppKind, AppSubmission, Removal, SubmittedJob};
+use orch_api::gitops::SourceJobStatus;
 
-use super::deployed::{self, DeployedJob};
 use super::input::{LoadedPack, PackArgs};
-use crate::commands::imported::pack_jobs::{DEPLOYMENT_KEY, PackOrigin};
-use crate::commands::imported::registration_error;
-use crate::commands::job::file::ReadJob;
+use crate::commands::app::AppHandle;
 use crate::commands::job::plan::print_verdict;
 use crate::commands::job::{diff, follow, print_warnings};
 use crate::context::Context;
 use crate::exit::{CommandResult, PLAN_FAILED, PLAN_HAS_CHANGES, SUCCESS};
 use crate::output::Verbose;
-use crate::{retry, terminal};
+use crate::terminal;
 
 #[derive(Debug, clap::Args)]
 struct ChangeArgs {
     #[command(flatten)]
     pack: PackArgs,
-    /// Replace jobs that belong to another deployment, or to no pack
+    /// Replace jobs that belong to another deployment, to a source, or to no pack
     #[arg(long)]
     deploy_override: bool,
     /// Store this name as the ConsulNamespace of each job
@@ -70,128 +67,184 @@ pub(crate) struct RunArgs {
     /// Keep the current resources of each task
     #[arg(long)]
     preserve_resources: bool,
+    /// Go on although a task starts without its data, such as after its volume was renamed
+    #[arg(long)]
+    confirm: bool,
 }
 
-/// What a run would do. Nothing is written yet.
-struct Change {
-    loaded: LoadedPack,
-    jobs: Vec<PlannedJob>,
-    /// The jobs of the deployment that the pack no longer gives.
-    dropped: Vec<DeployedJob>,
-}
-
-struct PlannedJob {
+/// The jobs of a pack in one namespace and region, where they are one application.
+struct Part {
     context: Context,
-    read: ReadJob,
-    plan: JobPlanResponse,
+    name: String,
+    submission: AppSubmission,
+    /// What the submission would do.
+    plan: AppChange,
 }
 
-async fn prepare(context: &Context, args: &ChangeArgs) -> anyhow::Result<Change> {
+impl Part {
+    fn app(&self) -> AppHandle<'_> {
+        AppHandle { context: &self.context, kind: AppKind::Pack, name: &self.name }
+    }
+}
+
+/// Has the servers check all parts, each with the options of `base`. Nothing is written yet.
+async fn prepare(
+    context: &Context,
+    args: &ChangeArgs,
+    base: AppSubmission,
+    check_index: Option<u64>,
+) -> anyhow::Result<(LoadedPack, Vec<Part>)> {
     let loaded = args.pack.load_with_values()?;
     let rendered = loaded.jobs()?;
     // Otherwise a mistake in a condition would stop everything.
     ensure!(!rendered.is_empty(), "the pack gives no job: each `templates/NAME.nomad.tpl` that is not blank is one");
-    let mut dropped = deployed::find(context, &loaded.origin, &rendered).await?;
-    dropped.retain(|job| !job.stub.stop);
-    let deployed_before = dropped.len();
-    let mut jobs = Vec::new();
+    ensure!(check_index.is_none() || rendered.len() == 1, "-check-index needs a pack with one job");
+    let base = AppSubmission { subject: "pack run".to_owned(), take_over: args.deploy_override, ..base };
+    let mut parts = BTreeMap::new();
     for mut read in rendered {
         read.job.consul_namespace = args.consul_namespace.clone().unwrap_or(read.job.consul_namespace);
         read.job.vault_namespace = args.vault_namespace.clone().unwrap_or(read.job.vault_namespace);
-        let context = context.for_job(&read.job).await;
-        let id = read.job.id.as_str();
-        if !args.deploy_override {
-            check_owner(&context, id, &loaded.origin).await?;
+        let mut context = context.for_job(&read.job).await;
+        // A job for several regions is its application's in the first of them.
+        if let Some(first) = read.job.regions().next() {
+            context = context.in_region(first);
         }
-        let request = JobPlanRequest { job: Some(Arc::new(read.job.clone())), diff: true, policy_override: false };
-        let plan = context.client.plan_job(id, &request).await;
-        let plan = plan.with_context(|| format!("the cluster refuses the job of {}", read.path.display()))?;
-        dropped.retain(|other| other.stub.id != id || other.stub.namespace != context.namespace());
-        jobs.push(PlannedJob { context, read, plan });
+        let place = (context.namespace().to_owned(), context.client.config().region.clone());
+        let part = parts.entry(place).or_insert_with(|| Part {
+            context,
+            name: loaded.origin.app_name(),
+            submission: base.clone(),
+            plan: AppChange::default(),
+        });
+        part.submission.jobs.push(SubmittedJob {
+            job: Some(Arc::new(read.job)),
+            file: read.path.display().to_string(),
+            submission: Some(read.submission),
+            volumes: Vec::new(),
+            check_index,
+        });
     }
-    // A second instance of a pack that lacks -name would stop the first.
-    let adds_job = deployed_before - dropped.len() < jobs.len();
-    if let Some(other) = dropped.first().filter(|_| adds_job && !args.pack.names_deployment()) {
-        bail!(
-            "this run would replace the job {1:?} by another. To run both, add a new -name; to replace it, add -name={0}",
-            loaded.origin.deployment,
-            other.stub.id
-        );
+    let mut parts: Vec<Part> = parts.into_values().collect();
+    for part in &mut parts {
+        part.plan = part.app().plan(&part.submission).await?;
+        part.submission.expected_revision = Some(part.plan.former_revision);
+        if !args.pack.names_deployment() {
+            refuse_second_instance(part, &loaded.origin.deployment).await?;
+        }
     }
-    Ok(Change { loaded, jobs, dropped })
+    Ok((loaded, parts))
 }
 
-async fn check_owner(context: &Context, id: &str, origin: &PackOrigin) -> anyhow::Result<()> {
-    let stored = match context.client.job(id, &QueryOptions::default()).await {
-        Err(error) if error.is_not_found() => return Ok(()),
-        found => found.with_context(|| format!("cannot read the job {id:?}"))?.0,
-    };
-    match stored.meta.get(DEPLOYMENT_KEY) {
-        Some(deployment) if *deployment == origin.deployment => Ok(()),
-        Some(other) => bail!("the job {id:?} belongs to the deployment {other:?}: use that -name, or -deploy-override"),
-        None => bail!("the job {id:?} exists, and does not come from a pack: -deploy-override replaces it"),
+/// A second instance of a pack that lacks -name would stop the first.
+async fn refuse_second_instance(part: &Part, deployment: &str) -> anyhow::Result<()> {
+    if part.plan.dropped.is_empty() {
+        return Ok(());
     }
+    let mut running = part.app().read().await?.unwrap_or_default().jobs;
+    running.retain(|job| !job.stopped);
+    let adds_job = part.plan.jobs.iter().any(|job| running.iter().all(|other| other.id != job.id));
+    if adds_job && let Some(other) = running.iter().find(|job| part.plan.dropped.contains(&job.id)) {
+        bail!(
+            "this run would replace the job {:?} by another. To run both, add a new -name; to replace it, add -name={deployment}",
+            other.id
+        );
+    }
+    Ok(())
+}
+
+fn warnings_text(change: &AppChange) -> String {
+    change.warnings.iter().map(|warning| format!("* {warning}")).collect::<Vec<_>>().join("\n")
 }
 
 /// Returns the exit code.
 pub(super) async fn plan(context: &Context, args: &PlanArgs) -> u8 {
-    let Change { jobs, dropped, .. } = match prepare(context, &args.change).await {
-        Ok(change) => change,
+    let parts = match prepare(context, &args.change, AppSubmission::default(), None).await {
+        Ok((_, parts)) => parts,
         Err(error) => {
             terminal::err(terminal::describe(&error));
             return args.exit_code_error;
         }
     };
-    let mut has_changes = !dropped.is_empty();
-    for PlannedJob { plan, .. } in &jobs {
-        has_changes |= plan.diff.as_ref().is_some_and(|difference| difference.r#type != DiffType::None);
-        if let (true, Some(difference)) = (args.diff, &plan.diff) {
-            terminal::out(diff::render(difference, args.change.verbose.on, context.style));
+    let mut has_changes = false;
+    for Part { plan: change, .. } in &parts {
+        for job in &change.jobs {
+            has_changes |= job.differs;
+            job.notes.iter().for_each(|note| terminal::line(format!("- {note}")));
+            let Some(plan) = &job.plan else { continue };
+            if let (true, Some(difference)) = (args.diff, &plan.diff) {
+                terminal::out(diff::render(difference, args.change.verbose.on, context.style));
+            }
+            print_verdict(plan, args.change.verbose, context.style);
         }
-        print_verdict(plan, args.change.verbose, context.style);
-    }
-    for job in &dropped {
-        terminal::line(format!("{} Job: {:?} would be stopped", context.style.red("-"), job.stub.id));
+        print_warnings(context.style, &warnings_text(change));
+        for id in &change.dropped {
+            has_changes = true;
+            terminal::line(format!("{} Job: {id:?} would be stopped", context.style.red("-")));
+        }
+        if !change.question.is_empty() {
+            terminal::line(context.style.yellow(&change.question));
+        }
     }
     if has_changes { args.exit_code_makes_changes } else { args.exit_code_no_changes }
 }
 
 pub(super) async fn run(context: &Context, args: &RunArgs) -> CommandResult {
-    let Change { loaded, jobs, dropped } = prepare(context, &args.change).await?;
-    ensure!(args.check_index.is_none() || jobs.len() == 1, "-check-index needs a pack with one job");
+    let base = AppSubmission {
+        removal: if args.detach { Removal::Stop } else { Removal::AfterRollout },
+        confirm: args.confirm,
+        preserve_counts: args.preserve_counts,
+        preserve_resources: args.preserve_resources,
+        ..AppSubmission::default()
+    };
+    let (loaded, parts) = prepare(context, &args.change, base, args.check_index).await?;
+    if let Some(part) = parts.iter().find(|part| !part.plan.question.is_empty()) {
+        bail!("{}", part.plan.question);
+    }
     let outputs = loaded.pack.render_outputs(&loaded.host)?;
-    let mut evaluations = Vec::new();
-    for PlannedJob { context, read, .. } in &jobs {
-        let request = JobRegisterRequest {
-            job: Some(Arc::new(read.job.clone())),
-            submission: Some(read.submission.clone()),
-            enforce_index: args.check_index.is_some(),
-            job_modify_index: args.check_index.unwrap_or(0),
-            preserve_counts: args.preserve_counts,
-            preserve_resources: args.preserve_resources,
-            ..JobRegisterRequest::default()
-        };
-        let registered = retry::write(async || context.client.register_job(&request).await).await;
-        let response = registered.map_err(|error| registration_error(error, &read.job))?;
-        print_warnings(context.style, &response.warnings);
-        terminal::line(format!("Job {:?} is registered", read.job.id.as_str()));
-        evaluations.push((context, response.eval_id));
+    for part in &parts {
+        print_warnings(context.style, &warnings_text(&part.app().submit(&part.submission).await?));
+    }
+    let mut written = Vec::new();
+    for part in &parts {
+        let app = part.app().running().await?;
+        part.plan.jobs.iter().for_each(|job| terminal::line(format!("Job {:?} is registered", job.id)));
+        written.push(app);
     }
     let mut worst = SUCCESS;
-    for (context, evaluation) in evaluations {
-        worst = worst.max(follow(context, &evaluation, args.detach, args.change.verbose).await?);
+    for (part, app) in parts.iter().zip(&written) {
+        worst = worst.max(follow_jobs(part, app, args).await?);
     }
-    for DeployedJob { context, stub } in &dropped {
-        if worst != SUCCESS {
-            terminal::line(format!("Job {:?} goes on until a run has succeeded", stub.id));
-            continue;
-        }
-        let stopped = context.client.deregister_job(&stub.id, DeregisterOptions::default()).await;
-        stopped.with_context(|| format!("cannot stop the job {:?}", stub.id))?;
-        terminal::line(format!("Job {:?} is stopped, because the pack no longer has it", stub.id));
+    for part in &parts {
+        report_dropped(part).await?;
     }
     if worst == SUCCESS && !outputs.trim().is_empty() {
         terminal::line(format!("\n{}", outputs.trim_end()));
     }
     Ok(worst)
+}
+
+async fn follow_jobs(part: &Part, app: &App, args: &RunArgs) -> CommandResult {
+    let mut worst = SUCCESS;
+    for job in app.jobs.iter().filter(|job| !job.dropped) {
+        let is_changed = part.plan.jobs.iter().any(|planned| planned.id == job.id && planned.differs);
+        // The last evaluation of a job that stays as it is may be long past.
+        if is_changed || job.status != SourceJobStatus::Healthy {
+            worst = worst.max(follow(&part.context, &job.eval_id, args.detach, args.change.verbose).await?);
+        }
+    }
+    Ok(worst)
+}
+
+async fn report_dropped(part: &Part) -> anyhow::Result<()> {
+    if part.plan.dropped.is_empty() {
+        return Ok(());
+    }
+    let app = part.app().running().await?;
+    for id in &part.plan.dropped {
+        match app.jobs.iter().find(|job| job.id == *id && !job.written) {
+            Some(job) => terminal::line(format!("Job {id:?} goes on. {}", job.reason)),
+            None => terminal::line(format!("Job {id:?} is stopped, because the pack no longer has it")),
+        }
+    }
+    Ok(())
 }

@@ -33,7 +33,7 @@ use crate::item::Item;
 use crate::{Files, Project, schema};
 
 /// The key in the `meta` of a job whose value names the project that the job comes from.
-pub const PROJECT_META: &str = "orch.compose";
+pub const PROJECT_META: &str = orch_model::apps::marks::PROJECT;
 
 #[derive(Debug, Clone, Default)]
 pub struct ConvertOptions {

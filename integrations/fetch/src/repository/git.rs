@@ -143,6 +143,7 @@ impl Git<'_> {
         })
     }
 
+    /// Returns the ID, the author and the subject of the commit, each in a line.
     fn check_out(&self, reference: &str) -> Result<String, String> {
         let (name, commit) = self.find(reference)?;
         let format = if commit.len() == 64 { "--object-format=sha256" } else { "--object-format=sha1" };
@@ -162,7 +163,8 @@ impl Git<'_> {
         let commit = self.output(&[GIT_DIRECTORY, "rev-parse", "--verify", "FETCH_HEAD^{commit}"])?.trim().to_owned();
         self.check_size(&commit)?;
         self.output(&[GIT_DIRECTORY, &format!("--work-tree={OUT}"), "read-tree", "--reset", "-u", &commit])?;
-        Ok(commit)
+        let format = "--format=%H%n%<(200,trunc)%an%n%<(200,trunc)%s";
+        self.output(&[GIT_DIRECTORY, "log", "-1", "--no-show-signature", format, &commit])
     }
 
     /// A few small objects can stand for any number of large files.

@@ -63,6 +63,8 @@ pub async fn look_up(exe: &Path, remote: &Remote, reference: &str) -> Result<Str
 #[derive(Debug)]
 pub struct Checkout {
     pub commit: String,
+    pub author: String,
+    pub subject: String,
     exe: PathBuf,
     scratch: Scratch,
 }
@@ -72,8 +74,10 @@ impl Checkout {
         let scratch = Scratch::new()?;
         let request =
             GitRequest { remote: remote.clone(), reference: reference.to_owned(), operation: GitOperation::CheckOut };
-        let commit = scratch.run(exe, GIT_CHILD, &request, &CHECKOUT).await?;
-        Ok(Self { commit, exe: exe.to_owned(), scratch })
+        let described: String = scratch.run(exe, GIT_CHILD, &request, &CHECKOUT).await?;
+        let mut lines = described.lines();
+        let [commit, author, subject] = std::array::from_fn(|_| lines.next().unwrap_or_default().trim().to_owned());
+        Ok(Self { commit, author, subject, exe: exe.to_owned(), scratch })
     }
 
     /// Passes `request` to a child that can read only these files, and has neither an environment nor a network.

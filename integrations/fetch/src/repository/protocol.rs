@@ -63,7 +63,7 @@ pub(super) struct GitRequest {
     pub(super) operation: GitOperation,
 }
 
-/// Each gives the ID of a commit.
+/// Each gives the ID of a commit. A checkout adds a line with its author, and one with its subject.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) enum GitOperation {
     LookUp,

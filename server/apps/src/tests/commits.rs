@@ -1,6 +1,6 @@
 //! What a commit writes, and in which order.
 
-use orch_model::gitops::{NeededItems, WantedVolume};
+use orch_model::apps::{NeededItems, WantedVolume};
 use orch_model::job::{Multiregion, MultiregionRegion};
 use orch_model::mesh::{Intention, IntentionAction, MeshName};
 use orch_state::commands::RestoreState;
@@ -53,8 +53,8 @@ fn a_large_commit_takes_effect_with_its_last_part() {
     assert_eq!(steps.len(), 3);
     leader.take(SHOP, steps[..1].to_vec());
     assert!(leader.report().jobs.is_empty());
-    let incomplete = AdvanceSource::new(&leader.source(SHOP), steps[2].clone());
-    assert!(matches!(leader.try_write(Command::AdvanceSource(incomplete.into())), Reply::Rejected(_)));
+    let incomplete = AdvanceApp::new(&leader.source(SHOP), steps[2].clone());
+    assert!(matches!(leader.try_write(Command::AdvanceApp(incomplete.into())), Reply::Rejected(_)));
     // As a new leader, which begins again.
     leader.take(SHOP, steps);
     assert_eq!(leader.settle(SHOP).len(), 3);
@@ -68,10 +68,10 @@ fn a_step_for_an_earlier_commit_or_a_paused_source_is_rejected() {
     leader.commits += 1;
     leader.fetch(SHOP, vec![file(template("a", 2))]);
     let current = leader.steps(SHOP).remove(0);
-    assert!(matches!(leader.try_write(Command::AdvanceSource(late.into())), Reply::Rejected(_)));
+    assert!(matches!(leader.try_write(Command::AdvanceApp(late.into())), Reply::Rejected(_)));
     leader.change(SHOP, SourceChange::Pause);
     leader.apply_source(SHOP, SourceSettings::default(), None);
-    assert!(matches!(leader.try_write(Command::AdvanceSource(current.into())), Reply::Rejected(_)));
+    assert!(matches!(leader.try_write(Command::AdvanceApp(current.into())), Reply::Rejected(_)));
     assert_eq!(leader.report().status, SourceStatus::Paused);
 }
 
@@ -111,7 +111,7 @@ fn a_job_waits_for_the_source_of_its_target_to_read_the_same_commit() {
 #[test]
 fn a_job_is_written_only_once_its_volume_exists() {
     let mut leader = Leader::new(SourceSettings::default());
-    let volumes = vec![WantedVolume { name: "data".into(), definition: "{}".into(), neighbours: Vec::new() }];
+    let volumes = vec![WantedVolume { name: "data".into(), definition: "{}".into(), ..WantedVolume::default() }];
     assert_eq!(leader.push_files(vec![Rendering { volumes: volumes.clone(), ..file(template("a", 1)) }]), NOTHING);
     let planned = plan(&leader.state, leader.cluster(), &leader.source(SHOP), &leader, Seed::new(1));
     assert_eq!(planned.missing_volumes, [(job_key("a"), volumes)]);
@@ -130,7 +130,7 @@ fn a_job_of_somebody_else_is_taken_only_if_it_is_equal_or_adopted() {
     assert_eq!((leader.stored("equal").version, leader.status("other")), (0, SourceJobStatus::Conflict));
     leader.apply_source(SHOP, SourceSettings { adopt: true, ..SourceSettings::default() }, None);
     assert_eq!(leader.push(jobs()), ["Commit other"]);
-    leader.take("rival", vec![SourceStep::Report { commit: "0".into(), error: String::new() }]);
+    leader.take("rival", vec![AppStep::Report { commit: "0".into(), error: String::new() }]);
     leader.settle(SHOP);
     assert_eq!(
         leader.standing("owned"),
@@ -182,7 +182,7 @@ fn a_completed_job_does_not_run_again_for_a_move_or_a_new_dependent() {
     leader.apply_source("first", SourceSettings { path: "first".into(), ..SourceSettings::default() }, None);
     leader.fetch("first", vec![file(once())]);
     leader.settle("first");
-    leader.take("first", vec![SourceStep::Complete { job: job_key("once") }]);
+    leader.take("first", vec![AppStep::Complete { job: job_key("once") }]);
     leader.stop("once", true);
 
     assert_eq!(leader.push([once()]), NOTHING);
@@ -205,7 +205,7 @@ fn a_new_intention_does_not_repeat_a_completed_job_and_stays_while_any_source_wa
         vec![Rendering { intentions: vec![deny], ..file(job) }]
     };
     leader.push([once()]);
-    leader.take(SHOP, vec![SourceStep::Complete { job: job_key("once") }]);
+    leader.take(SHOP, vec![AppStep::Complete { job: job_key("once") }]);
     leader.stop("once", true);
     leader.push_files(guarded(once()));
     assert!(leader.state.job(&job_key("once")).is_none() && leader.state.intentions().count() == 1);
@@ -225,7 +225,7 @@ fn a_completed_job_runs_again_for_its_content_only() {
     leader.push([batch("first"), second()]);
     let job_modify_index = leader.stored("second").job_modify_index;
     for id in ["first", "second"] {
-        leader.take(SHOP, vec![SourceStep::Complete { job: job_key(id) }]);
+        leader.take(SHOP, vec![AppStep::Complete { job: job_key(id) }]);
         leader.stop(id, true);
     }
     let inspected = || Job { job_modify_index, ..second() };
@@ -246,7 +246,7 @@ fn a_restore_remembers_that_a_job_has_completed_in_another_source() {
     orch_state::snapshot::write(&leader.state, &mut backup).unwrap();
     leader.fetch("first", Vec::new());
     assert_eq!(leader.push([once(60)]), ["Commit once"]);
-    leader.take(SHOP, vec![SourceStep::Complete { job: job_key("once") }]);
+    leader.take(SHOP, vec![AppStep::Complete { job: job_key("once") }]);
 
     let id = Seed::new(1).uuid();
     leader.write(Command::RestoreState(RestoreState { id, part: 0, parts: 1, data: backup.as_slice().into() }));

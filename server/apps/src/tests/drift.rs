@@ -130,6 +130,6 @@ fn garbage_collection_leaves_a_job_until_its_source_has_seen_its_end() {
     let may_collect =
         |leader: &Leader| leader.state.may_collect(orch_state::Garbage::Job(&job_key("once")), Default::default());
     assert!(!may_collect(&leader));
-    leader.take(SHOP, vec![SourceStep::Complete { job: job_key("once") }]);
+    leader.take(SHOP, vec![AppStep::Complete { job: job_key("once") }]);
     assert!(may_collect(&leader));
 }

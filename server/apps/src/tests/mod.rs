@@ -1,9 +1,11 @@
 //! Tests of whole rounds, on a state that real commands have made. No scheduler runs, so a service stays `progressing`.
 
 mod commits;
+mod data;
 mod drift;
 mod pruning;
 mod rights;
+mod submissions;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,13 +13,14 @@ use std::sync::Arc;
 use orch_admission::Settings;
 use orch_api::gitops::{GitSource as Report, SourceJobStatus, SourceStatus};
 use orch_model::acl::SecretHash;
+use orch_model::apps::{App, AppKey, Grant, Rendering, SyncRequest};
 use orch_model::evaluation::{EvalStatus, Evaluation};
-use orch_model::gitops::{GitSource, Grant, Rendering, SourceKey, SourceSettings, SyncRequest};
+use orch_model::gitops::{GitSource, SourceSettings};
 use orch_model::job::{Dependency, ParameterizedJobConfig};
 use orch_model::seed::Seed;
 use orch_model::{ClusterId, EvalId, Job, JobKey, Namespace, Nanos, Timestamp, testing};
 use orch_state::commands::{
-    AdvanceSource, ChangeSource, DeregisterJob, FormCluster, PutEvals, RegisterJob, SourceChange, SourceStep,
+    AdvanceApp, AppStep, ChangeSource, DeregisterJob, FormCluster, PutEvals, RegisterJob, SourceChange,
 };
 use orch_state::{Command, Entry, RULES, Reply, State, apply};
 
@@ -45,8 +48,8 @@ impl SecretStore for Leader {
     }
 }
 
-fn key(name: &str) -> SourceKey {
-    SourceKey { namespace: "default".into(), name: name.to_owned() }
+fn key(name: &str) -> AppKey {
+    AppKey::of_source(&"default".into(), name)
 }
 
 fn job_key(id: &str) -> JobKey {
@@ -121,17 +124,17 @@ impl Leader {
         }
     }
 
-    fn source(&self, name: &str) -> Arc<GitSource> {
-        Arc::clone(self.state.source(&key(name)).unwrap())
+    fn source(&self, name: &str) -> Arc<App> {
+        Arc::clone(self.state.app(&key(name)).unwrap())
     }
 
     fn eval_id(&self) -> EvalId {
         EvalId::from_uuid(Seed::new(self.state.last_index().0).uuid())
     }
 
-    fn take(&mut self, name: &str, steps: Vec<SourceStep>) {
+    fn take(&mut self, name: &str, steps: Vec<AppStep>) {
         let source = self.source(name);
-        steps.into_iter().for_each(|step| self.write(Command::AdvanceSource(AdvanceSource::new(&source, step).into())));
+        steps.into_iter().for_each(|step| self.write(Command::AdvanceApp(AdvanceApp::new(&source, step).into())));
     }
 
     /// Lets a source fetch the newest commit, in which its folder has these files.
@@ -139,26 +142,38 @@ impl Leader {
         let renderings = files.into_iter().map(Arc::new).collect();
         let commit = RenderedCommit { id: self.commits.to_string(), renderings, ..RenderedCommit::default() };
         let steps = accept(&self.state, self.cluster(), &self.source(name), &commit);
-        self.take(name, steps.unwrap_or_else(|error| vec![SourceStep::Report { commit: commit.id, error }]));
+        self.take(name, steps.unwrap_or_else(|error| vec![AppStep::Report { commit: commit.id, error }]));
     }
 
-    fn steps(&self, name: &str) -> Vec<AdvanceSource> {
-        plan(&self.state, self.cluster(), &self.source(name), self, Seed::new(!self.state.last_index().0)).steps
+    fn steps(&self, name: &str) -> Vec<AdvanceApp> {
+        self.steps_of(&key(name))
+    }
+
+    fn steps_of(&self, key: &AppKey) -> Vec<AdvanceApp> {
+        let Some(app) = self.state.app(key) else { return Vec::new() };
+        plan(&self.state, self.cluster(), app, self, Seed::new(!self.state.last_index().0)).steps
+    }
+
+    fn settle(&mut self, name: &str) -> Vec<String> {
+        self.settle_app(&key(name))
     }
 
     /// Carries plans out until one is empty. Returns the writes, such as `Commit web`.
-    fn settle(&mut self, name: &str) -> Vec<String> {
+    fn settle_app(&mut self, key: &AppKey) -> Vec<String> {
         let mut writes = Vec::new();
-        for _ in 0..5 {
-            let steps = self.steps(name);
+        for _ in 0..8 {
+            let steps = self.steps_of(key);
             if steps.is_empty() {
                 return writes;
             }
             for step in steps {
-                if let SourceStep::Write { job, cause, .. } = &step.step {
+                if let AppStep::Write { job, cause, .. } = &step.step {
                     writes.push(format!("{cause:?} {}", job.job_id));
                 }
-                self.write(Command::AdvanceSource(step.into()));
+                if let AppStep::Yield { job, groups, .. } = &step.step {
+                    writes.push(format!("Yield {} {}", job.job_id, groups.join(" ")));
+                }
+                self.write(Command::AdvanceApp(step.into()));
             }
         }
         panic!("the plans do not end: {writes:?}");
@@ -182,8 +197,8 @@ impl Leader {
 
     /// A look that finds the commit as it was.
     fn look_again(&mut self) {
-        let GitSource { commit, error, .. } = GitSource::clone(&self.source(SHOP));
-        self.take(SHOP, vec![SourceStep::Report { commit, error }]);
+        let GitSource { commit, error, .. } = self.source(SHOP).source.clone().unwrap();
+        self.take(SHOP, vec![AppStep::Report { commit, error }]);
     }
 
     fn stored(&self, id: &str) -> Job {

@@ -65,8 +65,8 @@ fn nothing_is_pruned_while_the_repository_does_not_answer() {
     leader.commits += 1;
     leader.fetch(SHOP, numbered(1).map(file).collect());
     let late = leader.steps(SHOP).remove(0);
-    leader.take(SHOP, vec![SourceStep::Report { commit: "2".into(), error: "timeout".into() }]);
-    assert!(matches!(leader.try_write(Command::AdvanceSource(late.into())), Reply::Rejected(_)));
+    leader.take(SHOP, vec![AppStep::Report { commit: "2".into(), error: "timeout".into() }]);
+    assert!(matches!(leader.try_write(Command::AdvanceApp(late.into())), Reply::Rejected(_)));
     assert_eq!(leader.sync(true), NOTHING);
 }
 
@@ -80,7 +80,7 @@ fn a_job_whose_file_moves_to_another_source_is_never_stopped() {
     leader.fetch("other", numbered(2).skip(1).map(file).collect());
     leader.look_again();
     assert_eq!([SHOP, "other"].map(|name| leader.settle(name)), [NOTHING, NOTHING]);
-    assert_eq!(leader.state.ownership(&job_key("job-1")).unwrap().source, key("other"));
+    assert_eq!(leader.state.ownership(&job_key("job-1")).unwrap().app, key("other"));
     assert_eq!((leader.stored("job-1").version, leader.report().jobs.len()), (0, 1));
 }
 
@@ -91,7 +91,7 @@ fn a_prune_waits_for_one_look_of_a_source_that_may_follow_another_branch() {
     leader.fetch("other", vec![file(template("a", 1))]);
     leader.push(numbered(2));
     assert_eq!(leader.push(numbered(1)), NOTHING);
-    leader.take("other", vec![SourceStep::Report { commit: "0".into(), error: String::new() }]);
+    leader.take("other", vec![AppStep::Report { commit: "0".into(), error: String::new() }]);
     assert_eq!(leader.settle(SHOP), ["Prune job-1"]);
 }
 
@@ -133,7 +133,7 @@ fn a_prune_waits_for_a_replacement_in_a_source_that_has_read_the_commit_first() 
     leader.commits += 1;
     leader.fetch("other", vec![file(testing::job("new", 1))]);
     leader.fetch(SHOP, numbered(1).map(file).collect());
-    leader.take("other", vec![SourceStep::Report { commit: "2".into(), error: String::new() }]);
+    leader.take("other", vec![AppStep::Report { commit: "2".into(), error: String::new() }]);
     assert_eq!([leader.settle("other"), leader.settle(SHOP)].concat(), ["Commit new"]);
     assert!(leader.standing("job-1").1.contains("once the job \"new\" is healthy"));
 }

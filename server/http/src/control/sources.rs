@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use orch_apps::RenderedCommit;
-use orch_model::gitops::GitSource;
+use orch_model::apps::App;
 
 use crate::error::Error;
 
@@ -16,5 +16,5 @@ pub trait SourceRepositories {
     fn allowed_urls(&self) -> &[String];
 
     /// Fetches and renders a branch, tag or commit of a source's repository, without storing anything.
-    async fn render_commit(&self, source: &GitSource, reference: &str) -> Result<RenderedCommit, Error>;
+    async fn render_commit(&self, app: &App, reference: &str) -> Result<RenderedCommit, Error>;
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use orch_api::job::JobRegisterRequest;
+use orch_model::acl::SecretHash;
 use orch_model::diff::same_spec;
 use orch_model::region::{OnFailure, OrderedRequest, RegionPhase, RolloutId, RolloutOrder};
 use orch_model::{Job, JobKey, StateIndex};
@@ -122,10 +123,14 @@ fn new_order(
     state: &State,
 ) -> RolloutOrder {
     let id = RolloutId { stamp: state.next_rollout_stamp(&job, now()), unique: Uuid::new_v4() };
-    // From the header: this region may check no tokens, while another does.
-    let token = Uuid::try_parse(token_of(call.request_mut().headers())).ok();
-    let author = token.map(|secret| hash_of(&secret.to_string()));
+    let author = author(call);
     RolloutOrder { job, id, regions, max_parallel: 0, on_failure: OnFailure::FailLocal, author, request }
+}
+
+/// The token with which other regions authorise a rollout. From the header: this region may check no tokens, while another does.
+pub(crate) fn author(call: &mut Call) -> Option<SecretHash> {
+    let secret = Uuid::try_parse(token_of(call.request_mut().headers())).ok()?;
+    Some(hash_of(&secret.to_string()))
 }
 
 async fn begin(

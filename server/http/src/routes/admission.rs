@@ -46,28 +46,30 @@ pub(super) async fn dry_run(call: &Call, job: &mut Job) -> Result<Report, Error>
 
 pub(super) fn examine(call: &Call, state: &State, job: &mut Job) -> Report {
     let mut report = with_inputs(call, state, |inputs| orch_admission::examine(inputs, job));
-    report.warnings.extend(source_warning(state, job));
+    report.warnings.extend(owner_warning(state, job));
     report
 }
 
 fn admit_in(call: &Call, state: &State, job: Job) -> Result<AdmittedJob, Refusal> {
     let mut admitted = with_inputs(call, state, |inputs| orch_admission::admit(inputs, job))?;
-    admitted.report.warnings.extend(source_warning(state, admitted.job()));
+    admitted.report.warnings.extend(owner_warning(state, admitted.job()));
     Ok(admitted)
 }
 
-/// Not a check of admission, because the source itself passes those.
-fn source_warning(state: &State, job: &Job) -> Option<String> {
+/// Not a check of admission, because its application passes those.
+fn owner_warning(state: &State, job: &Job) -> Option<String> {
     let managed = state.ownership(&job.key()).filter(|managed| managed.is_wanted())?;
-    let source = state.source(&managed.source)?;
-    let undone = if source.settings.heal && !source.is_paused {
-        "at once"
-    } else {
-        "at the next sync, or when that file changes"
-    };
+    let app = state.app(&managed.app)?;
+    if app.is_submitted() {
+        let owner = app.key.described();
+        return Some(format!(
+            "this job belongs to {owner}, which shows a change as drift, and undoes it with its next revision"
+        ));
+    }
+    let undone = if app.heals() && !app.is_paused { "at once" } else { "at the next sync, or when that file changes" };
     Some(format!(
         "git owns this job: it comes from {} of the source {:?}, which undoes a change {undone}",
-        managed.rendering.file, source.key.name
+        managed.rendering.file, app.key.name
     ))
 }
 

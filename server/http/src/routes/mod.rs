@@ -13,6 +13,7 @@ mod acl_tokens;
 mod admission;
 pub(crate) mod agent;
 mod allocations;
+mod apps;
 mod audit_log;
 mod autopilot;
 mod certificates;
@@ -109,6 +110,7 @@ pub(crate) static USERS: LazyLock<Vec<Section>> = LazyLock::new(|| {
             ],
         ),
         section("Allocations", vec![allocations::routes(), client::routes(), files::routes(), interactive::routes()]),
+        section("Applications", vec![apps::routes()]),
         section("GitOps", vec![sources::routes()]),
         section("Evaluations", vec![evaluations::routes()]),
         section("Deployments", vec![deployments::routes()]),

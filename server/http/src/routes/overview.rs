@@ -136,7 +136,7 @@ fn scopes(read: &Read) -> Vec<Scope> {
     // The allocations of all namespaces fill the nodes.
     of_jobs
         .into_iter()
-        .chain([Table::Allocs, Table::Nodes, Table::Regions, Table::Sources, Table::Notifiers].map(Scope::Table))
+        .chain([Table::Allocs, Table::Nodes, Table::Regions, Table::Apps, Table::Notifiers].map(Scope::Table))
         .collect()
 }
 

@@ -277,7 +277,11 @@ fn namesake_warning(view: &View, volume: &HostVolume) -> Option<String> {
     ))
 }
 
-fn checked(call: &Call, mut requested: HostVolumeShape, origin: VolumeOrigin) -> Result<PutHostVolume, Error> {
+pub(super) fn checked(
+    call: &Call,
+    mut requested: HostVolumeShape,
+    origin: VolumeOrigin,
+) -> Result<PutHostVolume, Error> {
     if requested.namespace.is_empty() {
         requested.namespace = call.params.namespace().to_string();
     }

@@ -18,9 +18,9 @@ use orch_http::control::{
 use orch_http::{Body, Consistency, ControlPlane, Error, Request, Response, Scope, Table, View};
 use orch_model::acl::AclToken;
 use orch_model::allocation::{AllocUpdate, ClientStatus, TaskRunState, TaskState};
+use orch_model::apps::{App, Rendering};
 use orch_model::enrolment::CertificateAuthority;
 use orch_model::evaluation::{DesiredUpdates, Explanation, NearMiss, Unplaced};
-use orch_model::gitops::{GitSource, Rendering};
 use orch_model::ids::{PlanId, Secret};
 use orch_model::keyring::{RootKeyState, Sealed};
 use orch_model::node::NodeDescription;
@@ -269,7 +269,7 @@ impl orch_http::control::SourceRepositories for Servers {
         &*URLS
     }
 
-    async fn render_commit(&self, source: &GitSource, reference: &str) -> Result<orch_apps::RenderedCommit, Error> {
+    async fn render_commit(&self, source: &App, reference: &str) -> Result<orch_apps::RenderedCommit, Error> {
         let job = Job { namespace: source.key.namespace.clone(), ..testing::job("from-git", 1) };
         let renderings = vec![Arc::new(Rendering { job, ..Rendering::default() })];
         Ok(orch_apps::RenderedCommit { id: reference.to_owned(), renderings, ..Default::default() })

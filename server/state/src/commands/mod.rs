@@ -14,8 +14,8 @@ use crate::state::State;
 use crate::tx::Tx;
 
 mod acl;
+mod advance_app;
 mod advance_job;
-mod advance_source;
 mod alloc_health;
 mod apply_plans;
 mod attachments;
@@ -63,6 +63,7 @@ mod signing_keys;
 mod standalone_services;
 mod step_clock;
 mod stop_alloc;
+mod submit_app;
 mod tag_version;
 mod update_allocs;
 mod variables;
@@ -71,8 +72,8 @@ mod variables;
 mod tests;
 
 pub use acl::ChangeAcl;
+pub use advance_app::{Acceptance, AdvanceApp, AppStep, JobWrite, WriteCause};
 pub use advance_job::{AdvanceJob, RetryJob};
-pub use advance_source::{Acceptance, AdvanceSource, JobWrite, SourceStep, WriteCause};
 pub use alloc_health::{RescheduleAllocs, SetAllocHealth};
 pub use apply_plans::ApplyPlans;
 pub use attachments::{AdvanceAttachment, ConfirmMounts, ForceDetach, StepOutcome};
@@ -117,6 +118,7 @@ pub use signing_keys::AddSigningKey;
 pub use standalone_services::{ChangeService, StandaloneChange};
 pub use step_clock::StepClock;
 pub use stop_alloc::StopAlloc;
+pub use submit_app::SubmitApp;
 pub use tag_version::{NewVersionTag, TagJobVersion};
 pub use update_allocs::UpdateAllocs;
 pub use variables::{ChangeVariable, VariableChange};
@@ -263,8 +265,9 @@ commands! {
     ChangeIntentions(Box<ChangeIntentions>) = "change_intentions", rules 10, |command| Namespace(&command.namespace);
     /// Apply, pause, resume, sync or delete a source.
     ChangeSource(Box<ChangeSource>) = "change_source", rules 10, |command| Namespace(&command.key.namespace);
-    /// Store what the leader has fetched for a source, or write one of its jobs.
-    AdvanceSource(Box<AdvanceSource>) = "advance_source", rules 10, |command| Namespace(command.namespace());
+    /// Store what the leader has fetched for an application, or write one of its jobs.
+    #[serde(rename = "AdvanceSource")]
+    AdvanceApp(Box<AdvanceApp>) = "advance_source", rules 10, |command| Namespace(command.namespace());
     /// Add, mute or delete a notifier.
     ChangeNotifier(Box<ChangeNotifier>) = "change_notifier", rules 10, |command| Namespace(&command.key.namespace);
     /// Queue the alerts of a notifier, or record the outcome of their delivery.
@@ -279,6 +282,8 @@ commands! {
     ChangeQueue(ChangeQueue) = "change_queue", rules 11, |command| Namespace(&command.namespace);
     /// Write or delete a standalone service.
     ChangeService(ChangeService) = "change_service", rules 11, |command| Namespace(&command.namespace);
+    /// Accept a revision of a Compose project or of a pack.
+    SubmitApp(Box<SubmitApp>) = "submit_app", rules 11, |command| Namespace(&command.key.namespace);
 }
 
 /// What a command changes. The HTTP API refuses a command about another subject than its request was authorised for.
@@ -321,12 +326,16 @@ impl Command {
         if let Self::ChangeVariable(command) = self {
             return matches!(command.change, VariableChange::Put { .. });
         }
+        // One that only stops or removes jobs may be needed to make room.
+        if let Self::SubmitApp(command) = self {
+            return command.renderings.iter().any(|rendering| !rendering.job.stop);
+        }
         matches!(
             self,
             Self::RegisterJob(_)
                 | Self::DispatchJob(_)
                 | Self::LaunchJob(_)
-                | Self::AdvanceSource(_)
+                | Self::AdvanceApp(_)
                 | Self::RestoreState(_)
         )
     }

@@ -51,7 +51,9 @@ impl RegisterJob {
         }
         let mut job = self.job.clone();
         if let Some(current) = &current {
-            self.preserve(&mut job, current);
+            // The count of a paused policy is kept at admission, because older servers would not keep it here.
+            job.keep_autoscaled_counts(current, |scaling| scaling.enabled && scaling.keep_count);
+            job.preserve(current, self.preserve_counts, self.preserve_resources);
             let change = check_change(current, &job);
             if tx.checks_job_changes() && !change.is_accepted() {
                 return Reply::conflict(change.to_string());
@@ -85,23 +87,6 @@ impl RegisterJob {
             tx.put_submission(version, Arc::new(submission.clone()));
         }
         tx.state.job(&current.key()).cloned().expect("the job was changed above")
-    }
-
-    /// Copies the preserved counts and resources from the stored job.
-    fn preserve(&self, job: &mut Job, stored: &Job) {
-        // The count of a paused policy is kept at admission, because older servers would not keep it here.
-        job.keep_autoscaled_counts(stored, |scaling| scaling.enabled && scaling.keep_count);
-        for group in &mut job.task_groups {
-            let Some(old) = stored.group(&group.name) else { continue };
-            if self.preserve_counts {
-                group.count = old.count;
-            }
-            for task in group.tasks.iter_mut().filter(|_| self.preserve_resources) {
-                if let Some(old) = old.task(&task.name) {
-                    task.resources.clone_from(&old.resources);
-                }
-            }
-        }
     }
 }
 

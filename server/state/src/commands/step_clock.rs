@@ -114,7 +114,7 @@ impl StoredTimes {
         self.update_volumes(tx, &state);
         self.update_tokens(tx, &state);
         self.update_secrets(tx, &state);
-        self.update_sources_and_notifiers(tx, &state);
+        self.update_apps_and_notifiers(tx, &state);
         for name in state.mesh.services.keys() {
             let idle_since = tx.state.mesh.services.get_mut(name).and_then(|address| address.idle_since.as_mut());
             idle_since.into_iter().for_each(|since| self.timer(since));
@@ -310,12 +310,17 @@ impl StoredTimes {
         }
     }
 
-    fn update_sources_and_notifiers(self, tx: &mut Tx<'_>, state: &State) {
+    fn update_apps_and_notifiers(self, tx: &mut Tx<'_>, state: &State) {
         for old in state.managed_jobs.values().filter(|job| job.departure.is_some() || !job.heals.is_empty()) {
             let mut managed = Arc::unwrap_or_clone(Arc::clone(old));
             managed.departure.iter_mut().for_each(|departure| self.timer(&mut departure.time));
             managed.heals.iter_mut().for_each(|time| self.timer(time));
             tx.put_managed_job(managed);
+        }
+        for old in state.revisions.values() {
+            let mut revision = Arc::unwrap_or_clone(Arc::clone(old));
+            self.event(&mut revision.time);
+            tx.add_revision(revision);
         }
         for old in state.notifiers() {
             let mut notifier = Arc::unwrap_or_clone(Arc::clone(old));

@@ -44,6 +44,7 @@ impl Tx<'_> {
             self.digest.name(DigestTag::Gone, name.as_str(), &[]);
             self.remove_intentions_of(name);
             self.remove_standalone_services_of(name);
+            self.remove_submitted_apps_of(name);
             self.touch(Table::Namespaces, None);
         }
     }

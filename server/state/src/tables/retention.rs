@@ -163,14 +163,15 @@ pub(super) fn is_last_failed_launch(retention: &Retention<'_>, key: &JobKey) -> 
         .any(|other| other.status == JobStatus::Dead && other.job.create_index > job.create_index)
 }
 
-/// A source that has yet to see how its job has ended would take it for purged, and run it again.
+/// An application that has yet to see how its job has ended would take it for purged, and run it again.
 pub(super) fn has_unread_result(retention: &Retention<'_>, key: &JobKey) -> bool {
     let state = retention.state;
     let written = state.ownership(key).and_then(|owned| owned.current());
     state.job(key).is_some_and(|job| !job.stop) && written.is_some_and(|written| !written.is_completed)
 }
 
-/// A source would take a collected job for a purged one, and run it again. It remembers only that a batch job has completed.
+/// An application would take a collected job for a purged one, and could not start a stopped one. It remembers only that a
+/// batch job has completed.
 pub(super) fn is_managed(retention: &Retention<'_>, key: &JobKey) -> bool {
     let state = retention.state;
     let Some(managed) = state.ownership(key).filter(|managed| managed.is_wanted()) else { return false };

@@ -38,6 +38,8 @@ use orch_state::commands::*;
 use orch_state::{Command, Entry, ProposalId, RULES, Submission};
 use uuid::Uuid;
 
+#[path = "apps.rs"]
+mod apps;
 #[path = "csi.rs"]
 mod csi;
 #[path = "mesh.rs"]
@@ -187,6 +189,8 @@ pub(crate) fn history() -> Vec<Entry> {
     let withdraw = Command::ChangeRollout(ChangeRollout::Withdraw { job: key("far") });
     entries.extend([first, first + 1].map(|second| Entry { id, ..entry(second, withdraw.clone()) }));
     entries.extend((first + 2..).zip(names::commands()).map(|(second, command)| entry(second, command)));
+    let first = entries.len() as u64 + 1;
+    entries.extend((first.cast_signed()..).zip(apps::commands(first)).map(|(second, command)| entry(second, command)));
     entries
 }
 

@@ -7,7 +7,7 @@ use anyhow::{Context as _, bail};
 use orch_compose::{ConvertOptions, Files, ListedFile, LoadOptions};
 use orch_hcl::Source;
 use orch_model::Namespace;
-use orch_model::gitops::NeededItems;
+use orch_model::apps::NeededItems;
 
 use super::{Output, Repository};
 use crate::commands::imported::disk::Disk;

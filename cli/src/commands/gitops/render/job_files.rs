@@ -4,7 +4,7 @@ use std::path::Path;
 
 use orch_hcl::FileAccess;
 use orch_jobspec::{ParseOptions, Variables};
-use orch_model::gitops::Rendering;
+use orch_model::apps::Rendering;
 use orch_pack::{Pack, Values};
 
 use super::folders::{INTENTIONS_ENDING, VALUES_ENDING};

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use orch_hcl::Source;
 use orch_kube::{Kind, Object, Options, Reader, Settings};
-use orch_model::gitops::NeededItems;
+use orch_model::apps::NeededItems;
 
 use super::{Output, Repository};
 use crate::commands::imported::refusal;

@@ -9,7 +9,7 @@ use orch_apps::RenderedCommit;
 use orch_hcl::Source;
 use orch_import::{Volume, VolumeKind};
 use orch_model::Job;
-use orch_model::gitops::{MAX_JOBS, Rendering, WantedVolume};
+use orch_model::apps::{MAX_JOBS, Rendering, WantedVolume};
 
 use crate::commands::job::file::ReadJob;
 use crate::commands::volume::spec::{self, VolumeSpec};
@@ -126,8 +126,10 @@ impl Output {
             "{file}: a volume has at most {} KiB as JSON",
             MAX_VOLUME_BYTES >> 10
         );
-        let declared =
-            DeclaredVolume { wanted: WantedVolume { name: spec.name.clone(), definition, neighbours }, file };
+        let declared = DeclaredVolume {
+            wanted: WantedVolume { name: spec.name.clone(), definition, neighbours, ..Default::default() },
+            file,
+        };
         match self.volumes.entry((namespace, spec.name.clone())) {
             Entry::Vacant(entry) => drop(entry.insert(declared)),
             // Projects may share a volume, and a file of the user takes the place of what a translation would create.

@@ -65,7 +65,7 @@ pub(super) const TOPICS: &[Topic] = &[
     topic("ACLRole", Table::AclRoles, Acl::is_management, acl_roles),
     topic("ACLToken", Table::AclTokens, Acl::is_management, acl_tokens),
     topic("Intention", Table::Intentions, reads_jobs, intentions),
-    topic("GitOps", Table::Sources, reads_jobs, sources),
+    topic("GitOps", Table::Apps, reads_jobs, sources),
 ];
 
 /// Topics that Nomad's clients do not know. Only streams without payloads have them.
@@ -221,24 +221,25 @@ fn intentions(old: &State, new: &State, acl: &Acl, found: &mut Collector<'_>) ->
 }
 
 fn sources(old: &State, new: &State, acl: &Acl, found: &mut Collector<'_>) -> ControlFlow<()> {
-    for difference in new.changed_sources(old) {
-        let Some(source) = difference.new.or(difference.old) else { continue };
-        let namespace = source.key.namespace.as_str();
+    for difference in new.changed_apps(old) {
+        let Some(app) = difference.new.or(difference.old) else { continue };
+        let Some(source) = &app.source else { continue };
+        let namespace = app.key.namespace.as_str();
         if acl.allows(namespace, READ_JOB) {
             let (happened, index) = match difference.new {
                 Some(source) => ("SourceUpserted", source.modify_index),
-                None => ("SourceDeleted", new.table_index(Table::Sources)),
+                None => ("SourceDeleted", new.table_index(Table::Apps)),
             };
             // Without its status, which takes a look at each of its jobs.
             let summary = serde_json::json!({
-                "Name": source.key.name,
+                "Name": app.key.name,
                 "Namespace": namespace,
                 "Commit": source.commit,
                 "AppliedCommit": source.applied_commit,
-                "Error": crate::routes::sources::visible_error(acl, source, &source.error),
-                "Paused": source.is_paused,
+                "Error": crate::routes::sources::visible_error(acl, app, &source.error),
+                "Paused": app.is_paused,
             });
-            found.add(index, event_in(namespace, happened, source.key.name.clone(), &[]), &|| {
+            found.add(index, event_in(namespace, happened, app.key.name.clone(), &[]), &|| {
                 payload("Source", &summary)
             })?;
         }

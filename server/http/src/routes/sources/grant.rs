@@ -1,7 +1,8 @@
 //! The rights that a source gets from whoever applies it. Whoever can push gets them too.
 
 use orch_acl::VariableCapability;
-use orch_model::gitops::{Grant, SourceSettings, is_allowed_url};
+use orch_model::apps::Grant;
+use orch_model::gitops::{SourceSettings, is_allowed_url};
 use orch_state::State;
 
 use crate::call::Call;
@@ -9,7 +10,7 @@ use crate::error::{Error, Kind};
 
 pub(super) fn of_caller(call: &Call, state: &State, settings: &SourceSettings) -> Result<Option<Grant>, Error> {
     let caller = call.caller();
-    let of_operator = Grant { policies: settings.policies.clone(), roles: Vec::new(), is_of_operator: true };
+    let of_operator = Grant { policies: settings.policies.clone(), is_of_operator: true, ..Grant::default() };
     if caller.is_owner() {
         // Without access control they count for nothing, but they keep the source working when it begins.
         return Ok(Some(of_operator).filter(|grant| !grant.policies.is_empty()));
@@ -44,5 +45,5 @@ pub(super) fn of_caller(call: &Call, state: &State, settings: &SourceSettings) -
     {
         return Err(forbidden("the token may not read the variable with the credentials"));
     }
-    Ok(Some(Grant { policies: token.policies.clone(), roles: token.roles.clone(), is_of_operator: false }))
+    Ok(Some(Grant { policies: token.policies.clone(), roles: token.roles.clone(), ..Grant::default() }))
 }

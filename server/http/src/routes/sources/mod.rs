@@ -2,11 +2,12 @@
 
 mod diff;
 mod grant;
+mod webhook;
 
 use orch_acl::Acl;
 use orch_api::gitops::{GitSource, JobOrigin, SourceDiff, SourceSettings, SourceWriteResponse};
 use orch_model::Namespace;
-use orch_model::gitops::{SourceKey, SyncRequest};
+use orch_model::apps::{App, AppKey, SyncRequest};
 use orch_state::Command;
 use orch_state::commands::{ChangeSource, SourceChange};
 
@@ -21,7 +22,7 @@ use crate::route::{Access, Capability, Route, flag, text};
 
 /// The tables on which the status of a source depends.
 const TABLES: [Table; 6] =
-    [Table::Sources, Table::Jobs, Table::Allocs, Table::Evals, Table::Deployments, Table::Intentions];
+    [Table::Apps, Table::Jobs, Table::Allocs, Table::Evals, Table::Deployments, Table::Intentions];
 
 pub(crate) fn routes() -> Vec<Route> {
     const WRITE: Access = Access::Namespace(&[Capability::SubmitJob]);
@@ -42,8 +43,11 @@ pub(crate) fn routes() -> Vec<Route> {
             .params(&[text("ref", "A branch, tag or commit, for which the caller needs `plan-job` or `submit-job`; default: the applied commit")])
             .reads::<SourceDiff>(),
         Route::put("/v1/gitops/source/{name}/sync", WRITE, "Fetch now, undo drift, and try failed jobs again", sync)
-            .params(&[flag("confirm", "Prune any number of jobs")])
+            .params(&[flag("confirm", "Prune any number of jobs, and start tasks without their data")])
             .answers::<SourceWriteResponse>(),
+        Route::put("/v1/gitops/source/{name}/webhook", Access::Anyone, "Fetch now, for a git host with the source's `webhook_secret`", webhook::receive)
+            .params(&[text("namespace", "Namespace of the source")])
+            .answers::<()>(),
         change("/v1/gitops/source/{name}/pause", "Stop all fetches and writes of a source", SourceChange::Pause),
         change("/v1/gitops/source/{name}/resume", "End the pause of a source", SourceChange::Resume),
         Route::get("/v1/orch/job/{job_id*}/source", Access::READ_JOB, "Read the source, file and commit of a job", origin)
@@ -51,36 +55,32 @@ pub(crate) fn routes() -> Vec<Route> {
     ]
 }
 
-fn key(call: &Call, name: String) -> SourceKey {
-    SourceKey { namespace: call.params.namespace(), name }
+fn key(call: &Call, name: String) -> AppKey {
+    AppKey::of_source(&call.params.namespace(), &name)
 }
 
 fn not_found() -> Error {
     Error::not_found("source not found")
 }
 
-fn may_read(call: &Call, namespace: &str) -> bool {
+pub(super) fn may_read(call: &Call, namespace: &str) -> bool {
     call.acl().allows(namespace, &[Capability::ReadJob])
 }
 
 /// Whatever concerns a whole source concerns its jobs in all namespaces.
-fn permit_further_namespaces(
-    call: &Call,
-    source: &orch_model::gitops::GitSource,
-    capability: Capability,
-) -> Result<(), Error> {
-    if source.settings.namespaces.iter().all(|namespace| call.acl().allows(namespace, &[capability])) {
+fn permit_further_namespaces(call: &Call, source: &App, capability: Capability) -> Result<(), Error> {
+    if source.further_namespaces().iter().all(|namespace| call.acl().allows(namespace, &[capability])) {
         return Ok(());
     }
     Err(Error::new(Kind::Forbidden, "Permission denied: the token needs this right in all namespaces of the source"))
 }
 
-fn reads_all(acl: &Acl, source: &orch_model::gitops::GitSource) -> bool {
-    source.settings.namespaces.iter().all(|namespace| acl.allows(namespace, &[Capability::ReadJob]))
+pub(super) fn reads_all(acl: &Acl, source: &App) -> bool {
+    source.further_namespaces().iter().all(|namespace| acl.allows(namespace, &[Capability::ReadJob]))
 }
 
 /// An error may quote the files of each namespace of its source.
-pub(super) fn visible_error<'a>(acl: &Acl, source: &orch_model::gitops::GitSource, error: &'a str) -> &'a str {
+pub(super) fn visible_error<'a>(acl: &Acl, source: &App, error: &'a str) -> &'a str {
     if error.is_empty() || reads_all(acl, source) {
         error
     } else {
@@ -89,7 +89,7 @@ pub(super) fn visible_error<'a>(acl: &Acl, source: &orch_model::gitops::GitSourc
 }
 
 /// Without the jobs in namespaces that the caller may not read.
-pub(super) fn report(call: &Call, view: &View, source: &orch_model::gitops::GitSource) -> GitSource {
+pub(super) fn report(call: &Call, view: &View, source: &App) -> GitSource {
     let mut report = orch_apps::report(view, source, now());
     report.jobs.retain(|job| may_read(call, &job.namespace));
     report.error = visible_error(&call.acl(), source, &report.error).to_owned();
@@ -100,10 +100,10 @@ pub(super) fn report(call: &Call, view: &View, source: &orch_model::gitops::GitS
 }
 
 /// A source with further namespaces waits for the changes in all.
-async fn scopes(call: &Call, namespace: Option<Namespace>) -> Result<[Scope; 6], Error> {
+pub(super) async fn scopes(call: &Call, namespace: Option<Namespace>) -> Result<[Scope; 6], Error> {
     let view = call.agent.control()?.view(Consistency::Stale).await?;
     let is_closed =
-        |namespace: &Namespace| view.sources_in(namespace).all(|source| source.settings.namespaces.is_empty());
+        |namespace: &Namespace| view.apps_in(namespace).all(|source| source.further_namespaces().is_empty());
     let namespace = namespace.filter(is_closed);
     Ok(TABLES
         .map(|table| namespace.clone().map_or(Scope::Table(table), |namespace| Scope::Namespace(table, namespace))))
@@ -120,17 +120,17 @@ async fn list(call: Call) -> Result<Response, Error> {
 async fn read(call: Call, name: String) -> Result<Response, Error> {
     let key = key(&call, name);
     query::object(&call, &scopes(&call, Some(key.namespace.clone())).await?, |view| {
-        Ok(report(&call, view, view.source(&key).ok_or_else(not_found)?))
+        Ok(report(&call, view, view.app(&key).ok_or_else(not_found)?))
     })
     .await
 }
 
 async fn origin(call: Call, id: String) -> Result<Response, Error> {
     let key = jobs::key(&call, &id);
-    query::object(&call, &[Scope::Table(Table::Sources), Scope::Job(Table::Jobs, key.clone())], |view| {
+    query::object(&call, &[Scope::Table(Table::Apps), Scope::Job(Table::Jobs, key.clone())], |view| {
         let missing = || Error::not_found("the job has no source");
-        let managed = view.ownership(&key).ok_or_else(missing)?;
-        let source = view.source(&managed.source).ok_or_else(missing)?;
+        let managed = view.ownership(&key).filter(|managed| managed.app.kind.is_git()).ok_or_else(missing)?;
+        let source = view.app(&managed.app).ok_or_else(missing)?;
         Ok(JobOrigin {
             source: source.key.name.clone(),
             source_namespace: source.key.namespace.to_string(),
@@ -155,7 +155,7 @@ async fn put(mut call: Call, name: String) -> Result<Response, Error> {
             call.agent.info.name
         ));
     }
-    if view.source(&key).is_some_and(|source| source.is_paused) {
+    if view.app(&key).is_some_and(|source| source.is_paused) {
         warnings.push(format!("the source stays paused: {}", key.command("resume")));
     }
     drop(view);
@@ -173,7 +173,7 @@ async fn delete(call: Call, name: String) -> Result<Response, Error> {
 
 async fn write(call: Call, name: String, change: SourceChange, warnings: Vec<String>) -> Result<Response, Error> {
     let command = ChangeSource { key: key(&call, name), change };
-    if let Some(source) = call.agent.control()?.view(Consistency::Linearizable).await?.source(&command.key) {
+    if let Some(source) = call.agent.control()?.view(Consistency::Linearizable).await?.app(&command.key) {
         permit_further_namespaces(&call, source, Capability::SubmitJob)?;
     }
     let index = call.propose(Command::ChangeSource(Box::new(command))).await?.index;

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use orch_model::allocation::{AllocServices, AllocUpdate, ClientStatus, ServiceKey, ServiceReport, TaskState};
+use orch_model::apps::{AppKey, Rendering};
 use orch_model::csi::{ControllerFeature, PluginReport, PluginRole};
 use orch_model::deployment::GroupRollout;
-use orch_model::gitops::{Rendering, SourceKey};
 use orch_model::node::NodeDescription;
 use orch_model::plan::{Placement, Plan};
 use orch_model::{AllocId, Deployment, JobKey, RaftId, StateIndex, testing};
 use orch_state::Command;
 use orch_state::commands::{
-    Acceptance, AdvanceSource, JobWrite, RegisterJob, RegisterNode, SourceStep, UpdateAllocs, WriteCause,
+    Acceptance, AdvanceApp, AppStep, JobWrite, RegisterJob, RegisterNode, UpdateAllocs, WriteCause,
 };
 use serde_json::json;
 use uuid::Uuid;
@@ -105,14 +105,14 @@ fn fail(servers: &Servers, tenant: &Tenant) {
 /// Lets the source own the periodic job.
 fn follow_git(servers: &Servers, tenant: &Tenant) {
     let job = orch_model::Job::clone(servers.state().job(&job_key(tenant, "periodic_job")).unwrap());
-    let key = SourceKey { namespace: job.namespace.clone(), name: tenant.names["source"].clone() };
+    let key = AppKey::of_source(&job.namespace, &tenant.names["source"]);
     let renderings =
         vec![Arc::new(Rendering { job: job.clone(), file: tenant.fill("<secret>"), ..Rendering::default() })];
-    let accept = Acceptance { commit: "1111".into(), staged: 0, renderings, removed: Vec::new(), warnings: Vec::new() };
+    let accept = Acceptance { commit: "1111".into(), renderings, ..Acceptance::default() };
     let write = JobWrite::Register(RegisterJob::new(job.clone(), Default::default()).into());
-    let write = SourceStep::Write { job: job.key(), seen: job.job_modify_index, cause: WriteCause::Commit, write };
-    for step in [SourceStep::Accept(accept), write] {
-        servers.write(Command::AdvanceSource(AdvanceSource::new(servers.state().source(&key).unwrap(), step).into()));
+    let write = AppStep::Write { job: job.key(), seen: job.job_modify_index, cause: WriteCause::Commit, write };
+    for step in [AppStep::Accept(accept), write] {
+        servers.write(Command::AdvanceApp(AdvanceApp::new(servers.state().app(&key).unwrap(), step).into()));
     }
 }
 

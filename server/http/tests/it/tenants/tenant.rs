@@ -18,7 +18,7 @@ pub struct Tenant {
 impl Tenant {
     pub fn new(mark: &'static str) -> Self {
         let named = "namespace acl_policy role variable volume csi_volume external_volume snapshot service failed_job \
-                     parent_job periodic_job source notifier standalone_service";
+                     parent_job periodic_job source app notifier standalone_service";
         let named = named.split(' ').map(|kind| (kind, format!("{mark}-{}", kind.replace('_', "-"))));
         let ids = ["alloc", "deployment", "trash"].map(|kind| (kind, Uuid::new_v4().to_string()));
         let others = [

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use orch_model::allocation::ClientStatus;
+use orch_model::apps::ManagedJob;
 use orch_model::csi::CsiVolume;
 use orch_model::enrolment::{CertificateAuthority, FormerAuthority};
 use orch_model::evaluation::Trigger;
-use orch_model::gitops::ManagedJob;
 use orch_model::node::{NodeStatus, SessionRef};
 use orch_model::seed::Seed;
 use orch_model::{Allocation, Nanos, Node, StateIndex, Timestamp};
@@ -265,8 +265,9 @@ impl Tx<'_> {
             return;
         }
         // The job may have moved here from another source.
-        if let Some(former) = self.state.ownership(&managed.key()).map(|owned| owned.source.clone()) {
+        if let Some(former) = self.state.ownership(&managed.key()).map(|owned| owned.app.clone()) {
             self.remove_managed_job(&former, &managed.key());
+            self.remove_app_if_empty(&former);
         }
         self.put_managed_job(managed.clone());
     }

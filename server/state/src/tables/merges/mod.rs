@@ -18,7 +18,7 @@ pub(crate) use addresses::{mesh, mesh_beside};
 pub(crate) use cluster::{meta, regions};
 pub(crate) use keys::{root_keys, signing_keys};
 pub(crate) use volumes::{abandoned_volumes, csi_owners};
-pub(crate) use work::{jobs, sources};
+pub(crate) use work::{apps, jobs};
 
 /// The state that a backup replaces, and how it relates to the backup.
 pub(crate) struct Present {

@@ -20,9 +20,9 @@ pub(crate) fn jobs(tx: &mut Tx<'_>, present: &Present) {
     tx.state.jobs = rows.collect();
 }
 
-pub(crate) fn sources(tx: &mut Tx<'_>, _: &Present) {
+pub(crate) fn apps(tx: &mut Tx<'_>, _: &Present) {
     tx.state.staged_renderings.clear();
-    for saved in tx.state.sources().cloned().collect::<Vec<_>>() {
-        tx.put_restored_source(&saved);
+    for saved in tx.state.apps().cloned().collect::<Vec<_>>() {
+        tx.put_restored_app(&saved);
     }
 }

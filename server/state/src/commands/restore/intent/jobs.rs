@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use orch_model::admission::check_change;
+use orch_model::apps::{ManagedJob, Revision};
 use orch_model::diff::same_spec;
 use orch_model::evaluation::Trigger;
-use orch_model::gitops::ManagedJob;
 use orch_model::job::{JobStatus, TaskGroup};
 use orch_model::seed::Seed;
 use orch_model::{Allocation, Job, JobKey};
@@ -216,16 +216,19 @@ fn skip_completed_groups(tx: &mut Tx<'_>, saved: &JobRow, source: &Job, written:
     });
 }
 
-/// The sources of the backup return, paused. Their batch jobs that have completed since stay complete.
-pub(super) fn sources(tx: &mut Tx<'_>, backup: &State) {
+/// The applications of the backup return, and its sources are paused. Their batch jobs that have completed since stay complete.
+pub(super) fn apps(tx: &mut Tx<'_>, backup: &State) {
     let present = tx.state.clone();
-    for source in present.sources() {
-        tx.remove_source(&source.key);
+    for app in present.apps() {
+        tx.remove_app(&app.key);
     }
-    for source in backup.sources() {
-        tx.put_restored_source(source);
-        for managed in backup.managed_jobs(&source.key) {
+    for app in backup.apps() {
+        tx.put_restored_app(app);
+        for managed in backup.managed_jobs(&app.key) {
             tx.put_managed_job(ManagedJob::clone(managed));
+        }
+        for revision in backup.revisions(&app.key) {
+            tx.add_revision(Revision::clone(revision));
         }
     }
     for managed in backup.sources().flat_map(|source| present.managed_jobs(&source.key)) {

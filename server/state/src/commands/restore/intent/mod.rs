@@ -17,7 +17,7 @@ mod settings;
 mod variables;
 
 use access::{acl, intentions, logins, root_keys, standalone_services};
-use jobs::{held_hosts, jobs, regions, sources};
+use jobs::{apps, held_hosts, jobs, regions};
 use settings::{csi_volumes, meta, namespaces, node_pools, notifiers, quotas};
 use variables::{named_items, variables};
 

@@ -116,7 +116,7 @@ fn regions(tx: &mut Tx<'_>, later: &State) {
 fn sources(tx: &mut Tx<'_>, later: &State) {
     tx.state.staged_renderings.clear();
     for saved in tx.state.sources().cloned().collect::<Vec<_>>() {
-        tx.put_restored_source(&saved);
+        tx.put_restored_app(&saved);
         for managed in later.managed_jobs(&saved.key) {
             tx.keep_if_completed(managed);
         }

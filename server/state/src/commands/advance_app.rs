@@ -1,34 +1,41 @@
-//! The steps of the leader for a source.
+//! The steps of the leader for an application.
 //!
 //! Each step names the state that it was decided on, and is rejected in another. So a late step, such as one of a former
-//! leader, neither stops a job that a newer commit wants nor writes an outdated one.
+//! leader, neither stops a job that a newer revision wants nor writes an outdated one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use orch_model::gitops::{AppliedJob, Departure, GitSource, ManagedJob, Obstacle, Rendering, SourceKey};
+use orch_model::apps::{
+    App, AppKey, AppliedJob, Departure, HOME_ATTRIBUTE, ManagedJob, Obstacle, Removal, Rendering, Revision,
+};
+use orch_model::evaluation::Trigger;
 use orch_model::mesh::{Intention, IntentionKey, MAX_INTENTIONS};
-use orch_model::{Job, JobKey, Namespace, StateIndex};
+use orch_model::{EvalId, Job, JobKey, Namespace, StateIndex};
 use serde::{Deserialize, Serialize};
 
-use super::{ChangeRollout, DeregisterJob, RegisterJob, Reply, RetryJob, index_conflict};
+use super::{
+    ChangeRollout, DeregisterJob, RegisterJob, Reply, RetryJob, index_conflict, requested_eval, resubmission,
+    write_version,
+};
 use crate::region_rollout::RegionRollout;
+use crate::rules::RULES_WITH_APPS;
 use crate::state::State;
 use crate::tx::Tx;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct AdvanceSource {
-    pub key: SourceKey,
-    /// The source's `configured`, `accepted` and `requested`, when the step was decided.
+pub struct AdvanceApp {
+    pub key: AppKey,
+    /// The application's `configured`, `accepted` and `requested`, when the step was decided.
     pub configured: StateIndex,
     pub accepted: StateIndex,
     pub requested: StateIndex,
-    pub step: SourceStep,
+    pub step: AppStep,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum SourceStep {
+pub enum AppStep {
     /// Hold changed renderings of a commit, behind the `offset` earlier ones. They take effect with `Accept`.
     Stage {
         offset: usize,
@@ -46,6 +53,13 @@ pub enum SourceStep {
         seen: StateIndex,
         cause: WriteCause,
         write: JobWrite,
+    },
+    /// Stop the instances of groups whose data passes to others. The job was last written at `seen`. Needs [`RULES_WITH_APPS`].
+    Yield {
+        job: JobKey,
+        seen: StateIndex,
+        groups: Vec<String>,
+        eval_id: EvalId,
     },
     /// Take a job over from the source that its file has left, with all that this one has recorded about it.
     Inherit {
@@ -69,7 +83,7 @@ pub enum SourceStep {
 }
 
 /// A commit whose jobs have all passed admission.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Acceptance {
     pub commit: String,
     /// The number of its changed renderings that were staged, and the last ones.
@@ -78,6 +92,11 @@ pub struct Acceptance {
     /// The jobs whose files it no longer has.
     pub removed: Vec<JobKey>,
     pub warnings: Vec<String>,
+    /// Need [`RULES_WITH_APPS`].
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub subject: String,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub author: String,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,87 +120,95 @@ pub enum JobWrite {
     RollOut(Box<RegionRollout>),
 }
 
-impl AdvanceSource {
-    pub fn new(source: &GitSource, step: SourceStep) -> Self {
-        let GitSource { configured, accepted, requested, .. } = *source;
-        Self { key: source.key.clone(), configured, accepted, requested, step }
+impl AdvanceApp {
+    pub fn new(app: &App, step: AppStep) -> Self {
+        let App { configured, accepted, requested, .. } = *app;
+        Self { key: app.key.clone(), configured, accepted, requested, step }
     }
 
-    /// That of the job which the step writes, or else that of the source.
+    /// That of the job which the step writes, or else that of the application.
     pub const fn namespace(&self) -> &Namespace {
-        if let SourceStep::Write { job, .. } = &self.step { &job.namespace } else { &self.key.namespace }
+        if let AppStep::Write { job, .. } | AppStep::Yield { job, .. } = &self.step {
+            return &job.namespace;
+        }
+        &self.key.namespace
     }
 
     pub(crate) fn apply(&self, tx: &mut Tx<'_>) -> Reply {
-        let is_unchanged = |source: &&Arc<GitSource>| {
-            !source.is_paused && (source.configured, source.accepted) == (self.configured, self.accepted)
-        };
-        let Some(mut source) = tx.state.source(&self.key).filter(is_unchanged).map(|source| GitSource::clone(source))
-        else {
+        let is_unchanged =
+            |app: &&Arc<App>| !app.is_paused && (app.configured, app.accepted) == (self.configured, self.accepted);
+        let Some(mut app) = tx.state.app(&self.key).filter(is_unchanged).map(|app| App::clone(app)) else {
             return outdated();
         };
-        match self.take(tx, &mut source) {
-            Ok(()) => tx.put_source(source),
+        match self.take(tx, &mut app) {
+            Ok(()) => tx.put_app(app),
             Err(rejection) => return rejection,
         }
+        tx.remove_app_if_empty(&self.key);
         Reply::Done
     }
 
-    fn take(&self, tx: &mut Tx<'_>, source: &mut GitSource) -> Result<(), Reply> {
+    fn take(&self, tx: &mut Tx<'_>, app: &mut App) -> Result<(), Reply> {
         let record = |state: &State, job| {
             state.managed_job(&self.key, job).map(|managed| ManagedJob::clone(managed)).ok_or_else(outdated)
         };
         match &self.step {
-            SourceStep::Stage { offset, renderings } => {
+            AppStep::Stage { offset, renderings } => {
                 let staged = self.staged(tx.state, *offset, renderings)?;
                 tx.state.staged_renderings.insert(self.key.clone(), staged);
             }
-            SourceStep::Accept(acceptance) => self.accept(tx, source, acceptance)?,
-            SourceStep::Report { commit, error } => {
+            AppStep::Accept(acceptance) => self.accept(tx, app, acceptance)?,
+            AppStep::Report { commit, error } => {
+                let source = app.source.as_mut().ok_or_else(outdated)?;
                 tx.state.staged_renderings.remove(&self.key);
                 source.commit.clone_from(commit);
                 source.error.clone_from(error);
                 source.fetched = source.fetched.max(self.requested);
             }
-            SourceStep::Write { job, seen, cause, write } => {
+            AppStep::Write { job, seen, cause, write } => {
                 // The newest commit may want the job again, also in the folder of another source.
-                if *cause == WriteCause::Prune
-                    && (!source.error.is_empty() || tx.state.source_that_wants(job).is_some())
-                {
+                let is_wanted_by_git = !app.is_submitted() && tx.state.app_that_wants(job).is_some();
+                if *cause == WriteCause::Prune && (!app.fetch_error().is_empty() || is_wanted_by_git) {
                     return Err(outdated());
                 }
                 if let Some(message) = index_conflict(*seen, tx.state.job(job).map(Arc::as_ref)) {
                     return Err(Reply::conflict(message));
                 }
-                write_job(tx, source, record(tx.state, job)?, *cause, write)?;
+                write_job(tx, app, record(tx.state, job)?, *cause, write)?;
             }
-            SourceStep::Inherit { job } => {
+            AppStep::Yield { job, seen, groups, eval_id } => {
+                record(tx.state, job)?;
+                let stored = tx.state.job(job).filter(|stored| stored.job_modify_index == *seen).cloned();
+                stop_groups(tx, &*stored.ok_or_else(outdated)?, groups, *eval_id);
+            }
+            AppStep::Inherit { job } => {
                 let ManagedJob { rendering, departure: None, .. } = record(tx.state, job)? else {
                     return Err(outdated());
                 };
                 let former = tx.state.ownership(job).filter(|former| !former.is_wanted()).ok_or_else(outdated)?;
                 let mut managed = ManagedJob::clone(former);
-                tx.remove_managed_job(&managed.source, job);
-                managed.source = self.key.clone();
+                tx.remove_managed_job(&managed.app, job);
+                managed.app = self.key.clone();
                 managed.follow(rendering, tx.index);
                 tx.put_managed_job(managed);
-                ask_siblings(tx, source, |_| true);
+                ask_siblings(tx, app, |_| true);
             }
-            SourceStep::Note { job, obstacle } => {
+            AppStep::Note { job, obstacle } => {
                 tx.put_managed_job(ManagedJob { obstacle: Some(obstacle.clone()), ..record(tx.state, job)? });
             }
-            SourceStep::Complete { job } => {
+            AppStep::Complete { job } => {
                 let mut managed = record(tx.state, job)?;
                 managed.applied.as_mut().ok_or_else(outdated)?.is_completed = true;
                 tx.put_managed_job(managed);
             }
-            SourceStep::Release { job } => {
+            AppStep::Release { job } => {
                 let managed = record(tx.state, job)?;
                 tx.remove_managed_job(&self.key, job);
                 withdraw_intentions(tx, managed.applied.as_ref());
+                tx.note_left_data(app, managed.applied.as_ref().map(|applied| &*applied.job), None);
             }
-            SourceStep::Settle if source.requested == self.requested => settle(tx, source),
-            SourceStep::Settle => return Err(outdated()),
+            AppStep::Settle if app.requested == self.requested => settle(tx, app),
+            AppStep::Settle => return Err(outdated()),
         }
         Ok(())
     }
@@ -192,10 +219,13 @@ impl AdvanceSource {
         if earlier.len() == count { Ok([earlier, more].concat()) } else { Err(outdated()) }
     }
 
-    fn accept(&self, tx: &mut Tx<'_>, source: &mut GitSource, acceptance: &Acceptance) -> Result<(), Reply> {
+    fn accept(&self, tx: &mut Tx<'_>, app: &mut App, acceptance: &Acceptance) -> Result<(), Reply> {
+        if app.is_submitted() {
+            return Err(outdated());
+        }
         let renderings = self.staged(tx.state, acceptance.staged, &acceptance.renderings)?;
-        let has_news = !renderings.is_empty() || !acceptance.removed.is_empty() || source.accepted < source.configured;
-        ask_siblings(tx, source, |sibling| has_news || !sibling.has_rendered(&acceptance.commit));
+        let has_news = !renderings.is_empty() || !acceptance.removed.is_empty() || app.accepted < app.configured;
+        ask_siblings(tx, app, |sibling| has_news || !sibling.has_rendered(&acceptance.commit));
         for rendering in renderings {
             let stored = tx.state.managed_job(&self.key, &rendering.job.key()).map(|stored| ManagedJob::clone(stored));
             let mut managed =
@@ -203,10 +233,11 @@ impl AdvanceSource {
             managed.follow(rendering, tx.index);
             tx.put_managed_job(managed);
         }
-        let siblings = tx.state.sources_in(&source.key.namespace).filter(|other| other.is_sibling_of(source));
+        let siblings = tx.state.apps_in(&app.key.namespace).filter(|other| other.is_sibling_of(app));
         let earlier =
             siblings.filter(|sibling| sibling.has_rendered(&acceptance.commit)).map(|sibling| sibling.accepted);
-        let departure = Some(Departure { index: earlier.min().unwrap_or(tx.index), time: tx.now, is_confirmed: false });
+        let index = earlier.min().unwrap_or(tx.index);
+        let departure = Some(Departure { index, time: tx.now, is_confirmed: false, removal: Removal::AfterRollout });
         for job in &acceptance.removed {
             match tx.state.managed_job(&self.key, job).filter(|managed| managed.applied.is_some()) {
                 Some(owned) => tx.put_managed_job(ManagedJob { departure, obstacle: None, ..ManagedJob::clone(owned) }),
@@ -214,34 +245,51 @@ impl AdvanceSource {
             }
         }
         tx.state.staged_renderings.remove(&self.key);
-        source.commit.clone_from(&acceptance.commit);
-        source.applied_commit.clone_from(&acceptance.commit);
-        source.error.clear();
-        source.warnings.clone_from(&acceptance.warnings);
-        source.accepted = tx.index;
-        source.fetched = source.fetched.max(self.requested);
+        if tx.rules >= RULES_WITH_APPS && app.applied_commit() != acceptance.commit {
+            tx.add_revision(Revision {
+                app: self.key.clone(),
+                number: tx.state.revision_number(&self.key) + 1,
+                time: tx.now,
+                commit: acceptance.commit.clone(),
+                subject: acceptance.subject.clone(),
+                author: acceptance.author.clone(),
+                accessor: None,
+                renderings: Vec::new(),
+            });
+        }
+        if let Some(source) = &mut app.source {
+            source.commit.clone_from(&acceptance.commit);
+            source.applied_commit.clone_from(&acceptance.commit);
+            source.error.clear();
+            source.fetched = source.fetched.max(self.requested);
+        }
+        app.warnings.clone_from(&acceptance.warnings);
+        app.accepted = tx.index;
         Ok(())
     }
 }
 
 fn outdated() -> Reply {
-    Reply::conflict("the source has changed since the leader read it")
+    Reply::conflict("the application has changed since the leader read it")
 }
 
 /// Makes the sources of the same branch look at it now. A prune, or a job that depends on one of theirs, waits for that.
-fn ask_siblings(tx: &mut Tx<'_>, source: &GitSource, is_concerned: impl Fn(&GitSource) -> bool) {
-    let others = tx.state.sources_in(&source.key.namespace);
-    let siblings: Vec<_> = others.filter(|other| other.is_sibling_of(source) && is_concerned(other)).cloned().collect();
+fn ask_siblings(tx: &mut Tx<'_>, app: &App, is_concerned: impl Fn(&App) -> bool) {
+    let others = tx.state.apps_in(&app.key.namespace);
+    let siblings: Vec<_> = others.filter(|other| other.is_sibling_of(app) && is_concerned(other)).cloned().collect();
     for sibling in siblings {
-        tx.put_source(GitSource { requested: tx.index, ..GitSource::clone(&sibling) });
+        tx.put_app(App { requested: tx.index, ..App::clone(&sibling) });
     }
 }
 
-fn settle(tx: &mut Tx<'_>, source: &mut GitSource) {
-    source.settled = source.requested;
-    if source.sync.take().is_some_and(|request| request.is_confirmed) && source.error.is_empty() {
+fn settle(tx: &mut Tx<'_>, app: &mut App) {
+    app.settled = app.requested;
+    if app.sync.take().is_some_and(|request| request.is_confirmed) && app.fetch_error().is_empty() {
+        if tx.rules >= RULES_WITH_APPS {
+            app.confirmed = app.accepted;
+        }
         for orphan in
-            tx.state.managed_jobs(&source.key).filter(|managed| !managed.is_wanted()).cloned().collect::<Vec<_>>()
+            tx.state.managed_jobs(&app.key).filter(|managed| !managed.is_wanted()).cloned().collect::<Vec<_>>()
         {
             let departure = orphan.departure.map(|departure| Departure { is_confirmed: true, ..departure });
             tx.put_managed_job(ManagedJob { departure, ..ManagedJob::clone(&orphan) });
@@ -249,25 +297,63 @@ fn settle(tx: &mut Tx<'_>, source: &mut GitSource) {
     }
 }
 
+/// Writes a version of `stored` in which `groups` have no instances.
+fn stop_groups(tx: &mut Tx<'_>, stored: &Job, groups: &[String], eval_id: EvalId) {
+    let mut job = Job { version_tag: None, ..stored.clone() };
+    for group in job.task_groups.iter_mut().filter(|group| groups.contains(&group.name)) {
+        group.count = 0;
+        // The autoscaler would start them again.
+        group.scaling = None;
+    }
+    let submission = resubmission(tx, stored, None);
+    let job = write_version(tx, job, submission);
+    // An automatic revert to an earlier version would start the former writers beside the next ones.
+    tx.change_version(&job.version_key(), tx.index.0, |stored| stored.stable = true);
+    if !job.is_template() {
+        tx.put_eval(requested_eval(eval_id, &job, None, Trigger::JobScaling));
+    }
+}
+
+/// The groups of a written job that are bound to a node which their files do not name.
+fn added_homes(written: &Job, rendered: &Job) -> BTreeMap<String, String> {
+    let mut homes = BTreeMap::new();
+    for group in &written.task_groups {
+        let of_files = rendered.group(&group.name).map_or(&[][..], |group| &group.constraints);
+        if of_files.iter().any(|rule| rule.l_target == HOME_ATTRIBUTE) {
+            continue;
+        }
+        if let Some(rule) = group.constraints.iter().find(|rule| rule.l_target == HOME_ATTRIBUTE) {
+            homes.insert(group.name.clone(), rule.r_target.clone());
+        }
+    }
+    homes
+}
+
 /// Writes a job together with its intentions and its ownership, so that it never runs without them.
 fn write_job(
     tx: &mut Tx<'_>,
-    source: &GitSource,
+    app: &App,
     mut managed: ManagedJob,
     cause: WriteCause,
     write: &JobWrite,
 ) -> Result<(), Reply> {
     let key = managed.key();
     let former = tx.state.ownership(&key).cloned();
-    if let Some(owner) = former.as_ref().filter(|former| former.source != source.key) {
-        return Err(Reply::conflict(format!("the job belongs to the source {}", owner.source)));
+    let other = former.as_ref().filter(|former| former.app != app.key);
+    // Only a source takes a job in this way, and only from a command.
+    if let Some(owner) = other.filter(|owner| owner.app.kind.is_git() || app.is_submitted()) {
+        return Err(Reply::conflict(format!("the job belongs to the {} {}", owner.app.kind.noun(), owner.app)));
     }
     let wanted = if cause == WriteCause::Prune { Vec::new() } else { managed.rendering.intentions.clone() };
     let added = wanted.iter().filter(|intention| tx.state.intention(&intention.key()).is_none()).count();
     if added > 0 && tx.state.intentions_in(key.namespace.as_str()).count() + added > MAX_INTENTIONS {
         return Err(Reply::invalid(format!("a namespace has at most {MAX_INTENTIONS} intentions")));
     }
-    let job = change_job(tx, &managed, write)?;
+    let replaced = tx.state.job(&key).cloned();
+    let job = change_job(tx, app, &managed, write)?;
+    if let Some(owner) = other {
+        tx.displace(owner);
+    }
 
     managed.obstacle = None;
     if cause == WriteCause::Prune {
@@ -282,23 +368,33 @@ fn write_job(
         managed.heals.clear();
     }
     wanted.iter().for_each(|intention| tx.put_intention(intention.clone()));
-    let commit = source.applied_commit.clone();
-    let is_completed = *write == JobWrite::Keep;
-    managed.applied =
-        Some(AppliedJob { job, intentions: wanted, commit, index: tx.index, is_reverted: false, is_completed });
+    tx.note_left_data(app, replaced.as_deref(), Some(&job));
+    let homes = if tx.rules >= RULES_WITH_APPS { added_homes(&job, &managed.rendering.job) } else { BTreeMap::new() };
+    managed.applied = Some(AppliedJob {
+        job,
+        intentions: wanted,
+        commit: app.applied_commit().to_owned(),
+        index: tx.index,
+        is_reverted: false,
+        is_completed: *write == JobWrite::Keep,
+        homes,
+    });
     tx.put_managed_job(managed);
     withdraw_intentions(tx, former.as_ref().and_then(|former| former.applied.as_ref()));
     Ok(())
 }
 
 /// Returns the job as it is stored afterwards.
-fn change_job(tx: &mut Tx<'_>, managed: &ManagedJob, write: &JobWrite) -> Result<Arc<Job>, Reply> {
+fn change_job(tx: &mut Tx<'_>, app: &App, managed: &ManagedJob, write: &JobWrite) -> Result<Arc<Job>, Reply> {
     let key = managed.key();
+    let before = tx.state.job(&key).cloned();
     let reply = match write {
         JobWrite::Register(command) => {
             // Again, because the autoscaler changes a count without a new modify index.
             let mut command = RegisterJob::clone(command);
-            managed.keep_own_decisions(&mut command.job, tx.state.job(&key).map(Arc::as_ref));
+            if !app.is_submitted() {
+                managed.keep_own_decisions(&mut command.job, tx.state.job(&key).map(Arc::as_ref));
+            }
             command.apply(tx)
         }
         JobWrite::Retry(command) => command.apply(tx),
@@ -312,10 +408,15 @@ fn change_job(tx: &mut Tx<'_>, managed: &ManagedJob, write: &JobWrite) -> Result
     if matches!(write, JobWrite::Register(_) | JobWrite::Stop(_)) {
         ChangeRollout::Withdraw { job: key.clone() }.apply(tx);
     }
-    tx.state.job(&key).cloned().ok_or_else(|| Reply::conflict("the rollout over regions has not begun in this one"))
+    // A purge leaves no job.
+    tx.state
+        .job(&key)
+        .cloned()
+        .or(before)
+        .ok_or_else(|| Reply::conflict("the rollout over regions has not begun in this one"))
 }
 
-/// Deletes the intentions of a former write, unless a job of any source wants them now.
+/// Deletes the intentions of a former write, unless a job of any application wants them now.
 fn withdraw_intentions(tx: &mut Tx<'_>, former: Option<&AppliedJob>) {
     let mut unwanted: BTreeSet<IntentionKey> =
         former.iter().flat_map(|former| &former.intentions).map(Intention::key).collect();

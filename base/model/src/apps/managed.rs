@@ -1,22 +1,23 @@
-//! A job that a source manages: what git says, and what was written for that.
+//! A job of an application: what its revision says, and what was written for that.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::SourceKey;
+use super::AppKey;
 use crate::diff::same_spec;
 use crate::job::Task;
 use crate::mesh::Intention;
 use crate::sizing::Resource;
 use crate::{Job, JobKey, StateIndex, Timestamp};
 
-/// What a commit says about one job.
+/// What a revision says about one job.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Rendering {
     /// As its file has it, with a namespace and an ID. Admission fills in the rest at each registration.
     pub job: Job,
-    /// Its path in the repository.
+    /// Its path in the repository, or among the files of the command.
     pub file: String,
     /// The text that the job was read from, and its format and values, as a submission has them.
     pub text: String,
@@ -30,20 +31,23 @@ pub struct Rendering {
 impl Rendering {
     /// A renamed file or a changed comment is no reason to write a job.
     pub fn has_same_effect(&self, other: &Self) -> bool {
-        // A source creates volumes, but changes none.
+        // An application creates volumes, but changes none.
         let [own_volumes, other_volumes] = [self, other].map(|one| one.volumes.iter().map(|volume| &volume.name));
         self.job == other.job && self.intentions == other.intentions && own_volumes.eq(other_volumes)
     }
 }
 
 /// A host volume that is created if its job's namespace has none of that name.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WantedVolume {
     pub name: String,
     /// In the JSON of the API.
     pub definition: String,
     /// The volumes that groups mount together with it, so that one node needs them all.
     pub neighbours: Vec<String>,
+    /// The ID of the node that gets it, unless a neighbour is elsewhere or its constraints exclude that node.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub home: String,
 }
 
 /// The items that must be in a variable before the job is registered.
@@ -55,20 +59,24 @@ pub struct NeededItems {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ManagedJob {
-    pub source: SourceKey,
-    /// The last that a commit has had.
+    #[serde(rename = "source")]
+    pub app: AppKey,
+    /// The last that a revision has had.
     pub rendering: Arc<Rendering>,
     /// Index at which the effect of the rendering has last changed.
     pub changed: StateIndex,
-    /// Set once the file is gone.
+    /// Set once a revision no longer has it.
     pub departure: Option<Departure>,
-    /// Set once the source owns the job.
+    /// Set once the application owns the job.
     pub applied: Option<AppliedJob>,
     /// Why a write that is due has not happened.
     pub obstacle: Option<Obstacle>,
     pub resizes: Vec<Resize>,
     /// The times of the latest heals, oldest first.
     pub heals: Vec<Timestamp>,
+    /// Whether a command has taken the job from this source. It stays there until the source is applied again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_displaced: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,9 +86,32 @@ pub struct Departure {
     pub time: Timestamp,
     /// Whether a `sync -confirm` has followed.
     pub is_confirmed: bool,
+    #[serde(default, skip_serializing_if = "Removal::is_after_rollout")]
+    pub removal: Removal,
 }
 
-/// The last write of a source.
+/// What becomes of a job that a revision no longer has.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Removal {
+    /// It is stopped once the jobs that the revision has changed are healthy.
+    #[default]
+    AfterRollout,
+    /// It is stopped at once.
+    Stop,
+    /// It is purged at once.
+    Purge,
+}
+
+orch_go_json::plain_fields!(Removal);
+
+impl Removal {
+    const fn is_after_rollout(&self) -> bool {
+        matches!(self, Self::AfterRollout)
+    }
+}
+
+/// The last write of an application.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct AppliedJob {
     /// The version as it was stored, so that drift is found without admission, and a new default is no drift.
@@ -93,31 +124,46 @@ pub struct AppliedJob {
     pub is_reverted: bool,
     /// Whether it is a batch job whose work is done.
     pub is_completed: bool,
+    /// The groups that were bound to the node with their data although their files do not say so, each with that node.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub homes: BTreeMap<String, String>,
+}
+
+impl AppliedJob {
+    /// For a job that others have written.
+    pub const fn adopted(job: Arc<Job>, index: StateIndex) -> Self {
+        Self {
+            job,
+            intentions: Vec::new(),
+            commit: String::new(),
+            index,
+            is_reverted: false,
+            is_completed: false,
+            homes: BTreeMap::new(),
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Obstacle {
-    /// The job belongs to another source, or was registered by hand.
+    /// The job belongs to another application, or was registered by hand.
     Conflict(String),
     Refusal(String),
     /// For a secret, a volume, or the target of a `depends_on`.
     Wait(String),
+    /// All is ready but for the former writers of its data. Their applications stop them now.
+    Handover(String),
 }
 
 impl Obstacle {
-    /// `detail` continues the sentence.
-    pub fn for_volume(name: &str, detail: &str) -> Self {
-        Self::Wait(format!("It needs the volume {name:?}{detail}"))
-    }
-
-    /// Whether it says what `other` says, and perhaps more.
-    pub fn details(&self, other: &Self) -> bool {
-        matches!((self, other), (Self::Wait(text), Self::Wait(start)) if text.starts_with(start))
+    pub fn reason(&self) -> &str {
+        let (Self::Conflict(reason) | Self::Refusal(reason) | Self::Wait(reason) | Self::Handover(reason)) = self;
+        reason
     }
 }
 
-/// An applied recommendation. It stays until a commit changes that value.
+/// An applied recommendation. It stays until a revision changes that value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resize {
     pub group: String,
@@ -142,9 +188,9 @@ impl ManagedJob {
     pub const MAX_HEALS: usize = 3;
     pub const HEAL_WINDOW: crate::Nanos = crate::Nanos::from_secs(600);
 
-    pub const fn new(source: SourceKey, rendering: Arc<Rendering>, changed: StateIndex) -> Self {
+    pub const fn new(app: AppKey, rendering: Arc<Rendering>, changed: StateIndex) -> Self {
         Self {
-            source,
+            app,
             rendering,
             changed,
             departure: None,
@@ -152,6 +198,7 @@ impl ManagedJob {
             obstacle: None,
             resizes: Vec::new(),
             heals: Vec::new(),
+            is_displaced: false,
         }
     }
 
@@ -161,6 +208,10 @@ impl ManagedJob {
 
     pub const fn is_wanted(&self) -> bool {
         self.departure.is_none()
+    }
+
+    pub fn removal(&self) -> Option<Removal> {
+        self.departure.map(|departure| departure.removal)
     }
 
     /// The last write, if it was for the present rendering.
@@ -183,7 +234,7 @@ impl ManagedJob {
         }
     }
 
-    /// Gives `job` what the cluster decides instead of git: the counts of scaled groups, and applied recommendations.
+    /// Gives `job` what the cluster decides instead of the files: the counts of scaled groups, and applied recommendations.
     pub fn keep_own_decisions(&self, job: &mut Job, stored: Option<&Job>) {
         stored.into_iter().for_each(|stored| Self::keep_scaled_counts(job, stored));
         for resize in &self.resizes {
@@ -207,7 +258,7 @@ impl ManagedJob {
         same_spec(&expected, &found)
     }
 
-    /// Takes the rendering of a new commit, at `index`.
+    /// Takes the rendering of a new revision, at `index`.
     pub fn follow(&mut self, rendering: Arc<Rendering>, index: StateIndex) {
         if !rendering.has_same_effect(&self.rendering) {
             self.resizes.retain(|resize| resize.reserved_in(&rendering.job) == resize.reserved_in(&self.rendering.job));

@@ -1,0 +1,210 @@
+//! The data that the tasks of a job keep outside their allocations.
+
+use std::fmt;
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+use super::{AppKey, Folder};
+use crate::driver::engine_mounts;
+use crate::job::{Task, TaskGroup, VolumeRequest};
+use crate::{Job, JobKey, Namespace};
+
+/// The attribute of the constraint that keeps a group on the node with its files.
+pub const HOME_ATTRIBUTE: &str = "${node.unique.name}";
+
+/// Containers mount these for devices, sockets and the node's own state, mostly without `ro`.
+const SYSTEM_PATHS: [&str; 9] =
+    ["/dev", "/proc", "/sys", "/run", "/var/run", "/etc/localtime", "/etc/timezone", "/etc/hosts", "/lib/modules"];
+
+/// The name of a volume in `namespace`, if another namespace has `name`. A node has each name only once.
+pub fn volume_alias(name: &str, namespace: &str) -> String {
+    format!("{name}-in-{namespace}")
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DataStore {
+    HostVolume(Namespace, String),
+    CsiVolume(Namespace, String),
+    /// A file or directory of a node.
+    Path(String),
+    /// A named volume of Docker or Podman.
+    EngineVolume(String),
+}
+
+impl DataStore {
+    /// Whether a write to one can change the other.
+    pub fn overlaps(&self, other: &Self) -> bool {
+        if let (Self::Path(own), Self::Path(theirs)) = (self, other) {
+            return Path::new(own).starts_with(theirs) || Path::new(theirs).starts_with(own);
+        }
+        self == other
+    }
+
+    /// With `per_alloc`, the volume of the first instance stands for all.
+    fn of_request(namespace: &Namespace, request: &VolumeRequest) -> Self {
+        let name = request.source_for(0);
+        if request.r#type == "csi" {
+            return Self::CsiVolume(namespace.clone(), name);
+        }
+        Self::HostVolume(namespace.clone(), name)
+    }
+
+    fn holds_data(&self) -> bool {
+        let Self::Path(path) = self else { return true };
+        let path = Path::new(path);
+        let is_socket = path.extension().is_some_and(|extension| extension == "sock");
+        path.parent().is_some() && !is_socket && !SYSTEM_PATHS.iter().any(|system| path.starts_with(system))
+    }
+}
+
+impl fmt::Display for DataStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::HostVolume(_, name) | Self::CsiVolume(_, name) => write!(f, "the volume {name:?}"),
+            Self::Path(path) => write!(f, "the path {path:?}"),
+            Self::EngineVolume(name) => write!(f, "the engine's volume {name:?}"),
+        }
+    }
+}
+
+/// A task of a job.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct DataWriter {
+    pub job: JobKey,
+    pub group: String,
+    pub task: String,
+    /// Its image without tag and digest, by which it is recognised under another name. Empty if it has none.
+    pub image: String,
+}
+
+impl DataWriter {
+    pub fn new(job: &Job, group: &TaskGroup, task: &Task) -> Self {
+        let image = task.config.get("image").and_then(|image| image.as_str()).unwrap_or_default();
+        // The registry differs too, such as between Docker and Podman.
+        let last = image.split('@').next().and_then(|name| name.rsplit('/').next()).unwrap_or_default();
+        let image = last.split(':').next().filter(|name| *name != "sha256").unwrap_or_default();
+        Self { job: job.key(), group: group.name.clone(), task: task.name.clone(), image: image.to_owned() }
+    }
+
+    pub fn is_same_task(&self, other: &Self) -> bool {
+        (&self.job, &self.group, &self.task) == (&other.job, &other.group, &other.task)
+    }
+
+    pub fn has_image_of(&self, other: &Self) -> bool {
+        !self.image.is_empty() && self.image == other.image
+    }
+
+    /// Whether it may be `other` under a new name.
+    pub fn resembles(&self, other: &Self) -> bool {
+        self.task == other.task || self.has_image_of(other)
+    }
+}
+
+/// One mount of a task.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct DataUse {
+    pub writer: DataWriter,
+    pub store: DataStore,
+    /// Empty for a volume that the task uses by its path on the node.
+    pub destination: String,
+}
+
+/// Data whose task has left its application. A later revision may bring that task back, under any name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeftData {
+    pub app: AppKey,
+    pub origin: Option<Folder>,
+    pub used: DataUse,
+    /// The name of the node on which the task has last run; empty if that is not known.
+    pub node: String,
+}
+
+impl Job {
+    pub fn data_writers(&self) -> impl Iterator<Item = DataWriter> {
+        let groups = self.task_groups.iter();
+        groups.flat_map(move |group| group.tasks.iter().map(move |task| DataWriter::new(self, group, task)))
+    }
+
+    /// All that its tasks can write to, and that outlasts their allocations.
+    pub fn data_uses(&self) -> Vec<DataUse> {
+        self.task_groups.iter().flat_map(|group| self.data_uses_of(group)).collect()
+    }
+
+    pub fn data_uses_of(&self, group: &TaskGroup) -> Vec<DataUse> {
+        let mut uses = Vec::new();
+        for task in &group.tasks {
+            for (store, destination) in self.writable_mounts(group, task) {
+                let destination = destination.trim_end_matches('/').to_owned();
+                uses.push(DataUse { writer: DataWriter::new(self, group, task), store, destination });
+            }
+        }
+        uses
+    }
+
+    fn writable_mounts(&self, group: &TaskGroup, task: &Task) -> Vec<(DataStore, String)> {
+        let mut mounts = Vec::new();
+        for (label, request) in group.volumes.iter().filter(|(_, request)| !request.read_only) {
+            let store = DataStore::of_request(&self.namespace, request);
+            if !group.tasks.iter().flat_map(|task| &task.volume_mounts).any(|mount| mount.volume == *label) {
+                mounts.push((store, String::new()));
+                continue;
+            }
+            for mount in task.volume_mounts.iter().filter(|mount| mount.volume == *label && !mount.read_only) {
+                mounts.push((store.clone(), mount.destination.clone()));
+            }
+        }
+        if task.is_container() {
+            let of_engine = engine_mounts(&task.config).into_iter().filter(|mount| !mount.is_read_only);
+            mounts.extend(of_engine.filter_map(|mount| Some((mount.store?, mount.target))));
+        }
+        mounts.retain(|(store, _)| store.holds_data());
+        mounts
+    }
+}
+
+impl Task {
+    /// Whether it mounts anything read-only at `destination`.
+    pub fn only_reads(&self, group: &TaskGroup, destination: &str) -> bool {
+        let is_there = |path: &str| path.trim_end_matches('/') == destination;
+        let has_volume = self.volume_mounts.iter().any(|mount| {
+            let is_read_only = mount.read_only || group.volumes.get(&mount.volume).is_some_and(|it| it.read_only);
+            is_read_only && is_there(&mount.destination)
+        });
+        has_volume || engine_mounts(&self.config).iter().any(|mount| mount.is_read_only && is_there(&mount.target))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::testing;
+
+    #[test]
+    fn only_writable_mounts_that_outlast_the_allocation_are_data() {
+        let mut job = testing::job("shop", 1);
+        let task = &mut job.task_groups[0].tasks[0];
+        task.driver = "docker".into();
+        let volumes = ["/srv/db/:/data/", "/srv/conf:/conf:ro", "local/x:/x", "/var/run/docker.sock:/s", "/:/host"];
+        let config = json!({
+            "image": "registry:5000/team/postgres:17@sha256:00",
+            "volumes": volumes,
+            "mount": [{"source": "cache", "target": "/cache"}, {"type": "tmpfs", "target": "/tmp"}],
+        });
+        task.config = serde_json::from_value(config).unwrap();
+        let uses = job.data_uses();
+        let found: Vec<_> = uses.iter().map(|used| format!("{} {}", used.store, used.destination)).collect();
+        assert_eq!(found, ["the path \"/srv/db\" /data", "the engine's volume \"cache\" /cache"]);
+        assert_eq!(uses[0].writer.image, "postgres");
+    }
+
+    #[test]
+    fn a_directory_overlaps_those_inside_it() {
+        let path = |path: &str| DataStore::Path(path.to_owned());
+        assert!(path("/srv").overlaps(&path("/srv/db")) && path("/srv/db").overlaps(&path("/srv")));
+        assert!(!path("/srv/db").overlaps(&path("/srv/db-old")));
+    }
+}

@@ -1,0 +1,140 @@
+//! Data that passes to another group: the former writer is stopped, and the next one is written once that has ended.
+//!
+//! A job that is otherwise ready notes [`Obstacle::Handover`]. Only then do the applications of its givers stop them, so
+//! nothing stops for a job that cannot start.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use orch_model::apps::{AppKey, DataStore, ManagedJob, Obstacle, Removal};
+use orch_model::deployment::Rollback;
+use orch_model::{EvalId, Job, JobKey};
+use orch_scheduler::what_if;
+use orch_state::commands::{AdvanceApp, AppStep};
+use orch_state::{Command, State};
+
+use super::{DataSurvey, active_uses, uses_of_alloc};
+use crate::health::is_in_service;
+
+/// A group that writes to a store, and that its application no longer wants to.
+#[derive(Debug, Clone)]
+pub(crate) struct Giver {
+    pub(crate) app: AppKey,
+    pub(crate) job: JobKey,
+    pub(crate) group: String,
+    pub(crate) store: DataStore,
+    /// Whether the stored job still asks for it. If not, only allocations have yet to end.
+    pub(crate) is_stored: bool,
+    /// A project that is replaced may have been moved, so that its paths have other names now.
+    is_purged: bool,
+}
+
+impl DataSurvey<'_> {
+    /// The groups that must end before `job` is written.
+    pub(crate) fn givers_of(&self, job: &Job) -> Vec<&Giver> {
+        let taken = self.new_uses(job);
+        if !self.is_judged() || taken.is_empty() {
+            return Vec::new();
+        }
+        let key = job.key();
+        let mut givers = Vec::new();
+        for giver in self.givers.get_or_init(|| self.all_givers()) {
+            // Within a group, the scheduler lets a successor wait for its predecessor.
+            let mut of_others = taken.iter().filter(|(group, _)| giver.job != key || giver.group != *group);
+            if of_others.any(|(_, store)| giver.is_purged || giver.store.overlaps(store)) {
+                givers.push(giver);
+            }
+        }
+        givers
+    }
+
+    fn all_givers(&self) -> Vec<Giver> {
+        let mut givers = Vec::new();
+        for managed in self.records() {
+            let job = managed.key();
+            let row = self.state.job_row(&job).filter(|row| is_in_service(row));
+            let stored = row.map(|row| active_uses(&row.job)).unwrap_or_default();
+            let mut actual = stored.clone();
+            for alloc in self.allocs(&job).into_iter().filter(|alloc| !alloc.is_client_terminal()) {
+                actual.extend(uses_of_alloc(alloc));
+            }
+            if let Some(version) = self.revert_target(&job) {
+                actual.extend(active_uses(version));
+            }
+            if actual.is_empty() {
+                continue;
+            }
+            for used in &actual - &self.wanted_uses(managed) {
+                let is_stored = stored.contains(&used);
+                let is_purged = managed.removal() == Some(Removal::Purge);
+                let (group, store) = used;
+                givers.push(Giver { app: managed.app.clone(), job: job.clone(), group, store, is_stored, is_purged });
+            }
+        }
+        givers
+    }
+
+    /// The version that a job returns to by itself if its running deployment fails.
+    fn revert_target(&self, job: &JobKey) -> Option<&Arc<Job>> {
+        let deployment = self.state.latest_deployment(job).filter(|deployment| deployment.is_active())?;
+        let Rollback::To(target) = self.state.rollback_of(deployment) else { return None };
+        self.state.job_versions(job).find(|version| version.version == target)
+    }
+
+    /// Whether a job of `other` writes to what `job` is about to take.
+    pub(crate) fn has_writer_in(&self, other: &AppKey, job: &Job) -> bool {
+        let taken = self.new_uses(job);
+        let stored = self.state.managed_jobs(other).filter_map(|managed| self.state.job(&managed.key()));
+        let mut theirs = stored.flat_map(|stored| active_uses(stored));
+        theirs.any(|(_, store)| taken.iter().any(|(_, own)| own.overlaps(&store)))
+    }
+
+    /// The groups of this application that have to stop now, by their jobs.
+    pub(crate) fn due_givers(&self) -> BTreeMap<JobKey, BTreeSet<String>> {
+        let mut due: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+        for app in self.relatives().filter(|app| !app.is_paused) {
+            for taker in self.state.managed_jobs(&app.key).filter(|managed| awaits_handover(managed)) {
+                for giver in self.givers_of(&self.with_volume_names(taker).job) {
+                    if giver.app == self.app.key && giver.is_stored {
+                        due.entry(giver.job.clone()).or_default().insert(giver.group.clone());
+                    }
+                }
+            }
+        }
+        due
+    }
+
+    /// Whether an allocation of the job still writes data.
+    pub(crate) fn is_writing(&self, job: &JobKey) -> bool {
+        let mut live = self.allocs(job).into_iter().filter(|alloc| !alloc.is_client_terminal());
+        self.is_judged() && live.any(|alloc| !uses_of_alloc(alloc).is_empty())
+    }
+}
+
+fn awaits_handover(managed: &ManagedJob) -> bool {
+    managed.is_wanted() && matches!(managed.obstacle, Some(Obstacle::Handover(_)))
+}
+
+impl Giver {
+    /// `state` once all `givers` have stopped. Admission would take them for second writers.
+    pub(crate) fn assume_stopped(state: &State, givers: &[&Self]) -> State {
+        let mut future = state.clone();
+        for giver in givers.iter().filter(|giver| giver.is_stored) {
+            let (Some(app), Some(stored)) = (future.app(&giver.app), future.job(&giver.job)) else { continue };
+            let step = AppStep::Yield {
+                job: giver.job.clone(),
+                seen: stored.job_modify_index,
+                groups: vec![giver.group.clone()],
+                eval_id: EvalId::default(),
+            };
+            let command = Command::AdvanceApp(Box::new(AdvanceApp::new(app, step)));
+            what_if::commit(&mut future, command);
+        }
+        future
+    }
+
+    /// As in `group "db" of job "shop"`.
+    pub(crate) fn described(&self) -> String {
+        format!("group {:?} of job {:?}", self.group, self.job.job_id.as_str())
+    }
+}

@@ -1,0 +1,388 @@
+//! Accepts all of a submission, or nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use orch_acl::{Acl, NamespaceCapability};
+use orch_api::gitops::SourceJobStatus;
+use orch_model::acl::SecretHash;
+use orch_model::apps::{App, AppKey, AppKind, Folder, Grant, Removal, Rendering};
+use orch_model::diff::same_spec;
+use orch_model::seed::Seed;
+use orch_model::{EvalId, Job, JobKey, StateIndex, document};
+use orch_scheduler::what_if;
+use orch_state::commands::{ChangeVariable, Rejection, RejectionKind, SubmitApp};
+use orch_state::{Command, Reply, State, Submitter};
+
+use crate::check::{admit, check_files, check_twins, invalid, limited, one_short_line};
+use crate::data::{self, DataSurvey, Predecessor, has_volume};
+use crate::health;
+use crate::order::targets_first;
+use crate::ownership::{members, refusal, rival};
+use crate::preview::{JobPreview, handover_notes};
+use crate::rights::{Cluster, Rights};
+
+/// Of all jobs of a revision. It leaves room in an entry of the log, which has 8 MiB.
+const MAX_BYTES: usize = 7 << 20;
+
+/// A revision that a command asks for. The fields are those of `orch_api::apps::AppSubmission`.
+#[derive(Debug, Default)]
+pub struct Submission {
+    pub expected_revision: Option<u64>,
+    pub subject: String,
+    pub renderings: Vec<Rendering>,
+    pub enforced: Vec<(JobKey, StateIndex)>,
+    pub stop: Vec<JobKey>,
+    pub keep: Vec<JobKey>,
+    pub drop: Vec<JobKey>,
+    pub is_partial: bool,
+    pub removal: Removal,
+    pub is_global: bool,
+    /// Only those that change.
+    pub variables: Vec<ChangeVariable>,
+    pub folder: Option<Folder>,
+    pub is_copy: bool,
+    pub is_confirmed: bool,
+    pub takes_over: bool,
+}
+
+#[derive(Debug)]
+pub struct SubmittedBy {
+    pub acl: Acl,
+    pub grant: Grant,
+    pub author: Option<SecretHash>,
+    pub submitter: Option<Submitter>,
+}
+
+#[derive(Debug, Default)]
+pub struct CheckedSubmission {
+    /// `None` if the cluster is as the submission says.
+    pub command: Option<SubmitApp>,
+    pub jobs: Vec<JobPreview>,
+    pub dropped: Vec<JobKey>,
+    pub missing_volumes: Vec<String>,
+    /// While it is set, the command must not be proposed.
+    pub question: Option<String>,
+    pub warnings: Vec<String>,
+}
+
+struct Check<'a> {
+    state: &'a State,
+    cluster: Cluster<'a>,
+    key: &'a AppKey,
+    submission: &'a Submission,
+    by: &'a SubmittedBy,
+}
+
+/// A caller that may only plan gets all but the command.
+pub fn submit(
+    state: &State,
+    cluster: Cluster<'_>,
+    key: &AppKey,
+    submission: &Submission,
+    by: &SubmittedBy,
+) -> Result<CheckedSubmission, Rejection> {
+    key.check().map_err(invalid)?;
+    if ![AppKind::Compose, AppKind::Pack].contains(&key.kind) {
+        return Err(invalid("only Compose projects and packs are submitted"));
+    }
+    let check = Check { state, cluster, key, submission, by };
+    let mut command = check.whole_command()?;
+    let predecessors = check.predecessors();
+    let mut question = check.succeed(&mut command, &predecessors)?;
+    let future = assume(state, &command)?;
+    let mut checked = CheckedSubmission::default();
+    // Without a job, the application ends at once.
+    if let Some(app) = future.app(key) {
+        let data = DataSurvey::new(&future, app);
+        question = question.or_else(|| check.ask_about_losses(&data, &predecessors));
+        check.admit_all(&future, app, &data, &mut command, &mut checked)?;
+    }
+    checked.question = question.filter(|_| !submission.is_confirmed);
+    checked.dropped = command.dropped.iter().map(|rendering| rendering.job.key()).collect();
+    if command.renderings.is_empty() && command.dropped.is_empty() && command.variables.is_empty() {
+        return Ok(CheckedSubmission { question: None, ..checked });
+    }
+    // Only now: two commands that want the same, or a repeated request, are no conflict.
+    if submission.expected_revision.is_some_and(|expected| expected != state.revision_number(key)) {
+        return Err(conflict(SubmitApp::outdated_message(key)));
+    }
+    checked.command = check.may_write().then_some(command);
+    Ok(checked)
+}
+
+fn conflict(message: String) -> Rejection {
+    Rejection { kind: RejectionKind::Conflict, message }
+}
+
+fn assume(state: &State, command: &SubmitApp) -> Result<State, Rejection> {
+    let mut future = state.clone();
+    try_command(&mut future, Command::SubmitApp(Box::new(command.clone())))?;
+    Ok(future)
+}
+
+fn try_command(state: &mut State, command: Command) -> Result<(), Rejection> {
+    if let Reply::Rejected(rejection) = what_if::commit(state, command) { Err(rejection) } else { Ok(()) }
+}
+
+impl Check<'_> {
+    fn may_write(&self) -> bool {
+        self.by.acl.allows(self.key.namespace.as_str(), &[NamespaceCapability::SubmitJob])
+    }
+
+    /// The command that would write all jobs of the submission, also the unchanged ones.
+    fn whole_command(&self) -> Result<SubmitApp, Rejection> {
+        let Self { state, key, submission, by, .. } = *self;
+        let mut renderings: Vec<_> = submission.renderings.iter().map(|sent| Arc::new(self.completed(sent))).collect();
+        if let Some(foreign) = renderings.iter().find(|rendering| rendering.job.namespace != key.namespace) {
+            return Err(invalid(format!("the job {} is not in the namespace of its application", foreign.job.key())));
+        }
+        renderings.extend(submission.stop.iter().filter_map(|job| self.as_stopped(job)));
+        check_files(&renderings).and_then(|()| check_twins(&renderings)).map_err(invalid)?;
+
+        let named: BTreeSet<JobKey> = renderings.iter().map(|rendering| rendering.job.key()).collect();
+        // A job that was never written has nothing to stop.
+        let mut leaving: BTreeSet<JobKey> = submission.drop.iter().chain(&submission.stop).cloned().collect();
+        if !submission.is_partial {
+            leaving.extend(members(state, key));
+        }
+        leaving.retain(|job| !named.contains(job) && !submission.keep.contains(job) && self.has_to_leave(job));
+        let dropped: Vec<_> = leaving.iter().filter_map(|job| self.last_rendering(job)).collect();
+
+        let mut displaced = Vec::new();
+        for rendering in renderings.iter().chain(&dropped) {
+            let Some(owner) = rival(state, key, &rendering.job.key()) else { continue };
+            match refusal(state, key, &rendering.job, &owner) {
+                Some(message) if !submission.takes_over => return Err(conflict(message)),
+                Some(_) | None => displaced.push(owner),
+            }
+        }
+        Ok(SubmitApp {
+            key: key.clone(),
+            accepted: state.app(key).map(|app| app.accepted).unwrap_or_default(),
+            grant: by.grant.clone(),
+            author: by.author,
+            submitter: by.submitter.clone(),
+            subject: one_short_line(&submission.subject),
+            folder: submission.folder.clone(),
+            renderings,
+            dropped,
+            removal: submission.removal,
+            displaced,
+            enforced: submission.enforced.clone(),
+            variables: submission.variables.clone(),
+        })
+    }
+
+    /// A command that changes one service sends neither the volumes of the others nor, at times, a file.
+    fn completed(&self, sent: &Rendering) -> Rendering {
+        let mut rendering = sent.clone();
+        let Some(former) = self.state.managed_job(self.key, &sent.job.key()) else { return rendering };
+        if rendering.file.is_empty() {
+            rendering.file.clone_from(&former.rendering.file);
+        }
+        for volume in &former.rendering.volumes {
+            let mut requests = sent.job.task_groups.iter().flat_map(|group| group.volumes.values());
+            let is_mounted = requests.any(|request| request.source == volume.name);
+            if is_mounted && sent.volumes.iter().all(|own| own.name != volume.name) {
+                rendering.volumes.push(volume.clone());
+            }
+        }
+        rendering.volumes.sort_by(|one, other| one.name.cmp(&other.name));
+        rendering
+    }
+
+    fn has_to_leave(&self, job: &JobKey) -> bool {
+        let removal = self.submission.removal;
+        if let Some(managed) = self.state.managed_job(self.key, job) {
+            return managed.removal().is_none_or(|former| former != removal && former != Removal::Purge);
+        }
+        // One that an earlier revision has stopped still has its `meta`.
+        self.state.job_row(job).is_some_and(|row| removal == Removal::Purge || health::is_in_service(row))
+    }
+
+    /// The job as it is stored, or else as it was wanted.
+    fn last_rendering(&self, job: &JobKey) -> Option<Arc<Rendering>> {
+        let former = self.state.managed_job(self.key, job).map(|managed| Rendering::clone(&managed.rendering));
+        let mut rendering = match self.state.job(job) {
+            Some(stored) => Rendering { job: Job::clone(stored), ..former.unwrap_or_default() },
+            None => former?,
+        };
+        if !self.submission.is_global {
+            rendering.job.multiregion = None;
+        }
+        Some(Arc::new(rendering))
+    }
+
+    fn as_stopped(&self, job: &JobKey) -> Option<Arc<Rendering>> {
+        self.state.job(job)?;
+        let mut rendering = Arc::unwrap_or_clone(self.last_rendering(job)?);
+        rendering.job.stop = true;
+        Some(Arc::new(rendering))
+    }
+
+    /// The applications of the submission's folder, if it is the first under this name; itself, if that folder was moved.
+    fn predecessors(&self) -> Vec<Predecessor> {
+        let Self { state, key, .. } = *self;
+        let Some(folder) = &self.submission.folder else { return Vec::new() };
+        let is_new = members(state, key).is_empty();
+        let mut predecessors = Vec::new();
+        for app in state.apps_in(&key.namespace).filter(|app| is_new || app.key == *key) {
+            if let Some(theirs) = app.folder.as_ref().filter(|theirs| theirs.id == folder.id) {
+                let jobs = members(state, &app.key).into_iter().collect();
+                predecessors.push(Predecessor { key: app.key.clone(), folder: theirs.clone(), jobs });
+            }
+        }
+        predecessors
+    }
+
+    /// Lets the command replace a predecessor that writes to the same data. Returns a question if that may not be meant.
+    fn succeed(&self, command: &mut SubmitApp, predecessors: &[Predecessor]) -> Result<Option<String>, Rejection> {
+        let Self { state, key, submission, .. } = *self;
+        if predecessors.iter().all(|other| other.key == *key) {
+            return Ok(None);
+        }
+        let future = assume(state, command)?;
+        let Some(app) = future.app(key) else { return Ok(None) };
+        let data = DataSurvey::new(&future, app);
+        let Some((old, store)) = predecessors.iter().find_map(|old| Some((old, data.shared_with(old)?))) else {
+            return Ok(None);
+        };
+        let has_moved = submission.folder.as_ref() != Some(&old.folder) && !submission.is_copy;
+        if !has_moved && !submission.takes_over {
+            let question = format!(
+                "{}, from the same folder, writes to {store} too, and a second writer destroys a database. To replace that \
+                 one, add -deploy-override; to run both, add -confirm",
+                old.key.described()
+            );
+            // Admission would only call it a second writer.
+            return if submission.is_confirmed { Ok(Some(question)) } else { Err(conflict(question)) };
+        }
+        command.dropped.extend(old.jobs.iter().filter_map(|job| self.last_rendering(job)));
+        command.displaced.push(old.key.clone());
+        Ok(None)
+    }
+
+    fn ask_about_losses(&self, data: &DataSurvey<'_>, predecessors: &[Predecessor]) -> Option<String> {
+        let mut losses = data.losses(predecessors);
+        if self.submission.is_copy {
+            losses.retain(|loss| loss.app == *self.key);
+        }
+        let question = data::question(&losses, "add -confirm")?;
+        let Some(former) = losses.iter().map(|loss| &loss.app).find(|app| *app != self.key) else {
+            return Some(question);
+        };
+        let mut text = format!("This was {} before.", former.described());
+        if former.kind == AppKind::Compose {
+            text = format!("{text} To go on with that one, write `name: {}` into the file.", former.name);
+        }
+        Some(format!("{text}\n{question}"))
+    }
+
+    /// Admits each job beside the new versions of the others. Takes those out of `command` that need no write.
+    fn admit_all(
+        &self,
+        accepted: &State,
+        app: &App,
+        data: &DataSurvey<'_>,
+        command: &mut SubmitApp,
+        checked: &mut CheckedSubmission,
+    ) -> Result<(), Rejection> {
+        let wanted: Vec<_> = accepted.managed_jobs(self.key).filter(|managed| managed.is_wanted()).collect();
+        let renderings: Vec<_> = wanted.iter().map(|managed| Arc::clone(&managed.rendering)).collect();
+        check_files(&renderings).map_err(invalid)?;
+        if document::encode(&renderings).map_err(|error| invalid(error.to_string()))?.len() > MAX_BYTES {
+            return Err(invalid(format!(
+                "the jobs of an application can have {} MiB, with their texts",
+                MAX_BYTES >> 20
+            )));
+        }
+        let records: BTreeMap<_, _> = wanted.into_iter().map(|managed| (managed.key(), managed)).collect();
+        let rights = Rights::with_acl(self.cluster, app, self.by.acl.clone());
+        let mut future = accepted.clone();
+        let mut seed = Seed::new(accepted.last_index().0);
+        for sent in targets_first(std::mem::take(&mut command.renderings), |rendering| &rendering.job) {
+            let key = sent.job.key();
+            let Some(managed) = records.get(&key) else { continue };
+            if sent.job.stop {
+                if self.is_due_to_stop(&key) {
+                    command.renderings.push(sent);
+                }
+                continue;
+            }
+            let rendering = data.localized(managed);
+            let about_job = |rejection: Rejection| Rejection {
+                message: format!("the cluster refuses the job {:?}: {}", key.job_id.as_str(), rejection.message),
+                ..rejection
+            };
+            let eval_id = EvalId::from_uuid(seed.uuid());
+            let (mut job, warnings) =
+                self.try_job(&mut future, &rights, data, &rendering, eval_id).map_err(about_job)?;
+            checked.warnings.extend(warnings);
+            job.pin_variables(|namespace, path| accepted.items_index(namespace, path));
+            let differs = !self.state.job(&key).is_some_and(|stored| same_spec(stored, &job));
+            let missing = rendering.volumes.iter().filter(|it| !has_volume(accepted, &key.namespace, &it.name));
+            let missing: Vec<_> = missing.map(|volume| volume.name.clone()).collect();
+            if self.is_due(&sent, differs || !missing.is_empty()) {
+                command.renderings.push(Arc::clone(&sent));
+            }
+            checked.missing_volumes.extend(missing);
+            let notes = handover_notes(data, &rendering.job);
+            checked.jobs.push(JobPreview { key, file: sent.file.clone(), changed_job: Some(job), differs, notes });
+        }
+        checked.warnings = limited(std::mem::take(&mut checked.warnings));
+        Ok(())
+    }
+
+    /// The admitted job and its warnings. The registration is tried too, because a command must not fail after it was accepted.
+    fn try_job(
+        &self,
+        future: &mut State,
+        rights: &Rights<'_>,
+        data: &DataSurvey<'_>,
+        rendering: &Rendering,
+        eval_id: EvalId,
+    ) -> Result<(Job, Vec<String>), Rejection> {
+        if !self.may_write() {
+            return rights.examine(future, &rendering.job);
+        }
+        let admitted = admit(future, rights, data, rendering)?;
+        let (job, warnings) = (admitted.job().clone(), admitted.report.warnings.clone());
+        try_command(future, Command::RegisterJob(Box::new(admitted.into_command(eval_id))))?;
+        Ok((job, warnings))
+    }
+
+    fn is_due_to_stop(&self, job: &JobKey) -> bool {
+        let record = self.state.managed_job(self.key, job).filter(|managed| managed.is_wanted());
+        let is_meant = record.is_some_and(|managed| managed.rendering.job.stop);
+        !is_meant || self.submission.is_global || self.state.job(job).is_some_and(|stored| !stored.stop)
+    }
+
+    /// Whether a job needs a write. `differs` compares it with the cluster.
+    fn is_due(&self, sent: &Rendering, differs: bool) -> bool {
+        let key = sent.job.key();
+        let Some(managed) = self.state.managed_job(self.key, &key).filter(|managed| managed.is_wanted()) else {
+            return true;
+        };
+        // Other regions may differ. A job gets the changed items of a variable with its registration.
+        if sent.job.multiregion.is_some() || !self.submission.variables.is_empty() {
+            return true;
+        }
+        let Some(applied) = managed.current() else {
+            // A repeated request finds its revision on the way.
+            return !managed.rendering.has_same_effect(sent) || managed.obstacle.is_some();
+        };
+        if differs {
+            return true;
+        }
+        let is_deploying = self.state.job_row(&key).is_some_and(|row| row.active_deployment.is_some());
+        match health::of_applied(self.state, managed, applied, self.cluster.now).0 {
+            SourceJobStatus::Healthy => false,
+            SourceJobStatus::Progressing | SourceJobStatus::Waiting => !is_deploying,
+            SourceJobStatus::Failed
+            | SourceJobStatus::Drifted
+            | SourceJobStatus::Orphaned
+            | SourceJobStatus::Conflict => true,
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! The revisions that commands submit.
+
+use std::sync::Arc;
+
+use orch_model::acl::SecretHash;
+use orch_model::apps::{App, AppKey, AppliedJob, Departure, Folder, Grant, ManagedJob, Removal, Rendering, Revision};
+use orch_model::{JobKey, StateIndex};
+use serde::{Deserialize, Serialize};
+
+use super::{ChangeVariable, Reply, index_conflict};
+use crate::row::Submitter;
+use crate::tx::Tx;
+
+/// Accept a revision with its variables, whole or not at all. The leader then writes its jobs.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct SubmitApp {
+    pub key: AppKey,
+    /// The application's `accepted` when the revision was checked; 0 if it did not exist.
+    pub accepted: StateIndex,
+    pub grant: Grant,
+    pub author: Option<SecretHash>,
+    pub submitter: Option<Submitter>,
+    pub subject: String,
+    /// `None` keeps the former one.
+    pub folder: Option<Folder>,
+    /// The jobs to write. The others stay as they are, unless they are `dropped`.
+    pub renderings: Vec<Arc<Rendering>>,
+    /// The last rendering of each job that leaves.
+    pub dropped: Vec<Arc<Rendering>>,
+    pub removal: Removal,
+    /// The applications that it may take jobs from.
+    pub displaced: Vec<AppKey>,
+    /// Jobs that must have been last written at these indexes.
+    pub enforced: Vec<(JobKey, StateIndex)>,
+    pub variables: Vec<ChangeVariable>,
+}
+
+impl SubmitApp {
+    pub(crate) fn apply(&self, tx: &mut Tx<'_>) -> Reply {
+        let mut state = tx.state.clone();
+        let mut trial = tx.trial(&mut state);
+        if let Err(rejection) = self.accept(&mut trial) {
+            return rejection;
+        }
+        let Tx { digest, changes, deployments_written, .. } = trial;
+        tx.adopt(state, digest, changes, deployments_written);
+        Reply::Done
+    }
+
+    fn accept(&self, tx: &mut Tx<'_>) -> Result<(), Reply> {
+        if tx.state.namespace(&self.key.namespace).is_none() {
+            return Err(Reply::invalid(format!("namespace not found: {:?}", self.key.namespace.as_str())));
+        }
+        let stored = tx.state.app(&self.key).map(|stored| App::clone(stored));
+        let mut app = stored.unwrap_or_else(|| App::new(self.key.clone(), tx.index));
+        if app.accepted != self.accepted {
+            return Err(self.outdated());
+        }
+        for (job, index) in &self.enforced {
+            if let Some(message) = index_conflict(*index, tx.state.job(job).map(Arc::as_ref)) {
+                return Err(Reply::conflict(message));
+            }
+        }
+        for variable in &self.variables {
+            if let Reply::Rejected(mut rejection) = variable.apply(tx) {
+                rejection.message = format!("cannot write the variable {}: {}", variable.path, rejection.message);
+                return Err(Reply::Rejected(rejection));
+            }
+        }
+        for rendering in &self.renderings {
+            let managed = self.own(tx, rendering)?;
+            tx.put_managed_job(managed);
+        }
+        let departure = Departure { index: tx.index, time: tx.now, is_confirmed: true, removal: self.removal };
+        for rendering in &self.dropped {
+            let managed = self.own(tx, rendering)?;
+            if managed.applied.is_some() {
+                tx.put_managed_job(ManagedJob { departure: Some(departure), ..managed });
+            } else {
+                tx.remove_managed_job(&self.key, &managed.key());
+            }
+        }
+
+        app.grant = Some(self.grant.clone());
+        app.author = self.author;
+        app.folder = self.folder.clone().or(app.folder);
+        app.accepted = tx.index;
+        // The check of a submission has asked about its data.
+        app.confirmed = tx.index;
+        app.requested = tx.index;
+        tx.put_app(app);
+        tx.add_revision(self.revision(tx));
+        tx.remove_app_if_empty(&self.key);
+        Ok(())
+    }
+
+    /// The record of a job whose write is due. A stored job becomes the application's now, so that no other takes it.
+    fn own(&self, tx: &mut Tx<'_>, rendering: &Arc<Rendering>) -> Result<ManagedJob, Reply> {
+        let job = rendering.job.key();
+        let former = tx.state.ownership(&job).map(|owned| ManagedJob::clone(owned));
+        if let Some(other) = former.as_ref().filter(|former| former.app != self.key) {
+            if !self.displaced.contains(&other.app) {
+                return Err(self.outdated());
+            }
+            tx.displace(other);
+        }
+        let mut managed = ManagedJob::new(self.key.clone(), Arc::clone(rendering), tx.index);
+        let written = former.and_then(|former| former.applied);
+        managed.applied = match tx.state.job(&job) {
+            Some(stored) => {
+                let homes = written.map(|written| written.homes).unwrap_or_default();
+                Some(AppliedJob { homes, ..AppliedJob::adopted(Arc::clone(stored), StateIndex(0)) })
+            }
+            None => written.map(|written| AppliedJob::adopted(written.job, StateIndex(0))),
+        };
+        Ok(managed)
+    }
+
+    fn revision(&self, tx: &Tx<'_>) -> Revision {
+        let wanted = tx.state.managed_jobs(&self.key).filter(|managed| managed.is_wanted());
+        let Submitter { name, accessor } = self.submitter.clone().unwrap_or_default();
+        Revision {
+            app: self.key.clone(),
+            number: tx.state.revision_number(&self.key) + 1,
+            time: tx.now,
+            commit: String::new(),
+            subject: self.subject.clone(),
+            author: name,
+            accessor,
+            renderings: wanted.map(|managed| Arc::clone(&managed.rendering)).collect(),
+        }
+    }
+
+    fn outdated(&self) -> Reply {
+        Reply::conflict(Self::outdated_message(&self.key))
+    }
+
+    pub fn outdated_message(key: &AppKey) -> String {
+        format!("{} has changed while this command ran, and stays as it now is: run the command again", key.described())
+    }
+}
