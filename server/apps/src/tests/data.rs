@@ -219,7 +219,7 @@ fn a_second_project_of_one_folder_neither_shares_data_nor_starts_empty_unasked()
 fn a_volume_whose_name_another_namespace_has_gets_that_of_its_own_too() {
     let mut leader = leader();
     let namespace = orch_model::namespace::NamespaceSpec::named(&"staging".into());
-    leader.write(Command::PutNamespace(orch_state::commands::PutNamespace { namespace }));
+    leader.write(Command::PutNamespace(orch_state::commands::PutNamespace { namespace: namespace.into() }));
     let key = AppKey { namespace: "staging".into(), ..project("shop") };
     for (definition, expected) in [("{}", "old-in-staging"), (r#"{"HostPath": "/srv"}"#, "old")] {
         let mut submission = up([Job { namespace: "staging".into(), ..job("shop", [db("old:/data")]) }]);
