@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
-use orch_apps::{Cluster, RenderRequest, RenderedCommit};
+use orch_apps::Cluster;
 use orch_fetch::repository::{self, Checkout, Login, Remote};
 use orch_model::Namespace;
 use orch_model::apps::App;
-use orch_model::gitops::SourceSettings;
+use orch_model::gitops::{RenderRequest, RenderedCommit, SourceSettings};
 use orch_model::variable::{Items, Variable};
 use orch_state::State;
 use parking_lot::Mutex;

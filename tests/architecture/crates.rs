@@ -32,10 +32,24 @@ pub(crate) const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("base2histogram", &[]),
     ("orch-jobspec", &["orch-model", "orch-hcl"]),
     ("orch-import", &["orch-documents", "orch-hcl", "orch-model"]),
-    // A pure function from files to job files. Only the command line calls it.
+    // A pure function from files to job files. Only the command line and `orch-render` call it.
     ("orch-compose", &["orch-documents", "orch-go-syntax", "orch-hcl", "orch-import", "orch-jobspec", "orch-model"]),
     ("orch-kube", &["orch-documents", "orch-hcl", "orch-import", "orch-jobspec", "orch-model"]),
     ("orch-pack", &["orch-go-template", "orch-hcl"]),
+    // Reads files for the others. The SDK has the types of volumes and intentions.
+    (
+        "orch-render",
+        &[
+            "orch-api",
+            "orch-compose",
+            "orch-hcl",
+            "orch-import",
+            "orch-jobspec",
+            "orch-kube",
+            "orch-model",
+            "orch-pack",
+        ],
+    ),
     ("orch-proto", &[]),
     // Jobs are indexed by the routes in their tags.
     ("orch-state", &["orch-ingress-tags", "orch-model"]),
@@ -351,6 +365,7 @@ pub(crate) const WITHOUT_CYCLES: &[&str] = &[
     "import/compose",
     "import/kube",
     "import/pack",
+    "import/render",
     "server/apps",
     "proto",
     "server",

@@ -5,7 +5,8 @@ use std::io::{Read, Write as _};
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow, bail};
-use orch_hcl::{BodyReader, Diagnostics, FileAccess, Scope, Source, UnknownRoots, parse_hcl1};
+use orch_hcl::{BodyReader, Source};
+pub(crate) use orch_render::decode_hcl;
 use serde::de::DeserializeOwned;
 
 use crate::terminal;
@@ -49,23 +50,6 @@ fn decode_json_with_unknown_keys<T: DeserializeOwned>(source: &Source) -> anyhow
     let decoded = decoded.and_then(|decoded| reader.end().map(|()| decoded));
     let decoded = decoded.with_context(|| format!("{} does not have the expected JSON", source.name()))?;
     Ok((decoded, unknown))
-}
-
-/// Decodes HCL 1 with `decode`. The error lists all mistakes with their positions.
-pub(crate) fn decode_hcl<T>(
-    source: Source,
-    decode: impl FnOnce(&mut BodyReader<'_>) -> anyhow::Result<T>,
-) -> anyhow::Result<T> {
-    let document = parse_hcl1(source)?;
-    let diagnostics = Diagnostics::new();
-    let scope = Scope::new(UnknownRoots::KeepInQuotes, FileAccess::Disabled);
-    let mut body = document.reader(&scope, &diagnostics);
-    let value = decode(&mut body)?;
-    body.finish();
-    if diagnostics.has_errors() {
-        return Err(diagnostics.into());
-    }
-    Ok(value)
 }
 
 /// Writes an example to a file that must not exist yet.

@@ -5,13 +5,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use orch_model::apps::{App, Rendering};
-use orch_model::gitops::SourceSettings;
+use orch_model::gitops::RenderedCommit;
 use orch_model::seed::Seed;
 use orch_model::{EvalId, Job, JobKey, document};
 use orch_scheduler::what_if;
 use orch_state::commands::{Acceptance, AdvanceApp, AppStep, ChangeSource, SourceChange};
 use orch_state::{Command, RULES_WITH_APPS, State};
-use serde::{Deserialize, Serialize};
 
 use crate::check::{admit, check_files, check_twins, limited, one_short_line};
 use crate::data::{DataSurvey, has_volume};
@@ -22,41 +21,6 @@ use crate::rights::{Cluster, Rights};
 const PART_BYTES: usize = 512 << 10;
 /// Leaves room in an entry of the log, which has 8 MiB.
 const MAX_RENDERING_BYTES: usize = 6 << 20;
-
-/// All that the renderer is told about a source.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct RenderRequest {
-    pub name: String,
-    /// For jobs that name none.
-    pub namespace: String,
-    pub path: String,
-    pub driver: String,
-}
-
-impl RenderRequest {
-    pub fn of(app: &App, settings: &SourceSettings) -> Self {
-        Self {
-            name: app.key.name.clone(),
-            namespace: app.key.namespace.to_string(),
-            path: settings.path.clone(),
-            driver: settings.driver.clone(),
-        }
-    }
-}
-
-/// The files of a commit, as jobs.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct RenderedCommit {
-    pub id: String,
-    pub subject: String,
-    pub author: String,
-    pub renderings: Vec<Arc<Rendering>>,
-    /// For a job with a driver or an option that the renderer does not know: the messages, which have its lines.
-    pub doubts: Vec<(JobKey, String)>,
-    /// The paths of those below the source's folder. Their files are not fetched.
-    pub submodules: Vec<String>,
-    pub warnings: Vec<String>,
-}
 
 /// A commit of which all jobs would be admitted.
 pub(crate) struct CheckedCommit {

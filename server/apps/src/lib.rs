@@ -39,7 +39,7 @@ mod writes;
 #[cfg(test)]
 mod tests;
 
-pub use commit::{RenderRequest, RenderedCommit, accept};
+pub use commit::accept;
 pub use data::volume_obstacle;
 pub use ownership::{all_apps, exists};
 pub use plan::{Plan, SecretStore, is_at_rest, plan};

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use orch_model::apps::{App, ManagedJob, Rendering, Resize};
 use orch_model::diff::same_spec;
+use orch_model::gitops::RenderedCommit;
 use orch_model::{Job, JobKey};
 use orch_state::State;
 
 use crate::check::admit;
-use crate::commit::{RenderedCommit, check};
+use crate::commit::check;
 use crate::data::{DataSurvey, has_volume};
 use crate::health::is_in_service;
 use crate::ownership::conflict;

@@ -1,9 +1,9 @@
 //! What the API needs of repositories.
 
 use async_trait::async_trait;
-use orch_apps::RenderedCommit;
 use orch_http::control::SourceRepositories;
 use orch_model::apps::App;
+use orch_model::gitops::RenderedCommit;
 
 use super::{HttpResult, ServerControlPlane};
 

@@ -1,9 +1,9 @@
 //! A repository that users push to, and the leader's two loops for the sources that follow it.
 
-use orch_apps::{RenderedCommit, SecretStore};
+use orch_apps::SecretStore;
 use orch_model::acl::SecretHash;
 use orch_model::apps::{App, AppKey, Rendering, SyncRequest};
-use orch_model::gitops::SourceSettings;
+use orch_model::gitops::{RenderedCommit, SourceSettings};
 
 use super::*;
 use crate::jobs::JobKind;

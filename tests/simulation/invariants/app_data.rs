@@ -57,7 +57,9 @@ impl AppData {
                 wanted.flat_map(|managed| &managed.rendering.job.task_groups).filter(|it| it.name != group.name);
             let is_passed_on = others.any(|other| mount_of(other).is_some_and(|(volume, _)| volume == former.0));
             let is_replaced = mount.as_ref().is_some_and(|(_, place)| *place == former.1);
-            let exists = before.host_volumes().any(|volume| volume.name == former.0 && volume.state == orch_model::volume::VolumeState::Ready);
+            let exists = before
+                .host_volumes()
+                .any(|volume| volume.name == former.0 && volume.state == orch_model::volume::VolumeState::Ready);
             assert!(
                 mount.as_ref() == Some(&former) || is_confirmed || !exists || (is_passed_on && !is_replaced),
                 "service {service} of {key} starts with {mount:?} in place of {former:?}, unconfirmed"

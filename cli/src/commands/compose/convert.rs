@@ -3,10 +3,11 @@
 use std::path::PathBuf;
 
 use super::Services;
-use super::project::{ProjectFlags, Translation, TranslationFlags};
+use super::project::{ProjectFlags, TranslationFlags, print_warnings};
 use crate::commands::imported::files;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::terminal;
+use orch_render::{Disk, Translation};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct ConvertArgs {
@@ -21,7 +22,7 @@ pub(super) struct ConvertArgs {
 
 pub(super) fn run(args: &ConvertArgs, flags: &ProjectFlags) -> CommandResult {
     let translation = Translation::new(&flags.load(&args.only.names)?, &args.translation.options())?;
-    translation.print_warnings();
+    print_warnings(&translation);
     translation.jobs.iter().flat_map(|job| &job.advice).for_each(|advice| terminal::err(advice.to_string()));
     let conversion = translation.conversion;
     match &args.out {

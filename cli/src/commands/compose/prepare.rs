@@ -8,10 +8,11 @@ use orch_api::apps::{AppSubmission, SubmittedJob, SubmittedVariable};
 use orch_compose::ConvertOptions;
 use orch_import::Secrets;
 use orch_model::Job;
+use orch_render::{Disk, Translation};
 
 use super::engine::{ImageFlags, LocalEngine};
 use super::home::{self, Home};
-use super::project::{Translation, TranslationFlags};
+use super::project::{TranslationFlags, print_warnings};
 use super::running::Deployed;
 use super::{report, rivals, submit, volumes};
 use crate::commands::imported;
@@ -52,7 +53,7 @@ pub(super) async fn prepare(
     if let Some(engine) = engine {
         // A refusal should not come after a long build.
         let unbuilt = project.services().into_iter().filter(|service| !project.names_image(service)).collect();
-        Translation::new(project, &ConvertOptions { local_images: unbuilt, ..options.clone() })?;
+        Translation::new(project, &Disk, &ConvertOptions { local_images: unbuilt, ..options.clone() })?;
         engine.provide_images(context, project, images, &mut options).await?;
     } else {
         let node = &home.node.name;
@@ -64,8 +65,8 @@ pub(super) async fn prepare(
             );
         }
     }
-    let translation = Translation::new(project, &options)?;
-    translation.print_warnings();
+    let translation = Translation::new(project, &Disk, &options)?;
+    print_warnings(&translation);
     if home.has_other_nodes && engine.is_some() && !options.local_images.is_empty() {
         terminal::err(format!(
             "note: the images of {} come from no registry, so these services stay on node {:?}. To let other nodes run them, \

@@ -6,13 +6,11 @@ use std::time::UNIX_EPOCH;
 
 use anyhow::Context as _;
 use orch_api::apps::SubmittedFolder;
-use orch_compose::{Conversion, ConvertOptions, LoadOptions, Project};
-use orch_hcl::Source;
+use orch_compose::{ConvertOptions, LoadOptions, Project};
 use orch_import::Engine;
+use orch_render::{Disk, Translation};
 
-use crate::commands::imported::disk::Disk;
-use crate::commands::imported::{Driver, refusal};
-use crate::commands::job::file::{ReadJob, read_text};
+use crate::commands::imported::Driver;
 use crate::terminal;
 
 #[derive(Debug, clap::Args)]
@@ -140,22 +138,6 @@ impl TranslationFlags {
     }
 }
 
-/// A project's files, and its jobs as `job run` would read them from those.
-pub(super) struct Translation {
-    pub(super) conversion: Conversion,
-    pub(super) jobs: Vec<ReadJob>,
-}
-
-impl Translation {
-    pub(super) fn new(project: &Project, options: &ConvertOptions) -> anyhow::Result<Self> {
-        let conversion = project.convert(&Disk, options).map_err(|messages| refusal(&messages))?;
-        let read =
-            conversion.jobs.iter().map(|job| read_text(Source::new(format!("{}.nomad.hcl", job.name), &job.text)));
-        let jobs = read.collect::<anyhow::Result<_>>().context("the project gives no valid job")?;
-        Ok(Self { conversion, jobs })
-    }
-
-    pub(super) fn print_warnings(&self) {
-        self.conversion.warnings.iter().for_each(|warning| terminal::err(warning.to_string()));
-    }
+pub(super) fn print_warnings(translation: &Translation) {
+    translation.conversion.warnings.iter().for_each(|warning| terminal::err(warning.to_string()));
 }

@@ -9,10 +9,10 @@ use orch_api::client::{Error, QueryOptions};
 use orch_api::csi::CsiVolume;
 use orch_api::{HostVolume, HostVolumeStub};
 use orch_compose::Project;
-use orch_hcl::Source;
 use orch_import::{Volume, VolumeKind};
 use orch_model::Job;
 use orch_model::apps::volume_alias;
+use orch_render::volume_file::VolumeSpec;
 
 use super::engine::LocalEngine;
 use super::home::Home;
@@ -21,7 +21,6 @@ use super::prepare::Prepared;
 use super::report;
 use super::running::{Deployed, jobs_with_prefix};
 use crate::commands::imported::volumes::{delete_host_volume, list};
-use crate::commands::volume::spec::{self, VolumeSpec};
 use crate::commands::volume::{erasing_command, is_erased_by_deletion};
 use crate::context::Context;
 use crate::terminal;
@@ -54,7 +53,7 @@ pub(super) async fn find_missing(
     let mut missing = Missing::default();
     for volume in wanted {
         let name = &volume.name;
-        let spec = match spec::decode(Source::new(format!("{name}.volume.hcl"), &volume.text))? {
+        let spec = match VolumeSpec::of(volume)? {
             VolumeSpec::Host(spec) => spec,
             VolumeSpec::Csi(share) => {
                 match context.client.csi_volume(name, &QueryOptions::default()).await {

@@ -1,15 +1,12 @@
 //! What the commands for other programs' files share.
 
-pub(super) mod confined;
-pub(super) mod disk;
 pub(super) mod files;
-pub(super) mod pack_jobs;
 pub(super) mod secrets;
 pub(super) mod volumes;
 
 use clap::ValueEnum;
 use orch_api::NodeListStub;
-use orch_import::{Engine, Message};
+use orch_import::Engine;
 use orch_model::node::NodeStatus;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -34,11 +31,6 @@ pub(super) fn has_engine(node: &NodeListStub, engine: Engine) -> bool {
 /// Docker, or Podman if no node has Docker.
 pub(super) fn available_engine(nodes: &[NodeListStub]) -> Option<Engine> {
     [Engine::Docker, Engine::Podman].into_iter().find(|engine| nodes.iter().any(|node| has_engine(node, *engine)))
-}
-
-/// The error of a translation.
-pub(super) fn refusal(messages: &[Message]) -> anyhow::Error {
-    anyhow::Error::msg(messages.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))
 }
 
 /// Only a registration checks the right to mount a volume, and its refusal names no cause.

@@ -1,7 +1,5 @@
 //! `orch intention …`.
 
-pub(super) mod config_entry;
-
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
@@ -194,7 +192,8 @@ async fn delete(context: &Context, args: IntentionDeleteArgs) -> CommandResult {
 }
 
 async fn apply(context: &Context, args: IntentionApplyArgs) -> CommandResult {
-    let entry = config_entry::decode(spec_file::read_at_most(&args.file, MAX_FILE_MIB)?, context.namespace())?;
+    let entry =
+        orch_render::intentions_file::decode(spec_file::read_at_most(&args.file, MAX_FILE_MIB)?, context.namespace())?;
     context.client.replace_intentions(&entry).await?;
     terminal::line(format!("Replaced the intentions of {}: it now has {}", entry.destination, entry.intentions.len()));
     warn_of_unknown(&unknown_names(context, &entry.intentions).await);

@@ -1,14 +1,11 @@
-//! Reads job files: HCL with variables, or the JSON of the API.
+//! The flags with which commands read a job file.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, bail};
-use orch_api::JobSubmission;
-use orch_hcl::{Labels, Scope, UnknownRoots};
-use orch_jobspec::{Diagnostic, Diagnostics, FileAccess, ParseOptions, Source, Variables, check};
-use orch_model::Job;
-use orch_model::admission::AdmissionContext;
+use orch_jobspec::{Diagnostic, FileAccess, ParseOptions, Source, Variables};
+use orch_render::{ReadJob, read_json, read_with};
 
 use crate::commands::{key_value, spec_file};
 use crate::output::shell_word;
@@ -39,23 +36,6 @@ pub(crate) struct JobFileArgs {
     vault_namespace: Option<String>,
 }
 
-/// A job with its source.
-#[derive(Debug)]
-pub(crate) struct ReadJob {
-    pub(crate) job: Job,
-    /// The source text and variables. Servers store them with the job.
-    pub(crate) submission: JobSubmission,
-    /// The path as the user wrote it.
-    pub(crate) path: PathBuf,
-    /// Warnings of admission, with their lines. They are not printed, because an agent answers with its own.
-    pub(crate) advice: Vec<Diagnostic>,
-    /// Drivers and options that this version does not know, with their lines. A newer agent or a plugin may
-    /// know them, so they are printed only if no agent has accepted the job.
-    pub(crate) doubts: Vec<Diagnostic>,
-    /// Those of the parser, which are printed already.
-    pub(crate) warnings: Vec<Diagnostic>,
-}
-
 pub(crate) fn print_doubts(doubts: &[Diagnostic]) {
     doubts.iter().for_each(|doubt| terminal::err(doubt.to_string()));
 }
@@ -76,7 +56,7 @@ impl JobFileArgs {
 
     /// Reads and checks the job. Prints warnings on standard error.
     ///
-    /// Mistakes in the file are returned as [`Diagnostics`].
+    /// Mistakes in the file are returned as [`orch_jobspec::Diagnostics`].
     pub(crate) fn read(&self) -> anyhow::Result<ReadJob> {
         let source = spec_file::read(&self.path)?;
         let mut read = if self.json {
@@ -84,8 +64,9 @@ impl JobFileArgs {
         } else {
             let base = std::env::current_dir().context("cannot find the working directory")?;
             let options = ParseOptions { variables: self.variables()?, file_access: FileAccess::Base(base) };
-            read_hcl(source, options, self.path.clone()).map_err(|error| self.or_yaml_hint(error))?
+            ReadJob { path: self.path.clone(), ..read_with(source, options).map_err(|error| self.or_yaml_hint(error))? }
         };
+        read.warnings.iter().for_each(|warning| terminal::err(warning.to_string()));
         read.job.consul_namespace = self.consul_namespace.clone().unwrap_or(read.job.consul_namespace);
         read.job.vault_namespace = self.vault_namespace.clone().unwrap_or(read.job.vault_namespace);
         Ok(read)
@@ -127,101 +108,6 @@ impl JobFileArgs {
     }
 }
 
-/// Reads a job in the JSON of the API.
-pub(crate) fn read_json(source: &Source) -> anyhow::Result<ReadJob> {
-    let job = orch_jobspec::parse_api_json(source)?;
-    let submission =
-        JobSubmission { source: source.text().to_owned(), format: "json".to_owned(), ..JobSubmission::default() };
-    Ok(ReadJob {
-        job,
-        submission,
-        path: source.name().into(),
-        advice: Vec::new(),
-        doubts: Vec::new(),
-        warnings: Vec::new(),
-    })
-}
-
-/// Reads and checks a job file that a command has made.
-pub(crate) fn read_text(source: Source) -> anyhow::Result<ReadJob> {
-    read_with(source, ParseOptions::default())
-}
-
-/// Like [`read_text`], with values and access to files.
-pub(crate) fn read_with(source: Source, options: ParseOptions) -> anyhow::Result<ReadJob> {
-    let path = source.name().into();
-    read_hcl(source, options, path)
-}
-
-fn read_hcl(source: Source, options: ParseOptions, path: PathBuf) -> anyhow::Result<ReadJob> {
-    let drivers = orch_model::driver::names();
-    // Servers check the limits of their cluster themselves, and may know keys that this version does not.
-    let context = AdmissionContext {
-        max_priority: i64::MAX,
-        max_count: 0,
-        memory_oversubscription: true,
-        described_drivers: orch_model::driver::BUILT_IN,
-        servers_decide: true,
-        ..AdmissionContext::new(&drivers)
-    };
-    let checked = check(source.clone(), &options, &context);
-    let mut advice = checked.diagnostics.to_vec();
-    let (job, warnings) = match checked.parsed {
-        Some(parsed) if !checked.diagnostics.has_errors() => {
-            let of_parser = parsed.warnings.to_vec();
-            advice.retain(|warning| !of_parser.contains(warning));
-            for warning in &of_parser {
-                terminal::err(warning.to_string());
-            }
-            (parsed.job, of_parser)
-        }
-        _ => return Err(checked.diagnostics.into()),
-    };
-    let Variables { environment, flags, files, .. } = options.variables;
-    let mut variable_flags = used_environment(environment, &source, &files)?;
-    variable_flags.extend(flags);
-    let submission = JobSubmission {
-        source: source.text().to_owned(),
-        format: "hcl2".to_owned(),
-        variable_flags,
-        variables: files.iter().map(Source::text).collect::<Vec<_>>().join("\n"),
-        ..JobSubmission::default()
-    };
-    Ok(ReadJob { job, submission, path, advice, doubts: checked.doubts.into_vec(), warnings })
-}
-
-/// The values of `environment` for variables that `job` declares and that none of `files` sets.
-///
-/// A submission stores them as flags. Those override files, and everyone who may read the job can read them.
-fn used_environment(
-    environment: Vec<(String, String)>,
-    job: &Source,
-    files: &[Source],
-) -> Result<BTreeMap<String, String>, Diagnostics> {
-    if environment.is_empty() {
-        return Ok(BTreeMap::new());
-    }
-    let scope = Scope::new(UnknownRoots::KeepLiteral, FileAccess::Disabled);
-    // The parser has reported the mistakes in these files.
-    let ignored = Diagnostics::new();
-    let job = orch_hcl::parse(job.clone())?;
-    let mut top = job.reader(&scope, &ignored);
-    let mut names = BTreeSet::new();
-    for block in top.blocks_with("variable", Labels::Exactly(&["name"])) {
-        names.insert(block.label(0).to_owned());
-    }
-    for block in top.blocks("variables") {
-        names.extend(block.attributes().into_iter().map(|(name, ..)| name));
-    }
-    for file in files {
-        let file = orch_hcl::parse(file.clone())?;
-        for (name, _) in file.reader(&scope, &ignored).attributes() {
-            names.remove(&name);
-        }
-    }
-    Ok(environment.into_iter().filter(|(name, _)| names.contains(name)).collect())
-}
-
 /// HCL variables from the environment: `ORCH_VAR_name`, else `NOMAD_VAR_name`.
 fn hcl_variables(vars: impl Iterator<Item = (String, String)>) -> Vec<(String, String)> {
     let mut ours = BTreeMap::new();
@@ -240,39 +126,6 @@ fn hcl_variables(vars: impl Iterator<Item = (String, String)>) -> Vec<(String, S
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn pairs<T: FromIterator<(String, String)>>(pairs: &[(&str, &str)]) -> T {
-        pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
-    }
-
-    #[test]
-    fn a_submission_has_the_values_from_the_environment_that_the_job_uses_and_no_others() {
-        let text = r#"
-            variable "db" { default = "test" }
-            variable "in_hcl" {}
-            variable "in_json" {}
-            variable "in_flag" {}
-            variables { short = "test" }
-            job "web" {
-              task "app" {
-                driver = "raw_exec"
-                config {
-                  command = "echo"
-                  args    = [var.db, var.in_hcl, var.in_json, var.in_flag, var.short]
-                }
-              }
-            }"#;
-        let names = ["db", "in_hcl", "in_json", "in_flag", "short", "of_another_job"];
-        let variables = Variables {
-            environment: pairs(&names.map(|name| (name, "environment"))),
-            files: vec![Source::new("a.hcl", r#"in_hcl = "file""#), Source::new("b.json", r#"{"in_json": "file"}"#)],
-            flags: pairs(&[("in_flag", "flag")]),
-            allow_undeclared: false,
-        };
-        let read = read_with(Source::new("web.hcl", text), ParseOptions { variables, ..ParseOptions::default() });
-        let expected: BTreeMap<_, _> = pairs(&[("db", "environment"), ("in_flag", "flag"), ("short", "environment")]);
-        assert_eq!(read.unwrap().submission.variable_flags, expected);
-    }
 
     #[test]
     fn orch_var_wins_over_nomad_var() {

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, bail, ensure};
 use orch_api::client::QueryOptions;
 use orch_kube::{Kind, Object, ObjectId, Options};
+use orch_render::refusal;
 
 use super::follow::{self, Followed};
 use super::input::{Input, InputFlags, Occasion, TranslationFlags, print_warnings};
 use super::plan::{Plan, Request};
 use super::{Scope, lock, release, store};
-use crate::commands::imported::refusal;
 use crate::context::Context;
 use crate::exit::{CommandResult, INTERRUPTED, PLAN_HAS_CHANGES, SUCCESS};
 use crate::output::Verbose;

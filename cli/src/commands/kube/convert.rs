@@ -4,11 +4,11 @@ use std::path::PathBuf;
 
 use orch_kube::TranslatedJob;
 use orch_model::Namespace;
+use orch_render::refusal;
 
 use super::Scope;
 use super::input::{InputFlags, Occasion, TranslationFlags, print_warnings};
 use crate::commands::imported::files::{self, OutputFile};
-use crate::commands::imported::refusal;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::terminal;
 

@@ -9,9 +9,10 @@ use std::process::{Command, Stdio};
 use anyhow::{Context as _, bail, ensure};
 use orch_import::{Engine, Message};
 use orch_kube::{MAX_INPUT_BYTES, Object, Options, Reader, Settings};
+use orch_render::refusal;
 
 use super::Scope;
-use crate::commands::imported::{Driver, refusal};
+use crate::commands::imported::Driver;
 use crate::terminal;
 
 /// Bounds the search of a directory.

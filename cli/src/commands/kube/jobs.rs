@@ -7,18 +7,17 @@ use anyhow::{Context as _, ensure};
 use orch_api::client::QueryOptions;
 use orch_api::job::JobPlanRequest;
 use orch_api::{JobListStub, Variable};
-use orch_hcl::Source;
 use orch_import::Secrets;
 use orch_kube::{OBJECT_META, ObjectId, Phase, TranslatedJob};
 use orch_model::Job;
 use orch_model::deployment::DeploymentStatus;
 use orch_model::diff::{DiffType, JobDiff};
+use orch_render::{ReadJob, read_translated};
 use sha2::{Digest as _, Sha256};
 
 use super::follow::{BatchState, batch_state};
 use super::store::{Entry, Submission};
 use crate::commands::imported::secrets;
-use crate::commands::job::file::{ReadJob, read_text};
 use crate::context::Context;
 use crate::terminal;
 
@@ -95,8 +94,7 @@ pub(super) struct JobChange {
 }
 
 pub(super) fn read(job: &TranslatedJob) -> anyhow::Result<ReadJob> {
-    let source = Source::new(format!("{}.nomad.hcl", job.file.name), &job.file.text);
-    read_text(source).with_context(|| format!("{} gives no valid job", job.object))
+    read_translated(&job.file).with_context(|| format!("{} gives no valid job", job.object))
 }
 
 fn hash(text: &str) -> String {

@@ -7,6 +7,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use orch_api::client::QueryOptions;
 use orch_import::Engine;
 use orch_kube::{ClaimedVolume, Kind, Object, ObjectId, Options, Translation};
+use orch_render::refusal;
 
 use super::access::{self, CertificateChanges, IntentionChanges};
 use super::input::print_warnings;
@@ -14,8 +15,8 @@ use super::jobs::{self, JobStep, Present, Stubs};
 use super::store::{self, Entries, Entry};
 use super::volumes::{self, Existing};
 use super::{PARALLEL_REQUESTS, release};
+use crate::commands::imported::available_engine;
 use crate::commands::imported::volumes::Missing;
-use crate::commands::imported::{available_engine, refusal};
 use crate::context::Context;
 use crate::terminal;
 

@@ -6,14 +6,13 @@ use std::path::Path;
 use anyhow::{Context as _, bail, ensure};
 use orch_api::client::QueryOptions;
 use orch_api::{HostVolume, HostVolumeStub};
-use orch_hcl::Source;
 use orch_import::VolumeKind;
 use orch_kube::{ClaimedVolume, Translation};
 use orch_model::node::NodeStatus;
+use orch_render::volume_file::VolumeSpec;
 
 use crate::commands::imported::volumes::{self, Missing};
 use crate::commands::volume::is_erased_by_deletion;
-use crate::commands::volume::spec::{self, VolumeSpec};
 use crate::context::Context;
 use crate::terminal;
 
@@ -74,7 +73,7 @@ pub(super) async fn find_missing(
         if volume.kind == VolumeKind::Created && !on_host.is_empty() {
             continue;
         }
-        let is_same = match (spec::decode(Source::new(format!("{name}.volume.hcl"), &volume.text))?, on_host) {
+        let is_same = match (VolumeSpec::of(volume)?, on_host) {
             (VolumeSpec::Host(spec), []) if !is_csi => {
                 missing.push(if volume.kind == VolumeKind::Created {
                     Missing::Create(spec, volume.neighbours.clone())

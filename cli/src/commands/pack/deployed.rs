@@ -6,11 +6,12 @@ use anyhow::{Context as _, bail, ensure};
 use orch_api::JobListStub;
 use orch_api::apps::{AppKind, AppSubmission, Removal};
 use orch_api::client::QueryOptions;
+use orch_model::apps::marks::{DEPLOYMENT as DEPLOYMENT_KEY, PACK as NAME_KEY, REGISTRY as REGISTRY_KEY};
+use orch_render::PackOrigin;
+use orch_render::ReadJob;
 
 use super::input::PackArgs;
 use crate::commands::app::AppHandle;
-use crate::commands::imported::pack_jobs::{DEPLOYMENT_KEY, NAME_KEY, PackOrigin, REGISTRY_KEY};
-use crate::commands::job::file::ReadJob;
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::output::{Table, Verbose};

@@ -10,10 +10,10 @@ use std::process::{Command, Stdio};
 use anyhow::{Context as _, bail, ensure};
 use orch_hcl::Confinement;
 use orch_pack::{Host as _, MAX_BYTES, MAX_FILES, METADATA_FILE};
+use orch_render::{ConfinedHost, Environment};
 use tempfile::TempDir;
 
 use super::cache::LATEST;
-use crate::commands::imported::confined::{ConfinedHost, Environment};
 
 /// A source in the syntax of go-getter: `[git::]URL[//FOLDER][?ref=REF]`.
 #[derive(Debug, PartialEq, Eq)]
@@ -78,7 +78,7 @@ impl Download {
         let roots = vec![self.root.clone()];
         let host = ConfinedHost(
             Confinement { base: pack.to_owned(), roots, description: "its source", is_repeatable: true },
-            Environment::Only(Vec::new()),
+            Environment::NONE,
         );
         let files = host.list(Path::new(""))?;
         ensure!(files.iter().any(|file| file == Path::new(METADATA_FILE)), "it has no {METADATA_FILE}");

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, ensure};
 use orch_hcl::Confinement;
 use orch_pack::{METADATA_FILE, Pack, Values};
+use orch_render::PackOrigin;
+use orch_render::ReadJob;
+use orch_render::{ConfinedHost, Environment};
 
 use super::cache::{DEFAULT_REGISTRY, LATEST, Registry};
-use crate::commands::imported::confined::{ConfinedHost, Environment};
-use crate::commands::imported::pack_jobs::PackOrigin;
-use crate::commands::job::file::ReadJob;
 use crate::commands::{key_value, spec_file};
 use crate::terminal;
 
@@ -59,7 +59,9 @@ pub(super) struct LoadedPack {
 
 impl LoadedPack {
     pub(super) fn jobs(&self) -> anyhow::Result<Vec<ReadJob>> {
-        self.origin.jobs(&self.pack.render(&self.host)?, &self.host)
+        let jobs = self.origin.jobs(&self.pack.render(&self.host)?, &self.host)?;
+        jobs.iter().flat_map(|read| &read.warnings).for_each(|warning| terminal::err(warning.to_string()));
+        Ok(jobs)
     }
 }
 
@@ -115,15 +117,16 @@ impl PackArgs {
         let base = std::env::current_dir().context("cannot find the working directory")?;
         let mut readable = vec![directory];
         readable.extend(self.allow_read.iter().map(PathBuf::as_path));
-        let (description, environment) = if self.is_folder() {
+        let (description, allowed) = if self.is_folder() {
             readable.push(&base);
-            ("the pack and the working directory; -allow-read PATH permits it", Environment::AllButCredentials)
+            ("the pack and the working directory; -allow-read PATH permits it", None)
         } else {
             // The working directory may have a `.env`, and the pack's jobs can send what they are given anywhere.
-            ("the pack; -allow-read PATH permits it", Environment::Only(self.allow_env.clone()))
+            ("the pack; -allow-read PATH permits it", Some(self.allow_env.clone()))
         };
         let canonical = |path: &Path| path.canonicalize().with_context(|| format!("cannot read {}", path.display()));
         let roots = readable.into_iter().map(canonical).collect::<anyhow::Result<_>>()?;
+        let environment = Environment { allowed, credentials: &orch_client::Config::ENV_DENYLIST };
         let host = ConfinedHost(Confinement { roots, base, description, is_repeatable: false }, environment);
         Ok(LoadedPack { pack: Pack::load(&host, directory)?, origin, host })
     }

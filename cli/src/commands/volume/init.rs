@@ -8,7 +8,7 @@ use crate::exit::{CommandResult, SUCCESS};
 use crate::terminal;
 
 /// Works with a development agent.
-pub(super) const EXAMPLE: &str = r#"# A host volume: a directory on one node that jobs request by name.
+const EXAMPLE: &str = r#"# A host volume: a directory on one node that jobs request by name.
 # Create it with `orch volume create volume.hcl`.
 name = "example"
 type = "host"
@@ -48,7 +48,7 @@ const JSON: &str = r#"{
 }
 "#;
 
-pub(super) const CSI_EXAMPLE: &str = r#"# A volume of a CSI plugin. Create it with `orch volume create volume.hcl`.
+const CSI_EXAMPLE: &str = r#"# A volume of a CSI plugin. Create it with `orch volume create volume.hcl`.
 type = "csi"
 
 # The `source` in jobs.
@@ -77,7 +77,7 @@ capability {
 # secrets { password = "..." }
 "#;
 
-pub(super) const CSI_JSON: &str = r#"{
+const CSI_JSON: &str = r#"{
   "type": "csi",
   "id": "example",
   "name": "example",
@@ -108,4 +108,23 @@ pub(super) fn run(args: &VolumeInitArgs) -> CommandResult {
     spec_file::write_example(&args.path, if args.json { json } else { hcl })?;
     terminal::line(format!("Example volume specification written to {}", args.path.display()));
     Ok(SUCCESS)
+}
+
+#[cfg(test)]
+mod tests {
+    use orch_hcl::Source;
+    use orch_render::volume_file::{VolumeSpec, decode};
+
+    use super::*;
+
+    #[test]
+    fn the_examples_are_valid_volumes() {
+        let read = |name: &str, text: &str| decode(Source::new(name, text)).unwrap();
+        assert_eq!(read("volume.hcl", CSI_EXAMPLE), read("volume.json", CSI_JSON));
+        let VolumeSpec::Host(volume) = read("volume.hcl", EXAMPLE) else { panic!("it is a CSI volume") };
+        assert_eq!((volume.name.as_str(), volume.plugin_id.as_str()), ("example", "mkdir"));
+        assert_eq!(volume.requested_capabilities[0].access_mode, "single-node-writer");
+        assert_eq!(volume.constraints[0].l_target, "${attr.kernel.name}");
+        assert_eq!(volume.parameters["mode"], "0755");
+    }
 }

@@ -3,7 +3,6 @@
 mod archive;
 mod bucket;
 mod claim;
-mod csi_spec;
 mod csi_status;
 mod delete;
 mod detach;
@@ -11,7 +10,6 @@ mod init;
 mod lookup;
 mod relocate;
 mod snapshot;
-pub(super) mod spec;
 mod status;
 mod trash;
 mod write;

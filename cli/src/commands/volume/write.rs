@@ -7,9 +7,9 @@ use anyhow::{Context as _, bail, ensure};
 use orch_api::client::QueryOptions;
 use orch_api::volume::HostVolumeWriteResponse;
 use orch_model::volume::VolumeState;
+use orch_render::volume_file::{self, VolumeSpec};
 
 use super::archive;
-use super::spec::{self, VolumeSpec};
 use crate::commands::spec_file;
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
@@ -105,7 +105,7 @@ pub(super) async fn register(context: &Context, args: VolumeWriteArgs) -> Comman
 
 /// Reads the specification. The context is in the namespace that it names.
 fn read_volume(context: &Context, args: &VolumeWriteArgs) -> anyhow::Result<(Context, VolumeSpec)> {
-    let mut spec = spec::decode(spec_file::read(&args.path)?)?;
+    let mut spec = volume_file::decode(spec_file::read(&args.path)?)?;
     let (own_id, namespace) = match &mut spec {
         VolumeSpec::Host(volume) => (&mut volume.id, &volume.namespace),
         VolumeSpec::Csi(volume) => (&mut volume.id, &volume.namespace),

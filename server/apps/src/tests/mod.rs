@@ -15,7 +15,7 @@ use orch_api::gitops::{GitSource as Report, SourceJobStatus, SourceStatus};
 use orch_model::acl::SecretHash;
 use orch_model::apps::{App, AppKey, Grant, Rendering, SyncRequest};
 use orch_model::evaluation::{EvalStatus, Evaluation};
-use orch_model::gitops::{GitSource, SourceSettings};
+use orch_model::gitops::{GitSource, RenderedCommit, SourceSettings};
 use orch_model::job::{Dependency, ParameterizedJobConfig};
 use orch_model::seed::Seed;
 use orch_model::{ClusterId, EvalId, Job, JobKey, Namespace, Nanos, Timestamp, testing};
@@ -24,7 +24,7 @@ use orch_state::commands::{
 };
 use orch_state::{Command, Entry, RULES, Reply, State, apply};
 
-use crate::{Cluster, RenderedCommit, SecretStore, accept, plan, report};
+use crate::{Cluster, SecretStore, accept, plan, report};
 
 const SHOP: &str = "shop";
 

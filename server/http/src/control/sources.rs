@@ -1,8 +1,8 @@
 //! The repositories of sources.
 
 use async_trait::async_trait;
-use orch_apps::RenderedCommit;
 use orch_model::apps::App;
+use orch_model::gitops::RenderedCommit;
 
 use crate::error::Error;
 

@@ -4,13 +4,11 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use orch_hcl::Source;
 use orch_kube::{Kind, Object, Options, Reader, Settings};
 use orch_model::apps::NeededItems;
 
 use super::{Output, Repository};
-use crate::commands::imported::refusal;
-use crate::commands::job::file::read_text;
+use crate::job_file::{read_translated, refusal};
 
 pub(super) fn manifests(
     repository: &Repository<'_>,
@@ -57,7 +55,7 @@ fn translate(origin: &str, namespace: &str, objects: &[Object], output: &mut Out
             ));
             continue;
         };
-        let read = read_text(Source::new(format!("{}.nomad.hcl", job.file.name), &job.file.text));
+        let read = read_translated(&job.file);
         let mut read = read.with_context(|| format!("{file}: {} gives no valid job", object.id))?;
         read.job.namespace = namespace.into();
         let rendering = output.add_job(read, file)?;

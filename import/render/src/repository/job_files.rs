@@ -9,9 +9,9 @@ use orch_pack::{Pack, Values};
 
 use super::folders::{INTENTIONS_ENDING, VALUES_ENDING};
 use super::{Output, Repository, with_ending};
-use crate::commands::imported::pack_jobs::PackOrigin;
-use crate::commands::intention::config_entry;
-use crate::commands::job::file::{read_json, read_with};
+use crate::intentions_file;
+use crate::job_file::{read_json, read_with};
+use crate::pack::PackOrigin;
 
 const PACK_VALUES: &str = "values.hcl";
 
@@ -60,7 +60,7 @@ pub(super) fn pack(repository: &Repository<'_>, folder: &Path, output: &mut Outp
 
 fn add_intentions(repository: &Repository<'_>, stem: &Path, rendering: &mut Rendering) -> anyhow::Result<()> {
     if let Some(source) = repository.read_if_present(&with_ending(stem, INTENTIONS_ENDING))? {
-        rendering.intentions = config_entry::decode(source, rendering.job.namespace.as_str())?.intentions;
+        rendering.intentions = intentions_file::decode(source, rendering.job.namespace.as_str())?.intentions;
     }
     Ok(())
 }

@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anyhow::{bail, ensure};
-use orch_apps::RenderedCommit;
 use orch_hcl::Source;
 use orch_import::{Volume, VolumeKind};
 use orch_model::Job;
 use orch_model::apps::{MAX_JOBS, Rendering, WantedVolume};
+use orch_model::gitops::RenderedCommit;
 
-use crate::commands::job::file::ReadJob;
-use crate::commands::volume::spec::{self, VolumeSpec};
+use crate::job_file::ReadJob;
+use crate::volume_file::{self, VolumeSpec};
 
 /// As for a volume in a request.
 const MAX_VOLUME_BYTES: usize = 64 << 10;
@@ -82,7 +82,7 @@ impl Output {
     /// Takes a file for `orch volume create`.
     pub(super) fn declare_volume(&mut self, source: Source) -> anyhow::Result<()> {
         let file = source.name().to_owned();
-        match spec::decode(source)? {
+        match volume_file::decode(source)? {
             VolumeSpec::Host(spec) if spec.host_path.is_empty() => {
                 let namespace = if spec.namespace.is_empty() { self.namespace.clone() } else { spec.namespace.clone() };
                 self.declare(namespace, &spec, Vec::new(), file)
@@ -101,8 +101,10 @@ impl Output {
         origin: &str,
         volumes: Vec<Volume>,
     ) -> anyhow::Result<()> {
-        for Volume { name, kind, text, neighbours } in volumes {
-            match (kind, spec::decode(Source::new(format!("{name}.volume.hcl"), &text))?) {
+        for volume in volumes {
+            let spec = VolumeSpec::of(&volume)?;
+            let Volume { name, kind, neighbours, .. } = volume;
+            match (kind, spec) {
                 (VolumeKind::Created, VolumeSpec::Host(spec)) => self.declare(namespace.to_owned(), &spec, neighbours, String::new())?,
                 (VolumeKind::External, _) => {}
                 _ => self.warn(format!(

@@ -1,4 +1,4 @@
-//! The files of a commit → jobs. A server runs this in a confined child, so that it needs no parser of its own.
+//! The files of a commit → jobs.
 //!
 //! Paths are relative to the checkout, which is the working directory. So neither a job nor an error depends on where that is.
 
@@ -11,25 +11,16 @@ mod skipped;
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 use anyhow::{Context as _, ensure};
-use orch_apps::{RenderRequest, RenderedCommit};
 use orch_hcl::{Confinement, Source};
 use orch_import::Engine;
+use orch_model::gitops::{RenderRequest, RenderedCommit};
 use orch_pack::{Host as _, MAX_BYTES};
 
 use self::folders::{Found, Unit};
 use self::output::Output;
-use crate::commands::imported::confined::{ConfinedHost, Environment};
-use crate::terminal;
-
-pub(crate) fn child_main() -> ExitCode {
-    orch_fetch::repository::reader_main(|checkout, request: RenderRequest| {
-        let entered = std::env::set_current_dir(checkout).context("cannot enter the checkout");
-        entered.and_then(|()| render(checkout, &request)).map_err(|error| terminal::describe(&error))
-    })
-}
+use crate::confined::{ConfinedHost, Environment};
 
 struct Repository<'a> {
     /// Canonical.
@@ -37,7 +28,8 @@ struct Repository<'a> {
     request: &'a RenderRequest,
 }
 
-fn render(root: &Path, request: &RenderRequest) -> anyhow::Result<RenderedCommit> {
+/// `root` is the working directory, as a canonical path.
+pub fn render(root: &Path, request: &RenderRequest) -> anyhow::Result<RenderedCommit> {
     let repository = Repository { root, request };
     let mut output = Output::new(&request.namespace);
     let Found { units, others } = folders::find(&repository)?;
@@ -78,7 +70,7 @@ impl Repository<'_> {
     }
 
     fn host(&self) -> ConfinedHost {
-        ConfinedHost(self.confinement(Path::new("")), Environment::Only(Vec::new()))
+        ConfinedHost(self.confinement(Path::new("")), Environment::NONE)
     }
 
     fn bytes(&self, path: &Path) -> anyhow::Result<Vec<u8>> {

@@ -11,7 +11,8 @@ use orch_compose::{Files, ListedFile};
 /// Bounds the search for files, also where links to directories form a cycle.
 const MAX_DIRECTORIES: usize = 1000;
 
-pub(crate) struct Disk;
+#[derive(Debug)]
+pub struct Disk;
 
 impl Files for Disk {
     fn read(&self, path: &Path, max_bytes: usize) -> io::Result<Vec<u8>> {

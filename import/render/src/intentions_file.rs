@@ -6,13 +6,13 @@ use anyhow::ensure;
 use orch_api::mesh::{DestinationIntentions, Intention, IntentionAction, MeshName};
 use orch_hcl::{Block, BodyReader, Source};
 
-use crate::commands::spec_file;
+use crate::hcl1::decode_hcl;
 
 const KIND: &str = "service-intentions";
 
 /// `namespace` applies if the entry names none.
-pub(crate) fn decode(source: Source, namespace: &str) -> anyhow::Result<DestinationIntentions> {
-    spec_file::decode_hcl(source, |body| {
+pub fn decode(source: Source, namespace: &str) -> anyhow::Result<DestinationIntentions> {
+    decode_hcl(source, |body| {
         ensure!(text(body, "Kind") == KIND, "{} must have `Kind = \"{KIND}\"`", body.source().name());
         body.allow(&["Meta", "meta", "CreateIndex", "ModifyIndex", "Hash"]);
         refuse(body, "JWT", "the mesh checks no tokens");

@@ -7,25 +7,32 @@ use orch_api::volume::HostVolumeCapability;
 use orch_hcl::{BodyReader, Source};
 use orch_model::job::Constraint;
 
-use crate::commands::spec_file;
+use crate::hcl1::decode_hcl;
 
 /// The contents of a volume's file.
-#[derive(Debug)]
-pub(crate) enum VolumeSpec {
+#[derive(Debug, PartialEq)]
+pub enum VolumeSpec {
     Host(Box<HostVolume>),
     Csi(Box<CsiVolume>),
 }
 
 /// Decodes a volume specification.
-pub(crate) fn decode(source: Source) -> anyhow::Result<VolumeSpec> {
+pub fn decode(source: Source) -> anyhow::Result<VolumeSpec> {
     let name = source.name().to_owned();
-    spec_file::decode_hcl(source, |body| match body.opt_string("type").unwrap_or_default().to_lowercase().as_str() {
+    decode_hcl(source, |body| match body.opt_string("type").unwrap_or_default().to_lowercase().as_str() {
         "host" => Ok(VolumeSpec::Host(Box::new(fields(body)))),
-        "csi" => Ok(VolumeSpec::Csi(Box::new(super::csi_spec::fields(body)))),
+        "csi" => Ok(VolumeSpec::Csi(Box::new(crate::csi_volume_file::fields(body)))),
         // Before any error about the keys of one type.
         "" => bail!("{name}: a volume file needs `type = \"host\"` or `type = \"csi\"`"),
         other => bail!("{name}: unknown volume type {other:?}; use \"host\" or \"csi\""),
     })
+}
+
+impl VolumeSpec {
+    /// The volume of a translation.
+    pub fn of(volume: &orch_import::Volume) -> anyhow::Result<Self> {
+        decode(Source::new(format!("{}.volume.hcl", volume.name), &volume.text))
+    }
 }
 
 fn fields(body: &mut BodyReader<'_>) -> HostVolume {
@@ -58,7 +65,7 @@ fn fields(body: &mut BodyReader<'_>) -> HostVolume {
     volume
 }
 
-pub(super) fn capabilities(body: &mut BodyReader<'_>) -> Vec<HostVolumeCapability> {
+pub(crate) fn capabilities(body: &mut BodyReader<'_>) -> Vec<HostVolumeCapability> {
     let mut all = Vec::new();
     for block in body.blocks("capability") {
         let mut inside = block.reader();
@@ -71,7 +78,7 @@ pub(super) fn capabilities(body: &mut BodyReader<'_>) -> Vec<HostVolumeCapabilit
 }
 
 /// Reads a size: a number of bytes, or one with a unit such as `10GiB`. 0 if the key is missing.
-pub(super) fn size(body: &mut BodyReader<'_>, key: &str) -> u64 {
+pub(crate) fn size(body: &mut BodyReader<'_>, key: &str) -> u64 {
     let Some(text) = body.opt_string(key) else { return 0 };
     orch_config::parse_size(&text).unwrap_or_else(|| {
         body.error(body.place_of(key), format!("{text:?} is not a size: use a number of bytes, or a unit as in 10GiB"));
@@ -82,7 +89,6 @@ pub(super) fn size(body: &mut BodyReader<'_>, key: &str) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::commands::volume::init::{CSI_EXAMPLE, CSI_JSON, EXAMPLE};
 
     fn decode(source: Source) -> anyhow::Result<HostVolume> {
         let VolumeSpec::Host(volume) = super::decode(source)? else { bail!("it is a CSI volume") };
@@ -96,7 +102,6 @@ mod tests {
 
     #[test]
     fn a_csi_volume_has_its_own_keys() {
-        assert_eq!(csi("volume.hcl", CSI_EXAMPLE), csi("volume.json", CSI_JSON));
         let text = r#"type = "csi"
             mount_options { fs_type = "ext4", mount_flags = ["noatime"] }
             secrets { password = "a" }
@@ -106,15 +111,6 @@ mod tests {
         assert_eq!(volume.mount_options.unwrap().mount_flags, ["noatime"]);
         assert_eq!((volume.secrets["password"].as_str(), volume.context["server"].as_str()), ("a", "nas"));
         assert_eq!(volume.requested_topologies.unwrap().required[0].segments["example.com/zone"], "a");
-    }
-
-    #[test]
-    fn the_example_is_a_valid_volume() {
-        let volume = decode(Source::new("volume.hcl", EXAMPLE)).unwrap();
-        assert_eq!((volume.name.as_str(), volume.plugin_id.as_str()), ("example", "mkdir"));
-        assert_eq!(volume.requested_capabilities[0].access_mode, "single-node-writer");
-        assert_eq!(volume.constraints[0].l_target, "${attr.kernel.name}");
-        assert_eq!(volume.parameters["mode"], "0755");
     }
 
     #[test]

@@ -6,25 +6,25 @@ use anyhow::ensure;
 use orch_hcl::{FileAccess, Source};
 use orch_jobspec::ParseOptions;
 use orch_model::apps::AppKey;
-pub(crate) use orch_model::apps::marks::{DEPLOYMENT as DEPLOYMENT_KEY, PACK as NAME_KEY, REGISTRY as REGISTRY_KEY};
+use orch_model::apps::marks::{DEPLOYMENT as DEPLOYMENT_KEY, PACK as NAME_KEY, REGISTRY as REGISTRY_KEY};
 use orch_pack::RenderedFile;
 
-use super::confined::ConfinedHost;
-use crate::commands::job::file::{ReadJob, read_with};
+use crate::confined::ConfinedHost;
+use crate::job_file::{ReadJob, read_with};
 
 /// Where a pack comes from, and which of its deployments is meant.
 #[derive(Debug, Clone)]
-pub(crate) struct PackOrigin {
-    pub(crate) name: String,
-    pub(crate) path: String,
-    pub(crate) registry: String,
-    pub(crate) reference: String,
-    pub(crate) deployment: String,
+pub struct PackOrigin {
+    pub name: String,
+    pub path: String,
+    pub registry: String,
+    pub reference: String,
+    pub deployment: String,
 }
 
 impl PackOrigin {
     /// With the words that Nomad Pack has for a folder, so that its deployments go on without a new version.
-    pub(crate) fn of_folder(name: &str, path: &str) -> Self {
+    pub fn of_folder(name: &str, path: &str) -> Self {
         Self {
             name: name.to_owned(),
             path: path.to_owned(),
@@ -35,18 +35,18 @@ impl PackOrigin {
     }
 
     /// That of its application.
-    pub(crate) fn app_name(&self) -> String {
+    pub fn app_name(&self) -> String {
         AppKey::name_of_pack(&self.registry, &self.name, &self.deployment)
     }
 
     /// Whether a job with this `meta` is of the same pack, registry and deployment.
-    pub(crate) fn has_deployed(&self, meta: &BTreeMap<String, String>) -> bool {
+    pub fn has_deployed(&self, meta: &BTreeMap<String, String>) -> bool {
         let own = [(NAME_KEY, &self.name), (REGISTRY_KEY, &self.registry), (DEPLOYMENT_KEY, &self.deployment)];
         own.into_iter().all(|(key, value)| meta.get(key) == Some(value))
     }
 
     /// Each job has the path of its template.
-    pub(crate) fn jobs(&self, files: &[RenderedFile], host: &ConfinedHost) -> anyhow::Result<Vec<ReadJob>> {
+    pub fn jobs(&self, files: &[RenderedFile], host: &ConfinedHost) -> anyhow::Result<Vec<ReadJob>> {
         let mut jobs: Vec<ReadJob> = Vec::new();
         for file in files.iter().filter(|file| file.is_job()) {
             let source = Source::new(format!("{} (rendered)", file.template), &file.text);

@@ -11,18 +11,24 @@ use orch_pack::{Host, MAX_BYTES, MAX_FILES};
 const MAX_DIRECTORIES: usize = 1000;
 
 #[derive(Debug, Clone)]
-pub(crate) struct ConfinedHost(pub(crate) Confinement, pub(crate) Environment);
+pub struct ConfinedHost(pub Confinement, pub Environment);
 
 /// The variables of the environment that a pack may read.
 #[derive(Debug, Clone)]
-pub(crate) enum Environment {
-    AllButCredentials,
-    Only(Vec<String>),
+pub struct Environment {
+    /// `None` allows all but credentials.
+    pub allowed: Option<Vec<String>>,
+    /// The names of credentials, besides those that end as one does.
+    pub credentials: &'static [&'static str],
+}
+
+impl Environment {
+    pub const NONE: Self = Self { allowed: Some(Vec::new()), credentials: &[] };
 }
 
 impl ConfinedHost {
     /// The paths in a directory, sorted; or somewhat more than `limit` of them.
-    pub(crate) fn entries(&self, directory: &Path, limit: usize) -> io::Result<Vec<PathBuf>> {
+    pub fn entries(&self, directory: &Path, limit: usize) -> io::Result<Vec<PathBuf>> {
         let entries = fs::read_dir(Path::new(".").join(self.0.locate(directory)?))?.take(limit + 1);
         let mut paths = entries.map(|entry| Ok(directory.join(entry?.file_name()))).collect::<io::Result<Vec<_>>>()?;
         paths.sort();
@@ -72,13 +78,13 @@ impl Host for ConfinedHost {
 
     fn variable(&self, name: &str) -> Result<String, String> {
         self.allow_varying_result()?;
-        if let Environment::Only(allowed) = &self.1
+        if let Some(allowed) = &self.1.allowed
             && !allowed.iter().any(|permitted| permitted == name)
         {
             return Err(format!("the pack of a registry reads {name} only with -allow-env {name}"));
         }
-        let is_credential = orch_client::Config::ENV_DENYLIST.contains(&name)
-            || ["_HTTP_AUTH", "_TOKEN"].iter().any(|ending| name.ends_with(ending));
+        let is_credential =
+            self.1.credentials.contains(&name) || ["_HTTP_AUTH", "_TOKEN"].iter().any(|ending| name.ends_with(ending));
         if is_credential {
             return Err(format!("{name} is a credential, which a pack gets only as the value of a variable"));
         }
@@ -111,7 +117,7 @@ mod tests {
         symlink("../../private", pack.join("templates/outside")).unwrap();
         let host = ConfinedHost(
             Confinement { base: pack.clone(), roots: vec![pack], description: "it", is_repeatable: false },
-            Environment::AllButCredentials,
+            Environment { allowed: None, credentials: &[] },
         );
         let read = |path: &str| host.read(Path::new(path)).map_err(|error| error.kind());
 

@@ -5,14 +5,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 use orch_compose::{ConvertOptions, Files, ListedFile, LoadOptions};
-use orch_hcl::Source;
 use orch_model::Namespace;
 use orch_model::apps::NeededItems;
 
 use super::{Output, Repository};
-use crate::commands::imported::disk::Disk;
-use crate::commands::imported::refusal;
-use crate::commands::job::file::read_text;
+use crate::compose::Translation;
+use crate::disk::Disk;
 
 /// Compose works with absolute paths. It sees the checkout in a folder below this, which has the name of the source.
 const VIRTUAL_PARENT: &str = "/orch-checkout";
@@ -76,7 +74,7 @@ pub(super) fn project(repository: &Repository<'_>, folder: &Path, output: &mut O
         );
     }
     let options = ConvertOptions { engine: repository.engine(), uploads: true, ..ConvertOptions::default() };
-    let conversion = project.convert(&files, &options).map_err(|messages| refusal(&messages))?;
+    let Translation { conversion, jobs } = Translation::new(&project, &files, &options)?;
     project.warnings().iter().chain(&conversion.warnings).for_each(|warning| output.warn(warning));
     if let Some(key) = conversion.secrets.iter().flat_map(|secrets| secrets.items.keys()).next() {
         bail!(
@@ -84,15 +82,13 @@ pub(super) fn project(repository: &Repository<'_>, folder: &Path, output: &mut O
         );
     }
 
-    for job in &conversion.jobs {
+    for (job, read) in conversion.jobs.iter().zip(jobs) {
         if job.text.contains(VIRTUAL_PARENT) {
             bail!(
                 "{origin}: a service uses a path of the checkout, which no node has: only files in the project's folder are uploaded"
             );
         }
-        let read = read_text(Source::new(format!("{}.nomad.hcl", job.name), &job.text));
-        let rendering =
-            output.add_job(read.with_context(|| format!("{origin} gives no valid job"))?, origin.clone())?;
+        let rendering = output.add_job(read, origin.clone())?;
         let of_job =
             conversion.secrets.iter().filter(|secrets| secrets.path.starts_with(&format!("nomad/jobs/{}/", job.name)));
         rendering.needed_items =
