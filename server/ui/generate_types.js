@@ -46,6 +46,8 @@ server {
 const NEVER_EMPTY = {
   Allocation: ["ID", "Name", "Namespace", "JobID", "Job", "TaskGroup", "NodeID", "CreateTime"],
   AnalysisState: ["Steps"],
+  App: ["Jobs", "Warnings", "Data"],
+  AppChange: ["Warnings"],
   AutopilotHealth: ["Servers"],
   Curves: ["CPU", "MemoryMB", "Restarts", "Requests", "Errors", "MedianMs", "P95Ms"],
   Deployment: ["TaskGroups"],

@@ -1,6 +1,7 @@
 // Which page an address opens. Nomad's addresses lead to the page that answers the same question.
 import { isCutOff } from "./core/read.js";
 import { html } from "./lib/core.js";
+import Applications from "./pages/apps/list.js";
 import { lazy } from "./pages/job/lazy.js";
 import Jobs from "./pages/jobs.js";
 import Overview from "./pages/overview/page.js";
@@ -18,6 +19,7 @@ const orOwnAllocations = (page) => ({ default: () => html`<${isCutOff.value ? Ow
 /** @type {[patterns: string, load: () => Promise<PageModule>][]} The first match counts. The pages where visits begin come with the frame. */
 const ROUTES = [
   ["/ topology", async () => orOwnAllocations(Overview)],
+  ["applications", async () => orOwnAllocations(Applications)],
   ["jobs", async () => orOwnAllocations(Jobs)],
   ["jobs/run/*rest", () => import("./pages/job/run.js")],
   ["jobs/:job/*tab", () => import("./pages/job/page.js")],

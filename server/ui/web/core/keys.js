@@ -9,6 +9,7 @@ import { ask } from "./dialog.js";
 /** @type {Destination[]} The main pages; `g` and then `key` opens one. */
 export const DESTINATIONS = [
   { title: "Overview", path: "topology", key: "t", icon: "overview", also: [""] },
+  { title: "Applications", path: "applications", key: "d", icon: "applications" },
   { title: "Jobs", path: "jobs", key: "j", icon: "jobs", also: ["allocations", "logs", "exec"] },
   { title: "Queue", path: "queue", key: "q", icon: "queue", isOptional: true },
   { title: "Services", path: "services", key: "i", icon: "services" },

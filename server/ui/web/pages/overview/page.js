@@ -1,9 +1,10 @@
-// The first page: problems that need an operator, totals, and the map of the nodes.
+// The first page: problems that need an operator, the applications, totals, and the map of the nodes.
 import { jobLink, link, logsLink, namespace } from "../../core/address.js";
 import { count, mebibytes, megahertz, number } from "../../core/format.js";
 import { Action, Bar, Command, Notice, Page, Section, Sentence, State, loaded } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { html } from "../../lib/core.js";
+import { FirstApplications } from "../apps/list.js";
 import { useServerHealth } from "../cluster/server_health.js";
 import { lazy } from "../job/lazy.js";
 import { NoJobs } from "../jobs.js";
@@ -163,6 +164,7 @@ function Content({ overview: read }) {
   // Without nodes no job can run, so adding one comes first.
   return html`${overview.Nodes?.length === 0 && html`<${NoNodes} />`}
     ${(hasJobs || !!overview.Problems.length) && html`<${Problems} overview=${overview} />`}
+    <${FirstApplications} />
     ${hasJobs ? html`<${Figures} overview=${overview} usageOf=${usageOf} />` : html`<${NoJobs} />`}
     ${hasJobs && html`<${Addresses} />`}
     ${!!overview.Nodes?.length && html`<${ClusterMap} nodes=${overview.Nodes} problems=${overview.Problems} usageOf=${usageOf} />`}

@@ -5,21 +5,19 @@ import { Command, Empty, loaded, Page, State } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { html } from "../../lib/core.js";
 import { isSearched, pageOf } from "../cluster/parts.js";
-import { Commit, EVERY_MS, sourceLink, WATCHED } from "./parts.js";
+import { Commit, EVERY_MS, healthyJobs, sourceLink, WATCHED } from "./parts.js";
 
 /** @import {GitSource} from "../../core/api_types.js" */
 
 /** @param {GitSource} it */
 const keyOf = (it) => `${it.Name}@${it.Namespace}`;
-/** @param {GitSource} it */
-const healthyJobs = (it) => `${it.Jobs.filter((job) => job.Status === "healthy").length} of ${it.Jobs.length}`;
 
 /** @type {import("../../core/list.js").Column<GitSource>[]} */
 const COLUMNS = [
   { title: "Name", cell: (it) => html`<a href=${sourceLink(it)}>${it.Name}</a>` },
   { title: "Namespace", cell: (it) => it.Namespace },
   { title: "Status", cell: (it) => html`<${State} of=${it.Status} />` },
-  { title: "Healthy jobs", kind: "number", cell: healthyJobs },
+  { title: "Healthy jobs", kind: "number", cell: (it) => healthyJobs(it.Jobs) },
   { title: "Commit", kind: "minor", cell: (it) => html`<${Commit} id=${it.AppliedCommit} />` },
   { title: "Folder", kind: "minor", cell: (it) => `/${it.Settings.Path}` },
   { title: "Repository", kind: "wide wrap minor", cell: (it) => it.Settings.URL },

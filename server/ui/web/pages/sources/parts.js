@@ -1,4 +1,4 @@
-// What the pages of sources share with those of jobs.
+// What the pages of sources share with those of applications and jobs.
 import { link } from "../../core/address.js";
 import { path } from "../../core/api.js";
 import { Notice } from "../../core/parts.js";
@@ -7,13 +7,19 @@ import { html } from "../../lib/core.js";
 
 /** @import {JobKey} from "../../core/address.js" */
 
-/** The topics on which the status of a source depends. */
+/** The topics on which the status of a source or another application depends. */
 export const WATCHED = ["GitOps", "Job", "Deployment", "Intention"];
-/** For what has no event of those topics, such as a task that starts. */
+/** For what has no event of those topics, such as a task that starts, or the revision of a pack. */
 export const EVERY_MS = 5000;
 
 /** @type {(source: {Name: string, Namespace: string}, ...rest: string[]) => string} */
 export const sourceLink = (source, ...rest) => link(["sources", `${source.Name}@${source.Namespace}`, ...rest]);
+
+/** @param {{Status: string, Stopped?: boolean}} job The API calls a job healthy that is stopped as its revision says. */
+export const statusInApp = ({ Status, Stopped }) => (Stopped && Status === "healthy" ? "stopped" : Status);
+
+/** @param {{Status: string, Stopped?: boolean}[]} jobs */
+export const healthyJobs = (jobs) => `${jobs.filter((job) => statusInApp(job) === "healthy").length} of ${jobs.length}`;
 
 /** @param {{id: string}} props */
 export const Commit = ({ id }) =>
