@@ -20,6 +20,7 @@ const orOwnAllocations = (page) => ({ default: () => html`<${isCutOff.value ? Ow
 const ROUTES = [
   ["/ topology", async () => orOwnAllocations(Overview)],
   ["applications", async () => orOwnAllocations(Applications)],
+  ["applications/:kind/:app", () => import("./pages/apps/page.js")],
   ["jobs", async () => orOwnAllocations(Jobs)],
   ["jobs/run/*rest", () => import("./pages/job/run.js")],
   ["jobs/:job/*tab", () => import("./pages/job/page.js")],

@@ -1,0 +1,54 @@
+// The error, jobs and warnings of an application, for its page and for the page of its source.
+import { jobLink } from "../../core/address.js";
+import { count } from "../../core/format.js";
+import { FilterLine, Table } from "../../core/list.js";
+import { Notice, State } from "../../core/parts.js";
+import { html } from "../../lib/core.js";
+import { isSearched, pageOf } from "../cluster/parts.js";
+import { statusInApp } from "../sources/parts.js";
+import { asksAboutData } from "./parts.js";
+
+/** @import {AppJob, SourceJob} from "../../core/api_types.js" */
+/** @import {Column} from "../../core/list.js" */
+
+/** @param {{title: string, error: string}} props A question about data has a title of its own. */
+export function AppError({ title, error }) {
+  const heading = asksAboutData(error) ? "The revision waits for a confirmation" : title;
+  return html`<${Notice} tone="bad" title=${heading}><p class="job-text mono">${error}</p><//>`;
+}
+
+/** @param {{question: string}} props For a dialog, whose controls take the place of the line about `-confirm`. */
+export function DataLosses({ question }) {
+  const losses = question.split("\n").filter((line) => !line.startsWith("To start without it"));
+  return losses.map((line) => html`<p class="job-text">${line}</p>`);
+}
+
+/** @param {{warnings: string[]}} props */
+export function AppWarnings({ warnings }) {
+  if (!warnings.length) return null;
+  return html`<details><summary>${count(warnings.length, "warning")}</summary>
+    ${warnings.map((text) => html`<p class="job-text mono">${text}</p>`)}
+  </details>`;
+}
+
+/** @param {{ID: string, Namespace: string}} job */
+export const keyOfJob = (job) => `${job.ID}@${job.Namespace}`;
+
+/** @type {Column<AppJob | SourceJob>[]} */
+export const JOB_COLUMNS = [
+  { title: "Job", cell: (it) => html`<a href=${jobLink(it)}>${it.ID}</a>` },
+  { title: "Status", cell: (it) => html`<${State} of=${statusInApp(it)} />` },
+  { title: "File", kind: "minor", cell: (it) => it.File },
+  { title: "Reason", kind: "wide wrap", cell: (it) => it.Reason },
+];
+
+/**
+ * @template {AppJob | SourceJob} T
+ * @param {{jobs: T[], columns: Column<T>[]}} props
+ */
+export function JobsOfApp({ jobs, columns }) {
+  const found = jobs.filter((it) => isSearched(`${it.ID} ${statusInApp(it)} ${it.File}`));
+  const [rows, pager] = pageOf(found, "jobs");
+  return html`<${FilterLine} label="Filter jobs" />
+    ${rows.length > 0 && html`<${Table} label="Jobs" columns=${columns} rows=${rows} rowKey=${keyOfJob} />`}${pager}`;
+}
