@@ -1,13 +1,13 @@
 // A source: its commit, how each job stands to git, and the differences.
-import { jobLink, link, splitNamespace } from "../../core/address.js";
+import { link, splitNamespace } from "../../core/address.js";
 import { path, put } from "../../core/api.js";
 import { ask } from "../../core/dialog.js";
-import { count, duration } from "../../core/format.js";
-import { FilterLine, Table } from "../../core/list.js";
-import { Action, Empty, Facts, loaded, Notice, Page, Section, State } from "../../core/parts.js";
+import { duration } from "../../core/format.js";
+import { Action, Empty, Facts, loaded, Notice, Page, Section } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { html } from "../../lib/core.js";
-import { isSearched, pageOf } from "../cluster/parts.js";
+import { AppError, AppWarnings, DataLosses, JOB_COLUMNS, JobsOfApp, keyOfJob } from "../apps/details.js";
+import { appLink, asksAboutData } from "../apps/parts.js";
 import { PlanView } from "../job/diff.js";
 import { Commit, EVERY_MS, sourceLink, WATCHED } from "./parts.js";
 
@@ -31,15 +31,21 @@ function sync(source) {
   const [drifted = [], failed = [], orphaned = []] = ["drifted", "failed", "orphaned"].map((status) =>
     source.Jobs.filter((it) => it.Status === status),
   );
-  const mayPrune = source.Settings.Prune && orphaned.length > 0;
+  const waitsForData = asksAboutData(source.Error);
+  // The API has one confirmation for both, so one box names all that it allows.
+  const confirmed = [];
+  if (waitsForData) confirmed.push("Start these tasks without their data, which is not deleted");
+  if (source.Settings.Prune && orphaned.length > 0)
+    confirmed.push(`Stop all jobs whose files are gone: ${named(orphaned)}`);
   ask({
     title: `Sync ${source.Name}?`,
     body: html`<p>This fetches the newest commit, and applies it.</p>
       ${drifted.length > 0 && html`<p>It undoes the changes by hand to ${named(drifted)}.</p>`}
       ${failed.length > 0 && html`<p>It tries ${named(failed)} again.</p>`}
+      ${waitsForData && html`<${DataLosses} question=${source.Error} />`}
       ${
-        mayPrune &&
-        html`<label class="choice"><input type="checkbox" name="confirm" />Stop all jobs whose files are gone: ${named(orphaned)}</label>`
+        confirmed.length > 0 &&
+        html`<label class="choice"><input type="checkbox" name="confirm" />${confirmed.join(". ")}</label>`
       }`,
     action: "Sync",
     run: (form) => send(source, "sync", { confirm: form.has("confirm") }).then(() => "Sync requested"),
@@ -64,14 +70,9 @@ const resume = (source) =>
     run: () => send(source, "resume").then(() => `${source.Name} follows git again`),
   });
 
-/** @type {import("../../core/list.js").Column<SourceJob>[]} */
-const COLUMNS = [
-  { title: "Job", cell: (it) => html`<a href=${jobLink(it)}>${it.ID}</a>` },
-  { title: "Status", cell: (it) => html`<${State} of=${it.Status} />` },
-  { title: "File", kind: "minor", cell: (it) => it.File },
-  { title: "Commit", kind: "minor", cell: (it) => html`<${Commit} id=${it.Commit} />` },
-  { title: "Reason", kind: "wide wrap", cell: (it) => it.Reason },
-];
+/** @type {import("../../core/list.js").Column<SourceJob>} */
+const COMMIT_COLUMN = { title: "Commit", kind: "minor", cell: (it) => html`<${Commit} id=${it.Commit} />` };
+const COLUMNS = [...JOB_COLUMNS.slice(0, -1), COMMIT_COLUMN, ...JOB_COLUMNS.slice(-1)];
 
 /** @param {{source: GitSource}} props */
 function Jobs({ source: { Jobs, Settings, AppliedCommit, Warnings } }) {
@@ -84,21 +85,10 @@ function Jobs({ source: { Jobs, Settings, AppliedCommit, Warnings } }) {
     ["Options", options.filter(Boolean).join(", ")],
     ["Policies", Settings.Policies.join(", ")],
   ];
-  const found = Jobs.filter((it) => isSearched(`${it.ID} ${it.Status} ${it.File}`));
-  const [rows, pager] = pageOf(found, "jobs");
   return html`<${Facts} facts=${facts} />
-    ${Jobs.length > 0 && html`<${FilterLine} label="Filter jobs" />`}
-    ${rows.length > 0 && html`<${Table} label="Jobs" columns=${COLUMNS} rows=${rows} rowKey=${keyOf} />`}${Jobs.length > 0 && pager}
-    ${
-      Warnings.length > 0 &&
-      html`<details><summary>${count(Warnings.length, "warning")}</summary>
-        ${Warnings.map((text) => html`<p class="job-text mono">${text}</p>`)}
-      </details>`
-    }`;
+    ${Jobs.length > 0 && html`<${JobsOfApp} jobs=${Jobs} columns=${COLUMNS} />`}
+    <${AppWarnings} warnings=${Warnings} />`;
 }
-
-/** @param {{ID: string, Namespace: string}} job */
-const keyOf = (job) => `${job.ID}@${job.Namespace}`;
 
 /** @param {{source: GitSource}} props */
 function Differences({ source }) {
@@ -109,7 +99,7 @@ function Differences({ source }) {
   return loaded(read, "the differences", ({ Jobs }) => {
     if (!Jobs.length) return html`<${Empty} title="The cluster is as in git" />`;
     return Jobs.map(
-      (it) => html`<${Section} key=${keyOf(it)} title=${it.ID} aside=${html`<span class="muted">${it.File}</span>`}>
+      (it) => html`<${Section} key=${keyOfJob(it)} title=${it.ID} aside=${html`<span class="muted">${it.File}</span>`}>
         <div class="stack">
           ${it.Notes.map((text) => html`<${Notice} tone="warn" title=${text} />`)}
           ${it.Plan && html`<${PlanView} plan=${it.Plan} />`}
@@ -120,10 +110,8 @@ function Differences({ source }) {
 }
 
 /** @param {{source: GitSource}} props */
-const Problem = ({ source: { Error, Commit: newest, AppliedCommit } }) => html`<${Notice} tone="bad"
-  title=${newest === AppliedCommit ? "The source cannot go on" : `The commit ${newest.slice(0, 12)} is not applied`}>
-  <p class="job-text mono">${Error}</p>
-<//>`;
+const Problem = ({ source: { Error, Commit: newest, AppliedCommit } }) => html`<${AppError} error=${Error}
+  title=${newest === AppliedCommit ? "The source cannot go on" : `The commit ${newest.slice(0, 12)} is not applied`} />`;
 
 /** @param {{source: string, tab: string}} props */
 export default function SourcePage({ source: name, tab }) {
@@ -145,8 +133,9 @@ export default function SourcePage({ source: name, tab }) {
     ["Jobs", sourceLink(source)],
     ["Differences", sourceLink(source, "diff")],
   ];
+  const application = html`<a href=${appLink({ ...source, Kind: "git" })}>revisions and data</a>`;
   return html`<${Page} title=${source.Name} state=${source.Status} crumbs=${crumbs} actions=${actions} tabs=${tabs}
-    note="source in ${source.Namespace} · ${source.Settings.URL}">
+    note=${html`source in ${source.Namespace} · ${source.Settings.URL} · ${application}`}>
     ${source.Error && html`<${Problem} source=${source} />`}
     <${tab === "diff" ? Differences : Jobs} source=${source} />
   <//>`;
