@@ -4,6 +4,7 @@ import { path } from "../../core/api.js";
 import { Action, Empty, Page, Time, loaded } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { html } from "../../lib/core.js";
+import { PartOfApp } from "../apps/parts.js";
 import { Origin } from "../sources/parts.js";
 import { dispatch, purge, restart, runNow, start, stop } from "./actions.js";
 import { awaitedJobs, isTemplate, useJob, watching } from "./api.js";
@@ -102,7 +103,7 @@ export default function JobPage({ job: name, tab }) {
   const kind = [job.Periodic && "periodic", job.ParameterizedJob && !job.Dispatched && "parameterized", job.Type]
     .filter(Boolean)
     .join(" ");
-  const note = html`${kind} job in ${job.Namespace} · version ${job.Version}, submitted <${Time} at=${job.SubmitTime} /><${Origin} job=${job} />`;
+  const note = html`${kind} job in ${job.Namespace} · version ${job.Version}, submitted <${Time} at=${job.SubmitTime} /><${Origin} job=${job} /><${PartOfApp} job=${job} />`;
   return html`<${Page} title=${job.ID} state=${why?.Health ?? undefined} crumbs=${crumbs} note=${note}
     actions=${actions(job, why)} tabs=${tabsOf(job, name)}>
     ${
