@@ -65,6 +65,12 @@ fn an_application_its_remedies_and_notifiers() {
 }
 
 #[test]
+fn applications_their_revisions_and_reverts() {
+    let cluster = Cluster::empty();
+    browse("apps", &cluster, &cluster.dev(), &[]);
+}
+
+#[test]
 fn sources_with_their_drift_and_errors() {
     let cluster = Cluster::empty();
     let repository = Repository::serve(cluster.dir());

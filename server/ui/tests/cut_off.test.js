@@ -58,6 +58,7 @@ browse("pages that need a server say so, and show no error", async (page) => {
   const [{ ID }] = await api("/allocations");
   const pages = {
     fleet: "Only a server knows the fleet",
+    applications: "Allocations on this node",
     jobs: "Allocations on this node",
     "jobs/till": "About",
     [`allocations/${ID}`]: "Tasks",

@@ -1,4 +1,5 @@
 // The pages of sources. The repository at REPOSITORY has the job `web`, and a broken file on the branch `broken`.
+import assert from "node:assert/strict";
 import { api, browse, env, eventually, inspect, navigate, orch } from "./harness.js";
 
 /** @import {Locator, Page} from "playwright-core" */
@@ -47,4 +48,33 @@ browse("a refused commit names its file, and a source is paused and resumed", as
   await becomes("paused");
   await act(page, "Resume");
   await becomes("failed");
+});
+
+browse("a source is an application whose revision has the subject of its commit", async (page) => {
+  const { Revision } = await api("/app/shop?kind=git");
+  await page.goto("");
+  const applications = page.getByRole("region", { name: "Applications" });
+  await applications.getByRole("row").filter({ hasText: Revision.Subject }).getByRole("link", { name: "shop" }).click();
+  await page.getByText("broken.nomad.hcl:1").waitFor();
+  await page.getByRole("region", { name: "Revisions" }).getByText(Revision.Commit.slice(0, 12)).waitFor();
+  assert.equal(await page.getByRole("button", { name: /^Revert/ }).count(), 0);
+  await inspect(page, "app-git");
+  await page.getByRole("link", { name: "Open the source" }).click();
+  await page.waitForURL("**/sources/shop@default");
+});
+
+browse("a commit that leaves data behind is confirmed in the dialog of a sync", async (page) => {
+  const loss = 'Task "db" of job "web" starts without its data, which is in the host volume "<b>old</b>".';
+  const Error = `${loss}\nTo start without it, which deletes nothing: orch gitops sync -confirm shop`;
+  const json = { ...(await api("/gitops/source/shop")), Error };
+  await page.route("**/v1/gitops/source/shop?*", (route) => route.fulfill({ json }));
+  await page.goto("sources/shop@default");
+  await page.getByText("The revision waits for a confirmation").waitFor();
+  assert.equal(await page.getByText(loss).innerText(), Error);
+  await page.getByRole("button", { name: "Sync" }).click();
+  const dialog = page.getByRole("dialog");
+  await dialog.getByText(loss).waitFor();
+  await dialog.getByRole("checkbox", { name: "Start these tasks without their data" }).check();
+  await inspect(page, "source-confirm");
+  await Promise.all([page.waitForRequest(/sync\?confirm=true/), dialog.getByRole("button", { name: "Sync" }).click()]);
 });

@@ -5,6 +5,7 @@ import { open } from "./shared.js";
 browse("pages with 10,000 allocations", async (page) => {
   for (const path of [
     "topology",
+    "applications",
     "jobs",
     "jobs/job-1@default",
     "jobs/job-1@default/allocations",
