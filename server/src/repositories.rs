@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
 
 use orch_apps::Cluster;
 use orch_fetch::repository::{self, Checkout, Login, Remote};
@@ -23,6 +24,12 @@ const LOOKUPS: usize = 8;
 const CHECKOUTS: usize = 2;
 /// The part of the lookups that sources can take whose last one has failed, so that repositories that hang leave room.
 const FAILING_LOOKUPS: usize = 4;
+/// Sources of one branch share a lookup for this part of their interval, because each lookup starts three processes.
+const SHARED_PART: u32 = 10;
+const MAX_SHARED_AGE: Duration = Duration::from_secs(60);
+
+/// The namespace, URL, credentials and reference of a source.
+type Branch = [String; 4];
 
 #[derive(Debug)]
 pub(crate) struct Repositories {
@@ -30,6 +37,8 @@ pub(crate) struct Repositories {
     store: Arc<Store>,
     keyring: Arc<Keyring>,
     turns: Mutex<BTreeMap<Namespace, Weak<Turns>>>,
+    /// The last commit of each branch, and when its lookup began.
+    recent: Mutex<BTreeMap<Branch, (Instant, String)>>,
 }
 
 #[derive(Debug)]
@@ -41,7 +50,7 @@ struct Turns {
 
 impl Repositories {
     pub(crate) fn new(config: Arc<Config>, store: Arc<Store>, keyring: Arc<Keyring>) -> Self {
-        Self { config, store, keyring, turns: Mutex::default() }
+        Self { config, store, keyring, turns: Mutex::default(), recent: Mutex::default() }
     }
 
     pub(crate) fn cluster(&self, state: &State) -> Cluster<'_> {
@@ -56,10 +65,26 @@ impl Repositories {
 
     /// The commit that the source's reference names now.
     pub(crate) async fn look_up(&self, app: &App, has_failed: bool) -> Result<String, String> {
+        let settings = settings_of(app)?;
+        let remote = self.remote(app)?;
+        let branch =
+            [app.key.namespace.as_str(), &settings.url, &settings.credentials, &settings.reference].map(str::to_owned);
+        // A `sync`, a webhook and a sibling need a look that begins after their request.
+        if !app.awaits_fetch()
+            && let Some((at, commit)) = self.recent.lock().get(&branch)
+            && at.elapsed() < (settings.interval.to_std() / SHARED_PART).min(MAX_SHARED_AGE)
+        {
+            return Ok(commit.clone());
+        }
         let turns = self.turns_of(&app.key.namespace);
         let _failing_turn = if has_failed { Some(turns.failing_lookups.acquire().await) } else { None };
         let _turn = turns.lookups.acquire().await;
-        repository::look_up(&self.config.gitops.exe, &self.remote(app)?, &settings_of(app)?.reference).await
+        let began = Instant::now();
+        let commit = repository::look_up(&self.config.gitops.exe, &remote, &settings.reference).await?;
+        let mut recent = self.recent.lock();
+        recent.retain(|_, (at, _)| at.elapsed() < MAX_SHARED_AGE);
+        recent.insert(branch, (began, commit.clone()));
+        Ok(commit)
     }
 
     pub(crate) async fn render(&self, app: &App, reference: &str) -> Result<RenderedCommit, String> {
