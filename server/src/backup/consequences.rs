@@ -124,6 +124,10 @@ impl Findings<'_> {
                 continue;
             }
             match (difference.old, difference.new) {
+                (_, Some(new)) if self.holds_groups_back(&new.key) => {
+                    let text = "is paused, and the groups that take their data back from others stay down until `orch gitops resume`";
+                    self.add("source", &new.key, text)
+                }
                 (_, Some(new)) => {
                     self.add("source", &new.key, "is paused: `orch gitops resume` lets it follow git again")
                 }
@@ -131,6 +135,16 @@ impl Findings<'_> {
                 (None, None) => {}
             }
         }
+    }
+
+    /// Whether the restore has written a job of the source, and left the rest of that to a handover.
+    fn holds_groups_back(&self, source: &orch_model::apps::AppKey) -> bool {
+        let restored = self.restored;
+        restored.managed_jobs(source).any(|managed| {
+            let is_rewritten =
+                restored.job(&managed.key()).is_some_and(|job| job.job_modify_index == restored.last_index());
+            is_rewritten && managed.is_wanted() && managed.applied.as_ref().is_some_and(|applied| applied.index.0 == 0)
+        })
     }
 
     /// `operator secure` has attached policies only to the jobs of its time.

@@ -16,7 +16,7 @@ type Mount = (String, String);
 pub(super) struct AppData {
     /// By service, as it was last written.
     mounts: BTreeMap<String, Option<Mount>>,
-    /// A restore takes jobs back at once, as the operator has asked.
+    /// A restore takes mounts back, as the operator has asked.
     was_restored: bool,
 }
 
@@ -27,8 +27,8 @@ fn mount_of(group: &TaskGroup) -> Option<Mount> {
 impl AppData {
     pub(super) fn check(&mut self, change: &Change<'_>) {
         self.was_restored |= change.is_restore();
+        check_writers(change);
         if !self.was_restored && change.is_accepted() {
-            check_writers(change);
             self.check_mounts(change);
         }
     }

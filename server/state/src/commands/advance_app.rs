@@ -179,7 +179,10 @@ impl AdvanceApp {
             AppStep::Yield { job, seen, groups, eval_id } => {
                 record(tx.state, job)?;
                 let stored = tx.state.job(job).filter(|stored| stored.job_modify_index == *seen).cloned();
-                stop_groups(tx, &*stored.ok_or_else(outdated)?, groups, *eval_id);
+                let written = write_without_instances(tx, &*stored.ok_or_else(outdated)?, groups);
+                if !written.is_template() {
+                    tx.put_eval(requested_eval(*eval_id, &written, None, Trigger::JobScaling));
+                }
             }
             AppStep::Inherit { job } => {
                 let ManagedJob { rendering, departure: None, .. } = record(tx.state, job)? else {
@@ -298,7 +301,7 @@ fn settle(tx: &mut Tx<'_>, app: &mut App) {
 }
 
 /// Writes a version of `stored` in which `groups` have no instances.
-fn stop_groups(tx: &mut Tx<'_>, stored: &Job, groups: &[String], eval_id: EvalId) {
+pub(super) fn write_without_instances(tx: &mut Tx<'_>, stored: &Job, groups: &[String]) -> Arc<Job> {
     let mut job = Job { version_tag: None, ..stored.clone() };
     for group in job.task_groups.iter_mut().filter(|group| groups.contains(&group.name)) {
         group.count = 0;
@@ -309,9 +312,7 @@ fn stop_groups(tx: &mut Tx<'_>, stored: &Job, groups: &[String], eval_id: EvalId
     let job = write_version(tx, job, submission);
     // An automatic revert to an earlier version would start the former writers beside the next ones.
     tx.change_version(&job.version_key(), tx.index.0, |stored| stored.stable = true);
-    if !job.is_template() {
-        tx.put_eval(requested_eval(eval_id, &job, None, Trigger::JobScaling));
-    }
+    job
 }
 
 /// The groups of a written job that are bound to a node which their files do not name.

@@ -1,11 +1,10 @@
-//! Jobs, and the records that follow them: sources, rollouts over regions, and host names.
+//! Jobs, and the records that follow them: rollouts over regions, and host names.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use orch_model::admission::check_change;
-use orch_model::apps::{ManagedJob, Revision};
 use orch_model::diff::same_spec;
 use orch_model::evaluation::Trigger;
 use orch_model::job::{JobStatus, TaskGroup};
@@ -214,26 +213,6 @@ fn skip_completed_groups(tx: &mut Tx<'_>, saved: &JobRow, source: &Job, written:
             }
         }
     });
-}
-
-/// The applications of the backup return, and its sources are paused. Their batch jobs that have completed since stay complete.
-pub(super) fn apps(tx: &mut Tx<'_>, backup: &State) {
-    let present = tx.state.clone();
-    for app in present.apps() {
-        tx.remove_app(&app.key);
-    }
-    for app in backup.apps() {
-        tx.put_restored_app(app);
-        for managed in backup.managed_jobs(&app.key) {
-            tx.put_managed_job(ManagedJob::clone(managed));
-        }
-        for revision in backup.revisions(&app.key) {
-            tx.add_revision(Revision::clone(revision));
-        }
-    }
-    for managed in backup.sources().flat_map(|source| present.managed_jobs(&source.key)) {
-        tx.keep_if_completed(managed);
-    }
 }
 
 /// A restore counts as the operator's latest change in this region, also against an order that has not arrived yet.

@@ -12,12 +12,14 @@ use crate::state::State;
 use crate::tx::Tx;
 
 mod access;
+mod apps;
 mod jobs;
 mod settings;
 mod variables;
 
 use access::{acl, intentions, logins, root_keys, standalone_services};
-use jobs::{apps, held_hosts, jobs, regions};
+use apps::apps;
+use jobs::{held_hosts, jobs, regions};
 use settings::{csi_volumes, meta, namespaces, node_pools, notifiers, quotas};
 use variables::{named_items, variables};
 
