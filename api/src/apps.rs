@@ -13,6 +13,11 @@ use serde::{Deserialize, Serialize};
 use crate::gitops::{SourceJobDiff, SourceJobStatus};
 use crate::{HostVolume, JobSubmission};
 
+/// The text that asks for a confirmation of `data_losses`. `answer` is the command or flag that gives it.
+pub fn data_question(data_losses: &[String], answer: &str) -> String {
+    format!("{}\nTo start without it, which deletes nothing: {answer}", data_losses.join("\n"))
+}
+
 /// The jobs of a source, of a Compose project or of a pack's deployment; or one job that belongs to none of them.
 #[derive(Debug, Clone, PartialEq, GoJson)]
 #[json(never_null)]
@@ -31,6 +36,8 @@ pub struct App {
     pub revision: Option<AppRevision>,
     /// Why a source's newest commit is not in force, or what it needs a confirmation for.
     pub error: String,
+    /// If `Error` asks for a confirmation about data: a sentence for each task that would start without its data.
+    pub data_losses: Vec<String>,
     /// About the files of a source's revision.
     pub warnings: Vec<String>,
     /// Its jobs, by namespace and ID.
@@ -216,6 +223,8 @@ pub struct AppRevert {
     pub expected_revision: Option<u64>,
     /// Accept it although a task starts without its data.
     pub confirm: bool,
+    /// Only show what it would change.
+    pub dry_run: bool,
 }
 
 /// What a submission has changed, or would change.
@@ -232,8 +241,8 @@ pub struct AppChange {
     pub dropped: Vec<String>,
     /// The host volumes that are created or registered for it. One whose name another namespace has gets `-in-NAMESPACE`.
     pub volumes: Vec<String>,
-    /// Why it needs `Confirm`. Only a dry run succeeds with that.
-    pub question: String,
+    /// Why it needs `Confirm`: a sentence for each task that would start without its data. Only a dry run succeeds with any.
+    pub data_losses: Vec<String>,
     /// About its jobs.
     pub warnings: Vec<String>,
     /// Index of the write; 0 if there was none.

@@ -27,6 +27,8 @@ pub struct GitSource {
     pub applied_commit: String,
     /// Why `Commit` is not in force, with `FILE:LINE` or git's message; or why jobs are not pruned.
     pub error: String,
+    /// If `Error` asks for a confirmation about data: a sentence for each task that would start without its data.
+    pub data_losses: Vec<String>,
     /// About the files of `AppliedCommit`.
     pub warnings: Vec<String>,
     /// Its settings.

@@ -77,12 +77,12 @@ fn has_lost_all_jobs(state: &State, app: &App) -> bool {
     app.is_submitted() && state.managed_jobs(&app.key).all(is_gone)
 }
 
-/// The question that holds a commit back, because it leaves data behind.
-pub(crate) fn open_question(app: &App, data: &DataSurvey<'_>) -> Option<String> {
+/// The losses of data that hold a commit back.
+pub(crate) fn unconfirmed_losses(app: &App, data: &DataSurvey<'_>) -> Vec<String> {
     if app.confirmed == app.accepted || app.sync.is_some_and(|sync| sync.is_confirmed) {
-        return None;
+        return Vec::new();
     }
-    data::question(&data.losses(&[]), &app.key.command("sync -confirm"))
+    data::sentences(&data.losses(&[]))
 }
 
 pub fn plan(state: &State, cluster: Cluster<'_>, app: &App, secrets: &dyn SecretStore, seed: Seed) -> Plan {
@@ -96,7 +96,7 @@ pub fn plan(state: &State, cluster: Cluster<'_>, app: &App, secrets: &dyn Secret
         state.managed_jobs(&app.key).for_each(|managed| planner.push(AppStep::Release { job: managed.key() }));
         return planner.plan;
     }
-    let is_held = open_question(app, &data).is_some();
+    let is_held = !unconfirmed_losses(app, &data).is_empty();
     let mut due = Vec::new();
     let mut completed = BTreeSet::new();
     for managed in state.managed_jobs(&app.key) {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use orch_api::apps::data_question;
 use orch_api::gitops::{self as api, SourceJob, SourceJobStatus, SourceStatus};
 use orch_model::Timestamp;
 use orch_model::apps::{App, ManagedJob, Obstacle};
@@ -10,22 +11,23 @@ use orch_state::State;
 use crate::data::DataSurvey;
 use crate::health::{self, Standing};
 use crate::orphans::{self, Fate};
-use crate::plan::open_question;
+use crate::plan::unconfirmed_losses;
 
 pub(crate) struct AppStanding<'a> {
     /// By namespace and ID.
     pub(crate) jobs: Vec<(&'a Arc<ManagedJob>, SourceJob)>,
     pub(crate) error: String,
+    pub(crate) data_losses: Vec<String>,
     pub(crate) is_pending: bool,
 }
 
 pub(crate) fn of_app<'a>(state: &'a State, app: &App, now: Timestamp) -> AppStanding<'a> {
     let data = DataSurvey::new(state, app);
-    let question = open_question(app, &data);
+    let mut data_losses = unconfirmed_losses(app, &data);
     let orphans = orphans::judge(state, app, &data, now);
     let mut jobs = Vec::new();
     for managed in state.managed_jobs(&app.key).filter(|managed| managed.is_wanted()) {
-        let standing = if question.is_some() && managed.current().is_none() {
+        let standing = if !data_losses.is_empty() && managed.current().is_none() {
             (SourceJobStatus::Waiting, "It is registered after `sync -confirm`".to_owned())
         } else {
             of_wanted(state, app, managed, now)
@@ -36,16 +38,21 @@ pub(crate) fn of_app<'a>(state: &'a State, app: &App, now: Timestamp) -> AppStan
         jobs.extend(of_orphan(managed, fate).map(|standing| (managed, row(managed, standing))));
     }
     jobs.sort_by_key(|(managed, _)| managed.key());
-    let error = match app.fetch_error() {
-        "" => question.or(orphans.question).unwrap_or_default(),
-        error => error.to_owned(),
+    let error = if !app.fetch_error().is_empty() {
+        // A confirmation counts only for the newest commit.
+        data_losses.clear();
+        app.fetch_error().to_owned()
+    } else if !data_losses.is_empty() {
+        data_question(&data_losses, &app.key.command("sync -confirm"))
+    } else {
+        orphans.question.unwrap_or_default()
     };
-    AppStanding { jobs, error, is_pending: app.settled < app.requested && !app.is_paused }
+    AppStanding { jobs, error, data_losses, is_pending: app.settled < app.requested && !app.is_paused }
 }
 
 /// An application as a source.
 pub fn report(state: &State, app: &App, now: Timestamp) -> api::GitSource {
-    let AppStanding { jobs, error, is_pending } = of_app(state, app, now);
+    let AppStanding { jobs, error, data_losses, is_pending } = of_app(state, app, now);
     let jobs: Vec<SourceJob> = jobs.into_iter().map(|(_, job)| job).collect();
     let own = [
         app.is_paused.then_some(SourceStatus::Paused),
@@ -67,6 +74,7 @@ pub fn report(state: &State, app: &App, now: Timestamp) -> api::GitSource {
         commit: source.commit,
         applied_commit: source.applied_commit,
         error,
+        data_losses,
         warnings: app.warnings.clone(),
         settings: source.settings,
         jobs,

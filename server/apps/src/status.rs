@@ -39,6 +39,7 @@ pub fn status(state: &State, key: &AppKey, detail: Detail<'_>, now: Timestamp) -
         own.extend((!standing.error.is_empty()).then_some(AppStatus::Failed));
         own.extend(standing.is_pending.then_some(AppStatus::Progressing));
         app.error = standing.error;
+        app.data_losses = standing.data_losses;
         app.pending = standing.is_pending;
         app.warnings.clone_from(&recorded.warnings);
     }

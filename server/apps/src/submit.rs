@@ -61,8 +61,8 @@ pub struct CheckedSubmission {
     pub jobs: Vec<JobPreview>,
     pub dropped: Vec<JobKey>,
     pub missing_volumes: Vec<String>,
-    /// While it is set, the command must not be proposed.
-    pub question: Option<String>,
+    /// While there are any, the command must not be proposed.
+    pub data_losses: Vec<String>,
     pub warnings: Vec<String>,
 }
 
@@ -89,19 +89,20 @@ pub fn submit(
     let check = Check { state, cluster, key, submission, by };
     let mut command = check.whole_command()?;
     let predecessors = check.predecessors();
-    let mut question = check.succeed(&mut command, &predecessors)?;
+    check.succeed(&mut command, &predecessors)?;
     let future = assume(state, &command)?;
     let mut checked = CheckedSubmission::default();
     // Without a job, the application ends at once.
     if let Some(app) = future.app(key) {
         let data = DataSurvey::new(&future, app);
-        question = question.or_else(|| check.ask_about_losses(&data, &predecessors));
+        if !submission.is_confirmed {
+            checked.data_losses = check.losses(&data, &predecessors);
+        }
         check.admit_all(&future, app, &data, &mut command, &mut checked)?;
     }
-    checked.question = question.filter(|_| !submission.is_confirmed);
     checked.dropped = command.dropped.iter().map(|rendering| rendering.job.key()).collect();
     if command.renderings.is_empty() && command.dropped.is_empty() && command.variables.is_empty() {
-        return Ok(CheckedSubmission { question: None, ..checked });
+        return Ok(CheckedSubmission { data_losses: Vec::new(), ..checked });
     }
     // Only now: two commands that want the same, or a repeated request, are no conflict.
     if submission.expected_revision.is_some_and(|expected| expected != state.revision_number(key)) {
@@ -236,17 +237,17 @@ impl Check<'_> {
         predecessors
     }
 
-    /// Lets the command replace a predecessor that writes to the same data. Returns a question if that may not be meant.
-    fn succeed(&self, command: &mut SubmitApp, predecessors: &[Predecessor]) -> Result<Option<String>, Rejection> {
+    /// Lets the command replace a predecessor that writes to the same data. Fails if that may not be meant.
+    fn succeed(&self, command: &mut SubmitApp, predecessors: &[Predecessor]) -> Result<(), Rejection> {
         let Self { state, key, submission, .. } = *self;
         if predecessors.iter().all(|other| other.key == *key) {
-            return Ok(None);
+            return Ok(());
         }
         let future = assume(state, command)?;
-        let Some(app) = future.app(key) else { return Ok(None) };
+        let Some(app) = future.app(key) else { return Ok(()) };
         let data = DataSurvey::new(&future, app);
         let Some((old, store)) = predecessors.iter().find_map(|old| Some((old, data.shared_with(old)?))) else {
-            return Ok(None);
+            return Ok(());
         };
         let has_moved = submission.folder.as_ref() != Some(&old.folder) && !submission.is_copy;
         if !has_moved && !submission.takes_over {
@@ -255,28 +256,27 @@ impl Check<'_> {
                  one, add -deploy-override; to run both, add -confirm",
                 old.key.described()
             );
-            // Admission would only call it a second writer.
-            return if submission.is_confirmed { Ok(Some(question)) } else { Err(conflict(question)) };
+            return if submission.is_confirmed { Ok(()) } else { Err(conflict(question)) };
         }
         command.dropped.extend(old.jobs.iter().filter_map(|job| self.last_rendering(job)));
         command.displaced.push(old.key.clone());
-        Ok(None)
+        Ok(())
     }
 
-    fn ask_about_losses(&self, data: &DataSurvey<'_>, predecessors: &[Predecessor]) -> Option<String> {
+    fn losses(&self, data: &DataSurvey<'_>, predecessors: &[Predecessor]) -> Vec<String> {
         let mut losses = data.losses(predecessors);
         if self.submission.is_copy {
             losses.retain(|loss| loss.app == *self.key);
         }
-        let question = data::question(&losses, "add -confirm")?;
-        let Some(former) = losses.iter().map(|loss| &loss.app).find(|app| *app != self.key) else {
-            return Some(question);
-        };
-        let mut text = format!("This was {} before.", former.described());
-        if former.kind == AppKind::Compose {
-            text = format!("{text} To go on with that one, write `name: {}` into the file.", former.name);
+        let mut sentences = data::sentences(&losses);
+        if let Some(former) = losses.iter().map(|loss| &loss.app).find(|app| *app != self.key) {
+            let mut text = format!("This was {} before.", former.described());
+            if former.kind == AppKind::Compose {
+                text = format!("{text} To go on with that one, write `name: {}` into the file.", former.name);
+            }
+            sentences.insert(0, text);
         }
-        Some(format!("{text}\n{question}"))
+        sentences
     }
 
     /// Admits each job beside the new versions of the others. Takes those out of `command` that need no write.

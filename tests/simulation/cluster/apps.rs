@@ -199,7 +199,7 @@ impl Cluster {
             SubmittedBy { acl: orch_acl::Acl::management(), grant: Grant::default(), author: None, submitter: None };
         let checked =
             self.with_settings(|cluster| orch_apps::submit(&self.state, cluster, &key, submission, &by)).ok()?;
-        if checked.question.is_some() {
+        if !checked.data_losses.is_empty() {
             self.coverage.add("question about data", 1);
             return Some(format!("{verb} is refused"));
         }

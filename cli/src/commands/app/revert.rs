@@ -41,7 +41,7 @@ pub(super) async fn run(context: &Context, args: &RevertArgs) -> CommandResult {
     let is_kept = revisions.iter().any(|revision| revision.number == number);
     ensure!(is_kept, "{name:?} has no revision {number}: `orch app history` lists those that are kept");
 
-    let request = AppRevert { revision: number, expected_revision: current, confirm: args.confirm };
+    let request = AppRevert { revision: number, expected_revision: current, confirm: args.confirm, dry_run: false };
     let revert = async || context.client.revert_app(app.kind, name, &request).await;
     let change = retry::idempotent_write(revert).await.map_err(refusal)?;
     change.warnings.iter().for_each(|warning| terminal::err(format!("warning: {warning}")));

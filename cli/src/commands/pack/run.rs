@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::{bail, ensure};
-use orch_api::apps::{App, AppChange, AppKind, AppSubmission, Removal, SubmittedJob};
+use orch_api::apps::{App, AppChange, AppKind, AppSubmission, Removal, SubmittedJob, data_question};
 use orch_api::gitops::SourceJobStatus;
 
 use super::input::{LoadedPack, PackArgs};
@@ -181,8 +181,8 @@ pub(super) async fn plan(context: &Context, args: &PlanArgs) -> u8 {
             has_changes = true;
             terminal::line(format!("{} Job: {id:?} would be stopped", context.style.red("-")));
         }
-        if !change.question.is_empty() {
-            terminal::line(context.style.yellow(&change.question));
+        if !change.data_losses.is_empty() {
+            terminal::line(context.style.yellow(&data_question(&change.data_losses, "add -confirm to `run`")));
         }
     }
     if has_changes { args.exit_code_makes_changes } else { args.exit_code_no_changes }
@@ -197,8 +197,8 @@ pub(super) async fn run(context: &Context, args: &RunArgs) -> CommandResult {
         ..AppSubmission::default()
     };
     let (loaded, parts) = prepare(context, &args.change, base, args.check_index).await?;
-    if let Some(part) = parts.iter().find(|part| !part.plan.question.is_empty()) {
-        bail!("{}", part.plan.question);
+    if let Some(part) = parts.iter().find(|part| !part.plan.data_losses.is_empty()) {
+        bail!(data_question(&part.plan.data_losses, "add -confirm"));
     }
     let outputs = loaded.pack.render_outputs(&loaded.host)?;
     for part in &parts {

@@ -70,17 +70,13 @@ impl Loss {
     }
 }
 
-/// The text that asks for a confirmation, which `answer` gives. `None` without losses.
-pub(crate) fn question(losses: &[Loss], answer: &str) -> Option<String> {
-    if losses.is_empty() {
-        return None;
-    }
+/// A sentence for each of the first losses.
+pub(crate) fn sentences(losses: &[Loss]) -> Vec<String> {
     let mut lines: Vec<String> = losses.iter().take(MAX_NAMED).map(|loss| loss.sentence() + ".").collect();
     if losses.len() > MAX_NAMED {
         lines.push(format!("So do {} more.", losses.len() - MAX_NAMED));
     }
-    lines.push(format!("To start without it, which deletes nothing: {answer}"));
-    Some(lines.join("\n"))
+    lines
 }
 
 impl DataSurvey<'_> {

@@ -20,7 +20,7 @@ use orch_state::{RULES_WITH_APPS, State};
 
 pub(crate) use self::handover::Giver;
 use self::homes::Site;
-pub(crate) use self::losses::{Predecessor, question};
+pub(crate) use self::losses::{Predecessor, sentences};
 pub use self::volumes::volume_obstacle;
 pub(crate) use self::volumes::{has_volume, is_registered};
 use crate::ownership::may_replace;

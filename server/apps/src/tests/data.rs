@@ -63,7 +63,7 @@ fn leader() -> Leader {
 fn question(before: Vec<TaskGroup>, after: Vec<TaskGroup>) -> Option<String> {
     let mut leader = leader();
     leader.submit(&project("app"), &up([job("app", before)])).unwrap();
-    leader.check(&project("app"), &up([job("app", after)])).unwrap().question
+    leader.check(&project("app"), &up([job("app", after)])).unwrap().data_losses.pop()
 }
 
 #[test]
@@ -208,7 +208,7 @@ fn a_second_project_of_one_folder_neither_shares_data_nor_starts_empty_unasked()
     let question = leader.submit(&project("b"), &second("new:/data")).unwrap_err();
     assert!(question.contains(LOSS) && question.contains("`name: a`"), "{question}");
     assert_eq!(
-        leader.check(&project("b"), &Submission { is_copy: true, ..second("new:/data") }).unwrap().question,
+        leader.check(&project("b"), &Submission { is_copy: true, ..second("new:/data") }).unwrap().data_losses.pop(),
         None
     );
     let replacing = Submission { takes_over: true, ..second("old:/data") };

@@ -36,8 +36,8 @@ impl Leader {
     /// Returns the writes, or the reason why the submission is not accepted.
     pub(super) fn submit(&mut self, key: &AppKey, submission: &Submission) -> Result<Vec<String>, String> {
         let checked = self.check(key, submission).map_err(|rejection| rejection.message)?;
-        if let Some(question) = checked.question {
-            return Err(question);
+        if !checked.data_losses.is_empty() {
+            return Err(checked.data_losses.join(" "));
         }
         checked.command.into_iter().for_each(|command| self.write(Command::SubmitApp(command.into())));
         Ok(self.settle_app(key))

@@ -110,6 +110,7 @@ fn status(call: &Call, view: &View, key: &AppKey, detail: Detail<'_>) -> Option<
         app.error = sources::visible_error(&call.acl(), recorded, &app.error).to_owned();
         app.warnings.clear();
         app.data.clear();
+        app.data_losses.clear();
     }
     Some(app)
 }

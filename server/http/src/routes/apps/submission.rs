@@ -76,7 +76,8 @@ pub(super) async fn revert(mut call: Call, name: String) -> Result<Response, Err
         is_confirmed: request.confirm,
         ..Submission::default()
     };
-    Box::pin(carry_out(call, view, key, submission, Mode::Write)).await
+    let mode = if request.dry_run { Mode::DryRun } else { Mode::Write };
+    Box::pin(carry_out(call, view, key, submission, mode)).await
 }
 
 async fn current_state(call: &Call) -> Result<View, Error> {
@@ -107,14 +108,14 @@ async fn carry_out(
     let check = move || orch_apps::submit(&view, cluster(&agent), &key, &submission, &by);
     let checked = tokio::task::spawn_blocking(check).await.map_err(|error| Error::internal(error.to_string()))?;
     let checked = checked.map_err(|rejection| crate::control::rejected(&rejection))?;
-    let CheckedSubmission { command, jobs, dropped, missing_volumes, question, warnings } = checked;
+    let CheckedSubmission { command, jobs, dropped, missing_volumes, data_losses, warnings } = checked;
 
     let mut change = AppChange {
         former_revision,
         changed: command.is_some() || !dropped.is_empty() || jobs.iter().any(|job| job.differs),
         dropped: dropped.iter().map(|job| job.job_id.to_string()).collect(),
         volumes: missing_volumes,
-        question: question.unwrap_or_default(),
+        data_losses,
         warnings,
         ..AppChange::default()
     };
@@ -123,8 +124,8 @@ async fn carry_out(
         change.jobs.push(planned(&call, JobPreview { changed_job, ..job }).await);
     }
     let Some(command) = command.filter(|_| mode == Mode::Write) else { return call.answer(&change) };
-    if !change.question.is_empty() {
-        return Err(Error::new(Kind::Conflict, change.question));
+    if !change.data_losses.is_empty() {
+        return Err(Error::new(Kind::Conflict, orch_api::apps::data_question(&change.data_losses, "add -confirm")));
     }
     let index = call.propose(Command::SubmitApp(Box::new(command))).await?.index;
     change.index = index.0;

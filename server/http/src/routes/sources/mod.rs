@@ -95,6 +95,7 @@ pub(super) fn report(call: &Call, view: &View, source: &App) -> GitSource {
     report.error = visible_error(&call.acl(), source, &report.error).to_owned();
     if !reads_all(&call.acl(), source) {
         report.warnings.clear();
+        report.data_losses.clear();
     }
     report
 }

@@ -6,20 +6,18 @@ import { Notice, State } from "../../core/parts.js";
 import { html } from "../../lib/core.js";
 import { isSearched, pageOf } from "../cluster/parts.js";
 import { statusInApp } from "../sources/parts.js";
-import { asksAboutData } from "./parts.js";
 
 /** @import {AppJob, SourceJob} from "../../core/api_types.js" */
 /** @import {Column} from "../../core/list.js" */
 
-/** @param {{title: string, error: string}} props A question about data has a title of its own. */
-export function AppError({ title, error }) {
-  const heading = asksAboutData(error) ? "The revision waits for a confirmation" : title;
+/** @param {{title: string, error: string, losses: string[]}} props A question about data has a title of its own. */
+export function AppError({ title, error, losses }) {
+  const heading = losses.length > 0 ? "The revision waits for a confirmation" : title;
   return html`<${Notice} tone="bad" title=${heading}><p class="job-text mono">${error}</p><//>`;
 }
 
-/** @param {{question: string}} props For a dialog, whose controls take the place of the line about `-confirm`. */
-export function DataLosses({ question }) {
-  const losses = question.split("\n").filter((line) => !line.startsWith("To start without it"));
+/** @param {{losses: string[]}} props */
+export function DataLosses({ losses }) {
   return losses.map((line) => html`<p class="job-text">${line}</p>`);
 }
 

@@ -88,7 +88,7 @@ export default function ApplicationPage({ kind, app: name }) {
   const source = app.Kind === "git" && html`<a class="button" href=${sourceLink(app)}>Open the source</a>`;
   return html`<${Page} title=${app.Name} state=${app.Status} crumbs=${crumbs} actions=${source}
     note="${APP_NOUNS[app.Kind]} in ${app.Namespace}">
-    ${app.Error && html`<${AppError} title="The application cannot go on" error=${app.Error} />`}
+    ${app.Error && html`<${AppError} title="The application cannot go on" error=${app.Error} losses=${app.DataLosses} />`}
     <${Section} title="Jobs">
       <div class="stack">
         ${app.Jobs.length ? html`<${JobsOfApp} jobs=${app.Jobs} columns=${JOB_COLUMNS} />` : html`<${Empty} title="No jobs" />`}

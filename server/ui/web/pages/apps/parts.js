@@ -21,9 +21,6 @@ export function SubjectAndAuthor({ revision: { Subject, Author } }) {
   return html`${Subject} ${Author && html`<span class="muted">by ${Author}</span>`}`;
 }
 
-/** @param {string} text The error of an application or of a revert. The API gives this question no code. */
-export const asksAboutData = (text) => text.includes("starts without its data");
-
 /** The keys of a job's `meta` by which `orch compose` and `orch pack` mark it. */
 const MARKS = ["orch.compose", "pack.name"];
 

@@ -1,30 +1,39 @@
 // The dialogs that revert a Compose project or a pack deployment.
-import { ApiError, path, put } from "../../core/api.js";
+import { path, put } from "../../core/api.js";
 import { ask } from "../../core/dialog.js";
 import { html } from "../../lib/core.js";
 import { DataLosses } from "./details.js";
-import { asksAboutData, SubjectAndAuthor } from "./parts.js";
+import { SubjectAndAuthor } from "./parts.js";
 
 /** @import {App, AppRevision} from "../../core/api_types.js" */
 
 /**
  * @param {App} app As the user saw it, so that a revision that has arrived since is not overwritten.
  * @param {AppRevision} target
+ * @param {{Confirm?: boolean, DryRun?: boolean}} options
+ */
+function request(app, target, options) {
+  const body = { Revision: target.Number, ExpectedRevision: app.Revision?.Number ?? 0, ...options };
+  return put(path("/app/{name}/revert", app.Name), body, { namespace: app.Namespace, kind: app.Kind });
+}
+
+/**
+ * @param {App} app
+ * @param {AppRevision} target
  * @param {{isConfirmed: boolean}} options
  * @returns {Promise<string>} The note for the user.
  */
 async function sendRevert(app, target, { isConfirmed }) {
-  const body = { Revision: target.Number, ExpectedRevision: app.Revision?.Number ?? 0, Confirm: isConfirmed };
-  const change = await put(path("/app/{name}/revert", app.Name), body, { namespace: app.Namespace, kind: app.Kind });
+  const change = await request(app, target, { Confirm: isConfirmed });
   if (!change.Changed) return `${app.Name} is as in revision ${target.Number} already`;
   return ["Revert requested", ...change.Warnings].join(". ");
 }
 
-/** @type {(app: App, target: AppRevision, question: string) => void} */
-function confirmWithoutData(app, target, question) {
+/** @type {(app: App, target: AppRevision, losses: string[]) => void} */
+function confirmWithoutData(app, target, losses) {
   ask({
     title: `Revert ${app.Name} without its data?`,
-    body: html`<${DataLosses} question=${question} />
+    body: html`<${DataLosses} losses=${losses} />
       <p>Nothing has changed yet. If you go on, the data stays where it is, and is not deleted.</p>`,
     action: "Revert without the data",
     danger: true,
@@ -40,14 +49,9 @@ export function revertApp(app, target) {
       <p>This makes a new revision with the jobs of revision ${target.Number}, and stops the jobs that it lacks. Variables and the contents of volumes are not reverted.</p>`,
     action: "Revert",
     run: async () => {
-      try {
-        return await sendRevert(app, target, { isConfirmed: false });
-      } catch (error) {
-        // An outdated `ExpectedRevision` has status 409 too, and no confirmation helps there.
-        const isQuestion = error instanceof ApiError && error.status === 409 && asksAboutData(error.message);
-        if (!isQuestion) throw error;
-        return confirmWithoutData(app, target, error.message);
-      }
+      const { DataLosses: losses } = await request(app, target, { DryRun: true });
+      if (losses.length > 0) return confirmWithoutData(app, target, losses);
+      return sendRevert(app, target, { isConfirmed: false });
     },
   });
 }

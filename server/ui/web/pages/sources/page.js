@@ -7,7 +7,7 @@ import { Action, Empty, Facts, loaded, Notice, Page, Section } from "../../core/
 import { useRead } from "../../core/read.js";
 import { html } from "../../lib/core.js";
 import { AppError, AppWarnings, DataLosses, JOB_COLUMNS, JobsOfApp, keyOfJob } from "../apps/details.js";
-import { appLink, asksAboutData } from "../apps/parts.js";
+import { appLink } from "../apps/parts.js";
 import { PlanView } from "../job/diff.js";
 import { Commit, EVERY_MS, sourceLink, WATCHED } from "./parts.js";
 
@@ -31,7 +31,7 @@ function sync(source) {
   const [drifted = [], failed = [], orphaned = []] = ["drifted", "failed", "orphaned"].map((status) =>
     source.Jobs.filter((it) => it.Status === status),
   );
-  const waitsForData = asksAboutData(source.Error);
+  const waitsForData = source.DataLosses.length > 0;
   // The API has one confirmation for both, so one box names all that it allows.
   const confirmed = [];
   if (waitsForData) confirmed.push("Start these tasks without their data, which is not deleted");
@@ -42,7 +42,7 @@ function sync(source) {
     body: html`<p>This fetches the newest commit, and applies it.</p>
       ${drifted.length > 0 && html`<p>It undoes the changes by hand to ${named(drifted)}.</p>`}
       ${failed.length > 0 && html`<p>It tries ${named(failed)} again.</p>`}
-      ${waitsForData && html`<${DataLosses} question=${source.Error} />`}
+      ${waitsForData && html`<${DataLosses} losses=${source.DataLosses} />`}
       ${
         confirmed.length > 0 &&
         html`<label class="choice"><input type="checkbox" name="confirm" />${confirmed.join(". ")}</label>`
@@ -110,7 +110,7 @@ function Differences({ source }) {
 }
 
 /** @param {{source: GitSource}} props */
-const Problem = ({ source: { Error, Commit: newest, AppliedCommit } }) => html`<${AppError} error=${Error}
+const Problem = ({ source: { Error, DataLosses: losses, Commit: newest, AppliedCommit } }) => html`<${AppError} error=${Error} losses=${losses}
   title=${newest === AppliedCommit ? "The source cannot go on" : `The commit ${newest.slice(0, 12)} is not applied`} />`;
 
 /** @param {{source: string, tab: string}} props */
