@@ -35,7 +35,8 @@ impl Files for Disk {
         let mut pending = vec![path.to_owned()];
         while let Some(path) = pending.pop().filter(|_| files.len() < max_files) {
             let problem = |cause: &str| io::Error::other(format!("{}: {cause}", path.display()));
-            let target = path.canonicalize().map_err(|error| problem(&error.to_string()))?;
+            let target =
+                path.canonicalize().map_err(|error| io::Error::new(error.kind(), problem(&error.to_string())))?;
             if !target.starts_with(&within) {
                 return Err(problem("the link leads out of the project"));
             }

@@ -1,5 +1,6 @@
 //! `orch operator secure` and `orch operator owner-token`.
 
+use orch_api::client::QueryOptions;
 use orch_api::mesh::MeshEdge;
 
 use crate::commands::acl;
@@ -51,8 +52,21 @@ pub(super) async fn close(context: &Context) -> CommandResult {
     for MeshEdge { source, destination, .. } in crossing {
         terminal::err(format!("  {source} => {destination}"));
     }
+    warn_of_sources(context, closed.token.secret_id.reveal()).await;
     print_recovery_key(context, closed.token.secret_id.reveal()).await;
     Ok(SUCCESS)
+}
+
+/// A source without policies has no rights from now on. As below, a failure here is none of the command.
+async fn warn_of_sources(context: &Context, token: &str) {
+    let client = context.client.with_token(token).in_namespace("*");
+    let (sources, _) = client.sources(&QueryOptions::default()).await.unwrap_or_default();
+    for source in sources.iter().filter(|source| source.settings.policies.is_empty()) {
+        terminal::err(format!(
+            "\nWarning: the source {:?} of the namespace {:?} follows git again once you apply it with -policy",
+            source.name, source.namespace
+        ));
+    }
 }
 
 /// Securing replaces the key that recovery keys open. A failure here must not look like a failure to secure the cluster.

@@ -1,5 +1,6 @@
 //! `-upload`: the files of a bind mount travel in the job, as templates.
 
+use std::io::ErrorKind;
 use std::path::Path;
 
 use orch_import::{literal, quoted, verbatim};
@@ -14,7 +15,12 @@ impl Translator<'_> {
     /// Gives the task the file or directory `source`, and returns its path in the task's directory.
     pub(super) fn upload(&mut self, draft: &mut Draft<'_>, source: &Path) -> Result<String, String> {
         let listed = self.files.list(source, &self.project.directory, MAX_FILES + 1);
-        let files = listed.map_err(|error| format!("cannot upload it: {error}"))?;
+        let files = listed.map_err(|error| match error.kind() {
+            ErrorKind::NotFound => {
+                format!("cannot upload it: {error}. Data needs a named volume, or an absolute path outside the project")
+            }
+            _ => format!("cannot upload it: {error}"),
+        })?;
         if files.is_empty() {
             return Err("it has no files to upload: data needs a named volume".to_owned());
         } else if files.len() > MAX_FILES {

@@ -10,7 +10,9 @@ use orch_model::apps::{
     App, AppKey, AppliedJob, Departure, HOME_ATTRIBUTE, ManagedJob, Obstacle, Removal, Rendering, Revision,
 };
 use orch_model::evaluation::Trigger;
+use orch_model::job::JobStatus;
 use orch_model::mesh::{Intention, IntentionKey, MAX_INTENTIONS};
+use orch_model::seed::Seed;
 use orch_model::{EvalId, Job, JobKey, Namespace, StateIndex};
 use serde::{Deserialize, Serialize};
 
@@ -400,7 +402,13 @@ fn change_job(tx: &mut Tx<'_>, app: &App, managed: &ManagedJob, write: &JobWrite
         }
         JobWrite::Retry(command) => command.apply(tx),
         JobWrite::Keep => return managed.applied.as_ref().map(|applied| Arc::clone(&applied.job)).ok_or_else(outdated),
-        JobWrite::Stop(command) => command.apply(tx),
+        JobWrite::Stop(command) => {
+            let reply = command.apply(tx);
+            if command.purge && !matches!(reply, Reply::Rejected(_)) {
+                stop_launches(tx, &key);
+            }
+            reply
+        }
         JobWrite::RollOut(rollout) => ChangeRollout::Begin { rollout: rollout.clone(), enforce_index: None }.apply(tx),
     };
     if let Reply::Rejected(_) = reply {
@@ -415,6 +423,17 @@ fn change_job(tx: &mut Tx<'_>, app: &App, managed: &ManagedJob, write: &JobWrite
         .cloned()
         .or(before)
         .ok_or_else(|| Reply::conflict("the rollout over regions has not begun in this one"))
+}
+
+/// Without their periodic or parameterized job, no command of the application would find them.
+fn stop_launches(tx: &mut Tx<'_>, parent: &JobKey) {
+    let running = tx.state.children_of(parent).filter(|row| row.status != JobStatus::Dead && !row.job.stop);
+    let launches: Vec<Arc<Job>> = running.map(|row| Arc::clone(&row.job)).collect();
+    for launch in &launches {
+        tx.put_stopped_version(launch);
+    }
+    let triggers = launches.iter().map(|launch| (launch.key(), Trigger::JobDeregister));
+    tx.add_evals(triggers, None, Seed::new(tx.index.0).next_u64());
 }
 
 /// Deletes the intentions of a former write, unless a job of any application wants them now.
