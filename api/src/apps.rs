@@ -88,7 +88,7 @@ pub struct AppJob {
     /// The evaluation of that write, while it is kept.
     #[json(rename = "EvalID")]
     pub eval_id: String,
-    /// The job that the leader has yet to write. Null in a list.
+    /// The job of the revision, if the leader has yet to write it or it is stopped. Null in a list.
     pub unwritten: Option<Arc<Job>>,
 }
 
@@ -239,7 +239,7 @@ pub struct AppChange {
     pub jobs: Vec<SourceJobDiff>,
     /// The IDs of the jobs that leave.
     pub dropped: Vec<String>,
-    /// The host volumes that are created or registered for it. One whose name another namespace has gets `-in-NAMESPACE`.
+    /// The host volumes that are created or registered for it. One whose name another namespace has gets `[in-NAMESPACE]`.
     pub volumes: Vec<String>,
     /// Why it needs `Confirm`: a sentence for each task that would start without its data. Only a dry run succeeds with any.
     pub data_losses: Vec<String>,

@@ -40,7 +40,7 @@ mod writes;
 mod tests;
 
 pub use commit::accept;
-pub use data::volume_obstacle;
+pub use data::{next_writer, volume_obstacle};
 pub use ownership::{all_apps, exists};
 pub use plan::{Plan, SecretStore, is_at_rest, plan};
 pub use preview::{JobPreview, Preview, preview};

@@ -68,6 +68,11 @@ pub(crate) fn refusal(state: &State, key: &AppKey, wanted: &Job, owner: &AppKey)
     if stored.is_none() && !owner.kind.is_git() && record.is_some_and(|record| record.applied.is_some()) {
         return None;
     }
+    // An earlier revision has dropped it, and it has no `meta` that says so.
+    let mut former = state.revisions(key).flat_map(|revision| &revision.renderings);
+    if owner.kind == AppKind::Job && stored.is_some_and(|job| job.stop) && former.any(|it| it.job.id == wanted.id) {
+        return None;
+    }
     // As in Nomad Pack, a deployment can move to another registry or pack.
     let deployment = wanted.meta.get(marks::DEPLOYMENT);
     let is_same_deployment = stored.is_some_and(|stored| stored.meta.get(marks::DEPLOYMENT) == deployment);

@@ -44,8 +44,16 @@ pub fn status(state: &State, key: &AppKey, detail: Detail<'_>, now: Timestamp) -
         app.warnings.clone_from(&recorded.warnings);
     }
     // One that a revision has dropped and stopped still has its `meta`.
-    let shown = marked.iter().filter(|job| recorded.is_none() || !job.stop);
-    app.jobs.extend(shown.filter_map(|job| of_marked(state, job, now)));
+    let shown = marked
+        .iter()
+        .filter(|job| recorded.is_none() || state.job_row(&job.key()).is_some_and(|row| health::is_in_service(row)));
+    for mut job in shown.filter_map(|job| of_marked(state, job, now)) {
+        if recorded.is_some() {
+            job.status = SourceJobStatus::Orphaned;
+            job.reason = "It runs, although the revision lacks it".to_owned();
+        }
+        app.jobs.push(job);
+    }
     app.jobs.sort_by(|one, other| (&one.namespace, &one.id).cmp(&(&other.namespace, &other.id)));
     app.status = own.into_iter().chain(app.jobs.iter().map(status_of)).min().unwrap_or(AppStatus::Healthy);
     app.revision = history(state, key).into_iter().next();
@@ -117,7 +125,9 @@ fn of_record(state: &State, managed: &ManagedJob, row: SourceJob, is_full: bool)
     if let Some(applied) = managed.current() {
         let eval = state.evals_of_job(&key).find(|eval| eval.create_index == applied.index);
         job.eval_id = eval.map(|eval| eval.id.to_string()).unwrap_or_default();
-    } else if managed.is_wanted() {
+    }
+    let is_resting = managed.rendering.job.stop && stopped;
+    if managed.is_wanted() && (!written || is_resting) {
         job.unwritten = Some(Arc::new(managed.rendering.job.clone()));
     }
     job

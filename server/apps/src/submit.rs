@@ -101,6 +101,10 @@ pub fn submit(
         check.admit_all(&future, app, &data, &mut command, &mut checked)?;
     }
     checked.dropped = command.dropped.iter().map(|rendering| rendering.job.key()).collect();
+    if let Some((former, _)) = &command.replaced {
+        let running = state.managed_jobs(former).filter(|managed| managed.is_wanted() && managed.applied.is_some());
+        checked.dropped.extend(running.map(|managed| managed.key()));
+    }
     if command.renderings.is_empty() && command.dropped.is_empty() && command.variables.is_empty() {
         return Ok(CheckedSubmission { data_losses: Vec::new(), ..checked });
     }
@@ -170,6 +174,7 @@ impl Check<'_> {
             dropped,
             removal: submission.removal,
             displaced,
+            replaced: None,
             enforced: submission.enforced.clone(),
             variables: submission.variables.clone(),
         })
@@ -215,56 +220,65 @@ impl Check<'_> {
         Some(Arc::new(rendering))
     }
 
+    /// A job whose write is pending stays as its revision has it, so that a start does not go back to the former one.
     fn as_stopped(&self, job: &JobKey) -> Option<Arc<Rendering>> {
         self.state.job(job)?;
         let mut rendering = Arc::unwrap_or_clone(self.last_rendering(job)?);
+        if let Some(managed) = self.state.managed_job(self.key, job).filter(|managed| managed.is_wanted())
+            && (managed.current().is_none() || managed.rendering.job.stop)
+        {
+            rendering.job = Job { multiregion: rendering.job.multiregion.take(), ..managed.rendering.job.clone() };
+        }
         rendering.job.stop = true;
         Some(Arc::new(rendering))
     }
 
-    /// The applications of the submission's folder, if it is the first under this name; itself, if that folder was moved.
+    /// The submitted applications of this one's folder, with itself.
     fn predecessors(&self) -> Vec<Predecessor> {
         let Self { state, key, .. } = *self;
-        let Some(folder) = &self.submission.folder else { return Vec::new() };
-        let is_new = members(state, key).is_empty();
-        let mut predecessors = Vec::new();
-        for app in state.apps_in(&key.namespace).filter(|app| is_new || app.key == *key) {
-            if let Some(theirs) = app.folder.as_ref().filter(|theirs| theirs.id == folder.id) {
-                let jobs = members(state, &app.key).into_iter().collect();
-                predecessors.push(Predecessor { key: app.key.clone(), folder: theirs.clone(), jobs });
-            }
-        }
-        predecessors
+        let stored = state.app(key).and_then(|app| app.folder.as_ref());
+        let Some(folder) = self.submission.folder.as_ref().or(stored) else { return Vec::new() };
+        let of_folder = state.apps_in(&key.namespace).filter_map(|app| Predecessor::of(state, app));
+        of_folder.filter(|other| other.folder.id == folder.id).collect()
     }
 
-    /// Lets the command replace a predecessor that writes to the same data. Fails if that may not be meant.
+    fn is_new(&self) -> bool {
+        members(self.state, self.key).is_empty()
+    }
+
+    /// Keeps two applications of one folder from writing to the same data: the command replaces the other, or fails.
     fn succeed(&self, command: &mut SubmitApp, predecessors: &[Predecessor]) -> Result<(), Rejection> {
         let Self { state, key, submission, .. } = *self;
-        if predecessors.iter().all(|other| other.key == *key) {
+        let others: Vec<_> = predecessors.iter().filter(|other| other.key != *key).collect();
+        if others.is_empty() {
             return Ok(());
         }
         let future = assume(state, command)?;
         let Some(app) = future.app(key) else { return Ok(()) };
         let data = DataSurvey::new(&future, app);
-        let Some((old, store)) = predecessors.iter().find_map(|old| Some((old, data.shared_with(old)?))) else {
-            return Ok(());
-        };
-        let has_moved = submission.folder.as_ref() != Some(&old.folder) && !submission.is_copy;
-        if !has_moved && !submission.takes_over {
-            let question = format!(
-                "{}, from the same folder, writes to {store} too, and a second writer destroys a database. To replace that \
-                 one, add -deploy-override; to run both, add -confirm",
-                old.key.described()
-            );
-            return if submission.is_confirmed { Ok(()) } else { Err(conflict(question)) };
+        for old in others {
+            let has_moved = submission.folder.as_ref().is_some_and(|folder| *folder != old.folder);
+            let is_renamed = has_moved && self.is_new() && !submission.is_copy;
+            let replaces = (is_renamed || submission.takes_over) && command.replaced.is_none();
+            // One that is stopped is asked the same when it starts.
+            let Some(store) = data.shared_with(old, replaces) else { continue };
+            if replaces {
+                command.replaced = Some((old.key.clone(), old.accepted));
+            } else if !submission.is_confirmed {
+                return Err(conflict(format!(
+                    "{}, from the same folder, writes to {store} too, and a second writer destroys a database. To replace \
+                     that one, run `up -deploy-override`; to run both, `up -confirm`",
+                    old.key.described()
+                )));
+            }
         }
-        command.dropped.extend(old.jobs.iter().filter_map(|job| self.last_rendering(job)));
-        command.displaced.push(old.key.clone());
         Ok(())
     }
 
     fn losses(&self, data: &DataSurvey<'_>, predecessors: &[Predecessor]) -> Vec<String> {
-        let mut losses = data.losses(predecessors);
+        let is_new = self.is_new();
+        let formers: Vec<_> = predecessors.iter().filter(|other| is_new || other.key == *self.key).collect();
+        let mut losses = data.losses(&formers);
         if self.submission.is_copy {
             losses.retain(|loss| loss.app == *self.key);
         }
@@ -329,6 +343,19 @@ impl Check<'_> {
             checked.missing_volumes.extend(missing);
             let notes = handover_notes(data, &rendering.job);
             checked.jobs.push(JobPreview { key, file: sent.file.clone(), changed_job: Some(job), differs, notes });
+        }
+        // The leader writes these with the rights of the new revision too.
+        for (key, managed) in &records {
+            let is_pending = managed.current().is_none() && !managed.rendering.job.stop;
+            if is_pending
+                && self.may_write()
+                && checked.jobs.iter().all(|job| job.key != *key)
+                && let Err(rejection) = admit(&future, &rights, data, &data.localized(managed))
+                && rejection.kind == RejectionKind::Forbidden
+            {
+                let message = format!("the job {:?} has yet to be written: {rejection}", key.job_id.as_str());
+                return Err(Rejection { message, ..rejection });
+            }
         }
         checked.warnings = limited(std::mem::take(&mut checked.warnings));
         Ok(())

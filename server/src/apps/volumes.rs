@@ -1,5 +1,6 @@
 //! Creates the host volumes that the jobs of an application lack.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use orch_http::control::{PutHostVolume, VolumeManagement as _};
@@ -22,16 +23,21 @@ const RETRY_AFTER: Duration = Duration::from_secs(4);
 pub(super) struct VolumeProvider {
     /// Set after a failure, with the application's `accepted`. An attempt can write to the log, which would start the next at once.
     retry: Option<(Instant, StateIndex)>,
+    /// The names that have failed since no volume was missing.
+    failed: BTreeSet<String>,
 }
 
 impl VolumeProvider {
-    /// Returns whether it has created one.
+    /// Returns whether the next plan is due at once.
     pub(super) async fn provide(
         &mut self,
         runner: &AppRunner,
         app: &App,
         missing: Vec<(JobKey, Vec<WantedVolume>)>,
     ) -> bool {
+        if missing.is_empty() {
+            self.failed.clear();
+        }
         // A new revision may have mended the cause.
         if self.retry.is_some_and(|(at, accepted)| Instant::now() < at && accepted == app.accepted) {
             return false;
@@ -44,6 +50,10 @@ impl VolumeProvider {
                     has_created = true;
                     continue;
                 };
+                // Another namespace may have taken the name just now. The next plan then chooses another.
+                if self.failed.insert(volume.name.clone()) {
+                    return true;
+                }
                 self.retry = Some((Instant::now() + RETRY_AFTER, app.accepted));
                 note(runner, app, job, orch_apps::volume_obstacle(app, &volume.name, Some(&error))).await;
                 break;

@@ -1,5 +1,6 @@
 //! The data that the tasks of a job keep outside their allocations.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::Path;
 
@@ -18,8 +19,10 @@ const SYSTEM_PATHS: [&str; 9] =
     ["/dev", "/proc", "/sys", "/run", "/var/run", "/etc/localtime", "/etc/timezone", "/etc/hosts", "/lib/modules"];
 
 /// The name of a volume in `namespace`, if another namespace has `name`. A node has each name only once.
+///
+/// Compose allows no brackets in a name, and no other namespace may use this ending.
 pub fn volume_alias(name: &str, namespace: &str) -> String {
-    format!("{name}-in-{namespace}")
+    format!("{name}[in-{namespace}]")
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -133,9 +136,11 @@ impl Job {
     }
 
     pub fn data_uses_of(&self, group: &TaskGroup) -> Vec<DataUse> {
+        let all_mounts = group.tasks.iter().flat_map(|task| &task.volume_mounts);
+        let mounted: BTreeSet<&String> = all_mounts.map(|mount| &mount.volume).collect();
         let mut uses = Vec::new();
         for task in &group.tasks {
-            for (store, destination) in self.writable_mounts(group, task) {
+            for (store, destination) in self.writable_mounts(group, task, &mounted) {
                 let destination = destination.trim_end_matches('/').to_owned();
                 uses.push(DataUse { writer: DataWriter::new(self, group, task), store, destination });
             }
@@ -143,16 +148,17 @@ impl Job {
         uses
     }
 
-    fn writable_mounts(&self, group: &TaskGroup, task: &Task) -> Vec<(DataStore, String)> {
+    /// `mounted` are the labels of the volumes that any task of the group mounts.
+    fn writable_mounts(&self, group: &TaskGroup, task: &Task, mounted: &BTreeSet<&String>) -> Vec<(DataStore, String)> {
         let mut mounts = Vec::new();
-        for (label, request) in group.volumes.iter().filter(|(_, request)| !request.read_only) {
-            let store = DataStore::of_request(&self.namespace, request);
-            if !group.tasks.iter().flat_map(|task| &task.volume_mounts).any(|mount| mount.volume == *label) {
-                mounts.push((store, String::new()));
-                continue;
+        for (label, request) in &group.volumes {
+            if !request.read_only && !mounted.contains(label) {
+                mounts.push((DataStore::of_request(&self.namespace, request), String::new()));
             }
-            for mount in task.volume_mounts.iter().filter(|mount| mount.volume == *label && !mount.read_only) {
-                mounts.push((store.clone(), mount.destination.clone()));
+        }
+        for mount in task.volume_mounts.iter().filter(|mount| !mount.read_only) {
+            if let Some(request) = group.volumes.get(&mount.volume).filter(|request| !request.read_only) {
+                mounts.push((DataStore::of_request(&self.namespace, request), mount.destination.clone()));
             }
         }
         if task.is_container() {
@@ -165,14 +171,16 @@ impl Job {
 }
 
 impl Task {
-    /// Whether it mounts anything read-only at `destination`.
-    pub fn only_reads(&self, group: &TaskGroup, destination: &str) -> bool {
-        let is_there = |path: &str| path.trim_end_matches('/') == destination;
-        let has_volume = self.volume_mounts.iter().any(|mount| {
-            let is_read_only = mount.read_only || group.volumes.get(&mount.volume).is_some_and(|it| it.read_only);
-            is_read_only && is_there(&mount.destination)
-        });
-        has_volume || engine_mounts(&self.config).iter().any(|mount| mount.is_read_only && is_there(&mount.target))
+    /// The places at which it mounts anything read-only.
+    pub fn read_only_places(&self, group: &TaskGroup) -> BTreeSet<String> {
+        let mut places = Vec::new();
+        for mount in &self.volume_mounts {
+            if mount.read_only || group.volumes.get(&mount.volume).is_some_and(|request| request.read_only) {
+                places.push(mount.destination.clone());
+            }
+        }
+        places.extend(engine_mounts(&self.config).into_iter().filter(|it| it.is_read_only).map(|it| it.target));
+        places.iter().map(|place| place.trim_end_matches('/').to_owned()).collect()
     }
 }
 

@@ -123,9 +123,11 @@ impl AppKey {
             let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter);
             return check_name("source", &self.name, is_plain, "letters, digits, `-` and `_`");
         }
-        if self.name.is_empty() || self.name.len() > MAX_NAME_BYTES || self.name.contains(char::is_control) {
+        // A URL cannot have a part of only dots.
+        let is_blank = self.name.trim_matches([' ', '.']).is_empty();
+        if is_blank || self.name.len() > MAX_NAME_BYTES || self.name.contains(char::is_control) {
             return Err(format!(
-                "the name of an application has 1 to {MAX_NAME_BYTES} bytes, and no control character"
+                "the name of an application has at most {MAX_NAME_BYTES} bytes, more than dots, and no control character"
             ));
         }
         Ok(())

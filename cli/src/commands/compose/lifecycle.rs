@@ -79,7 +79,15 @@ async fn stop_jobs(context: &Context, name: &str, jobs: &[Job], verb: &str, grac
     let submission = AppSubmission { subject: format!("compose {verb}"), stop, partial: true, ..Default::default() };
     submit::carry_out(context, name, &submission).await?;
     for job in jobs {
-        wait_ended(context, job, job.task_groups.iter().map(|group| group.name.as_str()).collect(), grace).await?;
+        // Those of a former revision may still be ending.
+        let (allocs, _) = allocations(context, job.id.as_str(), 0).await?;
+        let mut groups: Vec<&str> = job.task_groups.iter().map(|group| group.name.as_str()).collect();
+        for alloc in allocs.iter().filter(|alloc| !has_ended(alloc)) {
+            if !groups.contains(&alloc.task_group.as_str()) {
+                groups.push(&alloc.task_group);
+            }
+        }
+        wait_ended(context, job, groups, grace).await?;
     }
     Ok(())
 }

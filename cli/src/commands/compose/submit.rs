@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use orch_api::apps::{AppKind, AppSubmission, Removal, SubmittedJob};
 use orch_model::Job;
+use orch_model::apps::volume_alias;
 
 use super::report;
 use super::running::Deployed;
@@ -46,7 +47,15 @@ pub(super) async fn carry_out(
     for name in &change.volumes {
         let mut volumes = submission.jobs.iter().flat_map(|job| &job.volumes).filter_map(|it| it.volume.as_ref());
         let is_registered = volumes.any(|volume| volume.name == *name && !volume.host_path.is_empty());
-        report(context, "Volume", name, if is_registered { "Registered" } else { "Created" });
+        // Another namespace may have taken the name meanwhile.
+        let alias = volume_alias(name, context.namespace());
+        let is_renamed = written.iter().flat_map(|app| &app.data).any(|mount| mount.source == alias);
+        report(
+            context,
+            "Volume",
+            if is_renamed { &alias } else { name },
+            if is_registered { "Registered" } else { "Created" },
+        );
     }
     for id in &change.dropped {
         report(context, "Job", id, "Removed");

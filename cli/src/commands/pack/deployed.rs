@@ -58,12 +58,12 @@ pub(crate) struct StopArgs {
 /// A job of a pack, with the context of its namespace and region.
 struct DeployedJob {
     context: Context,
-    stub: JobListStub,
+    id: String,
 }
 
 impl DeployedJob {
     fn place(&self) -> (&str, &str) {
-        (&self.stub.namespace, &self.context.client.config().region)
+        (self.context.namespace(), &self.context.client.config().region)
     }
 }
 
@@ -86,10 +86,19 @@ async fn find(context: &Context, origin: &PackOrigin, rendered: &[ReadJob]) -> a
     let mut searched = BTreeSet::new();
     let mut found = Vec::new();
     for context in contexts {
-        if searched.insert((context.namespace().to_owned(), context.client.config().region.clone())) {
-            let own = of_packs(&context).await?.into_iter().filter(|stub| origin.has_deployed(&stub.meta));
-            found.extend(own.map(|stub| DeployedJob { context: context.in_namespace(&stub.namespace), stub }));
+        if !searched.insert((context.namespace().to_owned(), context.client.config().region.clone())) {
+            continue;
         }
+        let own = of_packs(&context).await?.into_iter().filter(|stub| origin.has_deployed(&stub.meta));
+        let mut jobs: BTreeSet<_> = own.map(|stub| (stub.namespace, stub.id)).collect();
+        // Also those that the servers have yet to write.
+        let app = AppHandle { context: &context, kind: AppKind::Pack, name: &origin.app_name() }.read().await?;
+        jobs.extend(
+            app.into_iter().flat_map(|app| app.jobs).filter(|job| !job.dropped).map(|job| (job.namespace, job.id)),
+        );
+        found.extend(
+            jobs.into_iter().map(|(namespace, id)| DeployedJob { context: context.in_namespace(&namespace), id }),
+        );
     }
     Ok(found)
 }
@@ -144,9 +153,9 @@ pub(super) async fn stop(context: &Context, StopArgs { common: args, purge }: &S
     let mut jobs = find(context, &origin, &rendered).await?;
     if args.pack.has_values() {
         // As in Nomad Pack, where one deployment can have the jobs of several runs.
-        jobs.retain(|job| rendered.iter().any(|read| read.job.id.as_str() == job.stub.id));
+        jobs.retain(|job| rendered.iter().any(|read| read.job.id.as_str() == job.id));
         // Mistyped values would still give the jobs whose names do not depend on them.
-        if let Some(read) = rendered.iter().find(|read| jobs.iter().all(|job| read.job.id.as_str() != job.stub.id)) {
+        if let Some(read) = rendered.iter().find(|read| jobs.iter().all(|job| read.job.id.as_str() != job.id)) {
             bail!(
                 "the values give the job {:?}, which the deployment {:?} does not have",
                 read.job.id.as_str(),
@@ -166,7 +175,7 @@ pub(super) async fn stop(context: &Context, StopArgs { common: args, purge }: &S
     let name = origin.app_name();
     for of_place in jobs.chunk_by(|one, other| one.place() == other.place()) {
         let context = &of_place[0].context;
-        let ids: Vec<String> = of_place.iter().map(|job| job.stub.id.clone()).collect();
+        let ids: Vec<String> = of_place.iter().map(|job| job.id.clone()).collect();
         let mut submission = AppSubmission { partial: true, global: args.global, ..AppSubmission::default() };
         if *purge {
             submission =
@@ -177,12 +186,12 @@ pub(super) async fn stop(context: &Context, StopArgs { common: args, purge }: &S
         let app = AppHandle { context, kind: AppKind::Pack, name: &name };
         app.submit(&submission).await?;
         app.written().await?;
-        for DeployedJob { stub, .. } in of_place {
-            terminal::line(format!("Job {:?} is {}", stub.id, if *purge { "purged" } else { "stopped" }));
+        for DeployedJob { id, .. } in of_place {
+            terminal::line(format!("Job {id:?} is {}", if *purge { "purged" } else { "stopped" }));
             if args.detach {
                 continue;
             }
-            let (evaluations, _) = context.client.job_evaluations(&stub.id, &QueryOptions::default()).await?;
+            let (evaluations, _) = context.client.job_evaluations(id, &QueryOptions::default()).await?;
             if let Some(newest) = evaluations.iter().max_by_key(|evaluation| evaluation.create_index) {
                 worst = worst.max(monitor::evaluation(context, &newest.id, args.verbose).await?);
             }

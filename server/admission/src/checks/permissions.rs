@@ -10,8 +10,12 @@ use crate::inputs::Inputs;
 /// Leaves out the requests that the stored task has kept from before they needed a permission.
 pub(super) fn bind(inputs: &Inputs<'_>, job: &mut Job) {
     let key = job.key();
-    let of_source =
-        inputs.state.ownership(&key).and_then(|managed| managed.applied.as_ref()).map(|applied| &applied.job);
+    let of_source = inputs
+        .state
+        .ownership(&key)
+        .filter(|managed| managed.app.kind.is_git())
+        .and_then(|managed| managed.applied.as_ref())
+        .map(|applied| &applied.job);
     let former: Vec<_> = inputs.state.job(&key).into_iter().chain(of_source).collect();
     for group in &mut job.task_groups {
         for task in &mut group.tasks {

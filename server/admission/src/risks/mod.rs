@@ -162,7 +162,11 @@ fn judge_beside(state: &State, job: &Job, reverted: Option<&Job>) -> Verdict {
     }
     let key = job.key();
     // A source writes its unchanged job again after the job was scaled, edited by hand or collected.
-    let of_source = state.ownership(&key).and_then(|managed| managed.applied.as_ref()).map(|applied| &applied.job);
+    let of_source = state
+        .ownership(&key)
+        .filter(|managed| managed.app.kind.is_git())
+        .and_then(|managed| managed.applied.as_ref())
+        .map(|applied| &applied.job);
     let mut former = Vec::new();
     let versions = state.job(&key).map(AsRef::as_ref).into_iter().chain(reverted);
     let with_ends = versions.map(|version| (version, end_of(state, version)));

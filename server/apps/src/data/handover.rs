@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use orch_model::apps::{AppKey, DataStore, ManagedJob, Obstacle, Removal};
+use orch_model::apps::{AppKey, DataStore, DataUse, ManagedJob, Obstacle, Removal};
 use orch_model::deployment::Rollback;
 use orch_model::{EvalId, Job, JobKey};
 use orch_scheduler::what_if;
@@ -25,6 +25,8 @@ pub(crate) struct Giver {
     pub(crate) store: DataStore,
     /// Whether the stored job still asks for it. If not, only allocations have yet to end.
     pub(crate) is_stored: bool,
+    /// A launch of the job that still runs. Nothing stops it.
+    launch: Option<JobKey>,
     /// A project that is replaced may have been moved, so that its paths have other names now.
     is_purged: bool,
 }
@@ -55,8 +57,12 @@ impl DataSurvey<'_> {
             let row = self.state.job_row(&job).filter(|row| is_in_service(row));
             let stored = row.map(|row| active_uses(&row.job)).unwrap_or_default();
             let mut actual = stored.clone();
+            let mut launch = None;
             for alloc in self.allocs(&job).into_iter().filter(|alloc| !alloc.is_client_terminal()) {
                 actual.extend(uses_of_alloc(alloc));
+                if alloc.job_key() != job {
+                    launch = Some(alloc.job_key());
+                }
             }
             if let Some(version) = self.revert_target(&job) {
                 actual.extend(active_uses(version));
@@ -68,7 +74,15 @@ impl DataSurvey<'_> {
                 let is_stored = stored.contains(&used);
                 let is_purged = managed.removal() == Some(Removal::Purge);
                 let (group, store) = used;
-                givers.push(Giver { app: managed.app.clone(), job: job.clone(), group, store, is_stored, is_purged });
+                givers.push(Giver {
+                    app: managed.app.clone(),
+                    job: job.clone(),
+                    group,
+                    store,
+                    is_stored,
+                    launch: launch.clone(),
+                    is_purged,
+                });
             }
         }
         givers
@@ -111,6 +125,33 @@ impl DataSurvey<'_> {
     }
 }
 
+/// For a stopped job that has left its application and is started by hand: the job that has taken its data since, and that data.
+pub fn next_writer(state: &State, job: &Job) -> Option<(JobKey, DataStore)> {
+    let key = job.key();
+    let stopped = state.job(&key).filter(|stored| stored.stop && !job.stop)?;
+    let own = job.data_uses();
+    if own.is_empty() || state.ownership(&key).is_some_and(|owned| owned.is_wanted()) {
+        return None;
+    }
+    for other in state.jobs_in(job.namespace.as_str()).filter(|other| !other.stop) {
+        let written = state.ownership(&other.key()).and_then(|owned| owned.applied.as_ref());
+        if written.is_none_or(|written| written.index < stopped.job_modify_index) {
+            continue;
+        }
+        for theirs in other.data_uses() {
+            let is_same = |used: &DataUse| {
+                used.store == theirs.store
+                    && used.destination == theirs.destination
+                    && used.writer.resembles(&theirs.writer)
+            };
+            if own.iter().any(is_same) {
+                return Some((other.key(), theirs.store));
+            }
+        }
+    }
+    None
+}
+
 fn awaits_handover(managed: &ManagedJob) -> bool {
     managed.is_wanted() && matches!(managed.obstacle, Some(Obstacle::Handover(_)))
 }
@@ -135,6 +176,6 @@ impl Giver {
 
     /// As in `group "db" of job "shop"`.
     pub(crate) fn described(&self) -> String {
-        format!("group {:?} of job {:?}", self.group, self.job.job_id.as_str())
+        format!("group {:?} of job {:?}", self.group, self.launch.as_ref().unwrap_or(&self.job).job_id.as_str())
     }
 }

@@ -1,14 +1,15 @@
 //! Tasks that would start without the data that they have had, under their present or a former name.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use orch_model::apps::{AppKey, DataStore, DataUse, DataWriter, Folder, marks};
+use orch_model::apps::{App, AppKey, DataStore, DataUse, DataWriter, Folder, marks};
 use orch_model::csi::VolumeKey;
-use orch_model::{Job, JobKey};
+use orch_model::{Job, StateIndex};
+use orch_state::State;
 
+use super::arrivals::{Arrival, Arrivals};
 use super::{DataSurvey, has_volume};
-use crate::ownership::may_replace;
 
 /// That a question names.
 const MAX_NAMED: usize = 5;
@@ -24,28 +25,36 @@ pub(crate) struct Loss {
     is_project: bool,
 }
 
-/// Another application from the same folder, which a new one may be under a new name.
+/// An application from the same folder, which a new one may be under a new name.
 pub(crate) struct Predecessor {
     pub(crate) key: AppKey,
     pub(crate) folder: Folder,
-    pub(crate) jobs: Vec<JobKey>,
+    pub(crate) accepted: StateIndex,
+    /// As they are stored, or are about to be written.
+    jobs: Vec<Job>,
+}
+
+impl Predecessor {
+    pub(crate) fn of(state: &State, app: &App) -> Option<Self> {
+        let folder = app.folder.clone()?;
+        let data = DataSurvey::new(state, app);
+        let mut jobs = Vec::new();
+        for managed in state.managed_jobs(&app.key).filter(|managed| managed.is_wanted()) {
+            match state.job(&managed.key()) {
+                Some(stored) if managed.current().is_some() => jobs.push(Job::clone(stored)),
+                Some(_) | None => jobs.push(data.with_volume_names(managed).job),
+            }
+        }
+        Some(Self { key: app.key.clone(), folder, accepted: app.accepted, jobs })
+    }
 }
 
 /// A mount from before the revision.
 struct Former {
     used: DataUse,
     app: AppKey,
-    /// Whether this revision ends it. Otherwise an earlier one has, and only a task that resembles its own takes its place.
+    /// Whether this revision ends it. Otherwise only a task that resembles its own takes its place.
     ends_now: bool,
-}
-
-/// The jobs that are about to be written.
-struct Arrivals {
-    jobs: Vec<Job>,
-    uses: Vec<DataUse>,
-    tasks: Vec<DataWriter>,
-    /// The tasks that their stored jobs lack.
-    new_tasks: Vec<DataWriter>,
 }
 
 impl Loss {
@@ -81,63 +90,48 @@ pub(crate) fn sentences(losses: &[Loss]) -> Vec<String> {
 
 impl DataSurvey<'_> {
     /// The losses that the writes which are due would cause.
-    pub(crate) fn losses(&self, predecessors: &[Predecessor]) -> Vec<Loss> {
+    pub(crate) fn losses(&self, predecessors: &[&Predecessor]) -> Vec<Loss> {
         if !self.is_judged() {
             return Vec::new();
         }
-        let arrivals = self.arrivals();
+        let mut arrivals = self.arrivals();
         if arrivals.jobs.is_empty() {
             return Vec::new();
         }
         let formers = self.formers(&arrivals, predecessors);
-        let known: BTreeSet<&DataStore> = formers.iter().map(|former| &former.used.store).collect();
-        let mut losses: Vec<Loss> = Vec::new();
-        for former in &formers {
-            let Some(heir) = arrivals.heir_of(former, &known) else { continue };
-            let is_named = losses.iter().any(|loss| loss.heir == *heir && loss.former.store == former.used.store);
-            if is_named || arrivals.keeps(heir, &former.used, &formers) || !self.exists(&former.used.store) {
-                continue;
+        arrivals.compare(formers.iter().map(|former| &former.used));
+        let mut losses = BTreeMap::new();
+        for Former { used, app, ends_now } in &formers {
+            let Some(heir) = arrivals.heir_of(used, *ends_now) else { continue };
+            if !arrivals.keeps(heir, used) && self.exists(&used.store) {
+                losses.entry((&heir.task, &used.store)).or_insert_with(|| loss(&arrivals, heir, used, app));
             }
-            let is_project = arrivals.job_of(heir).is_some_and(|job| job.meta.contains_key(marks::PROJECT));
-            losses.push(Loss { heir: heir.clone(), former: former.used.clone(), app: former.app.clone(), is_project });
         }
-        losses
+        losses.into_values().collect()
     }
 
-    /// A store that a due job and a running job of `predecessor` would both write to, at the same place.
-    pub(crate) fn shared_with(&self, predecessor: &Predecessor) -> Option<DataStore> {
-        let arriving = self.arrivals().uses;
-        let running = predecessor.jobs.iter().filter_map(|job| self.state.job(job)).filter(|job| !job.stop);
-        let mut theirs =
-            running.flat_map(|job| job.data_uses()).map(|used| self.moved(used, Some(&predecessor.folder)));
-        let shared = theirs.find(|theirs| {
-            arriving.iter().any(|own| own.store == theirs.store && own.destination == theirs.destination)
-        });
-        shared.map(|used| used.store)
-    }
-
-    fn arrivals(&self) -> Arrivals {
-        let mut arrivals = Arrivals { jobs: Vec::new(), uses: Vec::new(), tasks: Vec::new(), new_tasks: Vec::new() };
-        for managed in self.state.managed_jobs(&self.app.key) {
-            let is_due = managed.is_wanted() && managed.current().is_none() && !managed.rendering.job.stop;
-            if !is_due || !may_replace(self.state, self.app, managed) {
-                continue;
+    /// A store that a due job begins to write to, and a job of `other` writes to at the same place.
+    pub(crate) fn shared_with(&self, other: &Predecessor, with_stopped: bool) -> Option<DataStore> {
+        let mut theirs = BTreeSet::new();
+        for job in other.jobs.iter().filter(|job| with_stopped || !job.stop) {
+            for group in job.task_groups.iter().filter(|group| with_stopped || group.count > 0) {
+                let uses = job.data_uses_of(group).into_iter().map(|used| self.moved(used, Some(&other.folder)));
+                theirs.extend(uses.map(|used| (used.store, used.destination)));
             }
-            let job = self.with_volume_names(managed).job;
-            let stored: Vec<_> = self.state.job(&job.key()).into_iter().flat_map(|job| job.data_writers()).collect();
-            for task in job.data_writers() {
-                if !stored.iter().any(|old| old.is_same_task(&task)) {
-                    arrivals.new_tasks.push(task.clone());
+        }
+        for job in self.arrivals().jobs {
+            let taken = self.new_uses(&job);
+            for DataUse { writer, store, destination } in job.data_uses() {
+                let is_taken = with_stopped || taken.contains(&(writer.group, store.clone()));
+                if is_taken && theirs.contains(&(store.clone(), destination)) {
+                    return Some(store);
                 }
-                arrivals.tasks.push(task);
             }
-            arrivals.uses.extend(job.data_uses());
-            arrivals.jobs.push(job);
         }
-        arrivals
+        None
     }
 
-    fn formers(&self, arrivals: &Arrivals, predecessors: &[Predecessor]) -> Vec<Former> {
+    fn formers(&self, arrivals: &Arrivals, predecessors: &[&Predecessor]) -> Vec<Former> {
         let due = self.state.managed_jobs(&self.app.key).filter(|it| it.is_wanted() && it.current().is_none());
         let first_change = due.map(|managed| managed.changed).min();
         let mut formers = Vec::new();
@@ -150,15 +144,15 @@ impl DataSurvey<'_> {
                 None => continue,
             };
             let applied = managed.applied.as_ref().map(|applied| &applied.job);
-            let folder = predecessors.iter().find(|it| it.jobs.contains(&key)).map(|it| &it.folder);
+            let folder = predecessors.iter().find(|it| it.jobs.iter().any(|job| job.key() == key)).map(|it| &it.folder);
             for used in self.state.job(&key).or(applied).map(|job| job.data_uses()).unwrap_or_default() {
                 formers.push(Former { used: self.moved(used, folder), app: managed.app.clone(), ends_now });
             }
         }
         for predecessor in predecessors.iter().filter(|predecessor| predecessor.key != self.app.key) {
-            for used in predecessor.jobs.iter().filter_map(|job| self.state.job(job)).flat_map(|job| job.data_uses()) {
+            for used in predecessor.jobs.iter().flat_map(Job::data_uses) {
                 let used = self.moved(used, Some(&predecessor.folder));
-                formers.push(Former { used, app: predecessor.key.clone(), ends_now: true });
+                formers.push(Former { used, app: predecessor.key.clone(), ends_now: false });
             }
         }
         let left: BTreeSet<_> = arrivals
@@ -194,60 +188,7 @@ impl DataSurvey<'_> {
     }
 }
 
-impl Arrivals {
-    fn job_of(&self, task: &DataWriter) -> Option<&Job> {
-        self.jobs.iter().find(|job| job.id == task.job.job_id && job.namespace == task.job.namespace)
-    }
-
-    fn uses_of<'s>(&'s self, task: &'s DataWriter) -> impl Iterator<Item = &'s DataUse> {
-        self.uses.iter().filter(move |used| used.writer.is_same_task(task))
-    }
-
-    /// The task that starts in the place of the one of `former`. `known` are the stores that have had a writer.
-    fn heir_of(&self, former: &Former, known: &BTreeSet<&DataStore>) -> Option<&DataWriter> {
-        let old = &former.used;
-        let candidates = if former.ends_now { &self.tasks } else { &self.new_tasks };
-        if let Some(same) = candidates.iter().find(|task| task.is_same_task(&old.writer)) {
-            return Some(same);
-        }
-        let mut best = None;
-        for task in &self.new_tasks {
-            let mounts_store = self.uses_of(task).any(|used| used.store == old.store);
-            let starts_empty = self.uses_of(task).any(|used| !known.contains(&used.store));
-            let has_place = self.uses_of(task).any(|used| used.destination == old.destination);
-            let has_image = task.has_image_of(&old.writer);
-            let has_name = task.task == old.writer.task;
-            let is_candidate = if former.ends_now {
-                mounts_store || starts_empty || has_image
-            } else {
-                (mounts_store || starts_empty) && (has_image || has_name)
-            };
-            let likeness = (mounts_store && has_place, has_image && has_name, has_place, has_image, has_name);
-            if is_candidate && best.is_none_or(|(most, _)| likeness > most) {
-                best = Some((likeness, task));
-            }
-        }
-        best.map(|(_, task)| task)
-    }
-
-    /// Whether `heir` still has the data of `old`, or has given it up in a way that leaves nothing behind.
-    fn keeps(&self, heir: &DataWriter, old: &DataUse, formers: &[Former]) -> bool {
-        let mut at_place = self.uses_of(heir).filter(|used| used.destination == old.destination).peekable();
-        if at_place.peek().is_some() {
-            return at_place.any(|used| used.store == old.store);
-        }
-        // Such as files that are now uploaded, or a mount that has got `ro`.
-        let group = self.job_of(heir).and_then(|job| job.group(&heir.group));
-        if group
-            .is_some_and(|group| group.task(&heir.task).is_some_and(|task| task.only_reads(group, &old.destination)))
-        {
-            return true;
-        }
-        let is_new_writer = |used: &DataUse| {
-            !formers
-                .iter()
-                .any(|former| former.used.store == used.store && former.used.writer.is_same_task(&used.writer))
-        };
-        self.uses.iter().any(|used| used.store == old.store && !used.writer.is_same_task(heir) && is_new_writer(used))
-    }
+fn loss(arrivals: &Arrivals, heir: &Arrival, former: &DataUse, app: &AppKey) -> Loss {
+    let is_project = arrivals.jobs[heir.job].meta.contains_key(marks::PROJECT);
+    Loss { heir: heir.task.clone(), former: former.clone(), app: app.clone(), is_project }
 }

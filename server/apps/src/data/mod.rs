@@ -3,22 +3,24 @@
 //! - `volumes`: the names that its volumes have in the cluster.
 //! - `handover`: data that passes to another group. The former writer ends first.
 //! - `homes`: data that only one node has. Its next writer runs there.
-//! - `losses`: tasks that would start without their data. A person has to confirm that.
+//! - `arrivals`, `losses`: tasks that would start without their data. A person has to confirm that.
 
+mod arrivals;
 mod handover;
 mod homes;
 mod losses;
 mod volumes;
 
 use std::cell::OnceCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use orch_model::apps::{App, DataStore, ManagedJob, Rendering};
-use orch_model::{Allocation, Job, JobKey};
+use orch_model::{Allocation, HostVolume, Job, JobKey};
 use orch_state::{RULES_WITH_APPS, State};
 
 pub(crate) use self::handover::Giver;
+pub use self::handover::next_writer;
 use self::homes::Site;
 pub(crate) use self::losses::{Predecessor, sentences};
 pub use self::volumes::volume_obstacle;
@@ -31,6 +33,7 @@ pub(crate) struct DataSurvey<'a> {
     app: &'a App,
     givers: OnceCell<Vec<Giver>>,
     sites: OnceCell<Vec<Site>>,
+    volumes: OnceCell<BTreeMap<&'a str, Vec<&'a HostVolume>>>,
 }
 
 /// A group, by its name, and what it writes to.
@@ -38,7 +41,7 @@ type GroupUse = (String, DataStore);
 
 impl<'a> DataSurvey<'a> {
     pub(crate) const fn new(state: &'a State, app: &'a App) -> Self {
-        Self { state, app, givers: OnceCell::new(), sites: OnceCell::new() }
+        Self { state, app, givers: OnceCell::new(), sites: OnceCell::new(), volumes: OnceCell::new() }
     }
 
     /// The rendering of a job as it is to be written in this cluster.

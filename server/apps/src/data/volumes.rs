@@ -1,8 +1,10 @@
 //! The host volumes of an application, and their names in its namespace.
 
-use orch_model::Namespace;
+use std::collections::BTreeMap;
+
 use orch_model::apps::{App, ManagedJob, Obstacle, Rendering, WantedVolume, volume_alias};
 use orch_model::volume::VolumeState;
+use orch_model::{HostVolume, Namespace};
 use orch_state::State;
 
 use super::DataSurvey;
@@ -45,19 +47,32 @@ impl DataSurvey<'_> {
         rendering
     }
 
+    /// Of all namespaces.
+    fn namesakes(&self, name: &str) -> &[&HostVolume] {
+        let by_name = self.volumes.get_or_init(|| {
+            let mut by_name: BTreeMap<&str, Vec<&HostVolume>> = BTreeMap::new();
+            for volume in self.state.host_volumes() {
+                by_name.entry(&volume.name).or_default().push(volume);
+            }
+            by_name
+        });
+        by_name.get(name).map_or(&[], Vec::as_slice)
+    }
+
     /// A node has each name once. So a volume that another namespace has there first gets the name of its own namespace too.
     fn alias(&self, rendering: &Rendering, name: &str) -> Option<String> {
         let namespace = &rendering.job.namespace;
         let alias = volume_alias(name, namespace.as_str());
-        let is_own = |name: &str| self.state.host_volumes().any(|it| it.name == name && it.namespace == *namespace);
+        let is_own = |name: &str| self.namesakes(name).iter().any(|volume| volume.namespace == *namespace);
         if is_own(name) {
             return None;
         }
         if is_own(&alias) {
             return Some(alias);
         }
+        let mut namesakes = self.namesakes(name).iter().peekable();
+        namesakes.peek()?;
         let wanted = rendering.volumes.iter().find(|volume| volume.name == name)?;
-        let mut namesakes = self.state.host_volumes().filter(|volume| volume.name == name);
         let is_taken = namesakes.any(|volume| wanted.home.is_empty() || volume.node_id.to_string() == wanted.home);
         // A second name for one directory would give it a second writer.
         (is_taken && !is_registered(wanted)).then_some(alias)

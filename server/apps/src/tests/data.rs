@@ -204,7 +204,7 @@ fn a_second_project_of_one_folder_neither_shares_data_nor_starts_empty_unasked()
     let mut leader = leader();
     leader.submit(&project("a"), &from_folder("/a", up([job("a", [db("old:/data")])]))).unwrap();
     let second = |mount| from_folder("/a", up([job("b", [db(mount)])]));
-    assert!(leader.submit(&project("b"), &second("old:/data")).unwrap_err().contains("add -deploy-override"));
+    assert!(leader.submit(&project("b"), &second("old:/data")).unwrap_err().contains("`up -deploy-override`"));
     let question = leader.submit(&project("b"), &second("new:/data")).unwrap_err();
     assert!(question.contains(LOSS) && question.contains("`name: a`"), "{question}");
     assert_eq!(
@@ -221,10 +221,76 @@ fn a_volume_whose_name_another_namespace_has_gets_that_of_its_own_too() {
     let namespace = orch_model::namespace::NamespaceSpec::named(&"staging".into());
     leader.write(Command::PutNamespace(orch_state::commands::PutNamespace { namespace: namespace.into() }));
     let key = AppKey { namespace: "staging".into(), ..project("shop") };
-    for (definition, expected) in [("{}", "old-in-staging"), (r#"{"HostPath": "/srv"}"#, "old")] {
+    for (definition, expected) in [("{}", "old[in-staging]"), (r#"{"HostPath": "/srv"}"#, "old")] {
         let mut submission = up([Job { namespace: "staging".into(), ..job("shop", [db("old:/data")]) }]);
         submission.renderings[0].volumes =
             vec![WantedVolume { name: "old".into(), definition: definition.into(), ..WantedVolume::default() }];
         assert_eq!(leader.check(&key, &submission).unwrap().missing_volumes, [expected]);
     }
+}
+
+fn stop(id: &str) -> Submission {
+    Submission { stop: vec![job_key(id)], is_partial: true, ..Submission::default() }
+}
+
+#[test]
+fn a_stopped_project_does_not_start_beside_its_successor() {
+    for (mount, folder) in [("/a/data:/data", Some("/a")), ("old:/data", None)] {
+        let mut leader = leader();
+        let from = |id| {
+            let submission = up([job(id, [db(mount)])]);
+            folder.map_or(up([job(id, [db(mount)])]), |path| from_folder(path, submission))
+        };
+        leader.submit(&project("a"), &from("a")).unwrap();
+        leader.submit(&project("a"), &stop("a")).unwrap();
+        leader.submit(&project("b"), &from("b")).unwrap();
+        // As `start` and a revert, it names no folder.
+        let refusal = leader.submit(&project("a"), &up([job("a", [db(mount)])])).unwrap_err();
+        assert!(refusal.contains("destroys a database"), "{mount}: {refusal}");
+    }
+}
+
+#[test]
+fn a_folder_that_moves_again_replaces_the_project_that_was_not_written_yet() {
+    let mut leader = leader();
+    let from = |id: &str| from_folder(&format!("/{id}"), up([job(id, [db(&format!("/{id}/data:/data"))])]));
+    leader.submit(&project("a"), &from("a")).unwrap();
+    let pending = leader.check(&project("b"), &from("b")).unwrap().command.unwrap();
+    leader.write(Command::SubmitApp(pending.into()));
+    assert_eq!(leader.submit(&project("c"), &from("c")).unwrap(), ["Prune a", "Commit c"]);
+    assert!(leader.state.app(&project("b")).is_none());
+}
+
+#[test]
+fn a_stop_keeps_the_revision_that_was_not_written_yet() {
+    let mut leader = leader();
+    let app = project("app");
+    leader.submit(&app, &up([job("app", [db("old:/data")])])).unwrap();
+    let renamed = up([job("app", [service("pg", "postgres:17", &["old:/data"])])]);
+    leader.write(Command::SubmitApp(leader.check(&app, &renamed).unwrap().command.unwrap().into()));
+    leader.submit(&app, &stop("app")).unwrap();
+    let status = crate::status(&leader.state, &app, crate::Detail::Full, leader.now).unwrap();
+    assert_eq!(status.jobs[0].unwritten.as_ref().unwrap().task_groups[0].name, "pg");
+}
+
+#[test]
+fn a_project_returns_to_its_own_data_beside_a_copy() {
+    let mut leader = leader();
+    let original = || from_folder("/a", up([job("a", [db("old:/data")])]));
+    leader.submit(&project("a"), &original()).unwrap();
+    let copy = Submission { is_copy: true, ..from_folder("/a", up([job("test", [db("new:/data")])])) };
+    leader.submit(&project("test"), &copy).unwrap();
+    leader.submit(&project("a"), &up([])).unwrap();
+    assert_eq!(leader.submit(&project("a"), &original()).unwrap(), ["Commit a"]);
+}
+
+#[test]
+fn a_job_that_has_handed_its_path_over_has_a_next_writer() {
+    let mut leader = leader();
+    leader.push([job("shop", [db("/srv/db:/data")])]);
+    leader.push([job("store", [db("/srv/db:/data")])]);
+    let started = Job { stop: false, ..leader.stored("shop") };
+    assert_eq!(crate::next_writer(&leader.state, &started).map(|(job, _)| job), Some(job_key("store")));
+    leader.stop("store", false);
+    assert_eq!(crate::next_writer(&leader.state, &started), None);
 }

@@ -3,7 +3,7 @@
 use orch_acl::Workload;
 use orch_admission::{AdmittedJob, Denial, Inputs, Permissions, Refusal, TaskAcl};
 use orch_model::Job;
-use orch_model::admission::Report;
+use orch_model::admission::{FieldError, FieldPath, Report};
 use orch_state::State;
 
 use crate::access::denied;
@@ -52,6 +52,17 @@ pub(super) fn examine(call: &Call, state: &State, job: &mut Job) -> Report {
 
 fn admit_in(call: &Call, state: &State, job: Job) -> Result<AdmittedJob, Refusal> {
     let mut admitted = with_inputs(call, state, |inputs| orch_admission::admit(inputs, job))?;
+    if let Some((other, store)) = orch_apps::next_writer(state, admitted.job()) {
+        let message = format!(
+            "the job {:?} has taken {store} over from this one, and a second writer destroys a database: stop that job first",
+            other.job_id.as_str()
+        );
+        let errors = vec![FieldError { path: FieldPath::default(), message }];
+        return Err(Refusal::Invalid {
+            report: Report { errors, ..Report::default() },
+            job: Box::new(admitted.job().clone()),
+        });
+    }
     admitted.report.warnings.extend(owner_warning(state, admitted.job()));
     Ok(admitted)
 }

@@ -41,7 +41,8 @@ impl PutHostVolume {
             let owner = if other.namespace == new.namespace {
                 format!("with the ID {}", other.id)
             } else {
-                "of another namespace".into()
+                let alias = orch_model::apps::volume_alias(&new.name, new.namespace.as_str());
+                format!("of another namespace: applications take a volume {alias:?} in its place")
             };
             return Reply::conflict(format!("node {} already has a volume {:?}, {owner}", new.node_id, new.name));
         }

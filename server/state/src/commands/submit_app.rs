@@ -30,6 +30,8 @@ pub struct SubmitApp {
     pub removal: Removal,
     /// The applications that it may take jobs from.
     pub displaced: Vec<AppKey>,
+    /// An application that it succeeds under a new name, with that one's `accepted`. All its jobs are purged.
+    pub replaced: Option<(AppKey, StateIndex)>,
     /// Jobs that must have been last written at these indexes.
     pub enforced: Vec<(JobKey, StateIndex)>,
     pub variables: Vec<ChangeVariable>,
@@ -67,6 +69,9 @@ impl SubmitApp {
                 return Err(Reply::Rejected(rejection));
             }
         }
+        if let Some((former, accepted)) = &self.replaced {
+            self.replace(tx, former, *accepted)?;
+        }
         for rendering in &self.renderings {
             let managed = self.own(tx, rendering)?;
             tx.put_managed_job(managed);
@@ -91,6 +96,27 @@ impl SubmitApp {
         tx.put_app(app);
         tx.add_revision(self.revision(tx));
         tx.remove_app_if_empty(&self.key);
+        Ok(())
+    }
+
+    /// Takes all records of `former`, also of the jobs that it has dropped itself, whose allocations may still write.
+    fn replace(&self, tx: &mut Tx<'_>, former: &AppKey, accepted: StateIndex) -> Result<(), Reply> {
+        if tx.state.app(former).is_none_or(|app| app.accepted != accepted) {
+            return Err(self.outdated());
+        }
+        let records: Vec<_> = tx.state.managed_jobs(former).filter(|it| it.applied.is_some()).cloned().collect();
+        tx.remove_app(former);
+        for managed in records {
+            let index = managed.departure.map_or(tx.index, |departure| departure.index);
+            let departure = Departure { index, time: tx.now, is_confirmed: true, removal: Removal::Purge };
+            let managed = ManagedJob::clone(&managed);
+            tx.put_managed_job(ManagedJob {
+                app: self.key.clone(),
+                departure: Some(departure),
+                obstacle: None,
+                ..managed
+            });
+        }
         Ok(())
     }
 

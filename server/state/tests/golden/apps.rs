@@ -29,6 +29,7 @@ pub(super) fn commands(first: u64) -> Vec<Command> {
             dropped,
             removal: Removal::Purge,
             displaced: Vec::new(),
+            replaced: None,
             enforced: Vec::new(),
             variables: Vec::new(),
         };

@@ -12,6 +12,13 @@ pub fn validate_host_volume(volume: &HostVolume, registered: bool) -> Vec<FieldE
     let path = vec![Step::Block("volume", volume.name.clone())];
     let mut checks = Checks { job: &job, kind: None, ctx: &ctx, path, pattern_size: 0, report: Report::default() };
     name(&mut checks, &volume.name);
+    if let Some((_, namespace)) = volume.name.strip_suffix(']').and_then(|name| name.rsplit_once("[in-")) {
+        checks.refuse_if(
+            namespace != volume.namespace.as_str(),
+            "name",
+            "its ending is reserved for another namespace",
+        );
+    }
     checks.refuse_if(volume.namespace.is_empty(), "namespace", "a volume needs a namespace");
     if registered {
         let is_absolute = volume.host_path.starts_with('/') && !volume.host_path.contains('\0');

@@ -106,7 +106,7 @@ async fn carry_out(
     let former_revision = view.revision_number(&key);
     let agent = Arc::clone(&call.agent);
     let check = move || orch_apps::submit(&view, cluster(&agent), &key, &submission, &by);
-    let checked = tokio::task::spawn_blocking(check).await.map_err(|error| Error::internal(error.to_string()))?;
+    let checked = call.read_threads.run(&call.caller(), check).await?;
     let checked = checked.map_err(|rejection| crate::control::rejected(&rejection))?;
     let CheckedSubmission { command, jobs, dropped, missing_volumes, data_losses, warnings } = checked;
 
@@ -192,10 +192,11 @@ fn rendering(call: &Call, sent: SubmittedJob) -> Result<Rendering, Error> {
     if job.stop {
         return Err(Error::invalid(format!("the job {:?} is stopped: name it in `Stop`", job.id.as_str())));
     }
-    if sent.file.len() > MAX_PATH_BYTES || sent.volumes.len() > MAX_VOLUMES {
-        return Err(Error::invalid(format!(
-            "a job has {MAX_VOLUMES} volumes, and {MAX_PATH_BYTES} bytes in its file's name"
-        )));
+    if sent.file.len() > MAX_PATH_BYTES {
+        return Err(Error::invalid(format!("the name of a job's file has at most {MAX_PATH_BYTES} bytes")));
+    }
+    if sent.volumes.len() > MAX_VOLUMES {
+        return Err(Error::invalid(format!("a job has at most {MAX_VOLUMES} volumes")));
     }
     let volumes = sent.volumes.into_iter().map(|volume| wanted_volume(call, volume)).collect::<Result<_, _>>()?;
     let text = sent.submission.unwrap_or_default();

@@ -48,15 +48,21 @@ impl Proof {
         Some(Self::Secret(login.splitn(2, |byte| *byte == b':').nth(1)?.to_vec()))
     }
 
-    async fn holds(&self, secret: &str, body: Body) -> bool {
+    async fn holds(&self, secret: &str, body: Body) -> Result<bool, Error> {
         let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
         // Each comparison goes through `verify`, which takes the same time wherever two values differ.
         let is_equal = |own: &[u8], sent: &[u8]| hmac::verify(&key, sent, hmac::sign(&key, own).as_ref()).is_ok();
         match self {
-            Self::Secret(sent) => is_equal(secret.as_bytes(), sent),
+            Self::Secret(sent) => Ok(is_equal(secret.as_bytes(), sent)),
             Self::Signature(sent) => {
-                let signed = tokio::time::timeout(BODY_TIMEOUT, sign(&key, body)).await;
-                signed.ok().flatten().is_some_and(|own| is_equal(own.as_ref(), sent))
+                let signed = tokio::time::timeout(BODY_TIMEOUT, sign(&key, body)).await.ok().flatten();
+                let own = signed.ok_or_else(|| {
+                    Error::invalid(format!(
+                        "the body has at most {} MiB, within {BODY_TIMEOUT:?}",
+                        MAX_BODY_BYTES >> 20
+                    ))
+                })?;
+                Ok(is_equal(own.as_ref(), sent))
             }
         }
     }
@@ -96,7 +102,7 @@ pub(super) async fn receive(call: Call, name: String) -> Result<Response, Error>
     drop(view);
     // A file that the item was read from ends with a newline.
     let secret = secret.trim();
-    if secret.is_empty() || !proof.holds(secret, std::mem::take(call.request_mut().body_mut())).await {
+    if secret.is_empty() || !proof.holds(secret, std::mem::take(call.request_mut().body_mut())).await? {
         return Err(denied());
     }
     if rules < RULES_WITH_APPS {
@@ -112,7 +118,7 @@ mod tests {
     async fn is_accepted(header: &'static str, value: &str, body: &'static str) -> bool {
         let headers = HeaderMap::from_iter([(header.parse().unwrap(), value.parse().unwrap())]);
         let Some(proof) = Proof::of(&headers) else { return false };
-        proof.holds("It's a Secret to Everybody", Body::from(body)).await
+        proof.holds("It's a Secret to Everybody", Body::from(body)).await.unwrap()
     }
 
     #[tokio::test]
