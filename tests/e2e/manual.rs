@@ -61,6 +61,7 @@ pages! { follow_alone:
     the_page_on_node_scaling = "docs/node-scaling.md",
     the_page_on_notifications = "docs/notifications.md",
     the_page_on_operations = "docs/operations.md",
+    the_page_on_applications = "docs/applications.md",
     the_page_on_packs = "docs/packs.md",
     the_page_on_quotas = "docs/quotas.md",
     the_page_on_recovery = "docs/recovery.md",

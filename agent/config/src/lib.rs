@@ -56,7 +56,6 @@ pub use logging::{LogFile, LogFormat, LogLevel, LoggingConfig};
 pub use plugins::DriverProgram;
 pub use source::{DevExtra, Flag, Sources};
 pub use telemetry::TelemetryConfig;
-pub use value::parse_size;
 pub use vault::VaultConfig;
 
 #[cfg(test)]

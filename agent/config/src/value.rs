@@ -142,30 +142,11 @@ impl SettingValue {
                 .and_then(|nanos| u64::try_from(nanos).ok())
                 .map(|nanos| Self::Duration(Duration::from_nanos(nanos)))
                 .ok_or_else(|| format!("must be a duration such as \"30s\", not \"{text}\"")),
-            Kind::Bytes => parse_size(text)
+            Kind::Bytes => orch_hcl::size::parse(text)
                 .map(Self::Bytes)
                 .ok_or_else(|| format!("must be a size such as \"10MB\" or \"1GiB\", not \"{text}\"")),
         }
     }
-}
-
-/// Parses a size: a number with an optional decimal (`kB`, `MB`, `GB`) or binary (`KiB`, `MiB`, `GiB`) unit.
-pub fn parse_size(text: &str) -> Option<u64> {
-    let text = text.trim();
-    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
-    let factor = match unit.trim().to_ascii_lowercase().as_str() {
-        "" | "b" => 1,
-        "k" | "kb" => 1_000,
-        "m" | "mb" => 1_000_000,
-        "g" | "gb" => 1_000_000_000,
-        "t" | "tb" => 1_000_000_000_000,
-        "ki" | "kib" => 1 << 10,
-        "mi" | "mib" => 1 << 20,
-        "gi" | "gib" => 1 << 30,
-        "ti" | "tib" => 1 << 40,
-        _ => return None,
-    };
-    number.parse::<u64>().ok()?.checked_mul(factor)
 }
 
 #[cfg(test)]

@@ -43,6 +43,7 @@ mod diagnostics;
 mod charset;
 
 mod number;
+pub mod size;
 mod value;
 
 mod confinement;

@@ -80,7 +80,7 @@ pub(crate) fn capabilities(body: &mut BodyReader<'_>) -> Vec<HostVolumeCapabilit
 /// Reads a size: a number of bytes, or one with a unit such as `10GiB`. 0 if the key is missing.
 pub(crate) fn size(body: &mut BodyReader<'_>, key: &str) -> u64 {
     let Some(text) = body.opt_string(key) else { return 0 };
-    orch_config::parse_size(&text).unwrap_or_else(|| {
+    orch_hcl::size::parse(&text).unwrap_or_else(|| {
         body.error(body.place_of(key), format!("{text:?} is not a size: use a number of bytes, or a unit as in 10GiB"));
         0
     })

@@ -309,6 +309,53 @@ fn a_secret_that_changes_with_its_service_is_no_conflict() {
     }
 }
 
+/// A database that takes a moment to end, and notices a second one. Its directory is a path and a volume.
+fn database(service: &str, volume: &str) -> String {
+    let script = "[ -e /data/busy ] && touch /data/two-writers; touch /data/busy; echo start >> /rows/log; \
+                  trap 'sleep 2; rm /data/busy; exit' TERM; while sleep 0.1; do :; done";
+    let settings =
+        format!("image: busybox:1.36, command: [sh, -c, {script:?}], volumes: ['./data:/data', '{volume}:/rows']");
+    format!("services:\n  {service}: {{{settings}}}\nvolumes:\n  {volume}: {{name: {volume}}}\n")
+}
+
+#[test]
+fn a_rename_neither_starts_a_service_without_its_data_nor_beside_its_former_self() {
+    let mut project = Project::of(&database("db", "rows"));
+    let up = |project: &Project, text: String| {
+        fs::write(project.directory.join("compose.yaml"), text).unwrap();
+        project.run(&["up", "--wait", "--remove-orphans"])
+    };
+    project.ok(&["up", "--wait"]);
+    let refused = up(&project, database("db", "other"));
+    assert!(refused.status == Some(1) && refused.stderr.contains("starts without its data"), "{refused:?}");
+    assert_eq!(up(&project, database("pg", "rows")).status, Some(0));
+
+    let moved = project.directory.with_file_name("moved");
+    fs::rename(&project.directory, &moved).unwrap();
+    project.directory = moved;
+    project.ok(&["up", "--wait"]);
+    wait_for("the third start is logged", SOON, || {
+        ensure!(project.ok(&["exec", "-T", "pg", "cat", "/rows/log"]) == "start\n".repeat(3));
+        Ok(())
+    });
+    assert!(!project.directory.join("data/two-writers").exists());
+    assert!(project.agent.api().get("/v1/job/project").is_err());
+}
+
+#[test]
+fn one_project_runs_in_two_namespaces_on_one_node() {
+    let project = Project::of(GUEST.replace("{external: true}", "{}").as_str());
+    project.agent.cli().ok(["namespace", "apply", "staging"]);
+    let staging = |args: &[&str]| project.ok(&[&["-namespace", "staging"], args].concat());
+    project.ok(&["up", "--wait"]);
+    project.ok(&["exec", "-T", "reader", "touch", "/shared/production"]);
+    staging(&["up", "--wait"]);
+    assert_eq!(staging(&["exec", "-T", "reader", "ls", "/shared"]), "");
+    staging(&["down", "-v"]);
+    let volumes = project.agent.api().get("/v1/volumes?type=host&namespace=*").unwrap();
+    assert!(volumes[0]["Name"] == "project_shared" && volumes[1].is_null(), "{volumes}");
+}
+
 #[test]
 fn a_compose_project_runs_with_docker() {
     let project = Project::new(Engine::sharing);

@@ -21,7 +21,7 @@ pub(super) struct ConvertArgs {
 }
 
 pub(super) fn run(args: &ConvertArgs, flags: &ProjectFlags) -> CommandResult {
-    let translation = Translation::new(&flags.load(&args.only.names)?, &args.translation.options())?;
+    let translation = Translation::new(&flags.load(&args.only.names)?, &Disk, &args.translation.options())?;
     print_warnings(&translation);
     translation.jobs.iter().flat_map(|job| &job.advice).for_each(|advice| terminal::err(advice.to_string()));
     let conversion = translation.conversion;
