@@ -110,7 +110,9 @@ function Differences({ source }) {
 }
 
 /** @param {{source: GitSource}} props */
-const Problem = ({ source: { Error, DataLosses: losses, Commit: newest, AppliedCommit } }) => html`<${AppError} error=${Error} losses=${losses}
+const Problem = ({
+  source: { Error, DataLosses: losses, Commit: newest, AppliedCommit },
+}) => html`<${AppError} error=${Error} losses=${losses}
   title=${newest === AppliedCommit ? "The source cannot go on" : `The commit ${newest.slice(0, 12)} is not applied`} />`;
 
 /** @param {{source: string, tab: string}} props */
