@@ -162,6 +162,7 @@ soak: setup-system
 test-upgrade: setup
 	cargo build --locked
 	tests/upgrade/run $(DEBUG_BIN)
+	tests/upgrade/applications $(DEBUG_BIN)
 
 # A release build, because the times that it prints are those that users see.
 test-limits: setup

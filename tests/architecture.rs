@@ -75,7 +75,7 @@ fn crates_depend_only_on_allowed_crates() {
 const FOLDERS: &[(&str, &[&str])] = &[
     ("base", &[]),
     ("jobspec", &["base"]),
-    ("import", &["base", "jobspec"]),
+    ("import", &["base", "jobspec", "api"]),
     ("api", &["base"]),
     ("integrations", &["base", "api"]),
     ("drivers", &["base", "proto"]),

@@ -15,7 +15,7 @@ use crate::{HostVolume, JobSubmission};
 
 /// The text that asks for a confirmation of `data_losses`. `answer` is the command or flag that gives it.
 pub fn data_question(data_losses: &[String], answer: &str) -> String {
-    format!("{}\nTo start without it, which deletes nothing: {answer}", data_losses.join("\n"))
+    format!("{}\nTo start anyway, which deletes nothing: {answer}", data_losses.join("\n"))
 }
 
 /// The jobs of a source, of a Compose project or of a pack's deployment; or one job that belongs to none of them.

@@ -11,6 +11,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 #![warn(clippy::wildcard_enum_match_arm)]
 
+mod data_store;
 pub mod document;
 mod hash;
 pub mod identity;

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use orch_model::allocation::AllocPort;
+use orch_model::apps::DataStore;
 use orch_model::{AllocId, Allocation};
 
 use crate::disks::{holder_for, newer_than};
@@ -45,7 +46,7 @@ pub fn waits_for_previous(node: &impl LocalAllocs, alloc: &Allocation) -> bool {
         other.has_runner
             && may_end
             && id != alloc.id
-            && (share_port(alloc, other.alloc) || alloc.is_same_instance(other.alloc) && !runs_on())
+            && (share_port(alloc, other.alloc) || succeeds(alloc, other.alloc) && !runs_on())
     };
     !alloc.is_terminal()
         && (linked.any(|previous| previous.has_runner && is_replaced(previous.alloc)) || node.all().any(is_in_the_way))
@@ -54,7 +55,7 @@ pub fn waits_for_previous(node: &impl LocalAllocs, alloc: &Allocation) -> bool {
 /// Whether `alloc` may have been waiting for `previous`.
 pub fn follows(node: &impl LocalAllocs, alloc: &Allocation, previous: AllocId) -> bool {
     linked_predecessors(node, alloc).contains(&previous)
-        || node.get(previous).is_some_and(|ended| alloc.is_same_instance(ended.alloc) || share_port(alloc, ended.alloc))
+        || node.get(previous).is_some_and(|ended| succeeds(alloc, ended.alloc) || share_port(alloc, ended.alloc))
 }
 
 /// The allocation that `alloc` replaces, and those that were preempted for it, or for an earlier allocation of its instance
@@ -71,6 +72,23 @@ fn linked_predecessors(node: &impl LocalAllocs, alloc: &Allocation) -> Vec<Alloc
         }
     }
     linked
+}
+
+fn succeeds(alloc: &Allocation, other: &Allocation) -> bool {
+    alloc.is_same_instance(other) || takes_path(alloc, other)
+}
+
+/// Whether `alloc` writes to a path of another group. The servers hand data over as soon as its writer is lost, which
+/// may still run here. Volumes have claims for that.
+fn takes_path(alloc: &Allocation, other: &Allocation) -> bool {
+    if alloc.job_key() == other.job_key() && alloc.group_name() == other.group_name() {
+        return false;
+    }
+    let paths = |alloc: &Allocation| {
+        let stores = alloc.data_uses().map(|used| used.store);
+        stores.filter(|store| matches!(store, DataStore::Path(_) | DataStore::EngineVolume(_))).collect()
+    };
+    DataStore::any_overlap(&paths(alloc), &paths(other))
 }
 
 fn share_port(alloc: &Allocation, other: &Allocation) -> bool {
@@ -145,6 +163,7 @@ mod tests {
     struct Restored {
         allocs: [Arc<Allocation>; 2],
         with_data: u32,
+        is_stopping: bool,
     }
 
     fn alloc(number: u32) -> Allocation {
@@ -164,7 +183,7 @@ mod tests {
                 alloc,
                 tasks: &alloc.tasks,
                 status: ClientStatus::Complete,
-                has_runner: false,
+                has_runner: self.is_stopping,
                 removed: self.is_kept(alloc.id),
                 collected: false,
             })
@@ -195,7 +214,7 @@ mod tests {
     fn after_a_restore_the_disk_comes_from_the_allocation_that_has_it() {
         let elsewhere = 7;
         for (linked, with_data) in [(1, 2), (1, 1), (elsewhere, 2)] {
-            let node = Restored { allocs: [alloc(1).into(), alloc(2).into()], with_data };
+            let node = Restored { allocs: [alloc(1).into(), alloc(2).into()], with_data, is_stopping: false };
             let found = previous_data(&node, &Allocation { previous: Some(alloc(linked).id), ..alloc(9) });
             assert!(
                 matches!(found, Some(PreviousAlloc::Local(id)) if id == alloc(with_data).id),
@@ -207,7 +226,7 @@ mod tests {
     #[test]
     fn an_old_allocation_that_a_restore_has_run_again_passes_its_disk_on() {
         let revived = Allocation { create_index: StateIndex(0), ..alloc(2) };
-        let node = Restored { allocs: [alloc(1).into(), revived.into()], with_data: 2 };
+        let node = Restored { allocs: [alloc(1).into(), revived.into()], with_data: 2, is_stopping: false };
         let found = previous_data(&node, &Allocation { previous: Some(alloc(1).id), ..alloc(9) });
         assert_eq!(found, Some(PreviousAlloc::Local(alloc(2).id)));
     }
@@ -215,9 +234,26 @@ mod tests {
     #[test]
     fn a_failed_allocation_does_not_run_again_once_its_disk_has_passed_on() {
         for (previous, may_run) in [(None, true), (Some(alloc(1).id), false)] {
-            let node = Restored { allocs: [alloc(1).into(), Allocation { previous, ..alloc(2) }.into()], with_data: 2 };
+            let node = Restored { allocs: [alloc(1).into(), Allocation { previous, ..alloc(2) }.into()], with_data: 2, is_stopping: false };
             let failed = LocalAlloc { status: ClientStatus::Failed, ..node.get(alloc(1).id).unwrap() };
             assert_eq!(crate::offline::may_retry(&node, failed), may_run);
         }
+    }
+
+    #[test]
+    fn a_writer_of_a_path_waits_for_that_of_another_job_which_still_stops() {
+        let writer = |number: u32, id: &str, path: &str| {
+            let mut job = testing::job(id, 1);
+            let task = &mut job.task_groups[0].tasks[0];
+            task.driver = "docker".into();
+            task.config.insert("volumes".into(), vec![format!("{path}:/data")].into());
+            testing::alloc(number.into(), &job.into())
+        };
+        let allocs = [writer(1, "running", "/srv/files").into(), writer(2, "forgotten", "/srv/db").into()];
+        let node = Restored { allocs, with_data: 0, is_stopping: true };
+        for (path, waits) in [("/srv/db", true), ("/srv/db/wal", true), ("/srv/db2", false), ("/srv/files", false)] {
+            assert_eq!(waits_for_previous(&node, &writer(3, "new", path)), waits, "{path}");
+        }
+        assert!(follows(&node, &writer(3, "new", "/srv/db"), alloc(2).id));
     }
 }

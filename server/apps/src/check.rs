@@ -6,25 +6,24 @@ use std::sync::Arc;
 use orch_acl::NamespaceCapability;
 use orch_admission::AdmittedJob;
 use orch_model::admission::check_change;
-use orch_model::apps::{MAX_JOBS, Rendering};
+use orch_model::apps::{MAX_DATA_USES, MAX_JOBS, Rendering};
 use orch_state::State;
-use orch_state::commands::{Rejection, RejectionKind};
+use orch_state::commands::Rejection;
 
 use crate::data::{DataSurvey, Giver, has_volume, is_registered};
-use crate::rights::Rights;
+use crate::rights::{Rights, invalid};
 
 const MAX_WARNINGS: usize = 20;
 const MAX_WARNING_BYTES: usize = 1000;
 const MAX_SUBJECT_BYTES: usize = 200;
 
-pub(crate) fn invalid(message: impl Into<String>) -> Rejection {
-    Rejection { kind: RejectionKind::Invalid, message: message.into() }
-}
-
 /// What can be told without the cluster.
 pub(crate) fn check_files(renderings: &[Arc<Rendering>]) -> Result<(), String> {
     if renderings.len() > MAX_JOBS {
         return Err(format!("an application can have {MAX_JOBS} jobs: give a part of them to another"));
+    }
+    if renderings.iter().flat_map(|rendering| rendering.job.data_uses()).nth(MAX_DATA_USES).is_some() {
+        return Err(format!("an application can have {MAX_DATA_USES} mounts that its tasks can write to"));
     }
     if let Some(odd) = renderings.iter().find(|rendering| rendering.file.contains(char::is_control)) {
         return Err(format!("the name of the file {:?} has a control character", odd.file));

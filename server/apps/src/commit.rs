@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use orch_model::apps::{App, Rendering};
-use orch_model::gitops::RenderedCommit;
+use orch_model::apps::{App, RenderedCommit, Rendering};
 use orch_model::seed::Seed;
 use orch_model::{EvalId, Job, JobKey, document};
 use orch_scheduler::what_if;

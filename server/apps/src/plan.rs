@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use orch_acl::NamespaceCapability;
+use orch_acl::{Acl, NamespaceCapability};
 use orch_api::gitops::SourceJobStatus;
 use orch_model::acl::SecretHash;
 use orch_model::apps::{App, ManagedJob, NeededItems, Obstacle, Rendering, WantedVolume};
@@ -17,7 +17,7 @@ use orch_state::commands::{AdvanceApp, AppStep, JobWrite, WriteCause};
 use orch_state::{Command, Rejection, Reply, State};
 
 use crate::check::admit;
-use crate::data::{self, DataSurvey, has_volume, volume_obstacle};
+use crate::data::{self, DataSurvey, awaits_handover, has_volume, volume_obstacle};
 use crate::health;
 use crate::order::{targets, targets_first};
 use crate::orphans::{self, Fate};
@@ -201,7 +201,13 @@ impl Planner<'_> {
         seed: Seed,
     ) {
         let Self { state, cluster, app, .. } = *self;
-        let rights = Rights::new(state, cluster, app);
+        // Access control may begin while the former writer ends. The next one was admitted before, and must not stay down.
+        let is_under_way = app.grant.is_none() && state.managed_jobs(&app.key).any(|managed| awaits_handover(managed));
+        let rights = if is_under_way {
+            Ok(Rights::with_acl(cluster, app, Acl::management()))
+        } else {
+            Rights::new(state, cluster, app)
+        };
         let author = if app.is_submitted() { app.author } else { self.secrets.token() };
         let mut writer = Writer { state, cluster, app, author, seed };
         for (managed, cause) in due {
@@ -411,6 +417,15 @@ impl Planner<'_> {
 
     fn await_givers(&self, job: &Job) -> Result<(), Obstacle> {
         let givers = self.data.givers_of(job);
+        let is_missing = |target: &JobKey| self.future.job(target).is_none() && self.future.ownership(target).is_none();
+        if givers.iter().any(|giver| giver.is_stored)
+            && let Some(target) = targets(job).find(|target| *target != job.key() && is_missing(target))
+        {
+            let id = target.job_id.as_str();
+            return Err(Obstacle::Wait(format!(
+                "It depends on the job {id:?}, which does not exist, so the former writer of its data goes on"
+            )));
+        }
         for giver in givers.iter().filter(|giver| giver.is_stored) {
             let is_orphan = self.state.managed_job(&giver.app, &giver.job).is_some_and(|managed| !managed.is_wanted());
             if is_orphan && self.state.app(&giver.app).is_some_and(|app| !app.prunes()) {

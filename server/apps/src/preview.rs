@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use orch_model::apps::{App, ManagedJob, Rendering, Resize};
+use orch_model::apps::{App, ManagedJob, RenderedCommit, Rendering, Resize};
 use orch_model::diff::same_spec;
-use orch_model::gitops::RenderedCommit;
 use orch_model::{Job, JobKey};
 use orch_state::State;
 

@@ -12,8 +12,6 @@ use orch_model::{Job, Namespace, Timestamp};
 use orch_state::State;
 use orch_state::commands::{Rejection, RejectionKind};
 
-use crate::check::invalid;
-
 /// What decisions depend on besides the state.
 #[derive(Debug, Clone, Copy)]
 pub struct Cluster<'a> {
@@ -52,6 +50,10 @@ pub fn permit_fetch(state: &State, cluster: Cluster<'_>, app: &App) -> Result<()
         return Err(format!("the source's policies do not let it read its credentials, the variable {path}"));
     }
     Ok(())
+}
+
+pub(crate) fn invalid(message: impl Into<String>) -> Rejection {
+    Rejection { kind: RejectionKind::Invalid, message: message.into() }
 }
 
 fn forbidden(message: String) -> Rejection {

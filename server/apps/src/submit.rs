@@ -14,13 +14,13 @@ use orch_scheduler::what_if;
 use orch_state::commands::{ChangeVariable, Rejection, RejectionKind, SubmitApp};
 use orch_state::{Command, Reply, State, Submitter};
 
-use crate::check::{admit, check_files, check_twins, invalid, limited, one_short_line};
+use crate::check::{admit, check_files, check_twins, limited, one_short_line};
 use crate::data::{self, DataSurvey, Predecessor, has_volume};
 use crate::health;
 use crate::order::targets_first;
 use crate::ownership::{members, refusal, rival};
 use crate::preview::{JobPreview, handover_notes};
-use crate::rights::{Cluster, Rights};
+use crate::rights::{Cluster, Rights, invalid};
 
 /// Of all jobs of a revision. It leaves room in an entry of the log, which has 8 MiB.
 const MAX_BYTES: usize = 7 << 20;

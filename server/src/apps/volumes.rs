@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use orch_http::control::{PutHostVolume, VolumeManagement as _};
-use orch_model::apps::{App, Obstacle, WantedVolume};
+use orch_model::apps::{App, Obstacle, WantedVolume, volume_name_in_files};
+use orch_model::job::{Constraint, Operator};
 use orch_model::seed::Seed;
 use orch_model::volume::VolumeState;
-use orch_model::{JobKey, StateIndex};
+use orch_model::{HostVolume, Job, JobKey, NodeId, StateIndex};
 use orch_node_api::volume_definition::{self, VolumeOrigin};
 use orch_scheduler::{VolumeRequirements, volume_node};
 use orch_state::State;
@@ -70,14 +71,16 @@ fn freedom(wanted: &WantedVolume) -> (bool, bool) {
 }
 
 async fn create(runner: &AppRunner, job: &JobKey, wanted: &WantedVolume) -> Result<(), String> {
-    let Some(request) = request(&runner.server.node.store().snapshot(), job, wanted)? else { return Ok(()) };
+    let state = runner.server.node.store().snapshot();
+    let Some(managed) = state.managed_job(&runner.key, job) else { return Ok(()) };
+    let Some(request) = request(&state, &managed.rendering.job, wanted)? else { return Ok(()) };
     runner.server.put_host_volume(request).await.map_err(|error| error.to_string())?;
     info!(app = %runner.key, volume = wanted.name, "application created a volume");
     Ok(())
 }
 
 /// `None` if the volume exists by now, because another job of the plan mounts it too.
-fn request(state: &State, job: &JobKey, wanted: &WantedVolume) -> Result<Option<PutHostVolume>, String> {
+fn request(state: &State, job: &Job, wanted: &WantedVolume) -> Result<Option<PutHostVolume>, String> {
     let mut definition: orch_api::HostVolume =
         serde_json::from_str(&wanted.definition).map_err(|error| error.to_string())?;
     definition.namespace = job.namespace.to_string();
@@ -106,9 +109,30 @@ fn request(state: &State, job: &JobKey, wanted: &WantedVolume) -> Result<Option<
                 definition.node_id.clone_from(&wanted.home);
             }
         }
-        None => {}
+        None => {
+            let volume = validate(definition.clone())?.volume;
+            definition.node_id = node_for(state, job, &volume).map(|node| node.to_string()).unwrap_or_default();
+        }
     }
     validate(definition).map(Some)
+}
+
+/// A node for a new volume on which the groups that mount it can run.
+fn node_for(state: &State, job: &Job, volume: &HostVolume) -> Option<NodeId> {
+    let name = volume_name_in_files(&volume.name, job.namespace.as_str());
+    let mut constraints = [&volume.constraints[..], &job.constraints[..]].concat();
+    for group in &job.task_groups {
+        if !group.volumes.values().any(|request| request.source == name) {
+            continue;
+        }
+        constraints.extend(group.constraints.iter().cloned());
+        for task in &group.tasks {
+            constraints.push(Constraint::new(&format!("${{attr.driver.{}}}", task.driver), Operator::IsSet, ""));
+        }
+    }
+    let pool = if volume.node_pool.is_empty() { &job.node_pool } else { &volume.node_pool };
+    let requirements = VolumeRequirements { constraints: &constraints, pool, ..VolumeRequirements::of(volume, None) };
+    volume_node(state, &requirements, Seed::new(rand::random())).ok()
 }
 
 async fn note(runner: &AppRunner, app: &App, job: JobKey, obstacle: Obstacle) {

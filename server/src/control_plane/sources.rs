@@ -2,8 +2,7 @@
 
 use async_trait::async_trait;
 use orch_http::control::SourceRepositories;
-use orch_model::apps::App;
-use orch_model::gitops::RenderedCommit;
+use orch_model::apps::{App, RenderedCommit};
 
 use super::{HttpResult, ServerControlPlane};
 

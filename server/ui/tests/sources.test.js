@@ -65,7 +65,7 @@ browse("a source is an application whose revision has the subject of its commit"
 
 browse("a commit that leaves data behind is confirmed in the dialog of a sync", async (page) => {
   const loss = 'Task "db" of job "web" starts without its data, which is in the host volume "<b>old</b>".';
-  const Error = `${loss}\nTo start without it, which deletes nothing: orch gitops sync -confirm shop`;
+  const Error = `${loss}\nTo start anyway, which deletes nothing: orch gitops sync -confirm shop`;
   const json = { ...(await api("/gitops/source/shop")), Error };
   await page.route("**/v1/gitops/source/shop?*", (route) => route.fulfill({ json }));
   await page.goto("sources/shop@default");

@@ -2,8 +2,8 @@
 
 use orch_apps::SecretStore;
 use orch_model::acl::SecretHash;
-use orch_model::apps::{App, AppKey, Rendering, SyncRequest};
-use orch_model::gitops::{RenderedCommit, SourceSettings};
+use orch_model::apps::{App, AppKey, RenderedCommit, Rendering, SyncRequest};
+use orch_model::gitops::SourceSettings;
 
 use super::*;
 use crate::jobs::JobKind;

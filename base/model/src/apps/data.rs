@@ -1,22 +1,16 @@
 //! The data that the tasks of a job keep outside their allocations.
 
 use std::collections::BTreeSet;
-use std::fmt;
-use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::{AppKey, Folder};
+use super::{App, AppKey, DataStore, Folder};
 use crate::driver::engine_mounts;
 use crate::job::{Task, TaskGroup, VolumeRequest};
-use crate::{Job, JobKey, Namespace};
+use crate::{Allocation, Job, JobKey, Namespace};
 
 /// The attribute of the constraint that keeps a group on the node with its files.
 pub const HOME_ATTRIBUTE: &str = "${node.unique.name}";
-
-/// Containers mount these for devices, sockets and the node's own state, mostly without `ro`.
-const SYSTEM_PATHS: [&str; 9] =
-    ["/dev", "/proc", "/sys", "/run", "/var/run", "/etc/localtime", "/etc/timezone", "/etc/hosts", "/lib/modules"];
 
 /// The name of a volume in `namespace`, if another namespace has `name`. A node has each name only once.
 ///
@@ -25,51 +19,9 @@ pub fn volume_alias(name: &str, namespace: &str) -> String {
     format!("{name}[in-{namespace}]")
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum DataStore {
-    HostVolume(Namespace, String),
-    CsiVolume(Namespace, String),
-    /// A file or directory of a node.
-    Path(String),
-    /// A named volume of Docker or Podman.
-    EngineVolume(String),
-}
-
-impl DataStore {
-    /// Whether a write to one can change the other.
-    pub fn overlaps(&self, other: &Self) -> bool {
-        if let (Self::Path(own), Self::Path(theirs)) = (self, other) {
-            return Path::new(own).starts_with(theirs) || Path::new(theirs).starts_with(own);
-        }
-        self == other
-    }
-
-    /// With `per_alloc`, the volume of the first instance stands for all.
-    fn of_request(namespace: &Namespace, request: &VolumeRequest) -> Self {
-        let name = request.source_for(0);
-        if request.r#type == "csi" {
-            return Self::CsiVolume(namespace.clone(), name);
-        }
-        Self::HostVolume(namespace.clone(), name)
-    }
-
-    fn holds_data(&self) -> bool {
-        let Self::Path(path) = self else { return true };
-        let path = Path::new(path);
-        let is_socket = path.extension().is_some_and(|extension| extension == "sock");
-        path.parent().is_some() && !is_socket && !SYSTEM_PATHS.iter().any(|system| path.starts_with(system))
-    }
-}
-
-impl fmt::Display for DataStore {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::HostVolume(_, name) | Self::CsiVolume(_, name) => write!(f, "the volume {name:?}"),
-            Self::Path(path) => write!(f, "the path {path:?}"),
-            Self::EngineVolume(name) => write!(f, "the engine's volume {name:?}"),
-        }
-    }
+/// The name that files give a volume, which may have an [alias](volume_alias).
+pub fn volume_name_in_files<'a>(name: &'a str, namespace: &str) -> &'a str {
+    name.strip_suffix(&volume_alias("", namespace)).unwrap_or(name)
 }
 
 /// A task of a job.
@@ -114,6 +66,13 @@ pub struct DataUse {
     pub destination: String,
 }
 
+impl DataUse {
+    /// Whether it may be the mount `other` of a task that has got a new name.
+    pub fn is_twin_of(&self, other: &Self) -> bool {
+        self.store == other.store && self.destination == other.destination && self.writer.resembles(&other.writer)
+    }
+}
+
 /// Data whose task has left its application. A later revision may bring that task back, under any name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeftData {
@@ -124,28 +83,42 @@ pub struct LeftData {
     pub node: String,
 }
 
+impl LeftData {
+    /// Whether `app` may have had it under any name: as its own, from its folder, or in the job `heir`.
+    pub fn is_for(&self, app: &App, heir: &Job) -> bool {
+        let is_of_folder = self.origin.as_ref().zip(app.origin()).is_some_and(|(theirs, own)| theirs.id == own.id);
+        self.app == app.key || self.used.writer.job == heir.key() || is_of_folder
+    }
+}
+
 impl Job {
+    /// The name of the one node that a constraint allows the group.
+    pub fn home_of<'a>(&'a self, group: &'a TaskGroup) -> Option<&'a str> {
+        let mut rules = group.constraints.iter().chain(&self.constraints);
+        let pin = rules.find(|rule| rule.l_target == HOME_ATTRIBUTE && rule.operand == "=")?;
+        Some(pin.r_target.as_str()).filter(|name| !name.contains("${"))
+    }
+
     pub fn data_writers(&self) -> impl Iterator<Item = DataWriter> {
         let groups = self.task_groups.iter();
         groups.flat_map(move |group| group.tasks.iter().map(move |task| DataWriter::new(self, group, task)))
     }
 
     /// All that its tasks can write to, and that outlasts their allocations.
-    pub fn data_uses(&self) -> Vec<DataUse> {
-        self.task_groups.iter().flat_map(|group| self.data_uses_of(group)).collect()
+    pub fn data_uses(&self) -> impl Iterator<Item = DataUse> {
+        self.task_groups.iter().flat_map(|group| self.data_uses_of(group))
     }
 
-    pub fn data_uses_of(&self, group: &TaskGroup) -> Vec<DataUse> {
+    pub fn data_uses_of(&self, group: &TaskGroup) -> impl Iterator<Item = DataUse> {
         let all_mounts = group.tasks.iter().flat_map(|task| &task.volume_mounts);
         let mounted: BTreeSet<&String> = all_mounts.map(|mount| &mount.volume).collect();
-        let mut uses = Vec::new();
-        for task in &group.tasks {
-            for (store, destination) in self.writable_mounts(group, task, &mounted) {
-                let destination = destination.trim_end_matches('/').to_owned();
-                uses.push(DataUse { writer: DataWriter::new(self, group, task), store, destination });
-            }
-        }
-        uses
+        group.tasks.iter().flat_map(move |task| {
+            self.writable_mounts(group, task, &mounted).into_iter().map(move |(store, destination)| DataUse {
+                writer: DataWriter::new(self, group, task),
+                store,
+                destination: destination.trim_end_matches('/').to_owned(),
+            })
+        })
     }
 
     /// `mounted` are the labels of the volumes that any task of the group mounts.
@@ -153,12 +126,12 @@ impl Job {
         let mut mounts = Vec::new();
         for (label, request) in &group.volumes {
             if !request.read_only && !mounted.contains(label) {
-                mounts.push((DataStore::of_request(&self.namespace, request), String::new()));
+                mounts.push((store_of(&self.namespace, request), String::new()));
             }
         }
         for mount in task.volume_mounts.iter().filter(|mount| !mount.read_only) {
             if let Some(request) = group.volumes.get(&mount.volume).filter(|request| !request.read_only) {
-                mounts.push((DataStore::of_request(&self.namespace, request), mount.destination.clone()));
+                mounts.push((store_of(&self.namespace, request), mount.destination.clone()));
             }
         }
         if task.is_container() {
@@ -167,6 +140,22 @@ impl Job {
         }
         mounts.retain(|(store, _)| store.holds_data());
         mounts
+    }
+}
+
+/// With `per_alloc`, the volume of the first instance stands for all.
+fn store_of(namespace: &Namespace, request: &VolumeRequest) -> DataStore {
+    let name = request.source_for(0);
+    if request.r#type == "csi" {
+        return DataStore::CsiVolume(namespace.clone(), name);
+    }
+    DataStore::HostVolume(namespace.clone(), name)
+}
+
+impl Allocation {
+    /// Those of its group.
+    pub fn data_uses(&self) -> impl Iterator<Item = DataUse> {
+        self.task_group().into_iter().flat_map(|group| self.job.data_uses_of(group))
     }
 }
 
@@ -188,7 +177,6 @@ impl Task {
 mod tests {
     use serde_json::json;
 
-    use super::*;
     use crate::testing;
 
     #[test]
@@ -203,16 +191,9 @@ mod tests {
             "mount": [{"source": "cache", "target": "/cache"}, {"type": "tmpfs", "target": "/tmp"}],
         });
         task.config = serde_json::from_value(config).unwrap();
-        let uses = job.data_uses();
+        let uses: Vec<_> = job.data_uses().collect();
         let found: Vec<_> = uses.iter().map(|used| format!("{} {}", used.store, used.destination)).collect();
         assert_eq!(found, ["the path \"/srv/db\" /data", "the engine's volume \"cache\" /cache"]);
         assert_eq!(uses[0].writer.image, "postgres");
-    }
-
-    #[test]
-    fn a_directory_overlaps_those_inside_it() {
-        let path = |path: &str| DataStore::Path(path.to_owned());
-        assert!(path("/srv").overlaps(&path("/srv/db")) && path("/srv/db").overlaps(&path("/srv")));
-        assert!(!path("/srv/db").overlaps(&path("/srv/db-old")));
     }
 }

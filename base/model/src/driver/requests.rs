@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::permission::{Permission, Request, USUAL_CAPABILITIES};
-use crate::apps::DataStore;
+use crate::data_store::DataStore;
 use crate::interpolation::replace_variables;
 
 /// With these, a user of the node reaches no files, processes or traffic of others.

@@ -1,10 +1,8 @@
 //! GitOps: sources, which fetch the revisions of an [application](crate::apps) from a folder of a git repository.
 
-mod commit;
 mod source;
 mod url;
 
-pub use commit::{RenderRequest, RenderedCommit};
 pub use source::{GitSource, SourceSettings, check_reference};
 pub(crate) use url::is_same_repository;
 pub use url::{RepositoryUrl, is_allowed_url, is_link_local};

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::Context as _;
-use orch_model::gitops::RenderRequest;
+use orch_model::apps::RenderRequest;
 
 use crate::terminal;
 

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, ensure};
 use orch_hcl::{Confinement, Source};
 use orch_import::Engine;
-use orch_model::gitops::{RenderRequest, RenderedCommit};
+use orch_model::apps::{RenderRequest, RenderedCommit};
 use orch_pack::{Host as _, MAX_BYTES};
 
 use self::folders::{Found, Unit};

@@ -8,8 +8,7 @@ use anyhow::{bail, ensure};
 use orch_hcl::Source;
 use orch_import::{Volume, VolumeKind};
 use orch_model::Job;
-use orch_model::apps::{MAX_JOBS, Rendering, WantedVolume};
-use orch_model::gitops::RenderedCommit;
+use orch_model::apps::{MAX_JOBS, RenderedCommit, Rendering, WantedVolume};
 
 use crate::job_file::ReadJob;
 use crate::volume_file::{self, VolumeSpec};

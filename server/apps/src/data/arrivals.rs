@@ -44,7 +44,7 @@ impl DataSurvey<'_> {
             let is_due = managed.is_wanted() && managed.current().is_none() && !managed.rendering.job.stop;
             if is_due && may_replace(self.state, self.app, managed) {
                 let stored = self.state.job(&managed.key());
-                arrivals.add(self.with_volume_names(managed).job, stored.map(AsRef::as_ref));
+                arrivals.add(self.localized(managed).job, stored.map(AsRef::as_ref));
             }
         }
         arrivals
@@ -113,7 +113,7 @@ impl Arrivals {
             } else {
                 (mounts_store || arrival.starts_empty) && (has_image || has_name)
             };
-            let likeness = (mounts_store && has_place, has_image && has_name, has_place, has_image, has_name);
+            let likeness = (has_image && has_name, mounts_store && has_place, has_place, has_image, has_name);
             if is_candidate && best.is_none_or(|(most, _)| likeness > most) {
                 best = Some((likeness, arrival));
             }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use orch_model::apps::{AppKey, DataStore, DataUse, ManagedJob, Obstacle, Removal};
+use orch_model::apps::{AppKey, DataStore, DataUse, MAX_DATA_USES, ManagedJob, Obstacle, Removal};
 use orch_model::deployment::Rollback;
 use orch_model::{EvalId, Job, JobKey};
 use orch_scheduler::what_if;
@@ -129,7 +129,7 @@ impl DataSurvey<'_> {
 pub fn next_writer(state: &State, job: &Job) -> Option<(JobKey, DataStore)> {
     let key = job.key();
     let stopped = state.job(&key).filter(|stored| stored.stop && !job.stop)?;
-    let own = job.data_uses();
+    let own: Vec<DataUse> = job.data_uses().take(MAX_DATA_USES).collect();
     if own.is_empty() || state.ownership(&key).is_some_and(|owned| owned.is_wanted()) {
         return None;
     }
@@ -139,12 +139,7 @@ pub fn next_writer(state: &State, job: &Job) -> Option<(JobKey, DataStore)> {
             continue;
         }
         for theirs in other.data_uses() {
-            let is_same = |used: &DataUse| {
-                used.store == theirs.store
-                    && used.destination == theirs.destination
-                    && used.writer.resembles(&theirs.writer)
-            };
-            if own.iter().any(is_same) {
+            if own.iter().any(|used| used.is_twin_of(&theirs)) {
                 return Some((other.key(), theirs.store));
             }
         }
@@ -152,7 +147,7 @@ pub fn next_writer(state: &State, job: &Job) -> Option<(JobKey, DataStore)> {
     None
 }
 
-fn awaits_handover(managed: &ManagedJob) -> bool {
+pub(crate) fn awaits_handover(managed: &ManagedJob) -> bool {
     managed.is_wanted() && matches!(managed.obstacle, Some(Obstacle::Handover(_)))
 }
 

@@ -5,18 +5,40 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use orch_model::Job;
-use orch_model::apps::{DataStore, HOME_ATTRIBUTE, ManagedJob, marks};
+use orch_model::apps::{AppKey, DataStore, DataUse, HOME_ATTRIBUTE, ManagedJob, marks};
 use orch_model::job::{Constraint, TaskGroup};
+use orch_model::{Job, JobKey};
 
-use super::{DataSurvey, uses_of_alloc};
+use super::DataSurvey;
 
 /// A node on which a group has written to a store.
 pub(super) struct Site {
-    store: DataStore,
+    app: AppKey,
+    job: JobKey,
+    group: String,
     node: String,
     /// Whether that group is to write there no longer.
     is_released: bool,
+}
+
+pub(super) type Sites = BTreeMap<DataStore, Vec<Site>>;
+
+/// The node that has the data of a mount.
+pub(super) struct Location {
+    pub(super) used: DataUse,
+    pub(super) node: String,
+    /// The application that has written it.
+    pub(super) app: AppKey,
+    claim: Claim,
+}
+
+/// How a group comes by data. If its data is on several nodes, the first decides.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Claim {
+    Own,
+    Inherited,
+    /// Another group has written it, and has not passed it on.
+    Shared,
 }
 
 pub(super) fn bind(job: &mut Job, group: &str, node: &str) {
@@ -49,42 +71,83 @@ impl DataSurvey<'_> {
         self.homes(managed, &applied.job).keys().any(|group| !applied.homes.contains_key(group))
     }
 
+    /// The data that the groups of a [localized](Self::localized) job would lack, because they are bound to other nodes.
+    pub(super) fn out_of_reach(&self, job: &Job) -> Vec<Location> {
+        let mut found = Vec::new();
+        for group in &job.task_groups {
+            if let Some(home) = job.home_of(group) {
+                let locations = self.locations(job, group).into_iter();
+                found.extend(locations.filter(|location| location.claim != Claim::Shared && location.node != home));
+            }
+        }
+        found
+    }
+
     fn is_project_in_git(&self, job: &Job) -> bool {
         !self.app.is_submitted() && job.meta.contains_key(marks::PROJECT)
     }
 
     fn home(&self, managed: &ManagedJob, job: &Job, group: &TaskGroup) -> Option<String> {
-        let uses = job.data_uses_of(group).into_iter().map(|used| used.store);
-        let stores: BTreeSet<DataStore> = uses.filter(|store| self.is_ambiguous(store)).collect();
-        if stores.is_empty() {
+        if !job.data_uses_of(group).any(|used| self.is_ambiguous(&used.store)) {
             return None;
         }
-        if let Some(node) = managed.applied.as_ref().and_then(|applied| applied.homes.get(&group.name)) {
-            return Some(node.clone());
-        }
         let is_project = self.is_project_in_git(job);
+        let mut former = managed.applied.as_ref().and_then(|applied| applied.homes.get(&group.name)).cloned();
         // As when a source takes a project over from `compose up`.
-        let stored = self.state.job(&job.key()).and_then(|stored| stored.group(&group.name));
-        let pin = stored.and_then(|stored| stored.constraints.iter().find(|rule| is_pin(rule)));
-        if is_project && let Some(pin) = pin {
-            return Some(pin.r_target.clone());
+        if is_project && let Some(stored) = self.state.job(&job.key()) {
+            former = former.or_else(|| Some(stored.home_of(stored.group(&group.name)?)?.to_owned()));
         }
         // Several instances may be meant to spread, each with the files of its node.
         if group.count > 1 {
+            return former;
+        }
+        let locations = self.locations(job, group);
+        if !is_project && former.is_none() && locations.iter().all(|location| location.claim == Claim::Own) {
             return None;
         }
-        let mut nodes = BTreeSet::new();
-        for site in self.sites.get_or_init(|| self.all_sites()).iter().filter(|site| stores.contains(&site.store)) {
-            if site.is_released || (is_project && !matches!(site.store, DataStore::HostVolume(..))) {
-                nodes.insert(&site.node);
+        match locations.into_iter().min_by_key(|location| location.claim) {
+            Some(location) if location.claim == Claim::Shared => former.or(Some(location.node)),
+            Some(location) => Some(location.node),
+            None => former,
+        }
+    }
+
+    fn locations(&self, job: &Job, group: &TaskGroup) -> Vec<Location> {
+        let uses = job.data_uses_of(group).filter(|used| self.is_ambiguous(&used.store));
+        uses.filter_map(|used| self.locate(job, used)).collect()
+    }
+
+    /// `None` if no node is known to have that data, or several have.
+    fn locate(&self, job: &Job, used: DataUse) -> Option<Location> {
+        let is_shared_by_services = self.is_project_in_git(job) && !matches!(used.store, DataStore::HostVolume(..));
+        let mut found: Vec<(Claim, &str, &AppKey)> = Vec::new();
+        for site in self.sites.get_or_init(|| self.all_sites()).get(&used.store).into_iter().flatten() {
+            if site.job == used.writer.job && site.group == used.writer.group {
+                found.push((Claim::Own, &site.node, &site.app));
+            } else if site.is_released {
+                found.push((Claim::Inherited, &site.node, &site.app));
+            } else if is_shared_by_services {
+                found.push((Claim::Shared, &site.node, &site.app));
             }
         }
-        for left in self.state.data_left_for(self.app, job) {
-            if stores.contains(&left.used.store) && !left.node.is_empty() {
-                nodes.insert(&left.node);
+        for left in self.state.left_data(&job.namespace) {
+            if left.used.store != used.store || left.node.is_empty() {
+                continue;
+            }
+            if left.is_for(self.app, job) {
+                found.push((Claim::Inherited, &left.node, &left.app));
+            } else if left.used.is_twin_of(&used) {
+                found.push((Claim::Shared, &left.node, &left.app));
             }
         }
-        if nodes.len() == 1 { nodes.pop_first().cloned() } else { None }
+        if found.is_empty() {
+            for twin in self.twins_of(job, &used).into_iter().filter(|twin| !twin.node.is_empty()) {
+                found.push((Claim::Shared, &twin.node, &self.app.key));
+            }
+        }
+        let (claim, node, app) = *found.iter().min()?;
+        let is_spread = found.iter().any(|other| other.0 == claim && other.1 != node);
+        (!is_spread).then(|| Location { used, node: node.to_owned(), app: app.clone(), claim })
     }
 
     /// Whether several nodes may have a store of this name, each with other data.
@@ -101,35 +164,57 @@ impl DataSurvey<'_> {
         }
     }
 
-    /// By the newest allocation of each instance.
-    fn all_sites(&self) -> Vec<Site> {
-        let mut sites = Vec::new();
+    fn all_sites(&self) -> Sites {
+        let mut sites = Sites::new();
         for managed in self.records() {
-            let mut allocs = self.allocs(&managed.key());
-            allocs.sort_by_key(|alloc| alloc.create_index);
-            let newest: BTreeMap<_, _> =
-                allocs.into_iter().map(|alloc| ((alloc.group_name(), alloc.index), alloc)).collect();
             let wanted = self.wanted_uses(managed);
-            for alloc in newest.into_values() {
-                let Some(node) = self.state.node(&alloc.node_id) else { continue };
-                for used in uses_of_alloc(alloc) {
-                    let is_released = !wanted.contains(&used) && !self.is_paused_use(managed, &used.0);
-                    sites.push(Site { store: used.1, node: node.described.name.clone(), is_released });
+            for (job, group, node) in self.last_runs(&managed.key()) {
+                for store in job.data_uses_of(group).map(|used| used.store).collect::<BTreeSet<_>>() {
+                    let is_wanted = wanted.contains(&(group.name.clone(), store.clone()));
+                    sites.entry(store).or_default().push(Site {
+                        app: managed.app.clone(),
+                        job: managed.key(),
+                        group: group.name.clone(),
+                        node: node.to_owned(),
+                        is_released: !is_wanted && !is_paused(managed, &group.name),
+                    });
                 }
             }
         }
         sites
     }
 
-    /// Whether the revision has the group without instances. It keeps its data for later.
-    fn is_paused_use(&self, managed: &ManagedJob, group: &str) -> bool {
-        let job = &managed.rendering.job;
-        managed.is_wanted() && job.group(group).is_some_and(|group| job.stop || group.count == 0)
+    /// The groups of a job as they have last run, each with its node. By the newest allocation of each instance, or else,
+    /// as after garbage collection, by what binds the group.
+    fn last_runs(&self, key: &JobKey) -> Vec<(&Job, &TaskGroup, &str)> {
+        let mut allocs = self.allocs(key);
+        allocs.retain(|alloc| alloc.has_begun() || !alloc.is_client_terminal());
+        allocs.sort_by_key(|alloc| alloc.create_index);
+        let newest: BTreeMap<_, _> =
+            allocs.into_iter().map(|alloc| ((alloc.group_name(), alloc.index), alloc)).collect();
+        let mut runs = Vec::new();
+        for alloc in newest.into_values() {
+            if let Some((group, node)) = alloc.task_group().zip(self.state.node(&alloc.node_id)) {
+                runs.push((&*alloc.job, group, node.described.name.as_str()));
+            }
+        }
+        let placed: BTreeSet<&String> = runs.iter().map(|(_, group, _)| &group.name).collect();
+        let Some(stored) = self.state.job(key) else { return runs };
+        for group in stored.task_groups.iter().filter(|group| !placed.contains(&group.name)) {
+            // One that wants instances and has none was never placed.
+            let is_stopped = stored.stop || group.count == 0;
+            if is_stopped && let Some(node) = stored.home_of(group) {
+                runs.push((stored, group, node));
+            }
+        }
+        runs
     }
 }
 
-fn is_pin(rule: &Constraint) -> bool {
-    rule.l_target == HOME_ATTRIBUTE && rule.operand == "="
+/// Whether the revision has the group without instances. It keeps its data for later.
+fn is_paused(managed: &ManagedJob, group: &str) -> bool {
+    let job = &managed.rendering.job;
+    managed.is_wanted() && job.group(group).is_some_and(|group| job.stop || group.count == 0)
 }
 
 /// Whether the files say something about single nodes. Then they decide.

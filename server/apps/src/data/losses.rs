@@ -1,14 +1,16 @@
-//! Tasks that would start without the data that they have had, under their present or a former name.
+//! Tasks that would start without the data that they have had, under their present or a former name, or beside another
+//! writer of it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use orch_model::apps::{App, AppKey, DataStore, DataUse, DataWriter, Folder, marks};
+use orch_model::apps::{App, AppKey, DataStore, DataUse, DataWriter, Folder, marks, volume_name_in_files};
 use orch_model::csi::VolumeKey;
-use orch_model::{Job, StateIndex};
+use orch_model::{Job, JobKey, StateIndex};
 use orch_state::State;
 
-use super::arrivals::{Arrival, Arrivals};
+use super::arrivals::Arrivals;
+use super::homes::Location;
 use super::{DataSurvey, has_volume};
 
 /// That a question names.
@@ -18,11 +20,21 @@ const MAX_NAMED: usize = 5;
 pub(crate) struct Loss {
     /// The task that starts.
     pub(crate) heir: DataWriter,
-    /// The mount that it lacks.
+    /// The mount that is concerned.
     former: DataUse,
+    cause: Cause,
     /// The application that has had that mount.
     pub(crate) app: AppKey,
     is_project: bool,
+}
+
+#[derive(Debug, Clone)]
+enum Cause {
+    NotMounted,
+    /// The data is on this node, and the task is bound to another.
+    OnNode(String),
+    /// This job writes to it too.
+    SecondWriter(JobKey),
 }
 
 /// An application from the same folder, which a new one may be under a new name.
@@ -58,24 +70,44 @@ struct Former {
 }
 
 impl Loss {
+    fn new(job: &Job, heir: &DataWriter, former: &DataUse, cause: Cause, app: &AppKey) -> Self {
+        let is_project = job.meta.contains_key(marks::PROJECT);
+        Self { heir: heir.clone(), former: former.clone(), cause, app: app.clone(), is_project }
+    }
+
     pub(crate) fn sentence(&self) -> String {
-        let Self { heir, former: DataUse { store, destination, .. }, .. } = self;
+        let kind = if self.is_project { "Service" } else { "Task" };
+        let task = format!("{kind} {:?} of job {:?}", self.heir.task, self.heir.job.job_id.as_str());
+        let store = &self.former.store;
+        match &self.cause {
+            Cause::NotMounted => {
+                format!("{task} starts without its data, which is in {store}. To keep the data, mount {}", self.mount())
+            }
+            Cause::OnNode(node) => format!(
+                "{task} starts without its data, which is in {store} of the node {node:?}. To keep the data, run it on \
+                 that node"
+            ),
+            Cause::SecondWriter(job) => format!(
+                "{task} writes to {store} beside the job {:?}, and a second writer destroys a database. To hand the data \
+                 over, stop that job first",
+                job.job_id.as_str()
+            ),
+        }
+    }
+
+    /// What the files have to say to keep the data.
+    fn mount(&self) -> String {
+        let DataUse { store, destination, .. } = &self.former;
         let place = if destination.is_empty() { String::new() } else { format!(" at {destination:?}") };
-        let mount = match store {
-            DataStore::HostVolume(_, name) | DataStore::CsiVolume(_, name) if self.is_project => {
-                format!("a volume with `name: {name}`")
+        match store {
+            DataStore::HostVolume(namespace, name) | DataStore::CsiVolume(namespace, name) if self.is_project => {
+                format!("a volume with `name: {}`{place}", volume_name_in_files(name, namespace.as_str()))
             }
             DataStore::HostVolume(_, name) | DataStore::CsiVolume(_, name) => {
-                format!("a volume with `source = {name:?}`")
+                format!("a volume with `source = {name:?}`{place}")
             }
-            DataStore::Path(_) | DataStore::EngineVolume(_) => "that".to_owned(),
-        };
-        let kind = if self.is_project { "Service" } else { "Task" };
-        format!(
-            "{kind} {:?} of job {:?} starts without its data, which is in {store}. To keep the data, mount {mount}{place}",
-            heir.task,
-            heir.job.job_id.as_str()
-        )
+            DataStore::Path(_) | DataStore::EngineVolume(_) => format!("that{place}"),
+        }
     }
 }
 
@@ -104,10 +136,20 @@ impl DataSurvey<'_> {
         for Former { used, app, ends_now } in &formers {
             let Some(heir) = arrivals.heir_of(used, *ends_now) else { continue };
             if !arrivals.keeps(heir, used) && self.exists(&used.store) {
-                losses.entry((&heir.task, &used.store)).or_insert_with(|| loss(&arrivals, heir, used, app));
+                let loss = || Loss::new(&arrivals.jobs[heir.job], &heir.task, used, Cause::NotMounted, app);
+                losses.entry((&heir.task, &used.store)).or_insert_with(loss);
             }
         }
-        losses.into_values().collect()
+        let mut losses: Vec<Loss> = losses.into_values().collect();
+        for job in &arrivals.jobs {
+            for Location { used, node, app, .. } in self.out_of_reach(job) {
+                losses.push(Loss::new(job, &used.writer, &used, Cause::OnNode(node), &app));
+            }
+            for (used, other) in self.running_twins(job) {
+                losses.push(Loss::new(job, &used.writer, &used, Cause::SecondWriter(other), &self.app.key));
+            }
+        }
+        losses
     }
 
     /// A store that a due job begins to write to, and a job of `other` writes to at the same place.
@@ -115,7 +157,7 @@ impl DataSurvey<'_> {
         let mut theirs = BTreeSet::new();
         for job in other.jobs.iter().filter(|job| with_stopped || !job.stop) {
             for group in job.task_groups.iter().filter(|group| with_stopped || group.count > 0) {
-                let uses = job.data_uses_of(group).into_iter().map(|used| self.moved(used, Some(&other.folder)));
+                let uses = job.data_uses_of(group).map(|used| self.moved(used, Some(&other.folder)));
                 theirs.extend(uses.map(|used| (used.store, used.destination)));
             }
         }
@@ -145,7 +187,7 @@ impl DataSurvey<'_> {
             };
             let applied = managed.applied.as_ref().map(|applied| &applied.job);
             let folder = predecessors.iter().find(|it| it.jobs.iter().any(|job| job.key() == key)).map(|it| &it.folder);
-            for used in self.state.job(&key).or(applied).map(|job| job.data_uses()).unwrap_or_default() {
+            for used in self.state.job(&key).or(applied).into_iter().flat_map(|job| job.data_uses()) {
                 formers.push(Former { used: self.moved(used, folder), app: managed.app.clone(), ends_now });
             }
         }
@@ -158,7 +200,7 @@ impl DataSurvey<'_> {
         let left: BTreeSet<_> = arrivals
             .jobs
             .iter()
-            .flat_map(|job| self.state.data_left_for(self.app, job))
+            .flat_map(|job| self.state.left_data(&job.namespace).iter().filter(|left| left.is_for(self.app, job)))
             .map(|left| (self.moved(left.used.clone(), left.origin.as_ref()), &left.app))
             .collect();
         formers.extend(left.into_iter().map(|(used, app)| Former { used, app: app.clone(), ends_now: false }));
@@ -186,9 +228,4 @@ impl DataSurvey<'_> {
             DataStore::Path(_) | DataStore::EngineVolume(_) => true,
         }
     }
-}
-
-fn loss(arrivals: &Arrivals, heir: &Arrival, former: &DataUse, app: &AppKey) -> Loss {
-    let is_project = arrivals.jobs[heir.job].meta.contains_key(marks::PROJECT);
-    Loss { heir: heir.task.clone(), former: former.clone(), app: app.clone(), is_project }
 }

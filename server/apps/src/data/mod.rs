@@ -3,12 +3,14 @@
 //! - `volumes`: the names that its volumes have in the cluster.
 //! - `handover`: data that passes to another group. The former writer ends first.
 //! - `homes`: data that only one node has. Its next writer runs there.
-//! - `arrivals`, `losses`: tasks that would start without their data. A person has to confirm that.
+//! - `twins`: the same program on the same path, in a job of somebody else.
+//! - `arrivals`, `losses`: tasks that would start without their data, or beside a twin. A person has to confirm that.
 
 mod arrivals;
 mod handover;
 mod homes;
 mod losses;
+mod twins;
 mod volumes;
 
 use std::cell::OnceCell;
@@ -19,10 +21,11 @@ use orch_model::apps::{App, DataStore, ManagedJob, Rendering};
 use orch_model::{Allocation, HostVolume, Job, JobKey};
 use orch_state::{RULES_WITH_APPS, State};
 
-pub(crate) use self::handover::Giver;
 pub use self::handover::next_writer;
-use self::homes::Site;
+pub(crate) use self::handover::{Giver, awaits_handover};
+use self::homes::Sites;
 pub(crate) use self::losses::{Predecessor, sentences};
+use self::twins::Twins;
 pub use self::volumes::volume_obstacle;
 pub(crate) use self::volumes::{has_volume, is_registered};
 use crate::ownership::may_replace;
@@ -32,7 +35,8 @@ pub(crate) struct DataSurvey<'a> {
     state: &'a State,
     app: &'a App,
     givers: OnceCell<Vec<Giver>>,
-    sites: OnceCell<Vec<Site>>,
+    sites: OnceCell<Sites>,
+    twins: OnceCell<Twins>,
     volumes: OnceCell<BTreeMap<&'a str, Vec<&'a HostVolume>>>,
 }
 
@@ -41,7 +45,14 @@ type GroupUse = (String, DataStore);
 
 impl<'a> DataSurvey<'a> {
     pub(crate) const fn new(state: &'a State, app: &'a App) -> Self {
-        Self { state, app, givers: OnceCell::new(), sites: OnceCell::new(), volumes: OnceCell::new() }
+        Self {
+            state,
+            app,
+            givers: OnceCell::new(),
+            sites: OnceCell::new(),
+            twins: OnceCell::new(),
+            volumes: OnceCell::new(),
+        }
     }
 
     /// The rendering of a job as it is to be written in this cluster.
@@ -116,6 +127,5 @@ fn active_uses(job: &Job) -> BTreeSet<GroupUse> {
 }
 
 fn uses_of_alloc(alloc: &Allocation) -> Vec<GroupUse> {
-    let uses = alloc.task_group().map(|group| alloc.job.data_uses_of(group)).unwrap_or_default();
-    uses.into_iter().map(|used| (used.writer.group, used.store)).collect()
+    alloc.data_uses().map(|used| (used.writer.group, used.store)).collect()
 }

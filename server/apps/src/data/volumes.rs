@@ -11,14 +11,24 @@ use super::DataSurvey;
 
 /// Whether the namespace has the volume, or the configuration of a node has.
 pub(crate) fn has_volume(state: &State, namespace: &Namespace, name: &str) -> bool {
-    let usage = state.usage();
-    let mut nodes = usage.rows_with_volume(name).iter().filter_map(|row| usage.at(*row)?.node.as_deref());
-    if nodes.any(|node| node.described.configured_volume(name).is_some()) {
+    if is_configured(state, name) {
         return true;
     }
     state
         .host_volumes()
         .any(|volume| volume.name == name && volume.namespace == *namespace && volume.state != VolumeState::Pending)
+}
+
+fn is_configured(state: &State, name: &str) -> bool {
+    let usage = state.usage();
+    let mut nodes = usage.rows_with_volume(name).iter().filter_map(|row| usage.at(*row)?.node.as_deref());
+    nodes.any(|node| node.described.configured_volume(name).is_some())
+}
+
+/// Whether the job asks for the volume, as it was last written.
+fn has_mounted(managed: &ManagedJob, name: &str) -> bool {
+    let groups = managed.applied.iter().flat_map(|applied| &applied.job.task_groups);
+    groups.flat_map(|group| group.volumes.values()).any(|request| request.source == name)
 }
 
 /// Whether it is a directory that exists already.
@@ -40,7 +50,7 @@ impl DataSurvey<'_> {
         let mut rendering = Rendering::clone(&managed.rendering);
         let requests = managed.rendering.job.task_groups.iter().flat_map(|group| group.volumes.values());
         for request in requests.filter(|request| request.r#type == "host" && !request.per_alloc) {
-            if let Some(alias) = self.alias(&managed.rendering, &request.source) {
+            if let Some(alias) = self.alias(managed, &request.source) {
                 rename(&mut rendering, &request.source, &alias);
             }
         }
@@ -60,15 +70,24 @@ impl DataSurvey<'_> {
     }
 
     /// A node has each name once. So a volume that another namespace has there first gets the name of its own namespace too.
-    fn alias(&self, rendering: &Rendering, name: &str) -> Option<String> {
+    fn alias(&self, managed: &ManagedJob, name: &str) -> Option<String> {
+        let rendering = &managed.rendering;
         let namespace = &rendering.job.namespace;
         let alias = volume_alias(name, namespace.as_str());
-        let is_own = |name: &str| self.namesakes(name).iter().any(|volume| volume.namespace == *namespace);
-        if is_own(name) {
-            return None;
-        }
-        if is_own(&alias) {
-            return Some(alias);
+        let created = |name: &str| {
+            let own = self.namesakes(name).iter().filter(|volume| volume.namespace == *namespace);
+            own.map(|volume| volume.create_index).min()
+        };
+        // No volume that comes later may take the place of the one with the data.
+        match (created(name), created(&alias)) {
+            (Some(_), Some(_)) if has_mounted(managed, &alias) => return Some(alias),
+            (Some(_), Some(_)) if has_mounted(managed, name) => return None,
+            (Some(plain), Some(longer)) => return (longer < plain).then_some(alias),
+            (Some(_), None) => return None,
+            (None, Some(_)) if has_mounted(managed, name) && is_configured(self.state, name) => return None,
+            (None, Some(_)) => return Some(alias),
+            (None, None) if is_configured(self.state, name) => return None,
+            (None, None) => {}
         }
         let mut namesakes = self.namesakes(name).iter().peekable();
         namesakes.peek()?;

@@ -15,7 +15,7 @@ use crate::{Submission, preview};
 const LOSS: &str = "starts without its data";
 
 /// Each mount is `SOURCE:DESTINATION`, of a path or a host volume.
-fn service(name: &str, image: &str, mounts: &[&str]) -> TaskGroup {
+pub(super) fn service(name: &str, image: &str, mounts: &[&str]) -> TaskGroup {
     let mut group = TaskGroup { name: name.into(), ..testing::job("", 1).task_groups[0].clone() };
     let (paths, volumes): (Vec<&str>, Vec<&str>) = mounts.iter().partition(|mount| mount.starts_with('/'));
     let task = &mut group.tasks[0];
@@ -31,16 +31,16 @@ fn service(name: &str, image: &str, mounts: &[&str]) -> TaskGroup {
     group
 }
 
-fn db(mount: &str) -> TaskGroup {
+pub(super) fn db(mount: &str) -> TaskGroup {
     service("db", "postgres:17", &[mount])
 }
 
-fn job(id: &str, groups: impl IntoIterator<Item = TaskGroup>) -> Job {
+pub(super) fn job(id: &str, groups: impl IntoIterator<Item = TaskGroup>) -> Job {
     marked(Job { task_groups: Vec::from_iter(groups).into(), ..testing::job(id, 1) })
 }
 
 /// With the volumes `old` and `new`, and a source that prunes.
-fn leader() -> Leader {
+pub(super) fn leader() -> Leader {
     let mut leader = Leader::new(SourceSettings { prune: true, ..SourceSettings::default() });
     leader.settings.drivers.push("docker");
     let node = RegisterNode {
@@ -85,6 +85,9 @@ fn a_task_that_would_start_without_its_data_needs_a_confirmation() {
     ] {
         assert!(question(before, after).is_some_and(|text| text.contains(LOSS)), "{case}");
     }
+    let in_group = |group: &str, task: &str, mount| TaskGroup { name: group.into(), ..service(task, "pg", &[mount]) };
+    let swapped = vec![in_group("b", "db", "new:/data"), in_group("c", "other", "old:/data")];
+    assert!(question(vec![in_group("a", "db", "old:/data")], swapped).is_some_and(|text| text.contains(LOSS)));
     let text = question(vec![db("old:/data")], vec![db("new:/data")]).unwrap();
     assert!(text.contains("To keep the data, mount a volume with `name: old` at \"/data\""), "{text}");
 }
@@ -160,6 +163,7 @@ fn nothing_stops_for_a_job_that_cannot_start() {
     let needed_items =
         vec![orch_model::apps::NeededItems { path: "nomad/jobs/store".into(), keys: vec!["key".into()] }];
     assert_eq!(leader.push_files(vec![Rendering { needed_items, ..file(job("store", [db("old:/data")])) }]), NOTHING);
+    assert_eq!(leader.push([after("missing", job("store", [db("old:/data")]))]), NOTHING);
 }
 
 #[test]
@@ -229,7 +233,29 @@ fn a_volume_whose_name_another_namespace_has_gets_that_of_its_own_too() {
     }
 }
 
-fn stop(id: &str) -> Submission {
+#[test]
+fn a_later_volume_with_the_plain_name_does_not_replace_the_alias() {
+    let mut leader = leader();
+    let create = |leader: &mut Leader, number, name| {
+        for state in [VolumeState::Pending, VolumeState::Ready] {
+            let volume = HostVolume { state, ..testing::host_volume(number, name) };
+            leader.write(Command::PutHostVolume(PutHostVolume { volume }.into()));
+        }
+    };
+    let source = |leader: &Leader| leader.stored("shop").task_groups[0].volumes["data"].source.clone();
+    create(&mut leader, 3, "data[in-default]");
+    leader.push([job("shop", [db("data:/data")])]);
+    assert_eq!(source(&leader), "data[in-default]");
+    create(&mut leader, 4, "data");
+    leader.stop("shop", true);
+    assert_eq!(leader.sync(false), ["Sync shop"]);
+    assert_eq!(source(&leader), "data[in-default]");
+
+    assert_eq!(leader.push([job("shop", [db("new:/data")])]), NOTHING);
+    assert!(leader.report().error.contains("`name: data`"), "{:?}", leader.report());
+}
+
+pub(super) fn stop(id: &str) -> Submission {
     Submission { stop: vec![job_key(id)], is_partial: true, ..Submission::default() }
 }
 

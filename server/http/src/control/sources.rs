@@ -1,8 +1,7 @@
 //! The repositories of sources.
 
 use async_trait::async_trait;
-use orch_model::apps::App;
-use orch_model::gitops::RenderedCommit;
+use orch_model::apps::{App, RenderedCommit};
 
 use crate::error::Error;
 

@@ -269,10 +269,10 @@ impl orch_http::control::SourceRepositories for Servers {
         &*URLS
     }
 
-    async fn render_commit(&self, source: &App, reference: &str) -> Result<orch_model::gitops::RenderedCommit, Error> {
+    async fn render_commit(&self, source: &App, reference: &str) -> Result<orch_model::apps::RenderedCommit, Error> {
         let job = Job { namespace: source.key.namespace.clone(), ..testing::job("from-git", 1) };
         let renderings = vec![Arc::new(Rendering { job, ..Rendering::default() })];
-        Ok(orch_model::gitops::RenderedCommit { id: reference.to_owned(), renderings, ..Default::default() })
+        Ok(orch_model::apps::RenderedCommit { id: reference.to_owned(), renderings, ..Default::default() })
     }
 }
 

@@ -6,9 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use orch_model::apps::{
-    App, AppKey, AppliedJob, Departure, HOME_ATTRIBUTE, ManagedJob, Obstacle, Removal, Rendering, Revision,
-};
+use orch_model::apps::{App, AppKey, AppliedJob, Departure, ManagedJob, Obstacle, Removal, Rendering, Revision};
 use orch_model::evaluation::Trigger;
 use orch_model::job::JobStatus;
 use orch_model::mesh::{Intention, IntentionKey, MAX_INTENTIONS};
@@ -318,15 +316,16 @@ pub(super) fn write_without_instances(tx: &mut Tx<'_>, stored: &Job, groups: &[S
 }
 
 /// The groups of a written job that are bound to a node which their files do not name.
-fn added_homes(written: &Job, rendered: &Job) -> BTreeMap<String, String> {
+fn added_homes(written: &Job, managed: &ManagedJob) -> BTreeMap<String, String> {
+    let rendered = &managed.rendering.job;
     let mut homes = BTreeMap::new();
     for group in &written.task_groups {
-        let of_files = rendered.group(&group.name).map_or(&[][..], |group| &group.constraints);
-        if of_files.iter().any(|rule| rule.l_target == HOME_ATTRIBUTE) {
-            continue;
-        }
-        if let Some(rule) = group.constraints.iter().find(|rule| rule.l_target == HOME_ATTRIBUTE) {
-            homes.insert(group.name.clone(), rule.r_target.clone());
+        let Some(home) = written.home_of(group) else { continue };
+        let is_in_files = rendered.group(&group.name).is_some_and(|group| rendered.home_of(group).is_some());
+        // A stop and a start submit the job as it is stored, with its home.
+        let former = managed.applied.as_ref().and_then(|applied| applied.homes.get(&group.name));
+        if !is_in_files || former.is_some_and(|former| former == home) {
+            homes.insert(group.name.clone(), home.to_owned());
         }
     }
     homes
@@ -372,7 +371,7 @@ fn write_job(
     }
     wanted.iter().for_each(|intention| tx.put_intention(intention.clone()));
     tx.note_left_data(app, replaced.as_deref(), Some(&job));
-    let homes = if tx.rules >= RULES_WITH_APPS { added_homes(&job, &managed.rendering.job) } else { BTreeMap::new() };
+    let homes = if tx.rules >= RULES_WITH_APPS { added_homes(&job, &managed) } else { BTreeMap::new() };
     managed.applied = Some(AppliedJob {
         job,
         intentions: wanted,

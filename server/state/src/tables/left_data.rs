@@ -2,9 +2,11 @@
 //!
 //! It outlasts the applications, so that a project which returns under another name does not start empty unasked.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use orch_model::apps::{App, DataUse, LeftData};
+use orch_model::apps::{App, DataUse, DataWriter, LeftData, MAX_DATA_USES};
+use orch_model::job::TaskGroup;
 use orch_model::{Job, Namespace};
 
 use super::SnapshotLoader;
@@ -23,22 +25,13 @@ impl State {
         self.left_data.get(namespace).map_or(&[], |entries| entries)
     }
 
-    /// The data that `app` may have had under any name: its own, that of its folder, and that of the job `heir`.
-    pub fn data_left_for<'a>(&'a self, app: &'a App, heir: &'a Job) -> impl Iterator<Item = &'a LeftData> {
-        self.left_data(&heir.namespace).iter().filter(move |left| is_for(left, app, heir))
-    }
-
-    /// The name of the node on which a group has last run.
-    fn last_node(&self, used: &DataUse) -> String {
-        let allocs = self.allocs_of_job(&used.writer.job).filter(|alloc| alloc.group_name() == used.writer.group);
+    /// The name of the node on which a group has last run, or else to which it is bound; empty if there is none.
+    pub fn last_node(&self, job: &Job, group: &TaskGroup) -> String {
+        let key = job.key();
+        let allocs = self.allocs_of_job(&key).filter(|alloc| alloc.group_name() == group.name);
         let node = allocs.max_by_key(|alloc| alloc.create_index).and_then(|alloc| self.node(&alloc.node_id));
-        node.map(|node| node.described.name.clone()).unwrap_or_default()
+        node.map(|node| node.described.name.as_str()).or(job.home_of(group)).unwrap_or_default().to_owned()
     }
-}
-
-fn is_for(left: &LeftData, app: &App, heir: &Job) -> bool {
-    let is_of_folder = left.origin.as_ref().zip(app.origin()).is_some_and(|(theirs, own)| theirs.id == own.id);
-    left.app == app.key || left.used.writer.job == heir.key() || is_of_folder
 }
 
 impl Tx<'_> {
@@ -49,28 +42,35 @@ impl Tx<'_> {
         if self.rules < RULES_WITH_APPS || job.is_batch() {
             return;
         }
-        let before: Vec<_> = former.into_iter().flat_map(Job::data_writers).collect();
-        let after: Vec<_> = next.into_iter().flat_map(Job::data_writers).collect();
-        let uses = next.map(Job::data_uses).unwrap_or_default();
-        let arriving: Vec<_> =
-            uses.iter().filter(|used| !before.iter().any(|task| task.is_same_task(&used.writer))).collect();
-
+        let has_task = |job: Option<&Job>, writer: &DataWriter| {
+            job.and_then(|job| job.group(&writer.group)?.task(&writer.task)).is_some()
+        };
         let mut entries = self.state.left_data(&job.namespace).to_vec();
-        for used in former.map(Job::data_uses).unwrap_or_default() {
-            if after.iter().any(|task| task.is_same_task(&used.writer)) {
-                continue;
+        if let Some(former) = former {
+            // An adopted job may have any number.
+            let uses = former.data_uses().take(MAX_DATA_USES);
+            let leaving: BTreeSet<DataUse> = uses.filter(|used| !has_task(next, &used.writer)).collect();
+            entries.retain(|left| !leaving.contains(&left.used));
+            for used in leaving.into_iter().take(MAX_ENTRIES) {
+                let node = former.group(&used.writer.group).map(|group| self.state.last_node(former, group));
+                let node = node.unwrap_or_default();
+                entries.push(LeftData { app: app.key.clone(), origin: app.origin(), used, node });
             }
-            entries.retain(|left| left.used != used);
-            let node = self.state.last_node(&used);
-            entries.push(LeftData { app: app.key.clone(), origin: app.origin(), used, node });
+        }
+
+        let mut taken = BTreeSet::new();
+        let mut arriving = BTreeSet::new();
+        for DataUse { writer, store, .. } in next.into_iter().flat_map(Job::data_uses).take(MAX_DATA_USES) {
+            taken.insert(store);
+            if !has_task(former, &writer) {
+                arriving.insert(writer);
+            }
         }
         entries.retain(|left| {
-            if uses.iter().any(|used| used.store == left.used.store) {
-                return false;
-            }
             // A second copy of a project, from the same folder, does not replace the first.
             let is_own = left.app == app.key || left.used.writer.job == job.key();
-            !(is_own && arriving.iter().any(|used| used.writer.resembles(&left.used.writer)))
+            let is_replaced = is_own && arriving.iter().any(|writer| writer.resembles(&left.used.writer));
+            !taken.contains(&left.used.store) && !is_replaced
         });
         entries.drain(..entries.len().saturating_sub(MAX_ENTRIES));
         self.put_left_data(&job.namespace, entries);

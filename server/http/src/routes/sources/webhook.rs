@@ -88,9 +88,7 @@ pub(super) async fn receive(call: Call, name: String) -> Result<Response, Error>
         Answerer::Here(call) => call,
         Answerer::Forwarded(response) => return Ok(response),
     };
-    let proof = call.inspect_request(|request| Proof::of(request.headers()));
-    let proof = proof
-        .ok_or_else(|| Error::invalid("the request has neither a signature nor a secret: give the webhook one"))?;
+    let proof = call.inspect_request(|request| Proof::of(request.headers())).ok_or_else(denied)?;
     let key = key(&call, name);
     let control = call.agent.control()?;
     let view = control.view(Consistency::Stale).await?;

@@ -1,8 +1,9 @@
 //! Applications. A restore across a rename takes data back to a former writer, so it is a handover too.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use orch_model::apps::{AppliedJob, Departure, ManagedJob, Removal, Rendering, Revision};
+use orch_model::apps::{AppliedJob, DataStore, Departure, ManagedJob, Removal, Rendering, Revision};
 use orch_model::{Allocation, Job, StateIndex};
 
 use crate::commands::advance_app::write_without_instances;
@@ -38,12 +39,19 @@ pub(super) fn apps(tx: &mut Tx<'_>, backup: &State) {
     }
 }
 
+/// What a group of the job writes to.
+fn stores(job: &Job, group: &str) -> BTreeSet<DataStore> {
+    job.group(group).into_iter().flat_map(|group| job.data_uses_of(group)).map(|used| used.store).collect()
+}
+
 /// Whether it still writes to something that its job no longer has in its group.
 fn gives_data_up(state: &State, alloc: &Allocation) -> bool {
-    let Some(group) = alloc.task_group().filter(|_| !alloc.is_client_terminal()) else { return false };
+    if alloc.is_client_terminal() {
+        return false;
+    }
     let job = state.job(&alloc.job_key()).filter(|job| !job.stop);
-    let kept = job.and_then(|job| Some(job.data_uses_of(job.group(&group.name)?))).unwrap_or_default();
-    alloc.job.data_uses_of(group).iter().any(|used| kept.iter().all(|other| other.store != used.store))
+    let kept = job.map(|job| stores(job, alloc.group_name())).unwrap_or_default();
+    alloc.data_uses().any(|used| !kept.contains(&used.store))
 }
 
 fn takes_from(job: &Job, group: &str, alloc: &Allocation) -> bool {
@@ -51,9 +59,7 @@ fn takes_from(job: &Job, group: &str, alloc: &Allocation) -> bool {
     if is_same_group || alloc.job.namespace != job.namespace {
         return false;
     }
-    let own = job.group(group).map(|group| job.data_uses_of(group)).unwrap_or_default();
-    let theirs = alloc.task_group().map(|group| alloc.job.data_uses_of(group)).unwrap_or_default();
-    own.iter().any(|own| theirs.iter().any(|theirs| own.store.overlaps(&theirs.store)))
+    DataStore::any_overlap(&stores(job, group), &stores(&alloc.job, alloc.group_name()))
 }
 
 /// Holds back the groups of a restored job that take data from `leaving`. Its application writes them once those have ended.

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::SourceSettings;
+use super::{App, Rendering};
 use crate::JobKey;
-use crate::apps::{App, Rendering};
+use crate::gitops::SourceSettings;
 
 /// All that the renderer is told about a source.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
