@@ -119,7 +119,8 @@ fn every_agent_asks_for_tokens() {
             let open = ["/v1/status/", "/v1/regions", "/v1/metrics", "/v1/agent/health", "/v1/openapi.json"];
             let logins = ["/v1/acl/bootstrap", "/v1/acl/login", "/v1/acl/oidc/", "/v1/acl/token/onetime/exchange"];
             let public = ["/.well-known/", "GET /v1/acl/auth-methods", "GET /v1/orch/acl/permissions"];
-            [&open[..], &logins, &public].concat().iter().any(|path| name.contains(path))
+            // A webhook has a secret of its own.
+            [&open[..], &logins, &public, &["/webhook"]].concat().iter().any(|path| name.contains(path))
         };
         assert!(open.iter().all(is_harmless) && open.len() >= 7, "{}: {open:#?}", agent.name);
     }

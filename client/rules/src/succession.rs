@@ -234,7 +234,11 @@ mod tests {
     #[test]
     fn a_failed_allocation_does_not_run_again_once_its_disk_has_passed_on() {
         for (previous, may_run) in [(None, true), (Some(alloc(1).id), false)] {
-            let node = Restored { allocs: [alloc(1).into(), Allocation { previous, ..alloc(2) }.into()], with_data: 2, is_stopping: false };
+            let node = Restored {
+                allocs: [alloc(1).into(), Allocation { previous, ..alloc(2) }.into()],
+                with_data: 2,
+                is_stopping: false,
+            };
             let failed = LocalAlloc { status: ClientStatus::Failed, ..node.get(alloc(1).id).unwrap() };
             assert_eq!(crate::offline::may_retry(&node, failed), may_run);
         }

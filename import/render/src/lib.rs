@@ -9,7 +9,6 @@
 mod confined;
 mod disk;
 
-mod csi_volume_file;
 mod hcl1;
 pub mod intentions_file;
 mod job_file;

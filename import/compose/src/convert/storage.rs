@@ -163,7 +163,8 @@ impl Translator<'_> {
             self.report.warn(
                 "volumes",
                 source.place,
-                "any node may run the service, with its own files at this path: name one with -node",
+                "any node may be chosen for the service, with its own files at this path: name one with -node, or in \
+                 `deploy.placement`",
             );
         }
         self.keep_at_home(draft);

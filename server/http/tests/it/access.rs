@@ -27,7 +27,7 @@ use super::servers::Servers;
 use super::{Answer, agent, job, node_behind, small_cluster, uuid};
 
 /// Requests that anyone may send.
-const OPEN: [&str; 15] = [
+const OPEN: [&str; 16] = [
     "GET /.well-known/jwks.json",
     "GET /.well-known/openid-configuration",
     "GET /v1/acl/auth-methods",
@@ -43,6 +43,7 @@ const OPEN: [&str; 15] = [
     "PUT /v1/acl/oidc/auth-url",
     "PUT /v1/acl/oidc/complete-auth",
     "PUT /v1/acl/token/onetime/exchange",
+    "PUT /v1/gitops/source/{name}/webhook",
 ];
 
 /// The routers of an agent with access control.

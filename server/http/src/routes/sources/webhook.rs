@@ -88,7 +88,9 @@ pub(super) async fn receive(call: Call, name: String) -> Result<Response, Error>
         Answerer::Here(call) => call,
         Answerer::Forwarded(response) => return Ok(response),
     };
-    let proof = call.inspect_request(|request| Proof::of(request.headers())).ok_or_else(denied)?;
+    let proof = call.inspect_request(|request| Proof::of(request.headers()));
+    let proof = proof
+        .ok_or_else(|| Error::invalid("the request has neither a signature nor a secret: give the webhook one"))?;
     let key = key(&call, name);
     let control = call.agent.control()?;
     let view = control.view(Consistency::Stale).await?;

@@ -4,9 +4,9 @@ use orch_api::csi::{CsiTopology, CsiTopologyRequest, CsiVolume};
 use orch_hcl::BodyReader;
 use orch_model::job::CsiMountOptions;
 
-use crate::volume_file::{capabilities, size};
+use super::{capabilities, size};
 
-pub(crate) fn fields(body: &mut BodyReader<'_>) -> CsiVolume {
+pub(super) fn fields(body: &mut BodyReader<'_>) -> CsiVolume {
     let mut text = |key: &str| body.opt_string(key).unwrap_or_default();
     let mut volume = CsiVolume {
         id: text("id"),

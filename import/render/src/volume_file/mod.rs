@@ -1,5 +1,7 @@
 //! Decodes volume specifications.
 
+mod csi;
+
 use anyhow::bail;
 use orch_api::HostVolume;
 use orch_api::csi::CsiVolume;
@@ -21,7 +23,7 @@ pub fn decode(source: Source) -> anyhow::Result<VolumeSpec> {
     let name = source.name().to_owned();
     decode_hcl(source, |body| match body.opt_string("type").unwrap_or_default().to_lowercase().as_str() {
         "host" => Ok(VolumeSpec::Host(Box::new(fields(body)))),
-        "csi" => Ok(VolumeSpec::Csi(Box::new(crate::csi_volume_file::fields(body)))),
+        "csi" => Ok(VolumeSpec::Csi(Box::new(csi::fields(body)))),
         // Before any error about the keys of one type.
         "" => bail!("{name}: a volume file needs `type = \"host\"` or `type = \"csi\"`"),
         other => bail!("{name}: unknown volume type {other:?}; use \"host\" or \"csi\""),
@@ -65,7 +67,7 @@ fn fields(body: &mut BodyReader<'_>) -> HostVolume {
     volume
 }
 
-pub(crate) fn capabilities(body: &mut BodyReader<'_>) -> Vec<HostVolumeCapability> {
+fn capabilities(body: &mut BodyReader<'_>) -> Vec<HostVolumeCapability> {
     let mut all = Vec::new();
     for block in body.blocks("capability") {
         let mut inside = block.reader();
@@ -78,7 +80,7 @@ pub(crate) fn capabilities(body: &mut BodyReader<'_>) -> Vec<HostVolumeCapabilit
 }
 
 /// Reads a size: a number of bytes, or one with a unit such as `10GiB`. 0 if the key is missing.
-pub(crate) fn size(body: &mut BodyReader<'_>, key: &str) -> u64 {
+fn size(body: &mut BodyReader<'_>, key: &str) -> u64 {
     let Some(text) = body.opt_string(key) else { return 0 };
     orch_hcl::size::parse(&text).unwrap_or_else(|| {
         body.error(body.place_of(key), format!("{text:?} is not a size: use a number of bytes, or a unit as in 10GiB"));
