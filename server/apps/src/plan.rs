@@ -13,11 +13,11 @@ use orch_model::job::{Condition, Dependency, JobStatus};
 use orch_model::seed::Seed;
 use orch_model::{Job, JobKey, Namespace, StateIndex};
 use orch_scheduler::what_if;
-use orch_state::commands::{AdvanceApp, AppStep, JobWrite, WriteCause};
+use orch_state::commands::{AdvanceApp, AppStep, JobWrite, RegisterJob, WriteCause};
 use orch_state::{Command, Rejection, Reply, State};
 
 use crate::check::admit;
-use crate::data::{self, DataSurvey, awaits_handover, has_volume, volume_obstacle};
+use crate::data::{self, DataSurvey, Giver, awaits_handover, has_volume, volume_obstacle};
 use crate::health;
 use crate::order::{targets, targets_first};
 use crate::orphans::{self, Fate};
@@ -283,9 +283,9 @@ impl Planner<'_> {
         self.await_secrets(managed)?;
         self.await_siblings(managed, &rendering.job)?;
         self.await_volumes(managed, &rendering)?;
-        self.await_givers(&rendering.job)?;
         let mut command = admitted.into_command(writer.eval_id());
         self.drop_met_dependencies(&mut command.job);
+        self.await_givers(&rendering.job, &command)?;
         if self.has_done(managed, &command.job) {
             return self.try_write(managed, cause, JobWrite::Keep);
         }
@@ -415,16 +415,13 @@ impl Planner<'_> {
         Err(managed.obstacle.as_ref().filter(has_cause).unwrap_or(&waits[0]).clone())
     }
 
-    fn await_givers(&self, job: &Job) -> Result<(), Obstacle> {
+    fn await_givers(&self, job: &Job, command: &RegisterJob) -> Result<(), Obstacle> {
         let givers = self.data.givers_of(job);
-        let is_missing = |target: &JobKey| self.future.job(target).is_none() && self.future.ownership(target).is_none();
         if givers.iter().any(|giver| giver.is_stored)
-            && let Some(target) = targets(job).find(|target| *target != job.key() && is_missing(target))
+            && let Some(cause) = self.why_unable_to_start(&givers, command)
         {
-            let id = target.job_id.as_str();
-            return Err(Obstacle::Wait(format!(
-                "It depends on the job {id:?}, which does not exist, so the former writer of its data goes on"
-            )));
+            let reason = format!("{cause}, so the former writer of its data goes on");
+            return Err(if self.app.is_submitted() { Obstacle::Refusal(reason) } else { Obstacle::Wait(reason) });
         }
         for giver in givers.iter().filter(|giver| giver.is_stored) {
             let is_orphan = self.state.managed_job(&giver.app, &giver.job).is_some_and(|managed| !managed.is_wanted());
@@ -441,5 +438,14 @@ impl Planner<'_> {
             }
             None => Ok(()),
         }
+    }
+
+    fn why_unable_to_start(&self, givers: &[&Giver], command: &RegisterJob) -> Option<String> {
+        let key = command.job.key();
+        if let Some(target) = targets(&command.job).find(|target| *target != key && self.future.job(target).is_none()) {
+            return Some(format!("It depends on the job {:?}, which does not exist", target.job_id.as_str()));
+        }
+        let group = Giver::unplaceable_taker(&self.future, givers, command)?;
+        Some(format!("No node can take its group {group:?}"))
     }
 }

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use orch_model::allocation::{AllocUpdate, ClientStatus, StopReason};
+use orch_model::allocation::StopReason;
 use orch_model::node::{NodeDescription, NodeVolume};
 use orch_model::seed::Seed;
 use orch_model::volume::VolumeAsk;
@@ -17,7 +17,7 @@ use orch_state::{Command, Reply, State};
 use crate::memo::Memo;
 use crate::volume_node::{VolumeRequirements, rejection_of};
 use crate::volume_users::idle_users;
-use crate::what_if::{commit, evaluate};
+use crate::what_if::{commit, completion, evaluate};
 
 /// Maximum number of nodes that a refusal names.
 const MAX_NAMED: usize = 3;
@@ -193,15 +193,10 @@ fn relocate(state: &mut State, volumes: &[Arc<HostVolume>], node: &Node, seed: &
         return Err(rejection.message);
     }
     let id = state.last_index();
-    let end = |user: Arc<Allocation>| {
-        let id = user.id;
-        let tasks = Arc::clone(&user.tasks);
-        (user.node_id, AllocUpdate { id, client_status: ClientStatus::Complete, tasks, health: None, services: None })
-    };
     let users = state.users_of_volumes(volumes);
     // The move waits for these.
-    let awaited = users.iter().filter(|user| must_finish(user)).cloned().map(end).collect();
-    let updates = users.into_iter().map(end).collect();
+    let awaited = users.iter().filter(|user| must_finish(user)).map(|user| completion(user)).collect();
+    let updates = users.iter().map(|user| completion(user)).collect();
     let mut description = NodeDescription::clone(&node.described);
     let listed = |volume: &Arc<HostVolume>| {
         (volume.name.clone(), NodeVolume { path: String::new(), read_only: false, id: Some(volume.id) })

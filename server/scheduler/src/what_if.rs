@@ -1,11 +1,13 @@
 //! Changes of a copy of the state, for plans, previews and simulations. Nothing here reaches the log.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use orch_model::allocation::{AllocUpdate, ClientStatus};
 use orch_model::evaluation::{Evaluation, Trigger};
 use orch_model::progress::Gate;
 use orch_model::seed::Seed;
-use orch_model::{EvalId, JobKey, Timestamp};
+use orch_model::{Allocation, EvalId, JobKey, NodeId, Timestamp};
 use orch_state::commands::AdvanceJob;
 use orch_state::{Command, Entry, Reply, State, apply};
 
@@ -25,6 +27,13 @@ pub fn commit_at(state: &mut State, command: Command, now: Timestamp) -> Reply {
     let log_index = state.last_index().0.saturating_sub(state.meta().index_base).saturating_add(1);
     let entry = Entry::new(state.rules(), now, command);
     apply(state, log_index, &entry).reply
+}
+
+/// What the node of an allocation reports when that has ended.
+pub fn completion(alloc: &Allocation) -> (NodeId, AllocUpdate) {
+    let tasks = Arc::clone(&alloc.tasks);
+    let client_status = ClientStatus::Complete;
+    (alloc.node_id, AllocUpdate { id: alloc.id, client_status, tasks, health: None, services: None })
 }
 
 /// Schedules a job; `None` if it does not exist.

@@ -8,9 +8,10 @@ use std::sync::Arc;
 
 use orch_model::apps::{AppKey, DataStore, DataUse, MAX_DATA_USES, ManagedJob, Obstacle, Removal};
 use orch_model::deployment::Rollback;
+use orch_model::seed::Seed;
 use orch_model::{EvalId, Job, JobKey};
-use orch_scheduler::what_if;
-use orch_state::commands::{AdvanceApp, AppStep};
+use orch_scheduler::{Memo, unplaced, what_if};
+use orch_state::commands::{AdvanceApp, AppStep, RegisterJob, UpdateAllocs};
 use orch_state::{Command, State};
 
 use super::{DataSurvey, active_uses, uses_of_alloc};
@@ -167,6 +168,29 @@ impl Giver {
             what_if::commit(&mut future, command);
         }
         future
+    }
+
+    /// A group that takes data and would find no node, although the jobs of the `givers` had ended. They go on then.
+    pub(crate) fn unplaceable_taker(state: &State, givers: &[&Self], taker: &RegisterJob) -> Option<String> {
+        let jobs: BTreeSet<&JobKey> = givers.iter().filter(|giver| giver.is_stored).map(|giver| &giver.job).collect();
+        let live = jobs.into_iter().flat_map(|job| state.allocs_of_job(job)).filter(|it| !it.is_client_terminal());
+        let updates: Vec<_> = live.map(|alloc| what_if::completion(alloc)).collect();
+        if updates.is_empty() {
+            return None;
+        }
+        let mut future = Self::assume_stopped(state, givers);
+        what_if::commit(&mut future, Command::UpdateAllocs(UpdateAllocs { updates, seed: 0 }));
+        what_if::commit(&mut future, Command::RegisterJob(Box::new(taker.clone())));
+        let job = &taker.job;
+        for lacking in unplaced(&future, &job.key(), future.now(), Seed::new(0), &mut Memo::new()) {
+            let Some(group) = job.group(&lacking.group) else { continue };
+            let takes =
+                job.data_uses_of(group).any(|used| givers.iter().any(|giver| giver.store.overlaps(&used.store)));
+            if takes && i64::from(lacking.count) >= group.count {
+                return Some(lacking.group);
+            }
+        }
+        None
     }
 
     /// As in `group "db" of job "shop"`.

@@ -114,6 +114,21 @@ fn a_handover_ends_although_access_control_has_begun() {
 }
 
 #[test]
+fn the_former_writer_stops_only_for_one_that_fits_in_its_place() {
+    let sized = |id, memory| {
+        let mut group = on("node-2", db("/srv/db:/data"));
+        group.tasks[0].resources.get_or_insert_default().memory_mb = memory;
+        job(id, [group])
+    };
+    let mut leader = cluster();
+    leader.push([sized("shop", 6000)]);
+    leader.place("shop");
+    assert_eq!(leader.push([sized("store", 9000)]), NOTHING);
+    assert!(leader.standing("store").1.contains("No node can take"), "{:?}", leader.standing("store"));
+    assert_eq!(leader.push([sized("store", 7000)]), ["Prune shop"]);
+}
+
+#[test]
 fn too_many_mounts_are_refused() {
     let mounts: Vec<String> = (0..=MAX_DATA_USES).map(|number| format!("/srv/{number}:/{number}")).collect();
     let mounts: Vec<&str> = mounts.iter().map(String::as_str).collect();

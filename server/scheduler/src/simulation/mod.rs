@@ -6,7 +6,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use orch_model::allocation::{AllocUpdate, ClientStatus};
 use orch_model::diff::same_spec;
 use orch_model::evaluation::EvalStatus;
 use orch_model::ids::RaftId;
@@ -21,7 +20,7 @@ use orch_state::commands::{
 use orch_state::{Command, Rejection, Reply, State};
 
 use crate::memo::Memo;
-use crate::what_if::{commit, evaluate, open_gates};
+use crate::what_if::{commit, completion, evaluate, open_gates};
 
 mod effects;
 
@@ -184,15 +183,8 @@ impl SimulationRun<'_> {
     /// Ends stopped allocations as their clients would. Returns whether that leaves room on a node that takes work.
     fn end(&mut self, stopped: &[AllocId]) -> bool {
         let allocs = stopped.iter().filter_map(|id| self.state.alloc(id)).filter(|alloc| alloc.holds_resources());
-        let updates =
-            allocs.filter(|alloc| self.state.node(&alloc.node_id).is_some_and(|node| node.is_ready())).map(|alloc| {
-                let id = alloc.id;
-                let tasks = Arc::clone(&alloc.tasks);
-                (
-                    alloc.node_id,
-                    AllocUpdate { id, client_status: ClientStatus::Complete, tasks, health: None, services: None },
-                )
-            });
+        let reachable = allocs.filter(|alloc| self.state.node(&alloc.node_id).is_some_and(|node| node.is_ready()));
+        let updates = reachable.map(|alloc| completion(alloc));
         let command = UpdateAllocs { updates: updates.collect(), seed: self.seed.next_u64() };
         let has_freed = !command.updates.is_empty();
         commit(&mut self.state, Command::UpdateAllocs(command));
