@@ -66,7 +66,7 @@ browse("a source is an application whose revision has the subject of its commit"
 browse("a commit that leaves data behind is confirmed in the dialog of a sync", async (page) => {
   const loss = 'Task "db" of job "web" starts without its data, which is in the host volume "<b>old</b>".';
   const Error = `${loss}\nTo start anyway, which deletes nothing: orch gitops sync -confirm shop`;
-  const json = { ...(await api("/gitops/source/shop")), Error };
+  const json = { ...(await api("/gitops/source/shop")), Error, DataLosses: [loss] };
   await page.route("**/v1/gitops/source/shop?*", (route) => route.fulfill({ json }));
   await page.goto("sources/shop@default");
   await page.getByText("The revision waits for a confirmation").waitFor();
@@ -74,7 +74,7 @@ browse("a commit that leaves data behind is confirmed in the dialog of a sync", 
   await page.getByRole("button", { name: "Sync" }).click();
   const dialog = page.getByRole("dialog");
   await dialog.getByText(loss).waitFor();
-  await dialog.getByRole("checkbox", { name: "Start these tasks without their data" }).check();
+  await dialog.getByRole("checkbox", { name: "Start these tasks anyway" }).check();
   await inspect(page, "source-confirm");
   await Promise.all([page.waitForRequest(/sync\?confirm=true/), dialog.getByRole("button", { name: "Sync" }).click()]);
 });

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use orch_model::JobKey;
 use orch_model::job::TaskGroup;
 use orch_state::Command;
 use orch_state::commands::{AppStep, JobWrite};
@@ -16,6 +17,8 @@ type Mount = (String, String);
 pub(super) struct AppData {
     /// By service, as it was last written.
     mounts: BTreeMap<String, Option<Mount>>,
+    /// By service, the task that it was last written as.
+    names: BTreeMap<String, (JobKey, String)>,
     /// A restore takes mounts back, as the operator has asked.
     was_restored: bool,
 }
@@ -51,7 +54,16 @@ impl AppData {
         for group in &register.job.task_groups {
             let service = &group.tasks[0].env[SERVICE];
             let mount = mount_of(group);
+            let name = (key.clone(), group.name.clone());
+            let former_name = self.names.insert(service.clone(), name.clone());
             let Some(Some(former)) = self.mounts.insert(service.clone(), mount.clone()) else { continue };
+            // One that has left, and returns with a new name and no mount, cannot be told from another of its image.
+            let has_left = |(job, group): &(JobKey, String)| {
+                before.job(job).is_none_or(|job| job.stop || job.group(group).is_none())
+            };
+            if mount.is_none() && former_name.is_some_and(|former| former != name && has_left(&former)) {
+                continue;
+            }
             let wanted = before.apps().flat_map(|app| before.managed_jobs(&app.key)).filter(|it| it.is_wanted());
             let mut others =
                 wanted.flat_map(|managed| &managed.rendering.job.task_groups).filter(|it| it.name != group.name);

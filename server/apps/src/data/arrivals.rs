@@ -27,6 +27,8 @@ pub(super) struct Arrival {
     read_only_places: BTreeSet<String>,
     /// Whether one of its stores has had no writer.
     starts_empty: bool,
+    /// Whether one of its stores has had no writer that resembles it.
+    has_foreign_store: bool,
 }
 
 #[derive(Default)]
@@ -66,6 +68,7 @@ impl Arrivals {
                     places: BTreeMap::new(),
                     read_only_places: task.read_only_places(group),
                     starts_empty: false,
+                    has_foreign_store: false,
                 };
                 self.tasks.insert(name, arrival);
             }
@@ -81,15 +84,16 @@ impl Arrivals {
 
     /// Finds out what is new, beside the mounts from before the revision.
     pub(super) fn compare<'f>(&mut self, formers: impl Iterator<Item = &'f DataUse>) {
-        let mut writers: BTreeMap<&DataStore, BTreeSet<TaskName>> = BTreeMap::new();
+        let mut writers: BTreeMap<&DataStore, Vec<&DataWriter>> = BTreeMap::new();
         for used in formers {
-            writers.entry(&used.store).or_default().insert(name_of(&used.writer));
+            writers.entry(&used.store).or_default().push(&used.writer);
         }
         for (name, arrival) in &mut self.tasks {
             for store in &arrival.stores {
-                let former = writers.get(store);
-                arrival.starts_empty |= former.is_none();
-                if former.is_none_or(|former| !former.contains(name)) {
+                let former = writers.get(store).map_or(&[][..], Vec::as_slice);
+                arrival.starts_empty |= former.is_empty();
+                arrival.has_foreign_store |= !former.iter().any(|writer| writer.resembles(&arrival.task));
+                if !former.iter().any(|writer| writer.is_same_task(&arrival.task)) {
                     self.new_writers.entry(store.clone()).or_default().push(name.clone());
                 }
             }
@@ -111,7 +115,8 @@ impl Arrivals {
             let is_candidate = if ends_now {
                 mounts_store || arrival.starts_empty || has_image
             } else {
-                (mounts_store || arrival.starts_empty) && (has_image || has_name)
+                // Not by the image alone: after `down`, an `up` may start only the worker that shares it.
+                (mounts_store || arrival.has_foreign_store) && (has_image || has_name)
             };
             let likeness = (has_image && has_name, mounts_store && has_place, has_place, has_image, has_name);
             if is_candidate && best.is_none_or(|(most, _)| likeness > most) {

@@ -11,7 +11,7 @@ use orch_model::deployment::Rollback;
 use orch_model::seed::Seed;
 use orch_model::{EvalId, Job, JobKey};
 use orch_scheduler::{Memo, unplaced, what_if};
-use orch_state::commands::{AdvanceApp, AppStep, RegisterJob, UpdateAllocs};
+use orch_state::commands::{AdvanceApp, AppStep, ApplyPlans, DeregisterJob, RegisterJob, UpdateAllocs};
 use orch_state::{Command, State};
 
 use super::{DataSurvey, active_uses, uses_of_alloc};
@@ -173,12 +173,27 @@ impl Giver {
     /// A group that takes data and would find no node, although the jobs of the `givers` had ended. They go on then.
     pub(crate) fn unplaceable_taker(state: &State, givers: &[&Self], taker: &RegisterJob) -> Option<String> {
         let jobs: BTreeSet<&JobKey> = givers.iter().filter(|giver| giver.is_stored).map(|giver| &giver.job).collect();
-        let live = jobs.into_iter().flat_map(|job| state.allocs_of_job(job)).filter(|it| !it.is_client_terminal());
+        let live = jobs.iter().flat_map(|job| state.allocs_of_job(job)).filter(|it| !it.is_client_terminal());
         let updates: Vec<_> = live.map(|alloc| what_if::completion(alloc)).collect();
         if updates.is_empty() {
             return None;
         }
-        let mut future = Self::assume_stopped(state, givers);
+        let mut future = state.clone();
+        for job in jobs {
+            let stop = DeregisterJob {
+                job: job.clone(),
+                purge: false,
+                eval_id: EvalId::default(),
+                eval_priority: None,
+                no_shutdown_delay: false,
+                submitter: None,
+            };
+            what_if::commit(&mut future, Command::DeregisterJob(stop));
+            // An allocation that ends unasked keeps its room.
+            if let Some(decision) = what_if::evaluate(&future, job, Seed::new(0), &mut Memo::new()) {
+                what_if::commit(&mut future, Command::ApplyPlans(ApplyPlans { plans: vec![decision.plan] }));
+            }
+        }
         what_if::commit(&mut future, Command::UpdateAllocs(UpdateAllocs { updates, seed: 0 }));
         what_if::commit(&mut future, Command::RegisterJob(Box::new(taker.clone())));
         let job = &taker.job;

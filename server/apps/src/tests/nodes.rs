@@ -125,6 +125,13 @@ fn the_former_writer_stops_only_for_one_that_fits_in_its_place() {
     leader.place("shop");
     assert_eq!(leader.push([sized("store", 9000)]), NOTHING);
     assert!(leader.standing("store").1.contains("No node can take"), "{:?}", leader.standing("store"));
+    let mut regrouped = sized("shop", 7000);
+    regrouped.task_groups[0].name = "renamed".into();
+    assert_eq!(leader.push([regrouped]), ["Yield shop db"]);
+
+    let mut leader = cluster();
+    leader.push([sized("shop", 6000)]);
+    leader.place("shop");
     assert_eq!(leader.push([sized("store", 7000)]), ["Prune shop"]);
 }
 

@@ -34,7 +34,7 @@ function sync(source) {
   const waitsForData = source.DataLosses.length > 0;
   // The API has one confirmation for both, so one box names all that it allows.
   const confirmed = [];
-  if (waitsForData) confirmed.push("Start these tasks without their data, which is not deleted");
+  if (waitsForData) confirmed.push("Start these tasks anyway, which deletes nothing");
   if (source.Settings.Prune && orphaned.length > 0)
     confirmed.push(`Stop all jobs whose files are gone: ${named(orphaned)}`);
   ask({
