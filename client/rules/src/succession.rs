@@ -3,6 +3,7 @@
 //! The servers link an allocation to one predecessor, which may never have run, and after a purge to none.
 //! So the node goes by the instance: no allocation starts while another of its name still stops.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use orch_model::allocation::AllocPort;
@@ -75,20 +76,28 @@ fn linked_predecessors(node: &impl LocalAllocs, alloc: &Allocation) -> Vec<Alloc
 }
 
 fn succeeds(alloc: &Allocation, other: &Allocation) -> bool {
-    alloc.is_same_instance(other) || takes_path(alloc, other)
+    alloc.is_same_instance(other) || takes_data(alloc, other)
 }
 
-/// Whether `alloc` writes to a path of another group. The servers hand data over as soon as its writer is lost, which
-/// may still run here. Volumes have claims for that.
-fn takes_path(alloc: &Allocation, other: &Allocation) -> bool {
+/// Whether `alloc` writes to the data of another group. The servers hand data over as soon as its writer is lost, which
+/// may still run here.
+fn takes_data(alloc: &Allocation, other: &Allocation) -> bool {
     if alloc.job_key() == other.job_key() && alloc.group_name() == other.group_name() {
         return false;
     }
-    let paths = |alloc: &Allocation| {
-        let stores = alloc.data_uses().map(|used| used.store);
-        stores.filter(|store| matches!(store, DataStore::Path(_) | DataStore::EngineVolume(_))).collect()
+    DataStore::any_overlap(&unclaimed_stores(alloc), &unclaimed_stores(other))
+}
+
+/// Those for which no [claim](crate::writers) makes a second writer wait.
+fn unclaimed_stores(alloc: &Allocation) -> BTreeSet<DataStore> {
+    let requests = alloc.task_group().into_iter().flat_map(|group| group.volumes.values());
+    let shared: Vec<&str> = requests.filter(|it| !it.access_mode.is_empty()).map(|it| it.source.as_str()).collect();
+    let is_unclaimed = |store: &DataStore| match store {
+        DataStore::Path(_) | DataStore::EngineVolume(_) => true,
+        DataStore::HostVolume(_, name) => shared.contains(&name.as_str()),
+        DataStore::CsiVolume(..) => false,
     };
-    DataStore::any_overlap(&paths(alloc), &paths(other))
+    alloc.data_uses().map(|used| used.store).filter(is_unclaimed).collect()
 }
 
 fn share_port(alloc: &Allocation, other: &Allocation) -> bool {

@@ -384,14 +384,17 @@ impl Planner<'_> {
 
     /// The same commit may have taken the data's former writer out of a sibling's folder.
     fn await_siblings(&self, managed: &ManagedJob, job: &Job) -> Result<(), Obstacle> {
-        if managed.current().is_some() || !self.data.has_new_uses(job) {
+        if managed.current().is_some() {
             return Ok(());
         }
         for sibling in self.state.apps_in(&self.app.key.namespace).filter(|other| other.is_sibling_of(self.app)) {
             let is_working = !sibling.is_paused && sibling.fetch_error().is_empty();
             let has_commit =
                 sibling.has_rendered(self.app.applied_commit()) || sibling.has_looked_since(managed.changed);
-            if !has_commit && (is_working || self.data.has_writer_in(&sibling.key, job)) {
+            if has_commit || !self.data.may_take_from(&sibling.key, job) {
+                continue;
+            }
+            if is_working || self.data.has_writer_in(&sibling.key, job) {
                 let name = &sibling.key.name;
                 return Err(Obstacle::Wait(format!(
                     "It may take data of the source {name}, which has yet to read this commit"

@@ -89,6 +89,10 @@ fn check_writers(Change { before, after, command, .. }: &Change<'_>) {
         let Some((volume, _)) = new.task_group().and_then(mount_of) else { continue };
         // A successor waits for its predecessor on the node.
         for other in live.iter().filter(|other| !other.is_same_instance(new)) {
+            // So does any writer for one whose application a restore has removed; `one_writer` checks that.
+            if after.job(&other.job_key()).is_none_or(|job| job.stop) && after.ownership(&other.job_key()).is_none() {
+                continue;
+            }
             let is_rival = other.task_group().and_then(mount_of).is_some_and(|(theirs, _)| theirs == volume);
             assert!(!is_rival, "{} is placed while {} writes to {volume}", new.name(), other.name());
         }

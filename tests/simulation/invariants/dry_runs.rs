@@ -21,7 +21,9 @@ impl Forecast {
     pub(crate) fn of_restore(state: &State, backup: &State, now: Timestamp) -> Self {
         let mut forecast = Self::default();
         for (key, effect) in preview(state, backup, now).unwrap().jobs {
-            if effect.restored.is_none_or(|job| job.is_stopped) {
+            // The backup may have a revision that was yet to be written.
+            let is_due = backup.app_that_wants(&key).is_some_and(|app| app.is_submitted());
+            if effect.restored.is_none_or(|job| job.is_stopped) && !is_due {
                 forecast.ended_jobs.push(key.clone());
             }
             let running = state.allocs_of_job(&key).filter(|alloc| !alloc.is_terminal());

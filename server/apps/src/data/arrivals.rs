@@ -116,9 +116,10 @@ impl Arrivals {
                 mounts_store || arrival.starts_empty || has_image
             } else {
                 // Not by the image alone: after `down`, an `up` may start only the worker that shares it.
-                (mounts_store || arrival.has_foreign_store) && (has_image || has_name)
+                let has_data = mounts_store || arrival.has_foreign_store;
+                (has_data && (has_image || has_name)) || (arrival.stores.is_empty() && has_image && has_name)
             };
-            let likeness = (has_image && has_name, mounts_store && has_place, has_place, has_image, has_name);
+            let likeness = (has_image && has_name, has_image, mounts_store && has_place, has_place, has_name);
             if is_candidate && best.is_none_or(|(most, _)| likeness > most) {
                 best = Some((likeness, arrival));
             }

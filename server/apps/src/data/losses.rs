@@ -182,12 +182,17 @@ impl DataSurvey<'_> {
             let ends_now = match managed.departure {
                 // A sibling that has read the commit first has an earlier index for it.
                 Some(departure) => Some(departure.index) >= first_change || managed.app != self.app.key,
-                None if managed.app == self.app.key && managed.current().is_none() => true,
+                None if managed.current().is_none() => true,
                 None => continue,
             };
             let applied = managed.applied.as_ref().map(|applied| &applied.job);
             let folder = predecessors.iter().find(|it| it.jobs.iter().any(|job| job.key() == key)).map(|it| &it.folder);
             for used in self.state.job(&key).or(applied).into_iter().flat_map(|job| job.data_uses()) {
+                // A sibling judges the tasks that it keeps.
+                let group = managed.rendering.job.group(&used.writer.group).filter(|_| managed.is_wanted());
+                if managed.app != self.app.key && group.is_some_and(|group| group.task(&used.writer.task).is_some()) {
+                    continue;
+                }
                 formers.push(Former { used: self.moved(used, folder), app: managed.app.clone(), ends_now });
             }
         }

@@ -17,7 +17,7 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use orch_model::apps::{App, DataStore, ManagedJob, Rendering};
+use orch_model::apps::{App, AppKey, DataStore, DataWriter, ManagedJob, Rendering};
 use orch_model::{Allocation, HostVolume, Job, JobKey};
 use orch_state::{RULES_WITH_APPS, State};
 
@@ -103,8 +103,19 @@ impl<'a> DataSurvey<'a> {
         &active_uses(job) - &stored
     }
 
-    pub(crate) fn has_new_uses(&self, job: &Job) -> bool {
-        self.is_judged() && !self.new_uses(job).is_empty()
+    /// Whether `job` may take data, or a task with data, from `sibling`.
+    pub(crate) fn may_take_from(&self, sibling: &AppKey, job: &Job) -> bool {
+        if !self.is_judged() {
+            return false;
+        }
+        if !self.new_uses(job).is_empty() {
+            return true;
+        }
+        let stored = self.state.job(&job.key());
+        let is_new = |task: &DataWriter| stored.and_then(|job| job.group(&task.group)?.task(&task.task)).is_none();
+        let arriving: Vec<DataWriter> = job.data_writers().filter(is_new).collect();
+        let theirs = self.state.managed_jobs(sibling).filter_map(|managed| self.state.job(&managed.key()));
+        theirs.flat_map(|job| job.data_uses()).any(|used| arriving.iter().any(|task| task.resembles(&used.writer)))
     }
 
     /// Those of the job, and of its launches.

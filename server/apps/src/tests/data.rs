@@ -146,6 +146,23 @@ fn data_is_remembered_after_its_job_and_its_source_are_gone() {
 }
 
 #[test]
+fn a_task_that_moves_to_another_source_without_its_mount_needs_a_confirmation() {
+    let mut leader = leader();
+    let web = || service("web", "nginx", &[]);
+    leader.push([job("shop", [db("old:/data"), web()])]);
+    leader.apply_source("other", SourceSettings::default(), None);
+    leader.commits += 1;
+    leader.fetch("other", vec![file(job("store", [service("db", "postgres:17", &[])]))]);
+    assert_eq!(leader.settle("other"), NOTHING);
+    leader.fetch(SHOP, vec![file(job("shop", [web()]))]);
+    assert_eq!(leader.settle("other"), NOTHING);
+    leader.settle(SHOP);
+    leader.take("other", vec![AppStep::Report { commit: leader.commits.to_string(), error: String::new() }]);
+    assert_eq!(leader.settle("other"), NOTHING);
+    assert!(report(&leader.state, &leader.source("other"), leader.now).error.contains(LOSS));
+}
+
+#[test]
 fn the_former_writer_stops_before_the_next_is_written() {
     for mount in ["old:/data", "/srv/db:/data"] {
         let mut leader = leader();
