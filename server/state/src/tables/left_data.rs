@@ -2,10 +2,10 @@
 //!
 //! It outlasts the applications, so that a project which returns under another name does not start empty unasked.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use orch_model::apps::{App, DataUse, DataWriter, LeftData, MAX_DATA_USES};
+use orch_model::apps::{App, DataStore, DataUse, DataWriter, LeftData, MAX_DATA_USES};
 use orch_model::job::TaskGroup;
 use orch_model::{Job, Namespace};
 
@@ -58,10 +58,10 @@ impl Tx<'_> {
             }
         }
 
-        let mut taken = BTreeSet::new();
+        let mut writers: BTreeMap<DataStore, Vec<DataWriter>> = BTreeMap::new();
         let mut arriving = BTreeSet::new();
         for DataUse { writer, store, .. } in next.into_iter().flat_map(Job::data_uses).take(MAX_DATA_USES) {
-            taken.insert(store);
+            writers.entry(store).or_default().push(writer.clone());
             if !has_task(former, &writer) {
                 arriving.insert(writer);
             }
@@ -70,7 +70,10 @@ impl Tx<'_> {
             // A second copy of a project, from the same folder, does not replace the first.
             let is_own = left.app == app.key || left.used.writer.job == job.key();
             let is_replaced = is_own && arriving.iter().any(|writer| writer.resembles(&left.used.writer));
-            !taken.contains(&left.used.store) && !is_replaced
+            // If another program has its data, the task may still arrive elsewhere, such as in a sibling source.
+            let is_taken =
+                writers.get(&left.used.store).into_iter().flatten().any(|it| it.resembles(&left.used.writer));
+            !is_taken && !is_replaced
         });
         entries.drain(..entries.len().saturating_sub(MAX_ENTRIES));
         self.put_left_data(&job.namespace, entries);
