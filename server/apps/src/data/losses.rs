@@ -189,8 +189,9 @@ impl DataSurvey<'_> {
             let folder = predecessors.iter().find(|it| it.jobs.iter().any(|job| job.key() == key)).map(|it| &it.folder);
             for used in self.state.job(&key).or(applied).into_iter().flat_map(|job| job.data_uses()) {
                 // A sibling judges the tasks that it keeps.
-                let group = managed.rendering.job.group(&used.writer.group).filter(|_| managed.is_wanted());
-                if managed.app != self.app.key && group.is_some_and(|group| group.task(&used.writer.task).is_some()) {
+                let group = managed.rendering.job.group(&used.writer.group);
+                let is_kept = managed.is_wanted() && group.is_some_and(|group| group.task(&used.writer.task).is_some());
+                if managed.app != self.app.key && is_kept {
                     continue;
                 }
                 formers.push(Former { used: self.moved(used, folder), app: managed.app.clone(), ends_now });

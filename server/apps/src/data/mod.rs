@@ -3,7 +3,7 @@
 //! - `volumes`: the names that its volumes have in the cluster.
 //! - `handover`: data that passes to another group. The former writer ends first.
 //! - `homes`: data that only one node has. Its next writer runs there.
-//! - `twins`: the same program on the same path, in a job of somebody else.
+//! - `twins`: second writers of a host path: tasks of other applications with the same name or image.
 //! - `arrivals`, `losses`: tasks that would start without their data, or beside a twin. A person has to confirm that.
 
 mod arrivals;
