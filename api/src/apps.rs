@@ -10,7 +10,10 @@ pub use orch_model::apps::{AppKind, Removal};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use crate::gitops::{AppService, ServiceDiff};
 use crate::gitops::{SourceJobDiff, SourceJobStatus};
+use crate::mesh::Intention;
+use crate::service::StandaloneService;
 use crate::{HostVolume, JobSubmission};
 
 /// The text that asks for a confirmation of `data_losses`. `answer` is the command or flag that gives it.
@@ -42,6 +45,8 @@ pub struct App {
     pub warnings: Vec<String>,
     /// Its jobs, by namespace and ID.
     pub jobs: Vec<AppJob>,
+    /// Its standalone services, by namespace and name.
+    pub services: Vec<AppService>,
     /// What its tasks write to. Empty in a list.
     pub data: Vec<AppData>,
 }
@@ -131,13 +136,15 @@ pub struct AppSubmission {
     pub subject: String,
     /// The jobs that are to run.
     pub jobs: Vec<SubmittedJob>,
+    /// Its standalone services. Without `Partial`, all others leave the application.
+    pub services: Vec<SubmittedService>,
     /// The IDs of jobs that are to be stopped. They stay in the application.
     pub stop: Vec<String>,
     /// The IDs of jobs that stay as they are.
     pub keep: Vec<String>,
     /// The IDs of jobs that leave the application. Without `Partial`, so do all that are not named.
     pub drop: Vec<String>,
-    /// Keep the jobs that are not named.
+    /// Keep the jobs and services that are not named.
     pub partial: bool,
     /// What becomes of the jobs that leave.
     pub removal: Removal,
@@ -149,7 +156,7 @@ pub struct AppSubmission {
     pub folder: Option<SubmittedFolder>,
     /// Accept it although a task starts without its data, or shares it with another application of the folder.
     pub confirm: bool,
-    /// Take the jobs that others own.
+    /// Take the jobs that others own, and the services that no application owns.
     pub take_over: bool,
     /// Keep the current count of each group.
     pub preserve_counts: bool,
@@ -168,8 +175,21 @@ pub struct SubmittedJob {
     pub submission: Option<JobSubmission>,
     /// The host volumes to create or register if they are missing.
     pub volumes: Vec<SubmittedVolume>,
+    /// The intentions that come and go with it.
+    pub intentions: Vec<Intention>,
     /// Refuse the submission unless the stored job has this modify index; 0 if it must not exist.
     pub check_index: Option<u64>,
+}
+
+/// A standalone service of a submission.
+#[derive(Debug, Clone, PartialEq, Eq, GoJson)]
+pub struct SubmittedService {
+    /// The service.
+    pub service: Option<StandaloneService>,
+    /// The file that it comes from.
+    pub file: String,
+    /// The intentions that come and go with it.
+    pub intentions: Vec<Intention>,
 }
 
 /// A host volume that a job mounts.
@@ -214,7 +234,7 @@ pub struct SubmittedFolder {
     pub copy: bool,
 }
 
-/// Asks for a new revision with the jobs of an earlier one.
+/// Asks for a new revision with the jobs and services of an earlier one.
 #[derive(Debug, Clone, PartialEq, Eq, GoJson)]
 pub struct AppRevert {
     /// The number of the earlier revision.
@@ -237,6 +257,8 @@ pub struct AppChange {
     pub changed: bool,
     /// The jobs that it has, each with its plan in a dry run.
     pub jobs: Vec<SourceJobDiff>,
+    /// The services that change.
+    pub services: Vec<ServiceDiff>,
     /// The IDs of the jobs that leave.
     pub dropped: Vec<String>,
     /// The host volumes that are created or registered for it. One whose name another namespace has gets `[in-NAMESPACE]`.

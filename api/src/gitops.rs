@@ -35,6 +35,8 @@ pub struct GitSource {
     pub settings: SourceSettings,
     /// Its jobs, by namespace and ID.
     pub jobs: Vec<SourceJob>,
+    /// Its standalone services, by namespace and name.
+    pub services: Vec<AppService>,
     /// Index of its last change.
     pub modify_index: u64,
 }
@@ -95,6 +97,35 @@ pub enum SourceJobStatus {
     Conflict,
 }
 
+/// A standalone service of an application.
+#[derive(Debug, Clone, PartialEq, Eq, GoJson)]
+pub struct AppService {
+    /// Its name.
+    pub name: String,
+    /// Its namespace.
+    pub namespace: String,
+    /// The file that it comes from.
+    pub file: String,
+    /// How it stands to the revision.
+    pub status: SourceJobStatus,
+    /// Why it is not healthy.
+    pub reason: String,
+}
+
+/// What a revision would do to one standalone service.
+#[derive(Debug, Clone, PartialEq, Eq, GoJson)]
+#[json(never_null)]
+pub struct ServiceDiff {
+    /// Its name.
+    pub name: String,
+    /// Its namespace.
+    pub namespace: String,
+    /// The file that it comes from.
+    pub file: String,
+    /// A sentence for each change.
+    pub notes: Vec<String>,
+}
+
 /// The source that has written a job.
 #[derive(Debug, Clone, PartialEq, Eq, GoJson)]
 pub struct JobOrigin {
@@ -124,6 +155,8 @@ pub struct SourceDiff {
     pub commit: String,
     /// The jobs that differ, or that have a note.
     pub jobs: Vec<SourceJobDiff>,
+    /// The standalone services that differ.
+    pub services: Vec<ServiceDiff>,
     /// About the files of the commit.
     pub warnings: Vec<String>,
 }

@@ -12,6 +12,7 @@ use super::SOON;
 
 mod logins;
 mod proxies;
+mod services;
 mod webhook;
 
 const QUICK: &str = "update {\n min_healthy_time = \"0s\"\n progress_deadline = \"0s\"\n auto_revert = true\n}";

@@ -9,7 +9,9 @@ use orch_model::deployment::DeploymentStatus;
 use orch_model::evaluation::EvalStatus;
 use orch_model::job::JobType;
 use orch_model::plan::PlanResult;
-use orch_state::commands::{AppStep, MoveStep, MoveVolumes, NotifierStep, VariableChange, WriteCause};
+use orch_state::commands::{
+    AppStep, MoveStep, MoveVolumes, NotifierStep, ServiceAction, ServiceStep, VariableChange, WriteCause,
+};
 use orch_state::{Command, Reply, State};
 
 /// Situations that every full simulation must reach: invariants that hold without them prove little.
@@ -76,6 +78,8 @@ const EXPECTED: &[&str] = &[
     "job of a commit",
     "healed job",
     "pruned job",
+    "service of a commit",
+    "pruned service",
     "delivered message",
     "failed delivery",
     "host name handed over",
@@ -177,6 +181,8 @@ impl Coverage {
                 AppStep::Write { cause: WriteCause::Heal, .. } => "healed job",
                 AppStep::Write { cause: WriteCause::Prune, .. } => "pruned job",
                 AppStep::Yield { .. } => "handover",
+                AppStep::Service(ServiceStep { action: ServiceAction::Write, .. }) => "service of a commit",
+                AppStep::Service(ServiceStep { action: ServiceAction::Prune, .. }) => "pruned service",
                 _ => return,
             },
             _ => return,

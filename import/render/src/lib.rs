@@ -1,4 +1,4 @@
-//! Files → jobs, volumes and intentions. Commands and sources share this, so that a file means the same to both.
+//! Files → jobs, volumes, services and intentions. Commands and sources share this, so that a file means the same to both.
 //!
 //! The other crates below `import/` translate text. This one reads the files for them, and reads their results as
 //! `orch job run` would. [`repository`] does all of that for the folder of a source, where a file may have neither a
@@ -12,6 +12,7 @@ mod disk;
 mod hcl1;
 pub mod intentions_file;
 mod job_file;
+pub mod service_file;
 pub mod volume_file;
 
 mod compose;

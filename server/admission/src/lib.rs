@@ -19,6 +19,7 @@
 #![warn(clippy::wildcard_enum_match_arm)]
 
 pub mod risks;
+pub mod standalone;
 pub mod task_variables;
 
 mod admit;

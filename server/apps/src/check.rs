@@ -8,9 +8,10 @@ use orch_admission::AdmittedJob;
 use orch_model::admission::check_change;
 use orch_model::apps::{MAX_DATA_USES, MAX_JOBS, Rendering};
 use orch_state::State;
-use orch_state::commands::Rejection;
+use orch_state::commands::{Rejection, check_room_for_intentions};
 
 use crate::data::{DataSurvey, Giver, has_volume, is_registered};
+use crate::intentions;
 use crate::rights::{Rights, invalid};
 
 const MAX_WARNINGS: usize = 20;
@@ -56,11 +57,8 @@ pub(crate) fn admit(
 ) -> Result<AdmittedJob, Rejection> {
     let job = &rendering.job;
     let admitted = rights.admit(&Giver::assume_stopped(state, &data.givers_of(job)), job)?;
-    if let Some(intention) =
-        rendering.intentions.iter().find(|intention| intention.destination.namespace != job.namespace.as_str())
-    {
-        return Err(invalid(format!("the destination of the intention {intention} is not in the job's namespace")));
-    }
+    intentions::check_namespace(&rendering.intentions, job.namespace.as_str()).map_err(invalid)?;
+    check_room_for_intentions(state, job.namespace.as_str(), &rendering.intentions).map_err(invalid)?;
     for volume in rendering.volumes.iter().filter(|volume| !has_volume(state, &job.namespace, &volume.name)) {
         let is_registered = is_registered(volume);
         let right =

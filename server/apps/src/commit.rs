@@ -1,20 +1,22 @@
-//! Accepts all jobs of a commit, or none.
+//! Accepts all jobs and services of a commit, or none.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
+use orch_acl::NamespaceCapability;
 use orch_model::apps::{App, RenderedCommit, Rendering};
 use orch_model::seed::Seed;
 use orch_model::{EvalId, Job, JobKey, document};
 use orch_scheduler::what_if;
-use orch_state::commands::{Acceptance, AdvanceApp, AppStep, ChangeSource, SourceChange};
+use orch_state::commands::{Acceptance, AdvanceApp, AppStep, ChangeSource, SourceChange, TooNew};
 use orch_state::{Command, RULES_WITH_APPS, State};
 
 use crate::check::{admit, check_files, check_twins, limited, one_short_line};
 use crate::data::{DataSurvey, has_volume};
 use crate::order::{targets, targets_first};
 use crate::rights::{Cluster, Rights};
+use crate::services;
 
 /// The renderings in one entry of the log, unless a single one is larger.
 const PART_BYTES: usize = 512 << 10;
@@ -60,7 +62,8 @@ pub(crate) fn check(state: &State, rights: &Rights<'_>, commit: &RenderedCommit)
     let mut warnings = commit.warnings.clone();
     for submodule in &commit.submodules {
         let wanted = state.managed_jobs(&rights.app.key).filter(|managed| managed.is_wanted());
-        if wanted.map(|managed| Path::new(&managed.rendering.file)).any(|file| file.starts_with(submodule)) {
+        let mut files = wanted.map(|managed| &managed.rendering.file).chain(app.wanted_services().map(|it| &it.file));
+        if files.any(|file| Path::new(file).starts_with(submodule)) {
             return Err(format!(
                 "{submodule:?} has become a submodule, which is not fetched, so its jobs would count as removed"
             ));
@@ -73,7 +76,7 @@ pub(crate) fn check(state: &State, rights: &Rights<'_>, commit: &RenderedCommit)
     warnings.extend(
         skipped.iter().map(|rendering| format!("{}: skipped, because it is for another region", rendering.file)),
     );
-    if renderings.is_empty() {
+    if renderings.is_empty() && commit.services.is_empty() {
         let path = app.source.as_ref().map_or("", |source| &source.settings.path);
         let problem = format!("the commit has no jobs below {:?}", format!("/{}", path));
         // For a new source that is a mistake in its path. Later, somebody has removed the files.
@@ -83,13 +86,28 @@ pub(crate) fn check(state: &State, rights: &Rights<'_>, commit: &RenderedCommit)
         warnings.push(problem);
     }
     check_twins(&renderings)?;
+    services::check_files(&commit.services, &renderings)?;
+    if let Some(first) = commit.services.first().filter(|_| state.rules() < RULES_WITH_APPS) {
+        return Err(format!("{}: {TooNew}", first.file));
+    }
 
     let renderings = targets_first(renderings, |rendering| &rendering.job);
     let awaited: BTreeSet<JobKey> = renderings.iter().flat_map(|rendering| targets(&rendering.job)).collect();
     let mut acceptance = acceptance(state, app, commit, &renderings);
     let accepted = assume(state, app, &acceptance);
-    let data = DataSurvey::new(&accepted, accepted.app(&app.key).map_or(app, Arc::as_ref));
+    let stored = accepted.app(&app.key).map_or(app, Arc::as_ref);
+    let data = DataSurvey::new(&accepted, stored);
     let mut future = accepted.clone();
+    for managed in stored.services.iter().filter(|managed| managed.is_wanted) {
+        let file = &managed.rendering.file;
+        services::permit(rights, managed).map_err(|cause| format!("{file}: {cause}"))?;
+        // They name the jobs of others.
+        if rights.permit(&managed.key().namespace.into(), &[NamespaceCapability::ReadJob]).is_ok() {
+            warnings
+                .extend(services::warnings(&accepted, stored, managed).iter().map(|text| format!("{file}: {text}")));
+        }
+    }
+    services::rehearse(&mut future, stored, rights.cluster.now).map_err(|cause| cause.message)?;
     let mut seed = Seed::new(state.last_index().0);
     for rendering in &renderings {
         let key = rendering.job.key();
@@ -132,6 +150,7 @@ fn acceptance(state: &State, app: &App, commit: &RenderedCommit, renderings: &[A
         removed: wanted.map(|managed| managed.key()).filter(|key| !keys.contains(key)).collect(),
         ..Acceptance::default()
     };
+    acceptance.services = services::changed(Some(app), commit.services.clone());
     if state.rules() >= RULES_WITH_APPS {
         acceptance.subject = one_short_line(&commit.subject);
         acceptance.author = one_short_line(&commit.author);

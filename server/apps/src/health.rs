@@ -10,6 +10,8 @@ use orch_model::job::JobStatus;
 use orch_model::{Job, Timestamp};
 use orch_state::{JobRow, State};
 
+use crate::intentions;
+
 /// A status, and the sentence that explains it.
 pub(crate) type Standing = (SourceJobStatus, String);
 
@@ -29,11 +31,7 @@ pub(crate) fn drift(state: &State, managed: &ManagedJob, applied: &AppliedJob) -
         let verb = if stored.stop && !applied.job.stop { "stopped" } else { "changed" };
         return Some(format!("The job was {verb}{}, in version {}", author(state, stored), stored.version));
     }
-    let is_stored = |wanted: &&orch_model::mesh::Intention| {
-        state.intention(&wanted.key()).is_some_and(|stored| stored.action == wanted.action)
-    };
-    let missing = applied.intentions.iter().find(|wanted| !is_stored(wanted))?;
-    Some(format!("The intention {missing} was changed or deleted"))
+    intentions::drift(state, &applied.intentions)
 }
 
 fn author(state: &State, job: &Job) -> String {

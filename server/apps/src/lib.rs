@@ -1,4 +1,4 @@
-//! Applications: the one place where the jobs of sources, Compose projects and packs are owned, ordered and pruned.
+//! Applications: the one place where the jobs and services of sources, Compose projects and packs are owned, ordered and pruned.
 //!
 //! ```text
 //! commit ────── accept ──┐
@@ -12,11 +12,12 @@
 //! and proposes; it keeps nothing that its successor needs. A revision is checked on a copy of the state that has accepted it,
 //! so its check, its dry run and the leader's plan ask the same questions.
 //!
-//! Reading order: `rights`, `ownership`, `data`, `check`, `commit`, `submit`, `health`, `orphans`, `plan`, `standing`.
+//! Reading order: `rights`, `ownership`, `data`, `check`, `commit`, `submit`, `health`, `orphans`, `services`, `plan`, `standing`.
 
 #![cfg_attr(test, allow(clippy::unwrap_used, reason = "tests"))]
 #![warn(clippy::wildcard_enum_match_arm)]
 
+mod intentions;
 mod order;
 mod ownership;
 mod rights;
@@ -29,6 +30,7 @@ mod submit;
 
 mod health;
 mod orphans;
+mod services;
 mod standing;
 mod status;
 

@@ -131,7 +131,7 @@ fn is_of_somebody_else(managed: &ManagedJob, stored: &Job) -> bool {
 }
 
 /// The jobs that are not healthy, each with the status of an orphan that waits for it. Those that need a person come first.
-fn unfinished<'a>(
+pub(crate) fn unfinished<'a>(
     state: &State,
     wanted: &[&'a Arc<ManagedJob>],
     now: Timestamp,

@@ -1,4 +1,4 @@
-//! The steps that bring the jobs of an application to their stored renderings.
+//! The steps that bring the jobs and services of an application to their stored renderings.
 //!
 //! Nothing here waits: what cannot be written now gets a note, and the next plan looks again.
 
@@ -23,6 +23,7 @@ use crate::order::{targets, targets_first};
 use crate::orphans::{self, Fate};
 use crate::ownership::conflict;
 use crate::rights::{Cluster, Rights};
+use crate::services;
 use crate::writes::Writer;
 
 /// Variables that the status of a waiting job names, and missing items of each.
@@ -66,6 +67,7 @@ pub fn is_at_rest(state: &State, app: &App) -> bool {
     app.is_submitted()
         && app.settled >= app.requested
         && state.managed_jobs(&app.key).all(is_done)
+        && app.services.iter().all(|managed| managed.is_wanted && !managed.is_due)
         && !has_lost_all_jobs(state, app)
 }
 
@@ -74,7 +76,7 @@ fn has_lost_all_jobs(state: &State, app: &App) -> bool {
     let is_gone = |managed: &Arc<ManagedJob>| {
         managed.is_wanted() && managed.current().is_some() && state.job(&managed.key()).is_none()
     };
-    app.is_submitted() && state.managed_jobs(&app.key).all(is_gone)
+    app.is_submitted() && app.services.is_empty() && state.managed_jobs(&app.key).all(is_gone)
 }
 
 /// The losses of data that hold a commit back.
@@ -97,6 +99,11 @@ pub fn plan(state: &State, cluster: Cluster<'_>, app: &App, secrets: &dyn Secret
         return planner.plan;
     }
     let is_held = !unconfirmed_losses(app, &data).is_empty();
+    if !is_held {
+        for step in services::steps(state, &mut planner.future, cluster, app) {
+            planner.push(step);
+        }
+    }
     let mut due = Vec::new();
     let mut completed = BTreeSet::new();
     for managed in state.managed_jobs(&app.key) {

@@ -1,8 +1,8 @@
 //! What a commit, or a `sync` of the applied one, would change.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use orch_api::apps::ServiceDiff;
 use orch_model::apps::{App, ManagedJob, RenderedCommit, Rendering, Resize};
 use orch_model::diff::same_spec;
 use orch_model::{Job, JobKey};
@@ -14,10 +14,12 @@ use crate::data::{DataSurvey, has_volume};
 use crate::health::is_in_service;
 use crate::ownership::conflict;
 use crate::rights::{Cluster, Rights};
+use crate::{intentions, services};
 
 #[derive(Debug)]
 pub struct Preview {
     pub jobs: Vec<JobPreview>,
+    pub services: Vec<ServiceDiff>,
     pub warnings: Vec<String>,
 }
 
@@ -44,7 +46,8 @@ pub fn preview(
         Some(checked) => (&checked.accepted, checked.warnings().to_vec()),
         None => (state, app.warnings.clone()),
     };
-    let data = DataSurvey::new(state, state.app(&app.key).map_or(app, Arc::as_ref));
+    let app = state.app(&app.key).map_or(app, Arc::as_ref);
+    let data = DataSurvey::new(state, app);
     let losses = data.losses(&[]);
     let mut jobs = Vec::new();
     for managed in state.managed_jobs(&app.key) {
@@ -66,7 +69,7 @@ pub fn preview(
         }
     }
     jobs.retain(|job| job.differs || !job.notes.is_empty());
-    Ok(Preview { jobs, warnings })
+    Ok(Preview { jobs, services: services::differences(state, app), warnings })
 }
 
 /// Whose data a job takes.
@@ -115,16 +118,6 @@ fn side_effects(state: &State, managed: &ManagedJob, rendering: &Rendering) -> V
     for volume in volumes.iter().filter(|volume| !has_volume(state, &job.namespace, &volume.name)) {
         notes.push(format!("The volume {:?} would be created", volume.name));
     }
-    for intention in intentions {
-        if state.intention(&intention.key()).is_none_or(|stored| stored.action != intention.action) {
-            notes.push(format!("The intention {intention} would be written"));
-        }
-    }
-    let kept: BTreeSet<_> = intentions.iter().map(|intention| intention.key()).collect();
-    for former in
-        managed.applied.iter().flat_map(|applied| &applied.intentions).filter(|former| !kept.contains(&former.key()))
-    {
-        notes.push(format!("The intention {former} would be deleted"));
-    }
+    notes.extend(intentions::notes(state, managed.written_intentions(), intentions));
     notes
 }

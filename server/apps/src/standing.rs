@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use orch_api::apps::data_question;
+use orch_api::apps::{AppService, data_question};
 use orch_api::gitops::{self as api, SourceJob, SourceJobStatus, SourceStatus};
 use orch_model::Timestamp;
 use orch_model::apps::{App, ManagedJob, Obstacle};
@@ -12,10 +12,12 @@ use crate::data::DataSurvey;
 use crate::health::{self, Standing};
 use crate::orphans::{self, Fate};
 use crate::plan::unconfirmed_losses;
+use crate::services;
 
 pub(crate) struct AppStanding<'a> {
     /// By namespace and ID.
     pub(crate) jobs: Vec<(&'a Arc<ManagedJob>, SourceJob)>,
+    pub(crate) services: Vec<AppService>,
     pub(crate) error: String,
     pub(crate) data_losses: Vec<String>,
     pub(crate) is_pending: bool,
@@ -38,6 +40,7 @@ pub(crate) fn of_app<'a>(state: &'a State, app: &App, now: Timestamp) -> AppStan
         jobs.extend(of_orphan(managed, fate).map(|standing| (managed, row(managed, standing))));
     }
     jobs.sort_by_key(|(managed, _)| managed.key());
+    let services = services::report(state, app, !data_losses.is_empty(), now);
     let error = if !app.fetch_error().is_empty() {
         // A confirmation counts only for the newest commit.
         data_losses.clear();
@@ -47,19 +50,20 @@ pub(crate) fn of_app<'a>(state: &'a State, app: &App, now: Timestamp) -> AppStan
     } else {
         orphans.question.unwrap_or_default()
     };
-    AppStanding { jobs, error, data_losses, is_pending: app.settled < app.requested && !app.is_paused }
+    AppStanding { jobs, services, error, data_losses, is_pending: app.settled < app.requested && !app.is_paused }
 }
 
 /// An application as a source.
 pub fn report(state: &State, app: &App, now: Timestamp) -> api::GitSource {
-    let AppStanding { jobs, error, data_losses, is_pending } = of_app(state, app, now);
+    let AppStanding { jobs, services, error, data_losses, is_pending } = of_app(state, app, now);
     let jobs: Vec<SourceJob> = jobs.into_iter().map(|(_, job)| job).collect();
     let own = [
         app.is_paused.then_some(SourceStatus::Paused),
         (!error.is_empty()).then_some(SourceStatus::Failed),
         is_pending.then_some(SourceStatus::Syncing),
     ];
-    let of_jobs = jobs.iter().map(|job| match job.status {
+    let parts = jobs.iter().map(|job| job.status).chain(services.iter().map(|service| service.status));
+    let of_parts = parts.map(|status| match status {
         SourceJobStatus::Failed | SourceJobStatus::Conflict => SourceStatus::Failed,
         SourceJobStatus::Progressing | SourceJobStatus::Waiting => SourceStatus::Syncing,
         SourceJobStatus::Drifted | SourceJobStatus::Orphaned => SourceStatus::Drifted,
@@ -69,7 +73,7 @@ pub fn report(state: &State, app: &App, now: Timestamp) -> api::GitSource {
     api::GitSource {
         name: app.key.name.clone(),
         namespace: app.key.namespace.to_string(),
-        status: own.into_iter().flatten().chain(of_jobs).min().unwrap_or(SourceStatus::Synced),
+        status: own.into_iter().flatten().chain(of_parts).min().unwrap_or(SourceStatus::Synced),
         pending: is_pending,
         commit: source.commit,
         applied_commit: source.applied_commit,
@@ -78,6 +82,7 @@ pub fn report(state: &State, app: &App, now: Timestamp) -> api::GitSource {
         warnings: app.warnings.clone(),
         settings: source.settings,
         jobs,
+        services,
         modify_index: app.modify_index.0,
     }
 }

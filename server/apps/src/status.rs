@@ -38,6 +38,8 @@ pub fn status(state: &State, key: &AppKey, detail: Detail<'_>, now: Timestamp) -
         own.extend(recorded.is_paused.then_some(AppStatus::Paused));
         own.extend((!standing.error.is_empty()).then_some(AppStatus::Failed));
         own.extend(standing.is_pending.then_some(AppStatus::Progressing));
+        own.extend(standing.services.iter().filter_map(|service| fault_of(service.status)));
+        app.services = standing.services;
         app.error = standing.error;
         app.data_losses = standing.data_losses;
         app.pending = standing.is_pending;
@@ -146,13 +148,16 @@ fn of_marked(state: &State, job: &Job, now: Timestamp) -> Option<AppJob> {
     })
 }
 
-const fn status_of(job: &AppJob) -> AppStatus {
-    match job.status {
-        SourceJobStatus::Failed | SourceJobStatus::Conflict => AppStatus::Failed,
-        SourceJobStatus::Progressing | SourceJobStatus::Waiting => AppStatus::Progressing,
-        SourceJobStatus::Drifted | SourceJobStatus::Orphaned => AppStatus::Drifted,
-        SourceJobStatus::Healthy if job.stopped => AppStatus::Stopped,
-        SourceJobStatus::Healthy => AppStatus::Healthy,
+fn status_of(job: &AppJob) -> AppStatus {
+    fault_of(job.status).unwrap_or(if job.stopped { AppStatus::Stopped } else { AppStatus::Healthy })
+}
+
+const fn fault_of(status: SourceJobStatus) -> Option<AppStatus> {
+    match status {
+        SourceJobStatus::Failed | SourceJobStatus::Conflict => Some(AppStatus::Failed),
+        SourceJobStatus::Progressing | SourceJobStatus::Waiting => Some(AppStatus::Progressing),
+        SourceJobStatus::Drifted | SourceJobStatus::Orphaned => Some(AppStatus::Drifted),
+        SourceJobStatus::Healthy => None,
     }
 }
 

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use orch_acl::{Acl, NamespaceCapability};
+use orch_api::apps::ServiceDiff;
 use orch_api::gitops::SourceJobStatus;
 use orch_model::acl::SecretHash;
-use orch_model::apps::{App, AppKey, AppKind, Folder, Grant, Removal, Rendering};
+use orch_model::apps::{App, AppKey, AppKind, Folder, Grant, Removal, Rendering, ServiceRendering};
 use orch_model::diff::same_spec;
 use orch_model::seed::Seed;
 use orch_model::{EvalId, Job, JobKey, StateIndex, document};
@@ -16,11 +17,11 @@ use orch_state::{Command, Reply, State, Submitter};
 
 use crate::check::{admit, check_files, check_twins, limited, one_short_line};
 use crate::data::{self, DataSurvey, Predecessor, has_volume};
-use crate::health;
 use crate::order::targets_first;
 use crate::ownership::{members, refusal, rival};
 use crate::preview::{JobPreview, handover_notes};
 use crate::rights::{Cluster, Rights, invalid};
+use crate::{health, intentions, services};
 
 /// Of all jobs of a revision. It leaves room in an entry of the log, which has 8 MiB.
 const MAX_BYTES: usize = 7 << 20;
@@ -31,6 +32,7 @@ pub struct Submission {
     pub expected_revision: Option<u64>,
     pub subject: String,
     pub renderings: Vec<Rendering>,
+    pub services: Vec<Arc<ServiceRendering>>,
     pub enforced: Vec<(JobKey, StateIndex)>,
     pub stop: Vec<JobKey>,
     pub keep: Vec<JobKey>,
@@ -59,6 +61,7 @@ pub struct CheckedSubmission {
     /// `None` if the cluster is as the submission says.
     pub command: Option<SubmitApp>,
     pub jobs: Vec<JobPreview>,
+    pub services: Vec<ServiceDiff>,
     pub dropped: Vec<JobKey>,
     pub missing_volumes: Vec<String>,
     /// While there are any, the command must not be proposed.
@@ -90,14 +93,16 @@ pub fn submit(
     let mut command = check.whole_command()?;
     let predecessors = check.predecessors();
     check.succeed(&mut command, &predecessors)?;
+    check.refuse_foreign_services(&command)?;
     let future = assume(state, &command)?;
     let mut checked = CheckedSubmission::default();
-    // Without a job, the application ends at once.
+    // Without a job or a service, the application ends at once.
     if let Some(app) = future.app(key) {
         let data = DataSurvey::new(&future, app);
         if !submission.is_confirmed {
             checked.data_losses = check.losses(&data, &predecessors);
         }
+        checked.services = services::differences(&future, app);
         check.admit_all(&future, app, &data, &mut command, &mut checked)?;
     }
     checked.dropped = command.dropped.iter().map(|rendering| rendering.job.key()).collect();
@@ -105,7 +110,9 @@ pub fn submit(
         let running = state.managed_jobs(former).filter(|managed| managed.is_wanted() && managed.applied.is_some());
         checked.dropped.extend(running.map(|managed| managed.key()));
     }
-    if command.renderings.is_empty() && command.dropped.is_empty() && command.variables.is_empty() {
+    let keeps_jobs = command.renderings.is_empty() && command.dropped.is_empty();
+    let keeps_services = command.services.is_none() && command.drifted_services.is_empty();
+    if keeps_jobs && keeps_services && command.variables.is_empty() {
         return Ok(CheckedSubmission { data_losses: Vec::new(), ..checked });
     }
     // Only now: two commands that want the same, or a repeated request, are no conflict.
@@ -162,6 +169,11 @@ impl Check<'_> {
                 Some(_) | None => displaced.push(owner),
             }
         }
+        let wanted = self.all_services(&renderings)?;
+        let drifted_services = submission.services.iter().map(|sent| sent.service.key()).filter(|name| {
+            let managed = state.app(key).and_then(|app| app.service(name));
+            managed.is_some_and(|managed| services::drift(state, managed).is_some())
+        });
         Ok(SubmitApp {
             key: key.clone(),
             accepted: state.app(key).map(|app| app.accepted).unwrap_or_default(),
@@ -177,7 +189,33 @@ impl Check<'_> {
             replaced: None,
             enforced: submission.enforced.clone(),
             variables: submission.variables.clone(),
+            services: services::changed(state.app(key).map(Arc::as_ref), wanted),
+            drifted_services: drifted_services.collect(),
         })
+    }
+
+    /// Those of the submission, and those that a partial one keeps.
+    fn all_services(&self, jobs: &[Arc<Rendering>]) -> Result<Vec<Arc<ServiceRendering>>, Rejection> {
+        let mut all = self.submission.services.clone();
+        if let Some(foreign) = all.iter().find(|sent| sent.service.namespace != self.key.namespace.as_str()) {
+            let name = &foreign.service.name;
+            return Err(invalid(format!("the service {name:?} is not in the namespace of its application")));
+        }
+        if let Some(app) = self.state.app(self.key).filter(|_| self.submission.is_partial) {
+            let named: BTreeSet<_> = all.iter().map(|sent| sent.service.key()).collect();
+            all.extend(app.wanted_services().filter(|former| !named.contains(&former.service.key())).cloned());
+        }
+        services::check_files(&all, jobs).map_err(invalid)?;
+        Ok(all)
+    }
+
+    fn refuse_foreign_services(&self, command: &SubmitApp) -> Result<(), Rejection> {
+        let replaced = command.replaced.as_ref().map(|(former, _)| former);
+        for sent in &self.submission.services {
+            services::refuse_rivals(self.state, self.key, replaced, sent, self.submission.takes_over)
+                .map_err(conflict)?;
+        }
+        Ok(())
     }
 
     /// A command that changes one service sends neither the volumes of the others nor, at times, a file.
@@ -314,6 +352,12 @@ impl Check<'_> {
         let records: BTreeMap<_, _> = wanted.into_iter().map(|managed| (managed.key(), managed)).collect();
         let rights = Rights::with_acl(self.cluster, app, self.by.acl.clone());
         let mut future = accepted.clone();
+        services::rehearse(&mut future, app, self.cluster.now)?;
+        if rights.permit(&self.key.namespace, &[NamespaceCapability::ReadJob]).is_ok() {
+            for managed in app.services.iter().filter(|managed| managed.is_due) {
+                checked.warnings.extend(services::warnings(accepted, app, managed));
+            }
+        }
         let mut seed = Seed::new(accepted.last_index().0);
         for sent in targets_first(std::mem::take(&mut command.renderings), |rendering| &rendering.job) {
             let key = sent.job.key();
@@ -335,13 +379,15 @@ impl Check<'_> {
             checked.warnings.extend(warnings);
             job.pin_variables(|namespace, path| accepted.items_index(namespace, path));
             let differs = !self.state.job(&key).is_some_and(|stored| same_spec(stored, &job));
+            let mut notes = intentions::notes(self.state, managed.written_intentions(), &sent.intentions);
+            let differs = differs || !notes.is_empty();
             let missing = rendering.volumes.iter().filter(|it| !has_volume(accepted, &key.namespace, &it.name));
             let missing: Vec<_> = missing.map(|volume| volume.name.clone()).collect();
             if self.is_due(&sent, differs || !missing.is_empty()) {
                 command.renderings.push(Arc::clone(&sent));
             }
             checked.missing_volumes.extend(missing);
-            let notes = handover_notes(data, &rendering.job);
+            notes.extend(handover_notes(data, &rendering.job));
             checked.jobs.push(JobPreview { key, file: sent.file.clone(), changed_job: Some(job), differs, notes });
         }
         // The leader writes these with the rights of the new revision too.
@@ -399,7 +445,7 @@ impl Check<'_> {
             // A repeated request finds its revision on the way.
             return !managed.rendering.has_same_effect(sent) || managed.obstacle.is_some();
         };
-        if differs {
+        if differs || managed.rendering.intentions != sent.intentions {
             return true;
         }
         let is_deploying = self.state.job_row(&key).is_some_and(|row| row.active_deployment.is_some());

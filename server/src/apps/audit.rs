@@ -3,7 +3,8 @@
 use orch_http::AuditStage;
 use orch_model::JobKey;
 use orch_model::apps::App;
-use orch_state::commands::{AppStep, WriteCause};
+use orch_model::load::ServiceName;
+use orch_state::commands::{AppStep, ServiceAction, ServiceStep, WriteCause};
 use serde_json::{Map, json};
 use uuid::Uuid;
 
@@ -12,16 +13,31 @@ use crate::consensus::ConsensusError;
 
 const PRUNE: &str = "prune";
 
-/// A step that changes a job.
+/// A step that changes a job or a standalone service.
 pub(super) struct Write {
-    pub(super) job: JobKey,
+    pub(super) subject: Subject,
     pub(super) cause: &'static str,
 }
 
+pub(super) enum Subject {
+    Job(JobKey),
+    Service(ServiceName),
+}
+
 impl Write {
-    pub(super) fn of(step: &AppStep) -> Option<Self> {
+    pub(super) fn of(app: &App, step: &AppStep) -> Option<Self> {
         if let AppStep::Yield { job, .. } = step {
-            return Some(Self { job: job.clone(), cause: "handover" });
+            return Some(Self { subject: Subject::Job(job.clone()), cause: "handover" });
+        }
+        if let AppStep::Service(ServiceStep { name, action, .. }) = step {
+            let cause = match action {
+                ServiceAction::Write if app.service(name)?.is_due => "commit",
+                ServiceAction::Write if app.sync.is_some() => "sync",
+                ServiceAction::Write => "heal",
+                ServiceAction::Prune => PRUNE,
+                ServiceAction::Refuse(_) => return None,
+            };
+            return Some(Self { subject: Subject::Service(name.clone()), cause });
         }
         let AppStep::Write { job, cause, .. } = step else { return None };
         let cause = match cause {
@@ -30,7 +46,7 @@ impl Write {
             WriteCause::Heal => "heal",
             WriteCause::Prune => PRUNE,
         };
-        Some(Self { job: job.clone(), cause })
+        Some(Self { subject: Subject::Job(job.clone()), cause })
     }
 }
 
@@ -38,19 +54,28 @@ impl Write {
 pub(super) async fn recorded(
     runner: &AppRunner,
     app: &App,
-    Write { job, cause }: &Write,
+    Write { subject, cause }: &Write,
     write: impl Future<Output = Result<(), ConsensusError>>,
 ) -> Result<(), ConsensusError> {
     let Some(trail) = &runner.server.config.gitops.audit else { return write.await };
     let state = runner.server.node.store().snapshot();
-    let file = state.managed_job(&app.key, job).map(|managed| managed.rendering.file.clone());
+    let (endpoint, target_namespace, file) = match subject {
+        Subject::Job(job) => {
+            let file = state.managed_job(&app.key, job).map(|managed| managed.rendering.file.clone());
+            (format!("/v1/job/{}", job.job_id), job.namespace.as_str(), file)
+        }
+        Subject::Service(name) => {
+            let file = app.service(name).map(|managed| managed.rendering.file.clone());
+            (format!("/v1/orch/standalone-service/{}", name.name), name.namespace.as_str(), file)
+        }
+    };
     let revision = state.revisions(&app.key).next_back().cloned();
     drop(state);
     let mut request = json!({
         "id": Uuid::new_v4(),
         "operation": if *cause == PRUNE { "DELETE" } else { "PUT" },
-        "endpoint": format!("/v1/job/{}", job.job_id),
-        "namespace": { "id": job.namespace },
+        "endpoint": endpoint,
+        "namespace": { "id": target_namespace },
         "node_meta": { "ip": trail.address },
     });
     let (name, namespace) = (&app.key.name, &app.key.namespace);

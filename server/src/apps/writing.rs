@@ -26,7 +26,8 @@ const WITHOUT_OBSTACLES: Duration = Duration::from_secs(60);
 const REST_FACTOR: u32 = 10;
 const REST: std::ops::Range<Duration> = Duration::from_millis(20)..Duration::from_secs(2);
 
-const TABLES: [Table; 5] = [Table::Apps, Table::Jobs, Table::Deployments, Table::Intentions, Table::Variables];
+const TABLES: [Table; 6] =
+    [Table::Apps, Table::Jobs, Table::Deployments, Table::Intentions, Table::StandaloneServices, Table::Variables];
 
 pub(super) async fn run(runner: &AppRunner) {
     let mut volumes = VolumeProvider::default();
@@ -40,8 +41,11 @@ pub(super) async fn run(runner: &AppRunner) {
             runner.server.node.store().changed(&scopes, seen).await;
             continue;
         }
-        let is_waiting = state.managed_jobs(&app.key).any(|managed| managed.obstacle.is_some() || !managed.is_wanted());
-        let has_obstacles = state.managed_jobs(&app.key).any(|managed| managed.obstacle.is_some());
+        let has_obstacles = state.managed_jobs(&app.key).any(|managed| managed.obstacle.is_some())
+            || app.services.iter().any(|managed| managed.is_due || !managed.refusal.is_empty());
+        let is_waiting = has_obstacles
+            || state.managed_jobs(&app.key).any(|managed| !managed.is_wanted())
+            || app.services.iter().any(|managed| !managed.is_wanted);
         let began = Instant::now();
         let Plan { steps, missing_volumes } = plan(runner, state, &app).await;
         // Admission, which takes most of the time, is not repeated for the jobs that are written.
@@ -59,7 +63,7 @@ pub(super) async fn run(runner: &AppRunner) {
     }
 }
 
-/// A handover, and the release of a job, wait for allocations to end.
+/// A handover, and the release of a job, wait for allocations to end. The switch of a service waits for a ready one.
 fn scopes(app: &App, with_allocs: bool) -> Vec<Scope> {
     let further = app.further_namespaces().iter().map(|name| Namespace::from(name.as_str()));
     let mut scopes = Vec::new();
@@ -85,15 +89,18 @@ async fn plan(runner: &AppRunner, state: Arc<State>, app: &Arc<App>) -> Plan {
 /// Returns whether all were taken. If not, the plan is outdated.
 async fn take_steps(runner: &AppRunner, app: &App, steps: Vec<AdvanceApp>) -> bool {
     for step in steps {
-        let written = audit::Write::of(&step.step);
+        let written = audit::Write::of(app, &step.step);
         let proposal = runner.propose(step);
         let result = match &written {
             Some(write) => audit::recorded(runner, app, write, proposal).await,
             None => proposal.await,
         };
         match (result, written) {
-            (Ok(()), Some(audit::Write { job, cause })) => {
+            (Ok(()), Some(audit::Write { subject: audit::Subject::Job(job), cause })) => {
                 info!(app = %app.key, commit = app.applied_commit(), job = job.to_string(), cause, "application wrote a job")
+            }
+            (Ok(()), Some(audit::Write { subject: audit::Subject::Service(name), cause })) => {
+                info!(app = %app.key, commit = app.applied_commit(), service = name.name, cause, "application wrote a service")
             }
             (Ok(()), None) => {}
             (Err(ConsensusError::Rejected(rejection)), _) => {

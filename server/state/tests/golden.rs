@@ -95,7 +95,7 @@ fn check(state: &State, format: u16) {
             check_volumes(state);
         }
         _ => {
-            check_deployments(state, StateIndex([57, 58, 65, 82, 133, 168, 217, 234][usize::from(format) - 4]));
+            check_deployments(state, StateIndex([57, 58, 65, 82, 133, 168, 217, 236][usize::from(format) - 4]));
             check_volumes(state);
             check_disconnect(state);
         }

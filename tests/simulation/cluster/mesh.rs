@@ -46,14 +46,11 @@ impl Cluster {
     }
 
     /// Few names and node ports, so that tenants compete for ports, and one name is also that of a job's service.
-    pub(super) fn change_service(&mut self) -> Option<String> {
-        let namespace = self.random_tenant();
+    pub(super) fn random_service(&mut self, jobs: &[String]) -> Option<StandaloneService> {
         let name = self.random_item(&["front", "back", "db-0"])?.to_owned();
-        let jobs: Vec<_> = self.state.jobs_in(namespace.as_str()).map(|job| job.id.to_string()).collect();
         let node_port = self.random_item(&[0, 30_000, 30_001])?;
         let mut service = StandaloneService {
-            name: name.clone(),
-            namespace: namespace.to_string(),
+            name,
             ports: vec![ServicePort { name: "http".into(), port: 80, to: 8000, node_port }],
             ..StandaloneService::default()
         };
@@ -63,6 +60,14 @@ impl Cluster {
             let job = self.random_item(&jobs.iter().collect::<Vec<_>>())?.clone();
             service.select = Some(ServiceSelector { job, index: self.chance(30).then_some(0), ..Default::default() });
         }
+        Some(service)
+    }
+
+    pub(super) fn change_service(&mut self) -> Option<String> {
+        let namespace = self.random_tenant();
+        let jobs: Vec<_> = self.state.jobs_in(namespace.as_str()).map(|job| job.id.to_string()).collect();
+        let service = StandaloneService { namespace: namespace.to_string(), ..self.random_service(&jobs)? };
+        let name = service.name.clone();
         let change =
             if self.chance(25) { StandaloneChange::Delete(name) } else { StandaloneChange::Put(service.into()) };
         let text = format!("service {change:?}");

@@ -2,8 +2,9 @@
 
 use orch_apps::SecretStore;
 use orch_model::acl::SecretHash;
-use orch_model::apps::{App, AppKey, RenderedCommit, Rendering, SyncRequest};
+use orch_model::apps::{App, AppKey, RenderedCommit, Rendering, ServiceRendering, SyncRequest};
 use orch_model::gitops::SourceSettings;
+use orch_model::mesh::StandaloneService;
 
 use super::*;
 use crate::jobs::JobKind;
@@ -14,8 +15,13 @@ const FOLDERS: [&str; 2] = ["a", "b"];
 const KINDS: [JobKind; 5] =
     [JobKind::Service, JobKind::Batch, JobKind::Migration, JobKind::Autoscaled, JobKind::TwoGroups];
 
-/// By the ID of the job: its folder and its file.
-type Commit = BTreeMap<String, (&'static str, Job)>;
+#[derive(Debug, Clone, Default)]
+struct Commit {
+    /// By ID: the folder and the file.
+    jobs: BTreeMap<String, (&'static str, Job)>,
+    /// By name.
+    services: BTreeMap<String, (&'static str, StandaloneService)>,
+}
 
 /// The ID of a commit is its position.
 #[derive(Debug, Default)]
@@ -23,12 +29,20 @@ pub(crate) struct Repository(Vec<Commit>);
 
 impl Repository {
     pub(crate) fn folder_of(&self, commit: &str, job: &JobKey) -> Option<&'static str> {
-        Some(self.0[commit.parse::<usize>().ok()?].get(job.job_id.as_str())?.0)
+        Some(self.0[commit.parse::<usize>().ok()?].jobs.get(job.job_id.as_str())?.0)
+    }
+
+    /// The service of that name in the source's folder, as of its applied commit.
+    pub(crate) fn service_of(&self, source: &App, name: &str) -> Option<StandaloneService> {
+        let (folder, service) = self.0[source.applied_commit().parse::<usize>().ok()?].services.get(name)?;
+        let namespace = source.key.namespace.to_string();
+        (*folder == source.key.name).then(|| StandaloneService { namespace, ..service.clone() })
     }
 
     /// Adds a commit with these jobs, each in its folder.
     pub(super) fn commit(&mut self, jobs: Vec<(&'static str, Job)>) {
-        self.0.push(jobs.into_iter().map(|(folder, job)| (job.id.to_string(), (folder, job))).collect());
+        let jobs = jobs.into_iter().map(|(folder, job)| (job.id.to_string(), (folder, job))).collect();
+        self.0.push(Commit { jobs, ..Commit::default() });
     }
 
     fn render(&self, source: &AppKey) -> Option<RenderedCommit> {
@@ -36,9 +50,16 @@ impl Repository {
             let job = Job { namespace: source.namespace.clone(), ..job.clone() };
             Arc::new(Rendering { file: format!("{}/{}", source.name, job.id), job, ..Rendering::default() })
         };
-        let own = self.0.last()?.values().filter(|(folder, _)| *folder == source.name);
+        let commit = self.0.last()?;
+        let own = commit.jobs.values().filter(|(folder, _)| *folder == source.name);
         let renderings = own.map(|(_, job)| rendering(job)).collect();
-        Some(RenderedCommit { id: (self.0.len() - 1).to_string(), renderings, ..RenderedCommit::default() })
+        let mut services = Vec::new();
+        for (folder, service) in commit.services.values().filter(|(folder, _)| *folder == source.name) {
+            let file = format!("{folder}/{}", service.name);
+            let service = StandaloneService { namespace: source.namespace.to_string(), ..service.clone() };
+            services.push(Arc::new(ServiceRendering { service, file, intentions: Vec::new() }));
+        }
+        Some(RenderedCommit { id: (self.0.len() - 1).to_string(), renderings, services, ..RenderedCommit::default() })
     }
 }
 
@@ -77,12 +98,12 @@ impl Cluster {
 
     fn push(&mut self) -> Option<String> {
         let mut commit = self.repository.0.last().cloned().unwrap_or_default();
-        commit.retain(|_, (_, job)| !job.task_groups.is_empty());
+        commit.jobs.retain(|_, (_, job)| !job.task_groups.is_empty());
         let kind = self.random_item(&KINDS)?;
         let mut job = jobs::random_job(kind, &mut self.seed);
         let folder = self.random_item(&FOLDERS)?;
         let id = job.id.to_string();
-        let verb = match (self.seed.below(10), commit.remove(&id)) {
+        let verb = match (self.seed.below(10), commit.jobs.remove(&id)) {
             (0..3, Some(_)) => "removes",
             (3..5, Some((_, unchanged))) => {
                 job = unchanged;
@@ -94,9 +115,27 @@ impl Cluster {
             }
             _ => "writes",
         };
-        commit.extend((verb != "removes").then(|| (id.clone(), (folder, job))));
+        commit.jobs.extend((verb != "removes").then(|| (id.clone(), (folder, job))));
+        let mut line = format!("commit {} {verb} {folder}/{id}", self.repository.0.len());
+        if self.chance(50) {
+            line = format!("{line}, and {}", self.edit_service(&mut commit)?);
+        }
         self.repository.0.push(commit);
-        Some(format!("commit {} {verb} {folder}/{id}", self.repository.0.len() - 1))
+        Some(line)
+    }
+
+    /// Writes, moves or removes the file of a standalone service.
+    fn edit_service(&mut self, commit: &mut Commit) -> Option<String> {
+        let mut service = self.random_service(&Vec::from_iter(commit.jobs.keys().cloned()))?;
+        let folder = self.random_item(&FOLDERS)?;
+        match (self.seed.below(3), commit.services.remove(&service.name)) {
+            (0, Some(_)) => return Some(format!("removes the service {}", service.name)),
+            (1, Some((_, unchanged))) => service = unchanged,
+            _ => {}
+        }
+        let text = format!("has {service:?} in {folder}");
+        commit.services.insert(service.name.clone(), (folder, service));
+        Some(text)
     }
 
     pub(super) fn with_settings<T>(&self, run: impl FnOnce(orch_apps::Cluster<'_>) -> T) -> T {

@@ -163,7 +163,7 @@ pub(crate) fn after_entry(cluster: &mut Cluster, before: &State, entry: &Entry, 
     if has_mesh {
         ledger.addresses.check(&change, coverage);
         ledger.intentions.check(&change);
-        ledger.services.check(&change, coverage);
+        ledger.services.check(&change, repository, coverage);
     }
     ledger.messages.follow(&change);
     ledger.deletions.follow(&change);

@@ -1,15 +1,17 @@
-//! The stored standalone services are the ones that users have written. Each lists the allocations that it selects, and a
+//! The stored standalone services are the ones that users and their commits have written. Each lists the allocations that it selects, and a
 //! node port has one owner.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use orch_model::StateIndex;
+use orch_model::apps::AppKey;
 use orch_model::load::ServiceName;
 use orch_model::mesh::{ServiceSelector, StandaloneService};
-use orch_state::commands::{ChangeService, StandaloneChange};
+use orch_state::commands::{AppStep, ChangeService, ServiceAction, ServiceStep, StandaloneChange};
 use orch_state::{Command, State};
 
 use super::Change;
+use crate::cluster::Repository;
 use crate::coverage::Coverage;
 
 type Services = BTreeMap<ServiceName, StandaloneService>;
@@ -27,7 +29,7 @@ impl StandaloneServices {
         self.0.insert(now, self.at(saved));
     }
 
-    pub(super) fn check(&mut self, change: &Change<'_>, coverage: &mut Coverage) {
+    pub(super) fn check(&mut self, change: &Change<'_>, repository: &Repository, coverage: &mut Coverage) {
         let state = change.after;
         let mut expected = self.at(state.last_index());
         if let Command::ChangeService(ChangeService { namespace, change: written }) = change.command
@@ -37,6 +39,13 @@ impl StandaloneServices {
                 StandaloneChange::Put(service) => expected.insert(service.key(), StandaloneService::clone(service)),
                 StandaloneChange::Delete(name) => expected.remove(&ServiceName::new(namespace.as_str(), name)),
             };
+            self.0.insert(state.last_index(), expected.clone());
+        }
+        if let Command::AdvanceApp(command) = change.command
+            && let AppStep::Service(step) = &command.step
+            && change.is_accepted()
+        {
+            follow_source(&mut expected, change.before, &command.key, step, repository);
             self.0.insert(state.last_index(), expected.clone());
         }
         let as_written =
@@ -53,6 +62,27 @@ impl StandaloneServices {
                 coverage.add("selected allocation", check_instances(state, name, selector));
             }
         }
+    }
+}
+
+/// A source writes a service as its commit has it, takes none from another, and deletes only its own that git lacks.
+fn follow_source(expected: &mut Services, before: &State, key: &AppKey, step: &ServiceStep, repository: &Repository) {
+    let name = &step.name;
+    let source = before.app(key).unwrap();
+    let in_git = repository.service_of(source, &name.name);
+    let owner = before.service_owner(name);
+    assert!(!source.is_paused, "the paused source {key} changes {name:?}");
+    match step.action {
+        ServiceAction::Write => {
+            let rival = owner.filter(|owner| owner.key != *key && repository.service_of(owner, &name.name).is_some());
+            assert!(rival.is_none(), "source {key} takes {name:?} from another");
+            expected.insert(name.clone(), in_git.unwrap());
+        }
+        ServiceAction::Prune if expected.remove(name).is_some() => {
+            assert!(source.prunes() && in_git.is_none(), "source {key} may not prune {name:?}");
+            assert_eq!(owner.map(|owner| &owner.key), Some(key), "the owner of the pruned {name:?}");
+        }
+        ServiceAction::Prune | ServiceAction::Refuse(_) => {}
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::record::AppRecord;
-use super::{AppKey, Rendering};
+use super::{AppKey, ManagedService, Rendering, ServiceRendering};
 use crate::acl::SecretHash;
 use crate::gitops::{GitSource, is_same_repository};
 use crate::ids::{AclRoleId, AclTokenId};
@@ -23,6 +23,8 @@ pub struct App {
     pub author: Option<SecretHash>,
     /// The folder from which it was last submitted.
     pub folder: Option<Folder>,
+    /// By namespace and name, with those that it has yet to delete.
+    pub services: Vec<ManagedService>,
     pub is_paused: bool,
     /// About the revision that is in force.
     pub warnings: Vec<String>,
@@ -86,6 +88,8 @@ pub struct Revision {
     pub accessor: Option<AclTokenId>,
     /// For a revert. A source has none, because git keeps its files.
     pub renderings: Vec<Arc<Rendering>>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub services: Vec<Arc<ServiceRendering>>,
 }
 
 impl App {
@@ -96,6 +100,7 @@ impl App {
             grant: None,
             author: None,
             folder: None,
+            services: Vec::new(),
             is_paused: false,
             warnings: Vec::new(),
             sync: None,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{App, Rendering};
+use super::{App, Rendering, ServiceRendering};
 use crate::JobKey;
 use crate::gitops::SourceSettings;
 
@@ -29,13 +29,14 @@ impl RenderRequest {
     }
 }
 
-/// The files of a commit, as jobs.
+/// The files of a commit, as jobs and services.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct RenderedCommit {
     pub id: String,
     pub subject: String,
     pub author: String,
     pub renderings: Vec<Arc<Rendering>>,
+    pub services: Vec<Arc<ServiceRendering>>,
     /// For a job with a driver or an option that the renderer does not know: the messages, which have its lines.
     pub doubts: Vec<(JobKey, String)>,
     /// The paths of those below the source's folder. Their files are not fetched.

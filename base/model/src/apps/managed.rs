@@ -219,6 +219,10 @@ impl ManagedJob {
         self.applied.as_ref().filter(|applied| applied.index > self.changed)
     }
 
+    pub fn written_intentions(&self) -> &[Intention] {
+        self.applied.as_ref().map_or(&[], |applied| &applied.intentions)
+    }
+
     pub fn may_heal(&self, now: Timestamp) -> bool {
         self.heals.len() < Self::MAX_HEALS
             || self.heals.first().is_some_and(|first| now.since(*first) >= Self::HEAL_WINDOW)

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{App, AppKey, Folder, Grant, SyncRequest};
+use super::{App, AppKey, Folder, Grant, ManagedService, SyncRequest};
 use crate::StateIndex;
 use crate::acl::SecretHash;
 use crate::gitops::{GitSource, SourceSettings};
@@ -31,6 +31,8 @@ pub(super) struct AppRecord {
     folder: Option<Folder>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     confirmed: Option<StateIndex>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    services: Vec<ManagedService>,
 }
 
 impl From<App> for AppRecord {
@@ -55,6 +57,7 @@ impl From<App> for AppRecord {
             modify_index: app.modify_index,
             author: app.author,
             folder: app.folder,
+            services: app.services,
             confirmed: (app.confirmed != StateIndex(0)).then_some(app.confirmed),
         }
     }
@@ -69,6 +72,7 @@ impl From<AppRecord> for App {
             grant: record.grant,
             author: record.author,
             folder: record.folder,
+            services: record.services,
             is_paused: record.is_paused,
             warnings: record.warnings,
             sync: record.sync,

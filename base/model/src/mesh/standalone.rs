@@ -1,6 +1,7 @@
 //! Standalone services: records of the servers that give a name to groups of any job, or to a host outside the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::net::IpAddr;
 
 use orch_go_json::GoJson;
@@ -159,9 +160,37 @@ impl ServiceSelector {
     }
 }
 
+impl fmt::Display for ServiceSelector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut parts: Vec<_> = self.meta.iter().map(|(key, value)| format!("meta.{key}={value}")).collect();
+        for (key, value) in [("job", &self.job), ("group", &self.group)] {
+            if !value.is_empty() {
+                parts.push(format!("{key}={value}"));
+            }
+        }
+        parts.extend(self.index.map(|index| format!("index={index}")));
+        f.write_str(&parts.join(", "))
+    }
+}
+
+impl fmt::Display for ServicePort {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {} to {}", self.name, self.port, self.to)?;
+        if self.node_port > 0 {
+            write!(f, ", node port {}", self.node_port)?;
+        }
+        Ok(())
+    }
+}
+
 impl StandaloneService {
     pub fn key(&self) -> ServiceName {
         ServiceName::new(&self.namespace, &self.name)
+    }
+
+    /// Whether this stored service is the [canonical](Self::canonical) one.
+    pub fn is_stored_form_of(&self, canonical: &Self) -> bool {
+        Self { create_index: 0, modify_index: 0, ..self.clone() } == *canonical
     }
 
     /// Fills in the defaults, and checks all that does not depend on the cluster.

@@ -6,7 +6,7 @@ use orch_api::gitops::SourceJobStatus;
 
 use super::AppName;
 use super::submit::refusal;
-use crate::commands::gitops::one_line;
+use crate::commands::gitops::{one_line, qualified, service_table};
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
 use crate::output::{DataFormat, Pairs, Table, ago, short_commit, time_nanos};
@@ -77,11 +77,14 @@ pub(super) async fn show(context: &Context, args: &ShowArgs) -> CommandResult {
     }
     let mut jobs = Table::new(["ID", "File", "Status", "Reason"]);
     for job in &app.jobs {
-        let id = if job.namespace == app.namespace { job.id.clone() } else { format!("{}/{}", job.namespace, job.id) };
+        let id = qualified(&app.namespace, &job.namespace, &job.id);
         jobs.row([id, job.file.clone(), job_status(job), one_line(&job.reason)]);
     }
     if !jobs.is_empty() {
         section("Jobs", &jobs.render(context.style));
+    }
+    if !app.services.is_empty() {
+        section("Services", &service_table(&app.namespace, &app.services).render(context.style));
     }
     let mut data = Table::new(["Job", "Task", "Mounted At", "Type", "Source"]);
     for mount in app.data {

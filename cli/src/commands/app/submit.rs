@@ -56,11 +56,14 @@ impl AppHandle<'_> {
         while let Some((app, newest)) = self.read_after(index).await? {
             index = newest;
             let open: Vec<&AppJob> = app.jobs.iter().filter(|job| is_open(job)).collect();
+            if let Some(service) = app.services.iter().find(|service| has_failed(service.status)) {
+                bail!("the service {:?} is not written, and the servers keep trying. {}", service.name, service.reason);
+            }
             if open.is_empty() && !app.pending {
                 return Ok(Some(app));
             }
             for job in open {
-                if [SourceJobStatus::Failed, SourceJobStatus::Conflict].contains(&job.status) {
+                if has_failed(job.status) {
                     bail!("the job {:?} is not written, and the servers keep trying. {}", job.id, job.reason);
                 }
                 let (since, is_shown) = waits.entry(job.reason.clone()).or_insert((Instant::now(), false));
@@ -73,13 +76,17 @@ impl AppHandle<'_> {
         Ok(None)
     }
 
-    /// Like [`Self::written`], for a revision that has jobs.
+    /// Like [`Self::written`], for a revision that has jobs or services.
     pub(crate) async fn running(self) -> anyhow::Result<App> {
         let app = self.written().await?.unwrap_or_default();
-        let has_jobs = app.jobs.iter().any(|job| !job.dropped);
-        ensure!(has_jobs, "another command has removed the {} {:?} meanwhile", self.kind.noun(), self.name);
+        let has_parts = app.jobs.iter().any(|job| !job.dropped) || !app.services.is_empty();
+        ensure!(has_parts, "another command has removed the {} {:?} meanwhile", self.kind.noun(), self.name);
         Ok(app)
     }
+}
+
+const fn has_failed(status: SourceJobStatus) -> bool {
+    matches!(status, SourceJobStatus::Failed | SourceJobStatus::Conflict)
 }
 
 /// A dropped job that waits for the health of others is not the command's to wait for.

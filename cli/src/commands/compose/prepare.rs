@@ -103,7 +103,7 @@ impl Prepared {
                 file: self.file.clone(),
                 submission: Some(read.submission.clone()),
                 volumes,
-                check_index: None,
+                ..SubmittedJob::default()
             });
         }
         for Secrets { path, items, external } in self.variables.iter().cloned() {

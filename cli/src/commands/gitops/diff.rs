@@ -27,7 +27,7 @@ pub(super) async fn run(context: &Context, args: &DiffArgs) -> CommandResult {
         retry::read(async || context.client.diff_source(&args.source.name, args.reference.as_deref()).await).await;
     let compared = compared.context("cannot compare the cluster with git")?;
     let changed = compared.jobs.iter().filter(|job| job.differs).count();
-    let code = if changed > 0 { PLAN_HAS_CHANGES } else { SUCCESS };
+    let code = if changed + compared.services.len() > 0 { PLAN_HAS_CHANGES } else { SUCCESS };
     if args.format.is_requested() {
         terminal::out(args.format.render(&compared)?);
         return Ok(code);
@@ -47,11 +47,27 @@ pub(super) async fn run(context: &Context, args: &DiffArgs) -> CommandResult {
             None => terminal::line(""),
         }
     }
-    let commit = short_commit(&compared.commit);
-    terminal::line(match changed {
-        0 => format!("The cluster is as in {commit}"),
-        1 => format!("1 job differs from {commit}"),
-        _ => format!("{changed} jobs differ from {commit}"),
-    });
+    for service in &compared.services {
+        terminal::line(context.style.bold(&format!("Service {:?}, from {}", service.name, service.file)));
+        service.notes.iter().for_each(|note| terminal::line(format!("- {note}")));
+        terminal::line("");
+    }
+    terminal::line(summary(changed, compared.services.len(), &short_commit(&compared.commit)));
     Ok(code)
+}
+
+fn summary(jobs: usize, services: usize, commit: &str) -> String {
+    let mut parts = Vec::new();
+    for (count, noun) in [(jobs, "job"), (services, "service")] {
+        match count {
+            0 => {}
+            1 => parts.push(format!("1 {noun}")),
+            _ => parts.push(format!("{count} {noun}s")),
+        }
+    }
+    match jobs + services {
+        0 => format!("The cluster is as in {commit}"),
+        1 => format!("{} differs from {commit}", parts[0]),
+        _ => format!("{} differ from {commit}", parts.join(" and ")),
+    }
 }

@@ -11,7 +11,7 @@ use orch_api::gitops::{SourceSettings, SourceWriteResponse};
 use orch_model::Nanos;
 use orch_model::apps::AppKey;
 
-pub(super) use self::status::one_line;
+pub(super) use self::status::{one_line, qualified, service_table};
 use super::imported::Driver;
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};

@@ -1,7 +1,7 @@
 //! `orch gitops list` and `status`.
 
 use orch_api::client::QueryOptions;
-use orch_api::gitops::{GitSource, SourceJob, SourceJobStatus};
+use orch_api::gitops::{AppService, GitSource, SourceJobStatus};
 
 use super::SourceName;
 use crate::context::Context;
@@ -87,7 +87,7 @@ pub(super) async fn show(context: &Context, args: &StatusArgs) -> CommandResult 
         let mut table = Table::new(["ID", "File", "Commit", "Status", "Reason"]);
         for job in &source.jobs {
             table.row([
-                job_name(&source, job),
+                qualified(&source.namespace, &job.namespace, &job.id),
                 job.file.clone(),
                 short_commit(&job.commit),
                 job.status.to_string(),
@@ -96,15 +96,26 @@ pub(super) async fn show(context: &Context, args: &StatusArgs) -> CommandResult 
         }
         section("Jobs", &table.render(context.style));
     }
+    if !source.services.is_empty() {
+        section("Services", &service_table(&source.namespace, &source.services).render(context.style));
+    }
     if !source.warnings.is_empty() {
         section("Warnings When the Commit Was Read", &source.warnings.join("\n"));
     }
     Ok(SUCCESS)
 }
 
-/// With its namespace, unless that is the source's.
-pub(super) fn job_name(source: &GitSource, job: &SourceJob) -> String {
-    if job.namespace == source.namespace { job.id.clone() } else { format!("{}/{}", job.namespace, job.id) }
+pub(crate) fn service_table(home: &str, services: &[AppService]) -> Table {
+    let mut table = Table::new(["Name", "File", "Status", "Reason"]);
+    for AppService { name, namespace, file, status, reason } in services {
+        table.row([qualified(home, namespace, name), file.clone(), status.to_string(), one_line(reason)]);
+    }
+    table
+}
+
+/// The name of a job or service, with its namespace unless that is `home`, its application's.
+pub(crate) fn qualified(home: &str, namespace: &str, name: &str) -> String {
+    if namespace == home { name.to_owned() } else { format!("{namespace}/{name}") }
 }
 
 pub(crate) fn one_line(text: &str) -> String {

@@ -7,7 +7,7 @@ use orch_api::client::QueryOptions;
 use orch_api::gitops::{GitSource, SourceJobStatus, SourceStatus};
 use orch_model::Nanos;
 
-use super::status::{job_name, one_line};
+use super::status::{one_line, qualified};
 use super::{SourceName, next_command, positive_duration};
 use crate::context::Context;
 use crate::exit::{CommandResult, SUCCESS};
@@ -16,6 +16,8 @@ use crate::{monitor, retry, terminal};
 
 /// Between two reads. The status of a large source changes all the time, and each read looks at all its jobs.
 const PAUSE: std::time::Duration = std::time::Duration::from_millis(100);
+/// Begins the line of a service. No job has a space in its ID.
+const SERVICE: &str = "service ";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct SyncArgs {
@@ -77,18 +79,26 @@ async fn follow(context: &Context, name: &str) -> anyhow::Result<GitSource> {
     }
 }
 
-/// A job that was healthy all along gets no line.
+/// A job or service that was healthy all along gets no line.
 fn print_changes(source: &GitSource, shown: &mut BTreeMap<String, String>) {
-    let mut lines = BTreeMap::new();
+    let mut parts = Vec::new();
     for job in &source.jobs {
-        let name = job_name(source, job);
-        if job.status != SourceJobStatus::Healthy || shown.contains_key(&name) {
-            let reason = if job.reason.is_empty() { String::new() } else { format!(": {}", one_line(&job.reason)) };
-            lines.insert(name, format!("{}{reason}", job.status));
+        parts.push((qualified(&source.namespace, &job.namespace, &job.id), job.status, &job.reason));
+    }
+    for service in &source.services {
+        let name = qualified(&source.namespace, &service.namespace, &service.name);
+        parts.push((format!("{SERVICE}{name}"), service.status, &service.reason));
+    }
+    let mut lines = BTreeMap::new();
+    for (name, status, reason) in parts {
+        if status != SourceJobStatus::Healthy || shown.contains_key(&name) {
+            let reason = if reason.is_empty() { String::new() } else { format!(": {}", one_line(reason)) };
+            lines.insert(name, format!("{status}{reason}"));
         }
     }
     for name in shown.keys().filter(|name| !lines.contains_key(*name)) {
-        terminal::line(format!("{name}: no longer a job of this source"));
+        let noun = if name.starts_with(SERVICE) { "a part" } else { "a job" };
+        terminal::line(format!("{name}: no longer {noun} of this source"));
     }
     for (name, line) in lines.iter().filter(|(name, line)| shown.get(*name) != Some(line)) {
         terminal::line(format!("{name}: {line}"));

@@ -120,8 +120,8 @@ async fn prepare(
             job: Some(Arc::new(read.job)),
             file: read.path.display().to_string(),
             submission: Some(read.submission),
-            volumes: Vec::new(),
             check_index,
+            ..SubmittedJob::default()
         });
     }
     let mut parts: Vec<Part> = parts.into_values().collect();

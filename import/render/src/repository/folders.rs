@@ -1,4 +1,4 @@
-//! Finds the files and folders that give jobs.
+//! Finds the files and folders that give jobs and services.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -6,12 +6,13 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail, ensure};
 use orch_pack::METADATA_FILE;
 
-use super::Repository;
+use super::{Repository, with_ending};
 
 const JOB_ENDINGS: [&str; 3] = [".nomad.hcl", ".nomad.json", ".nomad"];
 pub(super) const VALUES_ENDING: &str = ".vars.hcl";
 pub(super) const INTENTIONS_ENDING: &str = ".intentions.hcl";
 const VOLUME_ENDING: &str = ".volume.hcl";
+const SERVICE_ENDING: &str = ".service.hcl";
 const MANIFEST_ENDINGS: [&str; 3] = [".yaml", ".yml", ".json"];
 const MANIFEST_FOLDER: &str = "kube";
 
@@ -22,6 +23,10 @@ const MAX_DEPTH: usize = 32;
 pub(super) enum Unit {
     /// `stem` is the path without its ending.
     Job {
+        file: PathBuf,
+        stem: PathBuf,
+    },
+    Service {
         file: PathBuf,
         stem: PathBuf,
     },
@@ -46,8 +51,8 @@ struct Search<'a> {
     entries_left: usize,
     units: Vec<Unit>,
     others: Vec<PathBuf>,
-    /// The files with values or intentions, each with the stem of its job.
-    companions: Vec<(PathBuf, PathBuf)>,
+    /// The files with values or intentions.
+    companions: Vec<PathBuf>,
 }
 
 /// In the order of their paths. A folder that does not exist is an empty one, because git stores no other.
@@ -59,14 +64,22 @@ pub(super) fn find(repository: &Repository<'_>) -> anyhow::Result<Found> {
         ensure!(!metadata.is_file(), "{} is a file, and the path of a source is a folder", start.display());
         search.visit(start)?;
     }
-    let stem_of = |unit: &Unit| match unit {
-        Unit::Job { stem, .. } | Unit::Pack(stem) => Some(stem.clone()),
-        Unit::Volume(_) | Unit::Submodule(_) | Unit::Compose(_) | Unit::Manifests { .. } => None,
-    };
-    let stems: BTreeSet<PathBuf> = search.units.iter().filter_map(stem_of).collect();
+    let mut expected = BTreeSet::new();
+    for unit in &search.units {
+        match unit {
+            Unit::Job { stem, .. } | Unit::Pack(stem) => {
+                expected.extend([VALUES_ENDING, INTENTIONS_ENDING].map(|ending| with_ending(stem, ending)));
+            }
+            Unit::Service { stem, .. } => expected.extend([with_ending(stem, INTENTIONS_ENDING)]),
+            Unit::Volume(_) | Unit::Submodule(_) | Unit::Compose(_) | Unit::Manifests { .. } => {}
+        }
+    }
     // After a rename, its job would run without its values, or lose its intentions.
-    if let Some((file, _)) = search.companions.iter().find(|(_, stem)| !stems.contains(stem)) {
-        bail!("{}: no job file or pack beside it has its name: rename it with its job, or remove it", file.display());
+    if let Some(file) = search.companions.iter().find(|file| !expected.contains(*file)) {
+        bail!(
+            "{}: no job file or pack beside it has its name: rename it with its job or service, or remove it",
+            file.display()
+        );
     }
     Ok(Found { units: search.units, others: search.others })
 }
@@ -123,9 +136,10 @@ impl Search<'_> {
         for file in files {
             if let Some(stem) = JOB_ENDINGS.iter().find_map(|ending| stem(&file, ending)) {
                 self.units.push(Unit::Job { file, stem });
-            } else if let Some(stem) = [VALUES_ENDING, INTENTIONS_ENDING].iter().find_map(|ending| stem(&file, ending))
-            {
-                self.companions.push((file, stem));
+            } else if [VALUES_ENDING, INTENTIONS_ENDING].iter().any(|ending| stem(&file, ending).is_some()) {
+                self.companions.push(file);
+            } else if let Some(stem) = stem(&file, SERVICE_ENDING) {
+                self.units.push(Unit::Service { file, stem });
             } else if stem(&file, VOLUME_ENDING).is_some() {
                 self.units.push(Unit::Volume(file));
             } else {

@@ -4,12 +4,10 @@ use std::path::Path;
 
 use orch_hcl::FileAccess;
 use orch_jobspec::{ParseOptions, Variables};
-use orch_model::apps::Rendering;
 use orch_pack::{Pack, Values};
 
-use super::folders::{INTENTIONS_ENDING, VALUES_ENDING};
+use super::folders::VALUES_ENDING;
 use super::{Output, Repository, with_ending};
-use crate::intentions_file;
 use crate::job_file::{read_json, read_with};
 use crate::pack::PackOrigin;
 
@@ -30,7 +28,9 @@ pub(super) fn job(repository: &Repository<'_>, file: &Path, stem: &Path, output:
         let file_access = FileAccess::Confined(repository.confinement(file.parent().unwrap_or(Path::new(""))));
         read_with(source, ParseOptions { variables, file_access })?
     };
-    add_intentions(repository, stem, output.add_job(read, file.display().to_string())?)
+    let rendering = output.add_job(read, file.display().to_string())?;
+    rendering.intentions = repository.intentions(stem, rendering.job.namespace.as_str())?;
+    Ok(())
 }
 
 /// The values in the pack's folder, and then those beside it: several environments can link to one pack.
@@ -52,15 +52,8 @@ pub(super) fn pack(repository: &Repository<'_>, folder: &Path, output: &mut Outp
         let file = read.path.display().to_string();
         let rendering = output.add_job(read, file)?;
         if position == 0 {
-            add_intentions(repository, folder, rendering)?;
+            rendering.intentions = repository.intentions(folder, rendering.job.namespace.as_str())?;
         }
-    }
-    Ok(())
-}
-
-fn add_intentions(repository: &Repository<'_>, stem: &Path, rendering: &mut Rendering) -> anyhow::Result<()> {
-    if let Some(source) = repository.read_if_present(&with_ending(stem, INTENTIONS_ENDING))? {
-        rendering.intentions = intentions_file::decode(source, rendering.job.namespace.as_str())?.intentions;
     }
     Ok(())
 }

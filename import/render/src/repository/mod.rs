@@ -1,4 +1,4 @@
-//! The files of a commit → jobs.
+//! The files of a commit → jobs and services.
 //!
 //! Paths are relative to the checkout, which is the working directory. So neither a job nor an error depends on where that is.
 
@@ -7,6 +7,7 @@ mod folders;
 mod job_files;
 mod kube;
 mod output;
+mod services;
 mod skipped;
 
 use std::io;
@@ -16,11 +17,13 @@ use anyhow::{Context as _, ensure};
 use orch_hcl::{Confinement, Source};
 use orch_import::Engine;
 use orch_model::apps::{RenderRequest, RenderedCommit};
+use orch_model::mesh::Intention;
 use orch_pack::{Host as _, MAX_BYTES};
 
-use self::folders::{Found, Unit};
+use self::folders::{Found, INTENTIONS_ENDING, Unit};
 use self::output::Output;
 use crate::confined::{ConfinedHost, Environment};
+use crate::intentions_file;
 
 struct Repository<'a> {
     /// Canonical.
@@ -39,6 +42,10 @@ pub fn render(root: &Path, request: &RenderRequest) -> anyhow::Result<RenderedCo
         match unit {
             Unit::Job { file, stem } => {
                 job_files::job(&repository, &file, &stem, &mut output)?;
+                read.push(file);
+            }
+            Unit::Service { file, stem } => {
+                services::service(&repository, &file, &stem, &mut output)?;
                 read.push(file);
             }
             Unit::Volume(file) => {
@@ -89,6 +96,14 @@ impl Repository<'_> {
         match path.symlink_metadata() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             _ => self.read(path).map(Some),
+        }
+    }
+
+    /// Those in the file beside the job, pack or service at `stem`.
+    fn intentions(&self, stem: &Path, namespace: &str) -> anyhow::Result<Vec<Intention>> {
+        match self.read_if_present(&with_ending(stem, INTENTIONS_ENDING))? {
+            Some(source) => Ok(intentions_file::decode(source, namespace)?.intentions),
+            None => Ok(Vec::new()),
         }
     }
 

@@ -8,7 +8,7 @@ use anyhow::{bail, ensure};
 use orch_hcl::Source;
 use orch_import::{Volume, VolumeKind};
 use orch_model::Job;
-use orch_model::apps::{MAX_JOBS, RenderedCommit, Rendering, WantedVolume};
+use orch_model::apps::{MAX_JOBS, RenderedCommit, Rendering, ServiceRendering, WantedVolume};
 
 use crate::job_file::ReadJob;
 use crate::volume_file::{self, VolumeSpec};
@@ -76,6 +76,10 @@ impl Output {
             ..Rendering::default()
         });
         Ok(&mut self.renderings[position])
+    }
+
+    pub(super) fn add_service(&mut self, rendering: ServiceRendering) {
+        self.commit.services.push(Arc::new(rendering));
     }
 
     /// Takes a file for `orch volume create`.

@@ -47,9 +47,11 @@ fn remedy(file: &Path, format: Format, text: &str) -> Option<String> {
     let text = text.trim_start_matches('\u{feff}');
     let has_line = |start: &str| text.lines().any(|line| line.starts_with(start));
     let is_volume = || text.lines().any(|line| line.starts_with("type") && line.contains("\"host\""));
+    let is_service = || has_line("name") && (has_line("select") || has_line("external"));
     match format {
         Format::Hcl if has_line("job ") => Some(format!("to run it, name it {stem}.nomad.hcl")),
         Format::Hcl if is_volume() => Some(format!("to create the volume, name it {stem}.volume.hcl")),
+        Format::Hcl if is_service() => Some(format!("to apply the service, name it {stem}.service.hcl")),
         Format::Json if text.contains("\"TaskGroups\"") => Some(format!("to run it, name it {stem}.nomad.json")),
         Format::Yaml if has_line("services:") => {
             Some(format!("name it compose.yaml, or add it to one with COMPOSE_FILE=compose.yaml:{name} in `.env`"))
@@ -75,6 +77,7 @@ mod tests {
         for (name, text, part) in [
             ("db/dump.hcl", "\u{feff}job \"dump\" {\r\n", "name it dump.nomad.hcl"),
             ("data.hcl", "name = \"data\"\ntype = \"host\"\n", "name it data.volume.hcl"),
+            ("shop.hcl", "name = \"shop\"\nselect {\n", "name it shop.service.hcl"),
             ("web.json", r#"{"Job": {"TaskGroups": []}}"#, "name it web.nomad.json"),
             ("prod.yml", "# Production\nservices:\n", "COMPOSE_FILE=compose.yaml:prod.yml"),
             ("k8s/web.yaml", "apiVersion: apps/v1\nkind: Deployment\n", "folder named kube"),

@@ -6,6 +6,7 @@ mod drift;
 mod nodes;
 mod pruning;
 mod rights;
+mod services;
 mod submissions;
 
 use std::collections::BTreeSet;
@@ -14,7 +15,7 @@ use std::sync::Arc;
 use orch_admission::Settings;
 use orch_api::gitops::{GitSource as Report, SourceJobStatus, SourceStatus};
 use orch_model::acl::SecretHash;
-use orch_model::apps::{App, AppKey, Grant, RenderedCommit, Rendering, SyncRequest};
+use orch_model::apps::{App, AppKey, Grant, RenderedCommit, Rendering, ServiceRendering, SyncRequest};
 use orch_model::evaluation::{EvalStatus, Evaluation};
 use orch_model::gitops::{GitSource, SourceSettings};
 use orch_model::job::{Dependency, ParameterizedJobConfig};
@@ -140,8 +141,13 @@ impl Leader {
 
     /// Lets a source fetch the newest commit, in which its folder has these files.
     fn fetch(&mut self, name: &str, files: Vec<Rendering>) {
+        self.fetch_with(name, files, Vec::new());
+    }
+
+    fn fetch_with(&mut self, name: &str, files: Vec<Rendering>, services: Vec<ServiceRendering>) {
         let renderings = files.into_iter().map(Arc::new).collect();
-        let commit = RenderedCommit { id: self.commits.to_string(), renderings, ..RenderedCommit::default() };
+        let services = services.into_iter().map(Arc::new).collect();
+        let commit = RenderedCommit { id: self.commits.to_string(), renderings, services, ..RenderedCommit::default() };
         let steps = accept(&self.state, self.cluster(), &self.source(name), &commit);
         self.take(name, steps.unwrap_or_else(|error| vec![AppStep::Report { commit: commit.id, error }]));
     }
@@ -170,6 +176,9 @@ impl Leader {
             for step in steps {
                 if let AppStep::Write { job, cause, .. } = &step.step {
                     writes.push(format!("{cause:?} {}", job.job_id));
+                }
+                if let AppStep::Service(service) = &step.step {
+                    writes.push(format!("{:?} service {}", service.action, service.name.name));
                 }
                 if let AppStep::Yield { job, groups, .. } = &step.step {
                     writes.push(format!("Yield {} {}", job.job_id, groups.join(" ")));

@@ -3,20 +3,22 @@
 //! Each step names the state that it was decided on, and is rejected in another. So a late step, such as one of a former
 //! leader, neither stops a job that a newer revision wants nor writes an outdated one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use orch_model::apps::{App, AppKey, AppliedJob, Departure, ManagedJob, Obstacle, Removal, Rendering, Revision};
+use orch_model::apps::{
+    App, AppKey, AppliedJob, Departure, ManagedJob, Obstacle, Removal, Rendering, Revision, ServiceRendering,
+};
 use orch_model::evaluation::Trigger;
 use orch_model::job::JobStatus;
-use orch_model::mesh::{Intention, IntentionKey, MAX_INTENTIONS};
 use orch_model::seed::Seed;
 use orch_model::{EvalId, Job, JobKey, Namespace, StateIndex};
 use serde::{Deserialize, Serialize};
 
+use super::app_intentions::{check_room_for_intentions, withdraw_intentions};
 use super::{
-    ChangeRollout, DeregisterJob, RegisterJob, Reply, RetryJob, index_conflict, requested_eval, resubmission,
-    write_version,
+    ChangeRollout, DeregisterJob, RegisterJob, Reply, RetryJob, ServiceStep, index_conflict, requested_eval,
+    resubmission, write_version,
 };
 use crate::region_rollout::RegionRollout;
 use crate::rules::RULES_WITH_APPS;
@@ -78,6 +80,8 @@ pub enum AppStep {
     Release {
         job: JobKey,
     },
+    /// Needs [`RULES_WITH_APPS`].
+    Service(ServiceStep),
     /// End the request: all that could be written for it is written.
     Settle,
 }
@@ -97,6 +101,9 @@ pub struct Acceptance {
     pub subject: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub author: String,
+    /// All its standalone services, if they have changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub services: Option<Vec<Arc<ServiceRendering>>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -207,9 +214,10 @@ impl AdvanceApp {
             AppStep::Release { job } => {
                 let managed = record(tx.state, job)?;
                 tx.remove_managed_job(&self.key, job);
-                withdraw_intentions(tx, managed.applied.as_ref());
+                withdraw_intentions(tx, managed.written_intentions());
                 tx.note_left_data(app, managed.applied.as_ref().map(|applied| &*applied.job), None);
             }
+            AppStep::Service(step) => step.take(tx, app)?,
             AppStep::Settle if app.requested == self.requested => settle(tx, app),
             AppStep::Settle => return Err(outdated()),
         }
@@ -227,7 +235,8 @@ impl AdvanceApp {
             return Err(outdated());
         }
         let renderings = self.staged(tx.state, acceptance.staged, &acceptance.renderings)?;
-        let has_news = !renderings.is_empty() || !acceptance.removed.is_empty() || app.accepted < app.configured;
+        let has_other_jobs = !renderings.is_empty() || !acceptance.removed.is_empty();
+        let has_news = has_other_jobs || acceptance.services.is_some() || app.accepted < app.configured;
         ask_siblings(tx, app, |sibling| has_news || !sibling.has_rendered(&acceptance.commit));
         for rendering in renderings {
             let stored = tx.state.managed_job(&self.key, &rendering.job.key()).map(|stored| ManagedJob::clone(stored));
@@ -247,6 +256,9 @@ impl AdvanceApp {
                 None => tx.remove_managed_job(&self.key, job),
             }
         }
+        if let Some(services) = &acceptance.services {
+            app.follow_services(services, index);
+        }
         tx.state.staged_renderings.remove(&self.key);
         if tx.rules >= RULES_WITH_APPS && app.applied_commit() != acceptance.commit {
             tx.add_revision(Revision {
@@ -258,6 +270,7 @@ impl AdvanceApp {
                 author: acceptance.author.clone(),
                 accessor: None,
                 renderings: Vec::new(),
+                services: Vec::new(),
             });
         }
         if let Some(source) = &mut app.source {
@@ -347,10 +360,7 @@ fn write_job(
         return Err(Reply::conflict(format!("the job belongs to the {} {}", owner.app.kind.noun(), owner.app)));
     }
     let wanted = if cause == WriteCause::Prune { Vec::new() } else { managed.rendering.intentions.clone() };
-    let added = wanted.iter().filter(|intention| tx.state.intention(&intention.key()).is_none()).count();
-    if added > 0 && tx.state.intentions_in(key.namespace.as_str()).count() + added > MAX_INTENTIONS {
-        return Err(Reply::invalid(format!("a namespace has at most {MAX_INTENTIONS} intentions")));
-    }
+    check_room_for_intentions(tx.state, key.namespace.as_str(), &wanted).map_err(Reply::invalid)?;
     let replaced = tx.state.job(&key).cloned();
     let job = change_job(tx, app, &managed, write)?;
     if let Some(owner) = other {
@@ -382,7 +392,9 @@ fn write_job(
         homes,
     });
     tx.put_managed_job(managed);
-    withdraw_intentions(tx, former.as_ref().and_then(|former| former.applied.as_ref()));
+    if let Some(former) = former {
+        withdraw_intentions(tx, former.written_intentions());
+    }
     Ok(())
 }
 
@@ -433,19 +445,4 @@ fn stop_launches(tx: &mut Tx<'_>, parent: &JobKey) {
     }
     let triggers = launches.iter().map(|launch| (launch.key(), Trigger::JobDeregister));
     tx.add_evals(triggers, None, Seed::new(tx.index.0).next_u64());
-}
-
-/// Deletes the intentions of a former write, unless a job of any application wants them now.
-fn withdraw_intentions(tx: &mut Tx<'_>, former: Option<&AppliedJob>) {
-    let mut unwanted: BTreeSet<IntentionKey> =
-        former.iter().flat_map(|former| &former.intentions).map(Intention::key).collect();
-    if unwanted.is_empty() {
-        return;
-    }
-    for managed in tx.state.managed_jobs.values().filter(|managed| managed.is_wanted()) {
-        for intention in &managed.rendering.intentions {
-            unwanted.remove(&intention.key());
-        }
-    }
-    unwanted.iter().for_each(|key| tx.remove_intention(key));
 }

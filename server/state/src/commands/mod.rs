@@ -17,6 +17,8 @@ mod acl;
 mod advance_app;
 mod advance_job;
 mod alloc_health;
+mod app_intentions;
+mod app_services;
 mod apply_plans;
 mod attachments;
 mod autopilot;
@@ -75,6 +77,8 @@ pub use acl::ChangeAcl;
 pub use advance_app::{Acceptance, AdvanceApp, AppStep, JobWrite, WriteCause};
 pub use advance_job::{AdvanceJob, RetryJob};
 pub use alloc_health::{RescheduleAllocs, SetAllocHealth};
+pub use app_intentions::check_room_for_intentions;
+pub use app_services::{ServiceAction, ServiceStep};
 pub use apply_plans::ApplyPlans;
 pub use attachments::{AdvanceAttachment, ConfirmMounts, ForceDetach, StepOutcome};
 pub use autopilot::SetAutopilot;
@@ -115,7 +119,7 @@ pub use scale_job::ScaleJob;
 pub use scheduler_config::SetSchedulerConfig;
 pub use secure_cluster::CloseCluster;
 pub use signing_keys::AddSigningKey;
-pub use standalone_services::{ChangeService, StandaloneChange};
+pub use standalone_services::{ChangeService, StandaloneChange, is_in_the_way};
 pub use step_clock::StepClock;
 pub use stop_alloc::StopAlloc;
 pub use submit_app::SubmitApp;
@@ -328,7 +332,8 @@ impl Command {
         }
         // One that only stops or removes jobs may be needed to make room.
         if let Self::SubmitApp(command) = self {
-            return command.renderings.iter().any(|rendering| !rendering.job.stop);
+            let has_services = command.services.as_ref().is_some_and(|services| !services.is_empty());
+            return has_services || command.renderings.iter().any(|rendering| !rendering.job.stop);
         }
         matches!(
             self,

@@ -151,6 +151,15 @@ fn shared_names(job: &Job) -> Vec<String> {
     names
 }
 
+/// Whether `job` cannot run while `service` is stored.
+pub fn is_in_the_way(service: &StandaloneService, job: &Job) -> bool {
+    let is_external = !service.external.is_empty() && job.namespace.as_str() == service.namespace;
+    if is_external && shared_names(job).contains(&service.name) {
+        return true;
+    }
+    service.node_ports().any(|port| static_ports(job).contains(&port.node_port))
+}
+
 impl State {
     /// Why a job cannot run beside the standalone services, if it cannot.
     pub fn standalone_conflict(&self, job: &Job) -> Option<String> {

@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use orch_model::acl::SecretHash;
-use orch_model::apps::{App, AppKey, AppliedJob, Departure, Folder, Grant, ManagedJob, Removal, Rendering, Revision};
+use orch_model::apps::{
+    App, AppKey, AppliedJob, Departure, Folder, Grant, ManagedJob, Removal, Rendering, Revision, ServiceRendering,
+};
+use orch_model::load::ServiceName;
 use orch_model::{JobKey, StateIndex};
 use serde::{Deserialize, Serialize};
 
@@ -35,6 +38,12 @@ pub struct SubmitApp {
     /// Jobs that must have been last written at these indexes.
     pub enforced: Vec<(JobKey, StateIndex)>,
     pub variables: Vec<ChangeVariable>,
+    /// All its standalone services, if they change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub services: Option<Vec<Arc<ServiceRendering>>>,
+    /// The services to write again, because others have changed them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub drifted_services: Vec<ServiceName>,
 }
 
 impl SubmitApp {
@@ -70,7 +79,7 @@ impl SubmitApp {
             }
         }
         if let Some((former, accepted)) = &self.replaced {
-            self.replace(tx, former, *accepted)?;
+            self.replace(tx, &mut app, former, *accepted)?;
         }
         for rendering in &self.renderings {
             let managed = self.own(tx, rendering)?;
@@ -86,6 +95,13 @@ impl SubmitApp {
             }
         }
 
+        if let Some(services) = &self.services {
+            app.follow_services(services, tx.index);
+        }
+        for name in &self.drifted_services {
+            app.service_mut(name).ok_or_else(|| self.outdated())?.is_due = true;
+        }
+
         app.grant = Some(self.grant.clone());
         app.author = self.author;
         app.folder = self.folder.clone().or(app.folder);
@@ -93,17 +109,21 @@ impl SubmitApp {
         // The check of a submission has asked about its data.
         app.confirmed = tx.index;
         app.requested = tx.index;
+        tx.add_revision(self.revision(tx, &app));
         tx.put_app(app);
-        tx.add_revision(self.revision(tx));
         tx.remove_app_if_empty(&self.key);
         Ok(())
     }
 
     /// Takes all records of `former`, also of the jobs that it has dropped itself, whose allocations may still write.
-    fn replace(&self, tx: &mut Tx<'_>, former: &AppKey, accepted: StateIndex) -> Result<(), Reply> {
-        if tx.state.app(former).is_none_or(|app| app.accepted != accepted) {
+    fn replace(&self, tx: &mut Tx<'_>, app: &mut App, former: &AppKey, accepted: StateIndex) -> Result<(), Reply> {
+        let Some(old) = tx.state.app(former).filter(|old| old.accepted == accepted) else {
             return Err(self.outdated());
-        }
+        };
+        let wanted: Vec<_> = app.wanted_services().cloned().collect();
+        // Of two records with one name, `follow_services` keeps the later.
+        app.services.extend(old.services.iter().filter(|managed| managed.applied.is_some()).cloned());
+        app.follow_services(&wanted, tx.index);
         let records: Vec<_> = tx.state.managed_jobs(former).filter(|it| it.applied.is_some()).cloned().collect();
         tx.remove_app(former);
         for managed in records {
@@ -131,18 +151,21 @@ impl SubmitApp {
             tx.displace(other);
         }
         let mut managed = ManagedJob::new(self.key.clone(), Arc::clone(rendering), tx.index);
+        let own = former.as_ref().filter(|former| former.app == self.key);
+        // The next write withdraws those that the rendering lacks.
+        let intentions = own.map(|own| own.written_intentions().to_vec()).unwrap_or_default();
         let written = former.and_then(|former| former.applied);
         managed.applied = match tx.state.job(&job) {
             Some(stored) => {
                 let homes = written.map(|written| written.homes).unwrap_or_default();
-                Some(AppliedJob { homes, ..AppliedJob::adopted(Arc::clone(stored), StateIndex(0)) })
+                Some(AppliedJob { homes, intentions, ..AppliedJob::adopted(Arc::clone(stored), StateIndex(0)) })
             }
-            None => written.map(|written| AppliedJob::adopted(written.job, StateIndex(0))),
+            None => written.map(|written| AppliedJob { intentions, ..AppliedJob::adopted(written.job, StateIndex(0)) }),
         };
         Ok(managed)
     }
 
-    fn revision(&self, tx: &Tx<'_>) -> Revision {
+    fn revision(&self, tx: &Tx<'_>, app: &App) -> Revision {
         let wanted = tx.state.managed_jobs(&self.key).filter(|managed| managed.is_wanted());
         let Submitter { name, accessor } = self.submitter.clone().unwrap_or_default();
         Revision {
@@ -154,6 +177,7 @@ impl SubmitApp {
             author: name,
             accessor,
             renderings: wanted.map(|managed| Arc::clone(&managed.rendering)).collect(),
+            services: app.wanted_services().cloned().collect(),
         }
     }
 

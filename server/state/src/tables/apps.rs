@@ -2,9 +2,11 @@
 //!
 //! Several applications may want one job, but only one has written it. That record is the ownership.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use orch_model::apps::{App, AppKey, AppKind, MAX_REVISIONS, ManagedJob, Rendering, Resize, Revision};
+use orch_model::load::ServiceName;
 use orch_model::sizing::Recommendation;
 use orch_model::{JobKey, Namespace, StateIndex};
 
@@ -55,6 +57,16 @@ impl State {
         self.apps().find(|app| self.managed_job(&app.key, job).is_some_and(|managed| managed.is_wanted()))
     }
 
+    /// The application that has written a standalone service.
+    pub fn service_owner(&self, name: &ServiceName) -> Option<&Arc<App>> {
+        self.apps().find(|app| app.service(name).is_some_and(|managed| managed.applied.is_some()))
+    }
+
+    /// An application whose revision has the service, whether or not it has written it.
+    pub fn app_that_wants_service(&self, name: &ServiceName) -> Option<&Arc<App>> {
+        self.apps().find(|app| app.service(name).is_some_and(|managed| managed.is_wanted))
+    }
+
     /// Oldest first.
     pub fn revisions(&self, app: &AppKey) -> impl DoubleEndedIterator<Item = &Arc<Revision>> {
         self.revisions.range((app.clone(), 0)..=(app.clone(), u64::MAX)).map(|(_, revision)| revision)
@@ -94,7 +106,7 @@ impl Tx<'_> {
         self.state.apps.insert(app.key.clone(), Arc::new(app));
     }
 
-    /// Leaves its jobs and their intentions as they are.
+    /// Leaves its jobs, services and intentions as they are.
     pub(crate) fn remove_app(&mut self, key: &AppKey) {
         for job in self.state.managed_jobs(key).map(|managed| managed.key()).collect::<Vec<_>>() {
             self.remove_managed_job(key, &job);
@@ -108,9 +120,10 @@ impl Tx<'_> {
         self.touch(Table::Apps, Some(&key.namespace));
     }
 
-    /// A submitted application ends with its last job.
+    /// A submitted application ends with its last job or service.
     pub(crate) fn remove_app_if_empty(&mut self, key: &AppKey) {
-        if !key.kind.is_git() && self.state.managed_jobs(key).next().is_none() {
+        let has_services = self.state.app(key).is_some_and(|app| !app.services.is_empty());
+        if !key.kind.is_git() && !has_services && self.state.managed_jobs(key).next().is_none() {
             self.remove_app(key);
         }
     }
@@ -180,7 +193,7 @@ impl Tx<'_> {
     }
 }
 
-/// Each record has its application, and each job at most one owner.
+/// Each record has its application, and each job and service at most one owner.
 pub(crate) fn check(state: &State, breaches: &mut Vec<String>) {
     for ((app, job), managed) in &state.managed_jobs {
         if state.app(app).is_none() {
@@ -192,6 +205,12 @@ pub(crate) fn check(state: &State, breaches: &mut Vec<String>) {
     }
     for (app, _) in state.revisions.keys().filter(|(app, _)| state.app(app).is_none()) {
         breaches.push(format!("the missing application {app} has revisions"));
+    }
+    let mut owned = BTreeSet::new();
+    for managed in state.apps().flat_map(|app| &app.services).filter(|managed| managed.applied.is_some()) {
+        if !owned.insert(managed.key()) {
+            breaches.push(format!("the service {:?} has two owners", managed.key()));
+        }
     }
     let stale = state.job_owners.keys().filter(|job| state.ownership(job).is_none());
     breaches.extend(stale.map(|job| format!("the owner of job {job} has no record of it")));

@@ -107,6 +107,7 @@ fn status(call: &Call, view: &View, key: &AppKey, detail: Detail<'_>) -> Option<
     let mut app = orch_apps::status(view, key, detail, now())?;
     if let Some(recorded) = view.app(key).filter(|recorded| !sources::reads_all(&call.acl(), recorded)) {
         app.jobs.retain(|job| sources::may_read(call, &job.namespace));
+        app.services.retain(|service| sources::may_read(call, &service.namespace));
         app.error = sources::visible_error(&call.acl(), recorded, &app.error).to_owned();
         app.warnings.clear();
         app.data.clear();

@@ -3,9 +3,12 @@
 use std::sync::Arc;
 
 use orch_admission::task_variables::policies_of;
-use orch_api::apps::{AppChange, AppKind, AppRevert, AppSubmission, Removal, SubmittedJob, SubmittedVolume};
+use orch_api::apps::{
+    AppChange, AppKind, AppRevert, AppSubmission, Removal, SubmittedJob, SubmittedService, SubmittedVolume,
+};
 use orch_apps::{CheckedSubmission, JobPreview, Submission, SubmittedBy};
-use orch_model::apps::{AppKey, Folder, Grant, MAX_JOBS, Rendering, WantedVolume};
+use orch_model::apps::{AppKey, Folder, Grant, MAX_JOBS, Rendering, ServiceRendering, WantedVolume};
+use orch_model::mesh::{Intention, MAX_INTENTIONS, MAX_STANDALONE_SERVICES};
 use orch_model::{Job, JobKey, StateIndex};
 use orch_node_api::volume_definition::VolumeOrigin;
 use orch_state::commands::TooNew;
@@ -17,7 +20,7 @@ use crate::call::Call;
 use crate::control::{Consistency, View};
 use crate::error::{Error, Kind};
 use crate::forward::{Answerer, region_rollout, to_keyring};
-use crate::routes::{jobs, volumes};
+use crate::routes::{jobs, sources, volumes};
 
 /// Of the ID and the path of a folder, and of the name of a file.
 const MAX_PATH_BYTES: usize = 4096;
@@ -72,6 +75,7 @@ pub(super) async fn revert(mut call: Call, name: String) -> Result<Response, Err
         subject: format!("revert to {number}"),
         renderings: running.into_iter().map(|rendering| Rendering::clone(rendering)).collect(),
         stop: stopped.into_iter().map(|rendering| rendering.job.key()).collect(),
+        services: revision.services.clone(),
         removal: if key.kind == AppKind::Compose { Removal::Purge } else { Removal::AfterRollout },
         is_confirmed: request.confirm,
         ..Submission::default()
@@ -108,11 +112,16 @@ async fn carry_out(
     let check = move || orch_apps::submit(&view, cluster(&agent), &key, &submission, &by);
     let checked = call.read_threads.run(&call.caller(), check).await?;
     let checked = checked.map_err(|rejection| crate::control::rejected(&rejection))?;
-    let CheckedSubmission { command, jobs, dropped, missing_volumes, data_losses, warnings } = checked;
+    let CheckedSubmission { command, jobs, mut services, dropped, missing_volumes, data_losses, warnings } = checked;
 
+    let changed =
+        command.is_some() || !dropped.is_empty() || !services.is_empty() || jobs.iter().any(|job| job.differs);
+    // The notes quote the stored services.
+    services.retain(|service| sources::may_read(&call, &service.namespace));
     let mut change = AppChange {
         former_revision,
-        changed: command.is_some() || !dropped.is_empty() || jobs.iter().any(|job| job.differs),
+        changed,
+        services,
         dropped: dropped.iter().map(|job| job.job_id.to_string()).collect(),
         volumes: missing_volumes,
         data_losses,
@@ -155,6 +164,9 @@ fn decode(call: &Call, state: &State, key: &AppKey, request: AppSubmission) -> R
     if request.folder.as_ref().is_some_and(|folder| folder.id.len().max(folder.path.len()) > MAX_PATH_BYTES) {
         return Err(Error::invalid(format!("the ID and the path of a folder have at most {MAX_PATH_BYTES} bytes")));
     }
+    if request.services.len() > MAX_STANDALONE_SERVICES {
+        return Err(Error::invalid(format!("an application can have {MAX_STANDALONE_SERVICES} services")));
+    }
     let keys = |ids: &[String]| ids.iter().map(|id| JobKey::new(&key.namespace, &id.as_str().into())).collect();
     let mut submission = Submission {
         expected_revision: request.expected_revision,
@@ -181,7 +193,34 @@ fn decode(call: &Call, state: &State, key: &AppKey, request: AppSubmission) -> R
         submission.enforced.extend(check_index.map(|index| (rendering.job.key(), StateIndex(index))));
         submission.renderings.push(rendering);
     }
+    for sent in request.services {
+        submission.services.push(Arc::new(service(call, sent)?));
+    }
     Ok(submission)
+}
+
+fn service(call: &Call, sent: SubmittedService) -> Result<ServiceRendering, Error> {
+    let mut service = sent.service.ok_or_else(|| Error::invalid("missing service definition: set Service"))?;
+    if service.namespace.is_empty() {
+        service.namespace = call.params.namespace().to_string();
+    }
+    let service = service.canonical().map_err(Error::invalid)?;
+    let intentions = intentions(call, sent.intentions)?;
+    Ok(ServiceRendering { service, file: file(sent.file)?, intentions })
+}
+
+fn intentions(call: &Call, sent: Vec<Intention>) -> Result<Vec<Intention>, Error> {
+    if sent.len() > MAX_INTENTIONS {
+        return Err(Error::invalid(format!("a namespace has at most {MAX_INTENTIONS} intentions")));
+    }
+    sent.into_iter().map(|intention| crate::routes::intentions::canonical(call, intention)).collect()
+}
+
+fn file(name: String) -> Result<String, Error> {
+    if name.len() > MAX_PATH_BYTES {
+        return Err(Error::invalid(format!("the name of a file has at most {MAX_PATH_BYTES} bytes")));
+    }
+    Ok(name)
 }
 
 fn rendering(call: &Call, sent: SubmittedJob) -> Result<Rendering, Error> {
@@ -192,9 +231,6 @@ fn rendering(call: &Call, sent: SubmittedJob) -> Result<Rendering, Error> {
     if job.stop {
         return Err(Error::invalid(format!("the job {:?} is stopped: name it in `Stop`", job.id.as_str())));
     }
-    if sent.file.len() > MAX_PATH_BYTES {
-        return Err(Error::invalid(format!("the name of a job's file has at most {MAX_PATH_BYTES} bytes")));
-    }
     if sent.volumes.len() > MAX_VOLUMES {
         return Err(Error::invalid(format!("a job has at most {MAX_VOLUMES} volumes")));
     }
@@ -202,7 +238,8 @@ fn rendering(call: &Call, sent: SubmittedJob) -> Result<Rendering, Error> {
     let text = sent.submission.unwrap_or_default();
     Ok(Rendering {
         job,
-        file: sent.file,
+        intentions: intentions(call, sent.intentions)?,
+        file: file(sent.file)?,
         text: text.source,
         format: text.format,
         variables: text.variables,

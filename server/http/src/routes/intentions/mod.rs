@@ -154,7 +154,7 @@ fn named_in_query(call: &Call) -> Result<Intention, Error> {
 }
 
 /// Checks a submitted intention. Names without a namespace get that of the request, except for the source `*`.
-fn canonical(call: &Call, mut intention: Intention) -> Result<Intention, Error> {
+pub(super) fn canonical(call: &Call, mut intention: Intention) -> Result<Intention, Error> {
     let namespace = call.params.namespace();
     if intention.source.namespace.is_empty() {
         intention.source = MeshName::source(&intention.source.name, namespace.as_str());

@@ -42,10 +42,11 @@ pub(super) async fn read(call: Call, name: String) -> Result<Response, Error> {
     let agent = Arc::clone(&call.agent);
     let preview =
         tokio::task::spawn_blocking(move || orch_apps::preview(&view, apps::cluster(&agent), &source, commit.as_ref()));
-    let Preview { jobs, warnings } =
+    let Preview { jobs, mut services, warnings } =
         preview.await.map_err(|error| Error::internal(error.to_string()))?.map_err(Error::invalid)?;
 
-    let mut diff = SourceDiff { commit: id, jobs: Vec::new(), warnings };
+    services.retain(|service| may_read(&call, &service.namespace));
+    let mut diff = SourceDiff { commit: id, jobs: Vec::new(), services, warnings };
     for job in jobs.into_iter().filter(|job| may_read(&call, job.key.namespace.as_str())) {
         diff.jobs.push(apps::planned(&call, job).await);
     }

@@ -21,8 +21,15 @@ use crate::list::Page;
 use crate::route::{Access, Capability, Route, flag, text};
 
 /// The tables on which the status of a source depends.
-const TABLES: [Table; 6] =
-    [Table::Apps, Table::Jobs, Table::Allocs, Table::Evals, Table::Deployments, Table::Intentions];
+const TABLES: [Table; 7] = [
+    Table::Apps,
+    Table::Jobs,
+    Table::Allocs,
+    Table::Evals,
+    Table::Deployments,
+    Table::Intentions,
+    Table::StandaloneServices,
+];
 
 pub(crate) fn routes() -> Vec<Route> {
     const WRITE: Access = Access::Namespace(&[Capability::SubmitJob]);
@@ -92,6 +99,7 @@ pub(super) fn visible_error<'a>(acl: &Acl, source: &App, error: &'a str) -> &'a 
 pub(super) fn report(call: &Call, view: &View, source: &App) -> GitSource {
     let mut report = orch_apps::report(view, source, now());
     report.jobs.retain(|job| may_read(call, &job.namespace));
+    report.services.retain(|service| may_read(call, &service.namespace));
     report.error = visible_error(&call.acl(), source, &report.error).to_owned();
     if !reads_all(&call.acl(), source) {
         report.warnings.clear();
@@ -101,7 +109,7 @@ pub(super) fn report(call: &Call, view: &View, source: &App) -> GitSource {
 }
 
 /// A source with further namespaces waits for the changes in all.
-pub(super) async fn scopes(call: &Call, namespace: Option<Namespace>) -> Result<[Scope; 6], Error> {
+pub(super) async fn scopes(call: &Call, namespace: Option<Namespace>) -> Result<[Scope; 7], Error> {
     let view = call.agent.control()?.view(Consistency::Stale).await?;
     let is_closed =
         |namespace: &Namespace| view.apps_in(namespace).all(|source| source.further_namespaces().is_empty());

@@ -1,13 +1,13 @@
-// The error, jobs and warnings of an application, for its page and for the page of its source.
+// The error, jobs, services and warnings of an application, for its page and for the page of its source.
 import { jobLink } from "../../core/address.js";
 import { count } from "../../core/format.js";
 import { FilterLine, Table } from "../../core/list.js";
-import { Notice, State } from "../../core/parts.js";
+import { Notice, Section, State } from "../../core/parts.js";
 import { html } from "../../lib/core.js";
 import { isSearched, pageOf } from "../cluster/parts.js";
 import { statusInApp } from "../sources/parts.js";
 
-/** @import {AppJob, SourceJob} from "../../core/api_types.js" */
+/** @import {AppJob, AppService, SourceJob} from "../../core/api_types.js" */
 /** @import {Column} from "../../core/list.js" */
 
 /** @param {{title: string, error: string, losses: string[]}} props A question about data has a title of its own. */
@@ -49,4 +49,23 @@ export function JobsOfApp({ jobs, columns }) {
   const [rows, pager] = pageOf(found, "jobs");
   return html`<${FilterLine} label="Filter jobs" />
     ${rows.length > 0 && html`<${Table} label="Jobs" columns=${columns} rows=${rows} rowKey=${keyOfJob} />`}${pager}`;
+}
+
+/** @param {{Name: string, Namespace: string}} service */
+export const keyOfService = (service) => `${service.Name}@${service.Namespace}`;
+
+/** @type {Column<AppService>[]} */
+const SERVICE_COLUMNS = [
+  { title: "Service", cell: (it) => it.Name },
+  { title: "Status", cell: (it) => html`<${State} of=${it.Status} />` },
+  { title: "File", kind: "minor", cell: (it) => it.File },
+  { title: "Reason", kind: "wide wrap", cell: (it) => it.Reason },
+];
+
+/** @param {{services: AppService[]}} props */
+export function ServicesOfApp({ services }) {
+  if (!services.length) return null;
+  return html`<${Section} title="Services">
+    <${Table} label="Services" columns=${SERVICE_COLUMNS} rows=${services} rowKey=${keyOfService} />
+  <//>`;
 }

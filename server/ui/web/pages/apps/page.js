@@ -6,7 +6,7 @@ import { Action, Empty, loaded, Page, Section, Time } from "../../core/parts.js"
 import { useRead } from "../../core/read.js";
 import { html } from "../../lib/core.js";
 import { Commit, EVERY_MS, sourceLink, WATCHED } from "../sources/parts.js";
-import { AppError, AppWarnings, JOB_COLUMNS, JobsOfApp } from "./details.js";
+import { AppError, AppWarnings, JOB_COLUMNS, JobsOfApp, ServicesOfApp } from "./details.js";
 import { APP_NOUNS, SubjectAndAuthor } from "./parts.js";
 import { revertApp } from "./revert.js";
 
@@ -95,6 +95,7 @@ export default function ApplicationPage({ kind, app: name }) {
         <${AppWarnings} warnings=${app.Warnings} />
       </div>
     <//>
+    <${ServicesOfApp} services=${app.Services} />
     <${Section} title="Data"><${Data} app=${app} /><//>
     <${Section} title="Revisions"><${Revisions} app=${app} /><//>
   <//>`;

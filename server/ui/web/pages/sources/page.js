@@ -6,7 +6,16 @@ import { duration } from "../../core/format.js";
 import { Action, Empty, Facts, loaded, Notice, Page, Section } from "../../core/parts.js";
 import { useRead } from "../../core/read.js";
 import { html } from "../../lib/core.js";
-import { AppError, AppWarnings, DataLosses, JOB_COLUMNS, JobsOfApp, keyOfJob } from "../apps/details.js";
+import {
+  AppError,
+  AppWarnings,
+  DataLosses,
+  JOB_COLUMNS,
+  JobsOfApp,
+  keyOfJob,
+  keyOfService,
+  ServicesOfApp,
+} from "../apps/details.js";
 import { appLink } from "../apps/parts.js";
 import { PlanView } from "../job/diff.js";
 import { Commit, EVERY_MS, sourceLink, WATCHED } from "./parts.js";
@@ -19,7 +28,7 @@ const MAX_NAMED = 10;
 const send = ({ Name, Namespace }, verb, params) =>
   put(path(`/gitops/source/{name}/${verb}`, Name), undefined, { ...params, namespace: Namespace });
 
-/** @type {(jobs: SourceJob[]) => string} */
+/** @type {(jobs: {ID: string}[]) => string} */
 const named = (jobs) =>
   jobs
     .slice(0, MAX_NAMED)
@@ -31,6 +40,7 @@ function sync(source) {
   const [drifted = [], failed = [], orphaned = []] = ["drifted", "failed", "orphaned"].map((status) =>
     source.Jobs.filter((it) => it.Status === status),
   );
+  const driftedServices = source.Services.filter((it) => it.Status === "drifted").map((it) => ({ ID: it.Name }));
   const waitsForData = source.DataLosses.length > 0;
   // The API has one confirmation for both, so one box names all that it allows.
   const confirmed = [];
@@ -41,6 +51,7 @@ function sync(source) {
     title: `Sync ${source.Name}?`,
     body: html`<p>This fetches the newest commit, and applies it.</p>
       ${drifted.length > 0 && html`<p>It undoes the changes by hand to ${named(drifted)}.</p>`}
+      ${driftedServices.length > 0 && html`<p>It undoes the changes by hand to the services ${named(driftedServices)}.</p>`}
       ${failed.length > 0 && html`<p>It tries ${named(failed)} again.</p>`}
       ${waitsForData && html`<${DataLosses} losses=${source.DataLosses} />`}
       ${
@@ -75,7 +86,7 @@ const COMMIT_COLUMN = { title: "Commit", kind: "minor", cell: (it) => html`<${Co
 const COLUMNS = [...JOB_COLUMNS.slice(0, -1), COMMIT_COLUMN, ...JOB_COLUMNS.slice(-1)];
 
 /** @param {{source: GitSource}} props */
-function Jobs({ source: { Jobs, Settings, AppliedCommit, Warnings } }) {
+function Jobs({ source: { Jobs, Services, Settings, AppliedCommit, Warnings } }) {
   const options = [Settings.Prune && "prune", Settings.Heal && "heal", Settings.Adopt && "adopt"];
   const facts = [
     ["Commit", html`<${Commit} id=${AppliedCommit} />`],
@@ -87,6 +98,7 @@ function Jobs({ source: { Jobs, Settings, AppliedCommit, Warnings } }) {
   ];
   return html`<${Facts} facts=${facts} />
     ${Jobs.length > 0 && html`<${JobsOfApp} jobs=${Jobs} columns=${COLUMNS} />`}
+    <${ServicesOfApp} services=${Services} />
     <${AppWarnings} warnings=${Warnings} />`;
 }
 
@@ -96,9 +108,15 @@ function Differences({ source }) {
     params: { namespace: source.Namespace },
     watch: ["GitOps", "Job", "Intention"],
   });
-  return loaded(read, "the differences", ({ Jobs }) => {
-    if (!Jobs.length) return html`<${Empty} title="The cluster is as in git" />`;
-    return Jobs.map(
+  return loaded(read, "the differences", ({ Jobs, Services }) => {
+    if (!Jobs.length && !Services.length) return html`<${Empty} title="The cluster is as in git" />`;
+    const services = Services.map(
+      (it) => html`<${Section} key="service ${keyOfService(it)}" title="Service ${it.Name}"
+        aside=${html`<span class="muted">${it.File}</span>`}>
+        <div class="stack">${it.Notes.map((text) => html`<${Notice} tone="warn" title=${text} />`)}</div>
+      <//>`,
+    );
+    const jobs = Jobs.map(
       (it) => html`<${Section} key=${keyOfJob(it)} title=${it.ID} aside=${html`<span class="muted">${it.File}</span>`}>
         <div class="stack">
           ${it.Notes.map((text) => html`<${Notice} tone="warn" title=${text} />`)}
@@ -106,6 +124,7 @@ function Differences({ source }) {
         </div>
       <//>`,
     );
+    return [...jobs, ...services];
   });
 }
 
