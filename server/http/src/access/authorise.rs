@@ -12,7 +12,7 @@ use super::caller::{Caller, KnownCaller};
 use super::lease::Lease;
 use super::private::only_for_owner;
 use super::resolve::{Door, Resolver};
-use super::{Access, Object, Target, denied};
+use super::{Access, Object, Target, lacking};
 use crate::Request;
 use crate::agent::Agent;
 use crate::control::Consistency;
@@ -52,7 +52,7 @@ pub(crate) async fn authorise(
     };
     if !access.permits(&found.0, &target) {
         debug!(%access, accessor = ?found.0.accessor(), "permission denied");
-        return Err(if mode == AccessMode::Private { only_for_owner() } else { denied() });
+        return Err(if mode == AccessMode::Private { only_for_owner() } else { lacking(access, &found.0) });
     }
     // Here, so that it also holds for bodies that are streamed or passed on to another agent.
     if found.0.is_anonymous() {

@@ -253,3 +253,11 @@ pub(crate) fn permit_region(acl: &Acl, region: &RegionDescription) -> Result<(),
 pub(crate) fn denied() -> Error {
     Error::new(Kind::Forbidden, "Permission denied")
 }
+
+/// Like [`denied`]. A caller with a valid token also learns what it lacks, which depends only on the route.
+pub(crate) fn lacking(access: Access, caller: &Caller) -> Error {
+    if !caller.has_token() || matches!(access, Access::Agents | Access::Task | Access::NodeSecret) {
+        return denied();
+    }
+    Error::new(Kind::Forbidden, format!("Permission denied: the token lacks {access}"))
+}

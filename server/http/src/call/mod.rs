@@ -29,7 +29,7 @@ pub(crate) mod unsent;
 pub(crate) mod write;
 
 use self::contract::{Contract, Shape};
-use crate::access::{Access, Caller, Lease, Resolver, Target, denied};
+use crate::access::{Access, Caller, Lease, Resolver, Target, lacking};
 use crate::agent::Agent;
 use crate::caches::mesh_survey::MeshSurvey;
 use crate::caches::row_texts::RowTexts;
@@ -155,7 +155,7 @@ impl Call {
     fn permit_target(&self, target: &Target) -> Result<(), Error> {
         let caller = self.caller();
         if caller.is_checked() && !self.route.access.permits(&caller, target) {
-            return Err(denied());
+            return Err(lacking(self.route.access, &caller));
         }
         self.permission.is_complete.store(true, Ordering::Relaxed);
         Ok(())

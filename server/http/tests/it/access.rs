@@ -467,7 +467,7 @@ async fn the_namespace_in_a_body_counts_not_that_of_the_query() {
         ("/v1/volume/host/create", volume.to_owned()),
     ] {
         let answer = ask(&router, "PUT", &format!("{path}?namespace=other"), &token, body).await;
-        assert_eq!((answer.status.as_u16(), answer.body.as_str()), (403, "Permission denied"), "{path}");
+        assert!(answer.status == 403 && answer.body.contains("the token lacks namespace:"), "{path}: {}", answer.body);
     }
     // Without a namespace in the query, that of the body is taken.
     let token = token_for(&servers, r#"namespace "default" { policy = "write" }"#);
@@ -547,7 +547,8 @@ async fn a_volume_cannot_be_taken_from_another_namespace() {
             {{"AccessMode":"single-node-writer","AttachmentMode":"file-system"}}]}}}}"#
     );
     let answer = ask(&router(&servers), "PUT", "/v1/volume/host/create?namespace=other", &token, body).await;
-    assert_eq!((answer.status.as_u16(), answer.body.as_str()), (403, "Permission denied"));
+    let expected = "Permission denied: the token lacks namespace:host-volume-create";
+    assert_eq!((answer.status.as_u16(), answer.body.as_str()), (403, expected));
 }
 
 #[tokio::test]
