@@ -54,6 +54,8 @@ pub(crate) struct Context {
     /// Whether that is the owner's token, found in the file of a server on this machine.
     pub(crate) is_local_owner: bool,
     pub(crate) https: Arc<HttpsOptions>,
+    /// The flags that have chosen the cluster. The environment also holds for the next command.
+    target_flags: Vec<String>,
 }
 
 impl Context {
@@ -100,7 +102,17 @@ impl Context {
             let (user, password) = auth.split_once(':').unwrap_or((&auth, ""));
             client = client.with_basic_auth(user, password);
         }
-        Ok(Self { client, style, has_token, is_local_owner, https: Arc::new(options.https.clone()) })
+        let mut target_flags = Vec::new();
+        for (flag, value) in [("address", &options.address), ("region", &options.region)] {
+            target_flags.extend(value.iter().map(|value| format!("-{flag}={value}")));
+        }
+        Ok(Self { client, style, has_token, is_local_owner, https: Arc::new(options.https.clone()), target_flags })
+    }
+
+    /// A command to advise, which acts on the same cluster, region and namespace as this one.
+    pub(crate) fn command(&self, verb: &str, arguments: &[String]) -> String {
+        let words: Vec<&str> = self.target_flags.iter().chain(arguments).map(String::as_str).collect();
+        orch_model::command::command(verb, &self.namespace().into(), &words)
     }
 
     /// The selected namespace, or else the default one.

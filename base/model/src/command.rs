@@ -7,7 +7,7 @@ pub fn command(verb: &str, namespace: &Namespace, arguments: &[&str]) -> String 
     let flag = format!("-namespace={namespace}");
     let flag = (namespace.as_str() != "default").then_some(flag.as_str());
     let words: Vec<_> = flag.into_iter().chain(arguments.iter().copied()).map(quoted).collect();
-    format!("orch {verb} {}", words.join(" "))
+    format!("orch {verb} {}", words.join(" ")).trim_end().to_owned()
 }
 
 /// `word` as one argument of a shell.

@@ -88,7 +88,7 @@ fn every_command_has_help() {
     assert!(missing.is_empty(), "missing: {missing:?}\nfound: {found:?}");
 }
 
-fn help_text(command: &[String], flag: &str) -> String {
+pub(super) fn help_text(command: &[String], flag: &str) -> String {
     let args: Vec<OsString> = command.iter().map(OsString::from).chain([flag.into()]).collect();
     let root = command_tree(&args);
     let Ok(args) = go_flags::rewrite(&root, args) else { panic!("orch {command:?} {flag} is refused") };
@@ -98,7 +98,7 @@ fn help_text(command: &[String], flag: &str) -> String {
 }
 
 /// The commands in a help text.
-fn subcommands(help: &str) -> Vec<String> {
+pub(super) fn subcommands(help: &str) -> Vec<String> {
     let listed = help.lines().skip_while(|line| !line.starts_with("Commands:")).skip(1);
     let rows = listed.take_while(|line| !line.trim().is_empty());
     // The second line of a description is indented further than a name.

@@ -1,5 +1,7 @@
 //! Parsing the command line, and reporting mistakes in it.
 
+#[cfg(test)]
+mod advice_tests;
 mod completion;
 mod examples;
 mod foreign;

@@ -54,6 +54,19 @@ impl JobFileArgs {
         }
     }
 
+    /// The arguments with which another command reads the same job.
+    pub(crate) fn arguments(&self) -> Vec<String> {
+        let Self { path, json, var, var_file, hcl2_strict, consul_namespace, vault_namespace } = self;
+        let mut words = Vec::from_iter(json.then(|| "-json".to_owned()));
+        words.extend(var.iter().map(|value| format!("-var={value}")));
+        words.extend(var_file.iter().map(|file| format!("-var-file={}", file.display())));
+        words.extend((!hcl2_strict).then(|| "-hcl2-strict=false".to_owned()));
+        words.extend(consul_namespace.iter().map(|name| format!("-consul-namespace={name}")));
+        words.extend(vault_namespace.iter().map(|name| format!("-vault-namespace={name}")));
+        words.push(path.display().to_string());
+        words
+    }
+
     /// Reads and checks the job. Prints warnings on standard error.
     ///
     /// Mistakes in the file are returned as [`orch_jobspec::Diagnostics`].

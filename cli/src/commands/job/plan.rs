@@ -34,6 +34,7 @@ pub(crate) struct JobPlanArgs {
 pub(crate) async fn run(context: &Context, args: JobPlanArgs) -> CommandResult {
     let read = args.file.read()?;
     let job = Arc::new(read.job);
+    let asked = context;
     let context = context.for_job(&job).await;
     let request = JobPlanRequest { job: Some(Arc::clone(&job)), diff: true, policy_override: false };
     let planned = context.client.plan_job(job.id.as_str(), &request).await;
@@ -48,11 +49,10 @@ pub(crate) async fn run(context: &Context, args: JobPlanArgs) -> CommandResult {
     }
     print_verdict(&plan, args.verbose, context.style);
     terminal::line(context.style.bold(&format!("Job Modify Index: {}", plan.job_modify_index)));
-    terminal::line(format!(
-        "To run the job only if it has not changed since this plan, use:\n\norch job run -check-index {} {}\n",
-        plan.job_modify_index,
-        read.path.display()
-    ));
+    let mut words = vec!["-check-index".to_owned(), plan.job_modify_index.to_string()];
+    words.extend(args.file.arguments());
+    let command = asked.command("job run", &words);
+    terminal::line(format!("To run the job only if it has not changed since this plan, use:\n\n{command}\n"));
     Ok(code)
 }
 
